@@ -1,6 +1,5 @@
-// Package petiole_test checks the shape of the whole module: which package may
-// import which, that every package says what it is for, and that no dependency
-// joins the product unnoticed.
+// Package petiole_test checks the structure of the module: imports follow the layers, every package
+// has a doc comment, and every direct dependency is listed here.
 package petiole_test
 
 import (
@@ -73,7 +72,7 @@ var layers = [][]string{
 	{"cmd", "test", "testdata/gen"},
 }
 
-// never lists imports that would be downwards and still wrong: who, what, why.
+// never lists the imports that the layers would allow but that are still forbidden.
 var never = []struct{ from, to, why string }{
 	{"internal/broker", "storage", "the broker carries messages and stores none"},
 	{"internal/config", "storage", "configuration is text, it opens nothing"},
@@ -153,7 +152,7 @@ func packages(t *testing.T) []pkg {
 // local returns the module-relative path of a package of this module.
 func local(path string) (string, bool) { return strings.CutPrefix(path, module+"/") }
 
-// under says whether rel is dir or below it.
+// under reports whether rel is dir or below it.
 func under(rel, dir string) bool { return rel == dir || strings.HasPrefix(rel, dir+"/") }
 
 // layer returns the index in layers, or -1.
@@ -234,9 +233,9 @@ func TestLeafLinksNoCommandLine(t *testing.T) {
 	}
 }
 
-// A program in which a template can run, or that calls methods by name in other
-// ways, has to keep every exported method of every type: a fifth more to load,
-// and to hold in memory. Cobra has templates for those who set their own only.
+// If a program can run a template or otherwise call methods by name, the linker must keep every
+// exported method of every type. That makes the binary a fifth larger, on disk and in memory. Cobra
+// uses templates only if the program sets its own.
 func TestProgramsHaveNoTemplates(t *testing.T) {
 	for _, p := range packages(t) {
 		if rel, _ := local(p.ImportPath); !under(rel, "cmd") && !under(rel, "internal") && !under(rel, "leaf") {

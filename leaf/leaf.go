@@ -1,6 +1,5 @@
-// Package leaf runs an edge inside another Go program: a NATS server with
-// durable JetStream and, if it is told one, a hub to send exported streams to.
-// Clients in the same process need no network:
+// Package leaf runs an edge inside another Go program. An edge is a NATS server with durable
+// JetStream that can send exported streams to a hub. Clients in the same process need no network:
 //
 //	l, err := leaf.New(leaf.Config{StoreDir: "/var/lib/till"})
 //	...
@@ -8,13 +7,13 @@
 //	<-l.Ready()
 //	nc, err := nats.Connect("", nats.InProcessServer(l))
 //
-// The package's example is a whole program of this kind. The module is had from
-// a copy of its repository:
+// The package's example is a complete program of this kind. To use the module, point go.mod at a
+// copy of its repository:
 //
 //	go mod edit -require petiole@v0.0.0 -replace petiole=/path/to/petiole && go mod tidy
 //
-// It is the same server as the edge program; what [Config] does not have can
-// be said in a configuration file.
+// A leaf is the same server as the edge program. Settings that [Config] lacks can be given in a
+// configuration file.
 package leaf
 
 import (
@@ -30,53 +29,54 @@ import (
 	"petiole/internal/config"
 )
 
-// Config says how a [Leaf] is to run. The zero value is a server in memory for
-// clients in the process only.
+// Config configures a [Leaf]. The zero value is an in-memory server for clients in the same process
+// only.
 type Config struct {
-	// File, if not empty, is a configuration file of the edge program. The other
-	// fields, where they are not zero, count more than the file.
+	// File is an optional configuration file of the edge program. The other fields override it
+	// unless they are zero.
 	File string
-	// Listen is "host:port" for clients from outside the process; port -1 lets
-	// the system choose. Empty is what File says, and without File no network.
+	// Listen is the "host:port" for clients outside the process. Port -1 lets the system choose. If
+	// Listen is empty, File decides; without File the leaf does not listen.
 	Listen string
-	Name   string // server name; empty is an id of its own
-	// StoreDir is the directory of JetStream's store; empty is what File says,
-	// and without File there is no JetStream.
+	Name   string // server name; empty: a generated ID
+	// StoreDir is the directory of JetStream's store. If it is empty, File decides; without File,
+	// JetStream is off.
 	StoreDir string
-	// SyncInterval is zero for fsync before each acknowledgement; above it, what
-	// was acknowledged may be lost to a power cut for so long.
+	// SyncInterval is the time between syncs to disk. Zero means a sync before each
+	// acknowledgement. Otherwise a power cut can lose the messages that were acknowledged within
+	// the last interval.
 	SyncInterval time.Duration
-	MaxPayload   int // octets of one message; 0 is 1 MiB
+	MaxPayload   int // maximum size of a message in bytes; 0 means 1 MiB
 
-	Hub     *Hub     // nil: what File says, or the hub that `edge join -sd StoreDir` has joined, or none
-	Exports []Export // streams that go to the hub
+	Hub     *Hub     // nil: the hub in File, else the one joined with `edge join -sd StoreDir`, else none
+	Exports []Export // streams to send to the hub
 
-	Log *slog.Logger // nil discards
+	Log *slog.Logger // nil discards the log
 }
 
-// Hub is the way to a hub.
+// Hub describes how to connect to a hub.
 type Hub struct {
 	URLs           []string // "quic://host:port"
 	User, Password string
 	NkeySeedFile   string // instead of user and password
-	CAFile         string // authority of the hub's certificate
-	ServerName     string // name in it, if not the URL's host
-	Pinned         string // or its fingerprint, "sha256:...", or several with blanks between them
+	CAFile         string // file with the certificate authority that verifies the hub
+	ServerName     string // name in the hub's certificate, if it is not the URL's host
+	Pinned         string // instead of CAFile: fingerprints of the hub's certificate, "sha256:...", separated by spaces
 	Credentials    string // file with a user's JWT and seed, instead of user and password
 }
 
-// Export names a stream and what it is called at the hub; an empty To is the
-// same name. It is one of users in no account: those of accounts are exported by File.
+// Export names a local stream and its target stream at the hub. An empty To means the same name.
+// The stream belongs to the global account; use File to export the streams of other accounts.
 type Export struct{ Stream, To string }
 
 // Errors of a [Leaf].
 var (
-	// ErrNotRunning says that the leaf is not ready, or has stopped.
+	// ErrNotRunning reports that the leaf is not ready yet, or has stopped.
 	ErrNotRunning = errors.New("the leaf is not running")
-	// ErrStarted says that Run was called before.
+	// ErrStarted reports that Run has already been called.
 	ErrStarted = errors.New("the leaf was started already")
-	// ErrStorage says that the store failed. Nothing was acknowledged after it;
-	// a new Leaf recovers from disk.
+	// ErrStorage reports that the store has failed. Nothing was acknowledged after the failure. A
+	// new Leaf recovers from disk.
 	ErrStorage = errors.New("storage failed")
 )
 
@@ -91,7 +91,8 @@ type Leaf struct {
 	node    *app.Node // nil unless running
 }
 
-// New checks cfg, reading the files it names. Nothing is opened or started.
+// New validates cfg and reads the files that it names. It does not open the store or start the
+// server.
 func New(cfg Config) (*Leaf, error) {
 	c := config.Default()
 	c.NoListen = true
@@ -153,10 +154,9 @@ func New(cfg Config) (*Leaf, error) {
 	return l, nil
 }
 
-// Run starts the leaf and serves until ctx ends; then it stops in order, with
-// what is queued for clients sent and a last checkpoint, and returns nil. An
-// error says why it could not start, that the store failed ([ErrStorage]), or
-// what went wrong when it stopped. It can be called once.
+// Run starts the leaf and serves until ctx ends. It then flushes queued messages to clients, writes
+// a final checkpoint and returns nil. It returns an error if the start fails, the store fails
+// ([ErrStorage]) or the shutdown fails. Run can be called only once.
 func (l *Leaf) Run(ctx context.Context) error {
 	l.mu.Lock()
 	if l.started {
@@ -191,8 +191,8 @@ func (l *Leaf) Run(ctx context.Context) error {
 	return failure
 }
 
-// Ready returns a channel that is closed when clients can connect: the store
-// has recovered. It stays open if Run fails before.
+// Ready returns a channel that is closed when the store has recovered and clients can connect. The
+// channel stays open if Run fails before that.
 func (l *Leaf) Ready() <-chan struct{} { return l.ready }
 
 func (l *Leaf) running() *app.Node {
@@ -201,8 +201,8 @@ func (l *Leaf) running() *app.Node {
 	return l.node
 }
 
-// ClientURL returns the URL for clients outside the process; empty if there is
-// no network for them, or the leaf is not running.
+// ClientURL returns the URL for clients outside the process. It is empty if the leaf does not
+// listen or is not running.
 func (l *Leaf) ClientURL() string {
 	if n := l.running(); n != nil {
 		return n.Broker.ClientURL()
@@ -210,9 +210,8 @@ func (l *Leaf) ClientURL() string {
 	return ""
 }
 
-// InProcessConn returns a connection for a client in this process, which
-// nats.InProcessServer asks for. The error is [ErrNotRunning] before
-// [Leaf.Ready] and after the leaf has stopped.
+// InProcessConn returns a connection for a client in this process. The option nats.InProcessServer
+// calls it. The error is [ErrNotRunning] before [Leaf.Ready] and after the leaf has stopped.
 func (l *Leaf) InProcessConn() (net.Conn, error) {
 	n := l.running()
 	if n == nil {

@@ -18,8 +18,7 @@ import (
 
 var _ nats.InProcessConnProvider = (*Leaf)(nil)
 
-// patience is how long tests wait for what is to happen anyway: however busy the
-// machine is, it has happened by then.
+// patience is the timeout for events that must happen. It is generous enough for a busy machine.
 const patience = time.Minute
 
 // start runs a leaf until the test ends.
@@ -79,7 +78,7 @@ func TestInMemoryWithoutNetwork(t *testing.T) {
 	if _, err := nc.Subscribe("svc", func(m *nats.Msg) { _ = m.Respond(m.Data) }); err != nil {
 		t.Fatal(err)
 	}
-	if err := nc.Flush(); err != nil { // the other client must find it there
+	if err := nc.Flush(); err != nil { // the subscription must be registered before the other client publishes
 		t.Fatal(err)
 	}
 	m, err := connect(t, l, "").Request("svc", []byte("x"), patience)
@@ -139,7 +138,7 @@ func TestKeepsWhatItAcknowledged(t *testing.T) {
 	}
 }
 
-// TestTellsThoseWhoWait has a pull request wait when the leaf stops.
+// TestTellsThoseWhoWait checks that a waiting pull request is notified when the leaf stops.
 func TestTellsThoseWhoWait(t *testing.T) {
 	l, stop := start(t, Config{StoreDir: t.TempDir()})
 	nc := connect(t, l, "", nats.NoReconnect())

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestSignalIntoContainer stops an edge in a container from outside: its number there is
-// not the one that counts here, and the pid file names another program's process.
+// TestSignalIntoContainer stops an edge in a container from outside. The edge's process ID differs
+// outside the container, where the ID in its pid file belongs to another program.
 func TestSignalIntoContainer(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {

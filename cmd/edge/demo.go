@@ -7,7 +7,7 @@ import (
 	"petiole/internal/config"
 )
 
-// demoCommand shows the product.
+// demoCommand returns `edge demo`.
 func demoCommand() *cobra.Command {
 	c := demo.Command(config.Edge, demo.Outage)
 	c.Short = "See it work: edge and hub on this machine, a hub that is killed, and nothing lost"

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// TestDemo runs the demonstration as a user does, with both programs built
-// from this source and standing side by side.
+// TestDemo runs the demonstration as a user does, with both programs built from this source into
+// one directory.
 func TestDemo(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("stops programs with signals")
@@ -27,13 +27,13 @@ func TestDemo(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	// Longer than the demonstration gives itself, and both programs to stop.
+	// The timeout covers the demonstration's own limit, plus the time for both programs to stop.
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, "edge"), "demo")
-	cmd.Dir = t.TempDir() // the program needs nothing of the source
+	cmd.Dir = t.TempDir() // the program must not need the source tree
 	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
-	// Let it stop its own programs.
+	// Send SIGTERM, so that the demo stops the programs that it started.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 50 * time.Second
 	out, err := cmd.CombinedOutput()

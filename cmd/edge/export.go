@@ -17,7 +17,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// exportCommand groups what concerns exports.
+// exportCommand returns `edge export`, the parent of the commands about exports.
 func exportCommand(f *cli.Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "export",
@@ -33,7 +33,7 @@ func hasStream(js *admin.JetStream, e *transfer.ExportStatus) bool {
 	return js != nil && slices.ContainsFunc(js.Streams, func(s admin.Stream) bool { return s.Account == e.Account && s.Name == e.Stream })
 }
 
-// exportNote says why an export does not proceed now, if it does not.
+// exportNote returns why an export is not making progress, or "-".
 func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 	switch {
 	case e.Retired && !e.Failing:
@@ -42,7 +42,7 @@ func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 		return "some subjects are not captured: stream " + strings.Join(e.Overlaps, ", ") + " has some of them and not all"
 	case e.Active && e.Advice != "":
 		return e.Advice
-	case e.Active: // what failed before does not matter any more
+	case e.Active: // earlier errors no longer matter
 		return "-"
 	case e.Failing:
 		return e.LastError
@@ -54,7 +54,8 @@ func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 	return "-"
 }
 
-// ledgerNote adds to an export's note what its LOST column does not tell: the causes, and refusals.
+// ledgerNote appends the causes of losses and the number of refused messages to an export's note.
+// The LOST column shows only the total.
 func ledgerNote(note string, l *fleet.Ledger) string {
 	parts := l.Details()
 	if note != "-" || len(parts) == 0 {

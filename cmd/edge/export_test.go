@@ -8,7 +8,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// TestExportNote: an export tells what holds it up now, not what did before.
+// TestExportNote checks that the note shows an export's current obstacle, not an earlier one.
 func TestExportNote(t *testing.T) {
 	js := &admin.JetStream{Streams: []admin.Stream{{Name: "READINGS"}}}
 	for name, c := range map[string]struct {

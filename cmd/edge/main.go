@@ -1,6 +1,5 @@
-// Command edge is Petiole's server for a place that loses power and network: a
-// NATS server with durable JetStream that sends the streams it exports to a
-// hub as soon as there is a way.
+// Command edge is Petiole's server for sites with unreliable power and network. It is a NATS server
+// with durable JetStream that sends its exported streams to a hub whenever the hub is reachable.
 package main
 
 import (

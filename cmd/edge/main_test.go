@@ -9,7 +9,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// The test binary is the program when a script runs it as edge.
+	// The test binary acts as the program when a script runs it as edge.
 	testscript.Main(m, map[string]func(){"edge": main, "petiole-edge": main})
 }
 

@@ -19,11 +19,11 @@ import (
 	"petiole/internal/app"
 )
 
-// logBuffer collects a program's log and tells when a pattern has come by.
+// logBuffer collects a program's log, and lets a test wait for a pattern in it.
 type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
-	more chan struct{} // has an element when something was added
+	more chan struct{} // signalled after each write
 }
 
 func (l *logBuffer) Write(p []byte) (int, error) {
@@ -59,11 +59,10 @@ func (l *logBuffer) await(t *testing.T, pattern string) string {
 	}
 }
 
-// patience is how long the test waits for what is to happen anyway: however busy
-// the machine is, it has happened by then.
+// patience is the timeout for events that must happen. It is generous enough for a busy machine.
 const patience = time.Minute
 
-// runs returns how long it takes to run the program for nothing.
+// runs returns how long the program takes to start and exit without doing any work.
 func runs(t *testing.T) time.Duration {
 	t.Helper()
 	self, err := os.Executable()
@@ -96,10 +95,9 @@ func startEdge(t *testing.T, store string) (*exec.Cmd, *logBuffer, string) {
 	return cmd, log, log.await(t, `edge is ready.* clients=(\S+)`)
 }
 
-// TestStorageFailure takes the disk away under a running edge: the publish is
-// not acknowledged, and the program ends within a second with the code for it, or
-// what a busy machine takes instead.
-// What had been acknowledged is there after the next start.
+// TestStorageFailure makes all writes of a running edge fail. The publish is not acknowledged, and
+// the program exits with the storage exit code within a second, plus an allowance for a busy
+// machine. The next start finds all acknowledged messages.
 func TestStorageFailure(t *testing.T) {
 	store := filepath.Join(t.TempDir(), "store")
 	cmd, log, url := startEdge(t, store)

@@ -44,8 +44,8 @@ func begin(t *testing.T, p app.Program, conf string) (n *app.Node, stop func()) 
 	return n, stop
 }
 
-// One push at the hub reaches the edge, whose users log in there without the hub, too, and
-// have to leave when the hub says so.
+// An account pushed to the hub reaches the edge. Its users can then log in at the edge even without
+// the hub, and are disconnected when the hub revokes them.
 func TestAccountsReachEdges(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys, shop := op.Account("SYS"), op.Account("SHOP")

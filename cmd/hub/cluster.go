@@ -20,12 +20,13 @@ import (
 	"petiole/storage/vfs"
 )
 
-// member is this hub's part in its cluster. It implements [app.Cluster].
+// member connects an [app.Node] to the cluster that the hub belongs to. It implements
+// [app.Cluster].
 type member struct {
 	interest *mesh.Interest
 	app      *app.Node   // nil before Open
 	node     *node.Node  // nil before Open
-	started  atomic.Bool // the listeners have addresses
+	started  atomic.Bool // set once the listeners have their addresses
 	unshare  func()      // ends shareAccounts; nil before Start
 }
 
@@ -55,7 +56,7 @@ func (m *member) Open(n *app.Node) (err error) {
 	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = vfs.OS, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
 	o.Mesh.Interest, o.Mesh.Software = m.interest, app.Version
 	o.Mesh.Find = func(account string) {
-		if nkeys.IsValidPublicAccountKey(account) { // others are in the configuration
+		if nkeys.IsValidPublicAccountKey(account) { // accounts without a public key come from the configuration
 			n.FindAccount(account)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 )
 
-// shareAccounts connects the account resolver to those of other nodes and clusters, until stop is
-// called. Call it before the node starts.
+// shareAccounts synchronizes the account resolver with the resolvers of other nodes and clusters
+// until stop is called. Call it before the node starts.
 func (m *member) shareAccounts() (stop func()) {
 	m.app.ServeAccounts(m.node.Mesh.Serve)
 	if g := m.node.Gateway; g != nil {

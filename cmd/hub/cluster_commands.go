@@ -18,10 +18,11 @@ import (
 )
 
 const (
-	// answerTimeout bounds a question to the other nodes, and changeTimeout a change of the cluster.
+	// answerTimeout limits a request to the other nodes. changeTimeout limits a change to the
+	// cluster.
 	answerTimeout = 3 * time.Second
 	changeTimeout = 30 * time.Second
-	// pollInterval is how often a command looks at the cluster's progress.
+	// pollInterval is how often a command checks the cluster's progress.
 	pollInterval = 200 * time.Millisecond
 )
 
@@ -42,7 +43,7 @@ func (m *member) Command(name string) admin.Command {
 	return nil
 }
 
-// decoding makes an admin command of a function with a typed request.
+// decoding adapts a function with a typed request to an admin command that receives JSON.
 func decoding[Request, Answer any](do func(context.Context, Request) (Answer, error)) admin.Command {
 	return func(ctx context.Context, _ string, text []byte) (any, error) {
 		var req Request
@@ -53,7 +54,7 @@ func decoding[Request, Answer any](do func(context.Context, Request) (Answer, er
 	}
 }
 
-// askCluster sends a command to the running hub, which must be a node with JetStream.
+// askCluster sends a command to the running hub, which must be a cluster node with JetStream.
 func askCluster(cmd *cobra.Command, f *cli.Flags, name string, request, answer any) error {
 	st, err := f.Ask(cmd)
 	if err != nil {
@@ -80,7 +81,7 @@ func (m *member) sync(ctx context.Context) error {
 	return explain(m.node.Cluster.Sync(ctx))
 }
 
-// explain words an error of the JetStream API for an operator.
+// explain translates a JetStream API error into a message for the operator.
 func explain(err error) error {
 	var refusal *api.Error
 	switch {
@@ -103,7 +104,7 @@ func pause(ctx context.Context) error {
 	}
 }
 
-// optionalArg stores a command's only argument.
+// optionalArg accepts zero or one argument, and stores it in to.
 func optionalArg(to *string, what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {

@@ -44,7 +44,7 @@ func TestJudgeReplicas(t *testing.T) {
 	}
 }
 
-// A busy stream is not reported as a fault, and hides none.
+// A busy stream is not reported as a fault, and does not hide the fault of another stream.
 func TestWorstVerdict(t *testing.T) {
 	for other, want := range map[verdict]string{equal: "no sign of damage", unproven: "missing or behind", different: "replicas differ"} {
 		if err := worstVerdict([]comparison{{Verdict: busy}, {Verdict: other}, {Verdict: busy}}); !strings.Contains(fmt.Sprint(err), want) {
@@ -87,7 +87,7 @@ func TestPlanRecovery(t *testing.T) {
 	}
 }
 
-// A node can stop only if the others are a current majority, and one of them leads.
+// A node can stop only if the other replicas form a current majority that includes the leader.
 func TestDrainReport(t *testing.T) {
 	r := drainReport{Node: "a"}
 	add := func(name, leader string, third admin.ReplicaState, settled bool) {

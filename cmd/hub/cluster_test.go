@@ -33,8 +33,8 @@ const clientsConfig = `listen: "127.0.0.1:-1"
 accounts { ONE { users: [ { user: one, password: p } ], jetstream: enabled }, SYS { users: [ { user: sys, password: p } ] } }
 system_account: SYS, authorization { timeout: 60 }`
 
-// startNodes starts hubs that belong to one cluster. The first founds it, and each knows the one
-// before it.
+// startNodes starts n hubs as one cluster. The first founds it, and each has a route to the
+// previous one.
 func startNodes(t *testing.T, n int) []*app.Node {
 	t.Helper()
 	var nodes []*app.Node
@@ -50,7 +50,7 @@ func startNodes(t *testing.T, n int) []*app.Node {
 	return nodes
 }
 
-// startNode starts hub number i, with more settings of its cluster.
+// startNode starts hub number i. more is added to its cluster block.
 func startNode(t *testing.T, i int, more string) *app.Node {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), fmt.Sprintf("n%d", i))
@@ -98,7 +98,8 @@ func userOf(t *testing.T, n *app.Node, user string) *nats.Conn {
 	return nc
 }
 
-// The system account hears all nodes, and their documents describe the replicas.
+// The system account receives responses from all nodes, and their monitoring documents describe the
+// replicas.
 func TestHubsOfACluster(t *testing.T) {
 	nodes := startNodes(t, 3)
 	until(t, "all nodes on the page", func() bool {
@@ -135,7 +136,8 @@ func TestHubsOfACluster(t *testing.T) {
 	}
 }
 
-// document asks for one of the system account's documents until a server's answer has the text.
+// document requests a monitoring document through the system account until a response contains
+// want.
 func document(t *testing.T, sys *nats.Conn, name, options, want string) (doc string) {
 	t.Helper()
 	err := insist(patient(t), func(ctx context.Context) error {
@@ -160,7 +162,7 @@ func patient(t *testing.T) context.Context {
 	return ctx
 }
 
-// createStream creates S at a node of a cluster.
+// createStream creates the stream S through a cluster node.
 func createStream(t *testing.T, nc *nats.Conn, replicas int) {
 	t.Helper()
 	js, err := jetstream.New(nc)
@@ -209,8 +211,8 @@ func TestReloadRoutes(t *testing.T) {
 	document(t, sys, "HEALTHZ", `{"server_name":"n1"}`, `"status":"ok"`)
 }
 
-// Certificates of nodes are renewed by replacing their files: neither a restart nor a reload is
-// needed, and what else has changed can be reloaded.
+// Replacing the files renews a node's certificate without a restart or a reload. A later reload of
+// other settings still works.
 func TestRenewNodeCertificates(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
@@ -250,8 +252,8 @@ func TestRenewNodeCertificates(t *testing.T) {
 	}
 }
 
-// An operator's accounts are known at all nodes, and so is what they import, also where none of
-// their clients has ever been.
+// All nodes resolve an operator's accounts and their imports, including nodes to which no client of
+// the account has connected.
 func TestImportAtOtherNodeOfOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys := op.Account("SYS")
@@ -291,8 +293,8 @@ func TestImportAtOtherNodeOfOperator(t *testing.T) {
 	})
 }
 
-// An operator's account is loaded when needed. A node that none of its clients has visited must
-// serve its stream when the leader hands over.
+// An operator's account is loaded on demand. A node that has had no client of the account must
+// still serve its stream when the leader hands over.
 func TestHandOverOfOperatorsStream(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys, shop := op.Account("SYS"), op.Account("SHOP", func(c *jwt.AccountClaims) {

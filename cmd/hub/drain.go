@@ -17,7 +17,7 @@ import (
 const doDrain = "drain"
 
 type drainRequest struct {
-	Node string        `json:"node"` // empty: the node that is asked
+	Node string        `json:"node"` // empty: the node that receives the request
 	Undo bool          `json:"undo"`
 	Wait time.Duration `json:"wait_ns"`
 }
@@ -25,9 +25,9 @@ type drainRequest struct {
 // drainReport names the streams that are still on a draining node.
 type drainReport struct {
 	Node   string   `json:"node"`
-	Moving []string `json:"moving"` // a replica or a leadership is on its way
+	Moving []string `json:"moving"` // a replica or the leadership is still being moved
 	Kept   []string `json:"kept"`   // no other node can take the replica
-	Needed []string `json:"needed"` // likewise, and the stream has no majority without it
+	Needed []string `json:"needed"` // no other node can take the replica, and the stream has no majority without it
 }
 
 func drainCommand(f *cli.Flags) *cobra.Command {
@@ -66,7 +66,7 @@ The exit code is 0 if the node can stop without interrupting a stream.`,
 	return c
 }
 
-// shortList lists the first few names.
+// shortList joins the first five names and counts the rest.
 func shortList(names []string) string {
 	const most = 5
 	if len(names) > most {
@@ -75,7 +75,7 @@ func shortList(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// drain marks a node, and waits until nothing more can leave it.
+// drain marks a node as draining, and waits until nothing more can be moved off it.
 func (m *member) drain(ctx context.Context, req drainRequest) (drainReport, error) {
 	r := drainReport{Node: cmp.Or(req.Node, m.app.Broker.Name())}
 	change, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -84,7 +84,7 @@ func (m *member) drain(ctx context.Context, req drainRequest) (drainReport, erro
 		return r, explain(err)
 	}
 	if n := m.node.Cluster.State().Peer(r.Node); n != nil {
-		r.Node = n.Name // it may have been named by its peer id
+		r.Node = n.Name // the request may have used the node's peer ID
 	}
 	for deadline := time.Now().Add(req.Wait); ; {
 		if r = m.leftOn(ctx, r.Node); len(r.Moving) == 0 || time.Now().After(deadline) {
@@ -108,7 +108,8 @@ func (m *member) leftOn(ctx context.Context, node string) drainReport {
 	return r
 }
 
-// add files a group that has a replica on the node. Settled groups have the members they should.
+// add sorts a group that has a replica on the node into one of the report's lists. settled means
+// that the group has no membership change pending.
 func (r *drainReport) add(g *admin.Group, settled bool) {
 	online, current, half := 0, 0, len(g.Replicas)/2
 	for _, other := range g.Replicas {
@@ -124,7 +125,7 @@ func (r *drainReport) add(g *admin.Group, settled bool) {
 		r.Needed = append(r.Needed, g.Label())
 	case !settled || current <= half:
 		r.Moving = append(r.Moving, g.Label())
-	case g.Name == "": // every node keeps the metadata, and hands it over when it stops
+	case g.Name == "": // every node keeps the meta group, and hands over its leadership when it stops
 	case g.Leader == r.Node:
 		r.Moving = append(r.Moving, g.Label())
 	default:

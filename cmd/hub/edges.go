@@ -16,16 +16,17 @@ import (
 	"petiole/internal/fleet"
 )
 
-// doEdges asks the running hub for a [fleet.Report].
+// doEdges is the admin command that returns a [fleet.Report].
 const doEdges = "edges"
 
-// redraw is how often --watch asks.
+// redraw is the refresh interval of --watch.
 const redraw = 2 * time.Second
 
-// selection are the edges that somebody wants to see.
+// selection holds the flags that filter the list of edges. The zero value selects all.
 type selection struct{ behind, offline bool }
 
-// edgesCommand shows how the edges of a running hub fare, and groups what else concerns them.
+// edgesCommand returns `hub edges`, which shows the health of all edges and is the parent of the
+// commands about single edges.
 func edgesCommand(f *cli.Flags) *cobra.Command {
 	var (
 		which         selection
@@ -67,8 +68,8 @@ is asked, as by "hub status".`,
 	return c
 }
 
-// watchLoop calls show until the user has seen enough. A hub that restarts is waited for, once it
-// has answered.
+// watchLoop calls show repeatedly until the user interrupts. Only an error of the first call ends
+// the loop, so watching survives a restart of the hub.
 func watchLoop(ctx context.Context, show func() error) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()
@@ -89,14 +90,14 @@ func watchLoop(ctx context.Context, show func() error) error {
 	}
 }
 
-// clearScreen has a terminal begin anew; in a file one table follows the other.
+// clearScreen clears the terminal. It does nothing if the output is a file or a pipe.
 func clearScreen(out io.Writer) {
 	if cli.IsTerminal(out) {
 		fmt.Fprint(out, "\x1b[H\x1b[2J\x1b[3J")
 	}
 }
 
-// of returns the edges that are wanted.
+// of returns the selected edges.
 func (s selection) of(all []fleet.Edge) []fleet.Edge {
 	if s == (selection{}) {
 		return all

@@ -67,7 +67,7 @@ store-1  in step     SALES           -                -       2/s   -      -    
 	}
 }
 
-// Thousands are printed at once.
+// A table with thousands of edges is printed quickly.
 func TestLargeTable(t *testing.T) {
 	var edges []fleet.Edge
 	for i := range 2000 {

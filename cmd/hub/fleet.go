@@ -25,11 +25,13 @@ func (e edges) Fleet() fleet.Report {
 	return r
 }
 
-// maxStrangers bounds the list of refused edges that have never linked. Anyone can fill it.
+// maxStrangers limits the list of refused edges that have never linked, because anyone who reaches
+// the hub can add to it.
 const maxStrangers = 100
 
-// addRefused adds the edges that ask to be let in and have never linked, such as a shop that joined
-// after the backup which the hub was restored from. Any stranger can be one, so none is stored.
+// addRefused adds refused edges that have never linked to the report. An example is an edge that
+// joined after the backup from which the hub was restored. Such edges are unauthenticated, so the
+// hub does not store them.
 func addRefused(r *fleet.Report, refused []fleet.Edge) {
 	listed, named := map[string]bool{}, map[string]bool{}
 	for i := range r.Edges {
@@ -38,7 +40,7 @@ func addRefused(r *fleet.Report, refused []fleet.Edge) {
 	slices.SortFunc(refused, func(a, b fleet.Edge) int { return a.Seen.Compare(b.Seen) })
 	most := len(r.Edges) + maxStrangers
 	for _, e := range refused {
-		if named[e.Name] { // it must not change the health check and the metrics of that edge
+		if named[e.Name] { // it must not affect the health check or the metrics of the known edge with this name
 			e.Name += " (refused)"
 		}
 		switch e.Stranger = true; {
@@ -66,5 +68,5 @@ func writeInvitations(out io.Writer, r *fleet.Report) {
 			fmt.Fprintf(w, "%s\tunused, ended %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.CommandName(config.Hub))
 		}
 	}
-	_ = w.Flush() // the lines before it report a broken output
+	_ = w.Flush() // earlier writes have already reported a broken output
 }

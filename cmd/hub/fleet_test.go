@@ -21,8 +21,8 @@ func TestAddRefused(t *testing.T) {
 	}
 }
 
-// Strangers fill a bounded part of the list, below a silent shop. One with wrong credentials calls
-// for no action.
+// Refused edges that have never linked take a limited part of the list, and rank below a silent
+// edge. One with wrong credentials needs no action.
 func TestStrangersAreBounded(t *testing.T) {
 	now := time.Now()
 	r := fleet.Report{Time: now, Edges: []fleet.Edge{{ID: "A", Name: "shop", Seen: now.Add(-time.Hour)}}}

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/cli"
 )
 
-// doForget has the running hub forget an edge that is away.
+// doForget is the admin command that forgets an offline edge.
 const doForget = "forget"
 
 func forgetCommand(f *cli.Flags) *cobra.Command {
@@ -26,7 +26,7 @@ sent stay. It is not shut out: if it comes back, it is listed again.`,
 	}
 }
 
-// forget has the hub forget the edges of a name that are away.
+// forget removes the offline edges with this name from the hub's list.
 func (e edges) forget(name string) error {
 	n, err := e.scope.Forget(name)
 	if err != nil {

@@ -23,39 +23,39 @@ import (
 	"petiole/sync/auth"
 )
 
-// invitation is what `hub invite` and `hub edges replace` ask of the running hub.
+// invitation is the request that `hub invite` and `hub edges replace` send to the running hub.
 type invitation struct {
 	Name           string        `json:"name"`
-	Count          int           `json:"count,omitempty"` // so many edges, whose names get numbers; 0: one, of that name
-	Names          []invite.Name `json:"names,omitempty"` // instead of Name
+	Count          int           `json:"count,omitempty"` // number of edges, named Name-1, Name-2 and so on; 0: one edge called Name
+	Names          []invite.Name `json:"names,omitempty"` // a list of names, used instead of Name
 	Replace        bool          `json:"replace,omitempty"`
-	devices.Rights               // in replacing: empty for those of the edge
+	devices.Rights               // with Replace, empty fields keep the edge's current rights
 	Valid          time.Duration `json:"valid_ns"`
-	URLs           []string      `json:"urls,omitempty"` // of the hub; empty: as it finds itself
+	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 
-	// Options of all exports.
+	// These options apply to all exports of the invitation.
 	prefix, keep, onFull string
 	origin, outbox       bool
 }
 
-// issued is the answer.
+// issued is the response to an invitation request.
 type issued struct {
 	URLs   []string `json:"urls"`
-	Guess  bool     `json:"urls_guessed"` // edges may know the hub by others
+	Guess  bool     `json:"urls_guessed"` // the URLs are the machine's own addresses, which edges may not be able to reach
 	Tokens []token  `json:"invitations"`
 }
 
-// token is one invitation that was made.
+// token describes one issued invitation.
 type token struct {
 	Name    string    `json:"name"`
 	Token   string    `json:"token"`
 	Expires time.Time `json:"expires"`
 }
 
-// maxInvited is how many edges are invited at a time.
+// maxInvited is the maximum number of edges in one request.
 const maxInvited = 10000
 
-// invite makes invitations.
+// invite issues the requested invitations.
 func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	if i.Count < 0 || i.Count > maxInvited {
 		return nil, usage("--count %d: accepted: 1 to %d", i.Count, maxInvited)
@@ -75,7 +75,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 		return nil, err
 	}
 	var nodes []string
-	if len(i.URLs) == 0 { // the edge can join while this node is down
+	if len(i.URLs) == 0 { // add the other nodes' URLs, so that the edge can join while this node is down
 		nodes = e.scope.URLs()
 		for _, u := range nodes {
 			if len(out.URLs) < 2*maxAddresses && !slices.Contains(out.URLs, u) {
@@ -98,7 +98,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	first := rand.N(max(len(nodes), 1))
 	for k, m := range made {
 		urls := out.URLs
-		if len(nodes) > 1 { // an edge links to the first URL that answers, so the nodes take turns
+		if len(nodes) > 1 { // an edge links to the first URL that answers, so rotate it to spread edges over the nodes
 			urls = beginWith(urls, nodes[(first+k)%len(nodes)])
 		}
 		t := invite.Token{URLs: urls, Pins: e.Pins(), Secret: m.Secret}
@@ -108,14 +108,14 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	return out, nil
 }
 
-// beginWith returns the URLs with first in front. Their number stays.
+// beginWith returns urls with first moved or added to the front. The length stays the same.
 func beginWith(urls []string, first string) []string {
 	others := slices.DeleteFunc(slices.Clone(urls), func(u string) bool { return u == first })
 	return append([]string{first}, others...)[:len(urls)]
 }
 
-// rights returns those of a new edge. One that was shut out comes back with what it had, unless
-// the invitation says otherwise.
+// rights returns the rights of a newly invited edge. A revoked edge gets its former rights back
+// unless the invitation specifies others.
 func (e edges) rights(i *invitation, name string) devices.Rights {
 	r := i.expandRights(name)
 	if d, err := e.invited.Device(name); err == nil && len(r.Streams)+len(r.Exports) == 0 {
@@ -129,10 +129,10 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	if err := devices.CheckName(i.Name); err != nil {
 		return nil, app.Exit(app.ExitUsage, err)
 	}
-	checked := 0 // length of the names for which the rights were looked at: others differ in digits
+	checked := 0 // length of the last name whose rights were checked; names of equal length differ only in digits
 	request := func(name string) (devices.Request, error) {
 		r := e.rights(i, name)
-		err := ctx.Err() // invitations that nobody waits for any more would only take names away
+		err := ctx.Err() // if the caller has gone, the invitations would only block their names
 		if err == nil && len(name) != checked {
 			err = e.check(name, &r)
 			checked = len(name)
@@ -143,7 +143,7 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	if i.Count > 0 {
 		first += "-1"
 	}
-	r, err := request(first) // outside the book, for it may have to look for the account
+	r, err := request(first) // called before the registry is locked, because it may have to fetch the account
 	switch {
 	case err != nil:
 		return nil, err
@@ -153,7 +153,8 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	return e.invited.Invite(r)
 }
 
-// replace invites new hardware in an edge's place, with its rights where no others are given.
+// replace invites new hardware to take an edge's place. Rights that the request does not specify
+// are inherited.
 func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	d, err := e.device(i.Name)
 	if err != nil {
@@ -175,7 +176,8 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	return []devices.Invited{made}, err
 }
 
-// expandRights returns the rights of one edge: {name} in them is its name, and {n} its number.
+// expandRights returns the rights for one edge, with {name} replaced by its name and {n} by its
+// number.
 func (i *invitation) expandRights(name string) devices.Rights {
 	put := strings.NewReplacer("{name}", name, "{n}", strings.TrimPrefix(name, i.Name+"-"))
 	r := devices.Rights{Account: i.Account}
@@ -192,7 +194,7 @@ func (i *invitation) expandRights(name string) devices.Rights {
 	return r
 }
 
-// completeRights lets an edge fill the streams that it is to export to.
+// completeRights adds the target stream of each export to the streams that the edge may write.
 func completeRights(r *devices.Rights) {
 	r.Streams = slices.Clone(r.Streams)
 	for _, x := range r.Exports {
@@ -205,9 +207,9 @@ func completeRights(r *devices.Rights) {
 	}
 }
 
-// check looks at what an edge is to get.
+// check validates the rights and exports for the named edge.
 func (e edges) check(name string, r *devices.Rights) error {
-	// What the edge will be told has to be something that it understands.
+	// The edge must be able to parse the configuration that it will receive.
 	w := invite.Welcome{Name: name, Exports: r.Exports}
 	if _, _, err := config.Joined("", w.Config(&invite.Token{URLs: []string{"quic://hub"}, Pins: []string{e.Fingerprint()}})); err != nil {
 		return usage("an edge could not do what --export says: %v", err)
@@ -233,7 +235,7 @@ func (e edges) check(name string, r *devices.Rights) error {
 	return nil
 }
 
-// device returns an edge that was invited.
+// device returns the record of an invited edge.
 func (e edges) device(name string) (devices.Device, error) {
 	d, err := e.invited.Device(name)
 	if err == nil {
@@ -247,7 +249,7 @@ func (e edges) device(name string) (devices.Device, error) {
 	return d, err
 }
 
-// revoke shuts an edge out, or ends the invitation of one that has not come yet.
+// revoke bars an edge from the hub, or withdraws its invitation if it has not joined yet.
 func (e edges) revoke(name string) error {
 	if err := e.invited.Revoke(name); errors.Is(err, devices.ErrUnknown) {
 		_, err = e.device(name)
@@ -262,7 +264,8 @@ func (e edges) revoke(name string) error {
 	return nil
 }
 
-// urls returns where edges find this node: as the user or the configuration says, or where it listens.
+// urls returns the URLs at which edges reach this node: the given ones, else the advertised ones,
+// else the listener's. guess is true if they come from the machine's network interfaces.
 func (e edges) urls(given []string) (urls []string, guess bool, err error) {
 	_, port, err := net.SplitHostPort(e.Addr().String())
 	if err != nil {
@@ -297,12 +300,12 @@ func (e edges) urls(given []string) (urls []string, guess bool, err error) {
 	return urls, true, nil
 }
 
-// maxAddresses is how many addresses of its own a hub puts into a token.
+// maxAddresses is the maximum number of interface addresses that a hub puts into a token.
 const maxAddresses = 3
 
 // ownAddresses returns addresses at which others may reach this machine, IPv4 first.
 func ownAddresses() []string {
-	all, _ := net.InterfaceAddrs() // without them there is loopback
+	all, _ := net.InterfaceAddrs() // on error, loopback is the fallback
 	var four, six []string
 	for _, a := range all {
 		n, ok := a.(*net.IPNet)
@@ -325,13 +328,13 @@ func usage(format string, args ...any) error {
 	return app.Exit(app.ExitUsage, fmt.Errorf(format, args...))
 }
 
-// Names of the commands that a hub takes over its admin socket.
+// Names of admin commands.
 const (
 	doInvite = "invite"
 	doRevoke = "revoke"
 )
 
-// decodeRequest reads the document of a command.
+// decodeRequest decodes the JSON request of an admin command.
 func decodeRequest(request []byte, to any) error {
 	if err := json.Unmarshal(request, to); err != nil {
 		return usage("the command's document: %v", err)

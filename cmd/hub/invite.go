@@ -17,7 +17,7 @@ import (
 	"petiole/internal/invite"
 )
 
-// inviteCommand has the running hub make invitations.
+// inviteCommand returns `hub invite`.
 func inviteCommand(f *cli.Flags) *cobra.Command {
 	i := &invitation{}
 	var list string
@@ -61,7 +61,7 @@ hub is and how to know it. Keep it as secret as a password until then.`,
 	return c
 }
 
-// replaceCommand invites new hardware in an edge's place.
+// replaceCommand returns `hub edges replace`.
 func replaceCommand(f *cli.Flags) *cobra.Command {
 	i := &invitation{Replace: true}
 	c := &cobra.Command{
@@ -83,7 +83,7 @@ the invitation, too.`,
 	return c
 }
 
-// revokeCommand shuts an edge out.
+// revokeCommand returns `hub edges revoke`.
 func revokeCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke NAME",
@@ -106,7 +106,7 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// flags are those of both ways to invite.
+// flags defines the flags that `hub invite` and `hub edges replace` share.
 func (i *invitation) flags(c *cobra.Command) {
 	fl := c.Flags()
 	fl.SortFlags = false
@@ -124,7 +124,7 @@ func (i *invitation) flags(c *cobra.Command) {
 	fl.Bool("json", false, "print JSON")
 }
 
-// send has the running hub invite, and prints what it answers.
+// send sends the request to the running hub and prints the issued invitations.
 func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 	if len(i.Exports) == 0 && (i.prefix != "" || i.origin) {
 		return usage("--prefix and --origin are about what is exported: name that with --export")
@@ -149,7 +149,8 @@ func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 	return got.write(cmd.OutOrStdout(), i.Count > 0 || len(i.Names) > 0)
 }
 
-// write prints a command for each edge, with its name if that is not clear.
+// write prints the join command for each edge. If named is true, it appends the edge's name as a
+// shell comment.
 func (g *issued) write(out io.Writer, named bool) error {
 	for _, t := range g.Tokens {
 		line := app.CommandName(config.Edge) + " join " + t.Token
@@ -191,7 +192,7 @@ func (e edges) Command(ctx context.Context, name string, request []byte) (any, e
 	return nil, app.UnknownCommand(name)
 }
 
-// exportFlag collects exports.
+// exportFlag collects the values of --export.
 type exportFlag []invite.Export
 
 func (x *exportFlag) String() string { return "" }
@@ -205,7 +206,7 @@ func (x *exportFlag) Set(text string) error {
 	return err
 }
 
-// days is a duration that may be given in days.
+// days is a duration flag that also accepts days, such as "7d".
 type days time.Duration
 
 func (d *days) Type() string { return "duration" }

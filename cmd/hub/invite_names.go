@@ -18,7 +18,7 @@ import (
 const (
 	// maxNamesFile bounds the file of --names, in bytes.
 	maxNamesFile = 8 << 20
-	// maxBadNames is how many bad names are reported at a time.
+	// maxBadNames is the maximum number of invalid names that one error lists.
 	maxBadNames = 20
 )
 
@@ -55,7 +55,7 @@ func (e edges) inviteListed(ctx context.Context, i *invitation) ([]devices.Invit
 	if len(i.Names) > maxInvited {
 		return nil, usage("--names: the list has %d names, and the hub invites %d at a time: split it", len(i.Names), maxInvited)
 	}
-	sample := e.rights(i, "edge") // a mistake in the flags is not the fault of a line
+	sample := e.rights(i, "edge") // check the flags first, so that their mistakes are not blamed on a line of the file
 	if len(sample.Streams) > 0 {
 		if err := e.check("edge", &sample); err != nil {
 			return nil, err

@@ -16,7 +16,8 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// Edges are leaf nodes to nats-server's tools, and to the limits of JWTs.
+// Edges appear as leaf nodes in nats-server's monitoring documents, and count as leaf nodes for the
+// limits in JWTs.
 func TestEdgesAreLeafNodes(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys := op.Account("SYS")

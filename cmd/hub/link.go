@@ -94,7 +94,7 @@ func (e edges) Close(ctx context.Context) error {
 	e.unwatch()
 	e.untune()
 	return app.CloseWithin(ctx, "link to the edges", func() error {
-		e.scope.Close() // while the edges are connected: that is how they are known again
+		e.scope.Close() // close it while the edges are still connected, so that the next start expects them back
 		defer e.invited.Close()
 		return e.Hub.Close()
 	})

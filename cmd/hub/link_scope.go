@@ -9,7 +9,7 @@ import (
 	"petiole/internal/app"
 )
 
-// openStores returns where exports and invited edges are stored.
+// openStores returns the sink for exported messages and the registry of invited edges.
 func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 	if member := clusterNode(n); member != nil {
 		return member.Edges.Sink, member.Edges.Devices, nil
@@ -21,7 +21,7 @@ func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 	return ingest.New(ingest.Options{Engine: n.Engine, Log: n.Log}), invited, nil
 }
 
-// openScope needs a hub that listens.
+// openScope returns the hub's [node.EdgeScope]. The hub must already be listening.
 func (e edges) openScope() (node.EdgeScope, error) {
 	n := e.node
 	member := clusterNode(n)

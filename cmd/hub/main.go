@@ -1,5 +1,5 @@
-// Command hub is Petiole's server in the middle: it stores what edges export
-// and serves it to NATS clients.
+// Command hub is Petiole's central server. It stores what edges export and serves it to NATS
+// clients.
 package main
 
 import (

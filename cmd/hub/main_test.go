@@ -24,8 +24,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// The test binary is the program when a script runs it as hub, and also the
-	// edge, as far as it serves, and a client of either.
+	// The test binary acts as hub, as an edge with only the join command, or as a client, depending
+	// on the name by which a script runs it.
 	testscript.Main(m, map[string]func(){
 		"hub": main,
 		"edge": func() {
@@ -115,7 +115,7 @@ func clientDo(url, verb, name string, args []string) error {
 		})
 	case "key":
 		var kv jetstream.KeyValue
-		err := insist(ctx, func(ctx context.Context) (err error) { // the bucket comes with the first edge
+		err := insist(ctx, func(ctx context.Context) (err error) { // the bucket is created when the first edge links
 			kv, err = js.KeyValue(ctx, hubedges.Bucket)
 			return err
 		})
@@ -150,7 +150,7 @@ func clientDo(url, verb, name string, args []string) error {
 	return fmt.Errorf("client: unknown verb %q", verb)
 }
 
-// insist repeats a request until it succeeds. A cluster may drop requests while it elects.
+// insist repeats a request until it succeeds. A cluster may drop requests during an election.
 func insist(ctx context.Context, request func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)

@@ -29,7 +29,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// patience is how long tests wait for what is to happen anyway.
+// patience is the timeout for events that must happen.
 const patience = time.Minute
 
 func until(t *testing.T, what string, ok func() bool) {
@@ -41,7 +41,7 @@ func until(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// pushed are the accounts that an operator has pushed to a hub.
+// pushed holds the accounts that an operator has pushed to a hub.
 type pushed struct {
 	t     *testing.T
 	trust *operator.Trust
@@ -67,7 +67,7 @@ func (p *pushed) admit(_ context.Context, l *broker.Login) (*broker.Admission, e
 	return a.Admit(l, u, time.Now())
 }
 
-// push has the account count as its JWT says; without one it is deleted.
+// push updates an account from its JWT. An empty JWT deletes the account.
 func (p *pushed) push(key, jwt string) {
 	p.t.Helper()
 	var a *operator.Account
@@ -88,7 +88,7 @@ func (p *pushed) push(key, jwt string) {
 	p.hub.Reconsider(key)
 }
 
-// startProgram runs a program with JetStream and more configuration, until the test ends.
+// startProgram runs a program with JetStream and the given extra configuration until the test ends.
 func startProgram(t *testing.T, p app.Program, text string) *app.Node {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), p.Program.String())
@@ -111,8 +111,8 @@ func startProgram(t *testing.T, p app.Program, text string) *app.Node {
 	return n
 }
 
-// The hub program lets edges in by credentials, and by logins of its own that name an account of
-// the operator.
+// The hub admits edges by user credentials, and by configured edge logins that name one of the
+// operator's accounts.
 func TestHubOfAnOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	streams := func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }
@@ -139,8 +139,9 @@ func TestHubOfAnOperator(t *testing.T) {
 	}
 }
 
-// An edge that logs in as an operator's user fills streams of the user's account. Whatever ends
-// that, the edge says why, keeps its messages, and comes back by itself.
+// An edge that logs in as an operator's user exports to streams of the user's account. Whenever the
+// login stops being valid, the edge reports why, keeps its messages, and reconnects once it is
+// valid again.
 func TestEdgeOfAnOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	claims, err := jwt.DecodeOperatorClaims(op.JWT)

@@ -17,7 +17,7 @@ type rebalanced struct {
 	Replicas int `json:"replicas"`
 	Leaders  int `json:"leaders"`
 	Edges    int `json:"edges"`
-	Uneven   int `json:"edges_uneven"` // that would have to move as well
+	Uneven   int `json:"edges_uneven"` // edges that still have to move for an even spread
 }
 
 func rebalanceCommand(f *cli.Flags) *cobra.Command {

@@ -25,11 +25,11 @@ type recoverRequest struct {
 	Force bool `json:"force"`
 }
 
-// recovery concerns one group without a majority.
+// recovery is the plan or the result for one group without a majority.
 type recovery struct {
 	Label   string `json:"label"`
-	Index   uint64 `json:"index"`             // of this node's replica
-	Problem string `json:"problem,omitempty"` // why it is not recovered here
+	Index   uint64 `json:"index"`             // last log index of this node's replica
+	Problem string `json:"problem,omitempty"` // why the group cannot be recovered on this node
 }
 
 func recoverCommand(f *cli.Flags) *cobra.Command {
@@ -82,7 +82,8 @@ func (req *recoverRequest) report(out io.Writer, list []recovery) (err error) {
 	return err
 }
 
-// recover continues the groups that have no majority, the meta group first.
+// recover restarts the groups that have no majority from this node's replicas, the meta group
+// first.
 func (m *member) recover(ctx context.Context, req recoverRequest) (list []recovery, _ error) {
 	now := m.survey(ctx)
 	if !now.Founded {
@@ -96,7 +97,7 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
 			return list, nil
 		}
-		now = m.survey(ctx) // the rest of the meta log may have changed streams
+		now = m.survey(ctx) // applying the rest of the meta log may have changed streams
 	}
 	groups, unlisted := req.of(now)
 	groups = slices.DeleteFunc(groups, func(g admin.Group) bool { return g.Name == "" || !stranded(&g) })
@@ -104,7 +105,7 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 		// A restored node may have a replica that the cluster does not list.
 		groups = []admin.Group{{Account: req.Account, Name: req.Stream}}
 	}
-	// Each recovery first waits for an election, so they run side by side.
+	// Each recovery first waits for an election, so they run concurrently.
 	streams := make([]recovery, len(groups))
 	slots := make(chan struct{}, 64)
 	var wg sync.WaitGroup
@@ -117,7 +118,8 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 	}
 	wg.Wait()
 	for i, g := range groups {
-		// A listed stream may have gone on by itself meanwhile, as one of two replicas does.
+		// A listed stream may have elected a leader in the meantime, as a stream with two replicas
+		// can.
 		leader, _ := m.node.Cluster.Leader(cmp.Or(g.Account, accounts.Global), g.Name)
 		if leader == "" || streams[i].Problem == "" || len(g.Replicas) == 0 {
 			list = append(list, streams[i])
@@ -129,7 +131,7 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 // stores reports whether this node has a copy of the stream, even if the cluster does not list it.
 func (m *member) stores(f streamFilter) bool {
 	account := cmp.Or(f.Account, accounts.Global)
-	for _, r := range m.app.Engine.AllReplicated() { // damaged ones too
+	for _, r := range m.app.Engine.AllReplicated() { // includes damaged replicas
 		if spec := r.Spec(); spec.Account == account && spec.Config.Name == f.Stream {
 			return true
 		}

@@ -46,7 +46,8 @@ machine can join again with an empty store.`,
 	return c
 }
 
-// remove reports whether the node is gone already.
+// remove removes a node from the cluster. gone is false while the node is still handing over its
+// streams.
 func (m *member) remove(ctx context.Context, node string) (gone bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()

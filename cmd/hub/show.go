@@ -80,7 +80,7 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 	}
 	text.WriteByte('\n')
 	w := tabwriter.NewWriter(text, 0, 0, 2, ' ', 0)
-	defer w.Flush() // into memory
+	defer w.Flush() // writing to memory cannot fail
 	row := func(name string, c fleet.Count) {
 		when := ""
 		if c.Msgs > 0 && !c.Last.IsZero() {
@@ -88,7 +88,7 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 		}
 		fmt.Fprintf(w, "  %s\t%s\t%s\n", name, c, when)
 	}
-	l, older := x.Counts(), x.Epoch == 0 && !x.Retired && x.Ledger == nil // such an edge reports only backlog and drops
+	l, older := x.Counts(), x.Epoch == 0 && !x.Retired && x.Ledger == nil // older edges report only their backlog and dropped messages
 	lost := l.Lost.Total()
 	lost.Unknown, l.Refused.Unknown = lost.Unknown || older, older
 	row("acknowledged", fleet.Count{Msgs: l.Acknowledged(), Unknown: lost.Unknown})

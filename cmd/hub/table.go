@@ -12,7 +12,7 @@ import (
 	"petiole/internal/fleet"
 )
 
-// writeEdges prints how the edges fare, for people.
+// writeEdges prints the table of `hub edges`.
 func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	fmt.Fprintln(out, summary(r.Edges))
 	if r.MoreStrangers > 0 {
@@ -65,13 +65,14 @@ func writeEdge(w io.Writer, now time.Time, e *fleet.Edge) {
 	}
 }
 
-// extraProblems returns what goes wrong at an edge beside what its advice tells, or went wrong last.
+// extraProblems returns the current or most recent problems of an edge that its advice does not
+// mention.
 func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
-	told := e.Advice
+	shown := e.Advice
 	for i := range e.Exports {
-		if x := &e.Exports[i]; x.Error != "" && !strings.Contains(told, strings.TrimSuffix(x.Error, ".")) {
+		if x := &e.Exports[i]; x.Error != "" && !strings.Contains(shown, strings.TrimSuffix(x.Error, ".")) {
 			list = append(list, x.Label()+": "+x.Error)
-			told += x.Error
+			shown += x.Error
 		}
 	}
 	for i := range e.Exports {
@@ -79,14 +80,14 @@ func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
 			list = append(list, e.Exports[i].Label()+": "+strings.Join(l.Details(), ", "))
 		}
 	}
-	if len(e.Errors) > 0 && e.State != fleet.InStep && !strings.Contains(told, strings.TrimSuffix(e.Errors[0].Text, ".")) {
+	if len(e.Errors) > 0 && e.State != fleet.InStep && !strings.Contains(shown, strings.TrimSuffix(e.Errors[0].Text, ".")) {
 		list = append(list, fleet.Span(now.Sub(e.Errors[0].Time))+" ago: "+e.Errors[0].Text)
 	}
 	return list
 }
 
-// exportCells tells of an export: what it is, how far behind, since when, how fast it goes, how
-// long it takes, what was lost.
+// exportCells returns the table cells of an export: name, backlog, age of the oldest waiting
+// message, rate, time to catch up and losses.
 func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
 	name := x.Label()
 	if name != x.To {
@@ -119,7 +120,7 @@ func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
 	return strings.Join([]string{name, behind, oldest, rate, left, lost}, "\t")
 }
 
-// states are what people read, in the order of a summary.
+// states maps edge states to display texts, in the order of the summary line.
 var states = []struct {
 	state fleet.State
 	text  string
@@ -145,7 +146,7 @@ func state(now time.Time, e *fleet.Edge) string {
 	return text
 }
 
-// summary says in a line how all edges fare.
+// summary returns one line that counts the edges by state.
 func summary(all []fleet.Edge) string {
 	counts := map[fleet.State]int{}
 	for i := range all {

@@ -37,7 +37,7 @@ const (
 	different verdict = "different" // replicas differ at the same log index, or one has diverged
 )
 
-// comparison is what `hub verify` reports about a stream, or without a name about the meta group.
+// comparison is what `hub verify` reports about one stream. An empty Stream means the meta group.
 type comparison struct {
 	Account  string   `json:"account,omitempty"`
 	Stream   string   `json:"stream,omitempty"`
@@ -120,7 +120,7 @@ func worstVerdict(list []comparison) (err error) {
 	return err
 }
 
-// verify compares replicas. It repeats unproven and busy comparisons until the request's time is over.
+// verify compares replicas. It repeats unproven and busy comparisons until req.Wait has passed.
 func (m *member) verify(ctx context.Context, req verifyRequest) ([]comparison, error) {
 	deadline := time.Now().Add(req.Wait)
 	settled := make(map[streamFilter]comparison)
@@ -166,7 +166,7 @@ func (m *member) compare(ctx context.Context, g *admin.Group) comparison {
 	}
 	digests, err := m.node.Cluster.Digests(ctx, account, g.Name)
 	if v, _ := judge(g, digests); v == busy && err == nil {
-		if aligned, err := m.node.Cluster.AlignedDigests(ctx, account, g.Name); err == nil { // otherwise it stays busy
+		if aligned, err := m.node.Cluster.AlignedDigests(ctx, account, g.Name); err == nil { // on error, the verdict stays busy
 			digests = aligned
 		}
 	}

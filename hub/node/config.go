@@ -75,7 +75,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) func() *tls.Config {
 	last.Store(t.Config)
 	return func() *tls.Config {
 		next, err := t.Read()
-		if err != nil { // they are being replaced, maybe
+		if err != nil { // the files may be in the middle of being replaced
 			log.Error("the certificates for nodes of the cluster were not read anew; those from before are used", "error", err)
 			return last.Load()
 		}
@@ -88,7 +88,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) func() *tls.Config {
 func LinkConfig(c *config.Config, b *broker.Server) link.HubConfig {
 	port := c.Edges.Port
 	if port < 0 {
-		port = 0 // the system chooses
+		port = 0 // the system chooses the port
 	}
 	lc := link.HubConfig{
 		Listen: net.JoinHostPort(c.Edges.Host, strconv.Itoa(port)),

@@ -17,8 +17,8 @@ import (
 	"petiole/sync/link"
 )
 
-// login returns what decides about edges with credentials: who decides about clients with
-// them, at the broker.
+// EdgeLogin returns the function that authenticates edges that present a user JWT. The broker
+// checks their credentials as it checks a client's.
 func EdgeLogin(b *broker.Server) func(context.Context, *auth.Pass) (*auth.Grant, error) {
 	return func(ctx context.Context, p *auth.Pass) (*auth.Grant, error) {
 		host, _, _ := net.SplitHostPort(p.Addr)
@@ -38,7 +38,7 @@ func EdgeLogin(b *broker.Server) func(context.Context, *auth.Pass) (*auth.Grant,
 	}
 }
 
-// watchLogins has the hub look again at the edges of an account whenever the broker does at its
+// WatchLogins makes the hub recheck an account's edges whenever the broker rechecks that account's
 // clients, until stop is called.
 func WatchLogins(b *broker.Server, hub *link.Hub) (stop func()) {
 	return b.WatchLogins(func(account string) {
@@ -49,8 +49,8 @@ func WatchLogins(b *broker.Server, hub *link.Hub) (stop func()) {
 	})
 }
 
-// refusal says to an edge why its credentials do not let it in, and keeps for the hub's log
-// what concerns nobody else.
+// refusal wraps a login error with a text that is safe to send to the edge. The details of err
+// appear only in the hub's log.
 func refusal(err error) error {
 	text := "the hub does not accept these credentials; its log says why"
 	switch {
@@ -66,11 +66,11 @@ func refusal(err error) error {
 	return fmt.Errorf("%w: %w", &frame.Error{Code: frame.CodeAuth, Text: text}, err)
 }
 
-// createSubject is followed by the name of a stream: whoever may publish there may create
-// that stream, and so may fill it over a link.
+// createSubject is the prefix of the API subject that creates a stream. A user who may create a
+// stream may also export to it.
 const createSubject = "$JS.API.STREAM.CREATE."
 
-// grant says what an edge may do that is let in as a client's user would be.
+// grant derives an edge's permissions from those of the user that it logged in as.
 func grant(adm *broker.Admission) *auth.Grant {
 	u := adm.User
 	g := &auth.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires, Payload: adm.MaxPayload}
@@ -85,8 +85,8 @@ func grant(adm *broker.Admission) *auth.Grant {
 	return g
 }
 
-// admit refuses edges whose account has no JetStream. An account that is not there is looked for
-// by find first: those of an operator come when they are needed.
+// AdmitEdge returns a check that refuses edges whose account has no JetStream. The check first
+// calls find for an unknown account, because an operator's accounts are loaded on demand.
 func AdmitEdge(e *jetstream.Engine, find func(account string)) func(*auth.Identity) error {
 	return func(id *auth.Identity) error {
 		account := cmp.Or(id.Account, accounts.Global)

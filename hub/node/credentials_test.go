@@ -9,7 +9,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// An edge fills the streams that its user may create.
+// An edge may export to the streams that its user may create.
 func TestGrant(t *testing.T) {
 	list := func(allow ...string) *broker.Permissions {
 		return &broker.Permissions{Publish: broker.SubjectPermission{Allow: allow}}
@@ -38,7 +38,8 @@ func TestGrant(t *testing.T) {
 	}
 }
 
-// An edge learns what it can do something about, and the log all.
+// The edge receives only the reasons that it can act on. The error for the hub's log keeps all
+// details.
 func TestRefusalOfCredentials(t *testing.T) {
 	for err, want := range map[error]string{
 		broker.ErrRevoked:        "has revoked these credentials",

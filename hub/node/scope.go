@@ -9,8 +9,8 @@ import (
 	"petiole/sync/link"
 )
 
-// scope answers for all edges of the hub: a single hub's own, or those of all nodes. See
-// [links.Listener] for the methods.
+// EdgeScope gives access to all edges of a hub: those of a single hub, or those of all nodes of a
+// cluster. [links.Listener] documents the methods.
 type EdgeScope interface {
 	Sync(context.Context) error
 	URLs() []string

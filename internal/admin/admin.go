@@ -1,6 +1,6 @@
-// Package admin is the local window into a running program: HTTP and JSON over
-// a unix socket in the store directory. Whoever may enter that directory may
-// ask; nothing listens on the network for it.
+// Package admin is the local interface to a running program: HTTP and JSON over a unix socket in
+// the store directory. Any user who may open the socket can use it. It is not reachable over the
+// network.
 package admin
 
 import (
@@ -31,10 +31,10 @@ import (
 // SocketName is the socket's name within the store directory.
 const SocketName = "admin.sock"
 
-// statusPath is the one document there is.
+// statusPath is the URL path of the status document.
 const statusPath = "/v1/status"
 
-// Status is what a running program tells about itself.
+// Status is a running program's description of itself.
 type Status struct {
 	Program    string        `json:"program"` // edge or hub
 	Version    string        `json:"version"`
@@ -52,34 +52,36 @@ type Status struct {
 
 	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // edge: its link to the hub; absent if none is configured
 	Edges *link.HubStatus  `json:"edges,omitempty"` // hub: the edges connected
-	// Cluster is what a hub knows of the other nodes; absent if it is alone.
+	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.
 	Replication *Replication `json:"replication,omitempty"`
 	// Gateways describes the connections to other clusters; absent if none are configured.
 	Gateways *Gateways `json:"gateways,omitempty"`
-	// Attention is what somebody has to do so that exports reach the hub, the most urgent first.
+	// Attention lists what an operator must do so that exports reach the hub, the most urgent
+	// first.
 	Attention []Attention `json:"attention,omitempty"`
 }
 
-// Attention is an edge that needs somebody: at a hub any of its own, at an edge itself.
+// Attention is an edge that needs an operator's action. A hub lists any of its edges, and an edge
+// lists itself.
 type Attention struct {
 	Edge   string `json:"edge"`
 	Advice string `json:"advice"`
 }
 
-// Refused is a reload of the configuration that failed: the program runs with
-// what it had before.
+// Refused describes a failed reload of the configuration. The program keeps its previous
+// configuration.
 type Refused struct {
 	Time    time.Time `json:"time"`
-	Reasons []string  `json:"reasons"` // each with file and line where it has one
+	Reasons []string  `json:"reasons"` // each with file and line, if known
 }
 
-// Broker summarises the clients' side.
+// Broker summarises the client connections and their traffic.
 type Broker struct {
 	Connections   int    `json:"connections"`
 	TotalConns    uint64 `json:"total_connections"`
-	Subscriptions int    `json:"subscriptions"` // of clients
+	Subscriptions int    `json:"subscriptions"` // excludes the server's internal subscriptions
 	InMsgs        uint64 `json:"in_msgs"`
 	InBytes       uint64 `json:"in_bytes"`
 	OutMsgs       uint64 `json:"out_msgs"`
@@ -90,7 +92,7 @@ type Broker struct {
 	ProtoErrors   uint64 `json:"protocol_errors"`
 }
 
-// FromBroker takes the broker's counters over.
+// FromBroker converts the broker's counters.
 func FromBroker(s broker.Stats) Broker {
 	return Broker{
 		Connections: s.Connections, TotalConns: s.TotalConns, Subscriptions: max(s.Subscriptions-s.Internal, 0),
@@ -109,22 +111,22 @@ type JetStream struct {
 	Written      Written       `json:"written"`
 	Damage       Damage        `json:"damage"`
 	Space        Space         `json:"space"`
-	// Limit is what refuses messages although the disk has room.
+	// Limit names the configured limit that causes messages to be refused although the disk has
+	// space.
 	Limit string `json:"limit,omitempty"`
 }
 
-// Space is the room on the store's file system. Sizes are in octets.
+// Space describes the free space on the store's file system. Sizes are in bytes.
 type Space struct {
 	Full    bool      `json:"full"` // messages are refused until there is room
 	Since   time.Time `json:"since,omitzero"`
 	Reason  string    `json:"reason,omitempty"`
-	Free    int64     `json:"free"`    // -1: the system does not tell
-	Ballast int64     `json:"ballast"` // a file that is given up when there is no room, apart from free
+	Free    int64     `json:"free"`    // -1: unknown
+	Ballast int64     `json:"ballast"` // size of the reserve file that is released when the disk is full; not part of Free
 }
 
-// WAL summarises the write-ahead log. Sizes are in octets. What was written
-// and synced counts from the start of the program; records a sync is how many
-// messages, acknowledgements and the like shared one.
+// WAL summarises the write-ahead log. Sizes are in bytes, and counters start at zero with the
+// program. Records divided by Syncs is the average number of records that shared a sync.
 type WAL struct {
 	Bytes    int64         `json:"bytes"`
 	Budget   int64         `json:"budget"`
@@ -133,36 +135,36 @@ type WAL struct {
 	Written  uint64        `json:"written"`
 	Syncs    uint64        `json:"syncs"`
 	LastSync time.Duration `json:"last_sync_ns"`
-	// Stalled is for how long the disk has not answered to what Waiting names.
+	// Stalled is how long the disk has been blocking the operation that Waiting names.
 	Stalled time.Duration `json:"stalled_ns,omitempty"`
 	Waiting string        `json:"stalled_op,omitempty"`
 }
 
-// Written is what the store has written in its life, in octets, whatever process
-// did; what one that was killed did last may be missing.
+// Written counts the bytes that have been written to the store since its creation, across restarts.
+// The last writes of a killed process may be missing.
 type Written struct {
 	Since    time.Time `json:"since"`
-	Messages uint64    `json:"messages"` // of messages stored in files
-	Log      uint64    `json:"log"`      // of the write-ahead log
-	Files    uint64    `json:"files"`    // of checkpoints and compactions
+	Messages uint64    `json:"messages"` // bytes of messages in file-backed streams
+	Log      uint64    `json:"log"`      // bytes written to the write-ahead log
+	Files    uint64    `json:"files"`    // bytes written by checkpoints and compactions
 	// Amplification is Log and Files divided by Messages; 0 without messages.
 	Amplification float64 `json:"write_amplification"`
 }
 
 // Damage counts what was found damaged on disk since the start.
 type Damage struct {
-	Repairs     uint64 `json:"repairs"`      // of streams' files
-	LostMsgs    uint64 `json:"lost_msgs"`    // messages lost in them: gaps now
-	Consumers   uint64 `json:"consumers"`    // created anew, since their state was lost
+	Repairs     uint64 `json:"repairs"`      // stream files that were repaired
+	LostMsgs    uint64 `json:"lost_msgs"`    // messages lost in these repairs, which leave gaps
+	Consumers   uint64 `json:"consumers"`    // consumers that were recreated because their state was lost
 	Quarantines uint64 `json:"quarantines"`  // streams that could not be repaired
-	LostRecords uint64 `json:"lost_records"` // records of the log
-	Parked      uint64 `json:"parked"`       // files and directories put aside
-	Positions   uint64 `json:"positions"`    // of exports, restored from their copies
+	LostRecords uint64 `json:"lost_records"` // log records that were lost
+	Parked      uint64 `json:"parked"`       // damaged files and directories that were moved aside
+	Positions   uint64 `json:"positions"`    // export positions that were restored from their copies
 }
 
-// Stream summarises one stream by what a power cut cannot take.
+// Stream summarises the durable state of one stream.
 type Stream struct {
-	// Account is whose the stream is; empty: of clients in no account.
+	// Account owns the stream. It is empty for the global account.
 	Account string `json:"account,omitempty"`
 
 	Name  string `json:"name"`
@@ -171,46 +173,46 @@ type Stream struct {
 	First uint64 `json:"first_seq"`
 	Last  uint64 `json:"last_seq"`
 
-	// State is "" for a stream that serves, "resting" for one whose account has no
-	// JetStream any more, otherwise "repairing", "waiting" for room to be repaired, or
-	// "quarantined", with the reason; nothing else is known of the latter three.
+	// State is "" for a stream in service, and "resting" if its account no longer has JetStream. A
+	// damaged stream is "repairing", "waiting" (for disk space to repair it) or "quarantined", and
+	// has no counts. Reason explains the state.
 	State  string `json:"state,omitempty"`
 	Reason string `json:"reason,omitempty"`
-	// LostMsgs counts sequences whose messages damage has taken.
+	// LostMsgs counts the messages that were lost to damage.
 	LostMsgs uint64 `json:"lost_msgs,omitempty"`
-	// CompactionPostponed is why its files are not made smaller yet, though
-	// they hold little for their size.
+	// CompactionPostponed is the reason why the stream's files, which are mostly unused space, have
+	// not been compacted yet.
 	CompactionPostponed string `json:"compaction_postponed,omitempty"`
 }
 
 // Label names the stream, with its account if it has one.
 func (s *Stream) Label() string { return accounts.Label(s.Account, s.Name) }
 
-// Server answers on a socket.
+// Server serves the admin socket.
 type Server struct {
 	http   *http.Server
 	path   string
-	socket fs.FileInfo // as it was made
-	opened io.Closer   // the directory, while a short name for it is in use
+	socket fs.FileInfo // identifies the socket file that this server created
+	opened io.Closer   // the directory, kept open while the socket's short name refers to it
 	done   chan struct{}
 
-	command atomic.Pointer[Command] // nil: none is done yet
+	command atomic.Pointer[Command] // nil until Handle is called
 }
 
-// Unavailable reports whether Serve's error says that there can be no socket, which the
-// program does without: the disk is full (btrfs has no room for names then), or the
-// system has no sockets of that kind, as Windows before 10.
+// Unavailable reports whether an error of Serve means that no socket can be created, in which case
+// the program runs without one. That happens on a full disk (btrfs then cannot create names), and
+// on systems without unix sockets, such as Windows before version 10.
 func Unavailable(err error) bool {
 	const noFamily = syscall.Errno(10047) // WSAEAFNOSUPPORT
 	return vfs.IsNoSpace(err) || runtime.GOOS == "windows" && errors.Is(err, noFamily)
 }
 
-// ErrTaken says that another program listens on a socket.
+// ErrTaken reports that another program is listening on the socket.
 var ErrTaken = errors.New("another program listens on it")
 
-// Serve listens on the socket at path and answers with what status returns, or
-// with its error if the program has nothing to tell yet, or any more. A socket left over by a process that was killed is replaced; one that somebody
-// listens on is not, nor is anything else.
+// Serve listens on the socket at path, and responds to status requests with the result of status.
+// An error of status, as during startup or shutdown, becomes a 503 response. Serve replaces a
+// socket that a killed process left behind, but not a socket in use or any other file.
 func Serve(path string, status func() (Status, error), log *slog.Logger) (*Server, error) {
 	name, dir, err := shortName(path)
 	if err != nil {
@@ -226,7 +228,7 @@ func Serve(path string, status func() (Status, error), log *slog.Logger) (*Serve
 		dir.Close()
 		return nil, fmt.Errorf("admin socket %s: %w", path, err)
 	}
-	// Removed by path in Close: the short name may be gone by then.
+	// Close removes the socket by its full path, because the short name may be invalid by then.
 	ln.(*net.UnixListener).SetUnlinkOnClose(false)
 	if err := os.Chmod(path, 0o600); err != nil && runtime.GOOS != "windows" {
 		ln.Close()
@@ -265,8 +267,8 @@ func Serve(path string, status func() (Status, error), log *slog.Logger) (*Serve
 	return s, nil
 }
 
-// removeLeftover removes the socket at path, if nobody listens on it. name is a
-// short name for path.
+// removeLeftover removes the socket at path if no process listens on it. name is the short name of
+// path.
 func removeLeftover(path, name string) error {
 	fi, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -275,7 +277,7 @@ func removeLeftover(path, name string) error {
 	if err != nil {
 		return fmt.Errorf("admin socket: %w", err)
 	}
-	// Windows does not call its sockets so.
+	// Windows reports its sockets as irregular files.
 	if fi.Mode()&(fs.ModeSocket|fs.ModeIrregular) == 0 {
 		return fmt.Errorf("admin socket %s: there is something else of that name: move it away, or name another with --socket", path)
 	}
@@ -294,17 +296,17 @@ func (s *Server) Close() error {
 	err := s.http.Close()
 	<-s.done
 	s.opened.Close()
-	// Cleaners may have removed it, and the next process have made its own.
+	// A cleanup job may have removed the socket, and another process may have created its own.
 	if now, gone := os.Lstat(s.path); gone == nil && os.SameFile(now, s.socket) {
 		err = errors.Join(err, os.Remove(s.path))
 	}
 	return err
 }
 
-// ErrNotRunning says that no program answers on a socket.
+// ErrNotRunning reports that no program is listening on the socket.
 var ErrNotRunning = errors.New("no running program answers")
 
-// ErrBusy says that a program starts or stops, and cannot be asked.
+// ErrBusy reports that the program is starting or stopping, and cannot handle requests.
 var ErrBusy = errors.New("no answer for the moment")
 
 // Ask returns the status of the program whose socket is at path, or an error
@@ -320,7 +322,7 @@ func Ask(ctx context.Context, path string) (Status, error) {
 	return st, err
 }
 
-// call sends a request to the program whose socket is at path, and has read look at the answer.
+// call sends a request to the program whose socket is at path, and passes the response to read.
 func call(ctx context.Context, path, method, url string, body io.Reader, read func(*http.Response) error) error {
 	name, dir, err := shortName(path)
 	if err != nil {
@@ -344,7 +346,7 @@ func call(ctx context.Context, path, method, url string, body io.Reader, read fu
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusServiceUnavailable {
-		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // as much of it as there is
+		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a partial text is good enough
 		return fmt.Errorf("%w: %s", ErrBusy, strings.TrimSpace(string(why)))
 	}
 	var refusal *CommandError
@@ -356,11 +358,11 @@ func call(ctx context.Context, path, method, url string, body io.Reader, read fu
 	return nil
 }
 
-// maxSocketName is what fits into a socket address on every system.
+// maxSocketName is the longest path that fits into a socket address on every system.
 const maxSocketName = 100
 
-// shortName returns a name for the socket at path that fits into a socket
-// address, and what has to stay open while the name is in use.
+// shortName returns a name for the socket at path that fits into a socket address. The name is
+// valid until the returned Closer is closed.
 func shortName(path string) (string, io.Closer, error) {
 	if len(path) <= maxSocketName || runtime.GOOS != "linux" {
 		return path, io.NopCloser(nil), nil

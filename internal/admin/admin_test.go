@@ -29,7 +29,7 @@ func TestAsk(t *testing.T) {
 			if _, err := Ask(t.Context(), path); !errors.Is(err, ErrNotRunning) {
 				t.Fatalf("nothing listens, got %v", err)
 			}
-			// A socket that a killed process left behind is no obstacle.
+			// Serve replaces a socket that a killed process left behind.
 			leaveSocket(t, path)
 			want := Status{
 				Program: "edge", PID: 7, Ready: time.Millisecond,
@@ -63,7 +63,7 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// leaveSocket leaves a socket behind that nobody listens on.
+// leaveSocket creates a socket file without a listener.
 func leaveSocket(t *testing.T, path string) {
 	name, dir, err := shortName(path)
 	if err != nil {
@@ -80,7 +80,7 @@ func leaveSocket(t *testing.T, path string) {
 	}
 }
 
-// What is in the socket's place and is not left over stays.
+// Serve does not replace a file or a live socket at its path.
 func TestServeReplacesNothingElse(t *testing.T) {
 	dir := t.TempDir()
 	serve := func(path string) (*Server, error) {
@@ -112,8 +112,8 @@ func TestServeReplacesNothingElse(t *testing.T) {
 	}
 }
 
-// A program that cannot be asked says why; one whose socket was replaced leaves
-// the new one alone.
+// A busy program responds with the reason. Close does not remove a socket that another process has
+// put in place.
 func TestBusyAndReplaced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "socket")
 	s, err := Serve(path, func() (Status, error) { return Status{}, errors.New("edge has been starting for 7s") }, slog.New(slog.DiscardHandler))

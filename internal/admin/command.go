@@ -12,20 +12,20 @@ import (
 	"time"
 )
 
-// Commands are what a running program does for whoever may open its socket. They are sent as
-// POST, with a document that depends on the command, as its answer does.
+// Commands make a running program do something. Any user who may open the socket can send them, as
+// POST requests. The JSON of request and response depends on the command.
 
-// commandPath is followed by the name of a command.
+// commandPath is the URL prefix of commands. The command's name follows it.
 const commandPath = "/v1/command/"
 
-// maxCommand bounds the documents of commands, in octets.
+// maxCommand is the maximum size of a command's request, in bytes.
 const maxCommand = 16 << 20
 
-// Command does what a command asks for. Its answer becomes JSON. A [*CommandError] tells the exit
-// code with which whoever asked ends.
+// Command runs the named command. Its answer is encoded as JSON. A [*CommandError] sets the exit
+// code of the calling program.
 type Command func(ctx context.Context, name string, request []byte) (answer any, err error)
 
-// CommandError is why a command was not done.
+// CommandError reports why a command failed.
 type CommandError struct {
 	Text string `json:"error"`
 	Exit int    `json:"exit_code"`
@@ -33,7 +33,7 @@ type CommandError struct {
 
 func (r *CommandError) Error() string { return r.Text }
 
-// Handle has the server do commands.
+// Handle sets the function that runs commands.
 func (s *Server) Handle(fn Command) { s.command.Store(&fn) }
 
 func (s *Server) serveCommand(log *slog.Logger) http.HandlerFunc {
@@ -48,7 +48,7 @@ func (s *Server) serveCommand(log *slog.Logger) http.HandlerFunc {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		// Some commands read whole streams. They end when the caller hangs up.
+		// No deadline: some commands read whole streams. They end when the caller disconnects.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 		answer, err := (*fn)(r.Context(), r.PathValue("name"), request)
 		if errors.Is(err, ErrBusy) {
@@ -68,8 +68,9 @@ func (s *Server) serveCommand(log *slog.Logger) http.HandlerFunc {
 	}
 }
 
-// Do has the program whose socket is at path do a command, and stores its answer in answer. The
-// error is a [*CommandError] if the program refuses, or wraps [ErrNotRunning] or [ErrBusy].
+// Do sends a command to the program whose socket is at path, and decodes the response into answer.
+// The error is a [*CommandError] if the command failed. It wraps [ErrNotRunning] or [ErrBusy] if
+// the program could not take the command.
 func Do(ctx context.Context, path, name string, request, answer any) error {
 	b, err := json.Marshal(request)
 	if err != nil {

@@ -4,13 +4,13 @@ import "time"
 
 // Gateways describes a node's connections to other clusters.
 type Gateways struct {
-	Name     string        `json:"name"` // of this cluster
+	Name     string        `json:"name"` // name of this node's cluster
 	Addr     string        `json:"addr"`
-	Outbound []GatewayConn `json:"outbound"` // dialled by this node, by cluster
+	Outbound []GatewayConn `json:"outbound"` // connections that this node opened, sorted by cluster
 	Inbound  []GatewayConn `json:"inbound"`
 	// Missing lists the known clusters without an outbound connection.
 	Missing []MissingGateway `json:"missing,omitempty"`
-	// Troubles lists what else is wrong, such as a stream that two clusters have.
+	// Troubles lists other problems, such as a stream name that exists in two clusters.
 	Troubles []Trouble `json:"troubles,omitempty"`
 }
 

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// Process returns the id of the process that listens on the socket at path, as
-// this process knows it: in a container it has another one.
+// Process returns the ID of the process that listens on the socket at path, as seen from the
+// caller's PID namespace. Inside a container, that process sees a different ID.
 func Process(ctx context.Context, path string) (int, error) {
 	name, dir, err := shortName(path)
 	if err != nil {

@@ -29,8 +29,7 @@ func TestListensForProcess(t *testing.T) {
 	_, _ = os.Stdin.Read(make([]byte, 1)) // until the other test ends
 }
 
-// TestProcessInContainer looks from outside at a process that has a process
-// namespace of its own, where it is number 1.
+// TestProcessInContainer asks for the ID of a process that is number 1 in its own PID namespace.
 func TestProcessInContainer(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestListensForProcess$")

@@ -13,13 +13,13 @@ type Replication struct {
 	Founded bool `json:"founded"`
 	// Protocol is the version of the cluster protocol in force.
 	Protocol int      `json:"protocol"`
-	Members  []Member `json:"members"` // by name, this node included
+	Members  []Member `json:"members"` // sorted by name; includes this node
 	// Meta is the group that replicates the list of nodes and streams.
 	Meta    Group   `json:"meta"`
-	Streams []Group `json:"streams"` // by account and name; unreplicated ones too
+	Streams []Group `json:"streams"` // sorted by account and name; includes unreplicated streams
 	// Log is this node's log, which all its replicas share.
 	Log ReplicaLog `json:"log"`
-	// Troubles lists what is wrong, the severe first.
+	// Troubles lists the problems, severe ones first.
 	Troubles []Trouble `json:"troubles,omitempty"`
 }
 
@@ -33,11 +33,11 @@ type ReplicaLog struct {
 type Member struct {
 	Name     string   `json:"name"`
 	Online   bool     `json:"online"`
-	Protocol int      `json:"protocol"` // the highest version that it knows
+	Protocol int      `json:"protocol"` // the highest version that the node supports
 	Draining bool     `json:"draining,omitempty"`
 	Tags     []string `json:"tags,omitempty"`
-	Replicas int      `json:"replicas"` // streams that it stores
-	Leads    int      `json:"leads"`    // streams that it leads
+	Replicas int      `json:"replicas"` // number of streams that the node stores
+	Leads    int      `json:"leads"`    // number of streams that the node leads
 }
 
 // Group describes the replicas of a stream, or of the cluster's metadata.
@@ -49,7 +49,7 @@ type Group struct {
 	Commit   uint64    `json:"commit,omitempty"` // the last committed log index
 	Wanted   int       `json:"wanted"`           // the configured number of replicas
 	Voters   int       `json:"voters,omitempty"` // includes replaced replicas that still count; 0 if unknown
-	Replicas []Replica `json:"replicas"`         // by node, the leader included
+	Replicas []Replica `json:"replicas"`         // sorted by node; includes the leader
 }
 
 // Label names the stream, with its account if it has one.
@@ -70,7 +70,7 @@ func (g *Group) Current() (n int) {
 	return n
 }
 
-// HasQuorum reports whether a majority of the voters is known to be sound.
+// HasQuorum reports whether a majority of the voters is known to be connected and undamaged.
 func (g *Group) HasQuorum() bool {
 	sound := 0
 	for _, r := range g.Replicas {
@@ -91,7 +91,7 @@ type Replica struct {
 	// LastTerm is the term of the entry at Index. It is given only without a leader, and 0 if unknown.
 	LastTerm uint64        `json:"last_term,omitempty"`
 	Lag      uint64        `json:"lag"`                 // committed entries that it lacks
-	Active   time.Duration `json:"active_ns,omitempty"` // since the leader heard from it
+	Active   time.Duration `json:"active_ns,omitempty"` // time since the leader last heard from it
 }
 
 // Compare ranks two replicas as an election does: by the term of the last entry, then by its index.
@@ -125,7 +125,7 @@ const (
 	ReplicaUnknown  ReplicaState = "unknown" // neither its node nor its leader has answered
 )
 
-// Trouble is something that is wrong with a running program.
+// Trouble is a problem of a running program.
 type Trouble struct {
 	Severe bool   `json:"severe"` // messages are refused, or not served
 	Text   string `json:"text"`   // cause and remedy

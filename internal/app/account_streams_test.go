@@ -52,7 +52,7 @@ func TestStreamsOutliveAccountExpiry(t *testing.T) {
 	_, err = js.Publish("S", nil)
 	check(err)
 
-	// The server refuses a JWT that expires on its way.
+	// Retry with a longer lifetime if the JWT expires before the server has accepted it.
 	for life := int64(1); !expireAt(time.Now().Unix() + life); life++ {
 		if life == 10 {
 			t.Fatal("the server refuses an account that will expire")

@@ -15,8 +15,8 @@ import (
 	"petiole/internal/config"
 )
 
-// What streams hold stays where it is when accounts come and go, over restarts too, and the
-// status names those whose account has gone.
+// Streams keep their messages when accounts are added or removed, across restarts too. The status
+// marks the streams whose account is gone.
 func TestStreamsStayWithTheirAccounts(t *testing.T) {
 	dir := t.TempDir()
 	without := "listen: \"127.0.0.1:-1\"\njetstream { store_dir: \"" + filepath.Join(dir, "store") + "\" }\n" +
@@ -42,7 +42,7 @@ func TestStreamsStayWithTheirAccounts(t *testing.T) {
 		}
 		return n
 	}
-	// publish stores a message of the user, whose stream has as many then.
+	// publish stores a message as the user, and expects it to get sequence want.
 	publish := func(n *Node, user string, want uint64) {
 		t.Helper()
 		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(time.Minute))
@@ -74,7 +74,7 @@ func TestStreamsStayWithTheirAccounts(t *testing.T) {
 	n := start(without)
 	publish(n, "till", 1)
 	for _, step := range []func(){
-		func() {}, // restart with an account that there was not
+		func() {}, // restart with a new account
 		func() { publish(n, "plc", 1); rests(n, false) },
 		func() {
 			if _, err := n.Reload(load(without)); err != nil {

@@ -16,7 +16,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Accounts of the file are apart, share what it says, and change with a reload.
+// Configured accounts are isolated, share only what they export and import, and change with a
+// reload.
 func TestAccountsOfTheFile(t *testing.T) {
 	before := `
 listen: "127.0.0.1:-1"
@@ -86,8 +87,8 @@ accounts {
 	}
 }
 
-// An account that comes back with a reload has its streams from the first moment on: what
-// its clients publish then is stored, though they do not wait for an answer.
+// An account that a reload brings back has its streams immediately. Messages that its clients
+// publish right after logging in are stored, even without a reply subject.
 func TestAccountComesBack(t *testing.T) {
 	const global = "authorization { users: [ { user: g, password: p } ] }\n"
 	rest := "listen: \"127.0.0.1:-1\"\njetstream { store_dir: \"" + t.TempDir() + "\" }\n" + global
@@ -144,7 +145,8 @@ func TestAccountComesBack(t *testing.T) {
 	}
 }
 
-// publishAtOnce logs in and publishes to s in one breath. It reports whether it may.
+// publishAtOnce sends CONNECT and a publish to s in one write. It reports whether the login was
+// accepted.
 func publishAtOnce(addr string) bool {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -162,8 +164,8 @@ func publishAtOnce(addr string) bool {
 	return false
 }
 
-// A board without a clock starts in 1970, and is told the time later: it has been up for
-// as long as it has, not since then.
+// A board without a real-time clock boots in 1970 and gets the correct time later. The status must
+// show the real uptime, not the time since 1970.
 func TestStatusAfterAStartIn1970(t *testing.T) {
 	n, _, _ := startNode(t, `listen: "127.0.0.1:-1"`)
 	n.start = in1970(n.start)
@@ -175,8 +177,8 @@ func TestStatusAfterAStartIn1970(t *testing.T) {
 	}
 }
 
-// Beside a lone system account, clients without a login use the global one. A reload that adds
-// `authorization` ends that.
+// If the system account is the only account, clients without a login join the global account. A
+// reload that adds `authorization` ends that.
 func TestGuestsBesideTheSystemAccount(t *testing.T) {
 	file := `
 listen: "127.0.0.1:-1"
@@ -213,8 +215,8 @@ accounts { $SYS { users: [ { user: admin, password: p } ] } }
 	}
 }
 
-// Guests have no name that a login could claim or collide with. INFO still asks for a login, as that
-// of nats-server does: some clients send their credentials only then.
+// Guests have no user name that a login could use or collide with. INFO still requires
+// authentication, as nats-server's does, because some clients send credentials only then.
 func TestGuestsLeaveLoginsAlone(t *testing.T) {
 	connect := func(t *testing.T, listed string, opts ...nats.Option) (*nats.Conn, error) {
 		n, _, _ := startNode(t, `listen: "127.0.0.1:-1", accounts { $SYS { users: [ { `+listed+` } ] } }`)
@@ -241,9 +243,9 @@ func TestGuestsLeaveLoginsAlone(t *testing.T) {
 	})
 }
 
-// in1970 returns t as a process has it that read the time while the clock stood in 1970:
-// with the same monotonic reading. In that form a time has a bit that says so, 33 bits of
-// seconds since 1885, and 30 bits of nanoseconds.
+// in1970 returns t with its wall clock set to 1970 and its monotonic reading unchanged. In a
+// time.Time with a monotonic reading, the first word holds a flag bit, 33 bits of seconds since
+// 1885 and 30 bits of nanoseconds.
 func in1970(t time.Time) time.Time {
 	seconds := time.Date(1970, 1, 2, 0, 0, 0, 0, time.UTC).Sub(time.Date(1885, 1, 1, 0, 0, 0, 0, time.UTC)) / time.Second
 	wall := (*uint64)(unsafe.Pointer(&t))

@@ -48,7 +48,7 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// TestManualListsExitCodes holds the table in docs/operating.md against the codes.
+// TestManualListsExitCodes compares the table in docs/operating.md with the exit codes.
 func TestManualListsExitCodes(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "operating.md"))
 	if err != nil {
@@ -109,8 +109,8 @@ func TestBrokerOptions(t *testing.T) {
 func TestLogger(t *testing.T) {
 	for name, tt := range map[string]struct {
 		c    config.Logging
-		want string // contained
-		not  string // not contained; nothing if empty
+		want string // text that the log must contain
+		not  string // text that the log must not contain, unless empty
 	}{
 		"text":             {config.Logging{Format: "text", Time: true}, "level=INFO msg=info a=1", "debug"},
 		"text, no time":    {config.Logging{Format: "text"}, "level=INFO", "time=2"},

@@ -8,7 +8,8 @@ import (
 	"petiole/internal/config"
 )
 
-// admit returns who decides about logins instead of the configured users; nil: nobody.
+// admit returns the function that authenticates clients in operator mode or by auth callout. It
+// returns nil if the broker should use the configured users.
 func (n *Node) admit(c *config.Config) func(context.Context, *broker.Login) (*broker.Admission, error) {
 	if n.operator != nil {
 		return n.operator.Admit

@@ -24,7 +24,7 @@ import (
 // These tests run on a fake clock, and so without sockets. They avoid nats.go, which pools
 // timers across synctest bubbles.
 
-// localRequest is the part of a request that a doorman without encryption uses.
+// localRequest implements the part of a request that an authService without encryption uses.
 type localRequest struct {
 	micro.Request
 	account *broker.Account
@@ -39,7 +39,7 @@ func (r localRequest) Respond(data []byte, _ ...micro.RespondOpt) error {
 	return nil
 }
 
-// startInProcess starts a node without a listener, with d as its service.
+// startInProcess starts a node without a listener, with d as its auth callout service.
 func (d *authService) startInProcess(conf string) (*Node, *lockedBuffer) {
 	t := d.t
 	t.Helper()
@@ -71,8 +71,8 @@ func (d *authService) startInProcess(conf string) (*Node, *lockedBuffer) {
 	return n, log
 }
 
-// loginInProcess sends CONNECT and PING. expect checks the server's next line, and its time
-// since the login.
+// loginInProcess sends CONNECT and PING. expect checks the server's next line, and how long after
+// the login it arrives.
 func loginInProcess(t *testing.T, n *Node, user string) (expect func(line string, after time.Duration)) {
 	t.Helper()
 	conn, err := n.Broker.InProcessConn()
@@ -93,8 +93,8 @@ func loginInProcess(t *testing.T, n *Node, user string) (expect func(line string
 	}
 }
 
-// A service that is silent about one client delays no other. A late answer is ignored, and so
-// is a second one.
+// A service that does not answer for one client does not delay other clients. Late and duplicate
+// responses are ignored.
 func TestCalloutSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newAuthService(t)

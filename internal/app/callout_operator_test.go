@@ -16,8 +16,8 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// An account of an operator leaves it to a service who its clients are, which may place them
-// into others.
+// An operator's account can delegate authentication to a callout service, which may place clients
+// in other accounts.
 func TestCalloutOfOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys, app, closed := op.Account("SYS"), op.Account("APP"), op.Account("CLOSED")
@@ -77,7 +77,7 @@ func TestCalloutOfOperator(t *testing.T) {
 		nc.Close()
 	}
 
-	// Who can not prove to be the user of its JWT does not come to the service.
+	// A client that cannot prove that it owns its JWT is refused before the service is called.
 	asked := d.asked.Load()
 	thief := auth.User("al")
 	proof := nats.UserJWT(func() (string, error) { return thief.JWT, nil }, sentinel.Pair.Sign)
@@ -85,7 +85,7 @@ func TestCalloutOfOperator(t *testing.T) {
 		t.Errorf("with the key of somebody else: %v", err)
 	}
 
-	// A push of the account changes what its users may do, and asks nobody.
+	// Pushing the account changes its users' permissions without calling the service again.
 	errs := make(chan error, 1000)
 	nc, err := come("APP.al", sentinel, nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { errs <- err }))
 	if err != nil {

@@ -16,20 +16,20 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// authService is an authorization service. It lets a client into the account that its user name
-// begins with, as in "APP.al".
+// authService is an auth callout service. It admits a client to the account named by the prefix of
+// its user name, as in "APP.al".
 type authService struct {
 	t      *testing.T
-	key    nkeys.KeyPair // that signs
+	key    nkeys.KeyPair // signs the responses
 	issuer string
 	box    nkeys.KeyPair // nil: nothing is encrypted
 	asked  atomic.Int64
-	// signers sign users of an operator's accounts, by the name that begins that of the client;
-	// nil: there is no operator.
+	// signers holds the keys that sign users in operator mode, by user name prefix. It is nil
+	// without an operator.
 	signers map[string]nkeys.KeyPair
-	// decide changes the user, or says why not; nil: it does neither.
+	// decide may modify the user's claims, or return a reason to refuse the login. It may be nil.
 	decide func(said *jwt.AuthorizationRequestClaims, user *jwt.UserClaims) (no string)
-	// answer sends the answer; nil: once and at once.
+	// answer sends the response. If it is nil, the response is sent once, immediately.
 	answer func(r micro.Request, said *jwt.AuthorizationRequestClaims, text []byte)
 }
 
@@ -46,7 +46,7 @@ func newAuthService(t *testing.T) *authService {
 	return &authService{t: t, key: key, issuer: issuer}
 }
 
-// serve begins to answer at the server.
+// serve connects the service to the node and starts handling requests.
 func (d *authService) serve(n *Node, opts ...nats.Option) *nats.Conn {
 	d.t.Helper()
 	nc, err := nats.Connect(n.Broker.ClientURL(), append([]nats.Option{nats.UserInfo("doorman", "p"), nats.Timeout(patience)}, opts...)...)
@@ -118,8 +118,8 @@ func (d *authService) handle(r micro.Request) {
 	_ = r.Respond(out)
 }
 
-// conf is a configuration that leaves clients to the service. Its timeout is so long that
-// whoever waits for it fails the test.
+// conf returns a configuration that delegates logins to the service. Its timeout is so long that a
+// test that waits for it fails.
 func (d *authService) conf(rest string) string {
 	return `
 listen: "127.0.0.1:-1"
@@ -190,7 +190,7 @@ func TestCallout(t *testing.T) {
 		t.Error(err)
 	}
 
-	// Without permissions of its own a user has those of the account.
+	// A user without permissions gets the account's default permissions.
 	plain, err := login(n, "APP.plain", nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { denied <- err }))
 	if err != nil {
 		t.Fatal(err)
@@ -201,7 +201,7 @@ func TestCallout(t *testing.T) {
 		t.Error(err)
 	}
 
-	// An account that is full.
+	// The account has reached its connection limit.
 	first, err := login(n, "BIG.1")
 	if err != nil {
 		t.Fatal(err)
@@ -211,13 +211,13 @@ func TestCallout(t *testing.T) {
 	}
 	first.Close()
 
-	// Configured users of other accounts are left to the service, too.
+	// The service also decides about the configured users of other accounts.
 	if _, err := login(n, "al"); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("a configured user, with the wrong account: %v", err)
 	}
 }
 
-// Nobody but the service hears what others log in with, or asks it.
+// Only the service receives the clients' credentials, and no client can send it a request.
 func TestCalloutIsPrivate(t *testing.T) {
 	d := newAuthService(t)
 	n, _, _ := startNode(t, d.conf(""))
@@ -279,7 +279,8 @@ func TestStreamsGetNoCallouts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The stream acknowledges nothing, so the test waits for a message of the server to be stored.
+	// The stream sends no acknowledgements, so the test waits until a message from the server has
+	// been stored.
 	if _, err := js.AddStream(&nats.StreamConfig{Name: "S", Subjects: []string{"$SYS.REQ.*.AUTH"}, NoAck: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -299,7 +300,8 @@ func TestStreamsGetNoCallouts(t *testing.T) {
 	}
 }
 
-// What matches the subject of authorization requests without getting them is no service.
+// A subscriber that matches the callout subject but may not receive its requests does not count as
+// a service.
 func TestCalloutWithoutService(t *testing.T) {
 	d := newAuthService(t)
 	conf := strings.Replace(d.conf(""), "AUTH {", "AUTH { jetstream: enabled,", 1)
@@ -327,7 +329,7 @@ func TestCalloutWithoutService(t *testing.T) {
 	}
 }
 
-// next receives, but not for ever.
+// next receives a value from the channel, and fails the test after a timeout.
 func next[T any](t *testing.T, from <-chan T) (v T) {
 	t.Helper()
 	select {
@@ -366,7 +368,7 @@ func TestCalloutEncrypted(t *testing.T) {
 	nc.Close()
 }
 
-// A user with permissions of 1 MB is let in.
+// A user with 1 MB of permissions is admitted.
 func TestCalloutSize(t *testing.T) {
 	d := newAuthService(t)
 	d.decide = func(said *jwt.AuthorizationRequestClaims, user *jwt.UserClaims) string {
@@ -392,7 +394,7 @@ func TestCalloutSize(t *testing.T) {
 	}
 }
 
-// A reload asks about those only whom what has been said does not cover.
+// A reload calls the service again only for clients whose earlier authorization no longer applies.
 func TestCalloutReload(t *testing.T) {
 	d, other := newAuthService(t), newAuthService(t)
 	n, load, _ := startNode(t, d.conf(""))
@@ -422,7 +424,7 @@ func TestCalloutReload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Neither the service's key for encryption, nor other users matter to who is there.
+	// Changing the service's encryption key or other users does not affect connected clients.
 	reload(d.conf(", allowed_accounts: [ APP ], xkey: " + public))
 	reload(strings.Replace(d.conf(""), `publish: "a.>"`, `publish: "c.>"`, 1))
 	eventually(t, "the account's new permissions", func() bool {
@@ -435,7 +437,7 @@ func TestCalloutReload(t *testing.T) {
 	if n := d.asked.Load(); n != asked {
 		t.Errorf("asked %d times more", n-asked)
 	}
-	// Another issuer: the first one's word counts for nothing.
+	// With a new issuer, the authorizations of the old one are no longer valid.
 	first.Close()
 	eventually(t, "the service to be gone", func() bool { return len(n.Broker.Conns()) == 1 })
 	reload(other.conf(""))

@@ -13,41 +13,43 @@ import (
 	"petiole/internal/storagetool"
 )
 
-// Cluster is a program's part in a cluster. A node calls Prepare, Open and Start in this order.
-// Errors have exit codes.
+// Cluster is the interface through which a [Node] takes part in a cluster. The node calls Prepare,
+// Open and Start in this order. Returned errors carry exit codes.
 type Cluster interface {
 	// Prepare adds the options that the broker needs.
 	Prepare(*broker.Options)
-	// Open recovers the replicas and takes over the JetStream API. No client can connect before,
-	// so none creates a stream that the cluster does not know.
+	// Open recovers the replicas and takes over the JetStream API. It runs before clients can
+	// connect, so no client can create a stream that the cluster does not know.
 	Open(*Node) error
-	// Start connects to the other nodes. The broker listens by then.
+	// Start connects to the other nodes. The broker is already listening.
 	Start() error
 	// Reload applies the settings that may change at run time.
 	Reload(*config.Config)
-	// Leave hands all leaderships over, and tells the others to send no clients here.
+	// Leave hands over all leaderships, and tells the other nodes to stop advertising this one to
+	// clients.
 	Leave(context.Context) error
 	// Close ends the connections and closes the replicas' log.
 	Close() error
 
 	monitor.Cluster
-	// Replication asks the other nodes about their replicas, until ctx ends. It returns nil if
-	// the node knows no streams of a cluster.
+	// Replication queries the other nodes about their replicas until ctx ends. It returns nil if
+	// the node has no JetStream.
 	Replication(context.Context) *admin.Replication
-	// Peers describes the other nodes as they last described themselves. It does not wait.
+	// Peers returns the last description that each other node sent. It does not block.
 	Peers() []fleet.Node
 	// Command returns the admin command of that name, or nil.
 	Command(name string) admin.Command
 }
 
 const (
-	// handOverTimeout bounds the wait for new leaders. After it the others elect, as after a crash.
+	// handOverTimeout limits the wait for new leaders. After it, the other nodes hold elections as
+	// they do after a crash.
 	handOverTimeout = 5 * time.Second
 	// surveyTimeout is how long a status waits for other nodes.
 	surveyTimeout = 2 * time.Second
 )
 
-// Cluster returns the program's part in a cluster, or nil if it is alone.
+// Cluster returns the node's cluster, or nil for a single server.
 func (n *Node) Cluster() Cluster { return n.cluster }
 
 // prepareCluster makes the node part of the configured cluster, if there is one.
@@ -60,8 +62,8 @@ func (n *Node) prepareCluster(o *broker.Options) {
 	}
 }
 
-// refuseNodeStore keeps a single server off the store of a cluster's node. It would miss the
-// entries of the cluster's log, and change streams behind the cluster's back.
+// refuseNodeStore stops a single server from using the store of a cluster node. The server would
+// miss the entries in the cluster's log, and change streams without the cluster's knowledge.
 func (n *Node) refuseNodeStore() error {
 	dir := n.Config().JetStream.StoreDir
 	if n.cluster != nil || len(n.Engine.AllReplicated()) == 0 && !storagetool.IsNodeStore(dir) {

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/config"
 )
 
-// recordedCluster notes the node's calls.
+// recordedCluster records the calls that a node makes.
 type recordedCluster struct {
 	Cluster
 	node  *Node
@@ -41,7 +41,7 @@ func (c *recordedCluster) Prepare(*broker.Options)     {}
 func (c *recordedCluster) Leave(context.Context) error { return c.note("leave") }
 func (c *recordedCluster) Close() error                { return c.note("close") }
 
-// The cluster stands before the first client, and hands over before it closes.
+// The cluster opens before the broker listens, and hands over its leaderships before it closes.
 func TestClusterLifeCycle(t *testing.T) {
 	for _, sig := range append([]os.Signal{os.Interrupt}, lameDuckSignals...) {
 		c, cfg := &recordedCluster{}, config.Default()
@@ -55,7 +55,7 @@ func TestClusterLifeCycle(t *testing.T) {
 		err = n.run(signals, nil)
 		close(signals)
 		want := []string{"open, listening false", "start, listening true", "leave", "close"}
-		if sig != os.Interrupt { // at the start of the mode, and at its end
+		if sig != os.Interrupt { // lame duck mode calls Leave at its start and at its end
 			want = slices.Insert(want, 2, "leave")
 		}
 		if err != nil || !slices.Equal(c.calls, want) {

@@ -9,14 +9,14 @@ import (
 	"petiole/internal/config"
 )
 
-// Commander is a Link that does what is asked for over the admin socket.
+// Commander is a Link that runs commands from the admin socket.
 type Commander interface {
-	// Command does a command. The request is JSON, and so becomes the answer; an error may
-	// have an exit code.
+	// Command runs the named command. The request is JSON, and the answer is encoded as JSON. An
+	// error may carry an exit code.
 	Command(ctx context.Context, name string, request []byte) (answer any, err error)
 }
 
-// command does what is asked for over the admin socket.
+// command handles a command from the admin socket.
 func (n *Node) command(ctx context.Context, name string, request []byte) (any, error) {
 	if _, err := n.adminStatus(); err != nil {
 		return nil, fmt.Errorf("%w: %w", admin.ErrBusy, err)
@@ -39,7 +39,7 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 		}
 	}
 	link := n.currentLink()
-	if link == nil && n.Config().Edges != nil { // a reload is beginning it anew
+	if link == nil && n.Config().Edges != nil { // a reload is restarting the link: wait for it
 		n.reloading.Lock()
 		link = n.currentLink()
 		n.reloading.Unlock()
@@ -53,7 +53,7 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 	return nil, UnknownCommand(name)
 }
 
-// UnknownCommand is the answer to a command that a program does not have.
+// UnknownCommand returns the error for an admin command that the program does not have.
 func UnknownCommand(name string) error {
 	return Exit(ExitUnavailable, fmt.Errorf("the running program does not know the command %q: it may be the other of edge and hub, or another version", name))
 }

@@ -10,17 +10,18 @@ import (
 	"petiole/internal/lazy"
 )
 
-// packaged is what packages put before the programs' names: Debian has another hub.
+// PackagePrefix precedes the programs' names in distribution packages, because Debian already has a
+// program called hub.
 const PackagePrefix = "petiole-"
 
-// isPackaged reports whether this process is a program as packages install it.
+// IsPackaged reports whether this process was started under its packaged name.
 func IsPackaged() bool {
 	called := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
 	return called == PackagePrefix+config.Edge.String() || called == PackagePrefix+config.Hub.String()
 }
 
-// CommandName returns the command by which people start p here: edge, or petiole-edge if that is
-// how this program, or its sibling, was started.
+// CommandName returns the name by which users run p on this machine: "edge" or "hub", with
+// [PackagePrefix] if this process was started under its packaged name.
 func CommandName(p config.Program) string {
 	if IsPackaged() {
 		return PackagePrefix + p.String()
@@ -28,12 +29,12 @@ func CommandName(p config.Program) string {
 	return p.String()
 }
 
-// quotedCommand finds the commands in advice, such as `hub status`, or in the page's code
-// elements. It passes over the configuration block `hub { … }`.
+// quotedCommand matches commands in advice, such as `hub status`, and in the page's code elements.
+// It does not match the configuration block `hub { … }`.
 var quotedCommand = lazy.Regexp("(`|<code[^<>]*>)((?:hub|edge) [a-z-])")
 
-// prefixCommands returns text with its commands as they are typed here. Advice comes from all
-// packages and from other machines, so it is renamed where it is shown.
+// prefixCommands adds the package prefix, if it is in use, to the commands in text. Advice comes
+// from many packages and from other machines, so the prefix is added on output.
 func prefixCommands(text []byte) []byte {
 	if !IsPackaged() {
 		return text
@@ -41,7 +42,8 @@ func prefixCommands(text []byte) []byte {
 	return quotedCommand().ReplaceAll(text, []byte("${1}"+PackagePrefix+"$2"))
 }
 
-// adviceWriter applies calledInAdvice to text for people.
+// AdviceWriter adds the package prefix, if it is in use, to quoted commands in the text written to
+// it.
 type AdviceWriter struct{ io.Writer }
 
 func (w AdviceWriter) Write(p []byte) (int, error) {

@@ -4,7 +4,7 @@ package app
 
 import "golang.org/x/sys/unix"
 
-// diskSize returns how many octets the file system of dir has, 0 if it does not tell.
+// diskSize returns the size in bytes of the file system that holds dir, or 0 if it is unknown.
 func diskSize(dir string) int64 {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {

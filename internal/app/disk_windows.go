@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// diskSize returns how many octets the file system of dir has, 0 if it does not tell.
+// diskSize returns the size in bytes of the file system that holds dir, or 0 if it is unknown.
 func diskSize(dir string) int64 {
 	p, err := windows.UTF16PtrFromString(dir)
 	if err != nil {

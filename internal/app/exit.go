@@ -1,7 +1,7 @@
-// Package app is what the two programs share: the command line as nats-server
-// users type it, logging, start and stop of broker and JetStream engine, the
-// admin socket, signals and exit codes. It knows nothing of the hub's own
-// packages, so that the edge can link it.
+// Package app is the runtime that both programs and package leaf share. It starts, reloads and
+// stops the broker, the JetStream engine, the link and the admin socket, and it handles logging,
+// signals and exit codes. The command line is in package cli. The edge links this package, so it
+// must not import the hub's packages.
 package app
 
 import (
@@ -15,28 +15,28 @@ import (
 	"petiole/storage"
 )
 
-// Exit codes, after sysexits.h where it has one. They are documented in
-// docs/operating.md and do not change.
+// Exit codes follow sysexits.h where it has a matching code. They are documented in
+// docs/operating.md and must not change.
 const (
 	ExitOK          = 0
-	ExitFailure     = 1  // anything that has no code of its own
-	ExitNotWell     = 2  // status --check: the program itself is not well
+	ExitFailure     = 1  // any failure without a more specific code
+	ExitNotWell     = 2  // status --check found a severe problem, or hub verify found replicas that differ
 	ExitUsage       = 64 // wrong command line
-	ExitData        = 65 // the token of an invitation is not whole
-	ExitUnavailable = 69 // the address or port cannot be listened on; no running server answers
+	ExitData        = 65 // invalid input, such as a truncated invitation token
+	ExitUnavailable = 69 // cannot listen on an address, or no running server answers
 	ExitCannotStore = 73 // the store directory cannot be created, opened or locked
 	ExitStorage     = 74 // reading, writing or syncing the store failed; restart recovers
 	ExitRefused     = 77 // the hub does not let this edge join
 	ExitConfig      = 78 // wrong configuration
 )
 
-// Error is an error with the exit code the program ends with because of it.
+// Error is an error that carries the program's exit code.
 type Error struct {
 	Code int
 	Err  error
 }
 
-// Error renders the cause.
+// Error returns the message of the cause.
 func (e *Error) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.
@@ -84,8 +84,8 @@ func StoreError(dir string, err error) error {
 	return Exit(ExitStorage, fmt.Errorf("cannot open store directory %s: %w", dir, err))
 }
 
-// fileError explains why the file or directory that a setting names cannot be
-// written; flag is the setting's on the command line, key that in a file.
+// fileError explains why the file or directory that a setting names cannot be written. flag and key
+// are the setting's names on the command line and in the configuration file.
 func fileError(flag, key, path string, err error) error {
 	var pathErr *fs.PathError
 	var linkErr *os.LinkError
@@ -105,8 +105,8 @@ func fileError(flag, key, path string, err error) error {
 	return Exit(ExitConfig, fmt.Errorf("%s (%s): cannot write %s: %w; %s", flag, key, path, err, remedy))
 }
 
-// listenError explains why addr could not be listened on; setting is what
-// changes it.
+// listenError explains why listening on addr failed. setting is the flag or key that changes the
+// address.
 func listenError(addr, setting string, err error) error {
 	remedy := "choose another one with " + setting
 	switch {
@@ -119,7 +119,7 @@ func listenError(addr, setting string, err error) error {
 	}
 	var errno syscall.Errno
 	if errors.As(err, &errno) {
-		err = errno // the layers above only repeat the address
+		err = errno // the wrapping errors only repeat the address
 	}
 	return Exit(ExitUnavailable, fmt.Errorf("cannot listen on %s: %w; %s", addr, err, remedy))
 }

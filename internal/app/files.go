@@ -12,7 +12,7 @@ import (
 	"petiole/internal/admin"
 )
 
-// writePID writes the pid file, if there is to be one.
+// writePID writes the pid file, unless path is empty.
 func writePID(path string) error {
 	if path == "" {
 		return nil
@@ -23,9 +23,9 @@ func writePID(path string) error {
 	return nil
 }
 
-// removePID removes the pid file if this process wrote it: not another one's that
-// was started meanwhile, and not a device such as /dev/null. That it may be in a
-// place that is no longer writable is no reason to fail.
+// removePID removes the pid file if it holds this process's ID. It leaves alone the file of a
+// process that started later, and devices such as /dev/null. Errors are ignored, because the
+// directory may no longer be writable.
 func removePID(path string) {
 	if path == "" || !isFile(path) {
 		return
@@ -35,28 +35,28 @@ func removePID(path string) {
 	}
 }
 
-// samePath reports whether two names are of one file, which exists.
+// samePath reports whether two paths are equal or name the same existing file.
 func samePath(a, b string) bool {
 	one, err := os.Stat(a)
 	other, err2 := os.Stat(b)
 	return a == b || err == nil && err2 == nil && os.SameFile(one, other)
 }
 
-// isFile says whether there is a file at path, and not a device, pipe, directory
-// or symbolic link.
+// isFile reports whether path is a regular file, and not a device, pipe, directory or symbolic
+// link.
 func isFile(path string) bool {
 	fi, err := os.Lstat(path)
 	return err == nil && fi.Mode().IsRegular()
 }
 
-// portsFile returns the name of the ports file in dir: as nats-server has it,
-// the program's name and process id.
+// portsFile returns the path of the ports file in dir. As with nats-server, its name consists of
+// the program's name and the process ID.
 func portsFile(dir string) string {
 	exe := filepath.Base(os.Args[0])
 	return filepath.Join(dir, fmt.Sprintf("%s_%d.ports", exe, os.Getpid()))
 }
 
-// ports is what a ports file holds.
+// ports is the content of a ports file.
 type ports struct {
 	NATS       []string `json:"nats,omitempty"`       // URLs for clients
 	Cluster    []string `json:"cluster,omitempty"`    // URL for routes
@@ -72,7 +72,7 @@ func reachable(addr string) string {
 	return addr
 }
 
-// writePorts writes the ports file, if there is to be one.
+// writePorts writes the ports file, unless dir is empty.
 func (n *Node) writePorts(dir string) error {
 	if dir == "" {
 		return nil
@@ -92,7 +92,7 @@ func (n *Node) writePorts(dir string) error {
 	}
 	text, err := json.Marshal(doc)
 	if err == nil {
-		// Whoever waits for the file must not see half of it.
+		// Write and rename, so that a script that waits for the file never reads part of it.
 		tmp := portsFile(dir) + ".new"
 		if err = os.WriteFile(tmp, text, 0o644); err == nil {
 			err = os.Rename(tmp, portsFile(dir))

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A pid file is removed by whom it names, if it is a file at all.
+// A process removes the pid file only if it is a regular file with its own ID.
 func TestRemovePID(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "pid")
@@ -21,14 +21,14 @@ func TestRemovePID(t *testing.T) {
 	if removePID(path); there(path) {
 		t.Error("it is still there")
 	}
-	removePID(path) // it is gone already
+	removePID(path) // removing a missing file does no harm
 	if err := os.WriteFile(path, []byte(strconv.Itoa(os.Getpid()+1)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if removePID(path); !there(path) {
 		t.Error("another process's is gone")
 	}
-	// As /dev/stdout is, and whatever else is not a file.
+	// A symbolic link, such as /dev/stdout, is not removed.
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink(path, link); err != nil {
 		t.Skipf("no symbolic links: %v", err)

@@ -8,10 +8,12 @@ import (
 	"petiole/sync/link"
 )
 
-// FleetReporter is a Link that knows how edges fare: a hub all of its own, an edge itself.
+// FleetReporter is a Link that reports the health of edges. A hub reports all its edges, and an
+// edge reports itself.
 type FleetReporter interface{ Fleet() fleet.Report }
 
-// Fleet returns how the edges fare; false: there is no link that knows.
+// Fleet returns the health of the edges, with verdicts. It returns false if the node has no link
+// that reports it.
 func (n *Node) Fleet() (fleet.Report, bool) {
 	f, ok := n.currentLink().(FleetReporter)
 	if !ok {
@@ -31,7 +33,7 @@ func (n *Node) Hub() fleet.Hub {
 	return fleet.Hub{Name: nodes[0].Name, Version: Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: nodes}
 }
 
-// Self describes this server, with its worst trouble.
+// Self describes this server, including its most serious problem.
 func (n *Node) Self() fleet.Node {
 	self := fleet.Node{Name: n.Broker.Name(), Version: Version, Free: n.Disk().Free, Trouble: n.storeTrouble()}
 	if e := n.edges(); e != nil && self.Trouble == "" {
@@ -48,7 +50,7 @@ func (n *Node) Self() fleet.Node {
 	return self
 }
 
-// storeTrouble returns the store's worst trouble, or "".
+// storeTrouble returns the store's most serious problem, or "".
 func (n *Node) storeTrouble() string {
 	if n.Engine == nil {
 		return ""
@@ -64,10 +66,10 @@ func (n *Node) storeTrouble() string {
 	return ""
 }
 
-// Started returns when the program did.
-func (n *Node) Started() time.Time { return time.Now().Add(-time.Since(n.start)) } // by today's clock: it may have been wrong then
+// Started returns the time at which the node started.
+func (n *Node) Started() time.Time { return time.Now().Add(-time.Since(n.start)) } // derived from the current clock, which may have been corrected since the start
 
-// Disk describes the room where the store is.
+// Disk describes the space on the store's file system.
 func (n *Node) Disk() fleet.Disk {
 	if n.Engine == nil {
 		return fleet.Disk{Free: -1}
@@ -90,7 +92,7 @@ func (u noUplink) Fleet() fleet.Report {
 	return u.node.edgeReport(st, e)
 }
 
-// self is what an edge tells about itself.
+// edgeReport builds the report in which an edge describes itself.
 func (n *Node) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
 	e.Name, e.Version = n.nameAtHub(st.EdgeID), Version
 	return fleet.Report{

@@ -13,9 +13,10 @@ import (
 	"petiole/sync/link"
 )
 
-// Accounts that the hub has and edges keep. Both ends refuse to speak of anything else.
+// This file lets an edge cache the accounts of its hub. Both ends refuse requests on any other
+// topic.
 
-// AnswerEdge answers what an edge asks the hub beside exports.
+// AnswerEdge handles an edge's request to the hub. The only topic is the lookup of accounts.
 func (n *Node) AnswerEdge(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
 	if n.operator == nil {
 		return nil, unknownTopic(about)
@@ -30,7 +31,7 @@ func answerEdge(ctx context.Context, from resolver.Resolver, about string, quest
 	return resolver.Answer(ctx, from, question, log), nil
 }
 
-// notifyingOperator is an operator whose changes the edges hear of.
+// notifyingOperator is an operator that also notifies the edges when an account changes.
 type notifyingOperator struct {
 	monitor.Operator
 	n *Node
@@ -46,8 +47,8 @@ func (t notifyingOperator) Update(account string) error {
 	return t.Operator.Update(account)
 }
 
-// handleAccountUpdates returns what an edge does when its hub tells it which accounts have changed; c may be
-// nil.
+// handleAccountUpdates returns the edge's handler for the hub's notices about changed accounts. It
+// returns nil if c is nil.
 func handleAccountUpdates(c *resolver.Cache) func(context.Context, string, []byte) ([]byte, error) {
 	if c == nil {
 		return nil
@@ -63,7 +64,8 @@ func handleAccountUpdates(c *resolver.Cache) func(context.Context, string, []byt
 	}
 }
 
-// followHub has c, which may be nil, keep to what the edge's hub says, until stop is called.
+// followHub keeps the account cache c in sync with the edge's hub until stop is called. c may be
+// nil.
 func followHub(c *resolver.Cache, e *link.Edge) (stop func()) {
 	if c == nil {
 		return func() {}

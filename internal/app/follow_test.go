@@ -18,14 +18,14 @@ import (
 	"petiole/sync/transfer"
 )
 
-// nowhere is a hub's sink that no edge sends to.
+// nowhere is a hub's sink for tests in which no edge exports anything.
 type nowhere struct{}
 
 func (nowhere) Open(context.Context, *auth.Identity, *frame.Offer) (transfer.Target, error) {
 	return nil, &frame.Error{Code: frame.CodeDenied}
 }
 
-// An account that is pushed at the hub reaches the edge, and stays there without the hub.
+// An account pushed to the hub reaches the edge, and remains usable there without the hub.
 func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	n, _, _ := startNode(t, head+"jetstream { store_dir: \""+filepath.Join(t.TempDir(), "js")+"\" }\n")
 	dir, err := resolver.OpenDir(t.TempDir(), resolver.DirOptions{Deletion: resolver.KeepDeleted})

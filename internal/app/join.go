@@ -19,7 +19,7 @@ import (
 	"petiole/sync/link"
 )
 
-// joinVariable is the environment variable that may hold the token of an invitation.
+// JoinVariable is the environment variable that may hold an invitation token.
 const JoinVariable = "PETIOLE_JOIN"
 
 func ReadToken(text string) (*invite.Token, error) {
@@ -33,8 +33,8 @@ func ReadToken(text string) (*invite.Token, error) {
 	return t, nil
 }
 
-// joinHub has the hub of a token let in the device whose store is in dir, and keeps there what
-// the hub says. Its errors have exit codes. It may be repeated.
+// JoinHub redeems the token at its hub for the device whose store is in dir, and saves the hub's
+// response there. It is safe to repeat. Its errors carry exit codes.
 func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log *slog.Logger) (*invite.Welcome, error) {
 	if err := vfs.OS.MkdirAll(dir); err != nil {
 		return nil, StoreError(dir, err)
@@ -69,7 +69,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 	return w, nil
 }
 
-// joinError says why a hub was not joined, with the exit code.
+// joinError explains a failed join and adds the exit code.
 func joinError(err error) error {
 	var (
 		refused *frame.Error

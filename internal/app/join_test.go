@@ -10,7 +10,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Whoever could not join hears whether the invitation still counts, and who has to do something.
+// The error of a failed join says whether the invitation is still valid, and what to do.
 func TestNotJoined(t *testing.T) {
 	for _, tt := range []struct {
 		err  error

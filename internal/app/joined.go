@@ -12,8 +12,8 @@ import (
 	"petiole/internal/config"
 )
 
-// AddJoinedHub adds to an edge's configuration the hub that its store says it has joined, if it names
-// none itself. Where that cannot be read clients are served all the same, and a warning says so.
+// AddJoinedHub adds the hub that is recorded in an edge's store to cfg, unless cfg names a hub. If
+// the record is unreadable, it adds a warning instead, so that the edge still serves its clients.
 func AddJoinedHub(cfg *config.Config) {
 	if cfg.Uplink != nil || !cfg.JetStream.Enabled || cfg.JetStream.StoreDir == "" {
 		return
@@ -39,20 +39,21 @@ func AddJoinedHub(cfg *config.Config) {
 	cfg.Join(file, up, exports)
 }
 
-// doLink is the command by which a running edge links to the hub that it has joined.
+// LinkCommand is the admin command that makes a running edge connect to the hub that it has joined.
 const LinkCommand = "link"
 
-// linked is its answer.
+// LinkResult is the response to [LinkCommand].
 type LinkResult struct {
 	Connected bool   `json:"connected"`
 	Hub       string `json:"hub,omitempty"`
 	Error     string `json:"error,omitempty"`
 }
 
-// linkTime is how long the answer waits for the hub.
+// linkTime is how long [LinkCommand] waits for the connection to the hub.
 const linkTime = 5 * time.Second
 
-// linkJoined has the edge reload its configuration, to which the hub belongs that it has joined.
+// linkJoined reloads the edge's configuration, which then includes the joined hub, and waits for
+// the link.
 func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	load := n.load.Load()
 	if load == nil {
@@ -63,7 +64,8 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	}
 	u, ok := n.currentLink().(uplink)
 	if ok && !u.Status().Connected {
-		// It may have been refused until now, and wait before it tries again.
+		// The hub may have refused the edge until now. Restart the link to skip its reconnect
+		// delay.
 		if err := n.restartLink(); err != nil {
 			return nil, err
 		}
@@ -89,8 +91,8 @@ func (n *Node) restartLink() error {
 	return n.relink(n.Config())
 }
 
-// nameAtHub returns the hub's name for the edge with this public device key. An unnamed edge
-// is named after the key, because the server's id changes at each start.
+// nameAtHub returns the name by which the hub knows the edge with this public device key. An
+// unnamed edge is named after the key, because the server ID changes at each start.
 func (n *Node) nameAtHub(device string) string {
 	c := n.Config()
 	switch {
@@ -102,11 +104,11 @@ func (n *Node) nameAtHub(device string) string {
 	return n.Broker.Name()
 }
 
-// joinPause is between attempts to join a hub.
+// joinPause is the delay between attempts to join a hub.
 const joinPause = 10 * time.Second
 
-// joinAtStart has an edge that has no hub join the one that the environment names. It tries
-// until the hub has answered, for an image may be started before there is a network.
+// joinAtStart joins the hub named by [JoinVariable] if the edge has no hub yet. It retries until
+// the hub answers, because a machine may boot before its network is up.
 func (n *Node) joinAtStart(ctx context.Context) {
 	text := os.Getenv(JoinVariable)
 	if text == "" || n.program.Program != config.Edge || n.Engine == nil || n.Config().Uplink != nil {

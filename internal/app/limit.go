@@ -2,16 +2,16 @@ package app
 
 import "petiole/internal/jetstream"
 
-// reservedFiles is how many descriptors are kept from clients where the system gives
-// few: those of the store, without which nothing can be acknowledged any more, so
-// that the program would have to end, and the rest.
+// reservedFiles is the number of file descriptors that clients cannot use. They are reserved mainly
+// for the store: without descriptors it could acknowledge nothing, and the program would have to
+// exit.
 const reservedFiles = 2 * jetstream.DefaultMaxOpenStores
 
-// fewClients is below how many clients that can connect the log says so.
+// fewClients is the connection limit below which a low open-file limit causes a warning.
 const fewClients = 1000
 
-// divideFiles says how many of the files that may be open are for clients, and
-// how many for those of streams. Streams also borrow what clients do not use.
+// divideFiles splits the open-file limit between client connections and stream files. Streams also
+// borrow the descriptors that clients do not use.
 func divideFiles(limit int) (clients, stores int) {
 	kept := min(reservedFiles, limit/2)
 	return limit - kept, max(kept/2, 1)

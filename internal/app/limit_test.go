@@ -6,14 +6,14 @@ import (
 	"petiole/internal/config"
 )
 
-// letOpen has the system let the program open so many files.
+// letOpen sets the open-file limit that the program sees to n.
 func letOpen(t *testing.T, n int) {
 	was := openFiles
 	t.Cleanup(func() { openFiles = was })
 	openFiles = func() int { return n }
 }
 
-// Where the system lets few files be open, clients do not get those of the store.
+// With a low open-file limit, clients cannot use the descriptors that the store needs.
 func TestFilesKeptFromClients(t *testing.T) {
 	for _, c := range []struct{ limit, clients, stores int }{
 		{64, 32, 16},

@@ -4,8 +4,7 @@ package app
 
 import "syscall"
 
-// openFiles returns how many files and connections the system lets this process
-// have open.
+// openFiles returns the process's limit on open files and connections.
 var openFiles = func() int {
 	var lim syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &lim); err != nil {

@@ -1,5 +1,5 @@
 package app
 
-// openFiles returns how many files and connections the system lets this process
-// have open; Windows has no limit that matters.
+// openFiles returns the process's limit on open files and connections. Windows has no practical
+// limit.
 var openFiles = func() int { return 1 << 30 }

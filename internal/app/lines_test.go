@@ -14,18 +14,19 @@ import (
 	"time"
 )
 
-// lineModes are the kinds of clients that send [mistypes]: what precedes the line.
+// lineModes are the kinds of clients that send [malformedLines], each with the CONNECT that it
+// sends first.
 var lineModes = []struct{ name, connect string }{
 	{"plain", `CONNECT {"verbose":false,"pedantic":false,"headers":true,"no_responders":true}`},
 	{"verbose", `CONNECT {"verbose":true,"pedantic":false,"headers":true}`},
 	{"pedantic", `CONNECT {"verbose":false,"pedantic":true,"headers":true}`},
 	{"silent", ""},   // without CONNECT
-	{"stranger", ""}, // likewise, where users have to log in
+	{"stranger", ""}, // without CONNECT, on a server that requires a login
 	{"bounded", `CONNECT {"verbose":false,"pedantic":false,"headers":true,"user":"ada","pass":"a"}`}, // a user with permissions
 }
 
-// malformedLines are what clients may send by mistake: each malformed argument of each
-// verb, and what is next to it and permitted.
+// malformedLines holds a malformed variant of each argument of each protocol verb, and similar
+// lines that are valid.
 var malformedLines = []string{
 	"CONNECT\r\n", "CONNECT \r\n", "CONNECT{}\r\n", "CONNECT {}\r\n", "CONNECT\t {} \t\r\n", "CONNECT {}\n", "CONNECT {} x\r\n", "CONNECT {}{}\r\n",
 	"CONNECT []\r\n", "CONNECT null\r\n", "CONNECT 1\r\n", "CONNECT \"x\"\r\n", "CONNECT true\r\n", "CONNECT {\r\n", "CONNECT {\"verbose\":\r\n", "CONNECT {'verbose':false}\r\n",
@@ -67,8 +68,8 @@ var malformedLines = []string{
 	"\r\n", "\n", " \r\n", " PING\r\n", "\x00\r\n", "\xff\xfe\r\n", "MSG a 1 0\r\n\r\n", "HMSG a 1 12 12\r\nNATS/1.0\r\n\r\n\r\n", "HMSG\r\n", "RS+ $G a\r\n", "RS- $G a\r\n", "RMSG $G a 0\r\n\r\n", "LS+ a\r\n", "LMSG a 0\r\n\r\n", "A+ $G\r\n", "A- $G\r\n", "QUIT\r\n", "HELP\r\n", "\x16\x03\x01\x00\x05hello\r\n", "{}\r\n", "POST / HTTP/1.1\r\n\r\n",
 }
 
-// TestLines compares what each of [mistypes] is answered with, and whether the
-// connection ends, with what nats-server v2.15.2 does.
+// TestLines compares the response to each of [malformedLines], and whether the connection closes,
+// with nats-server v2.15.2.
 func TestLines(t *testing.T) {
 	const file = "testdata/lines.txt"
 	login := adaMay("publish: b, subscribe: b")
@@ -111,9 +112,9 @@ func TestLines(t *testing.T) {
 	}
 }
 
-// longNumbers have more digits than the nine that nats-server reads, and what a
-// client that is not verbose gets. nats-server takes such a number of messages
-// for none, and such a size for an error.
+// longNumbers maps lines whose numbers have more than the nine digits that nats-server parses to
+// the response for a non-verbose client. nats-server ignores such a message count, and treats such
+// a size as an error.
 var longNumbers = map[string]string{
 	"SUB a 1\r\nUNSUB 1 1000000000\r\nPUB a 0\r\n\r\n":           `	plain "MSG a 1 0\r\n\r\n" open`,
 	"SUB a 1\r\nUNSUB 1 0000000001\r\nPUB a 0\r\n\r\n":           `	plain "MSG a 1 0\r\n\r\n" open`,
@@ -121,18 +122,17 @@ var longNumbers = map[string]string{
 	"PUB a 0000000001\r\nx\r\n":                                  `	plain "" open`,
 }
 
-// differs reports whether got is one of the answers that are meant to be others
-// than nats-server's, want.
+// differs reports whether got deviates on purpose from nats-server's response, want.
 func differs(line, got, want string) bool {
 	if plain, ok := longNumbers[line]; ok {
 		return got == plain || !strings.HasPrefix(got, "\tplain")
 	}
-	// Octets that nats-server takes as parts of subjects or, of some verbs, for blanks.
+	// nats-server treats these bytes as part of a subject or, in some verbs, as whitespace.
 	first, _, _ := strings.Cut(strings.TrimPrefix(line, "SUB a 1\r\n"), "\r\n")
 	if strings.ContainsAny(first, "\r\x00") && strings.HasSuffix(want, "open") {
 		return strings.HasSuffix(got, `-ERR 'Parser Error'\r\n" closed`)
 	}
-	// Who is cut off is told why.
+	// Petiole sends the reason before it closes a connection.
 	if said, ok := strings.CutSuffix(want, `" closed`); ok {
 		for _, why := range []string{"Parser Error", "Maximum Payload Violation", "message headers not supported"} {
 			if got == said+"-ERR '"+why+`'\r\n" closed` {
@@ -143,11 +143,11 @@ func differs(line, got, want string) bool {
 	return false
 }
 
-// sayLine sends line as each of [lineModes] to a server that is open to all, or
-// wants a login, and returns the answers.
+// sayLine sends line in each of [lineModes] and returns the responses. open and closed are the
+// addresses of servers without and with authentication.
 func sayLine(t *testing.T, open, closed, line string) string {
 	t.Helper()
-	// What follows the line shows whether the connection is still there, and ends it.
+	// The text after the line shows whether the connection is still open, and then closes it.
 	const end, atEnd = "PING\r\nZ\r\n", "PONG\r\n-ERR 'Unknown Protocol Operation'\r\n"
 	var out strings.Builder
 	for _, m := range lineModes {
@@ -169,7 +169,7 @@ func sayLine(t *testing.T, open, closed, line string) string {
 			text = m.connect + "\r\n" + text
 		}
 		_, _ = io.WriteString(nc, text)
-		answer, _ := io.ReadAll(r) // a reset is an end, too
+		answer, _ := io.ReadAll(r) // a reset also ends the response
 		said, ok := strings.CutSuffix(string(answer), atEnd)
 		state := "closed"
 		if ok {

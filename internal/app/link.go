@@ -21,6 +21,6 @@ func CloseWithin(ctx context.Context, what string, closer func() error) error {
 	}
 }
 
-// ListenError explains why addr could not be listened on; setting is what
-// changes it. It carries the exit code.
+// ListenError explains why listening on addr failed, and adds the exit code. setting is the flag or
+// key that changes the address.
 func ListenError(addr, setting string, err error) error { return listenError(addr, setting, err) }

@@ -20,17 +20,17 @@ import (
 	"petiole/storage/vfs"
 )
 
-// logFile is a log file that can be opened again under the same name after
-// something else renamed it, and that begins anew by itself from a size on.
+// logFile is a log file that rotates itself at a size limit, and can be reopened after an external
+// tool has renamed it.
 type logFile struct {
 	mu    sync.Mutex
 	path  string
 	f     *os.File
 	size  int64
-	own   string    // the file behind path, which can be moved aside; empty for devices, pipes and the like
-	seen  time.Time // when it was last found to be there
-	limit int64     // octets; 0: no bound
-	keep  int       // files, this one included; 0: all
+	own   string    // the regular file that path resolves to; empty for devices and pipes, which are not rotated
+	seen  time.Time // when the file's existence was last checked
+	limit int64     // size in bytes at which the file is rotated; 0: no limit
+	keep  int       // number of files to keep, including the current one; 0: all
 }
 
 func openLog(c config.Logging) (*logFile, error) {
@@ -38,7 +38,7 @@ func openLog(c config.Logging) (*logFile, error) {
 	return l, l.reopen()
 }
 
-// reopen continues in a new file at the path; on failure the old file stays.
+// reopen opens the path again. On failure, the old file stays in use.
 func (l *logFile) reopen() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -49,7 +49,7 @@ func (l *logFile) openLocked(path string) error {
 	const flag = os.O_CREATE | os.O_APPEND | os.O_WRONLY
 	f, err := os.OpenFile(path, flag|os.O_EXCL, 0o640)
 	if err == nil {
-		_ = vfs.Inherit(f) // where files have no owners it is as good
+		_ = vfs.Inherit(f) // best effort: some file systems have no owners
 	} else {
 		f, err = os.OpenFile(path, flag, 0o640)
 	}
@@ -67,18 +67,17 @@ func (l *logFile) openLocked(path string) error {
 	return nil
 }
 
-// ownFile follows symbolic links from path to the file that is behind them. It
-// returns "" where they lead to what somebody else has opened, as /dev/stdout
-// does: that is not to be moved.
+// ownFile resolves the symbolic links in path. It returns "" if they lead to a descriptor that was
+// opened elsewhere, as /dev/stdout does. Such a file must not be rotated.
 func ownFile(path string) string {
-	for range 40 { // as many links as a kernel follows
+	for range 40 { // the kernel's limit on symbolic links
 		var err error
 		if path, err = filepath.Abs(path); err != nil || strings.HasPrefix(path, "/proc/") || strings.HasPrefix(path, "/dev/fd/") {
 			return ""
 		}
 		to, err := os.Readlink(path)
 		switch {
-		case err != nil: // no link
+		case err != nil: // not a symbolic link
 			return path
 		case filepath.IsAbs(to):
 			path = to
@@ -89,7 +88,7 @@ func ownFile(path string) string {
 	return ""
 }
 
-// missing reports whether somebody has removed the file, looking once a second.
+// missing reports whether the file has been removed. It checks at most once a second.
 func (l *logFile) missing(now time.Time) bool {
 	if now.Sub(l.seen) < time.Second {
 		return false
@@ -99,7 +98,7 @@ func (l *logFile) missing(now time.Time) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// set changes path and limits; on failure the old file stays.
+// set changes the path and the limits. On failure, the old file stays in use.
 func (l *logFile) set(c config.Logging) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -119,7 +118,7 @@ func (l *logFile) Write(p []byte) (int, error) {
 	if l.limit > 0 && l.own != "" {
 		switch now := time.Now(); {
 		case l.missing(now):
-			_ = l.openLocked(l.path) // on failure the log goes on where nobody sees it, and this is tried again
+			_ = l.openLocked(l.path) // on failure, writes go to the removed file until the next attempt
 		case l.size > 0 && l.size+int64(len(p)) > l.limit:
 			l.rotate(now)
 		}
@@ -129,9 +128,8 @@ func (l *logFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// rotate moves the file aside, under the name that nats-server gives it, and
-// begins a new one. If that fails, the log goes on in the file at hand, which
-// is tried again after as much again.
+// rotate renames the file as nats-server does, and opens a new one. On failure the log continues in
+// the current file, and rotation is retried after another limit bytes.
 func (l *logFile) rotate(now time.Time) {
 	aside := l.own + now.Format(".2006.01.02.15.04.05.") + fmt.Sprintf("%09d", now.Nanosecond())
 	err := os.Rename(l.own, aside)
@@ -155,7 +153,7 @@ func (l *logFile) rotate(now time.Time) {
 	}
 }
 
-// rotated lists what rotate has moved aside for path, oldest first.
+// rotated lists the rotated files of path, oldest first.
 func rotated(path string) ([]string, error) {
 	entries, err := os.ReadDir(filepath.Dir(path))
 	if err != nil {
@@ -172,17 +170,17 @@ func rotated(path string) ([]string, error) {
 	return names, nil
 }
 
-// logger is the program's log, parts of which a reload may change.
+// logger is the program's log. A reload may change its settings.
 type logger struct {
 	*slog.Logger
 	level  slog.LevelVar
 	noTime atomic.Bool
-	utc    atomic.Bool // times are UTC; local otherwise
-	json   atomic.Bool // the format; text otherwise
+	utc    atomic.Bool // timestamps are UTC instead of local time
+	json   atomic.Bool // the format is JSON instead of text
 	file   *logFile    // nil: standard error
 }
 
-// newLogger builds the logger that a configuration asks for.
+// newLogger builds a logger from the logging configuration.
 func newLogger(c config.Logging, stderr io.Writer) (*logger, error) {
 	l := new(logger)
 	out := stderr
@@ -221,8 +219,7 @@ func newLogger(c config.Logging, stderr io.Writer) (*logger, error) {
 	return l, nil
 }
 
-// switchableHandler writes records as text or as JSON, whichever is asked for at the
-// time.
+// switchableHandler writes each record as text or as JSON, depending on the current setting.
 type switchableHandler struct {
 	asJSON     *atomic.Bool
 	text, json slog.Handler
@@ -255,8 +252,7 @@ func (f *switchableHandler) WithGroup(name string) slog.Handler {
 	return &switchableHandler{f.asJSON, f.text.WithGroup(name), f.json.WithGroup(name)}
 }
 
-// reopen starts the log file anew; it does nothing when the log goes to
-// standard error.
+// reopen reopens the log file. It does nothing if the log goes to standard error.
 func (l *logger) reopen() error {
 	if l.file == nil {
 		return nil
@@ -264,8 +260,8 @@ func (l *logger) reopen() error {
 	return l.file.reopen()
 }
 
-// set changes what can change while the program runs: level, time, format, and
-// name and limits of a file. On failure everything stays.
+// set applies the settings that may change at run time: level, timestamps, format, and the file's
+// name and limits. On failure nothing changes.
 func (l *logger) set(c config.Logging) error {
 	if l.file != nil {
 		if err := l.file.set(c); err != nil {

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/config"
 )
 
-// What is not a file, such as /dev/null or a pipe, is not moved aside.
+// A log that is not a regular file, such as /dev/null or a pipe, is not rotated.
 func TestNoRotationOfPipes(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
@@ -44,8 +44,8 @@ func TestNoRotationOfPipes(t *testing.T) {
 	}
 }
 
-// A log file belongs to whom its directory does, also if root has started the program
-// once: else the service could not be started any more.
+// A log file gets the owner of its directory, even if root starts the program. Otherwise the
+// service could not open the file at its next start.
 func TestLogBelongsToService(t *testing.T) {
 	const uid = 4711
 	if os.Getuid() != 0 {

@@ -9,7 +9,8 @@ import (
 	"petiole/sync/link"
 )
 
-// watch has the system account of cfg served, if there is one, and no other.
+// startMonitor replaces the monitor that serves the system account with one for cfg. It starts none
+// if cfg has no system account.
 func (n *Node) startMonitor(cfg *config.Config) {
 	if old := n.monitor.Swap(nil); old != nil {
 		old.Close()
@@ -18,14 +19,14 @@ func (n *Node) startMonitor(cfg *config.Config) {
 		return
 	}
 	m, err := monitor.Start(monitor.Options{Source: n.source(), Account: cfg.SystemAccount, Log: n.Log, Reload: n.reloadFile})
-	if err != nil { // the configuration has been checked
+	if err != nil { // not expected: the configuration has been validated
 		n.Log.Error("the system account is not served", "error", err)
 		return
 	}
 	n.monitor.Store(m)
 }
 
-// source returns what nats-server's documents about the node are made of.
+// source returns the data source for nats-server's monitoring documents, such as varz.
 func (n *Node) source() monitor.Source {
 	src := monitor.Source{
 		Broker: n.Broker, Engine: n.Engine, HTTP: n.describeHTTP,
@@ -57,7 +58,7 @@ func (n *Node) ObserveEdge(c *link.Connection) {
 	}
 }
 
-// reloadFile reads the configuration anew, as a signal has it done.
+// reloadFile reloads the configuration as SIGHUP does.
 func (n *Node) reloadFile() error {
 	load := n.load.Load()
 	if load == nil {

@@ -12,8 +12,8 @@ import (
 	"petiole/internal/config"
 )
 
-// A reload gives the system's users what they ask, and takes it from them; they may ask for
-// one themselves.
+// A reload enables or disables the system account's services. The system account's users can also
+// request a reload.
 func TestSystemAccountChanges(t *testing.T) {
 	const before = `
 listen: "127.0.0.1:-1"

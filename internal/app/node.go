@@ -26,27 +26,27 @@ import (
 	"petiole/sync/auth"
 )
 
-// Program describes what makes a program edge or hub.
+// Program holds the parts that make a [Node] an edge or a hub.
 type Program struct {
 	Program config.Program
 
-	// Link starts the program's end of the link, or returns nil if none is
-	// configured. Its error has an exit code.
+	// Link starts the program's end of the link. It returns nil if no link is configured. Its error
+	// carries an exit code.
 	Link func(*Node) (Link, error)
-	// Cluster returns the program's part in the configured cluster, or nil if there is none.
-	// It may be nil itself.
+	// Cluster returns the configured cluster, or nil if there is none. The function itself may be
+	// nil.
 	Cluster func(*config.Config) Cluster
 }
 
 // Link is a program's end of the connection between edges and hub.
 type Link interface {
-	// Describe adds what the link knows to a status.
+	// Describe adds the link's state to a status.
 	Describe(*admin.Status)
-	// Close ends the link; what was under way is sent again next time.
+	// Close closes the link. Unacknowledged messages are sent again on the next connection.
 	Close(ctx context.Context) error
 }
 
-// Reviewer is a Link whose peers are to be looked at again when accounts have changed.
+// Reviewer is a Link that rechecks the logins of its peers when accounts have changed.
 type Reviewer interface{ Review(accounts ...string) }
 
 // Node is a running program: broker, JetStream engine if it is on, the link
@@ -58,31 +58,31 @@ type Node struct {
 
 	program    Program
 	conf       atomic.Pointer[config.Config] // replaced by Reload
-	settled    atomic.Pointer[config.Config] // its exports were settled before the first link
-	log        *logger                       // nil if the log is not the program's own
-	supervisor *Supervisor                   // nil: none, or not the program's own
+	settled    atomic.Pointer[config.Config] // the configuration whose exports Start has already prepared, until the first link starts
+	log        *logger                       // nil if the caller of Start supplied the logger
+	supervisor *Supervisor                   // nil without a service manager, and in an embedded node
 	start      time.Time
-	ready      atomic.Int64 // time.Duration; 0 while starting
+	ready      atomic.Int64 // startup time as a time.Duration; 0 while starting
 	linkMu     sync.Mutex
-	link       Link // nil: none is configured; guarded by linkMu, for Reload replaces it
+	link       Link // guarded by linkMu, because Reload replaces it; nil if no link is configured
 	admin      *admin.Server
 	web        *web.Server                                    // nil: HTTP is off
-	docs       atomic.Pointer[monitor.Documents]              // for it; nil while the store is read
-	cluster    Cluster                                        // nil: the program is alone
+	docs       atomic.Pointer[monitor.Documents]              // monitoring documents for web; nil during recovery
+	cluster    Cluster                                        // nil for a single server
 	monitor    atomic.Pointer[monitor.Monitor]                // nil: there is no system account
-	load       atomic.Pointer[func() (*config.Config, error)] // reads the configuration anew; nil: nothing does
+	load       atomic.Pointer[func() (*config.Config, error)] // rereads the configuration; nil in an embedded node
 	leaving    atomic.Pointer[time.Time]                      // when Stop began
-	failed     chan error                                     // the storage's failure
+	failed     chan error                                     // receives the first storage failure
 
-	tls       atomic.Pointer[tls.Config] // for clients; nil: none
+	tls       atomic.Pointer[tls.Config] // TLS configuration for clients; nil without TLS
 	reloading sync.Mutex
 	refused   atomic.Pointer[admin.Refused] // the last reload, if it failed
 
-	callouts caller.Caller // asks authorization services
-	operator *operatorMode // nil: accounts are those of the configuration
+	callouts caller.Caller // sends requests to auth callout services
+	operator *operatorMode // nil unless in operator mode
 }
 
-// Shutdown steps take at most this long each.
+// Timeouts of the shutdown steps.
 const (
 	drainTimeout = 5 * time.Second
 	linkTimeout  = 2 * time.Second
@@ -90,9 +90,8 @@ const (
 	relinkTimeout = 10 * time.Second
 )
 
-// Start brings everything up in the order in which it is needed: the store
-// recovers before clients can connect, and clients are served before the link
-// has found its hub. The error has an exit code.
+// Start starts a node. The store recovers before clients can connect, and clients are served before
+// the link has reached the hub. The error carries an exit code.
 func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error) {
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1)}
 	n.conf.Store(cfg)
@@ -106,7 +105,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	opts.TLS = renewingTLS(cfg.TLS, log)
 	n.tls.Store(opts.TLS)
 	if up := cfg.Uplink; opts.ServerName == "" && up != nil {
-		opts.ServerName = strings.Join(strings.Fields(up.Name), "_") // the hub's name for it, as one word
+		opts.ServerName = strings.Join(strings.Fields(up.Name), "_") // the name that the hub gave this edge, without blanks
 	}
 	opts.Log = log
 	n.callouts.Log = log
@@ -128,7 +127,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.Broker, err = broker.New(opts); err != nil {
 		return n, Exit(ExitConfig, err)
 	}
-	go n.Broker.ID() // derived while the store waits for the disk
+	go n.Broker.ID() // compute the ID in the background while the store waits for the disk
 	n.Broker.AnswerSystem()
 	if opts.MaxConn < min(cfg.MaxConnections, fewClients) {
 		log.Warn("the system lets this process open so few files that only so many clients can connect; raise the limit (ulimit -n, LimitNOFILE of systemd)",
@@ -141,8 +140,8 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		if err := n.chooseStore(); err != nil {
 			return n, err
 		}
-		// Recovery may take a while, and whoever asks is to hear so. What is in the
-		// way of the socket is told better by what is in the way of the store.
+		// Open the admin socket first, so that `status` can report a long recovery. Ignore errors
+		// here: opening the store explains the same causes better, and serveAdmin retries.
 		n.admin, _ = admin.Serve(SocketPath(cfg), n.adminStatus, log)
 		if n.admin != nil {
 			n.admin.Handle(n.command)
@@ -163,12 +162,12 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 	}
 	n.startMonitor(cfg)
-	if len(cfg.Exports) > 0 { // clients publish as soon as they can connect
+	if len(cfg.Exports) > 0 { // exports must capture messages before the first client can publish
 		n.settleExports(cfg)
 		n.settled.Store(cfg)
 	}
 	if err := n.Broker.Start(); err != nil {
-		addr := cfg.Host // the port is the system's choice
+		addr := cfg.Host // omit the port if the system chooses it
 		if cfg.Port > 0 {
 			addr = net.JoinHostPort(cfg.Host, strconv.Itoa(cfg.Port))
 		}
@@ -192,8 +191,8 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		return n, Exit(ExitCannotStore, err)
 	}
 	if err := writePID(cfg.PIDFile); err != nil {
-		// The directory may be gone after a boot, or the disk full: no reason to
-		// leave clients alone.
+		// The directory may be gone after a reboot, or the disk may be full. Neither is a reason to
+		// refuse clients.
 		log.Warn("pid file not written", "error", err)
 	}
 	if err := n.writePorts(cfg.PortsDir); err != nil {
@@ -206,7 +205,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	return n, nil
 }
 
-// chooseStore names the store directory if the configuration does not.
+// chooseStore sets the default store directory if the configuration names none.
 func (n *Node) chooseStore() error {
 	cfg := n.Config()
 	if cfg.JetStream.StoreDir != "" {
@@ -217,8 +216,8 @@ func (n *Node) chooseStore() error {
 	return Exit(ExitConfig, err)
 }
 
-// serveAdmin has the admin socket answer, if there is to be one and it does not
-// yet.
+// serveAdmin opens the admin socket, unless it is already open or the node has neither a store nor
+// --socket.
 func (n *Node) serveAdmin() (err error) {
 	cfg := n.Config()
 	if n.admin != nil || n.Engine == nil && cfg.AdminSocket == "" {
@@ -229,8 +228,8 @@ func (n *Node) serveAdmin() (err error) {
 		if err == nil {
 			n.admin.Handle(n.command)
 		}
-		// The store is ours: a process that still listens beside it has closed it
-		// and is about to end.
+		// This process holds the store's lock. So another process that still listens on the socket
+		// in the store has closed the store and is about to exit.
 		if !errors.Is(err, admin.ErrTaken) || cfg.AdminSocket != "" || time.Since(began) > drainTimeout {
 			return err
 		}
@@ -247,7 +246,8 @@ func (n *Node) openStore() error {
 	}
 	clients, stores := divideFiles(openFiles())
 	for _, l := range storagetool.Leftovers(cfg.JetStream.StoreDir) {
-		// If it was killed just before its end, this is a start without the store.
+		// If the restore was killed just before it finished, the node is starting with an empty
+		// store.
 		n.Log.Warn("a restore of the store was killed before its end; restore the backup again if the store is not the one wanted, and remove what is left, unless the restore still runs", "left", l.Path)
 	}
 	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
@@ -301,8 +301,8 @@ func (n *Node) Failed() <-chan error { return n.failed }
 // Ready returns how long the program took until clients could connect.
 func (n *Node) Ready() time.Duration { return time.Duration(n.ready.Load()) }
 
-// answer is what the admin socket tells: the status, or what the program does
-// while it has none.
+// adminStatus returns the status for the admin socket. While the node starts or stops, it returns
+// an error that says so.
 func (n *Node) adminStatus() (admin.Status, error) {
 	since := func(t time.Time) time.Duration { return time.Since(t).Round(time.Second) }
 	if began := n.leaving.Load(); began != nil {
@@ -322,7 +322,7 @@ func (n *Node) Status() admin.Status {
 		ServerName: n.Broker.Name(),
 		ServerID:   n.Broker.ID(),
 		PID:        os.Getpid(),
-		Start:      time.Now().Add(-time.Since(n.start)), // by today's clock: it may have been wrong at the start
+		Start:      time.Now().Add(-time.Since(n.start)), // derived from the current clock, which may have been corrected since the start
 		Ready:      n.Ready(),
 		ClientURL:  n.Broker.ClientURL(),
 		HTTPURL:    n.httpURL(),
@@ -332,7 +332,7 @@ func (n *Node) Status() admin.Status {
 	}
 	if n.Engine != nil {
 		js := &admin.JetStream{StoreDir: n.storeDir(), SyncInterval: n.Config().JetStream.SyncInterval, Streams: []admin.Stream{}}
-		serve := make(map[string]bool) // accounts whose streams do
+		serve := make(map[string]bool) // accounts that have JetStream
 		for _, name := range n.Engine.Accounts() {
 			serve[name] = true
 		}
@@ -389,7 +389,7 @@ func (n *Node) Status() admin.Status {
 	return st
 }
 
-// displayAccount is empty for the account that every program has.
+// displayAccount returns an account's name for display, which is empty for the global account.
 func displayAccount(name string) string {
 	if name == broker.GlobalAccount {
 		return ""
@@ -403,7 +403,7 @@ func (n *Node) currentLink() Link {
 	return n.link
 }
 
-// setLink makes link the node's and returns the one before it.
+// setLink replaces the node's link and returns the previous one.
 func (n *Node) setLink(link Link) (old Link) {
 	n.linkMu.Lock()
 	defer n.linkMu.Unlock()
@@ -411,18 +411,19 @@ func (n *Node) setLink(link Link) (old Link) {
 	return old
 }
 
-// storeDir names the store directory in full.
+// storeDir returns the absolute path of the store directory.
 func (n *Node) storeDir() string { return FullPath(n.Config().JetStream.StoreDir) }
 
-// Stop ends everything in the opposite order: no leadership, no replay, those who wait for
-// messages hear of it, clients get what is queued for them, and a last checkpoint.
+// Stop shuts the node down in the reverse order of Start. It hands over leaderships, closes the
+// link, notifies waiting pull requests, flushes queued messages to clients and writes a final
+// checkpoint.
 func (n *Node) Stop() error {
 	var errs []error
 	began := time.Now()
 	n.leaving.Store(&began)
 	n.handOver(context.Background()) // while clients and edges can still be answered
-	n.closeHTTP()                    // before what it tells about is closed
-	// A reload under way may start a link. Later ones are refused.
+	n.closeHTTP()                    // before the components that it reports on are closed
+	// Wait for a running reload, which may start a link. Later reloads are refused.
 	n.reloading.Lock()
 	link := n.setLink(nil)
 	n.reloading.Unlock()
@@ -431,7 +432,7 @@ func (n *Node) Stop() error {
 		err := link.Close(ctx)
 		cancel()
 		if errors.Is(err, context.DeadlineExceeded) {
-			// A slow disk or peer is no failure of the stop.
+			// A slow disk or peer does not make the stop fail.
 			n.Log.Warn("the link is left in the middle of its work; what was not acknowledged is sent again", "error", err)
 			err = nil
 		}
@@ -467,7 +468,7 @@ func (n *Node) Stop() error {
 	return errors.Join(errs...)
 }
 
-// abandon releases what a failed Start has opened.
+// cleanUpStart releases what a failed Start has opened.
 func (n *Node) cleanUpStart() {
 	if n.operator != nil {
 		n.operator.Close()
@@ -475,7 +476,7 @@ func (n *Node) cleanUpStart() {
 	if link := n.setLink(nil); link != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
 		defer cancel()
-		_ = link.Close(ctx) // the failure of Start is what is reported
+		_ = link.Close(ctx) // Start reports its own error instead
 	}
 	if m := n.monitor.Swap(nil); m != nil {
 		m.Close()
@@ -498,7 +499,7 @@ func (n *Node) cleanUpStart() {
 	removePID(n.Config().PIDFile)
 }
 
-// brokerOptions translates the configuration.
+// brokerOptions translates the configuration into the broker's options.
 func brokerOptions(c *config.Config) broker.Options {
 	clients, _ := divideFiles(openFiles())
 	o := broker.Options{
@@ -551,15 +552,15 @@ func brokerOptions(c *config.Config) broker.Options {
 		o.TLS = c.TLS.Config
 		o.TLSOptions = broker.TLSOptions{
 			Timeout: c.TLS.Timeout, Optional: c.AllowNonTLS, First: c.TLS.First, Fallback: c.TLS.Fallback,
-			// Of a single login there is nothing for a certificate to name: its
-			// password decides, as with nats-server.
+			// With a single user, certificates are not mapped to users. The password decides, as
+			// with nats-server.
 			MapUsers: c.TLS.Map && c.Auth.User == "", Pinned: c.TLS.Pinned, RateLimit: c.TLS.RateLimit,
 		}
 	}
 	return o
 }
 
-// permissions translates those of a user.
+// permissions translates a user's configured permissions for the broker.
 func permissions(p *config.Permissions) *broker.Permissions {
 	if p == nil {
 		return nil
@@ -585,7 +586,7 @@ func streamLimits(c *config.Config) map[string]jetstream.AccountLimits {
 	return limits
 }
 
-// SocketPath returns where the admin socket of a configuration is.
+// SocketPath returns the path of the admin socket for a configuration.
 func SocketPath(c *config.Config) string {
 	if c.AdminSocket != "" {
 		return c.AdminSocket
@@ -593,8 +594,8 @@ func SocketPath(c *config.Config) string {
 	return filepath.Join(c.JetStream.StoreDir, admin.SocketName)
 }
 
-// defaultStoreDir returns the store directory of a program that was not told
-// one: in the user's state directory, where it outlives a reboot.
+// defaultStoreDir returns the store directory to use if none is configured. It is in the user's
+// state directory, which survives a reboot.
 func defaultStoreDir(p config.Program) (string, error) {
 	state := os.Getenv("XDG_STATE_HOME")
 	if !filepath.IsAbs(state) {

@@ -15,20 +15,19 @@ import (
 	"petiole/sync/link"
 )
 
-// operatorMode is what a node has in operator mode.
+// operatorMode holds a node's state in operator mode.
 type operatorMode struct {
 	*registry.Registry
 	trust    *operator.Trust
 	claims   monitor.Claims
 	resolver resolver.Resolver
-	// cache follows a hub's accounts; nil: the resolver is another one.
+	// cache holds accounts fetched from a hub or a peer. It is nil for other kinds of resolver.
 	cache *resolver.Cache
-	// preload has the resolver take the JWTs of resolver_preload.
+	// preload stores the JWTs of resolver_preload in the resolver.
 	preload func(map[string]string) error
 }
 
-// operate prepares operator mode, if the configuration has an operator: accounts are found by
-// their JWTs then.
+// setUpOperator creates the resolver and the account registry if the configuration has an operator.
 func (n *Node) setUpOperator(cfg *config.Config) error {
 	o := cfg.Operator
 	if o == nil {
@@ -37,7 +36,8 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 	op := &operatorMode{trust: operator.NewTrust(o.Claims, o.TrustedKeys), preload: func(map[string]string) error { return nil }}
 	var from resolver.Resolver
 	r := o.Resolver
-	// keep has what is preloaded replace older JWTs only: newer ones have been pushed since.
+	// keep makes the operator store JWTs in dir. Preloaded JWTs replace only older ones, because a
+	// newer one has been pushed since.
 	keep := func(dir *resolver.Dir) {
 		op.claims.Save, op.claims.Dir = dir.Save, dir
 		op.preload = func(jwts map[string]string) error {
@@ -84,7 +84,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 	case config.ResolverCache:
 		cache, err := resolver.OpenCache(r.Dir, resolver.CacheOptions{
 			Limit: r.Limit, TTL: r.TTL, Timeout: r.Timeout, Log: n.Log, Changed: func(key string) { n.refresh(key) },
-			Serves: func(key string) bool { return op.Registry != nil && op.Serves(key) }, // nil: resolver_preload is being kept
+			Serves: func(key string) bool { return op.Registry != nil && op.Serves(key) }, // Registry is nil while resolver_preload is being stored
 		})
 		if err != nil {
 			return Exit(ExitCannotStore, fmt.Errorf("resolver: open directory %s: %w", r.Dir, err))
@@ -105,7 +105,8 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 	return nil
 }
 
-// FindAccount has an operator's account be there that no client has asked for, if it is to be had.
+// FindAccount loads an operator's account, even if no client has logged in to it. Failures are
+// logged.
 func (n *Node) FindAccount(key string) {
 	if n.operator == nil {
 		return
@@ -121,21 +122,21 @@ func (n *Node) EdgeLimits(ctx context.Context, account string) link.Limits {
 		return link.Limits{}
 	}
 	a, err := n.operator.Account(ctx, account)
-	if err != nil { // it was deleted after the edge was admitted
+	if err != nil { // the account was deleted after the edge was admitted
 		return link.Limits{Edges: -1}
 	}
 	edges, payload := a.EdgeLimits()
 	return link.Limits{Edges: edges, Payload: payload}
 }
 
-// refresh has an account be what its JWT says by now.
+// refresh updates an account from its current JWT.
 func (n *Node) refresh(key string) {
 	if err := n.operator.Update(key); err != nil {
 		n.Log.Error("account not changed", "account", key, "err", err)
 	}
 }
 
-// preload has changed JWTs of resolver_preload count.
+// preload applies the changes to resolver_preload during a reload.
 func (n *Node) preload(cur, next *config.Config) error {
 	if n.operator == nil {
 		return nil
@@ -156,7 +157,7 @@ func (n *Node) preload(cur, next *config.Config) error {
 	return nil
 }
 
-// memoryResolver is a resolver that a reload fills anew.
+// memoryResolver is an in-memory resolver whose contents a reload can replace.
 type memoryResolver struct {
 	atomic.Pointer[resolver.Memory]
 }

@@ -20,7 +20,7 @@ const (
 
 	defaultPullInterval = time.Minute
 	pullTimeout         = 30 * time.Second
-	// peerScan is how often new peers are noticed, and failed pulls repeated.
+	// peerScan is the interval at which new peers are detected and failed pulls are retried.
 	peerScan = time.Second
 )
 
@@ -105,7 +105,8 @@ func (n *Node) pullAccounts(ctx context.Context, peer Peer) error {
 	})
 }
 
-// lookUpAt asks one peer after the other, until one with a full resolver answers.
+// lookUpAt returns a lookup function that tries each peer in turn, until one with a full resolver
+// answers.
 func lookUpAt(peers func() map[string]Peer) resolver.Hub {
 	return func(ctx context.Context, question []byte) ([]byte, error) {
 		for _, peer := range peers() {
@@ -117,8 +118,9 @@ func lookUpAt(peers func() map[string]Peer) resolver.Hub {
 	}
 }
 
-// holds returns [monitor.Claims.Holds]. A single server skips pushes of unused accounts, as
-// nats-server does. In a cluster the nodes that skip one would still admit its revoked users.
+// holds returns the function for [monitor.Claims.Holds]. A single server ignores pushes for
+// accounts that it has not loaded, as nats-server does. A cluster node must not, because it would
+// keep admitting the revoked users of its stored JWT.
 func (op *operatorMode) holds(cfg *config.Config) func(string) bool {
 	if cfg.ClusterName() == "" || op.claims.Save == nil {
 		return nil

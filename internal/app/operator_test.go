@@ -17,7 +17,7 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// Streams of an operator's accounts, and of nobody's clients.
+// JetStream works for the accounts of an operator.
 func TestOperatorMode(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys := op.Account("SYS")
@@ -46,7 +46,7 @@ func TestOperatorMode(t *testing.T) {
 			if _, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(patience)); !errors.Is(err, nats.ErrAuthorization) {
 				t.Errorf("without a JWT: %v", err)
 			}
-			if i == 1 && len(n.Engine.Accounts()) != 2 { // with $G, which has its streams
+			if i == 1 && len(n.Engine.Accounts()) != 2 { // includes $G, which always has JetStream
 				t.Errorf("accounts with JetStream before anybody logs in: %v", n.Engine.Accounts())
 			}
 			js, err := jetstream.New(login(t, n, a.User("al")), jetstream.WithDefaultTimeout(patience))
@@ -79,7 +79,7 @@ func TestOperatorMode(t *testing.T) {
 			if _, err := js.AccountInfo(ctx); err != nil {
 				t.Errorf("JetStream after a reload of something else: %v", err)
 			}
-			// nsc pushes through the system account, which is always among those pinned.
+			// nsc pushes through the system account, which is always a pinned account.
 			admin := login(t, n, sys.User("admin"))
 			push := a.Edit(func(c *jwt.AccountClaims) { c.Limits.Streams = 2 })
 			m, err := admin.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(push), time.Minute)

@@ -16,14 +16,14 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// fixed returns the key of that kind and number. It is the same each time, as answers name
-// keys.
+// fixed returns a deterministic key of the given kind and number, because the recorded responses
+// contain keys.
 func fixed(t *testing.T, kind nkeys.PrefixByte, n byte) (nkeys.KeyPair, string) {
 	return optest.Pair(t, func() (nkeys.KeyPair, error) { return nkeys.FromRawSeed(kind, append(make([]byte, 31), n)) })
 }
 
-// operatorDialogues are those of an operator's users: {NAME} in a step is CONNECT as the user
-// of that name.
+// operatorDialogues are the dialogues for operator mode. {NAME} in a step stands for the CONNECT of
+// that user.
 var operatorDialogues = []dialogue{
 	{name: "no JWT", steps: []string{"1 CONNECT {\"verbose\":false}\n", "2 CONNECT {\"verbose\":false,\"user\":\"a\",\"pass\":\"b\"}\n", "3 SUB a 1\n", "4 CONNECT {\"jwt\":\"x\"}\n"}},
 	{name: "signed", info: true, steps: []string{"1 {signed}SUB > 1\nPUB a 1\nx\n"}},
@@ -54,7 +54,7 @@ var operatorDialogues = []dialogue{
 	{name: "system account", steps: []string{"1 {system}SUB a 1\nPUB a 0\n\n"}},
 }
 
-// operatorSetting returns a configuration with accounts, and CONNECT for each user.
+// operatorSetting returns a configuration with accounts, and the CONNECT line of each user.
 func operatorSetting(t *testing.T) (conf string, users map[string]string) {
 	operatorPair, key := fixed(t, nkeys.PrefixByteOperator, 1)
 	_, userKey := wireKey()
@@ -150,12 +150,12 @@ func operatorSetting(t *testing.T) (conf string, users map[string]string) {
 	return fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: x\ntrusted_keys: %s\nsystem_account: %s\nresolver: MEMORY\nresolver_preload {\n%s}\n", key, sysKey, preload), users
 }
 
-// varies matches what is another one each time: subjects for answers, and how long clients
-// take.
+// varies matches the parts of the output that differ between runs: reply subjects and round-trip
+// times.
 var varies = regexp.MustCompile(`(_R_)\.\S+ [0-9]+ [0-9]+|(rtt\\":)[0-9]+`)
 
-// TestOperatorOnTheWire compares what an operator's users get to see with what nats-server
-// v2.15.2 tells them.
+// TestOperatorOnTheWire compares the responses to an operator's users with those of nats-server
+// v2.15.2.
 func TestOperatorOnTheWire(t *testing.T) {
 	const file = "testdata/operator.txt"
 	conf, users := operatorSetting(t)

@@ -14,7 +14,7 @@ import (
 	"petiole/internal/page"
 )
 
-// page returns the web page, behind the login that cfg asks for.
+// page returns the handler of the web page, with the login that cfg requires.
 func (n *Node) page(cfg *config.Config) *page.Handler {
 	var login page.Login
 	if cfg.HTTP.Login != config.LoginNever {
@@ -38,7 +38,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 	})
 }
 
-// quiet returns why the node says nothing about itself; nil: it does.
+// unready returns an error while the node starts or stops, and nil while it can report on itself.
 func (n *Node) unready() error {
 	switch {
 	case n.leaving.Load() != nil:
@@ -49,7 +49,7 @@ func (n *Node) unready() error {
 	return nil
 }
 
-// alone describes a server that has no link, with all its streams.
+// describeStandalone describes a server that has no link, with all its streams.
 func (n *Node) describeStandalone(r *rates) fleet.Hub {
 	h := n.Hub()
 	if n.Engine != nil {
@@ -63,16 +63,16 @@ func (n *Node) describeStandalone(r *rates) fleet.Hub {
 	return h
 }
 
-// pageAuthorizer are those who may see how the edges fare: users of the system account, or, where
-// there is none, of the global one, if they may read everything there. Their credentials are those
-// of NATS clients.
+// pageAuthorizer decides who may view the web page. Viewers log in with NATS credentials. They must
+// be users of the system account, or of the global account if there is no system account, and must
+// be allowed to subscribe to everything.
 type pageAuthorizer struct{ n *Node }
 
 // Ways implements [page.Login].
 func (o pageAuthorizer) Ways() page.Ways {
 	cfg := o.n.Config()
 	switch {
-	case cfg.Operator != nil: // passwords are for the authorization service that a sentinel leads to
+	case cfg.Operator != nil: // passwords work only through the auth callout that the sentinel user triggers
 		return page.Ways{File: true, Password: cfg.Operator.Sentinel != ""}
 	case cfg.Auth.Callout != nil:
 		return page.Ways{Password: true, Token: true, File: true}
@@ -90,10 +90,10 @@ func (o pageAuthorizer) Ways() page.Ways {
 	return w
 }
 
-// serverEvents are the subjects on which a server tells what the page shows of it.
+// serverEvents are the subjects on which a server publishes the information that the page shows.
 const serverEvents = "$SYS.SERVER.>"
 
-// may returns why a user may not look; nil: it may. No user is who knows the token.
+// checkUser returns why a user may not view the page, or nil. A nil user stands for a token login.
 func (o pageAuthorizer) checkUser(u *broker.User) error {
 	if u == nil {
 		u = &broker.User{}
@@ -139,7 +139,8 @@ func (o pageAuthorizer) Admit(ctx context.Context, c *page.Credentials) (*page.V
 	return v, nil
 }
 
-// errSentinel is about a user that everybody is who has no credentials.
+// errSentinel refuses a viewer who was admitted as the sentinel user, which requires no
+// credentials.
 var errSentinel = errors.New("user and password were not looked at: the account of default_sentinel has no authorization service")
 
 func (o pageAuthorizer) identify(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
@@ -153,7 +154,7 @@ func (o pageAuthorizer) identify(ctx context.Context, l *broker.Login) (*broker.
 	return adm, o.checkUser(adm.User)
 }
 
-// onLoopback reports whether only this machine can reach what listens at host.
+// onLoopback reports whether a listener on host is reachable only from this machine.
 func onLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()

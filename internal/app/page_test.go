@@ -46,7 +46,7 @@ func TestOnlookers(t *testing.T) {
 	const wrong = "credentials are missing or wrong"
 	type try struct {
 		c    *page.Credentials
-		want string // part of the error; empty: may look
+		want string // part of the expected error; empty if the user is admitted
 	}
 	for name, tc := range map[string]struct {
 		conf  string
@@ -117,7 +117,7 @@ func TestOnlookers(t *testing.T) {
 	}
 }
 
-// In operator mode the credentials files of the system account's users count.
+// In operator mode, users of the system account log in with their credentials files.
 func TestOnlookersOfOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys, app := op.Account("SYS"), op.Account("APP")
@@ -137,7 +137,7 @@ func TestOnlookersOfOperator(t *testing.T) {
 	}
 }
 
-// An authorization service is asked about those who want to look, too.
+// An auth callout service also decides about logins to the page.
 func TestOnlookersByCallout(t *testing.T) {
 	d := newAuthService(t)
 	n, _, _ := startNode(t, d.conf(""))
@@ -150,7 +150,7 @@ func TestOnlookersByCallout(t *testing.T) {
 	}
 }
 
-// A server without link tells about itself.
+// The page of a server without a link describes that server.
 func TestPageAlone(t *testing.T) {
 	n, _, _ := startNode(t, head+"server_name: solo, jetstream { store_dir: "+fmt.Sprintf("%q", t.TempDir())+" }")
 	w := httptest.NewRecorder()

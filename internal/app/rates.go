@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// rates finds out how fast streams grow from what their last sequences were.
+// rates computes the message rates of streams from samples of their last sequences.
 type rates struct {
 	mu sync.Mutex
 	by map[string]growth
@@ -17,9 +17,9 @@ type growth struct {
 	value float64
 }
 
-const growthTime = 5 * time.Second // over which a rate is measured, at least
+const growthTime = 5 * time.Second // minimum interval over which a rate is measured
 
-// of returns the messages per second of a stream whose last sequence is now last.
+// of records a stream's last sequence, and returns its rate in messages per second.
 func (r *rates) of(stream string, last uint64, now time.Time) float64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()

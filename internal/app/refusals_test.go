@@ -22,7 +22,8 @@ import (
 	"time"
 )
 
-// beginnings are how TLS may begin: what is in the block tls, and after it.
+// beginnings are the ways in which TLS may start, each with settings inside and after the tls
+// block.
 var beginnings = []struct{ name, tls, more string }{
 	{"after INFO", "", ""},
 	{"if they like", "", "allow_non_tls: true"},
@@ -31,7 +32,7 @@ var beginnings = []struct{ name, tls, more string }{
 	{"first, or if they like", "handshake_first: DELAY", "allow_non_tls: true"},
 }
 
-// troubles are why a connection does not come to anything, beside what the client does.
+// troubles are server settings that make a connection fail, whatever the client does.
 var troubles = []struct{ name, conf string }{
 	{"", ""},
 	{"too many", "max_connections: 0"},
@@ -39,11 +40,11 @@ var troubles = []struct{ name, conf string }{
 	{"no login", "authorization { user: ada, password: a, timeout: 0.2 }"},
 }
 
-// newcomers are what clients do, step by step: read a line (INFO), write in clear,
-// start TLS, say CONNECT and PING, say nothing any more.
+// newcomers are client behaviours, as lists of steps: read a line (INFO), write plain text, start
+// TLS, send CONNECT and PING, or stay silent.
 var newcomers = []struct {
 	name, steps string
-	soon        bool // it does not wait for INFO
+	soon        bool // the client does not wait for INFO
 }{
 	{"TLS after INFO", "read tls connect", false},
 	{"TLS first", "tls read connect", true},
@@ -58,8 +59,8 @@ var newcomers = []struct {
 	{"another version of the protocol, TLS first", "tls read protocol", true},
 }
 
-// TestRefusals compares what clients see of servers with TLS, in all orders of
-// TLS and INFO, with what nats-server v2.15.2 shows them.
+// TestRefusals compares what clients receive from a server with TLS, for every order of handshake
+// and INFO, with nats-server v2.15.2.
 func TestRefusals(t *testing.T) {
 	t.Parallel() // it mostly waits
 	const file = "testdata/refusals.txt"
@@ -80,12 +81,12 @@ func TestRefusals(t *testing.T) {
 				if n.soon {
 					delay = "30s"
 				}
-				timeout := "30" // but where nothing else ends it
+				timeout := "30" // long, except where only the timeout ends the connection
 				if n.steps == "half" || b.name == "first" && strings.HasPrefix(n.steps, "read") {
 					timeout = "0.2"
 				}
 				if n.steps == "half" && b.name == "if they like" {
-					timeout = "3" // a client that takes longer to begin counts as one without TLS
+					timeout = "3" // a client that has not started the handshake by then is treated as one without TLS
 				}
 				conf := fmt.Sprintf("tls { cert_file: %q, key_file: %q, timeout: %s, %s }\n%s\n%s", certFile, keyFile, timeout, b.tls, b.more, trouble.conf)
 				conf = strings.ReplaceAll(conf, "DELAY", delay)
@@ -101,7 +102,7 @@ func TestRefusals(t *testing.T) {
 	}
 	seen := make([]string, len(cases))
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, 8) // the timeouts overlap
+	slots := make(chan struct{}, 8) // run cases concurrently, so that their timeouts overlap
 	for i, run := range cases {
 		slots <- struct{}{}
 		wg.Go(func() {
@@ -132,7 +133,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// arrive goes through the steps of a newcomer and returns what it has seen.
+// arrive performs the steps of one of newcomers, and returns what the client received.
 func arrive(addr, steps string, roots *x509.CertPool) string {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"petiole/internal/secret"
 )
 
-// setting is a part of the configuration that a reload looks at: what the file
-// calls it, and where it is.
+// setting is a part of the configuration that a reload compares: its key in the file, how a change
+// takes effect, and a function that extracts its value.
 type setting struct {
 	key string
 	how reloading
@@ -25,16 +25,16 @@ type setting struct {
 
 var errStopping = errors.New("the program is stopping; its next start reads the configuration")
 
-// reloading is how a setting changes while the program runs.
+// reloading is how a change to a setting takes effect.
 type reloading int
 
 const (
 	applied  reloading = iota
-	restarts           // not: only a new process can
-	relinks            // the link ends and begins anew
+	restarts           // the change needs a restart of the process
+	relinks            // the change restarts the link
 )
 
-// settings cover the whole configuration; a test holds them against it.
+// settings covers every field of the configuration. TestSettingsCoverTheConfiguration checks that.
 var settings = []setting{
 	{"listen", restarts, func(c *config.Config) any { return [3]any{c.Host, c.Port, c.NoListen} }},
 	{"--socket", restarts, func(c *config.Config) any { return c.AdminSocket }},
@@ -46,7 +46,7 @@ var settings = []setting{
 	{"jetstream.max_file", applied, func(c *config.Config) any { return c.JetStream.MaxStore }},
 	{"jetstream.sync_interval", restarts, func(c *config.Config) any { return c.JetStream.SyncInterval }},
 	{"log_format", applied, func(c *config.Config) any { return c.Log.Format }},
-	{"log_file", restarts, func(c *config.Config) any { return c.Log.File == "" }}, // to or from standard error
+	{"log_file", restarts, func(c *config.Config) any { return c.Log.File == "" }}, // switching between a file and standard error
 	{"hub", relinks, func(c *config.Config) any { return [2]any{c.Uplink, c.HubUnknown} }},
 	{"exports", relinks, func(c *config.Config) any { return c.Exports }},
 	{"edges", relinks, func(c *config.Config) any {
@@ -54,7 +54,7 @@ var settings = []setting{
 			return c.Edges
 		}
 		e, t := *c.Edges, *c.Edges.TLS
-		t.Config = nil // Digest has what is in it
+		t.Config = nil // Digest already covers the files' contents
 		e.TLS = &t
 		return &e
 	}},
@@ -143,7 +143,7 @@ var settings = []setting{
 		}
 		return c.Operator.Preload
 	}},
-	{"authorization", applied, func(c *config.Config) any { // and the users of accounts
+	{"authorization", applied, func(c *config.Config) any { // includes the users of accounts
 		a := c.Auth
 		a.NoAuthUser = ""
 		return a
@@ -183,13 +183,12 @@ func withoutContents(t *config.TLS) *config.TLS {
 	return &names
 }
 
-// errNoFile says that there is nothing to reload.
+// ErrNoFile reports a reload of a program that was started without a configuration file.
 var ErrNoFile = errors.New("there is no configuration file to reload; name one with -c at the start")
 
-// Reload makes the node run with next, as far as that is possible without a
-// restart, and returns the keys of what has changed. If something changed that
-// needs a restart, the error names every such key with its place, and the node
-// runs on as it was; likewise if anything of next cannot be had.
+// Reload applies next to the running node and returns the keys that changed. If a changed key needs
+// a restart, the error names every such key with its position in the file. After any error, the
+// node keeps its previous configuration.
 func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()
@@ -202,7 +201,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 			return nil, Exit(ExitConfig, err)
 		}
 	}
-	if next.HubUnknown != "" && cur.Uplink != nil { // the link that there is does not need the file
+	if next.HubUnknown != "" && cur.Uplink != nil { // the joined file is unreadable: keep the working link
 		return nil, Exit(ExitConfig, errors.New(next.HubUnknown))
 	}
 	var refused []*config.Problem
@@ -214,7 +213,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		if s.how == restarts {
 			p := next.At(s.key)
 			if p.Line == 0 && slices.ContainsFunc(refused, func(o *config.Problem) bool { return strings.HasPrefix(p.Key, o.Key+".") }) {
-				continue // a default, which follows what is refused already
+				continue // a default that changed only because its refused parent key did
 			}
 			p.What, p.Remedy = "can not change while the program runs", "restart it, or put back what was there; nothing is reloaded"
 			refused = append(refused, p)
@@ -227,7 +226,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		return nil, &config.Error{Problems: refused}
 	}
 
-	// What may fail comes first, and is put back if something after it fails.
+	// Steps that can fail come first. Each is undone if a later step fails.
 	if next.PIDFile != cur.PIDFile {
 		if err := writePID(next.PIDFile); err != nil {
 			return nil, err
@@ -240,7 +239,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	}
 	both := streamLimits(cur)
 	maps.Copy(both, streamLimits(next))
-	n.limitStreams(both) // before clients and edges of new accounts come, who may publish at once
+	n.limitStreams(both) // new accounts need JetStream before their clients and edges connect, which may publish at once
 	files := undo
 	undo = func() {
 		files()
@@ -261,7 +260,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	}
 	opts := brokerOptions(next)
 	opts.TLS = renewingTLS(next.TLS, n.Log)
-	opts.Host, opts.Port = "", 0 // as they are
+	opts.Host, opts.Port = "", 0 // a reload does not change the listener
 	opts.Admit = n.admit(next)
 	if n.log != nil {
 		if err := n.log.set(next.Log); err != nil {
@@ -272,7 +271,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	if err := n.Broker.Reload(opts); err != nil {
 		undo()
 		if n.log != nil {
-			_ = n.log.set(cur.Log) // it was there a moment ago
+			_ = n.log.set(cur.Log) // the old settings worked a moment ago
 		}
 		return nil, Exit(ExitConfig, err)
 	}
@@ -308,16 +307,16 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	return changed, nil
 }
 
-// limitStreams says which configured accounts have JetStream. Those of an operator are not
-// concerned.
+// limitStreams sets which configured accounts have JetStream, and their limits. It does nothing in
+// operator mode.
 func (n *Node) limitStreams(limits map[string]jetstream.AccountLimits) {
 	if n.Engine != nil && n.operator == nil {
 		n.Engine.SetAccounts(limits)
 	}
 }
 
-// relink ends the link and begins it anew as next says, and has the node run
-// with next. If that fails, the link is what it was.
+// relink makes next the node's configuration and restarts the link with it. On failure it restores
+// the previous configuration and link.
 func (n *Node) relink(next *config.Config) error {
 	if n.program.Link == nil {
 		return nil
@@ -327,7 +326,7 @@ func (n *Node) relink(next *config.Config) error {
 		ctx, cancel := context.WithTimeout(context.Background(), relinkTimeout)
 		defer cancel()
 		if err := old.Close(ctx); err != nil {
-			// It may still be at work, and must not be beside another one.
+			// The old link may still be running, so a new one must not start.
 			n.setLink(old)
 			return fmt.Errorf("the link does not end: %w; restart the program", err)
 		}
@@ -345,8 +344,8 @@ func (n *Node) relink(next *config.Config) error {
 	return err
 }
 
-// fullPath names a file in full: whoever reads it may be in another directory
-// than the program.
+// FullPath returns path as an absolute path, for readers whose working directory differs from the
+// program's.
 func FullPath(path string) string {
 	if path == "" {
 		return ""
@@ -357,5 +356,5 @@ func FullPath(path string) string {
 	return path
 }
 
-// lines are the lines of an error that may have several, without secrets.
+// ErrorLines splits an error's message into lines, with secrets masked.
 func ErrorLines(err error) []string { return strings.Split(secret.MaskKeys(err.Error()), "\n") }

@@ -25,8 +25,8 @@ var (
 	reloadSeed = flag.Uint64("reloadseed", 1, "of the random reloads")
 )
 
-// choices are the values that a random configuration has of each setting that a
-// reload applies and that clients can notice; an empty one leaves it out.
+// choices lists the possible values of each reloadable setting that clients can observe. An empty
+// value omits the setting.
 var choices = [][]string{
 	{"", "", "max_payload: 100", "max_payload: 150"},
 	{"", "", "max_control_line: 256"},
@@ -64,12 +64,12 @@ var permissionChoices = []string{
 	"permissions { subscribe: [ a, \"q.x one\" ], allow_responses: true }",
 }
 
-// certificates are what random configurations choose from.
+// certificates holds the certificates that random configurations choose from.
 type certificates struct {
-	pairs []string // as settings
+	pairs []string // server certificates, as configuration text
 	ca    string
 	roots *x509.CertPool
-	own   tls.Certificate // a client's
+	own   tls.Certificate // the client's certificate
 }
 
 func newCertificates(t *testing.T) *certificates {
@@ -88,7 +88,7 @@ func newCertificates(t *testing.T) *certificates {
 	return c
 }
 
-// configuration returns a random one, and whether it has TLS.
+// configuration returns a random configuration, and whether it uses TLS.
 func (c *certificates) configuration(r *rand.Rand) (text string, withTLS bool) {
 	one := func(list []string) string { return list[r.IntN(len(list))] }
 	for _, list := range choices {
@@ -105,18 +105,18 @@ func (c *certificates) configuration(r *rand.Rand) (text string, withTLS bool) {
 	return strings.ReplaceAll(text, "NKEY", public), strings.Contains(text, "tls {")
 }
 
-// logins are the clients that try each configuration.
+// logins are the CONNECT payloads of the clients that try each configuration.
 var logins = []string{
 	`{"verbose":true,"headers":true}`,
 	`{"verbose":false,"pedantic":true,"user":"ada","pass":"a","protocol":1}`,
 	`{"verbose":false,"pedantic":false,"headers":true,"no_responders":true,"user":"bob","pass":"b"}`,
 	`{"verbose":false,"auth_token":"tok"}`,
 	`{"verbose":false,"nkey":"NKEY","sig":"SIGNATURE"}`,
-	"", // none
+	"", // no CONNECT
 }
 
-// before is what a client does while the first configuration is in force, and
-// the scripts are what it does afterwards.
+// before is what a client sends under the first configuration. scripts are what it sends after the
+// reload.
 const before = "SUB a 1\r\nSUB b 2\r\nSUB m.> 3\r\nSUB q.x one 4\r\nSUB q.x two 5\r\n"
 
 var scripts = []struct{ name, text string }{
@@ -132,10 +132,11 @@ type guest struct {
 	conn net.Conn
 	r    *bufio.Reader
 	gone bool
-	seen string // what it was shown up to CONNECT
+	seen string // what the client received up to CONNECT
 }
 
-// enter connects as login to addr; secure says to use TLS, first to begin with it.
+// enter connects to addr and sends login. secure selects TLS, and first starts the handshake before
+// INFO.
 func enter(t *testing.T, addr, login string, certs *certificates, first, secure bool) *guest {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -187,7 +188,7 @@ func enter(t *testing.T, addr, login string, certs *certificates, first, secure 
 	return g
 }
 
-// say sends text and returns what comes up to the PONG for a PING behind it.
+// say sends text and a PING, and returns everything received before the PONG.
 func (g *guest) say(t *testing.T, text string) string {
 	var out strings.Builder
 	if !g.gone {
@@ -234,9 +235,9 @@ func sortCopies(text string) string {
 	return out.String() + text[end:]
 }
 
-// TestReloadIsARestart: after a reload clients that come see what they see of a
-// server that was started with the configuration, and those that were there
-// before may do the same, and no more, as if they came now.
+// TestReloadIsARestart checks that a reloaded server behaves like one that was started with the new
+// configuration. New clients receive the same responses, and existing clients have exactly the
+// permissions of new ones.
 func TestReloadIsARestart(t *testing.T) {
 	certs := newCertificates(t)
 	for i := range *reloads {
@@ -272,7 +273,8 @@ func reloadAs(t *testing.T, certs *certificates, was, is string, wasTLS, isTLS b
 	}
 	fresh := startBroker(t, is)
 	has := func(conf, key string) bool { return strings.Contains(conf, key) }
-	// What counts for new clients only, and certificates that nobody asked for.
+	// Existing connections are not compared if the change affects only new ones, or needs a client
+	// certificate that the server did not request.
 	stays := has(was, "no_header_support") == has(is, "no_header_support") && (!has(is, "verify_and_map") || has(was, "verify")) && !has(is, "pinned_certs")
 	for i, login := range logins {
 		for j, script := range scripts {
@@ -292,7 +294,7 @@ func reloadAs(t *testing.T, certs *certificates, was, is string, wasTLS, isTLS b
 			}
 			old := there[i*len(scripts)+j]
 			was := !old.gone
-			old.say(t, before) // what it was not permitted before, and what it has been sent
+			old.say(t, before) // repeat the subscriptions that were denied before, and drain pending output
 			if g := old.say(t, script.text); g != wanted && was && secured && stays {
 				t.Errorf("%s, %s, connected before:\n%s\nat a new server (%s)\n%s", login, script.name, g, want.seen, wanted)
 			}

@@ -27,8 +27,8 @@ import (
 	"petiole/sync/link"
 )
 
-// TestSettingsCoverTheConfiguration changes each field of the configuration and
-// wants a setting that notices.
+// TestSettingsCoverTheConfiguration changes each field of the configuration, and expects an entry
+// of settings to detect the change.
 func TestSettingsCoverTheConfiguration(t *testing.T) {
 	skip := map[string]bool{
 		"Path": true, "Warnings": true, "TLS.Config": true, "Edges.TLS.Config": true, "Operator.TLS.Config": true,
@@ -92,8 +92,7 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 	walk("", func(c *config.Config) reflect.Value { return reflect.ValueOf(c).Elem() })
 }
 
-// patience is how long tests wait for what is to happen anyway: however busy the
-// machine is, it has happened by then.
+// patience is the timeout for events that must happen. It is generous enough for a busy machine.
 const patience = time.Minute
 
 // loadPatient loads a configuration. It replaces the default timeouts of handshake and login,
@@ -245,7 +244,7 @@ func TestReloadRefuses(t *testing.T) {
 	if ExitCode(err) != ExitConfig {
 		t.Errorf("exit code %d", ExitCode(err))
 	}
-	// What cannot be had leaves everything as it was, too.
+	// A setting that cannot be applied also leaves everything unchanged.
 	for _, text := range []string{
 		head + "server_name: a\nmax_payload: 7\npid_file: /does/not/exist/x.pid\n",
 	} {
@@ -267,11 +266,11 @@ func TestReloadRefuses(t *testing.T) {
 	n.reload(func() (*config.Config, error) { return nil, errors.New("x") })
 }
 
-// fakeLink notes what becomes of it.
+// fakeLink records when it is closed.
 type fakeLink struct {
 	name   string
 	events *[]string
-	stuck  bool // does not end in time
+	stuck  bool // Close times out
 }
 
 func (f fakeLink) Describe(st *admin.Status) { st.Hub = &link.EdgeStatus{EdgeID: f.name} }
@@ -284,19 +283,19 @@ func (f fakeLink) Close(context.Context) error {
 	return nil
 }
 
-// slowLink does not come to its end.
+// slowLink never finishes closing.
 type slowLink struct{ fakeLink }
 
 func (slowLink) Close(ctx context.Context) error {
 	return CloseWithin(ctx, "slow link", func() error { select {} })
 }
 
-// TestStopWithBusyLink: that a link has much under way, which a slow disk does not
-// take in time, is no failure of a stop that was asked for.
+// TestStopWithBusyLink checks that a graceful stop succeeds even if the link does not close in
+// time, as with a slow disk.
 func TestStopWithBusyLink(t *testing.T) {
 	t.Parallel() // it only waits
 	var log *lockedBuffer
-	t.Run("", func(t *testing.T) { // which stops the node at its end, and fails if that fails
+	t.Run("", func(t *testing.T) { // the subtest's cleanup stops the node, and fails the test if Stop fails
 		_, _, log = startLinked(t, "port: -1", func(*Node) (Link, error) { return slowLink{}, nil })
 	})
 	if got := log.String(); !strings.Contains(got, "the link is left in the middle of its work") {
@@ -304,7 +303,7 @@ func TestStopWithBusyLink(t *testing.T) {
 	}
 }
 
-// askingLink asks for the status when it is closed.
+// askingLink requests the node's status while it is being closed.
 type askingLink struct {
 	fakeLink
 	ask func()
@@ -315,7 +314,7 @@ func (l askingLink) Close(context.Context) error {
 	return nil
 }
 
-// Whoever asks a program that starts or stops hears that.
+// A status request during startup or shutdown gets an error that says so.
 func TestStatusDuringStartAndStop(t *testing.T) {
 	var heard []string
 	dir := t.TempDir()
@@ -350,8 +349,8 @@ func TestStatusDuringStartAndStop(t *testing.T) {
 	}
 }
 
-// TestReloadOfTheLink: it ends before it begins anew; what cannot begin leaves
-// everything as it was, and so does what cannot end.
+// TestReloadOfTheLink checks that a reload closes the old link before it starts the new one. If
+// either step fails, nothing changes.
 func TestReloadOfTheLink(t *testing.T) {
 	var events []string
 	stuck := false
@@ -372,11 +371,11 @@ func TestReloadOfTheLink(t *testing.T) {
 	})
 	for _, tc := range []struct {
 		conf    string
-		stuck   bool // the link that begins will not end
+		stuck   bool // the new link will not close
 		changed string
 		err     string
 		events  []string
-		hub     string // what status says then
+		hub     string // the hub that the status shows afterwards
 	}{
 		{conf: "hub { url: \"quic://a\" }\nmax_payload: 5", changed: "max_payload", hub: "quic://a"},
 		{conf: "hub { url: \"quic://b\" }\nmax_payload: 6", changed: "hub max_payload", events: []string{"end quic://a", "begin quic://b"}, hub: "quic://b"},
@@ -416,7 +415,7 @@ func TestReloadOfTheLink(t *testing.T) {
 			t.Errorf("%s: the link is %q", tc.conf, hub)
 		}
 	}
-	n.setLink(nil) // it would not end
+	n.setLink(nil) // the stuck link would block Stop
 
 	// A join or the system account may ask for a reload during the stop.
 	n.leaving.Store(new(time.Now()))
@@ -449,7 +448,7 @@ func TestFailedReloadIsUndoneDuringStop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	next.Log.File = t.TempDir() // cannot be opened
+	next.Log.File = t.TempDir() // a directory cannot be opened as the log
 	before := n.Config()
 	if _, err := n.Reload(next); err == nil || !strings.Contains(err.Error(), next.Log.File) || n.Config() != before {
 		t.Errorf("error %v, configuration restored: %t", err, n.Config() == before)
@@ -481,8 +480,7 @@ func TestLogTimes(t *testing.T) {
 	}
 }
 
-// TestLameDuckSignals: SIGTERM does not cut a lame duck's time short, SIGINT
-// does.
+// TestLameDuckSignals checks that SIGINT cuts lame duck mode short, and SIGTERM does not.
 func TestLameDuckSignals(t *testing.T) {
 	n, load, log := startNode(t, head+"lame_duck_duration: \"2h\"\nlame_duck_grace_period: \"1h\"\n")
 	nc, err := nats.Connect(n.Broker.ClientURL(), nats.NoReconnect(), nats.Timeout(patience))
@@ -490,7 +488,7 @@ func TestLameDuckSignals(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	signals := make(chan os.Signal) // each is taken before the next
+	signals := make(chan os.Signal) // unbuffered, so each signal is received before the next is sent
 	done := make(chan error, 1)
 	go func() { done <- n.run(signals, func() (*config.Config, error) { return load(head + "debug: true\n") }) }()
 	for _, sig := range []os.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGUSR2, syscall.SIGTERM, os.Interrupt} {
@@ -516,8 +514,7 @@ func TestLameDuckSignals(t *testing.T) {
 	}
 }
 
-// TestFailureDuringStop: a stop that has begun does not hide that the storage
-// has failed.
+// TestFailureDuringStop checks that a storage failure during a graceful stop is still reported.
 func TestFailureDuringStop(t *testing.T) {
 	n, _, log := startNode(t, head)
 	n.failed <- syscall.EIO
@@ -566,7 +563,7 @@ func TestLogRotation(t *testing.T) {
 	if text, err := os.ReadFile(path); err != nil || len(text) != 500 {
 		t.Errorf("%d octets, %v", len(text), err)
 	}
-	// Without a limit nothing moves; another name is another file.
+	// Without a limit the log is not rotated. A new name opens a new file.
 	next := filepath.Join(filepath.Dir(path), "next.log")
 	if err := l.set(config.Logging{File: next}); err != nil {
 		t.Fatal(err)
@@ -585,8 +582,8 @@ func TestLogRotation(t *testing.T) {
 	}
 }
 
-// Only the file that the log is alone in is moved aside: the target of a link,
-// and nothing that somebody else has opened. One that was removed is made anew.
+// Rotation renames the target of a symbolic link, but never a file that another process opened for
+// the program. A removed log file is recreated.
 func TestLogRotationOfLinks(t *testing.T) {
 	dir := t.TempDir()
 	line := []byte(strings.Repeat("x", 59) + "\n")
@@ -613,13 +610,13 @@ func TestLogRotationOfLinks(t *testing.T) {
 	if err := os.Remove(target); err != nil {
 		t.Fatal(err)
 	}
-	l.seen = time.Time{} // a second later
+	l.seen = time.Time{} // as if a second had passed
 	_, _ = l.Write(line)
 	if text, err := os.ReadFile(target); err != nil || len(text) != len(line) {
 		t.Errorf("after its removal: %d octets, %v", len(text), err)
 	}
 
-	// As /dev/stdout is, where a service manager has opened a file for it.
+	// This resembles /dev/stdout when a service manager has redirected it to a file.
 	opened, err := os.Create(filepath.Join(dir, "out"))
 	if err != nil {
 		t.Fatal(err)
@@ -638,7 +635,7 @@ func TestLogRotationOfLinks(t *testing.T) {
 	}
 }
 
-// Another name of the same pid file is no reason to remove it.
+// A reload that names the same pid file by another path does not remove the file.
 func TestReloadOfThePIDFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "edge.pid")

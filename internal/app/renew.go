@@ -9,21 +9,22 @@ import (
 	"petiole/internal/config"
 )
 
-// currentTLS returns the TLS configuration for clients with the certificates of this moment.
+// currentTLS returns the TLS configuration for clients, with the current certificates.
 func (n *Node) currentTLS() *tls.Config { return resolveTLS(n.tls.Load()) }
 
-// resolveTLS returns what a configuration of renewing has for a connection that begins now.
+// resolveTLS returns the configuration that a new connection would get from a result of
+// renewingTLS.
 func resolveTLS(conf *tls.Config) *tls.Config {
 	if conf.GetConfigForClient != nil {
-		if now, _ := conf.GetConfigForClient(nil); now != nil { // renewing's never fails
+		if now, _ := conf.GetConfigForClient(nil); now != nil { // the callback of renewingTLS never fails
 			return now
 		}
 	}
 	return conf
 }
 
-// renewingTLS returns the TLS configuration of a listener. Certificates are read again when their
-// files have changed; connections that are there keep theirs.
+// renewingTLS returns a listener's TLS configuration that reloads certificates when their files
+// change. Existing connections keep their certificates.
 func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 	if t == nil || t.Config == nil {
 		return nil
@@ -41,7 +42,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 			}
 			log.Info("the certificate for clients has changed and was read anew", "cert_file", p.CertFile)
 		})
-		if err != nil { // they are being replaced: a reload reads them
+		if err != nil { // the files are probably being replaced; a configuration reload reads them again
 			log.Warn("a change of the certificate for clients needs a reload", "error", err)
 			return t.Config
 		}
@@ -55,7 +56,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 			changed = changed || i >= len(t.Config.Certificates) || !bytes.Equal(now[i].Certificate[0], t.Config.Certificates[i].Certificate[0])
 		}
 		if !changed {
-			return nil, nil // as it is
+			return nil, nil // keep using conf
 		}
 		next := t.Config.Clone()
 		next.Certificates = now

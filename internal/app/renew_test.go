@@ -14,8 +14,8 @@ import (
 	"petiole/internal/config"
 )
 
-// Whoever renews the certificate for clients replaces its files, one after the other, and
-// tells nobody.
+// Replacing the certificate and key files, one after the other, renews the certificate for clients
+// without a reload.
 func TestCertificateRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &config.TLS{}

@@ -37,12 +37,12 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 		log.Warn("setting to look at", "at", w.String())
 	}
 	relaxTimers() // before a thread can wait for the disk, because all of them have to take part
-	// For good: a signal that comes while the program ends, for a reason of its
-	// own, must not take the place of the exit code.
+	// The handlers are never removed. A signal that arrives while the program exits for another
+	// reason must not replace its exit code.
 	signals := notifySignals(slices.Concat([]os.Signal{os.Interrupt, syscall.SIGTERM}, reopenSignals, reloadSignals, lameDuckSignals)...)
-	// A write that a limit on file sizes refuses is a write that failed, to be
-	// reported as such.
-	if len(ignoredSignals) > 0 { // without any, Ignore ignores all
+	// Ignore SIGXFSZ, so that a write beyond the file size limit returns an error that can be
+	// reported.
+	if len(ignoredSignals) > 0 { // without arguments, Ignore would ignore all signals
 		signal.Ignore(ignoredSignals...)
 	}
 
@@ -56,8 +56,8 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	n.log = log
 	n.announce()
 	n.supervisor = cmp.Or(o.Supervisor, systemdSupervisor())
-	// A broker whose locks are held for good does not answer. A disk that is slow is no
-	// reason to start anew.
+	// The watchdog checks only that the broker is not deadlocked. A slow disk is no reason for a
+	// restart.
 	if err := n.supervisor.ready(func() { n.Broker.Stats() }); err != nil {
 		log.Warn("the service manager does not hear that the program serves, and may end it", "error", err)
 	}
@@ -68,10 +68,9 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	return n.run(n.supervisor.mergeRequests(signals), o.Load)
 }
 
-// notifySignals delivers the signals of these kinds from now on. Each kind waits in a
-// place of its own, so that many of one kind, such as reloads while one is under
-// way, cannot take the place of another, such as the stop behind them. One that
-// comes while another of its kind waits is the same request.
+// notifySignals returns a channel that delivers the given kinds of signals. Each kind has its own
+// buffer, so that a burst of one kind, such as reloads, cannot displace another, such as a stop.
+// Signals of one kind are merged while one of them is pending.
 func notifySignals(kinds ...os.Signal) <-chan os.Signal {
 	all := make(chan os.Signal)
 	for _, kind := range kinds {
@@ -86,12 +85,12 @@ func notifySignals(kinds ...os.Signal) <-chan os.Signal {
 	return all
 }
 
-// run waits for what ends the program, and returns why, with an exit code. load
-// reads the configuration anew.
+// run handles signals until the program has to exit, and returns the reason with its exit code.
+// load rereads the configuration.
 func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)) error {
 	log := n.Log
 	n.load.Store(&load)
-	var duck chan error // the end of lame duck mode
+	var duck chan error // receives the result of lame duck mode; nil until it starts
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	for {
@@ -112,7 +111,7 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 					log.Info("log file opened anew")
 				}
 			case slices.Contains(reloadSignals, sig):
-				_ = n.reload(load) // it is logged
+				_ = n.reload(load) // reload logs its errors
 			case slices.Contains(lameDuckSignals, sig) && duck == nil:
 				c := n.Config()
 				log.Info("lame duck: no new clients are taken", "clients", n.Broker.Stats().Connections, "grace", c.LameDuckGrace, "duration", c.LameDuck)
@@ -126,8 +125,8 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 				}()
 			case slices.Contains(lameDuckSignals, sig):
 			case sig == syscall.SIGTERM && duck != nil:
-				// Whoever supervises the program sends it after the hook that
-				// began this; clients are to leave in their time.
+				// A service manager sends SIGTERM after the hook that started lame duck mode.
+				// Clients still get their full time to leave.
 				log.Info("lame duck: the stop that is asked for is under way", "signal", sig.String())
 			default:
 				return n.stop(signals, sig.String())
@@ -136,15 +135,14 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 	}
 }
 
-// stop ends the program in order.
+// stop shuts the node down gracefully.
 func (n *Node) stop(signals <-chan os.Signal, why string) error {
 	n.Log.Info("stopping", "signal", why)
 	n.supervisor.stopping()
 	began := time.Now()
 	go func() {
-		// A second request does not wait for anybody. One that comes along
-		// with the first is the same request, sent twice by a shell or a
-		// supervisor.
+		// A second stop signal exits immediately. A signal within a second of the first is ignored,
+		// because shells and service managers may send the same request twice.
 		for sig := range signals {
 			if (sig == os.Interrupt || sig == syscall.SIGTERM) && time.Since(began) > time.Second {
 				n.Log.Warn("stopped at once; what was acknowledged is on disk", "signal", sig.String())
@@ -171,10 +169,10 @@ func (n *Node) stop(signals <-chan os.Signal, why string) error {
 	return err
 }
 
-// storageFailed is the end after a failure of the storage. Nothing may be
-// acknowledged any more, and nothing in memory is worth saving: what was
-// acknowledged is on disk. The program leaves at once, even out of the middle of
-// a stop, so that a service manager starts it anew.
+// storageFailed returns the error with which the program exits after a storage failure. Nothing may
+// be acknowledged any more, and nothing needs saving, because all acknowledged messages are on
+// disk. The program exits at once, even during a graceful stop, so that a service manager can
+// restart it.
 func (n *Node) storageFailed(err error) error {
 	err = fmt.Errorf("storage failed: %w; start again to recover from disk, and check the disk and the space on it (store directory %s)", err, n.Config().JetStream.StoreDir)
 	if n.Config().Log.File != "" {
@@ -183,7 +181,7 @@ func (n *Node) storageFailed(err error) error {
 	return Exit(ExitStorage, err)
 }
 
-// reload reads the configuration anew and says what became of it.
+// reload rereads and applies the configuration, and logs the outcome.
 func (n *Node) reload(load func() (*config.Config, error)) error {
 	next, err := load()
 	var changed []string
@@ -205,8 +203,8 @@ func (n *Node) reload(load func() (*config.Config, error)) error {
 	return nil
 }
 
-// announce logs the line that says that clients can connect.
-// Test launchers and containers wait for the two lines around it, which nats-server logs too.
+// announce logs that the program is ready for clients. It also logs two of nats-server's lines,
+// which test launchers and containers wait for.
 func (n *Node) announce() {
 	attrs := []slog.Attr{
 		slog.String("version", Version),

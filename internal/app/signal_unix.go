@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// Signals beyond those that stop the program.
+// Signals that do not stop the program at once.
 var (
 	reopenSignals   = []os.Signal{syscall.SIGUSR1}
 	reloadSignals   = []os.Signal{syscall.SIGHUP}

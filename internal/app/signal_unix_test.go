@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// TestManyReloadsDoNotHideAStop: while the program does not look, a crowd of one
-// signal does not take the place of another.
+// TestManyReloadsDoNotHideAStop checks that a burst of one signal does not displace another while
+// the program is not receiving.
 func TestManyReloadsDoNotHideAStop(t *testing.T) {
 	signals := notifySignals(syscall.SIGUSR1, syscall.SIGUSR2)
 	for range 20 {
 		if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Millisecond) // or the kernel makes one of them
+		time.Sleep(time.Millisecond) // otherwise the kernel merges the signals
 	}
 	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR2); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// Windows has no signals for these; a service is asked to reload by its manager.
+// Windows has no such signals. The service translates a reload request into SIGHUP.
 var (
 	reopenSignals, lameDuckSignals, ignoredSignals []os.Signal
 	reloadSignals                                  = []os.Signal{syscall.SIGHUP}

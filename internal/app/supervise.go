@@ -8,17 +8,16 @@ import (
 	"time"
 )
 
-// supervisor is the service manager that has started the program and wants to hear how it
-// is: systemd, for units of Type=notify, or Windows'. It is nil if there is none, and nothing
-// is told.
+// Supervisor reports the program's state to the service manager that started it: systemd with a
+// unit of Type=notify, or the Windows service manager. A nil Supervisor does nothing.
 type Supervisor struct {
 	report           func(state string) error
-	requests         <-chan os.Signal // what it wants, if it sends no signals
-	watchdogInterval time.Duration    // how often it is to hear that the program is alive; 0: it does not watch
+	requests         <-chan os.Signal // requests of a service manager that cannot send signals
+	watchdogInterval time.Duration    // interval between watchdog notifications; 0: no watchdog
 	quit             chan struct{}
 }
 
-// States as systemd calls them.
+// States, named as in systemd's notification protocol.
 const (
 	StateReady    = "READY=1"
 	StateAlive    = "WATCHDOG=1"
@@ -31,7 +30,7 @@ func NewSupervisor(requests <-chan os.Signal, report func(state string) error) *
 	return &Supervisor{requests: requests, report: report, quit: make(chan struct{})}
 }
 
-// systemdSupervisor returns the systemd that has started this process, if it says that it listens.
+// systemdSupervisor returns a supervisor for systemd, or nil if NOTIFY_SOCKET is not set.
 func systemdSupervisor() *Supervisor {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
@@ -55,7 +54,8 @@ func notify(socket, state string) error {
 	return err
 }
 
-// heed adds what the service manager asks for to the signals.
+// mergeRequests returns a channel that delivers both the signals and the service manager's
+// requests.
 func (s *Supervisor) mergeRequests(signals <-chan os.Signal) <-chan os.Signal {
 	if s == nil || s.requests == nil {
 		return signals
@@ -71,7 +71,8 @@ func (s *Supervisor) mergeRequests(signals <-chan os.Signal) <-chan os.Signal {
 	return all
 }
 
-// ready says that the program serves, and as long as alive returns that it is alive.
+// ready reports that the program is serving, and starts the watchdog. The watchdog calls alive
+// before each notification, so notifications stop if alive blocks.
 func (s *Supervisor) ready(alive func()) error {
 	if s == nil {
 		return nil
@@ -83,7 +84,7 @@ func (s *Supervisor) ready(alive func()) error {
 				select {
 				case <-tick.C:
 					alive()
-					_ = s.report(StateAlive) // one that is missing is noticed there
+					_ = s.report(StateAlive) // the service manager detects a missing notification
 				case <-s.quit:
 					tick.Stop()
 					return
@@ -94,10 +95,10 @@ func (s *Supervisor) ready(alive func()) error {
 	return err
 }
 
-// stopping says that the program ends by its own will. It is called once.
+// stopping reports that a graceful stop has begun. It must be called at most once.
 func (s *Supervisor) stopping() {
 	if s != nil {
 		close(s.quit)
-		_ = s.report(StateStopping) // the end is noticed without it
+		_ = s.report(StateStopping) // the service manager notices the exit anyway
 	}
 }

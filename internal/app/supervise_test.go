@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// What the service manager hears: that the program serves, then that it is alive, and
-// nothing of that any more once it hangs.
+// The service manager is notified that the program is ready, then periodically that it is alive.
+// The notifications stop when the program hangs.
 func TestSupervisor(t *testing.T) {
 	if systemdSupervisor() != nil {
 		t.Fatal("there is a service manager though nothing says so")
@@ -63,7 +63,7 @@ func TestSupervisor(t *testing.T) {
 	close(hangs)
 }
 
-// The socket is another one's for a process that has inherited the variables.
+// A process that has only inherited the watchdog variables does not start a watchdog.
 func TestSupervisorOfAnotherProcess(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "/run/systemd/notify")
 	t.Setenv("WATCHDOG_USEC", "30000000")

@@ -27,11 +27,11 @@ import (
 type uplink struct {
 	*link.Edge
 	node     *Node
-	unfollow func() // ends what asks the hub about accounts
+	unfollow func() // stops followHub
 	unwatch  func() // ends watchParts
 }
 
-// byName reports which streams are exported by their names.
+// byName returns a predicate that reports whether a stream is exported by name.
 func byName(exports []transfer.Export) export.Named {
 	return func(account, stream, to string) bool {
 		return slices.ContainsFunc(exports, func(x transfer.Export) bool {
@@ -40,8 +40,8 @@ func byName(exports []transfer.Export) export.Named {
 	}
 }
 
-// settleExports makes the streams capture and hold what c exports. A start without a
-// configuration ends no exports.
+// settleExports configures the streams to capture and retain the messages that c exports. It does
+// nothing on a start without a configuration, so that such a start does not end existing exports.
 func (n *Node) settleExports(c *config.Config) {
 	if n.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
@@ -54,11 +54,11 @@ func (n *Node) settleExports(c *config.Config) {
 	}
 }
 
-// Uplink is the edge's [Program.Link]: it connects to the hub in the background;
-// the edge is ready without.
+// Uplink is the edge's [Program.Link]. It connects to the hub in the background, so the edge is
+// ready without a hub.
 func Uplink(n *Node) (Link, error) {
 	c := n.Config()
-	if c.HubUnknown != "" { // what is exported is not known either: all streams go on as they are
+	if c.HubUnknown != "" { // the exports are unknown too, so leave all streams unchanged
 		return noUplink{n, errors.New(c.HubUnknown), time.Now(), c.Exports}, nil
 	}
 	exports, choices := exportsOf(c)
@@ -135,7 +135,8 @@ func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.E
 	return parts
 }
 
-// watchParts restarts the link when streams have come or gone so that the exports have other parts.
+// watchParts restarts the link when a stream is created or deleted and the result of partsOf
+// changes.
 func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 	if !slices.ContainsFunc(exports, func(x transfer.Export) bool { return len(x.Subjects) > 1 }) {
 		return func() {}
@@ -150,7 +151,8 @@ func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 	go func() {
 		for {
 			var same bool
-			// Place waits for the end of a handover, in which the parts are not final.
+			// Place waits until any handover of subjects between streams has finished, so that the
+			// parts are final.
 			n.Engine.Place(func(jetstream.Placer) { same = reflect.DeepEqual(partsOf(n.Engine, exports), parts) })
 			if !same {
 				break
@@ -165,13 +167,13 @@ func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 			n.Log.Error("an export's subjects have moved to another stream, and the link cannot follow; restart this edge", "err", err)
 		}
 	}()
-	return sync.OnceFunc(func() { // it must not wait: restartLink calls it
+	return sync.OnceFunc(func() { // must not wait for the goroutine, which calls it through restartLink
 		unwatch()
 		close(stopped)
 	})
 }
 
-// exportsOf returns the configured exports, and those of them that are chosen by subject.
+// exportsOf returns the configured exports, and separately those that select messages by subject.
 func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Choice) {
 	for _, e := range c.Exports {
 		x := transfer.Export{
@@ -186,8 +188,8 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Choic
 	return list, choices
 }
 
-// noUplink stands for the link of an edge that has lost its device key, or which hub it has
-// joined: it says so, and does nothing.
+// noUplink replaces the link of an edge that has lost its device key or the record of its hub. It
+// only reports that error.
 type noUplink struct {
 	node    *Node
 	err     error

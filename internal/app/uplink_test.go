@@ -14,8 +14,8 @@ import (
 	"petiole/sync/auth"
 )
 
-// An edge whose device key is damaged has it back from the copy; without a copy
-// it serves its clients, and says what is wrong.
+// An edge restores a damaged device key from its copy. Without a copy, it still serves its clients
+// and reports the problem.
 func TestDamagedDeviceKey(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "edge.conf")

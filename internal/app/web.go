@@ -14,11 +14,11 @@ import (
 	"petiole/internal/web/metrics"
 )
 
-// httpTimeout is how long answers that are under way may take when the program stops.
+// httpTimeout is how long responses in progress may take when the program stops.
 const httpTimeout = time.Second
 
-// serveHTTP begins to answer over HTTP, if the configuration says so: while the store is
-// read whoever asks is told that.
+// serveHTTP starts the HTTP listener if one is configured. During recovery, the listener responds
+// that the program is starting.
 func (n *Node) serveHTTP(cfg *config.Config) error {
 	if !cfg.HTTP.On() {
 		return nil
@@ -51,7 +51,7 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 	return nil
 }
 
-// httpHost returns where HTTP is listened on: by default where clients are.
+// httpHost returns the host of the HTTP listener, which defaults to the host for clients.
 func httpHost(cfg *config.Config) string {
 	if cfg.HTTP.Host != "" {
 		return cfg.HTTP.Host
@@ -59,12 +59,12 @@ func httpHost(cfg *config.Config) string {
 	return cfg.Host
 }
 
-// metrics answers scrapes. Public ones name no edge.
+// metrics returns the handler for Prometheus scrapes. Public metrics omit the names of edges.
 func (n *Node) metrics(public bool) http.Handler {
 	return metrics.Handler(func() (*metrics.Source, error) { return n.metricsSource(public) }, n.Log)
 }
 
-// measured returns what metrics are about, or why there are none.
+// metricsSource returns the source of the metrics, or an error while the node starts or stops.
 func (n *Node) metricsSource(public bool) (*metrics.Source, error) {
 	if err := n.unready(); err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func (n *Node) httpURL() string {
 	return n.web.URL()
 }
 
-// describeHTTP returns what documents tell about the listener.
+// describeHTTP describes the HTTP listener for the monitoring documents.
 func (n *Node) describeHTTP() monitor.HTTP {
 	cfg := n.Config()
 	doc := monitor.HTTP{Host: httpHost(cfg), Port: cfg.HTTP.Port, BasePath: cfg.HTTP.BasePath, SecurePort: cfg.HTTP.TLSPort, Requests: map[string]uint64{}}

@@ -16,7 +16,7 @@ import (
 	"petiole/internal/config"
 )
 
-// fetch returns the status and body of an answer.
+// fetch returns the status code and the body of the response to a GET request.
 func fetch(t *testing.T, c *http.Client, url string, changes ...func(*http.Request)) (int, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
@@ -38,8 +38,8 @@ func fetch(t *testing.T, c *http.Client, url string, changes ...func(*http.Reque
 	return resp.StatusCode, string(body)
 }
 
-// Whoever asks needs no system account and no certificate of its own. A reload changes the
-// certificate, and no port.
+// HTTPS monitoring needs neither a system account nor a client certificate. A reload can change the
+// server's certificate, but not the port.
 func TestHTTP(t *testing.T) {
 	cert, key, roots := keyPair(t)
 	conf := func(cert, key string) string {
@@ -95,7 +95,7 @@ func TestHTTP(t *testing.T) {
 	}
 }
 
-// No endpoint tells about an edge's exports without the page's login.
+// No endpoint reveals an edge's exports without the page's login.
 func TestFleetDataNeedsLogin(t *testing.T) {
 	hub, err := net.ListenPacket("udp", "127.0.0.1:0") // never answers
 	if err != nil {
@@ -142,7 +142,7 @@ hub { urls: "quic://%s" }, exports: [{ subjects: "pos.>", to: SALES }]`, t.TempD
 	}
 }
 
-// A port that is taken ends the start before the store is touched.
+// If the HTTP port is in use, the start fails before the store is opened.
 func TestHTTPPortTaken(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

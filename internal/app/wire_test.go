@@ -25,29 +25,27 @@ import (
 	"petiole/internal/broker"
 )
 
-// oracle makes [TestOnTheWire], [TestLines] and [TestRefusals] talk to a
-// nats-server and write down what that says, instead of comparing what Petiole
-// says with it.
+// oracle makes [TestOnTheWire], [TestLines] and [TestRefusals] record the responses of a
+// nats-server, instead of comparing Petiole's responses with the recording.
 var oracle = flag.String("oracle", "", "nats-server `program` to record testdata/*.txt from")
 
 // wireHash is a bcrypt hash of "hashed".
 const wireHash = "$2a$04$5WzYbj39.qEipeYrG/jotObiNFtWZhu9PFZRjBXXe7v2DTjJoSyYy"
 
-// dialogue is what clients say to a server. A step is "N text": text is what
-// client N sends, with LF for CRLF; the server's answer is read up to the PONG
-// for a PING that is sent behind it.
+// dialogue is a script of what clients send to a server. In a step "N text", client N sends text,
+// with LF standing for CRLF, followed by a PING. The server's response is read up to the PONG.
 type dialogue struct {
 	name, conf string
 	steps      []string
-	// ours is what Petiole answers where it does not do as nats-server; the
-	// reason is beside the dialogue.
+	// ours is Petiole's response where it deviates from nats-server's. A comment at the dialogue
+	// gives the reason.
 	ours string
-	// info has what INFO says compared too.
+	// info makes the test compare the INFO line too.
 	info bool
 }
 
-// steady is the document of INFO without what is another one each time, and
-// what only servers look at.
+// steady returns the INFO document without the fields that vary between runs or that only servers
+// use.
 func steady(t *testing.T, line string) string {
 	var doc map[string]any
 	if err := json.Unmarshal([]byte(strings.TrimPrefix(line, "INFO ")), &doc); err != nil {
@@ -62,12 +60,13 @@ func steady(t *testing.T, line string) string {
 	if doc["nonce"] != nil {
 		doc["nonce"] = len(doc["nonce"].(string))
 	}
-	delete(doc, "client_id")     // counted from another number
-	text, _ := json.Marshal(doc) // can not fail: it was JSON
+	delete(doc, "client_id")     // the servers start counting at different numbers
+	text, _ := json.Marshal(doc) // cannot fail: doc was decoded from JSON
 	return string(text)
 }
 
-// says is the answer to a first step that ends the connection.
+// says returns the expected output of a first step that gets the error text and closes the
+// connection.
 func says(text string) string { return "1\n\t\"-ERR '" + text + "'\\r\\n\"\n\tclosed\n" }
 
 const (
@@ -78,7 +77,7 @@ const (
 	twoUser = "authorization { users: [ { user: ada, password: a }, { user: bob, password: b } ] }"
 )
 
-// adaMay is a configuration in which ada has permissions, and bob all.
+// adaMay returns a configuration in which ada has the given permissions and bob is unrestricted.
 func adaMay(permissions string) string {
 	return "authorization { users: [ { user: ada, password: a, permissions { " + permissions + " } }, { user: bob, password: b } ] }"
 }
@@ -98,8 +97,8 @@ var dialogues = []dialogue{
 		`1 CONNECT {"verbose":false,"protocol":1,"nkey":"NKEY","sig":"SIGNATURE"}` + "\n", "1 ",
 	}},
 	{name: "INFO with a token", info: true, conf: "server_name: s\nauthorization { token: t }", steps: []string{`1 CONNECT {"auth_token":"t"}` + "\n"}},
-	// Clients use connect_urls to find their way back; host and port they do
-	// not look at. nats-server lists itself in a cluster only.
+	// Clients reconnect by connect_urls, and ignore host and port. nats-server lists itself there
+	// only in a cluster.
 	{name: "INFO with client_advertise", info: true, conf: "server_name: s\nclient_advertise: \"h:7\"", steps: []string{"1 "}},
 	{name: "verbose", conf: "", steps: []string{"1 CONNECT {}\nSUB a 1\nPUB a 1\nx\nUNSUB 1\nUNSUB 7\n"}},
 	{name: "pedantic", conf: "", steps: []string{
@@ -152,9 +151,8 @@ var dialogues = []dialogue{
 		"2 ",
 	}},
 	{name: "only denied to publish", conf: adaMay(`publish { deny: "p.>" }`), steps: []string{"1 " + asAda + "\nPUB p.a 0\n\nPUB q 0\n\n"}},
-	// nats-server lets "s.*" permit "s.>", which matches more, and refuses the
-	// whole of "t.x.>" because of "t.x.*"; here the part that is denied is kept
-	// back.
+	// nats-server lets "s.*" permit the wider "s.>", and refuses all of "t.x.>" because of "t.x.*".
+	// Petiole withholds only the denied messages.
 	{name: "subscribing", conf: adaMay(`subscribe { allow: ["s.*", "t.>", "_INBOX.>"], deny: ["s.secret", "t.x.*"] }`), steps: []string{
 		"1 " + asAda + "\nSUB s.a 1\nSUB s.* 2\nSUB s.secret 3\nSUB s.> 4\nSUB t.> 5\nSUB t.x.y 6\nSUB t.x.> 7\nSUB _INBOX.a.b 8\nSUB > 9\nSUB s.a q 10\nSUB u q 11\n",
 		"2 " + asBob + "\nPUB s.secret 1\nx\nPUB s.b 1\ny\nPUB t.x.y 1\nx\nPUB t.y 1\ny\nPUB t.x 1\nz\n",
@@ -252,9 +250,8 @@ var dialogues = []dialogue{
 	{name: "no echo", conf: "", steps: []string{`1 CONNECT {"verbose":false,"echo":false}` + "\nSUB a 1\nPUB a 0\n\n"}},
 	{name: "unsubscribe after", conf: "", steps: []string{"1 " + quiet + "\nSUB a 1\nUNSUB 1 2\nPUB a 0\n\nPUB a 0\n\nPUB a 0\n\n"}},
 	{name: "no responders for a queue group", conf: "", steps: []string{`1 CONNECT {"verbose":false,"headers":true,"no_responders":true}` + "\nSUB r q 1\nPUB nobody r 0\n\n"}},
-	// What a client hears of the server does not count as one of the messages
-	// that it waits for with nats-server, which keeps the subscription of a
-	// request that nobody answered.
+	// nats-server does not count a no-responders status towards the limit of UNSUB, so it keeps the
+	// subscription of an unanswered request.
 	{name: "no responders and unsubscribe after", conf: "", steps: []string{
 		`1 CONNECT {"verbose":false,"headers":true,"no_responders":true}` + "\nSUB r 1\nUNSUB 1 1\nPUB nobody r 0\n\nPUB nobody r 0\n\n",
 	}, ours: "1\n\t\"HMSG r 1 38 38\\r\\n\"\n\t\"NATS/1.0 503\\r\\n\"\n\t\"Nats-Subject: nobody\\r\\n\"\n\t\"\\r\\n\"\n\t\"\\r\\n\"\n\t\"PONG\\r\\n\"\n"},
@@ -298,9 +295,8 @@ var dialogues = []dialogue{
 	}},
 }
 
-// TestOnTheWire compares what clients get to see with what nats-server v2.15.2
-// tells them, octet by octet: who may connect, publish and subscribe, limits,
-// and what ends a connection.
+// TestOnTheWire compares what clients receive with the output of nats-server v2.15.2, byte for
+// byte. It covers logins, permissions, limits and the errors that close a connection.
 func TestOnTheWire(t *testing.T) {
 	const file = "testdata/wire.txt"
 	if *oracle != "" {
@@ -354,7 +350,7 @@ var wireKey = sync.OnceValues(func() (nkeys.KeyPair, string) {
 
 func (d dialogue) expand() string { return "listen: \"127.0.0.1:-1\"\n" + d.conf + "\n" }
 
-// startBroker starts Petiole's and returns its address.
+// startBroker starts Petiole's broker and returns its address.
 func startBroker(t *testing.T, conf string) string {
 	_, public := wireKey()
 	path := filepath.Join(t.TempDir(), "x.conf")
@@ -410,8 +406,8 @@ func startOracle(t *testing.T, conf string) string {
 	return ""
 }
 
-// hold has the dialogue with the server at addr and returns what it said, one
-// line for each step and line of answer.
+// hold runs the dialogue against the server at addr. It returns a transcript with one line for each
+// step and each response line.
 func (d dialogue) hold(t *testing.T, addr string) string {
 	type conn struct {
 		net.Conn

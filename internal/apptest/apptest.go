@@ -1,5 +1,5 @@
-// Package apptest runs testscript files against the two programs: what their
-// command lines print and how they exit.
+// Package apptest runs testscript files against the two programs, to test their output and exit
+// codes.
 package apptest
 
 import (
@@ -15,8 +15,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// await bounds how long a script waits for a line in a log, however busy the
-// machine is.
+// await is how long a script waits for a log line. It is generous enough for a busy machine.
 const await = time.Minute
 
 // Run runs the scripts in dir. Beside testscript's own, they have the commands
@@ -34,7 +33,7 @@ func Run(t *testing.T, dir string) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 dir,
 		RequireExplicitExec: true,
-		Deadline:            time.Now().Add(6 * await), // of all scripts: a program that should have ended is ended then
+		Deadline:            time.Now().Add(6 * await), // for all scripts together; it kills a program that should have exited
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("HOME", env.WorkDir)
 			return nil
@@ -57,7 +56,7 @@ func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	var text []byte
 	for deadline := time.Now().Add(await); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		// The file is written by another process, which tells no one when.
+		// Another process writes the file, so polling is the only option.
 		text, err = os.ReadFile(ts.MkAbs(args[0]))
 		if err != nil {
 			continue
@@ -94,7 +93,7 @@ func cmdRetry(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// repeat runs a command until outcome accepts how it ended, and returns a matching output.
+// repeat runs a command until outcome accepts its result and the output matches the pattern.
 func repeat(ts *testscript.TestScript, args []string, outcome func(error) (output string, ok bool)) {
 	if len(args) < 2 {
 		ts.Fatalf("usage: poll|retry REGEXP CMD...")

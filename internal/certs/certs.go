@@ -1,5 +1,5 @@
-// Package certs keeps certificates as their files have them: whoever renews them replaces the
-// files, and need not tell the program.
+// Package certs reloads TLS certificates when their files change, so that a renewal needs no signal
+// to the program.
 package certs
 
 import (
@@ -11,22 +11,24 @@ import (
 	"time"
 )
 
-// checkInterval is how often files are looked at, at most; nobody asks while nobody connects.
+// checkInterval is the minimum time between checks of the files. Only Get triggers a check, so an
+// idle server makes none.
 const checkInterval = 5 * time.Second
 
-// File is a certificate with its key. All methods may be called from any goroutine.
+// File is a certificate and its key, loaded from files. It is safe for concurrent use.
 type File struct {
 	cert, key string
 	changed   func(error)
 
 	mu      sync.Mutex
 	pair    tls.Certificate
-	stamps  [2]fs.FileInfo // of the files, when they were read last
+	stamps  [2]fs.FileInfo // state of the two files when they were last read
 	checked time.Time
 }
 
-// Load reads two PEM files. Whenever they have changed later, changed hears of it, if it is not
-// nil: with an error if they cannot be used, and what was there before still is.
+// Load reads a certificate and its key from PEM files. If changed is not nil, it is called after
+// each later change of the files. It receives an error if the new files are unusable; the previous
+// certificate then stays in use.
 func Load(cert, key string, changed func(error)) (*File, error) {
 	f := &File{cert: cert, key: key, changed: changed, checked: time.Now()}
 	f.stamps = f.stat()
@@ -37,17 +39,17 @@ func Load(cert, key string, changed func(error)) (*File, error) {
 	return f, nil
 }
 
-// Get returns the certificate.
+// Get returns the current certificate.
 func (f *File) Get() *tls.Certificate {
-	pair, news, err := f.refresh()
-	if news && f.changed != nil {
+	pair, changed, err := f.refresh()
+	if changed && f.changed != nil {
 		f.changed(err)
 	}
 	return &pair
 }
 
-// refresh reads the files if they have changed; news says that they have.
-func (f *File) refresh() (pair tls.Certificate, news bool, err error) {
+// refresh rereads the files if they have changed, and reports whether they had.
+func (f *File) refresh() (pair tls.Certificate, changed bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if time.Since(f.checked).Abs() < checkInterval {
@@ -60,7 +62,7 @@ func (f *File) refresh() (pair tls.Certificate, news bool, err error) {
 	}
 	f.stamps = now
 	next, err := tls.LoadX509KeyPair(f.cert, f.key)
-	if err != nil { // perhaps only one of the two is there yet
+	if err != nil { // perhaps only one of the two has been replaced so far
 		return f.pair, true, fmt.Errorf("%s and %s have changed, and are no certificate with its key: %w; the one that was there before is used", f.cert, f.key, err)
 	}
 	f.pair = next
@@ -68,7 +70,7 @@ func (f *File) refresh() (pair tls.Certificate, news bool, err error) {
 }
 
 func (f *File) stat() (s [2]fs.FileInfo) {
-	s[0], _ = os.Stat(f.cert) // what is missing is told by whoever reads it
+	s[0], _ = os.Stat(f.cert) // loading the file reports the error
 	s[1], _ = os.Stat(f.key)
 	return s
 }
@@ -80,7 +82,7 @@ func same(a, b fs.FileInfo) bool {
 	return os.SameFile(a, b) && a.ModTime().Equal(b.ModTime()) && a.Size() == b.Size()
 }
 
-// Forget has the files looked at by the next Get, however short ago they were.
+// Forget makes the next Get check the files, however recent the last check was.
 func (f *File) Forget() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

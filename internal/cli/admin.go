@@ -16,10 +16,10 @@ import (
 	"petiole/internal/escape"
 )
 
-// askTimeout bounds a question to a running program.
+// askTimeout limits a request to a running program.
 const askTimeout = 5 * time.Second
 
-// Ask returns the status of the running program that the flags point to.
+// Ask returns the status of the running program that the flags identify.
 func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	path, err := f.SocketPath(cmd)
 	if err != nil {
@@ -32,14 +32,15 @@ func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	return st, app.Exit(app.ExitUnavailable, f.explainNoAnswer(path, err))
 }
 
-// Do has the running program that the flags point to do a command, and stores its answer.
+// Do sends an admin command to the running program that the flags identify, and decodes the
+// response into answer.
 func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
 	defer cancel()
 	return f.DoContext(ctx, cmd, name, request, answer)
 }
 
-// DoContext is Do for commands that may take long: it waits until ctx ends.
+// DoContext is like Do, for commands that may take long. It waits until ctx ends.
 func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, request, answer any) error {
 	path, err := f.SocketPath(cmd)
 	if err != nil {
@@ -54,15 +55,16 @@ func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, 
 	return app.Exit(app.ExitUnavailable, err)
 }
 
-// escapeAnswer makes a running program's answer safe to print: it holds the text of edges, clients
-// and strangers. JSON output keeps that text, in JSON's own escapes.
+// escapeAnswer makes a running program's response safe to print on a terminal. The response
+// contains text from edges, clients and unauthenticated peers. With --json the text is left to
+// JSON's own escaping.
 func escapeAnswer(cmd *cobra.Command, answer any) {
 	if asJSON, _ := cmd.Flags().GetBool("json"); !asJSON {
 		escape.All(answer)
 	}
 }
 
-// explainNoAnswer says what to do if no program answers on the socket at path.
+// explainNoAnswer adds a remedy to an error from the admin socket at path.
 func (f *Flags) explainNoAnswer(path string, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("this user may not ask the running program: give the command as the user that runs %s, or as root (%w)", app.CommandName(f.kind()), err)
@@ -70,8 +72,8 @@ func (f *Flags) explainNoAnswer(path string, err error) error {
 	if !errors.Is(err, admin.ErrNotRunning) {
 		return err
 	}
-	// Why the socket does not answer says nothing more, and where it was
-	// looked for counts from the directory at hand.
+	// Drop the dial error, which adds nothing. Show the absolute path, because a relative one
+	// depends on the working directory.
 	err = fmt.Errorf("%w on %s: start %s with JetStream, or say where it runs with -c, -sd or --socket", admin.ErrNotRunning, app.FullPath(path), app.CommandName(f.kind()))
 	if f.Config != "" && !filepath.IsAbs(path) {
 		err = fmt.Errorf("%w; the store directory in %s counts from where the program was started: go there, or name it in full with -sd", err, f.Config)
@@ -98,8 +100,8 @@ func (f *Flags) SocketPath(cmd *cobra.Command) (string, error) {
 	return app.SocketPath(cfg), nil
 }
 
-// locate is Load for finding a running program: what else is wrong in the file,
-// which may have been changed since the program has read it, does not matter.
+// locate is like Load, for finding a running program. It tolerates mistakes in the file, which may
+// have been edited since the program read it.
 func (f *Flags) locate(cmd *cobra.Command) (*config.Config, error) {
 	cfg, err := f.Load(cmd)
 	if err == nil || f.Config == "" || app.ExitCode(err) == app.ExitUsage {

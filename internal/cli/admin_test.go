@@ -14,7 +14,8 @@ import (
 	"petiole/sync/link"
 )
 
-// What a running program passes on from strangers reaches the terminal as text.
+// Control characters in untrusted text from a running program are escaped before they reach the
+// terminal.
 func TestAnswersAreEscaped(t *testing.T) {
 	const foreign = "\x1b[2J\nforged"
 	socket := filepath.Join(t.TempDir(), "s")

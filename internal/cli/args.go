@@ -9,20 +9,18 @@ import (
 	"petiole/internal/app"
 )
 
-// flagSpec describes one flag as nats-server's users may write it. Go's flag
-// package, which nats-server uses, takes one dash or two for every flag;
-// cobra takes one dash for letters only.
+// flagSpec describes the spellings of one flag that nats-server accepts. nats-server uses Go's flag
+// package, which accepts one or two dashes for every flag. Cobra accepts one dash only for single
+// letters.
 type flagSpec struct {
 	long  string   // cobra's name
-	other []string // further spellings, one or two dashes
+	other []string // other spellings, with one or two dashes
 	value bool     // takes a value
-	// remedy, if set, marks a flag of nats-server that is not supported: what
-	// to do instead.
+	// remedy is set for a nats-server flag that is not supported, and says what to do instead.
 	remedy string
 }
 
-// flagSpecs lists every flag of the two programs, and nats-server's that are
-// refused by name.
+// flagSpecs lists the flags of both programs, and the nats-server flags that they refuse.
 var flagSpecs = []flagSpec{
 	{long: "config", other: []string{"c"}, value: true},
 	{long: "addr", other: []string{"a", "net"}, value: true},
@@ -77,7 +75,7 @@ var flagSpecs = []flagSpec{
 	{long: "debug_trace_verbose", other: []string{"DVV"}, remedy: "use -DV"},
 }
 
-// lookupFlag finds the spec of a name without its dashes.
+// lookupFlag returns the spec for a flag name without dashes, or nil.
 func lookupFlag(name string) *flagSpec {
 	for i := range flagSpecs {
 		s := &flagSpecs[i]
@@ -93,13 +91,12 @@ func lookupFlag(name string) *flagSpec {
 	return nil
 }
 
-// Args rewrites a command line from nats-server's ways of writing flags to the
-// one cobra takes: every flag becomes --long or --long=value. What it does not
-// know is passed on for cobra to complain about; flags of nats-server that are
-// not supported are refused here, by name.
+// Args rewrites a command line from nats-server's flag syntax to cobra's: every flag becomes --long
+// or --long=value. Unknown flags are passed on for cobra to report. Unsupported nats-server flags
+// are an error that names the flag.
 func Args(args []string) ([]string, error) {
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
-		return args, nil // a shell asks how to go on; half a flag is no flag yet
+		return args, nil // shell completion: the last flag may be incomplete
 	}
 	out := make([]string, 0, len(args))
 	for i := 0; i < len(args); i++ {
@@ -115,7 +112,7 @@ func Args(args []string) ([]string, error) {
 		}
 		spec := lookupFlag(name)
 		if spec == nil && dashes == 1 && !hasValue && len(name) > 1 {
-			// -DV: letters of flags without values, put together.
+			// Combined boolean flags, such as -DV.
 			if together := splitShortFlags(name); together != nil {
 				out = append(out, together...)
 				continue
@@ -139,8 +136,8 @@ func Args(args []string) ([]string, error) {
 	return out, nil
 }
 
-// splitShortFlags takes apart letters put together; nil if any is not a flag without
-// value.
+// splitShortFlags expands combined single-letter flags, such as "DV". It returns nil unless every
+// letter is a supported flag without a value.
 func splitShortFlags(letters string) []string {
 	var out []string
 	for _, r := range letters {

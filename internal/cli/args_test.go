@@ -71,11 +71,11 @@ func TestArgsRefusesByName(t *testing.T) {
 	}
 }
 
-// TestEveryFlagOfNatsServer: each of nats-server's flags, in each spelling, is
-// taken or refused by name, and takes a value if and only if it does there.
+// TestEveryFlagOfNatsServer checks that every spelling of every nats-server flag is either accepted
+// or refused by name. A flag takes a value exactly if it does in nats-server.
 func TestEveryFlagOfNatsServer(t *testing.T) {
 	const (
-		yes = iota // taken
+		yes = iota // accepted
 		no         // refused by name
 	)
 	for _, f := range []struct {
@@ -130,7 +130,7 @@ func TestEveryFlagOfNatsServer(t *testing.T) {
 		for name := range strings.FieldsSeq(f.spellings) {
 			for _, dash := range []string{"-", "--"} {
 				if name == "DV" && dash == "--" {
-					continue // no one writes that
+					continue // not a spelling that users type
 				}
 				got, err := Args([]string{dash + name, "X"})
 				if f.want == no {
@@ -146,7 +146,7 @@ func TestEveryFlagOfNatsServer(t *testing.T) {
 				if took := strings.HasSuffix(got[0], "=X"); took != f.value {
 					t.Errorf("%s%s: %q; takes a value: %t", dash, name, got, took)
 				}
-				// The program has a flag for it.
+				// The root command must define the rewritten flag.
 				long, _, _ := strings.Cut(strings.TrimPrefix(got[0], "--"), "=")
 				if cmd := Command(Program{}); cmd.Flags().Lookup(long) == nil && cmd.PersistentFlags().Lookup(long) == nil {
 					t.Errorf("%s%s becomes --%s, which is no flag", dash, name, long)
@@ -156,7 +156,7 @@ func TestEveryFlagOfNatsServer(t *testing.T) {
 	}
 }
 
-// TestFlagSpecsAreUnambiguous checks that no spelling is claimed twice.
+// TestFlagSpecsAreUnambiguous checks that no spelling belongs to two flags.
 func TestFlagSpecsAreUnambiguous(t *testing.T) {
 	seen := make(map[string]string)
 	for _, s := range flagSpecs {

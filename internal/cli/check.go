@@ -9,7 +9,8 @@ import (
 	"petiole/internal/app"
 )
 
-// checkCommand looks at a configuration without using it.
+// checkCommand returns the check command, which validates a configuration without starting
+// anything.
 func checkCommand(f *Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check",
@@ -27,8 +28,7 @@ program would accept the file, with 78 if not.`,
 	}
 }
 
-// check loads the configuration and says that it is valid, with what to
-// look at in it.
+// check loads and validates the configuration, and prints its warnings.
 func (f *Flags) check(cmd *cobra.Command) error {
 	cfg, err := f.Load(cmd)
 	if err != nil {

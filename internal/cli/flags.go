@@ -15,7 +15,7 @@ import (
 	"petiole/internal/config"
 )
 
-// Flags are the flags of the bare command, as nats-server has them.
+// Flags holds the values of the root command's flags, which are those of nats-server.
 type Flags struct {
 	program Program
 
@@ -43,16 +43,16 @@ type Flags struct {
 	HTTP     int
 	HTTPS    int
 	TLS      bool
-	TLSFiles config.TLS // cert, key and ca file, verify
+	TLSFiles config.TLS // the certificate, key and CA files, and Verify
 	version  bool
 }
 
 // kind returns which program the flags belong to.
 func (f *Flags) kind() config.Program { return f.program.Server.Program }
 
-// Load reads the configuration file, if one is named, and lays the flags that
-// were given over it: the command line wins, as with nats-server. What an edge was
-// told when it joined a hub is added.
+// Load reads the configuration file, if one is named, and applies the given flags. As with
+// nats-server, flags override the file. For an edge that has joined a hub, Load also adds that hub
+// and its exports.
 func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
 	cfg, err := f.read(cmd)
 	if err == nil {
@@ -61,10 +61,10 @@ func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
 	return cfg, err
 }
 
-// read is Load without what is kept in the store.
+// read is like Load, but does not add a joined hub.
 func (f *Flags) read(cmd *cobra.Command) (*config.Config, error) {
 	if f.Config == "" {
-		if cmd.Flags().Changed("config") { // a variable of a shell that is not set, which would drop all logins
+		if cmd.Flags().Changed("config") { // probably an unset shell variable; running without the file would disable all authentication
 			return nil, app.Exit(app.ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
 		}
 		cfg := config.Default()
@@ -81,7 +81,7 @@ func (f *Flags) read(cmd *cobra.Command) (*config.Config, error) {
 	return cfg, nil
 }
 
-// applyFlags lays the flags that were given applyFlags cfg.
+// applyFlags overrides cfg with the flags that were given.
 func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	given := cmd.Flags().Changed
 	if given("store_dir") {
@@ -164,7 +164,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 		cfg.Auth = config.Authorization{User: f.User, Password: f.Pass, Timeout: cfg.Auth.Timeout}
 	}
 	if given("auth") {
-		if f.Token == "" { // a variable of a shell that is not set, which would let everybody in
+		if f.Token == "" { // probably an unset shell variable; an empty token would admit every client
 			return app.Exit(app.ExitUsage, errors.New("--auth needs a token; leave it out if nobody has to log in"))
 		}
 		cfg.Auth = config.Authorization{Token: f.Token, Timeout: cfg.Auth.Timeout}
@@ -175,7 +175,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	return app.Exit(app.ExitUsage, f.applyClusterFlags(cmd, cfg))
 }
 
-// listenHTTP lays -m and -ms over cfg.
+// listenHTTP applies -m and -ms to cfg.
 func (f *Flags) listenHTTP(cfg *config.Config) error {
 	for name, port := range map[string]int{"http_port": f.HTTP, "https_port": f.HTTPS} {
 		if port < -1 || port > 65535 {
@@ -192,18 +192,18 @@ func (f *Flags) listenHTTP(cfg *config.Config) error {
 	return nil
 }
 
-// addJoinedHub adds to an edge's configuration the hub that it has addJoinedHub, if it names none itself.
-// Whoever has addJoinedHub one wants JetStream, too.
+// addJoinedHub adds the hub that an edge has joined to its configuration, unless the configuration
+// names a hub. It also turns JetStream on, unless that was explicitly turned off.
 func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 	if f.kind() != config.Edge || cfg.Uplink != nil {
 		return
 	}
 	dir, err := app.StoreDir(f.kind(), cfg)
 	if err != nil {
-		return // there is no place where it could have been kept
+		return // without a store directory, no join can have been saved
 	}
 	file := filepath.Join(dir, config.JoinedFile)
-	if _, err := os.Lstat(file); err != nil && os.Getenv(app.JoinVariable) == "" { // with that it joins when it has started
+	if _, err := os.Lstat(file); err != nil && os.Getenv(app.JoinVariable) == "" { // with the variable set, the edge joins after it has started
 		return
 	}
 	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
@@ -215,5 +215,5 @@ func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 	app.AddJoinedHub(cfg)
 }
 
-// unusedStoreDir warns of a store directory that nothing uses.
+// unusedStoreDir is the warning for -sd without JetStream.
 var unusedStoreDir = &config.Problem{Key: "-sd", What: "has no effect, for JetStream is off", Remedy: "turn it on with -js"}

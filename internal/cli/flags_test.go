@@ -13,7 +13,7 @@ import (
 	"petiole/internal/config"
 )
 
-// Flags count as what is in the file: what needs JetStream may have it from there.
+// Flags are applied before the file is validated, so -js satisfies settings that need JetStream.
 func TestFlagsCountForTheFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "hub.conf")
 	if err := os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\nedges { listen: \"127.0.0.1:-1\" }\njetstream: off\n"), 0o600); err != nil {
@@ -30,7 +30,7 @@ func TestFlagsCountForTheFile(t *testing.T) {
 	}
 }
 
-// Flags may hold a URL with a password as well, where none belongs.
+// Errors mask a password in a URL, even in a flag that does not expect a URL.
 func TestErrorsShowNoSecrets(t *testing.T) {
 	for _, flags := range [][]string{
 		{"-t", "--client_advertise", "nats://u:hidden@host"}, {"-p", "nats://u:hidden@host"}, {"nats://u:hidden@host"}, {"-c", "nats://u:hidden@host"},

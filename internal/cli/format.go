@@ -12,14 +12,14 @@ import (
 	"petiole/internal/escape"
 )
 
-// WriteJSON prints v for programs to read.
+// WriteJSON prints v as indented JSON.
 func WriteJSON(w io.Writer, v any) error {
 	enc := json.NewEncoder(escape.JSON(w))
 	enc.SetIndent("", "  ")
 	return enc.Encode(v)
 }
 
-// rate renders a number per second for people: slow ones are not nothing.
+// rate formats a rate per second. Low rates keep one decimal, so that they do not show as 0.
 func rate(perSecond float64) string {
 	if perSecond < 9.95 {
 		return fmt.Sprintf("%.1f", perSecond)
@@ -27,7 +27,7 @@ func rate(perSecond float64) string {
 	return fmt.Sprintf("%.0f", perSecond)
 }
 
-// count renders a number of things for people.
+// count formats a number with the singular or plural of a noun.
 func count(n uint64, thing string) string {
 	if n == 1 {
 		return "1 " + thing
@@ -35,7 +35,7 @@ func count(n uint64, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// Bytes renders a size for people.
+// Bytes formats a size with a binary unit, such as "1.5 KiB".
 func Bytes(n uint64) string {
 	const units = "KMGTPE"
 	if n < 1024 {

@@ -22,7 +22,7 @@ import (
 	"petiole/internal/invite"
 )
 
-// JoinCommand has the edge join a hub that has invited it.
+// JoinCommand returns `edge join`.
 func JoinCommand(f *Flags) *cobra.Command {
 	var file string
 	var patience time.Duration
@@ -36,7 +36,7 @@ variable PETIOLE_JOIN.
 The edge's store says from then on which hub it belongs to, so name that store as the
 edge is told it: with -c or -sd. An edge that runs links at once, any other when it
 starts. If the answer was lost, the same command may be given again on this machine.`,
-		Args: cobra.ArbitraryArgs, // a mail program may have broken the token
+		Args: cobra.ArbitraryArgs, // a mail program may have split the token into several words
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := givenToken(cmd, args, file)
 			if err != nil {
@@ -50,7 +50,7 @@ starts. If the answer was lost, the same command may be given again on this mach
 	return c
 }
 
-// givenToken finds and reads the token.
+// givenToken reads the token from the arguments, the token file or the environment.
 func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, error) {
 	text := strings.Join(args, " ")
 	switch {
@@ -76,7 +76,7 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 	return app.ReadToken(text)
 }
 
-// join has the edge that the flags point to join a hub.
+// join joins the edge that the flags identify to the token's hub.
 func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration) error {
 	cfg, err := f.read(cmd)
 	if err != nil {
@@ -108,7 +108,8 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration
 	return f.linkNow(cmd, cfg, escape.Line(w.Name))
 }
 
-// linkNow has the edge link that has joined as name, if it runs, and says what became of it.
+// linkNow asks the edge to connect to the hub that it has just joined as name, and prints the
+// outcome. The edge need not be running.
 func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 	"petiole/internal/config"
 )
 
-// prefixHelp returns a help text with its quoted commands and its examples, lines that begin with the
-// program's name, as they are typed here.
+// prefixHelp adds the package prefix, if it is in use, to the commands in a help text: quoted
+// commands, and example lines that begin with the program's name.
 func prefixHelp(text string, p config.Program) string {
 	name, called := p.String()+" ", app.CommandName(p)+" "
 	if name == called {
@@ -23,9 +23,8 @@ func prefixHelp(text string, p config.Program) string {
 	return strings.ReplaceAll(strings.ReplaceAll("\n"+text, "\n  "+name, "\n  "+called), "\n"+name, "\n"+called)[1:]
 }
 
-// installedConfig returns the configuration file of the installed service, if this is the
-// program that came with it and the file is there: commands that are told nothing else ask
-// that service.
+// installedConfig returns the configuration file of the installed service, or "" if this program is
+// not packaged or the file does not exist. Commands use it when no flag says where the server is.
 func installedConfig(p config.Program) string {
 	dir := "/etc"
 	if runtime.GOOS == "windows" {
@@ -35,5 +34,5 @@ func installedConfig(p config.Program) string {
 	if _, err := os.Stat(path); !app.IsPackaged() || errors.Is(err, fs.ErrNotExist) {
 		return ""
 	}
-	return path // if this user may not read it, that is what there is to say
+	return path // also if it is unreadable: loading it then reports the permission error
 }

@@ -4,5 +4,5 @@ package cli
 
 import "github.com/spf13/cobra"
 
-// serviceCommands are for service managers that start no program as anybody does.
+// serviceCommands returns nil: only Windows needs service commands.
 func serviceCommands(*Flags) []*cobra.Command { return nil }

@@ -20,16 +20,17 @@ import (
 
 const (
 	runService = "run"
-	// serviceLogLimit is when the log of a service goes on in a new file: nobody looks after it.
+	// serviceLogLimit is the size in bytes at which a service's log is rotated, because no external
+	// tool rotates it.
 	serviceLogLimit = 10 << 20
-	// stopPatience is how long removing a service waits for its end.
+	// stopPatience is how long `service remove` waits for the service to stop.
 	stopPatience = time.Minute
 )
 
-// service is the program while Windows' service manager runs it.
+// service runs the program under the Windows service manager.
 type service struct {
 	program Program
-	args    []string // of the command line
+	args    []string // command-line arguments
 }
 
 // Execute implements [svc.Handler].
@@ -41,7 +42,7 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 		states <- state
 		return nil
 	})
-	go func() { ended <- Run(p, s.args, io.Discard, io.Discard) }() // it has a log file
+	go func() { ended <- Run(p, s.args, io.Discard, io.Discard) }() // a service logs to a file
 	for {
 		select {
 		case state := <-states:
@@ -66,7 +67,7 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 	}
 }
 
-// serviceCommands has the program run as a service.
+// serviceCommands returns the commands that install, remove and run the Windows service.
 func serviceCommands(f *Flags) []*cobra.Command {
 	c := &cobra.Command{
 		Use:   "service",
@@ -83,7 +84,7 @@ func serviceCommands(f *Flags) []*cobra.Command {
 		RunE:  func(cmd *cobra.Command, _ []string) error { return f.removeService(cmd) },
 	}, &cobra.Command{
 		Use:                runService,
-		Hidden:             true, // Windows calls it, with the flags of the bare command
+		Hidden:             true, // the service manager runs it, with the root command's flags
 		DisableFlagParsing: true,
 		Args:               cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -93,8 +94,8 @@ func serviceCommands(f *Flags) []*cobra.Command {
 	return []*cobra.Command{c}
 }
 
-// serviceArgs returns what the service is started with, and its log file. Windows starts it in a directory of
-// its own, so that every name is in full.
+// serviceArgs returns the service's arguments and its log file. All paths are absolute, because
+// Windows starts a service in another working directory.
 func (f *Flags) serviceArgs(cmd *cobra.Command) (args []string, log string, err error) {
 	if f.Config == "" {
 		return nil, "", app.Exit(app.ExitUsage, errors.New("a service needs a configuration: name it with -c"))
@@ -156,7 +157,7 @@ func (f *Flags) installService(cmd *cobra.Command) error {
 		return fmt.Errorf("install %s: %w", name, err)
 	}
 	defer s.Close()
-	// It comes back by itself, whatever the reason of its end was.
+	// Windows restarts the service after any failure.
 	restart := []mgr.RecoveryAction{{Type: mgr.ServiceRestart, Delay: 5 * time.Second}}
 	if err := errors.Join(s.SetRecoveryActions(restart, 0), s.SetRecoveryActionsOnNonCrashFailures(true)); err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: Windows will not start %s again when it fails: %v\n", name, err)

@@ -20,11 +20,9 @@ import (
 	"petiole/internal/app"
 )
 
-// sendSignal does what --signal COMMAND or --signal COMMAND=PID says; PID may
-// be a file that holds it, or end in "*" for all processes of the program's name
-// whose number begins so. Without one, the process is the one that the pid
-// file names which -P or the configuration has, or the one that answers at the
-// admin socket, or else the only one of the program's name.
+// sendSignal implements --signal COMMAND and --signal COMMAND=PID. PID may be a pid file. It may
+// also end in "*", which selects all processes of the program whose IDs have that prefix. Without
+// PID, findProcess chooses the process.
 func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	name, which, given := strings.Cut(f.Signal, "=")
 	sig, ok := signalNumbers[name]
@@ -64,8 +62,7 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	return errors.Join(errs...)
 }
 
-// processesLike lists the running processes of that name whose numbers begin as
-// given.
+// processesLike returns the running processes with this name whose IDs have the prefix begins.
 func processesLike(name, begins string) ([]int, error) {
 	if _, err := strconv.ParseUint(begins, 10, 32); begins != "" && err != nil {
 		return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s* is no beginning of process ids; name one, a pid file, or * for all", begins))
@@ -81,7 +78,7 @@ func processesLike(name, begins string) ([]int, error) {
 	return pids, nil
 }
 
-// readPID takes a process id, or the name of a file that holds one.
+// readPID parses s as a process ID, or reads the ID from the file named s.
 func readPID(s string) (int, error) {
 	if pid, err := strconv.Atoi(s); err == nil && pid > 0 {
 		return pid, nil
@@ -101,12 +98,12 @@ func readPID(s string) (int, error) {
 	return pid, nil
 }
 
-// checkPIDFile returns an error if the process that a pid file names is another program.
+// checkPIDFile returns an error if the ID in a pid file now belongs to another program.
 func (f *Flags) checkPIDFile(path string, pid int) error {
 	name := f.kind().String()
 	own, err := processName("self")
 	if err != nil {
-		return nil // there is no /proc to ask
+		return nil // without /proc, the check is not possible
 	}
 	if comm, err := processName(strconv.Itoa(pid)); err == nil && comm != own && !isNamed(comm, name) {
 		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is of a process that has ended: %d is %s today; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
@@ -114,19 +111,20 @@ func (f *Flags) checkPIDFile(path string, pid int) error {
 	return nil
 }
 
-// isNamed reports whether name is a word of a program's: its file may be edge-1.2 or
+// isNamed reports whether name is one of the words in a process name, such as edge-1.2 or
 // petiole-edge.
 func isNamed(comm, name string) bool {
 	return slices.Contains(strings.FieldsFunc(comm, func(r rune) bool { return !unicode.IsLetter(r) }), name)
 }
 
-// processName returns the name of a process's program.
+// processName returns the program name of a process.
 func processName(pid string) (string, error) {
 	comm, err := os.ReadFile(filepath.Join("/proc", pid, "comm"))
 	return strings.TrimSpace(string(comm)), err
 }
 
-// findProcess finds the running program.
+// findProcess returns the ID of the running program. With -c, -sd or -P it tries the admin socket,
+// then the pid file. Otherwise exactly one process must have the program's name.
 func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 	name := app.CommandName(f.kind())
 	given := cmd.Flags().Changed
@@ -135,8 +133,8 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		// Who listens on the socket is alive, and the one. A pid file may be of a
-		// process that was killed, and its number be another one's today.
+		// Prefer the socket, whose listener is certainly the running program. A pid file may be
+		// left over from a killed process whose ID has been reused.
 		if path, err := f.SocketPath(cmd); err == nil {
 			pid, err := admin.Process(cmd.Context(), path)
 			if err == nil || !errors.Is(err, admin.ErrNotRunning) {

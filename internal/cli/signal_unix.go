@@ -4,7 +4,7 @@ package cli
 
 import "syscall"
 
-// signalNumbers are the commands of --signal.
+// signalNumbers maps the commands of --signal to signals.
 var signalNumbers = map[string]syscall.Signal{
 	"stop":   syscall.SIGKILL,
 	"quit":   syscall.SIGINT,

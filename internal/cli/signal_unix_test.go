@@ -14,7 +14,7 @@ import (
 	"petiole/internal/config"
 )
 
-// TestProcessesLike finds the process that runs this test, by name and beginning.
+// TestProcessesLike finds the parent of this test by its name and a prefix of its ID.
 func TestProcessesLike(t *testing.T) {
 	parent := strconv.Itoa(os.Getppid())
 	comm, err := os.ReadFile("/proc/" + parent + "/comm")
@@ -35,7 +35,7 @@ func TestProcessesLike(t *testing.T) {
 	}
 }
 
-// A pid file that was left behind does not have another program signalled.
+// A stale pid file must not cause a signal to another program.
 func TestPIDFileOfAnother(t *testing.T) {
 	f := &Flags{program: Program{Server: app.Program{Program: config.Edge}}}
 	if _, err := processName("self"); err != nil {

@@ -15,7 +15,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// statusCommand shows what a running program does.
+// statusCommand returns the status command.
 func statusCommand(f *Flags) *cobra.Command {
 	var asJSON, check bool
 	c := &cobra.Command{
@@ -47,7 +47,7 @@ there is only something else to do, such as an edge that has been silent.`,
 	return c
 }
 
-// writeStatus prints a status for people.
+// writeStatus prints a status as text.
 func writeStatus(out io.Writer, st *admin.Status) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
@@ -77,7 +77,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		row("store", "%s, sync %s", js.StoreDir, sync)
 		row("log", "%s (budget %s), %s and %s since the start", Bytes(uint64(js.Log.Bytes)), Bytes(uint64(js.Log.Budget)),
 			count(js.Log.Records, "record"), count(js.Log.Syncs, "sync"))
-		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // it omits the cluster's log
+		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // the numbers would omit the cluster's log
 			row("written", "%.2f times what came in, since %s: %s of messages, %s of log, %s of streams' files",
 				wr.Amplification, wr.Since.Format(time.DateOnly), Bytes(wr.Messages), Bytes(wr.Log), Bytes(wr.Files))
 		}
@@ -105,7 +105,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			if s.CompactionPostponed != "" {
 				row("disk", "the files of stream %s cannot be made smaller yet: %s", s.Label(), s.CompactionPostponed)
 			}
-			if s.Msgs == 0 { // its first is the one to come
+			if s.Msgs == 0 { // First is then the next sequence to be assigned
 				row("stream "+s.Label(), "empty, last was %d%s", s.Last, rests)
 				continue
 			}
@@ -123,7 +123,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		case h.Connected:
 			row("hub", "%s at %s, connected%s for %s, round trip %s", h.HubName, h.URL, toAccount(h.HubAccount), time.Since(h.Since).Round(time.Second), h.RTT.Round(10*time.Microsecond))
 		case h.LastError != "":
-			// The next attempt may take a while to fail, so say how old this is.
+			// The next attempt may take a while to fail, so show the age of the error.
 			row("hub", "not connected: %s, %s ago (%s)", h.LastError, time.Since(h.LastErrorTime).Round(time.Second), count(h.Attempts, "attempt"))
 		default:
 			row("hub", "not connected (%s)", count(h.Attempts, "attempt"))
@@ -167,7 +167,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	return w.Flush()
 }
 
-// toAccount says whose streams an edge fills at its hub.
+// toAccount formats the hub account that an edge exports to. It returns "" for the global account.
 func toAccount(name string) string {
 	if name == "" {
 		return ""
@@ -175,7 +175,7 @@ func toAccount(name string) string {
 	return fmt.Sprintf(" to account %s", name)
 }
 
-// exportText says in a line how an export stands.
+// exportText describes the state of an export in one line.
 func exportText(e *transfer.ExportStatus, now time.Time) string {
 	text := "to " + e.To
 	if len(e.Subjects) > 0 && e.Stream != "" {

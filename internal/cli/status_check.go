@@ -10,7 +10,7 @@ import (
 	"petiole/internal/app"
 )
 
-// checkStatus prints the troubles that a status has. Its error is the exit code.
+// checkStatus prints the problems in a status. The returned error carries the exit code.
 func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 	list := listTroubles(st)
 	code := app.ExitOK
@@ -37,10 +37,10 @@ func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 	if code == app.ExitOK {
 		return nil
 	}
-	return app.Exit(code, errors.New("")) // it is said already
+	return app.Exit(code, errors.New("")) // the problems have already been printed
 }
 
-// listTroubles lists what is wrong, what is severe first.
+// listTroubles returns the problems in a status, severe ones first.
 func listTroubles(st *admin.Status) []admin.Trouble {
 	list, others := []admin.Trouble{}, []admin.Trouble{}
 	severe := func(format string, args ...any) {

@@ -38,7 +38,7 @@ func writeCluster(w io.Writer, st *admin.Status) {
 	}
 }
 
-// writeNodes prints the members and the connected nodes. Nodes without JetStream are no members.
+// writeNodes prints the members and the connected nodes. Nodes without JetStream are not members.
 func writeNodes(w io.Writer, st *admin.Status) {
 	connections := map[string]string{st.ServerName: "this node"}
 	for _, n := range st.Cluster.Nodes {
@@ -78,7 +78,7 @@ func writeGroup(w io.Writer, g *admin.Group) {
 	var replicas []string
 	for _, r := range g.Replicas {
 		text := r.Node + " " + string(r.State)
-		if r.Lag > 0 && r.Index > 0 { // a new leader knows nothing of a silent replica
+		if r.Lag > 0 && r.Index > 0 { // a new leader does not know the index of a replica that has not answered
 			text += fmt.Sprintf(" (lag %d)", r.Lag)
 		}
 		if r.Learner {

@@ -27,7 +27,7 @@ func TestExportText(t *testing.T) {
 		}, "to PLANT, hub has 7 of 17, 10 behind (about 2.0 KiB, oldest 1m30s ago), 3.2 messages/s (512 B/s), " +
 			"5 lost (4 dropped by a limit at the edge, 1 damaged on the edge's disk, 3 refused), history cut 1 time, last error 1m0s ago: stream is full"},
 		{transfer.ExportStatus{To: "PLANT", Failing: true, LastError: "stream is full"}, "to PLANT, hub has 0 of 0, stream is full"},
-		// It went on after that, and the hub is not there now.
+		// The export recovered from this error, and the hub is now disconnected.
 		{
 			transfer.ExportStatus{To: "PLANT", LastError: "stream is full", LastErrorTime: now.Add(-time.Hour)},
 			"to PLANT, hub has 0 of 0, last error 1h0m0s ago: stream is full",
@@ -39,7 +39,7 @@ func TestExportText(t *testing.T) {
 	}
 }
 
-// Whoever looks for an edge that is not connected sees that the hub refuses it.
+// The hub's status shows refused edges, which explains why an edge is not connected.
 func TestStatusShowsRefusedEdges(t *testing.T) {
 	var out strings.Builder
 	st := admin.Status{Program: "hub", Edges: &link.HubStatus{Refused: 3, LastError: "wrong password of user \"plant\"", ErrorTime: time.Now()}}
@@ -51,8 +51,8 @@ func TestStatusShowsRefusedEdges(t *testing.T) {
 	}
 }
 
-// While the disk does not answer nothing is acknowledged, which looks like a
-// program that hangs.
+// The status reports a stalled disk. Without that, the missing acknowledgements would look like a
+// hung program.
 func TestStatusShowsADiskThatHangs(t *testing.T) {
 	var out strings.Builder
 	st := admin.Status{Program: "edge", JetStream: &admin.JetStream{Log: admin.WAL{Stalled: 8 * time.Second, Waiting: "fdatasync 0001.wal"}}}

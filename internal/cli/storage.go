@@ -21,7 +21,7 @@ import (
 	"petiole/storage"
 )
 
-// storageCommand looks after the store directory of a program that is stopped.
+// storageCommand returns the parent of the commands that work on the store of a stopped program.
 func storageCommand(f *Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "storage",
@@ -38,7 +38,7 @@ change nothing.`,
 	return c
 }
 
-// storeDir returns the store directory that the flags point to.
+// storeDir returns the store directory that the flags identify.
 func (f *Flags) storeDir(cmd *cobra.Command) (string, error) {
 	cfg, err := f.Load(cmd)
 	if err != nil {
@@ -48,7 +48,7 @@ func (f *Flags) storeDir(cmd *cobra.Command) (string, error) {
 	return dir, app.Exit(app.ExitConfig, err)
 }
 
-// withStore runs fn on the store that the flags point to.
+// withStore opens the store that the flags identify, and calls fn with it.
 func (f *Flags) withStore(cmd *cobra.Command, fn func(*storagetool.Store) error) error {
 	dir, err := f.storeDir(cmd)
 	if err != nil {
@@ -64,13 +64,13 @@ func (f *Flags) withStore(cmd *cobra.Command, fn func(*storagetool.Store) error)
 	case err != nil:
 		return app.Exit(app.ExitCannotStore, err)
 	}
-	defer s.Close() // only a lock
+	defer s.Close() // it only releases the lock
 	s.Program = f.kind().String()
 	cmd.SetOut(output{cmd.OutOrStdout()})
 	return storageError(fn(s))
 }
 
-// output is where a command prints to. That this fails says nothing about the store.
+// output wraps a command's output, so that a write error is not reported as a storage failure.
 type output struct{ io.Writer }
 
 func (o output) Write(b []byte) (int, error) {
@@ -81,14 +81,14 @@ func (o output) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// printLeftovers says what commands that were killed have left.
+// printLeftovers lists the files that killed storage commands have left behind.
 func printLeftovers(cmd *cobra.Command, left []storagetool.Leftover) {
 	for _, l := range left {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note:", l)
 	}
 }
 
-// storageError gives err, of storagetool, its exit code.
+// storageError adds the exit code to an error from storagetool.
 func storageError(err error) error {
 	var coded *app.Error
 	switch {
@@ -135,7 +135,7 @@ looked at can be read, which is much less than verify reads, and 1 otherwise.`,
 	return c
 }
 
-// size is Bytes for sizes of files.
+// size is [Bytes] for signed file sizes.
 func size(n int64) string { return Bytes(uint64(max(n, 0))) }
 
 func writeStat(out io.Writer, st *storagetool.Stat, program string) error {
@@ -342,8 +342,8 @@ checkpointed.`,
 	return c
 }
 
-// groupOf returns the group that --group names: by number, or by the name of its
-// stream; 0 for none.
+// groupOf resolves --group, which is a number or a stream's name. It returns 0 if the flag is
+// empty.
 func groupOf(s *storagetool.Store, name string) (storage.GroupID, error) {
 	if name == "" {
 		return 0, nil
@@ -358,7 +358,7 @@ func groupOf(s *storagetool.Store, name string) (storage.GroupID, error) {
 	return g, nil
 }
 
-// after says from where on, if not from the beginning.
+// after describes the starting LSN for a message. It returns "" for the start of the log.
 func after(from uint64) string {
 	if from == 0 {
 		return ""
@@ -366,7 +366,7 @@ func after(from uint64) string {
 	return fmt.Sprintf(" from LSN %d on", from)
 }
 
-// lsn is for what is 0 without any record.
+// lsn formats an LSN. 0 means that there is no record, and is shown as a dash.
 func lsn(n storage.LSN) string {
 	if n == 0 {
 		return "-"
@@ -374,7 +374,7 @@ func lsn(n storage.LSN) string {
 	return strconv.FormatUint(uint64(n), 10)
 }
 
-// logEnds says what storagetool.Positions.End means.
+// logEnds explains the values of storagetool.Positions.End.
 var logEnds = map[string]string{
 	"clean": "the mark of a clean stop",
 	"open":  "no mark of a stop, as after a crash",
@@ -418,8 +418,8 @@ func writePositions(out io.Writer, p *storagetool.Positions, group storage.Group
 	return nil
 }
 
-// addAccountFlag adds the flag --account, which says whose stream the other flag names. Without
-// it that is one of clients in no account.
+// addAccountFlag adds --account, which qualifies the stream named by another flag. Without it, the
+// stream belongs to the global account.
 func addAccountFlag(c *cobra.Command, flag string, name *string) {
 	account := c.Flags().String("account", "", "the `account` that the stream is of, if it is of one")
 	c.PreRunE = func(*cobra.Command, []string) error {
@@ -430,7 +430,7 @@ func addAccountFlag(c *cobra.Command, flag string, name *string) {
 			return app.Exit(app.ExitUsage, fmt.Errorf("--account says whose stream --%s names: add that", flag))
 		}
 		if *account == broker.GlobalAccount {
-			return nil // its streams are named without it
+			return nil // streams of the global account have no prefix
 		}
 		*name = *account + "/" + *name
 		return nil

@@ -19,7 +19,7 @@ import (
 	"petiole/storage"
 )
 
-// The commands that change a store, or copy it.
+// This file holds the commands that change or copy a store.
 
 func storageSalvage(f *Flags) *cobra.Command {
 	var o storagetool.SalvageOptions
@@ -41,7 +41,7 @@ not be repaired.`,
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
 			return f.withStore(cmd, func(s *storagetool.Store) error {
-				o.Log = slog.New(slog.DiscardHandler) // the report says it all
+				o.Log = slog.New(slog.DiscardHandler) // the printed report has the same information
 				done, err := s.Salvage(ctx, o)
 				if err != nil {
 					return err
@@ -78,7 +78,7 @@ not be repaired.`,
 	return c
 }
 
-// streamName names a stream's file.
+// streamName returns the name of a stream for messages, or its group number if the name is unknown.
 func streamName(name string, group uint64) string {
 	if name == "" {
 		return fmt.Sprintf("group %d, which the list of streams does not have", group)
@@ -86,7 +86,7 @@ func streamName(name string, group uint64) string {
 	return "stream " + name
 }
 
-// spanList renders spans for people, not all of many.
+// spanList formats ranges of sequences. It abbreviates a long list.
 func spanList(spans []storage.Span) string {
 	const most = 20
 	var b strings.Builder
@@ -149,7 +149,7 @@ func writeSalvaged(out io.Writer, done []storagetool.Salvaged) error {
 	return p.err
 }
 
-// printer writes lines until one cannot be written.
+// printer prints lines, and keeps the first write error.
 type printer struct {
 	out io.Writer
 	err error
@@ -291,16 +291,16 @@ backup was made, and goes on from the last point that both agree on.`,
 	}
 }
 
-// untilInterrupted returns a context that a signal to stop ends, so that a
-// command tidies up. A large file may take it long to come to that: a second
-// signal ends the program as if there was no first, which harms no store.
+// untilInterrupted returns a context that a stop signal cancels, so that a command can clean up.
+// That may take long with a large file. A second signal therefore kills the process, which cannot
+// damage a store.
 func untilInterrupted(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	return ctx, stop
 }
 
-// exactArgs wants n arguments, and says which.
+// exactArgs requires n arguments. The usage error describes them with which.
 func exactArgs(n int, which string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != n {

@@ -15,8 +15,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// A command that is in the middle of something that takes long ends at the second
-// signal.
+// A second signal kills a command that is still busy after the first.
 func TestSecondInterrupt(t *testing.T) {
 	if os.Getenv("PETIOLE_INTERRUPTED") != "" {
 		signal.Reset(os.Interrupt)
@@ -52,7 +51,7 @@ func TestSecondInterrupt(t *testing.T) {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- c.Wait() }()
-	for again := time.NewTicker(20 * time.Millisecond); ; { // the first may still count
+	for again := time.NewTicker(20 * time.Millisecond); ; { // repeat the signal, because the handler for the first may still be installed
 		select {
 		case <-ended:
 			again.Stop()
@@ -61,7 +60,7 @@ func TestSecondInterrupt(t *testing.T) {
 			}
 			return
 		case <-again.C:
-			_ = c.Process.Signal(os.Interrupt) // it may have ended meanwhile
+			_ = c.Process.Signal(os.Interrupt) // the process may have exited already
 		}
 	}
 }

@@ -54,7 +54,8 @@ The program has to have been stopped cleanly.`,
 	return c
 }
 
-// lacksJetStream reports whether the streams of an account do not serve with the configuration.
+// lacksJetStream reports whether cfg gives the account no JetStream, so that its streams are not
+// served.
 func lacksJetStream(cfg *config.Config, account string) bool {
 	return account != broker.GlobalAccount && len(cfg.Accounts) > 0 &&
 		!slices.ContainsFunc(cfg.Accounts, func(a config.Account) bool { return a.Name == account && a.JetStream != nil })

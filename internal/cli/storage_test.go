@@ -66,7 +66,7 @@ func TestWriteSalvaged(t *testing.T) {
 	}, []string{"may be back"})
 }
 
-// Where the log holds nothing there stands a dash.
+// Positions without a log record are shown as a dash.
 func TestWritePositions(t *testing.T) {
 	var b bytes.Buffer
 	p := &storagetool.Positions{Durable: 58, End: "clean", Groups: []storagetool.GroupPosition{{Group: 2, Stream: "S", Applied: 58, Floor: 58}}}
@@ -92,12 +92,12 @@ func TestNewerStore(t *testing.T) {
 	}
 }
 
-// noRoom is a place to print to that is full.
+// noRoom is an output on a full disk.
 type noRoom struct{}
 
 func (noRoom) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// That nothing can be printed is no failure of the store.
+// An error while printing is not reported as a storage failure.
 func TestPrintToFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	db, err := metadb.Open(filepath.Join(dir, "meta.db"))

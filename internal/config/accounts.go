@@ -15,33 +15,34 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// Account is one of accounts: clients that see each other's messages, and of others' what
-// is imported. Its users are among [Authorization.Users].
+// Account is one entry of the accounts block. Its clients see each other's messages, and those of
+// other accounts only through imports. Its users are listed in [Authorization.Users].
 type Account struct {
 	accounts.Account
 	Mappings []transform.Mapping
-	// Permissions are those of users that have none; nil permits everything.
+	// Permissions apply to users that have none of their own. Nil permits everything.
 	Permissions *Permissions // default_permissions
 
-	// 0 is as the server has it, and -1 permits none.
-	MaxConn    int // limits.max_connections: of all its clients
-	MaxSubs    int // limits.max_subscriptions of one client
+	// For these limits, 0 means the server's limit and -1 permits nothing.
+	MaxConn    int // limits.max_connections: for the whole account
+	MaxSubs    int // limits.max_subscriptions: for each client
 	MaxPayload int // limits.max_payload
 
-	// msg_trace: where traces of messages go that are traced elsewhere, and of how many of 100.
+	// msg_trace: the subject that receives traces of messages with a trace context, and the
+	// percentage of them that is traced.
 	TraceDest     string
 	TraceSampling int // 0: all
 
-	JetStream *AccountJetStream // jetstream; nil: none
+	JetStream *AccountJetStream // jetstream; nil: the account has no JetStream
 }
 
-// AccountJetStream bounds what the clients of an account may keep; what is 0 is bounded by
-// the server's limits only.
+// AccountJetStream holds an account's JetStream limits. A limit of 0 leaves only the server's limit
+// in force.
 type AccountJetStream struct {
 	MaxMemory, MaxStore             int64 // -1 permits none
 	MaxStreams                      int
-	MaxConsumers                    int // of a stream
-	MaxAckPending                   int // of a consumer
+	MaxConsumers                    int // for each stream
+	MaxAckPending                   int // for each consumer
 	MaxMemoryStream, MaxStoreStream int64
 	NeedMaxBytes                    bool // every stream has to have max_bytes
 }
@@ -80,7 +81,7 @@ func (c *Config) accounts(d *decoder, v value, accepts string) {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	imports := make(map[[2]int]value) // where each stands
+	imports := make(map[[2]int]value) // position of each import in the file, by account and import index
 	logins := make(map[[2]string]bool)
 	for _, u := range c.Auth.Users {
 		logins[[2]string{u.Name, u.Nkey}] = true
@@ -96,7 +97,7 @@ func (c *Config) accounts(d *decoder, v value, accepts string) {
 		}
 	}
 	if len(d.problems) > 0 {
-		return // what is missing may only be wrong
+		return // the checks below would only report consequences of the earlier mistakes
 	}
 	list := make([]accounts.Account, len(c.Accounts))
 	for i, a := range c.Accounts {
@@ -116,8 +117,8 @@ func (c *Config) accounts(d *decoder, v value, accepts string) {
 	}
 }
 
-// accountKeys is the block of one account. Its users are added to logins, by name and nkey, and
-// it tells imported where each import stands.
+// accountKeys returns the keys of one account's block. They record the account's users in logins,
+// by name and nkey, and call imported with the position of each import.
 func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported func(int, value)) []key {
 	const exportAccepts = "a list of { stream: SUBJECT, accounts: [...] } or { service: SUBJECT, accounts: [...] }"
 	const importAccepts = "a list of { stream: { account, subject }, to } or { service: { account, subject }, to }"
@@ -185,8 +186,9 @@ func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported fun
 	}
 }
 
-// sampled decodes where something is told, alone or in a block under the key to, with how many
-// of 100 are. With headers the latter may be that word: only those whose headers want it are.
+// sampled decodes a destination subject with a sampling percentage. The value is either the
+// subject, or a block with the subject under the key to. If headers is true, the sampling may be
+// "headers", which samples only messages whose headers request it.
 func (d *decoder) sampled(v value, accepts, to string, subj *string, percent *int, headers bool) {
 	literal := func(d *decoder, v value, accepts string) {
 		s, ok := d.text(v)
@@ -255,8 +257,8 @@ func (a *Account) jetstream(d *decoder, v value, accepts string) {
 	a.JetStream = js
 }
 
-// quotaKey stores a limit of which 0 forbids everything, and warns of that with effect. In a file
-// -1 is no limit; the broker and JetStream use 0 and -1 the other way round.
+// quotaKey stores a limit for which 0 forbids everything. A 0 causes a warning that includes
+// effect. In the file -1 means no limit; the broker and JetStream use 0 and -1 the other way round.
 func quotaKey[T int | int64](to *T, most int64, effect string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		n := T(-1)
@@ -277,7 +279,7 @@ func serverQuotaKey(to *int64) func(*decoder, value, string) {
 	}
 }
 
-// bytesKey stores octets; -1 is no bound.
+// bytesKey stores a size in bytes. -1 means no limit and is stored as 0.
 func bytesKey(to *int64) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		intKey(to, -1, math.MaxInt64)(d, v, accepts)
@@ -285,7 +287,7 @@ func bytesKey(to *int64) func(*decoder, value, string) {
 	}
 }
 
-// limitKey stores a number from 1 on; -1 is no bound.
+// limitKey stores a count. -1 means no limit and is stored as 0.
 func limitKey(to *int) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		intKey(to, -1, math.MaxInt32)(d, v, accepts)

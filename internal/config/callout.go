@@ -9,18 +9,18 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// Callout leaves it to a service who clients are that are none of its Users.
+// Callout configures auth callout: a service authenticates all clients except those in Users.
 type Callout struct {
 	Issuer  string   // public account nkey that signs the service's answers
-	Account string   // whose clients the service is among
+	Account string   // the account that the service connects to
 	Users   []string // auth_users, by name or nkey: the service's own logins
-	XKey    string   // public key that requests are encrypted for; empty: they are not
-	// Accounts are those whose configured users are left to the service as well; empty: all.
-	// Unknown users always are.
+	XKey    string   // public key for encrypting requests; empty: no encryption
+	// Accounts lists the accounts whose configured users the service also authenticates; empty:
+	// all. The service always authenticates unknown users.
 	Accounts []string // allowed_accounts
 }
 
-// calloutKey decodes auth_callout. Whether the names in it exist is looked at when all has
+// calloutKey decodes auth_callout. checkCallout validates the names in it after the whole file has
 // been read.
 func calloutKey(to **Callout) func(*decoder, value, string) {
 	return func(d *decoder, v value, _ string) {
@@ -58,7 +58,7 @@ func publicKey(to *string, valid func(string) bool) func(*decoder, value, string
 	}
 }
 
-// checkCallout looks for the accounts and users that auth_callout names.
+// checkCallout checks that the accounts and users named in auth_callout exist.
 func (c *Config) checkCallout(d *decoder, at func(key string) value) {
 	const block = "authorization.auth_callout"
 	o := c.Auth.Callout
@@ -108,8 +108,8 @@ func (c *Config) checkCallout(d *decoder, at func(key string) value) {
 	}
 }
 
-// delegated reports whether a service decides about the user, so that a password here counts for
-// nothing.
+// delegated reports whether the callout service authenticates the user, so that a configured
+// password is ignored.
 func (c *Config) delegated(u User) bool {
 	o := c.Auth.Callout
 	return o != nil && !slices.Contains(o.Users, u.Name) && (u.Account == "" || len(o.Accounts) == 0 || slices.Contains(o.Accounts, u.Account))

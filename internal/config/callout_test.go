@@ -35,7 +35,7 @@ func TestCallout(t *testing.T) {
 		{callout("issuer: " + issuer + ", auth_users: [ till, " + user + " ]"), &Callout{Issuer: issuer, Account: "$G", Users: []string{"till", user}}, "", ""},
 		{callout("issuer: " + issuer + ", acc: AUTH, users: [ asker ], key: " + xkey + ", allowed_accounts: [ APP ]"), &Callout{issuer, "AUTH", []string{"asker"}, xkey, []string{"APP"}}, "", ""},
 		{"authorization { user: a, password: b, auth_hook { issuer: " + issuer + ", auth_users: a } }", &Callout{Issuer: issuer, Account: "$G", Users: []string{"a"}}, "", ""},
-		// Who has no password is somebody the service has to know.
+		// A user without a password is valid, because the service authenticates it.
 		{"authorization { users: [ { user: a, password: b }, { user: c } ], auth_callout { issuer: " + issuer + ", auth_users: a } }", &Callout{Issuer: issuer, Account: "$G", Users: []string{"a"}}, "", ""},
 		{callout("issuer: " + issuer + ", auth_users: [ till, gone ]"), &Callout{Issuer: issuer, Account: "$G", Users: []string{"till", "gone"}}, "", `there is no user "gone"`},
 		{callout("issuer: " + issuer + ", account: AUTH, auth_users: [ till ]"), &Callout{Issuer: issuer, Account: "AUTH", Users: []string{"till"}}, "", `none of these users is in account "AUTH"`},

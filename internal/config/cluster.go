@@ -15,7 +15,7 @@ import (
 	"petiole/internal/secret"
 )
 
-// DefaultClusterPort is where the nodes of a cluster meet.
+// DefaultClusterPort is the default port for routes between the nodes of a cluster.
 const DefaultClusterPort = 6222
 
 // Listener is where a hub accepts other hubs: nodes of its cluster, or gateways.
@@ -25,7 +25,7 @@ type Listener struct {
 	Advertise string // "host:port" where the others reach this node; empty: the address that they see
 	// User and Password are the login that the others must present.
 	User, Password string
-	TLS            *TLS // of both ends; nil: plain TCP
+	TLS            *TLS // used both for accepting and for dialling; nil: plain TCP
 }
 
 // Addr returns the address to listen on.
@@ -33,16 +33,16 @@ func (l *Listener) Addr() string { return net.JoinHostPort(l.Host, strconv.Itoa(
 
 // Cluster configures a hub as a node of a cluster.
 type Cluster struct {
-	Name string // nodes of clusters with other names are refused; empty fits any
+	Name string // nodes with another cluster name are refused; empty matches any name
 	Listener
 	Routes []Route
 	// Nodes are the server names of the founders. If it is empty, the routes name them.
 	Nodes []string
-	// NoAdvertise keeps the addresses of the others from clients.
+	// NoAdvertise keeps this node's client address from being advertised to clients.
 	NoAdvertise bool
 }
 
-// ClusterName returns the name that clients see; it is empty for a program that is alone.
+// ClusterName returns the cluster name that clients see. It is empty for a single server.
 func (c *Config) ClusterName() string {
 	switch {
 	case c.Cluster != nil:
@@ -53,7 +53,8 @@ func (c *Config) ClusterName() string {
 	return ""
 }
 
-// Exposure returns a warning for each listener between hubs that the network can read or join.
+// Exposure returns a warning for each cluster or gateway listener that is reachable from the
+// network without authentication or encryption.
 func (c *Config) Exposure() (warnings []string) {
 	check := func(block string, l *Listener) {
 		switch {
@@ -76,7 +77,8 @@ func (c *Config) Exposure() (warnings []string) {
 	return warnings
 }
 
-// Read returns the configuration of connections between nodes with what its files have now.
+// Read returns the TLS configuration for connections between nodes, with the current contents of
+// the certificate files.
 func (t *TLS) Read() (*tls.Config, error) {
 	pairs := t.Certs
 	if len(pairs) == 0 {
@@ -108,7 +110,7 @@ func (t *TLS) Read() (*tls.Config, error) {
 // Route is the address of a node.
 type Route struct {
 	Addr           string // "host:port"
-	User, Password string // empty: those of the cluster
+	User, Password string // empty: the cluster's login
 }
 
 // connectionIgnored are nats-server's tuning keys that have no effect in cluster and gateway.
@@ -119,7 +121,7 @@ var connectionIgnored = map[string]string{
 	"write_timeout":   "a connection that takes nothing for 5 s is closed",
 }
 
-// clusterIgnored are further such keys of cluster.
+// clusterIgnored are the tuning keys without effect that only the cluster block has.
 var clusterIgnored = map[string]string{
 	"accounts":      "messages of all accounts share a connection",
 	"compression":   "nothing is compressed between nodes",
@@ -143,7 +145,7 @@ func (c *Config) cluster(d *decoder, v value, _ string) {
 	c.Cluster = cl
 }
 
-// keys are those that cluster and gateway share.
+// keys returns the keys that the cluster and gateway blocks share.
 func (l *Listener) keys() []key {
 	return append([]key{
 		{names: []string{"listen"}, accepts: `"host:port" or a port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&l.Host, &l.Port)},
@@ -185,8 +187,8 @@ func (l *Listener) completeAdvertise(d *decoder, v value) {
 	}
 }
 
-// mutualTLSKey stores a configuration with which both ends verify each other: by ca_file, or else
-// by the system's authorities.
+// mutualTLSKey stores a TLS configuration in which both ends verify each other, against ca_file or
+// else the system's certificate authorities.
 func mutualTLSKey(to **TLS) func(*decoder, value, string) {
 	set := serverTLSKey(to, func(t *TLS) []key {
 		t.mutual = true
@@ -236,7 +238,8 @@ func (d *decoder) checkCluster(c *Config, at func(string) value) {
 	}
 }
 
-// requireName refuses a node with streams whose name would change at each start.
+// requireName requires server_name on a node with JetStream. Without it, the node's name would
+// change at each start.
 func (d *decoder) requireName(c *Config, block value) {
 	if c.JetStream.Enabled && c.ServerName == "" {
 		d.fail(block, "server_name is missing: the cluster finds a node's streams by it", "", "give each node a `server_name` (-n) of its own, and never change it")
@@ -257,7 +260,7 @@ func routesKey(to *[]Route, defaultPort int) func(*decoder, value, string) {
 
 const routesAccepted = `"host:port" or "nats-route://` + secret.ExampleLogin + `host:port", or a list of them`
 
-// parseRoute takes an address apart, as people write them for nats-server.
+// parseRoute parses a route's address in any form that nats-server accepts.
 func parseRoute(raw any, defaultPort int) (Route, bool) {
 	s, _ := raw.(string)
 	r, ok := parseURL(s, defaultPort)

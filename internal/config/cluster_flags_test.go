@@ -7,7 +7,7 @@ import (
 )
 
 func TestClusterFlags(t *testing.T) {
-	for _, tc := range []struct{ flag, text, want string }{ // no want: refused
+	for _, tc := range []struct{ flag, text, want string }{ // an empty want means that the value is refused
 		{"cluster", "nats://a:4248", "{ {a 4248  u p <nil>} [{old:1  }] [] false}"},
 		{"cluster", "nats://:4248", "{ {0.0.0.0 4248  u p <nil>} [{old:1  }] [] false}"},
 		{"cluster", "nats://r:s3cret@[::1]:-1", "{ {::1 -1  r s3cret <nil>} [{old:1  }] [] false}"},

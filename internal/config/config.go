@@ -1,12 +1,10 @@
-// Package config reads the configuration of Petiole's programs. The language
-// is nats-server's own (its conf package parses it: JSON-like blocks, `=`, `:`
-// or blank between key and value, # and // comments, size suffixes, variables,
-// includes), and keys that both products know mean the same in both. What
-// nats-server knows and Petiole does not do yet is refused by name instead of
-// being ignored, so that nobody runs with a setting that has no effect.
+// Package config reads the configuration of Petiole's programs. The language is nats-server's, and
+// its conf package parses it: JSON-like blocks, `=`, `:` or a space between key and value, # and //
+// comments, size suffixes, variables and includes. Keys that both products know have the same
+// meaning in both. A nats-server key that Petiole does not support is refused by name, so that no
+// setting is silently ignored.
 //
-// [Load] reports every mistake it finds at once, each with file, line, key,
-// what is accepted and what to do.
+// [Load] reports all mistakes at once, each with file, line, key, accepted values and remedy.
 package config
 
 import (
@@ -18,8 +16,7 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// Program says whose configuration a file is. A few blocks belong to one of
-// the two programs only.
+// Program identifies edge or hub. A few configuration blocks are valid for only one of them.
 type Program int
 
 // The two programs.
@@ -52,8 +49,8 @@ const (
 	DefaultTLSTimeout     = 2 * time.Second
 	DefaultLameDuck       = 2 * time.Minute
 	DefaultLameDuckGrace  = 10 * time.Second
-	// DefaultTLSFallback is what `handshake_first: auto` waits for a client to
-	// begin TLS before it is sent INFO.
+	// DefaultTLSFallback is how long `handshake_first: auto` waits for a client's TLS handshake
+	// before it sends INFO in plain text.
 	DefaultTLSFallback = 50 * time.Millisecond
 	DefaultEdgesPort   = 7423
 )
@@ -65,57 +62,58 @@ type Config struct {
 
 	Host           string        // host, net, listen: address clients connect to
 	Port           int           // port, listen; -1 lets the system choose
-	NoListen       bool          // no file says so: clients are in the process only
-	AdminSocket    string        // no file says so: where the program answers `status`; empty: in the store directory
+	NoListen       bool          // accept only in-process clients; has no key in the file
+	AdminSocket    string        // path of the admin socket, from --socket; empty: in the store directory
 	ServerName     string        // server_name; empty: the server's id
-	MaxPayload     int           // max_payload, octets of header and data
-	MaxControlLine int           // max_control_line, octets
-	MaxConnections int           // max_connections; negative: none
+	MaxPayload     int           // max_payload: bytes of headers and data
+	MaxControlLine int           // max_control_line, in bytes
+	MaxConnections int           // max_connections; negative: no client may connect
 	MaxSubs        int           // max_subscriptions of one client; 0: unlimited
-	MaxSubTokens   int           // max_sub_tokens of a subject that is subscribed to; 0: unlimited
-	MaxPending     int64         // max_pending, octets queued to one client
+	MaxSubTokens   int           // max_sub_tokens in a subscription's subject; 0: unlimited
+	MaxPending     int64         // max_pending: bytes queued for one client
 	PingInterval   time.Duration // ping_interval
 	PingMax        int           // ping_max, unanswered pings before a client is dropped
 	WriteDeadline  time.Duration // write_deadline
 
 	NoHeaders     bool // no_header_support
-	NoStall       bool // no_fast_producer_stall: what is too much for a client is dropped instead
-	ProxyProtocol bool // proxy_protocol: clients may come through a proxy that names them
+	NoStall       bool // no_fast_producer_stall: drop messages for a slow client instead of stalling publishers
+	ProxyProtocol bool // proxy_protocol: a proxy may pass on the client's address
 
-	Mappings []transform.Mapping // mappings: where what clients publish goes instead
+	Mappings []transform.Mapping // mappings: rewrite the subjects that clients publish to
 
 	Auth     Authorization // authorization
-	Accounts []Account     // accounts, by name
-	// SystemAccount is the one of Accounts whose users may ask about the server; empty: none. In
-	// operator mode it is a public key.
+	Accounts []Account     // accounts, sorted by name
+	// SystemAccount names the account whose users may monitor the server; empty: none. In operator
+	// mode it is a public key.
 	SystemAccount string    // system_account
-	Operator      *Operator // operator, trusted_keys, resolver and others; nil: accounts are those above
+	Operator      *Operator // operator, trusted_keys, resolver and others; nil: not in operator mode
 	TLS           *TLS      // tls; nil: plain TCP
 	JetStream     JetStream // jetstream, store_dir
 	Log           Logging   // debug, trace, logtime, log_file, log_format
 	PIDFile       string    // pid_file; empty: none is written
-	PortsDir      string    // ports_file_dir: where a file that lists the ports is written; empty: none is
+	PortsDir      string    // ports_file_dir: directory of the ports file; empty: none is written
 
 	HTTP HTTP // http, http_port, https, https_port, http_base_path, http_login
 
-	AllowNonTLS     bool          // allow_non_tls: clients may use TLS or not
-	ClientAdvertise string        // client_advertise: "host:port" that clients are told; empty: none
-	LameDuck        time.Duration // lame_duck_duration: over how long a lame duck disconnects clients
-	LameDuckGrace   time.Duration // lame_duck_grace_period: how long it waits before
+	AllowNonTLS     bool          // allow_non_tls: TLS is optional for clients
+	ClientAdvertise string        // client_advertise: "host:port" advertised to clients; empty: none
+	LameDuck        time.Duration // lame_duck_duration: the period over which clients are disconnected
+	LameDuckGrace   time.Duration // lame_duck_grace_period: the delay before the first client is disconnected
 
 	Uplink  *Uplink  // hub (edge only); nil: the edge works alone
 	Exports []Export // exports (edge only)
 	Edges   *Edges   // edges (hub only); nil: no edge can connect
-	Cluster *Cluster // cluster (hub only); nil: it is alone
+	Cluster *Cluster // cluster (hub only); nil: a single hub
 	Gateway *Gateway // gateway (hub only); nil: no other cluster can connect
 	Tags    []string // server_tags, in lower case; streams are placed by them
-	// HubUnknown says why Uplink is nil although the edge has joined a hub; empty: it has not.
+	// HubUnknown is the error from reading [JoinedFile], which leaves Uplink nil although the edge
+	// has joined a hub. It is empty otherwise.
 	HubUnknown string
 
-	// Warnings are settings that are accepted and have no effect.
+	// Warnings lists accepted settings that have no effect or may be mistakes.
 	Warnings []*Problem
 
-	where map[string]position // of every key that is set, by its canonical path
+	where map[string]position // position of every key that is set, by its canonical path
 }
 
 // position is a place in a file.
@@ -124,9 +122,8 @@ type position struct {
 	line int
 }
 
-// At returns a problem that stands where key, such as "jetstream.store_dir",
-// is set; if it is not set, in the file as a whole. Keys with several names
-// have the one that the tables list first.
+// At returns a problem positioned at key, such as "jetstream.store_dir". If the key is not set, the
+// problem refers to the whole file. For a key with aliases, pass its first name.
 func (c *Config) At(key string) *Problem {
 	p := &Problem{File: c.Path, Key: key}
 	if w, ok := c.where[key]; ok {
@@ -135,7 +132,7 @@ func (c *Config) At(key string) *Problem {
 	return p
 }
 
-// Open reports whether everybody on the network may connect.
+// Open reports whether any client on the network can connect without a login.
 func (c *Config) Open() bool {
 	local := c.NoListen || loopback(c.Host)
 	return !local && c.Operator == nil && c.Auth.User == "" && c.Auth.Token == "" && (len(c.Auth.Users) == 0 || c.Auth.Guests) && (c.TLS == nil || !c.TLS.Verify)
@@ -143,39 +140,39 @@ func (c *Config) Open() bool {
 
 func loopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
-// HTTP says where monitoring tools and browsers are answered. At most one of the ports is set.
+// HTTP configures the listener for monitoring and the web page. At most one of the ports is set.
 type HTTP struct {
-	Host     string // empty: as for clients
+	Host     string // empty: the host for clients
 	Port     int    // 0: none; -1 lets the system choose
-	TLSPort  int    // likewise, with the certificate that clients see
-	BasePath string // before all paths: "/edge"
+	TLSPort  int    // like Port, for HTTPS with the certificate of the client listener
+	BasePath string // prefix of all paths, such as "/edge"
 	Login    HTTPLogin
 }
 
-// On reports whether there is to be a listener.
+// On reports whether an HTTP or HTTPS port is configured.
 func (h *HTTP) On() bool { return h.Port != 0 || h.TLSPort != 0 }
 
-// Authorization says who may connect. The zero value lets everybody in.
+// Authorization configures the authentication of clients. The zero value admits every client.
 type Authorization struct {
 	User       string // one user for all clients
-	Password   string // clear, or a bcrypt hash ($2a$...)
-	Token      string // clear, or a bcrypt hash
+	Password   string // plain text, or a bcrypt hash ($2a$...)
+	Token      string // plain text, or a bcrypt hash
 	Users      []User
-	NoAuthUser string        // no_auth_user: whom clients without credentials count as
+	NoAuthUser string        // no_auth_user: the user for clients without credentials
 	Timeout    time.Duration // how long a client may take to authenticate; 0: 2 s, or 1 s more than a TLS handshake
-	Callout    *Callout      // auth_callout; nil: what stands here decides alone
-	// Guests may connect without credentials, to the global account. As with nats-server, that is so
-	// if the file has the system account and no other, and no `authorization`.
+	Callout    *Callout      // auth_callout; nil: only the configured logins apply
+	// Guests lets clients without credentials connect to the global account. As with nats-server,
+	// it is set if the system account is the only account and there is no `authorization` block.
 	Guests bool
 }
 
 // User is one client login.
 type User struct {
-	Account     string       // whose client it is; empty: of none in the configuration
+	Account     string       // the user's account; empty: the global account
 	Name        string       // empty if Nkey is set
-	Password    string       // clear, or a bcrypt hash
+	Password    string       // plain text, or a bcrypt hash
 	Nkey        string       // public user nkey (U...)
-	ConnTypes   []string     // allowed_connection_types, in capitals; empty: all
+	ConnTypes   []string     // allowed_connection_types, in upper case; empty: all
 	Permissions *Permissions // nil: everything is allowed
 }
 
@@ -203,21 +200,21 @@ type Responses struct {
 // TLS is a TLS configuration. Relative names of files are relative to the
 // working directory, as in nats-server.
 type TLS struct {
-	mutual bool // between hubs, where ca_file is optional
+	mutual bool // for connections between hubs, where ca_file is optional
 
 	CertFile string
 	KeyFile  string
 	Certs    []KeyPair     // certs, instead of the two above
 	CAFile   string        // verifies the peer
-	Verify   bool          // a client has to present a certificate of CAFile
-	Timeout  time.Duration // of the handshake
+	Verify   bool          // clients must present a certificate signed by the authority in CAFile
+	Timeout  time.Duration // timeout of the handshake
 
 	// For clients only, not for edges:
 	Map       bool            // verify_and_map: the certificate names the user; implies Verify
 	First     bool            // handshake_first: TLS starts before INFO
-	Fallback  time.Duration   // handshake_first: what a client that does not start it waits for INFO; 0: for ever
+	Fallback  time.Duration   // handshake_first: how long to wait for the handshake before sending INFO; 0: no fallback
 	Pinned    map[string]bool // pinned_certs: SHA-256 of public keys, lower-case hex
-	RateLimit int             // connection_rate_limit: handshakes per second; 0: no bound
+	RateLimit int             // connection_rate_limit: handshakes per second; 0: no limit
 
 	MinVersion uint16        // min_version; 0: TLS 1.2
 	Ciphers    []uint16      // cipher_suites; empty: Go's choice
@@ -226,7 +223,7 @@ type TLS struct {
 
 	// Config is the loaded result, ready for a server.
 	Config *tls.Config
-	// Digest covers the contents of the files.
+	// Digest is a hash of the files' contents, by which a reload detects changes.
 	Digest [32]byte
 }
 
@@ -237,12 +234,12 @@ type KeyPair struct{ CertFile, KeyFile string }
 type JetStream struct {
 	Enabled   bool
 	StoreDir  string
-	MaxMemory int64 // max_mem, octets for memory streams; -1: no bound
-	MaxStore  int64 // max_file, octets on disk; -1: no bound
-	// UniqueTag is a prefix of server tags, such as "az:". The nodes that hold a stream's
-	// replicas differ in the tag that has it.
+	MaxMemory int64 // max_mem: bytes for memory streams; -1: no limit
+	MaxStore  int64 // max_file: bytes on disk; -1: no limit
+	// UniqueTag is a prefix of server tags, such as "az:". The nodes that hold a stream's replicas
+	// must have different tags with that prefix.
 	UniqueTag string
-	// Domain is a second name of the API: $JS.DOMAIN.API.
+	// Domain makes the API also available under $JS.DOMAIN.API.
 	Domain string
 	Limits JetStreamLimits
 	// SyncInterval is zero for `always`, the default: fsync comes before the
@@ -253,7 +250,7 @@ type JetStream struct {
 
 // JetStreamLimits apply to all accounts. 0 is no limit.
 type JetStreamLimits struct {
-	MaxAckPending, MaxRequestBatch int // of a consumer
+	MaxAckPending, MaxRequestBatch int // for each consumer
 	MaxHAAssets                    int // replicated streams on this node
 }
 
@@ -265,9 +262,8 @@ type Logging struct {
 	UTC    bool   // logtime_utc: that time is UTC, not local
 	File   string // log_file; empty: standard error
 	Format string // "text" or "json"
-	// SizeLimit is the size in octets from which a new log file is begun
-	// (logfile_size_limit); 0: none. MaxFiles is how many are kept, the current
-	// one included (logfile_max_num); 0: all.
+	// SizeLimit (logfile_size_limit) is the size in bytes at which the log is rotated; 0: never.
+	// MaxFiles (logfile_max_num) is the number of files to keep, including the current one; 0: all.
 	SizeLimit int64
 	MaxFiles  int
 }
@@ -286,60 +282,59 @@ func (l Logging) Level() slog.Level {
 	return slog.LevelInfo
 }
 
-// Uplink is the edge's way to its hub.
+// Uplink configures the edge's connection to its hub.
 type Uplink struct {
-	URLs     []string // quic://host:port, tried all
+	URLs     []string // quic://host:port; the edge tries all of them
 	User     string
 	Password string
 	// NkeySeedFile holds the seed of the nkey that logs the edge in.
 	NkeySeedFile string
-	// Credentials is a file with the JWT and the seed of a user, instead.
+	// Credentials is a file with a user's JWT and seed, as an alternative login.
 	Credentials string
 	CAFile      string // verifies the hub's certificate; empty: the system's authorities
-	ServerName  string // name expected in it; empty: the URL's host
-	// Pinned is the SHA-256 fingerprint of the hub certificate that is accepted,
-	// "sha256:" and 64 hex digits, or several with blanks between them; with it no authority
-	// is asked.
+	ServerName  string // name expected in the hub's certificate; empty: the URL's host
+	// Pinned holds the SHA-256 fingerprints of the accepted hub certificates, separated by spaces.
+	// Each is "sha256:" and 64 hex digits. If it is set, no certificate authority is consulted.
 	Pinned string
-	// Name is what the hub has invited the edge as; empty: it has not.
+	// Name is the name under which the hub invited the edge; empty if it was not invited.
 	Name string
-	// Linger is how long a message waits for others before it goes to the hub.
+	// Linger is how long the edge waits to collect more messages into a batch.
 	Linger time.Duration
-	// Digest covers the contents of the files.
+	// Digest is a hash of the files' contents, by which a reload detects changes.
 	Digest [32]byte
 }
 
-// Export sends messages of the edge to a stream of the hub: those of one stream, or
-// what is published on some subjects.
+// Export sends an edge's messages to a stream at the hub. It selects them by stream or by subject.
 type Export struct {
-	Stream   string   // the edge's stream; empty: it is found, or made, for Subjects
-	Subjects []string // with wildcards
+	Stream   string   // the edge's stream; empty: a stream is found or created for Subjects
+	Subjects []string // may contain wildcards
 	To       string   // the hub's stream
-	Account  string   // whose messages they are; empty: of users in no account
+	Account  string   // the account at the edge; empty: the global account
 	// Keep is how long a message stays at the edge after its delivery.
 	Keep time.Duration
 	// Outbox makes a work queue remove delivered messages that no consumer waits for.
 	Outbox bool
-	// OnFull is what limits do to messages that the hub does not have yet: "reject" new ones or
-	// "drop_oldest"; empty: what is usual.
+	// OnFull is the policy when undelivered messages reach a limit: "reject" refuses new messages,
+	// and "drop_oldest" removes old ones. Empty selects the default.
 	OnFull string
-	// Prefix goes before the subjects of messages at the hub, and with Origin they get headers
-	// that tell where they are from.
+	// Prefix is prepended to the messages' subjects at the hub. With Origin, the hub adds headers
+	// that identify their source.
 	Prefix string
 	Origin bool
 }
 
-// Edges is where a hub accepts edges.
+// Edges configures a hub's listener for edges.
 type Edges struct {
 	Host string
 	Port int // UDP; -1 lets the system choose
-	// Advertise lists where edges reach this node, each "host" or "host:port". The other nodes of
-	// the cluster tell their edges. Empty: Host, or the machine's addresses.
+	// Advertise lists the addresses at which edges reach this node, each "host" or "host:port". The
+	// other nodes of the cluster pass them on to their edges. Empty: Host, or the machine's
+	// addresses.
 	Advertise []string
-	// NoAdvertise keeps this node's addresses from edges.
+	// NoAdvertise keeps this node's addresses from being advertised to edges.
 	NoAdvertise bool
-	// TLS is nil if the hub shall make a certificate of its own in the store
-	// directory, whose fingerprint edges pin.
+	// TLS is nil if the hub generates its own certificate in the store directory. Edges then pin
+	// its fingerprint.
 	TLS   *TLS
 	Users []EdgeUser
 }
@@ -347,10 +342,10 @@ type Edges struct {
 // EdgeUser is one login for edges: by password or by nkey.
 type EdgeUser struct {
 	User     string
-	Password string   // clear, or a bcrypt hash
+	Password string   // plain text, or a bcrypt hash
 	Nkey     string   // public user nkey, U...
-	Account  string   // whose streams of the hub the edge fills; empty: those of users in no account
-	Streams  []string // which of them it may fill; names, `*` in them matches any characters
+	Account  string   // the hub account that the edge exports to; empty: the global account
+	Streams  []string // the streams that it may write; `*` in a name matches any characters
 }
 
 // Default returns the configuration that a program has without a file.

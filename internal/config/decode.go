@@ -14,7 +14,7 @@ import (
 	"petiole/internal/secret"
 )
 
-// token is what the parser wraps every value in when it keeps positions.
+// token is the parser's wrapper around a value, which carries its position.
 type token interface {
 	Value() any
 	Line() int
@@ -22,27 +22,26 @@ type token interface {
 	SourceFile() string
 }
 
-// value is one configured value with where it stands.
+// value is a configured value with its position in the file.
 type value struct {
 	raw  any
 	file string
 	line int
 	key  string // full path, as typed
-	path string // the same with the first of each key's names
+	path string // full path, with each key's canonical name
 
-	literal string // as it is written, or the variable's name; see [literal]
-	hidden  bool   // it may be a secret: messages do not show it
+	literal string // the value as written, or the variable's name; see [literal]
+	hidden  bool   // the value may be a secret, so messages omit it
 }
 
-// key describes one key of a block: its names (the first is the one that
-// messages use), what its values look like, and where the value goes. A key
-// without set is known to nats-server but not supported here; then accepts is
-// the remedy.
+// key describes one key of a block: its names (messages use the first), a description of the
+// accepted values, and the function that stores a value. A key without set is a nats-server key
+// that is not supported; accepts then holds the remedy.
 type key struct {
 	names   []string
 	accepts string
-	ignored bool // known to nats-server, and of no consequence here; then accepts says why
-	hidden  bool // what stands there may be a secret, and is not shown
+	ignored bool // a nats-server key that has no effect here; accepts holds the reason
+	hidden  bool // the value may be a secret, so messages omit it
 	set     func(d *decoder, v value, accepts string)
 	only    *Program // nil: both programs
 }
@@ -53,7 +52,7 @@ type decoder struct {
 	problems []*Problem
 	warnings []*Problem
 	where    map[string]position
-	vars     map[string]string // how the values of variables are written
+	vars     map[string]string // the values of variables, as written
 }
 
 func (d *decoder) fail(v value, what, accepts, remedy string) {
@@ -76,7 +75,7 @@ func (d *decoder) wrong(v value, accepts string) {
 	d.fail(v, what, accepts, "")
 }
 
-// show renders a raw value for a message, never what could be a long block.
+// show formats a raw value for a message. It masks secrets and abbreviates blocks and lists.
 func show(raw any) string {
 	switch raw := unwrap(raw).(type) {
 	case string:
@@ -100,8 +99,8 @@ func unwrap(raw any) any {
 	}
 }
 
-// child places raw, found below v under name, or keeps v's place if the parser
-// gave none.
+// child returns the value for raw, which is v's entry called name. It inherits v's position if the
+// parser gave it none.
 func child(v value, name string, raw any) value {
 	c := value{raw: raw, file: v.file, line: v.line, key: name, path: v.path, hidden: v.hidden}
 	if v.key != "" && name != "" {
@@ -121,15 +120,14 @@ func child(v value, name string, raw any) value {
 	return c
 }
 
-// block decodes v, which has to be a map, by the table. It reports whether v
-// was one.
+// block decodes v with the given keys. It reports whether v is a block.
 func (d *decoder) block(v value, keys []key) bool {
 	m, ok := v.raw.(map[string]any)
 	if !ok {
 		d.wrong(v, "a block { ... }")
 		return false
 	}
-	seen := make(map[string]string) // the name under which each setting came first
+	seen := make(map[string]string) // for each setting, the alias that set it first
 	names := make([]string, 0, len(m))
 	for name := range m {
 		names = append(names, name)
@@ -140,7 +138,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		c := child(v, name, raw)
 		k := find(keys, name)
 		if k == nil {
-			// A name of its own that a $reference used is a variable.
+			// An unknown name that a $reference uses is a variable definition.
 			if t, ok := raw.(token); ok && t.IsUsedVariable() {
 				continue
 			}
@@ -150,7 +148,7 @@ func (d *decoder) block(v value, keys []key) bool {
 				continue
 			}
 			remedy, accepts := "see docs/configuration.md", ""
-			if v.key != "" { // few enough to be listed
+			if v.key != "" { // a nested block has few enough keys to list them
 				remedy, accepts = "", strings.Join(d.primary(keys), ", ")
 			}
 			if near := nearest(name, d.known(keys)); near != "" {
@@ -230,7 +228,7 @@ func (d *decoder) primary(keys []key) []string {
 	return names
 }
 
-// leaksKey reports a private key that stands where it would be shown to others.
+// leaksKey reports a private key in a setting that is not secret, where others could see it.
 func (d *decoder) leaksKey(v value) bool {
 	text, ok := v.raw.(string)
 	if !ok || v.hidden || !secret.HasKey(text) {
@@ -280,7 +278,7 @@ func stringKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// nonEmpty is stringKey for values that mean nothing when empty.
+// nonEmpty is like stringKey, but refuses an empty string.
 func nonEmpty(to *string) func(*decoder, value, string) {
 	set := stringKey(to)
 	return func(d *decoder, v value, accepts string) {
@@ -325,9 +323,9 @@ func integer(raw any) (int64, bool) {
 	return 0, false
 }
 
-// Size reads a count of octets with an optional suffix: K, M, G, T are powers
-// of 1000 in a file's bare numbers but of 1024 in quoted ones and on the
-// command line, which is what nats-server does.
+// Size parses a number of bytes with an optional suffix K, M, G or T, as powers of 1024.
+// nats-server does the same for quoted values and flags. For unquoted numbers in a file, the parser
+// treats these suffixes as powers of 1000.
 func Size(s string) (int64, bool) {
 	s = strings.ToUpper(strings.TrimSpace(s))
 	shift := 0
@@ -355,7 +353,7 @@ func durationKey(to *time.Duration, lo time.Duration) func(*decoder, value, stri
 		got, ok := duration(v.raw)
 		if text, typed := d.text(v); typed && ok && strings.ContainsAny(text, "kKmMgGtTpPeE") {
 			if _, isText := v.raw.(string); !isText {
-				// Without quotes m is for a million, not for minutes.
+				// Without quotes, the parser reads the suffix m as a million, not as minutes.
 				d.fail(v, fmt.Sprintf("%s is a number of octets here, and no duration", text), accepts, "put it in quotes")
 				return
 			}
@@ -414,8 +412,8 @@ func listenKey(host *string, port *int) func(*decoder, value, string) {
 	}
 }
 
-// HostPort takes "host:port" apart; the port is 1 to 65535, or -1 for one that
-// the system chooses, and the host may be empty.
+// HostPort splits "host:port". The host may be empty. The port is 1 to 65535, or -1 to let the
+// system choose.
 func HostPort(s string) (host string, port int, err error) {
 	host, p, err := net.SplitHostPort(s)
 	if err != nil {

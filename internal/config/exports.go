@@ -17,9 +17,9 @@ const (
 	acceptsSubjects = "a subject such as \"pos.>\", or a list of subjects"
 )
 
-// exports decodes the list of what goes to the hub.
+// exports decodes the edge's list of exports.
 func (c *Config) exports(d *decoder, v value, _ string) {
-	var named []bool // of each export, whether somebody has chosen its name at the hub
+	var named []bool // for each export, whether `to` was given explicitly
 	d.list(v, func(item value) {
 		var e Export
 		if name, ok := d.text(item); ok { // exports: [READINGS]
@@ -97,7 +97,7 @@ func keepKey(to *time.Duration) func(*decoder, value, string) {
 	}
 }
 
-// prefixKey stores what subjects may begin with.
+// prefixKey stores a subject prefix.
 func prefixKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		text, ok := d.text(v)
@@ -109,7 +109,8 @@ func prefixKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// capturable checks that a stream can take all that is published on the subjects.
+// capturable checks that a stream can capture the subjects: they must not overlap each other or the
+// server's API.
 func (d *decoder) capturable(item value, subjects []string) bool {
 	for i, s := range subjects {
 		for _, space := range []string{"$JS.>", "$JSC.>", "$NRG.>", "$SYS.>"} {
@@ -128,8 +129,8 @@ func (d *decoder) capturable(item value, subjects []string) bool {
 	return true
 }
 
-// compatibleExport checks an export against one before it; named says that both have a name at
-// the hub that somebody has chosen.
+// compatibleExport checks that e does not conflict with an earlier export. named is true if both
+// have an explicit `to`.
 func (d *decoder) compatibleExport(item value, e, other *Export, named bool) bool {
 	switch {
 	case other.Account != e.Account:

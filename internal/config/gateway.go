@@ -13,9 +13,9 @@ const DefaultGatewayPort = 7222
 
 // Gateway configures a node's connections to other clusters.
 type Gateway struct {
-	Name string // of this cluster
+	Name string // name of this node's cluster
 	Listener
-	Remotes []RemoteGateway // without this cluster
+	Remotes []RemoteGateway // excludes this node's cluster
 	// RejectUnknown refuses clusters that Remotes does not list.
 	RejectUnknown bool
 }
@@ -24,7 +24,7 @@ type Gateway struct {
 type RemoteGateway struct {
 	Name   string
 	Routes []Route
-	TLS    *TLS // nil: that of the listener
+	TLS    *TLS // nil: the listener's TLS configuration
 }
 
 const gatewayURLsAccepted = `"host:port" or "nats://` + secret.ExampleLogin + `host:port", or a list of them`
@@ -64,7 +64,7 @@ func (g *Gateway) remote(d *decoder, v value, accepts string) {
 	}
 }
 
-// checkGateway gives gateway and cluster one name.
+// checkGateway validates the gateway block, and makes the gateway and the cluster share one name.
 func (d *decoder) checkGateway(c *Config, at func(string) value) {
 	g := c.Gateway
 	if g == nil {

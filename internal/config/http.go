@@ -15,7 +15,7 @@ type HTTPLogin int
 
 // Values of http_login.
 const (
-	LoginAuto HTTPLogin = iota // unless the listener is on loopback and no proxy shows
+	LoginAuto HTTPLogin = iota // a login is needed unless the listener is on loopback and the request shows no sign of a proxy
 	LoginAlways
 	LoginNever
 )
@@ -44,7 +44,8 @@ func (h *HTTP) listen(port *int) func(*decoder, value, string) {
 	}
 }
 
-// httpPortKey stores a port that may be there already, as `http` has it with the host.
+// httpPortKey stores a port, and reports a conflict with the port that `http` or `https` has
+// already set.
 func httpPortKey(to *int) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		before := *to
@@ -60,7 +61,7 @@ func httpPortKey(to *int) func(*decoder, value, string) {
 	}
 }
 
-// basePathKey stores what stands before all paths, with a slash in front and none behind.
+// basePathKey stores the URL prefix, with a leading slash and no trailing one.
 func basePathKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		s, ok := v.raw.(string)
@@ -74,7 +75,7 @@ func basePathKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// checkHTTP looks at the ports together.
+// checkHTTP checks the combination of the HTTP and HTTPS ports.
 func (d *decoder) checkHTTP(c *Config, at func(string) value) {
 	place := func(keys ...string) value {
 		for _, key := range keys {

@@ -10,12 +10,11 @@ import (
 	"petiole/internal/subject"
 )
 
-// JoinedFile is the name of the file in an edge's store directory that says which hub it has
-// joined.
+// JoinedFile is the file in an edge's store directory that records the hub that it has joined.
 const JoinedFile = "joined.conf"
 
-// Joined reads what an edge was told when it joined a hub: the way there, and what it is to
-// export. Name is the file's, for messages.
+// Joined parses the contents of [JoinedFile]: the connection to the hub, and the exports from the
+// invitation. name is the file name for error messages.
 func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	tree, err := conf.ParseWithChecks(string(text))
 	if err != nil {
@@ -40,8 +39,8 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	return c.Uplink, c.Exports, nil
 }
 
-// Join points c at the hub that an edge has joined, and adds the invitation's exports, which file
-// holds. Where an export cannot be added, c's own counts and a warning says so.
+// Join sets the joined hub in c, and adds the invitation's exports, which come from file. If an
+// export conflicts with one of c, the configured one wins and a warning is added.
 func (c *Config) Join(file string, up *Uplink, exports []Export) {
 	c.Uplink = up
 	own := slices.Clone(c.Exports)
@@ -79,9 +78,9 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) {
 	}
 }
 
-// merge adds an invitation's export to a configured one with the same stream at the hub. Their
-// subjects are disjoint or nested. The invitation's prefix and origin stay. The configured
-// retention counts, but neither export weakens the retention of subjects that only the other names.
+// merge adds an invitation's export to a configured export with the same stream at the hub. Their
+// subjects are disjoint or nested. The invitation's prefix and origin are kept. The configured
+// retention wins, but neither export weakens the retention of subjects that only the other names.
 func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
 	added := slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool { return within(subj, e.Subjects) })
 	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !within(subj, invited.Subjects) })
@@ -112,7 +111,7 @@ func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
 	e.OnFull = cmp.Or(e.OnFull, invited.OnFull)
 }
 
-// within reports whether one of the patterns matches all that subj does.
+// within reports whether subj is a subset of one of the patterns.
 func within(subj string, patterns []string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Subset(subj, p) })
 }

@@ -36,7 +36,7 @@ func TestJoined(t *testing.T) {
 		}
 	}
 
-	// The configuration's own exports count more.
+	// The configuration's own exports take precedence.
 	c := config.Default()
 	c.Exports = []config.Export{{Stream: "A", To: "OTHER"}, want[0]}
 	c.Join("joined.conf", up, append(exports, config.Export{Stream: "B", To: "B"}))

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// natsServerKeys are the keys that nats-server v2.15.2 knows, by block; where
-// the block stands, with %s for the key and a value.
+// natsServerKeys lists the keys of nats-server v2.15.2 by block. where is a template of the block,
+// with %s for a key and its value.
 var natsServerKeys = []struct{ where, keys string }{
 	{"%s", `listen client_advertise port server_name host net debug trace trace_verbose trace_headers logtime logtime_utc
 		mappings maps disable_sublist_cache no_sublist_cache accounts default_sentinel authorization http https http_port
@@ -51,13 +51,13 @@ var natsServerKeys = []struct{ where, keys string }{
 		min_version`},
 }
 
-// TestEveryKeyOfNatsServer: each is taken, ignored with a warning or refused by
-// name with a remedy; none is unknown, and none is ignored in silence.
+// TestEveryKeyOfNatsServer checks that each key is accepted, ignored with a warning, or refused by
+// name with a remedy. None may be unknown or silently ignored.
 func TestEveryKeyOfNatsServer(t *testing.T) {
 	counts := make(map[string]int)
 	for _, block := range natsServerKeys {
 		for key := range strings.FieldsSeq(block.keys) {
-			// No key takes this value, so that one that is taken complains too.
+			// No key accepts this value, so even a supported key produces a message.
 			path := write(t, "x.conf", fmt.Sprintf(block.where, key+": [ { not_a_value_of_any_key: [ 1 ] } ]"))
 			program := Edge
 			if strings.HasPrefix(block.where, "cluster") || strings.HasPrefix(block.where, "gateway") {

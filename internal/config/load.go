@@ -18,10 +18,9 @@ import (
 	"petiole/internal/secret"
 )
 
-// Load reads the file at path for program p and fills in defaults. Every
-// error is an *[Error] that names file, line, key, what is accepted and the
-// remedy. What stands above the file, such as flags, is laid over it by with,
-// before settings are looked at that only make sense together.
+// Load reads the file at path for program p and fills in defaults. The functions in with apply
+// overrides, such as flags, before combinations of settings are validated. Every error is an
+// *[Error] that names file, line, key, accepted values and remedy.
 func Load(path string, p Program, with ...func(*Config)) (*Config, error) {
 	cfg := Default()
 	cfg.Path = path
@@ -96,7 +95,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"lame_duck_grace_period"}, accepts: `a duration such as "10s"`, set: durationKey(&c.LameDuckGrace, 0)},
 		{names: []string{"jetstream"}, accepts: "true, false, or a block { store_dir, max_mem, max_file, sync_interval }", set: c.jetstream},
 		{names: []string{"store_dir", "storedir"}, accepts: "a directory", set: func(d *decoder, v value, accepts string) {
-			inside := c.JetStream.StoreDir // of the jetstream block, which comes first
+			inside := c.JetStream.StoreDir // set by the jetstream block, which is decoded first
 			nonEmpty(&c.JetStream.StoreDir)(d, v, accepts)
 			if inside != "" && c.JetStream.StoreDir != inside {
 				d.fail(v, "jetstream.store_dir names another directory", "", "keep one of them")
@@ -130,8 +129,7 @@ func topKeys(c *Config) []key {
 	return append(keys, unsupported(topUnsupported)...)
 }
 
-// topIgnored are nats-server's top-level keys that tune what is not there, so
-// that leaving them out changes nothing; with the reason.
+// topIgnored maps nats-server's top-level keys that have no effect in Petiole to the reason.
 var topIgnored = map[string]string{
 	"connect_error_reports":   "a failed connection is logged when its cause changes",
 	"reconnect_error_reports": "a failed connection is logged when its cause changes",
@@ -273,8 +271,8 @@ func userKeys(u *User) []key {
 
 const connTypesAccepted = "STANDARD, IN_PROCESS, WEBSOCKET, MQTT, MQTT_WS, LEAFNODE or LEAFNODE_WS, or a list of them"
 
-// connTypesKey stores ways of connecting, nats-server's names. Of those only
-// the first two exist here; a user that may use others only cannot connect.
+// connTypesKey stores connection types by nats-server's names. Petiole has only STANDARD and
+// IN_PROCESS, so a user with neither of them cannot connect.
 func connTypesKey(to *[]string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
@@ -468,7 +466,7 @@ func (c *Config) uplink(d *decoder, v value, _ string) {
 	case u.User == "" && u.Password != "":
 		d.fail(v, "password without user", "", "add user")
 	case u.User != "" && u.Password == "":
-		d.fail(v, "user without password", "", "add password") // a hub has no users without one
+		d.fail(v, "user without password", "", "add password") // a hub requires a password for every edge user
 	}
 	if seed := d.readable(v, "nkey_seed_file", u.NkeySeedFile); seed != nil {
 		sum.Write(seed)
@@ -516,7 +514,7 @@ func validHubURL(s string) bool {
 	return err == nil && n >= 1 && n <= 65535
 }
 
-// ValidStreamName says whether name may be a stream's.
+// ValidStreamName reports whether name is a valid stream name.
 func ValidStreamName(name string) bool {
 	return name != "" && len(name) <= 255 && !strings.ContainsAny(name, " \t\r\n\f.*>/\\") && strings.IndexFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) < 0
 }
@@ -565,7 +563,7 @@ func (c *Config) edges(d *decoder, v value, _ string) {
 	c.Edges = e
 }
 
-// accountKey stores the name of an account; that of users in no account is empty.
+// accountKey stores the name of an account. The global account is stored as "".
 func accountKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		nonEmpty(to)(d, v, accepts)
@@ -575,7 +573,7 @@ func accountKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// checkLink looks at the accounts whose streams edges and hubs exchange.
+// checkLink validates the accounts that exports and edge logins name.
 func (d *decoder) checkLink(c *Config, at func(string) value) {
 	check := func(v value, name, what string) {
 		i := slices.IndexFunc(c.Accounts, func(a Account) bool { return a.Name == name })
@@ -586,7 +584,7 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 				Remedy: "add `account` with the account's public key; `storage move` hands streams over that are there already",
 			})
 		case name == "":
-		case c.Operator != nil && nkeys.IsValidPublicAccountKey(name): // its JWT says the rest
+		case c.Operator != nil && nkeys.IsValidPublicAccountKey(name): // the account's JWT decides at run time
 		case i < 0:
 			d.fail(v, "there is no account "+show(name), "the name of one of accounts", "")
 		case name == c.SystemAccount:
@@ -609,7 +607,7 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 	}
 }
 
-// check looks at settings that only make sense together.
+// check validates combinations of settings.
 func (d *decoder) check(c *Config) {
 	at := func(key string) value {
 		if w, ok := d.where[key]; ok {
@@ -627,7 +625,7 @@ func (d *decoder) check(c *Config) {
 	if c.AllowNonTLS && c.TLS == nil {
 		d.fail(at("allow_non_tls"), "there is no TLS to choose", "", "add a `tls` block, or remove it")
 	}
-	users := func(u User) value { // where its list stands
+	users := func(u User) value { // the position of the list that defines u
 		if u.Account != "" {
 			return at("accounts")
 		}
@@ -652,7 +650,7 @@ func (d *decoder) check(c *Config) {
 	case name == "" && there(byDefault):
 		c.SystemAccount = byDefault
 	case name == byDefault && !there(name):
-		c.SystemAccount = "" // nobody is in it
+		c.SystemAccount = "" // the default system account has no users
 	case name != "" && !there(name):
 		d.fail(at("system_account"), "there is no account "+show(name), "the name of one of accounts", "")
 	}

@@ -161,7 +161,7 @@ func TestJetStreamWords(t *testing.T) {
 	}
 }
 
-// TestMistakes pins what a user is told. FILE stands for the file's name.
+// TestMistakes checks the exact error messages. FILE stands for the file's name.
 func TestMistakes(t *testing.T) {
 	tests := []struct {
 		name string
@@ -421,7 +421,7 @@ func TestMappings(t *testing.T) {
 	}
 }
 
-// TestWhatIsAccepted: mistakes whose remedy is a list.
+// TestWhatIsAccepted checks the errors that list the accepted values.
 func TestWhatIsAccepted(t *testing.T) {
 	for text, want := range map[string]string{
 		"mappings { \"foo.*\": \"bar.$2\" }":       "; accepted: $1, for foo.* has one wildcard * only",
@@ -438,7 +438,7 @@ func TestWhatIsAccepted(t *testing.T) {
 	}
 }
 
-// TestNoBound: nats-server's ways of saying that there is no bound.
+// TestNoBound checks nats-server's notations for "no limit".
 func TestNoBound(t *testing.T) {
 	c, err := Load(write(t, "x.conf", "max_subscriptions: -1\nmax_connections: 0\n"), Edge)
 	if err != nil || c.MaxSubs != 0 || c.MaxConnections != -1 {
@@ -467,8 +467,8 @@ func TestIncludeNamesTheIncludedFile(t *testing.T) {
 	}
 }
 
-// TestIncludesThatAreWrong: the mistake is where it stands, not where the file
-// is included.
+// TestIncludesThatAreWrong checks that a mistake is reported in the included file, not at the
+// include directive.
 func TestIncludesThatAreWrong(t *testing.T) {
 	main := "port: 4222\n# include main.conf\n\ninclude 'more.conf'\ndebug: true\n"
 	for name, c := range map[string]struct{ main, more, want string }{
@@ -567,8 +567,7 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// A hub takes so many exports of an edge at a time: the others are told of, and no
-// reason not to start.
+// A hub accepts a limited number of exports from one edge. More cause a warning, not an error.
 func TestTooManyExports(t *testing.T) {
 	for _, n := range []int{frame.MaxOffers, frame.MaxOffers + 1} {
 		var names []string

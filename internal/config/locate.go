@@ -6,12 +6,11 @@ import (
 	"petiole/internal/lazy"
 )
 
-// located matches the settings that tell where a program is, wherever they stand.
+// located matches the keys store_dir and pid_file anywhere in a file.
 var located = lazy.Regexp(`(?im)^[^#\n]*?\b(store_?dir|pid_?file)["']?[ \t]*[:=]?[ \t]*(?:"([^"\n]+)"|'([^'\n]+)'|([^"'\s,;}]+))`)
 
-// Locate reads of a file with mistakes what tells where the program runs that was
-// started with it: store directory and pid file. They are found as long as the
-// mistakes are elsewhere; nil if nothing is.
+// Locate extracts the store directory and the pid file from a configuration file that has mistakes,
+// so that commands can still find the running program. It returns nil if it finds neither.
 func Locate(path string, p Program) *Config {
 	c := Default()
 	c.Path = path

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestManualListsEveryKey holds the table of docs/configuration.md against the tables here.
+// TestManualListsEveryKey compares the table in docs/configuration.md with the key tables.
 func TestManualListsEveryKey(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "configuration.md"))
 	if err != nil {
@@ -16,7 +16,7 @@ func TestManualListsEveryKey(t *testing.T) {
 	var table []string
 	for line := range strings.SplitSeq(string(text), "\n") {
 		if strings.HasPrefix(line, "| ") {
-			// Words between anything that is not part of a key.
+			// Split the line at every character that cannot be part of a key.
 			table = append(table, strings.FieldsFunc(line, func(r rune) bool { return r != '_' && (r < 'a' || r > 'z') })...)
 		}
 	}

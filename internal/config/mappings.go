@@ -53,12 +53,12 @@ func (d *decoder) mappings(v value, accepts string) (list []transform.Mapping) {
 		}
 		list = append(list, mp)
 	}
-	// The parser hands out maps, which have no order.
+	// The parser returns maps, which have no order.
 	slices.SortFunc(list, func(a, b transform.Mapping) int { return strings.Compare(a.Source, b.Source) })
 	return list
 }
 
-// references says which wildcards of a source a destination can refer to.
+// references describes the wildcard references that a mapping from source may use.
 func references(source string) string {
 	var refs []string
 	for token := range strings.SplitSeq(source, ".") {

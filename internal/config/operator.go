@@ -20,46 +20,46 @@ import (
 	"petiole/internal/lazy"
 )
 
-// Operator says whose accounts a program serves, and where their JWTs are. Its users are none
-// of the configuration's.
+// Operator configures operator mode: the trusted operators, and where the JWTs of their accounts
+// come from. In this mode the configuration defines no users.
 type Operator struct {
 	Claims      []*jwt.OperatorClaims // operator
-	TrustedKeys []string              // trusted_keys: of operators whose JWTs are not there
-	Sentinel    string                // default_sentinel: the JWT of clients that have none
-	Pinned      []string              // resolver_pinned_accounts: the only ones, with the system account; empty: all
+	TrustedKeys []string              // trusted_keys: public keys of operators, instead of their JWTs
+	Sentinel    string                // default_sentinel: the user JWT for clients that present none
+	Pinned      []string              // resolver_pinned_accounts, plus the system account; empty: all accounts are allowed
 	Preload     map[string]string     // resolver_preload: JWTs by account
 	Resolver    *Resolver             // nil only while the file is read
-	TLS         *TLS                  // resolver_tls: how an account server is asked; nil: as usual
+	TLS         *TLS                  // resolver_tls: for requests to an account server; nil: the defaults
 }
 
-// Resolver says where the JWTs of accounts are.
+// Resolver configures where account JWTs come from.
 type Resolver struct {
 	Kind ResolverKind
-	URL  string // of ResolverURL
-	Dir  string // of ResolverFull and ResolverCache
+	URL  string // for ResolverURL
+	Dir  string // for ResolverFull and ResolverCache
 
 	AllowDelete, HardDelete bool          // allow_delete, hard_delete
-	Limit                   int           // of accounts; 0: none
-	Interval                time.Duration // between looks at what others have; 0: the default
-	TTL                     time.Duration // ttl, of what is in a cache; 0: for ever
-	Timeout                 time.Duration // for others to answer; 0: the default
+	Limit                   int           // maximum number of accounts; 0: no limit
+	Interval                time.Duration // time between synchronizations with peers; 0: the default
+	TTL                     time.Duration // ttl of cached JWTs; 0: no expiry
+	Timeout                 time.Duration // timeout of a lookup; 0: the default
 }
 
-// ResolverKind is a way to find accounts.
+// ResolverKind is the type of an account resolver.
 type ResolverKind string
 
-// The ways.
+// The types of resolver.
 const (
-	ResolverMemory ResolverKind = "MEMORY" // resolver_preload has them
+	ResolverMemory ResolverKind = "MEMORY" // the JWTs of resolver_preload
 	ResolverURL    ResolverKind = "URL"    // an account server, over HTTP
-	ResolverFull   ResolverKind = "FULL"   // a directory that has all
-	ResolverCache  ResolverKind = "CACHE"  // a directory that has those in use, and others are asked
+	ResolverFull   ResolverKind = "FULL"   // a directory with all accounts
+	ResolverCache  ResolverKind = "CACHE"  // a directory with the accounts in use; others are fetched on demand
 )
 
-// compatibleVersion is the version of nats-server that an operator may assert.
+// compatibleVersion is the newest nats-server version that an operator's JWT may require.
 var compatibleVersion = [3]int{2, 15, 2}
 
-// operator returns the part of the configuration that its keys fill.
+// operator returns c.Operator, and creates it if necessary.
 func (c *Config) operator() *Operator {
 	if c.Operator == nil {
 		c.Operator = &Operator{}
@@ -92,7 +92,7 @@ func operatorKeys(c *Config) []key {
 		{names: []string{"default_sentinel"}, accepts: "the JWT of a user, which has to be a bearer token", hidden: true, set: func(d *decoder, v value, accepts string) {
 			text, _ := v.raw.(string)
 			u, err := jwt.DecodeUserClaims(text)
-			if err != nil || !u.BearerToken && (u.IssuerAccount == "" || !u.HasEmptyPermissions()) { // a scope may make it one
+			if err != nil || !u.BearerToken && (u.IssuerAccount == "" || !u.HasEmptyPermissions()) { // a scoped signing key may make it a bearer token
 				d.wrong(v, accepts)
 				return
 			}
@@ -128,7 +128,7 @@ func (d *decoder) operatorClaims(v value, accepts string) *jwt.OperatorClaims {
 	return nil
 }
 
-// clientTLS decodes how this program proves itself to a server, and knows it.
+// clientTLS decodes the TLS settings for an outgoing connection.
 func (d *decoder) clientTLS(v value) *TLS {
 	t := &TLS{Config: &tls.Config{MinVersion: tls.VersionTLS12}}
 	before := len(d.problems)
@@ -254,7 +254,7 @@ func (c *Config) preload(d *decoder, v value, accepts string) {
 	}
 }
 
-// checkOperator looks at what operator mode does not go with.
+// checkOperator validates operator mode, and refuses the settings that conflict with it.
 func (d *decoder) checkOperator(c *Config, at func(string) value) {
 	o := c.Operator
 	single := func() *jwt.OperatorClaims {
@@ -311,15 +311,15 @@ func (d *decoder) checkOperator(c *Config, at func(string) value) {
 	d.operatorSystemAccount(c, at)
 }
 
-// assertedVersion returns the version that an operator wants servers to have at least, and
-// whether this one is as good.
+// assertedVersion returns the minimum server version that an operator requires, and whether this
+// server meets it.
 func assertedVersion(o *jwt.OperatorClaims) (string, bool) {
 	major, minor, update, err := jwt.ParseServerVersion(o.AssertServerVersion)
 	return o.AssertServerVersion, err == nil && slices.Compare([]int{major, minor, update}, compatibleVersion[:]) <= 0
 }
 
-// operatorSystemAccount finds out which account is that of the system: operators may name it,
-// too.
+// operatorSystemAccount determines the system account, which either the configuration or an
+// operator's JWT may name.
 func (d *decoder) operatorSystemAccount(c *Config, at func(string) value) {
 	var named []string
 	for _, o := range c.Operator.Claims {

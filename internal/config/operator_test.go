@@ -101,8 +101,8 @@ func TestOperator(t *testing.T) {
 	}
 }
 
-// With an operator nobody reads what edges fill, or publishes what they export, unless an account
-// is named.
+// In operator mode, an export or an edge login without an account causes a warning, because the
+// global account has no users.
 func TestLinkOfAnOperator(t *testing.T) {
 	account := publicOf(t, nkeys.CreateAccount)
 	_, op, _ := signed(t, account, func(*jwt.OperatorClaims) {})

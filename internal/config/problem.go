@@ -10,10 +10,10 @@ import (
 // Problem is one mistake in a configuration.
 type Problem struct {
 	File    string // as it was named on the command line or in an include
-	Line    int    // from 1; 0 if the mistake is not at a line
+	Line    int    // 1-based; 0 if the mistake has no line
 	Key     string // full path, such as jetstream.store_dir; may be empty
 	What    string // what is wrong
-	Accepts string // what would be right; may be empty
+	Accepts string // the accepted values; may be empty
 	Remedy  string // what to do; may be empty
 }
 
@@ -57,7 +57,7 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// sorted orders problems by file and line, for the parser hands out maps.
+// sorted orders the problems by file and line, because the parser returns unordered maps.
 func (e *Error) sorted() *Error {
 	slices.SortStableFunc(e.Problems, func(a, b *Problem) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Key, b.Key))
@@ -65,8 +65,8 @@ func (e *Error) sorted() *Error {
 	return e
 }
 
-// nearest returns the name among known that a typist most likely meant, or "".
-// Case and the difference between - and _ count nothing.
+// nearest returns the known name that typed is most likely a misspelling of, or "". It ignores
+// case, hyphens and underscores.
 func nearest(typed string, known []string) string {
 	norm := func(s string) string { return strings.ToLower(strings.NewReplacer("-", "", "_", "").Replace(s)) }
 	t := norm(typed)

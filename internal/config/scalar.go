@@ -12,12 +12,11 @@ import (
 	"petiole/internal/secret"
 )
 
-// The parser makes numbers, times and truth values of what looks like one, and
-// may lose some of it: of 0123 it leaves 123. What is a password or a name counts
-// as it is written.
+// The parser converts text that looks like a number, a time or a boolean, and may lose characters:
+// 0123 becomes 123. Passwords and names must be used exactly as written.
 
-// literal returns a value as it is written in the file, or the name of the
-// variable that it refers to. The parser has it, but tells it nobody.
+// literal returns a value as it is written in the file, or the name of the variable that it refers
+// to. The parser keeps this text in an unexported field.
 func literal(t token) string {
 	v := reflect.Indirect(reflect.ValueOf(t))
 	if v.Kind() != reflect.Struct {
@@ -32,9 +31,8 @@ func literal(t token) string {
 	return v.String()
 }
 
-// variables notes how the values are written that $references have used. One
-// that is written in different ways under the same name is "": it is not known
-// which is meant.
+// variables records the literal text of each variable that a $reference uses. A name that is
+// defined with different texts is ambiguous, and is recorded as "".
 func (d *decoder) variables(tree any) {
 	switch tree := unwrap(tree).(type) {
 	case map[string]any:
@@ -58,8 +56,8 @@ func (d *decoder) variables(tree any) {
 	}
 }
 
-// text returns a scalar as it is written; false if that is not known, or v is no
-// scalar.
+// text returns a scalar as it is written. It returns false if v is not a scalar or its text is
+// unknown.
 func (d *decoder) text(v value) (string, bool) {
 	text := v.literal
 	switch raw := v.raw.(type) {
@@ -89,7 +87,8 @@ func (d *decoder) sameScalar(a, b value) bool {
 	return ok && x == y
 }
 
-// typographicQuotes are what word processors and chat programs make of straight quotes.
+// typographicQuotes are the characters that word processors and chat programs substitute for
+// straight quotes.
 const typographicQuotes = "“”„‟‘’‚‛«»‹›"
 
 // checkQuotes warns of a text between typographic quotes, which the parser takes for letters. The
@@ -136,8 +135,8 @@ func loginKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// readAsNumber warns of a text of which the first versions made another number: who
-// shares a password with one of them does not get in.
+// readAsNumber warns about an unquoted text, such as 0815, that the first releases read as a
+// different number. A password of that kind would not match at a peer that runs such a release.
 func (d *decoder) readAsNumber(v value, text string) {
 	if n, ok := v.raw.(int64); ok && text != strconv.FormatInt(n, 10) {
 		d.warnings = append(d.warnings, &Problem{
@@ -148,11 +147,11 @@ func (d *decoder) readAsNumber(v value, text string) {
 	}
 }
 
-// secretKey is loginKey for what may also be a hash.
+// secretKey is like loginKey, for a secret that may also be a bcrypt hash.
 func secretKey(to *string) func(*decoder, value, string) {
 	set := loginKey(to)
 	return func(d *decoder, v value, accepts string) {
-		if v.raw == "" { // which is none
+		if v.raw == "" { // an empty string means no secret
 			return
 		}
 		set(d, v, accepts)

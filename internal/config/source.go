@@ -13,8 +13,8 @@ import (
 // byteOrderMark is what some editors put in front of a text in UTF-8.
 const byteOrderMark = "\ufeff"
 
-// parse reads the file at path with all that it includes. Before the parser gets
-// them it looks for what that would not survive, or misunderstand.
+// parse reads the file at path and the files that it includes. It first checks for input that would
+// crash or confuse the parser.
 func parse(path string) (map[string]any, *Problem) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -26,7 +26,7 @@ func parse(path string) (map[string]any, *Problem) {
 	var tree map[string]any
 	if rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark)); marked {
 		if in := includes(rest); len(in) > 0 {
-			// The parser finds them from a file's name, not from a text.
+			// The parser resolves includes only when it reads the file itself.
 			return nil, bomProblem(path)
 		}
 		tree, err = conf.ParseWithChecks(string(rest))
@@ -43,8 +43,8 @@ func bomProblem(path string) *Problem {
 	return &Problem{File: path, Line: 1, What: "the file begins with a byte-order mark", Remedy: `save it as UTF-8 without one ("without BOM")`}
 }
 
-// checkSource looks at a file and those that it includes: whether they are text, hold
-// anything, and come to an end. from lists the files that led here.
+// checkSource checks a file and its includes for UTF-16, empty files, byte-order marks and include
+// cycles. from lists the files that led to this one.
 func checkSource(path string, text []byte, from []string) *Problem {
 	switch {
 	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")), len(text) > 1 && (text[0] == 0) != (text[1] == 0):
@@ -66,7 +66,7 @@ func checkSource(path string, text []byte, from []string) *Problem {
 		}
 		text, err := os.ReadFile(next)
 		if err != nil {
-			continue // the parser says so, if it is an include
+			continue // the parser reports this, if it really is an include
 		}
 		if p := checkSource(next, text, from); p != nil {
 			return p
@@ -75,8 +75,7 @@ func checkSource(path string, text []byte, from []string) *Problem {
 	return nil
 }
 
-// regular reports whether there is a file at path, and not a device such as
-// /dev/null, which is empty on purpose.
+// regular reports whether path is a regular file. A device such as /dev/null is empty on purpose.
 func regular(path string) bool {
 	fi, err := os.Stat(path)
 	return err == nil && fi.Mode().IsRegular()
@@ -88,8 +87,8 @@ type included struct {
 	line int
 }
 
-// includes lists what a text includes. It may take for a directive what is none,
-// such as the word as a value.
+// includes lists the include directives in a text. It may return false positives, such as the word
+// "include" used as a value.
 func includes(text []byte) (list []included) {
 	s, line := string(text), 1
 	word := func() string { // the next word, or the string in quotes
@@ -144,7 +143,7 @@ func includes(text []byte) (list []included) {
 
 // includeLine returns the line of the file that includes name, or 0.
 func includeLine(path, name string) int {
-	text, _ := os.ReadFile(path) // without it there is no line
+	text, _ := os.ReadFile(path) // an unreadable file yields 0
 	for _, in := range includes(text) {
 		if in.name == name {
 			return in.line

@@ -17,12 +17,11 @@ import (
 
 var lineInMessage = lazy.Regexp(`(?i)^parse error on line (\d+): '(.*)'$|\((?:.*):(\d+):\d+\)$`)
 
-// inInclude matches what the parser says of an included file: its name as it is
-// written, and what is wrong with it.
+// inInclude matches the parser's error for an included file. It captures the name as written, and
+// the inner error.
 var inInclude = lazy.Regexp(`(?s)^error parsing include file '([^']*)', (.*)$`)
 
-// missing matches what the parser says of an included file that cannot be
-// opened.
+// missing matches the parser's error for an included file that cannot be opened.
 var missing = lazy.Regexp(`^open .*: ([^:]*?)\.?$`)
 
 // syntax turns an error of the parser, or of opening the file, into a Problem.
@@ -37,7 +36,7 @@ func syntax(path string, err error) *Problem {
 		}
 		return p
 	}
-	// What is wrong with an included file stands there.
+	// Report a mistake in an included file at its position in that file.
 	for m := inInclude().FindStringSubmatch(err.Error()); m != nil; m = inInclude().FindStringSubmatch(err.Error()) {
 		if why := missing().FindStringSubmatch(m[2]); why != nil {
 			p.File, p.Line = path, includeLine(path, m[1])
@@ -79,15 +78,15 @@ func syntax(path string, err error) *Problem {
 	return p
 }
 
-// What the parser says of single values, which it quotes whatever they are.
+// These match the parser's errors for single values, which quote the value even if it is a secret.
 var (
 	noVariable  = lazy.Regexp(`(?s)^variable reference for '(.*)' on line (\d+) can not be found$`)
 	badVariable = lazy.Regexp(`(?s)^variable reference for '(.*)' on line (\d+) could not be parsed: `)
 	badScalar   = lazy.Regexp(`(?s)^(?:integer|float|expected .* but got) '(.*)'(?: is out of the range)?$`)
 )
 
-// describeUnparsed describes a value that the parser could not read, without showing it: it
-// may be a password that is not in quotes. It reports whether text is about one.
+// describeUnparsed fills in p if text is the parser's error for a single value, and reports whether
+// it is. It omits the value, which may be an unquoted password.
 func describeUnparsed(p *Problem, text string) bool {
 	if m := noVariable().FindStringSubmatch(text); m != nil {
 		p.Line, _ = strconv.Atoi(m[2])
@@ -120,8 +119,8 @@ func describeUnparsed(p *Problem, text string) bool {
 // unquoted matches a secret without quotes, up to the next blank.
 var unquoted = lazy.Regexp(`(?i)(?:password|pass|token)["']?[ \t]*[:=]?[ \t]*([^"'\s]+)`)
 
-// restOfSecret reports whether what the parser took for a key is what a comma or
-// semicolon has cut off a secret on that line.
+// restOfSecret reports whether name, which the parser took for a key, is really the rest of an
+// unquoted secret after a comma or semicolon on that line.
 func restOfSecret(path string, line int, name string) bool {
 	text, err := os.ReadFile(path)
 	lines := strings.Split(string(text), "\n")
@@ -133,7 +132,7 @@ func restOfSecret(path string, line int, name string) bool {
 	})
 }
 
-// atSecret reports whether $name stands at a key for secrets in the file.
+// atSecret reports whether $name is the value of a password or token key in the file.
 func atSecret(path, name string) bool {
 	text, err := os.ReadFile(path)
 	return err != nil || slices.ContainsFunc(unquoted().FindAllStringSubmatch(string(text), -1), func(m []string) bool {
@@ -141,12 +140,12 @@ func atSecret(path, name string) bool {
 	})
 }
 
-// includedPath is where the parser looks for what the file at path includes as
-// name.
+// includedPath returns the path at which the parser looks for name when the file at path includes
+// it.
 func includedPath(path, name string) string { return filepath.Join(filepath.Dir(path), name) }
 
-// unclosedLine returns the last line of the file, where a parser that gives no
-// position stopped, or 0.
+// unclosedLine returns the number of the file's last line, or 0. It is the position for parser
+// errors that have none.
 func unclosedLine(path string) int {
 	text, err := os.ReadFile(path)
 	if err != nil {

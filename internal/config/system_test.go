@@ -12,7 +12,7 @@ func TestSystemAccount(t *testing.T) {
 		{accounts + "system_account: A", "A", ""},
 		{"system: A\n" + accounts, "A", ""},
 		{"accounts { $SYS { users: [ { user: a, password: p } ] } }", "$SYS", ""}, // as with nats-server
-		{"system_account: \"$SYS\"", "", ""},                                      // nobody is in it
+		{"system_account: \"$SYS\"", "", ""},                                      // the account has no users
 		{accounts + "system_account: B", "", `there is no account "B"`},
 		{"accounts { A { jetstream: enabled } }\nsystem_account: A", "", `the system account "A" can not have JetStream`},
 		{"system_account: \"$G\"", "", `there is no account "$G"`},

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// readable reports a file that cannot be read as a problem of the key below v.
+// readable returns the contents of the file at path. If reading fails, it reports a problem at v's
+// key called name and returns nil.
 func (d *decoder) readable(v value, name, path string) []byte {
 	if path == "" {
 		return nil
@@ -37,7 +38,7 @@ func cause(err error) error {
 	return err
 }
 
-// tlsKeys are those of every listener.
+// tlsKeys returns the TLS keys that every listener has.
 func tlsKeys(t *TLS) []key {
 	return append([]key{
 		{names: []string{"cert_file"}, accepts: "a PEM file", set: nonEmpty(&t.CertFile)},
@@ -57,7 +58,7 @@ func tlsKeys(t *TLS) []key {
 	})...)
 }
 
-// clientTLSKeys are those of the listener for clients.
+// clientTLSKeys returns the TLS keys of the listener for clients.
 func clientTLSKeys(t *TLS) []key {
 	return slices.Concat(tlsKeys(t), []key{
 		{names: []string{"certs", "certificates"}, accepts: "a list of { cert_file, key_file }", set: func(d *decoder, v value, _ string) {
@@ -170,8 +171,7 @@ func serverTLSKey(to **TLS, keys func(*TLS) []key) func(*decoder, value, string)
 	}
 }
 
-// LoadTLS makes a TLS configuration of files that are not named in a
-// configuration file, but by flags.
+// LoadTLS loads the files of a TLS configuration that comes from flags.
 func LoadTLS(t *TLS) error {
 	d := &decoder{}
 	if t.load(d, value{}); len(d.problems) > 0 {

@@ -122,7 +122,7 @@ func TestMaxConnections(t *testing.T) {
 	}
 }
 
-// TestDigestOfTheUplink: a reload notices other contents of the same files.
+// TestDigestOfTheUplink checks that a reload detects changed contents of the same files.
 func TestDigestOfTheUplink(t *testing.T) {
 	seed := write(t, "seed", newSeed(t))
 	conf := write(t, "x.conf", "hub { url: \"quic://h\", nkey_seed_file: \""+filepath.ToSlash(seed)+"\" }")

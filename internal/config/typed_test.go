@@ -67,7 +67,7 @@ func TestLoginsAreTakenAsTyped(t *testing.T) {
 	}
 }
 
-// Who upgrades one end of a link hears why the other does not get in any more.
+// A password that older versions read as a different number causes a warning.
 func TestPasswordsThatOthersReadAsNumbers(t *testing.T) {
 	for typed, warned := range map[string]bool{"0815": true, "1k": true, "815": false, `"0815"`: false, "a0815": false} {
 		for p, form := range map[Program]string{
@@ -103,7 +103,7 @@ authorization { users: [ { user: a, password: b, permissions { publish: [ 1.50, 
 	}
 }
 
-// How long copies stay is often a number of days.
+// keep accepts a number of days.
 func TestKeep(t *testing.T) {
 	c, err := Load(write(t, "x.conf", "jetstream: true\nexports: [ {subjects: a, to: A, keep: 7d}, {subjects: b, to: B, keep: \"12h\", on_full: drop_oldest} ]"), Edge)
 	if err != nil {
@@ -114,7 +114,7 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// Edges log in at a hub as clients do, and so has their password to be one.
+// The password of an edge login is checked like a client's, so a malformed hash is refused.
 func TestMalformedHashOfAnEdge(t *testing.T) {
 	path := write(t, "x.conf", "jetstream: true\nedges { users: [ { user: a, password: \"$2a$11$...\", streams: A } ] }")
 	if _, err := Load(path, Hub); err == nil || !strings.Contains(err.Error(), ":2: edges.users[0].password: begins like a bcrypt hash, but is none") {
@@ -122,7 +122,7 @@ func TestMalformedHashOfAnEdge(t *testing.T) {
 	}
 }
 
-// What cannot be read as it is typed is said, with what to do, at its line.
+// Common typing mistakes are reported with their line and a remedy.
 func TestWhatPeopleType(t *testing.T) {
 	t.Setenv("BROKEN", "a b;c")
 	utf16le := []byte("\xff\xfe")
@@ -161,7 +161,7 @@ func TestWhatPeopleType(t *testing.T) {
 	}
 }
 
-// An included file that a power cut has emptied held the logins, perhaps.
+// An empty included file is refused: a power cut may have emptied the file that held the logins.
 func TestIncludeThatIsEmpty(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{"main.conf": "port: 4222\ninclude logins.conf\n", "logins.conf": "\n"} {
@@ -175,7 +175,7 @@ func TestIncludeThatIsEmpty(t *testing.T) {
 	}
 }
 
-// Secrets are in no message, wherever they have been put.
+// No error message shows a secret, whichever key it was put in.
 func TestMessagesShowNoSecrets(t *testing.T) {
 	seed, hidden := newSeed(t), "s3cret-Word"
 	for _, text := range []string{

@@ -1,4 +1,4 @@
-// Package escape makes foreign text safe to print on a terminal.
+// Package escape makes untrusted text safe to print on a terminal.
 package escape
 
 import (
@@ -12,7 +12,8 @@ import (
 	"unicode/utf8"
 )
 
-// Unsafe reports whether a terminal obeys r, or lets it change how the text after it reads.
+// Unsafe reports whether r is a control character, a line or paragraph separator, or changes the
+// text direction.
 func Unsafe(r rune) bool {
 	return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control)
 }

@@ -2,20 +2,20 @@ package fleet
 
 import "time"
 
-// Step is the time between the values of a history.
+// Step is the interval between the values of a history.
 const Step = 30 * time.Minute
 
-// Unknown is a value that there is none of.
+// Unknown marks a missing value in a history.
 const Unknown int64 = -1
 
-// Curve is a history that grows: a value for each half hour of the last day. The zero value
-// has none. It is not for concurrent use.
+// Curve is a rolling history with one value for each half hour of the last day. The zero value is
+// empty. It is not safe for concurrent use.
 type Curve struct {
-	slot   int64        // that of the last value, in steps since 1970; 0: there is none
-	values [Slots]int64 // one more than the value, by slot; 0: unknown
+	slot   int64        // slot of the latest value, in steps since 1970; 0: the curve is empty
+	values [Slots]int64 // ring buffer of value+1, indexed by slot; 0: unknown
 }
 
-// CurveOf returns the curve that had these values at a time.
+// CurveOf rebuilds a curve from the values that it had at the given time.
 func CurveOf(at time.Time, values []*int64) (c Curve) {
 	if len(values) > Slots {
 		values = values[len(values)-Slots:]
@@ -33,15 +33,15 @@ func slot(t time.Time) int64 { return t.Unix() / int64(Step/time.Second) }
 
 func (c *Curve) set(slot, v int64) { c.values[((slot%Slots)+Slots)%Slots] = max(v, Unknown) + 1 }
 
-// Note sets the value of now. Of the time since the last one nothing is known. It reports
-// whether a half hour has ended since.
+// Note records v as the value of the current half hour. Skipped half hours become unknown. It
+// reports whether the half hour has changed since the last call.
 func (c *Curve) Note(now time.Time, v int64) (ended bool) {
 	at := slot(now)
 	ended = c.slot != 0 && at != c.slot
 	if max(at-c.slot, c.slot-at) > Slots { // the clock was set, or much time has passed
 		*c = Curve{slot: at}
 	}
-	for ; c.slot > at; c.slot-- { // the clock was set back: that is still to come
+	for ; c.slot > at; c.slot-- { // the clock was set back: clear the slots that are now in the future
 		c.set(c.slot, Unknown)
 	}
 	for c.slot < at {

@@ -1,24 +1,24 @@
-// Package fleet describes the edges of a hub as the person who looks after them wants to
-// see them: who is in step, who is behind and for how long, and what to do about it. The
-// hub's command, its page, its metrics and its key-value bucket have these documents in common.
+// Package fleet describes the health of a hub's edges for operators: which are in step, which are
+// behind and for how long, and what to do about it. The hub's commands, web page, metrics and
+// key-value bucket all use these types.
 package fleet
 
 import "time"
 
-// Report is what a hub tells about its edges, or an edge about itself.
+// Report describes the edges of a hub. At an edge, it describes only that edge.
 type Report struct {
 	Time time.Time `json:"time"`
-	// Here names the edge that tells about itself; empty at a hub.
+	// Here is the name of the edge that made the report. It is empty at a hub.
 	Here  string `json:"here,omitempty"`
 	Hub   Hub    `json:"hub"`
 	Edges []Edge `json:"edges"` // worst first
-	// Invitations are those that no edge has used, by name. They count as no edge.
+	// Invitations lists the unused invitations, sorted by name. They do not count as edges.
 	Invitations []Invitation `json:"invitations,omitempty"`
 	// MoreStrangers counts the refused edges that have never linked and are not among Edges.
 	MoreStrangers int `json:"more_strangers,omitempty"`
 }
 
-// Invitation is one that is open, or has expired unused.
+// Invitation is an unused invitation, open or expired.
 type Invitation struct {
 	Name    string    `json:"name"`
 	Account string    `json:"account,omitempty"`
@@ -26,13 +26,13 @@ type Invitation struct {
 	Expires time.Time `json:"expires"`
 }
 
-// Hub is the hub itself.
+// Hub describes the hub.
 type Hub struct {
 	Name    string    `json:"name"`
 	Version string    `json:"version"`
 	Started time.Time `json:"started"`
-	// Stopped is when the hub was last known to run before that; edges that were online
-	// then are awaited for a while.
+	// Stopped is the last time at which the hub was known to run before Started. Edges that were
+	// online then are in state [Awaited] for a while.
 	Stopped time.Time `json:"stopped,omitzero"`
 	// History counts the edges that were silent or behind, see [Edge.History].
 	History []*int64 `json:"history"`
@@ -40,7 +40,7 @@ type Hub struct {
 	Nodes   []Node   `json:"nodes"`
 }
 
-// Stream is one that edges fill.
+// Stream is a hub stream that edges export to.
 type Stream struct {
 	Account string  `json:"account,omitempty"`
 	Name    string  `json:"name"`
@@ -53,7 +53,7 @@ type Stream struct {
 type Node struct {
 	Name    string `json:"name"`
 	Version string `json:"version"`
-	Free    int64  `json:"free"` // octets on the store's disk; -1: unknown
+	Free    int64  `json:"free"` // free bytes on the store's disk; -1: unknown
 	Well    bool   `json:"well"`
 	Trouble string `json:"trouble,omitempty"`
 }
@@ -61,27 +61,29 @@ type Node struct {
 // Slots is how many values a history has: one for each half hour of the last day, and now.
 const Slots = 49
 
-// Edge is an edge as it was heard of last.
+// Edge is the last known state of an edge.
 type Edge struct {
 	Name    string `json:"name"`
 	ID      string `json:"edge_id"` // public device key
 	Account string `json:"account,omitempty"`
 	Version string `json:"version,omitempty"`
 	Address string `json:"addr,omitempty"`
-	Node    string `json:"node,omitempty"` // of a cluster, to which it is or was connected
+	Node    string `json:"node,omitempty"` // the cluster node to which the edge is or was connected
 
 	Online bool          `json:"online"`
-	Seen   time.Time     `json:"seen"` // last heard of; by the hub's clock
+	Seen   time.Time     `json:"seen"` // time of the last contact, by the hub's clock
 	RTT    time.Duration `json:"rtt_ns"`
-	// Revoked is when the edge was shut out; zero: it is not.
+	// Revoked is when the edge was revoked, or zero.
 	Revoked time.Time `json:"revoked,omitzero"`
-	// Refused is why the hub, which answers, does not let the edge in, or the edge does not trust it.
+	// Refused is the reason why a reachable hub refuses the edge, or why the edge does not trust
+	// the hub.
 	Refused string `json:"refused,omitempty"`
-	// Stranger says that the edge is refused and has never linked, so that its name is only its claim.
+	// Stranger is true for a refused edge that has never linked. Its name is unverified.
 	Stranger bool `json:"stranger,omitempty"`
-	// BadLogin says that a stranger has shown credentials that the hub does not accept.
+	// BadLogin is true for a stranger that presented invalid credentials.
 	BadLogin bool `json:"bad_login,omitempty"`
-	// Orphaned says that its node has stopped since it was seen, so it needs time to find another.
+	// Orphaned is true if the edge's node has stopped since the last contact. The edge needs time
+	// to reach another node.
 	Orphaned bool `json:"-"`
 
 	Exports []Export `json:"exports"`
@@ -89,8 +91,9 @@ type Edge struct {
 	// Clock is how far the edge's clock is ahead of the hub's.
 	Clock  time.Duration `json:"clock_ns"`
 	Errors []Error       `json:"errors,omitempty"` // the newest first
-	// History has the messages that waited at the end of each half hour of the last day, the
-	// oldest first, and now. A missing value is null: nothing was heard of the edge.
+	// History holds the number of waiting messages at the end of each half hour of the last day,
+	// oldest first, and then the current number. A value is null if there was no contact with the
+	// edge.
 	History []*int64 `json:"history,omitempty"`
 
 	Verdict
@@ -98,23 +101,24 @@ type Edge struct {
 
 // Export is what an edge sends to one stream of the hub.
 type Export struct {
-	Stream   string   `json:"stream"`             // the edge's
-	Subjects []string `json:"subjects,omitempty"` // what it is chosen by, if by subject
-	To       string   `json:"to"`                 // the hub's
+	Stream   string   `json:"stream"`             // the stream at the edge
+	Subjects []string `json:"subjects,omitempty"` // set if the export selects by subject
+	To       string   `json:"to"`                 // the stream at the hub
 
 	// Ledger has the counts; read it with [Export.Counts]. Waiting, Lost, Damaged, Rejected and
 	// LostLast summarize it.
 	Ledger *Ledger `json:"ledger,omitempty"`
-	// Carried is the part of Ledger that only the hub knows: it is from replaced hardware, from
+	// Carried is the part of Ledger that only the hub knows. It comes from replaced hardware, from
 	// an older version of the edge, or from before the edge was restored.
 	Carried *Ledger `json:"carried,omitempty"`
 	// Replaced says which parts of Carried are from which hardware, oldest first.
 	Replaced []Replaced `json:"replaced,omitempty"`
-	// Key names the export at its edge, whichever stream it reads. It is empty for older edges.
+	// Key identifies the export at its edge, independently of the stream that it reads. It is empty
+	// for older edges.
 	Key string `json:"key,omitempty"`
-	// Epoch changes when the edge's ledger begins again or goes back to a backup.
+	// Epoch changes when the edge's ledger is reset or restored from a backup.
 	Epoch uint32 `json:"epoch,omitempty"`
-	// Provisional says that the hub may yet turn out to have messages that count as lost.
+	// Provisional is true while messages that count as lost may still turn out to be at the hub.
 	Provisional bool `json:"provisional,omitempty"`
 	// Retired says that the export is no longer configured. It is listed while its messages
 	// wait, and for a day after a loss.
@@ -122,32 +126,33 @@ type Export struct {
 
 	Waiting      uint64    `json:"waiting_msgs"` // not at the hub yet
 	WaitingBytes uint64    `json:"waiting_bytes"`
-	Oldest       time.Time `json:"oldest,omitzero"` // of those that wait
+	Oldest       time.Time `json:"oldest,omitzero"` // time of the oldest waiting message
 	Comes        float64   `json:"comes_per_second"`
 	Leaves       float64   `json:"leaves_per_second"`
 	Lost         uint64    `json:"lost_msgs"` // never stored at the hub
-	// Damaged counts those of them that damage has taken, Rejected those that the settings of
-	// the hub's stream left out.
+	// Damaged and Rejected are parts of Lost: messages lost to disk damage, and messages that the
+	// hub's stream refused because of its settings.
 	Damaged  uint64 `json:"damaged_msgs,omitempty"`
 	Rejected uint64 `json:"rejected_msgs,omitempty"`
-	// LostLast is when the last of them were; zero: nobody knows.
+	// LostLast is the time of the latest loss, or zero if it is unknown.
 	LostLast time.Time `json:"lost_last,omitzero"`
-	Error    string    `json:"error,omitempty"` // why it does not proceed
-	// Inferred says that the edge has not told of the export since it came: what it has lost, and
-	// since when messages wait, is not known.
+	Error    string    `json:"error,omitempty"` // why the export is not making progress
+	// Inferred is true if the edge has not reported on the export since it connected. Its losses
+	// and the age of its backlog are then unknown.
 	Inferred bool `json:"-"`
 }
 
-// Disk is the room where an edge keeps its store.
+// Disk describes the file system of an edge's store.
 type Disk struct {
-	Free int64 `json:"free"` // octets; -1: unknown
-	Size int64 `json:"size"` // octets; 0: unknown
+	Free int64 `json:"free"` // bytes; -1: unknown
+	Size int64 `json:"size"` // bytes; 0: unknown
 	Full bool  `json:"full"` // messages are refused
-	// Limit is what refuses messages although there is room.
+	// Limit names the configured limit that causes messages to be refused although the disk has
+	// space.
 	Limit string `json:"limit,omitempty"`
 }
 
-// Error is something that went wrong.
+// Error is an error that an edge has reported, with its time.
 type Error struct {
 	Time time.Time `json:"time"`
 	Text string    `json:"text"`

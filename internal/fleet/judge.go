@@ -8,42 +8,42 @@ import (
 	"time"
 )
 
-// State is how an edge fares.
+// State is the health of an edge.
 type State string
 
 // The states of edges.
 const (
 	Silent  State = "silent"  // not connected
 	Behind  State = "behind"  // messages have been waiting for more than a minute
-	Check   State = "check"   // in step, and something is wrong with it
+	Check   State = "check"   // not behind, but with a problem that needs checking
 	Awaited State = "awaited" // the hub has just started or lost a node: the edge is expected back
-	Revoked State = "revoked" // shut out
+	Revoked State = "revoked" // no longer admitted by the hub
 	InStep  State = "step"
 )
 
-// Verdict is what there is to say about an edge.
+// Verdict is the assessment of an edge: its state, and advice for the operator.
 type Verdict struct {
 	State State `json:"state"`
-	// Since is when the state began; zero if that means nothing.
+	// Since is when the state began. It is zero for states without a meaningful start.
 	Since time.Time `json:"since,omitzero"`
-	// Advice is one sentence on what to do; empty if there is nothing to say.
+	// Advice is one sentence on what to do. It may be empty.
 	Advice string `json:"advice,omitempty"`
-	// Act says that somebody has to do what Advice says.
+	// Act is true if an operator has to follow the advice.
 	Act bool `json:"act,omitempty"`
-	// Rank orders edges by their need, the worst first.
+	// Rank orders edges by urgency. The lowest rank is the most urgent.
 	Rank int `json:"rank"`
 }
 
 const (
-	maxLag         = time.Minute     // who waits for longer is behind
-	maxClockSkew   = time.Minute     // a clock that is further off is to be set
+	maxLag         = time.Minute     // an edge whose messages wait longer is behind
+	maxClockSkew   = time.Minute     // a larger clock offset needs correcting
 	reconnectGrace = 2 * time.Minute // how long edges are awaited when the hub has started or lost a node
-	recentLoss     = 24 * time.Hour  // how long a loss calls for somebody
+	recentLoss     = 24 * time.Hour  // how long a loss needs an operator's attention
 )
 
 // Judge gives each edge of the report its verdict, and puts the worst first.
 func (r *Report) Judge() {
-	online := make(map[string]string) // an edge that is connected, by site
+	online := make(map[string]string) // for each site, one of its connected edges
 	for i := range r.Edges {
 		if e := &r.Edges[i]; e.Online {
 			online[site(e.Name)] = e.Name
@@ -59,7 +59,7 @@ func (r *Report) Judge() {
 	})
 }
 
-// zeroLast puts what nobody waits for behind the rest.
+// zeroLast is a sort key that puts zero times last.
 func zeroLast(since time.Time) int {
 	if since.IsZero() {
 		return 1
@@ -67,8 +67,8 @@ func zeroLast(since time.Time) int {
 	return 0
 }
 
-// hubClockLag returns how far the hub's own hubClockLag is behind, if it is that which is wrong: most edges
-// are ahead of it, or behind it, alike.
+// hubClockLag returns how far the hub's clock is behind, or 0. It blames the hub's clock if most
+// edges have about the same large offset.
 func (r *Report) hubClockLag() time.Duration {
 	var all []time.Duration
 	for i := range r.Edges {
@@ -86,7 +86,8 @@ func (r *Report) hubClockLag() time.Duration {
 	return 0
 }
 
-// site is what stands before " / " in an edge's name: edges that share it are neighbours.
+// site returns the part of an edge's name before " / ", or "". Edges with the same site are
+// neighbours.
 func site(name string) string {
 	s, _, ok := strings.Cut(name, " / ")
 	if !ok {
@@ -99,10 +100,10 @@ func (e *Edge) refusedAdvice() string {
 	return fmt.Sprintf("Look at its link to the hub: %s.", strings.TrimSuffix(e.Refused, "."))
 }
 
-// judge decides about one edge; neighbours says that one of its site is connected, off how far
-// the hub's clock is behind.
+// judge returns the verdict on one edge. neighbours is true if an edge of the same site is
+// connected. off is how far the hub's clock is behind.
 func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
-	var since time.Time // the oldest message that is late
+	var since time.Time // time of the oldest overdue message
 	var behind []*Export
 	for i := range e.Exports {
 		if x := &e.Exports[i]; x.Waiting > 0 && r.Time.Sub(x.Oldest) > maxLag {
@@ -161,7 +162,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		var left time.Duration
 		for _, x := range behind {
 			l, ok := x.Left()
-			if !ok { // it has just come back
+			if !ok { // no rate yet: the edge has just reconnected
 				return connected(4, "Nothing to do: it begins to catch up.")
 			}
 			left = max(left, l)
@@ -180,7 +181,8 @@ func (r *Report) awaits(e *Edge) bool {
 	return !h.Stopped.IsZero() && !e.Seen.Before(h.Stopped.Add(-maxLag)) && !e.Seen.After(h.Started) && r.Time.Sub(h.Started) < reconnectGrace
 }
 
-// Left returns how long it takes at this pace until nothing waits; false: longer and longer.
+// Left estimates the time until the backlog is empty at the current rates. It returns false if the
+// backlog is not shrinking.
 func (x *Export) Left() (time.Duration, bool) {
 	if x.Leaves <= x.Comes {
 		return 0, x.Waiting == 0
@@ -188,7 +190,7 @@ func (x *Export) Left() (time.Duration, bool) {
 	return time.Duration(min(float64(x.Waiting)/(x.Leaves-x.Comes), 1e9) * float64(time.Second)), true
 }
 
-// Label names an export as its owner chose it.
+// Label returns the export's subjects, or its stream if it has none.
 func (x *Export) Label() string {
 	if len(x.Subjects) > 0 {
 		return strings.Join(x.Subjects, ", ")
@@ -203,7 +205,7 @@ func offset(d time.Duration) string {
 	return Span(-d) + " slow"
 }
 
-// Span says how long something takes or took, as people do: "24 min", "9 days".
+// Span formats a duration for display, such as "24 min" or "9 days".
 func Span(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

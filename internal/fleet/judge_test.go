@@ -32,7 +32,7 @@ func TestJudge(t *testing.T) {
 	lossy, failing, damaged := waits(9, time.Hour, 1, 2), waits(9, time.Hour, 1, 2), waits(0, 0, 1, 1)
 	lossy[0].Lost, lossy[0].Damaged, failing[0].Error = 23106, 2, "it is sealed."
 	damaged[0].Lost, damaged[0].Damaged = 2, 2
-	// The worst first, as they have to come.
+	// The expected order, worst first.
 	want := []struct {
 		edge   Edge
 		state  State
@@ -73,7 +73,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// Where all are ahead of the hub, it is the hub's clock that is wrong.
+// If all edges are ahead of the hub, the advice blames the hub's clock.
 func TestClocks(t *testing.T) {
 	r := Report{Time: now}
 	for _, ahead := range []time.Duration{time.Hour, time.Hour, time.Hour + time.Second, 0} {

@@ -12,8 +12,8 @@ import (
 //
 // The edge keeps it and reports it to the hub. Every command, the page and the metrics read it.
 type Ledger struct {
-	Stored  uint64 `json:"stored_msgs"`  // the hub has stored them
-	Waiting uint64 `json:"waiting_msgs"` // the edge has them, and the hub does not
+	Stored  uint64 `json:"stored_msgs"`  // messages that the hub has stored
+	Waiting uint64 `json:"waiting_msgs"` // messages that the edge has and the hub does not have yet
 	Lost    Losses `json:"lost,omitzero"`
 	// Refused counts publishes that the edge did not take. They were never acknowledged.
 	Refused Count `json:"refused,omitzero"`
@@ -26,9 +26,11 @@ type Ledger struct {
 type Count struct {
 	Msgs uint64    `json:"msgs"`
 	Last time.Time `json:"last,omitzero"` // when Msgs last rose
-	// Heard is when the hub learned of that, if it was much later: after an outage, for one.
+	// Heard is when the hub learned of the last increase, if that was much later, as after an
+	// outage.
 	Heard time.Time `json:"heard,omitzero"`
-	// Unknown says that there may be more, which neither the edge nor the hub can know of.
+	// Unknown is true if the real number may be higher, and neither the edge nor the hub can
+	// determine it.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
@@ -48,10 +50,10 @@ const (
 	Deleted                   // they, or their stream, were purged or deleted at the edge
 	Damaged                   // the edge's disk lost them
 	Unexported                // their export was removed or narrowed
-	Rejected                  // the settings of the hub's stream left them out
-	HubRestored               // the hub went back to a backup, and the edge had released them
+	Rejected                  // the hub's stream refused them because of its settings
+	HubRestored               // the hub was restored from a backup after the edge had released them
 	HubDeleted                // the hub's stream was deleted, and the edge had released them
-	EdgeRestored              // the edge went back to a backup
+	EdgeRestored              // the edge was restored from a backup
 	EdgeReplaced              // they waited on hardware that was replaced
 	Other                     // an older or newer version of the edge does not say why
 
@@ -114,7 +116,7 @@ func (c Count) Recent(now time.Time) bool {
 	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < recentLoss || now.Sub(c.Heard) < recentLoss)
 }
 
-// String writes the count for people: "1,200", "at least 1,200" or "unknown".
+// String formats the count for display: "1,200", "at least 1,200" or "unknown".
 func (c Count) String() string {
 	switch {
 	case !c.Unknown:

@@ -18,7 +18,7 @@ var causeTexts = [NumCauses]string{
 	Other:        "lost for a cause that is not known",
 }
 
-// Text says for people what happened to the messages.
+// Text describes the cause for display.
 func (c Cause) Text() string { return causeTexts[c] }
 
 // Details lists the losses by cause, and the refusals: "5 purged or deleted at the edge".
@@ -36,7 +36,7 @@ func (l *Ledger) Details() (list []string) {
 	return list
 }
 
-// lossAdvice returns the first of the exports' advice.
+// lossAdvice returns the loss advice of the first export that has any.
 func (e *Edge) lossAdvice(now time.Time) string {
 	for i := range e.Exports {
 		if advice := e.Exports[i].lossAdvice(now); advice != "" {

@@ -2,5 +2,5 @@
 
 package fleet
 
-// Omits is true in the mutant for the one count that its ledgers leave out.
+// Omits reports whether ledgers leave out the named count. That happens only in the mutant build.
 func Omits(string) bool { return false }

@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// Welcome is what a hub tells an edge that joins.
+// Welcome is the hub's response to an edge that joins.
 type Welcome struct {
-	Name    string    `json:"name"` // the edge's
+	Name    string    `json:"name"` // the edge's name at the hub
 	Exports []Export  `json:"exports,omitempty"`
 	Time    time.Time `json:"time"` // by the hub's clock
 }
 
-// Export is what an edge sends to a stream of the hub. Its JSON is what stands in an edge's
-// configuration.
+// Export is an export that an invitation configures. Its JSON is valid in an edge's configuration
+// file.
 type Export struct {
 	Subjects []string `json:"subjects,omitempty"` // instead of Stream
-	Stream   string   `json:"stream,omitempty"`   // the edge's
-	To       string   `json:"to"`                 // the hub's
-	Prefix   string   `json:"prefix,omitempty"`   // what the hub puts before subjects
+	Stream   string   `json:"stream,omitempty"`   // the stream at the edge
+	To       string   `json:"to"`                 // the stream at the hub
+	Prefix   string   `json:"prefix,omitempty"`   // the hub prepends it to subjects
 	Origin   bool     `json:"origin,omitempty"`   // the hub adds headers that say where messages came from
 	Keep     string   `json:"keep,omitempty"`     // how long the edge keeps delivered messages, such as "7d"
 	OnFull   string   `json:"on_full,omitempty"`  // "reject" or "drop_oldest"
 	Outbox   bool     `json:"outbox,omitempty"`   // the edge removes delivered messages from a work queue
 }
 
-// ErrExport says that a text describes no export.
+// ErrExport reports a text that is not a valid export.
 var ErrExport = errors.New(`it has to be SUBJECTS=STREAM, such as "pos.>=SALES", or the name of a stream, or HERE=THERE with two of them; it needs quotes, as shells read > otherwise`)
 
-// ParseExport reads "pos.>,stock.*=SALES", "READINGS=PLANT_READINGS" or "READINGS". What has a
-// dot or a wildcard in it is a subject.
+// ParseExport parses "pos.>,stock.*=SALES", "READINGS=PLANT_READINGS" or "READINGS". A source with
+// a dot or a wildcard is a subject.
 func ParseExport(text string) (Export, error) {
 	from, to, two := strings.Cut(text, "=")
 	list := strings.FieldsFunc(from, func(r rune) bool { return r == ',' || r == ' ' })
@@ -49,13 +49,13 @@ func ParseExport(text string) (Export, error) {
 	return Export{Stream: list[0], To: to}, nil
 }
 
-// Config returns what an edge keeps after joining, in the language of its configuration.
+// Config returns the configuration text that an edge saves after joining.
 func (w *Welcome) Config(t *Token) []byte {
 	line := func(v any) string {
 		var b strings.Builder
 		e := json.NewEncoder(&b)
-		e.SetEscapeHTML(false) // the language has no \u
-		_ = e.Encode(v)        // of texts
+		e.SetEscapeHTML(false) // the configuration language has no \u escapes
+		_ = e.Encode(v)        // encoding strings cannot fail
 		return strings.TrimSpace(b.String())
 	}
 	var b strings.Builder

@@ -39,7 +39,7 @@ func TestToken(t *testing.T) {
 	}
 }
 
-// A token is decoded as if a stranger had written it.
+// Decoding must be safe for arbitrary input.
 func FuzzToken(f *testing.F) {
 	b, _ := base64.RawURLEncoding.DecodeString(sample().String())
 	f.Add(b[:len(b)-4])

@@ -13,17 +13,17 @@ import (
 	"unicode/utf8"
 )
 
-// separators are those that spreadsheets put between cells. Of two that fit, the earlier is less
-// likely to be part of a cell.
+// separators are the cell separators that spreadsheets use. If two fit equally well, the earlier
+// one wins, because it is less likely to occur within a cell.
 const separators = "\t;,|"
 
 // Name is an edge's name in a list.
 type Name struct {
 	Line int    `json:"line"`
-	Name string `json:"name"` // empty: the row has other cells, and no name
+	Name string `json:"name"` // empty if the row has other cells but no name
 }
 
-// row is a record of a list that is not empty.
+// row is a non-empty record of a list.
 type row struct {
 	line  int
 	cells []string
@@ -56,7 +56,7 @@ func ReadNames(file []byte) (names []Name, above int, err error) {
 			name = strings.TrimSpace(r.cells[column])
 		}
 		switch {
-		case isHeader(name): // lists that were put together repeat it
+		case isHeader(name): // concatenated lists repeat the header
 		case i == len(rows)-1 && r.filled() > 1 && strings.EqualFold(name, "total"):
 			return nil, 0, fmt.Errorf("line %d: %q may be a sum and no edge: remove the row", r.line, name)
 		default:
@@ -79,7 +79,8 @@ func (r row) filled() (n int) {
 	return n
 }
 
-// ambiguous refuses rows that only a header with columns could explain.
+// ambiguous returns an error for rows that are ambiguous without a header: a possible title row, or
+// a name that may contain a comma.
 func ambiguous(rows []row, separator rune) error {
 	single := func(r row) bool { return r.filled() < 2 }
 	if first := slices.IndexFunc(rows, func(r row) bool { return !single(r) }); first > 0 && len(rows)-first > first && !slices.ContainsFunc(rows[first:len(rows)-1], single) {
@@ -120,8 +121,8 @@ func plainText(file []byte) (string, error) {
 	return text, nil
 }
 
-// table splits a text at its separator: the one that Excel's "sep=" line names, or that gives a
-// header several columns, or that splits the most rows.
+// table splits a text into rows and cells. The separator is the one that Excel's "sep=" line names,
+// else one that gives the header several columns, else the one that splits the most rows.
 func table(text string) (rows []row, separator rune, err error) {
 	candidates := separators
 	if first, _, _ := strings.Cut(text, "\n"); len(first) == len("sep=;") && strings.HasPrefix(first, "sep=") {
@@ -146,7 +147,7 @@ func table(text string) (rows []row, separator rune, err error) {
 	return rows, separator, err
 }
 
-// split returns the rows that are not empty; with an error, those before it.
+// split returns the non-empty rows. On error, it also returns the rows before the error.
 func split(text string, separator rune) (rows []row, _ error) {
 	r := csv.NewReader(strings.NewReader(text))
 	r.Comma, r.FieldsPerRecord = separator, -1

@@ -1,5 +1,5 @@
-// Package invite has what an invitation of an edge consists of: the token that is carried
-// from the hub to the edge, and what the hub tells the edge that joins by it.
+// Package invite defines the invitation of an edge: the token that a person carries from the hub to
+// the edge, and the hub's response when the edge joins with it.
 package invite
 
 import (
@@ -15,17 +15,17 @@ import (
 	"strings"
 )
 
-// Token is what an edge needs to find a hub, to know that it is the right one, and to be let in.
+// Token holds what an edge needs to find a hub, to verify its identity and to be admitted.
 type Token struct {
-	URLs   []string // of the hub, "quic://host:port"
-	Pins   []string // fingerprints of its certificates, "sha256:" and 64 hex digits
+	URLs   []string // the hub's URLs, "quic://host:port"
+	Pins   []string // fingerprints of the hub's certificates, "sha256:" and 64 hex digits
 	Secret Secret
 }
 
-// Secret is what an invitation is known by. It works once.
+// Secret identifies an invitation. It can be used once.
 type Secret [16]byte
 
-// NewSecret makes a secret.
+// NewSecret returns a random secret.
 func NewSecret() (s Secret) {
 	rand.Read(s[:])
 	return s
@@ -34,7 +34,8 @@ func NewSecret() (s Secret) {
 // String returns the form in which the secret goes over the link.
 func (s Secret) String() string { return hex.EncodeToString(s[:]) }
 
-// Hash returns what a hub keeps of a secret in its link form.
+// Hash returns the hash that a hub stores instead of the secret. Its argument is the result of
+// [Secret.String].
 func Hash(secret string) string {
 	sum := sha256.Sum256([]byte("petiole invitation\x00" + secret))
 	return hex.EncodeToString(sum[:])
@@ -46,19 +47,20 @@ const (
 	pinned  = "sha256:"
 )
 
-// ErrToken says that a text is no token, or not a whole one.
+// ErrToken reports a text that is not a complete token.
 var ErrToken = errors.New("this is not a whole token")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// String returns the token as users carry it: letters, digits, "-" and "_", a letter first.
+// String encodes the token as letters, digits, "-" and "_", starting with a letter. It is the
+// URL-safe base64 of:
 //
 //	1 secret(16) pins(uvarint) {pin(32)}… urls(uvarint) {length(uvarint) host:port}… crc32c
 func (t *Token) String() string {
 	b := append([]byte{version}, t.Secret[:]...)
 	b = binary.AppendUvarint(b, uint64(len(t.Pins)))
 	for _, p := range t.Pins {
-		raw, _ := hex.DecodeString(strings.TrimPrefix(p, pinned)) // of a fingerprint
+		raw, _ := hex.DecodeString(strings.TrimPrefix(p, pinned)) // a fingerprint is valid hex
 		b = append(b, raw...)
 	}
 	b = binary.AppendUvarint(b, uint64(len(t.URLs)))
@@ -73,10 +75,10 @@ func sealed(b []byte) string {
 	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
 }
 
-// Parse reads a token. It also takes the whole line that a hub prints, and what mail programs
-// make of it: broken into lines, or in quotes.
+// Parse decodes a token. It also accepts the whole command that `hub invite` prints, and a token
+// that a mail program has wrapped or quoted.
 func Parse(text string) (*Token, error) {
-	text, _, _ = strings.Cut(text, "#") // the name of the edge, for people
+	text, _, _ = strings.Cut(text, "#") // drop the comment with the edge's name
 	words := strings.Fields(strings.Trim(strings.TrimSpace(text), "\"'`"))
 	if len(words) > 2 && words[1] == "join" {
 		words = words[2:]

@@ -13,37 +13,38 @@ import (
 	"petiole/internal/fleet"
 )
 
-// document is what fleet.json tells: a report, and how to ask for the next one.
+// document is the content of fleet.json: a report, and the cursor for the next request.
 type document struct {
 	fleet.Report
 	Alone bool   `json:"alone,omitempty"` // a server without edges and without hub
-	User  string `json:"user,omitempty"`  // who has logged in
-	Page  string `json:"page"`            // changes with the page's files
-	Next  string `json:"next"`            // to be asked for with ?since=
-	// Part says that Edges are those only that have changed, and Gone the keys of those that are
-	// no longer there.
+	User  string `json:"user,omitempty"`  // the logged-in user
+	Page  string `json:"page"`            // a hash of the page's files
+	Next  string `json:"next"`            // the value of ?since= for the next request
+	// Part is true if Edges holds only the edges that have changed. Gone then holds the keys of
+	// removed edges.
 	Part bool     `json:"part,omitempty"`
 	Gone []string `json:"gone,omitempty"`
-	// Causes has the words for the causes of loss. Only a whole document has it.
+	// Causes maps the causes of loss to display texts. Partial documents omit it.
 	Causes map[string]string `json:"causes,omitempty"`
 }
 
-// freshness is how old a report may be that is shown: all who look share one.
+// freshness is how long a report is cached. All viewers share it.
 const freshness = time.Second
 
-// changeTracker knows when which edge has changed, so that a page hears of an edge only if there is news.
+// changeTracker records the report in which each edge last changed, so that a browser receives only
+// the changed edges.
 type changeTracker struct {
-	page string // for documents
+	page string // the value of document.Page
 	read func() (fleet.Report, bool)
-	run  string // names this journal: its numbers mean nothing to others
+	run  string // random ID of this tracker; cursors with another ID are invalid
 
 	mu      sync.Mutex
 	taken   time.Time
 	report  fleet.Report
 	linked  bool
-	number  uint64 // of the report
+	number  uint64 // sequence number of the current report
 	entries map[string]entry
-	gone    map[string]uint64 // edges that have left, and the report without them
+	gone    map[string]uint64 // removed edges, each with the number of the first report without it
 }
 
 // entry is an edge, and the number of the report that it changed in.
@@ -56,8 +57,8 @@ func newChangeTracker(read func() (fleet.Report, bool)) *changeTracker {
 	return &changeTracker{read: read, run: rand.Text()[:8], entries: make(map[string]entry), gone: make(map[string]uint64)}
 }
 
-// key names an edge among all, as readEdge in data.js does. Somebody may have the same device key in
-// two accounts.
+// key identifies an edge, as readEdge in data.js does. It includes the account, because the same
+// device key may occur in two accounts.
 func key(e *fleet.Edge) string {
 	k := cmp.Or(e.ID, e.Name)
 	if e.Account != "" {
@@ -66,7 +67,8 @@ func key(e *fleet.Edge) string {
 	return k
 }
 
-// since returns what has changed since the answer that said next; everything if that is not known.
+// since returns the changes after the response whose cursor was next. For an unknown cursor it
+// returns the whole report.
 func (j *changeTracker) since(next string) *document {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -97,7 +99,7 @@ func (j *changeTracker) since(next string) *document {
 	return d
 }
 
-// take asks for a new report and notes what is new in it.
+// take reads a new report and records which edges have changed.
 func (j *changeTracker) take() {
 	j.report, j.linked = j.read()
 	if j.report.Edges == nil {
@@ -113,7 +115,7 @@ func (j *changeTracker) take() {
 		delete(before, k)
 		delete(j.gone, k)
 		if e.Online && old.edge.Online {
-			old.edge.Seen = e.Seen // just now, as always
+			old.edge.Seen = e.Seen // it advances constantly for a connected edge, which is not a change
 		}
 		if !known || !reflect.DeepEqual(&old.edge, e) {
 			j.entries[k] = entry{*e, j.number}

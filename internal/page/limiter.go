@@ -11,17 +11,19 @@ import (
 
 const (
 	loginBurst      = 8
-	loginInterval   = 10 * time.Second // after which there is one more
+	loginInterval   = 10 * time.Second // time after which one more attempt is allowed
 	maxLoginSources = 10_000
 )
 
-// loginLimiter bounds how often a login may be tried from one place. The zero value is ready.
+// loginLimiter limits the rate of login attempts from each source address. The zero value is ready
+// to use.
 type loginLimiter struct {
 	mu sync.Mutex
 	by map[netip.Prefix]*rate.Limiter
 }
 
-// sourcePrefix is what counts as one: an IPv6 network belongs to one customer.
+// sourcePrefix returns the unit that is rate-limited: an IPv4 address, or an IPv6 /64, which
+// belongs to one customer.
 func sourcePrefix(ip string) netip.Prefix {
 	a, err := netip.ParseAddr(ip)
 	if err != nil {
@@ -36,7 +38,7 @@ func sourcePrefix(ip string) netip.Prefix {
 	return p
 }
 
-// take counts an attempt; if there were too many, it returns how long to wait.
+// take counts an attempt. If the limit is exceeded, it returns how long to wait.
 func (g *loginLimiter) take(ip string, now time.Time) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -51,7 +53,7 @@ func (g *loginLimiter) take(ip string, now time.Time) time.Duration {
 			}
 		}
 		if len(g.by) >= maxLoginSources {
-			p = netip.Prefix{} // the rest have one bound in common
+			p = netip.Prefix{} // when the table is full, all further sources share one limit
 		}
 		if l = g.by[p]; l == nil {
 			l = rate.NewLimiter(rate.Every(loginInterval), loginBurst)
@@ -78,7 +80,7 @@ func (g *loginLimiter) refund(ip string, now time.Time) {
 	}
 }
 
-// reset forgets the attempts of somebody who has logged in.
+// reset clears the attempts of an address after a successful login.
 func (g *loginLimiter) reset(ip string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -7,34 +7,34 @@ import (
 	"strings"
 )
 
-// Login decides who may look.
+// Login decides who may view the page.
 type Login interface {
-	// Ways says what there is to log in with.
+	// Ways returns the kinds of credentials that are accepted.
 	Ways() Ways
-	// Admit returns who has shown the credentials. An error that is a [RefusalError] is for the one who
-	// has logged in, any other for the log only.
+	// Admit authenticates the credentials. A [RefusalError] is shown to the user. Any other error
+	// is only logged.
 	Admit(ctx context.Context, c *Credentials) (*Visitor, error)
 }
 
-// Ways are the kinds of credentials that can let somebody in.
+// Ways lists the kinds of credentials that a login accepts.
 type Ways struct {
 	Password bool `json:"password"`
 	Token    bool `json:"token"`
 	File     bool `json:"file"` // an nkey's seed, alone or with a JWT
 }
 
-// Credentials are what somebody shows. Nothing of it is proven.
+// Credentials are the unverified credentials of a login request.
 type Credentials struct {
 	User     string `json:"user"`
 	Password string `json:"password"`
 	Token    string `json:"token"`
-	// NKey or JWT come with the nonce that the page was given, signed by their key.
+	// With NKey or JWT, Signature is the user's signature of the Nonce that the server issued.
 	NKey      string `json:"nkey"`
 	JWT       string `json:"jwt"`
 	Nonce     string `json:"nonce"`
 	Signature string `json:"signature"`
 
-	IP string `json:"-"` // where it comes from
+	IP string `json:"-"` // the request's source address
 }
 
 // headerCredentials returns the request's Basic or Bearer credentials, or nil.
@@ -48,19 +48,19 @@ func headerCredentials(r *http.Request) *Credentials {
 	return nil
 }
 
-// Visitor is somebody who may look.
+// Visitor is an authenticated viewer of the page.
 type Visitor struct {
 	Name string
-	// Recheck reports whether that still holds. It is asked about once a minute.
+	// Recheck reports whether the visitor is still authorized. It is called about once a minute.
 	Recheck func(context.Context) bool
 }
 
-// RefusalError says to somebody with valid credentials why they do not suffice.
+// RefusalError explains to a user with valid credentials why access is denied.
 type RefusalError string
 
 func (r RefusalError) Error() string { return string(r) }
 
-// refusal returns what to tell about an error of [Login.Admit].
+// refusal returns the text to show the user for an error of [Login.Admit].
 func refusal(err error) string {
 	var r RefusalError
 	if errors.As(err, &r) {

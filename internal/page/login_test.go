@@ -16,7 +16,7 @@ import (
 	"petiole/internal/page"
 )
 
-// gate lets in whose password is "right", while it is open.
+// gate admits the password "right" unless it is closed.
 type gate struct{ closed bool }
 
 func (*gate) Ways() page.Ways { return page.Ways{Password: true} }
@@ -24,7 +24,7 @@ func (*gate) Ways() page.Ways { return page.Ways{Password: true} }
 func (g *gate) Admit(_ context.Context, c *page.Credentials) (*page.Visitor, error) {
 	switch c.Password {
 	case "slow":
-		time.Sleep(100 * time.Millisecond) // a hash
+		time.Sleep(100 * time.Millisecond) // simulates bcrypt
 		return &page.Visitor{}, nil
 	case "right":
 		return &page.Visitor{Name: c.User, Recheck: func(context.Context) bool { return !g.closed }}, nil
@@ -40,7 +40,7 @@ func guarded(g *gate, local bool) http.Handler {
 
 const right = `{"user":"ada","password":"right"}`
 
-// in logs in and returns how to show that.
+// in logs in, and returns a function that adds the session cookie to a request.
 func in(t *testing.T, h http.Handler) func(*http.Request) {
 	t.Helper()
 	w := ask(h, "POST", "/login", right, nil)
@@ -71,7 +71,7 @@ func TestLogin(t *testing.T) {
 		ask(h, "POST", "/logout", "", other)
 		data(other, http.StatusUnauthorized)
 
-		for range 3 { // whoever looks stays in
+		for range 3 { // regular requests keep the session alive
 			time.Sleep(20 * time.Hour)
 			data(ada, http.StatusOK)
 		}
@@ -79,7 +79,7 @@ func TestLogin(t *testing.T) {
 		data(ada, http.StatusUnauthorized)
 
 		ada = in(t, h)
-		g.closed = true // by a reload, say
+		g.closed = true // as if a reload had removed the user
 		time.Sleep(2 * time.Minute)
 		data(ada, http.StatusUnauthorized)
 		g.closed = false
@@ -87,8 +87,8 @@ func TestLogin(t *testing.T) {
 	})
 }
 
-// What is wrong with a login is told to those only who have proven who they are. Whoever guesses
-// has to wait, and others do not.
+// Only authenticated users learn why they are refused. An address with too many failed attempts
+// must wait, and other addresses need not.
 func TestRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := guarded(&gate{}, false)
@@ -116,15 +116,15 @@ func TestRefusals(t *testing.T) {
 		time.Sleep(7 * time.Second)
 		try(right, "10.0.0.1", http.StatusOK, "ada")
 
-		for range 8 { // all addresses of an IPv6 network are one place
+		for range 8 { // all addresses of an IPv6 /64 share one limit
 			try("{}", "2001:db8::1", http.StatusForbidden, "")
 		}
 		try(right, "2001:db8::2", http.StatusTooManyRequests, "")
 	})
 }
 
-// Scrapes with the right password neither use up the guesses of their address nor renew them.
-// Behind a proxy all requests have one address.
+// Scrapes with the right password neither use up nor reset the login attempts of their address.
+// That matters behind a proxy, where all requests have one address.
 func TestScrapesAreNoGuesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := page.New(page.Options{Login: &gate{}}).Guard(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil)
@@ -151,8 +151,7 @@ func TestScrapesAreNoGuesses(t *testing.T) {
 	})
 }
 
-// Another site can neither log somebody in, nor have a browser read from the machine itself by
-// a name that it has pointed there.
+// Another site can neither log a user in, nor read the data by DNS rebinding.
 func TestForeignPages(t *testing.T) {
 	h := guarded(&gate{}, true)
 	for host, want := range map[string]int{
@@ -163,7 +162,7 @@ func TestForeignPages(t *testing.T) {
 			t.Errorf("%s: %d, want %d", host, w.Code, want)
 		}
 	}
-	for _, header := range []string{"X-Forwarded-For", "Forwarded", "Via"} { // a proxy asks for somebody elsewhere
+	for _, header := range []string{"X-Forwarded-For", "Forwarded", "Via"} { // a proxy forwards requests of remote clients
 		if w := ask(h, "GET", "/fleet.json", "", func(r *http.Request) { r.Header.Set(header, "10.0.0.1") }); w.Code != http.StatusUnauthorized {
 			t.Errorf("with %s: %d", header, w.Code)
 		}
@@ -176,7 +175,7 @@ func TestForeignPages(t *testing.T) {
 	}
 }
 
-// A nonce counts for a while, at the server only that it is from.
+// A nonce is valid for a limited time, and only at the server that issued it.
 func TestNonce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := guarded(&gate{}, false)

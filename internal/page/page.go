@@ -1,5 +1,5 @@
-// Package page shows people how their edges fare, in a browser: a page of its own files, and
-// the data behind it. At a hub it is about all edges, at an edge about that one.
+// Package page serves the web page that shows the health of edges: its embedded files, and the data
+// that they load. At a hub it shows all edges, and at an edge only that edge.
 package page
 
 import (
@@ -21,22 +21,21 @@ import (
 	"petiole/internal/fleet"
 )
 
-// Options say what a page shows, and to whom.
+// Options configure the page's data and its login.
 type Options struct {
-	// Report returns what there is to tell, judged already. False: the server has no link, and
-	// only Report.Hub is about it. It is asked once a second while somebody looks, and what it
-	// has returned does not change afterwards.
+	// Report returns the current report, with verdicts. It returns false if the server has no link;
+	// only Report.Hub is then meaningful. It is called once a second while the page is being
+	// viewed. A returned report must not be modified later.
 	Report func() (fleet.Report, bool)
-	// Unready returns why there is nothing to tell yet, or no longer; nil if there is. Nil: there
-	// always is.
+	// Unready returns an error while the server starts or stops. It may be nil.
 	Unready func() error
-	// Login decides who may look; nil: everybody.
+	// Login decides who may view the page. Nil admits everyone.
 	Login Login
-	// Local says that only the machine itself can reach the page: nobody has to log in there.
+	// Local is true if the listener is on loopback. Direct local requests then need no login.
 	Local bool
 	// Rename, if set, rewrites the commands that advice names, in the page's files and data.
 	Rename func([]byte) []byte
-	Log    *slog.Logger // nil discards
+	Log    *slog.Logger // nil discards the log
 }
 
 // Handler serves the page.
@@ -50,13 +49,13 @@ type Handler struct {
 //go:embed files
 var files embed.FS
 
-// policy lets the page load its own files and data, and nothing else. Its script makes
-// elements and text, never markup.
+// policy is the Content-Security-Policy. It lets the page load only its own files and data. The
+// page's script creates elements and text nodes, and never parses markup.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// New returns the handler of the page, its files and its data at fleet.json. All addresses in it are
-// relative, so that it can stand below any path that ends with a slash.
+// New returns the handler for the page, its files and its data at fleet.json. All URLs in the page
+// are relative, so it can be mounted at any path that ends with a slash.
 func New(o Options) *Handler {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -64,7 +63,7 @@ func New(o Options) *Handler {
 	h := &Handler{Options: o, changes: newChangeTracker(o.Report), sessions: newSessions(o.Login, o.Log)}
 	mux := http.NewServeMux()
 	version := sha256.New()
-	entries, _ := files.ReadDir("files") // what is embedded can be read
+	entries, _ := files.ReadDir("files") // reading embedded files cannot fail
 	for _, e := range entries {
 		text, _ := files.ReadFile("files/" + e.Name())
 		if o.Rename != nil {
@@ -123,7 +122,7 @@ func (h *Handler) visitor(r *http.Request) (user string, ok bool) {
 	return h.sessions.visitor(r)
 }
 
-// file serves one of the page's files. Browsers keep it, and ask whether it is still the same.
+// file serves one of the page's files. Browsers cache it, and revalidate it by its ETag.
 func file(name string, text []byte) http.Handler {
 	sum := sha256.Sum256(text)
 	tag := `"` + hex.EncodeToString(sum[:8]) + `"`
@@ -138,7 +137,7 @@ func file(name string, text []byte) http.Handler {
 	})
 }
 
-// ready has next answer if the server can: what it needs may not be there yet.
+// ready wraps next, and responds with 503 instead while the server starts or stops.
 func (h *Handler) ready(next http.HandlerFunc) http.HandlerFunc {
 	if h.Unready == nil {
 		return next
@@ -152,7 +151,7 @@ func (h *Handler) ready(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// data answers with what there is to tell, or with what has changed since an earlier answer.
+// data responds with the report, or with its changes since an earlier response.
 func (h *Handler) data(w http.ResponseWriter, r *http.Request) {
 	user, ok := h.visitor(r)
 	if !ok {
@@ -170,7 +169,7 @@ func (h *Handler) data(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, d)
 }
 
-// writeJSON answers with a document that nobody keeps.
+// writeJSON sends doc as a JSON response that must not be cached.
 func writeJSON(w http.ResponseWriter, status int, doc any) {
 	text, err := json.Marshal(doc)
 	if err != nil {
@@ -180,12 +179,12 @@ func writeJSON(w http.ResponseWriter, status int, doc any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(text, '\n')) // who has left needs no answer
+	_, _ = w.Write(append(text, '\n')) // an error means that the client has gone
 }
 
-// local reports whether somebody at this machine asks, by the address that it has for itself. Other
-// names may have been pointed there by a foreign page, which could read the answer; and a proxy
-// that listens elsewhere asks for others.
+// local reports whether a request comes from a browser on this machine. The Host header must be a
+// loopback name, because a foreign page could point another name here (DNS rebinding) and read the
+// response. Requests from a proxy do not count, because it forwards for remote clients.
 func local(r *http.Request) bool {
 	if !r.ProtoAtLeast(1, 1) { // no browser speaks HTTP/1.0, but a plain proxy may
 		return false

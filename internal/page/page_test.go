@@ -22,7 +22,7 @@ import (
 	"petiole/internal/page/sample"
 )
 
-// ask sends a request to the page; change may make it another one.
+// ask sends a request to the page. change, if not nil, modifies the request first.
 func ask(h http.Handler, method, target, body string, change func(*http.Request)) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	r.Host = "127.0.0.1:8222"
@@ -50,7 +50,7 @@ func read(t *testing.T, h http.Handler, since string) (d told) {
 	return d
 }
 
-// The page loads its own files only, and browsers are told so.
+// The page loads only its own files, and its Content-Security-Policy enforces that.
 func TestFiles(t *testing.T) {
 	h := page.New(page.Options{Report: func() (fleet.Report, bool) { return fleet.Report{}, false }})
 	outside := regexp.MustCompile(`(?i)https?://|<script>|<style|\son\w+=|\sstyle=|innerHTML`)
@@ -87,7 +87,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// Who has been told everything is told only what is new.
+// After a full document, a client receives only changes.
 func TestChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		edges := []fleet.Edge{{Name: "a", ID: "A", Online: true}, {Name: "b", ID: "B", Online: true}, {Name: "c", ID: "C"}}
@@ -126,7 +126,7 @@ func TestChanges(t *testing.T) {
 		next(third, "-")
 		edges = edges[1:]
 		next(third, "-A")
-		next(first, "B-A") // who has not asked for long misses nothing
+		next(first, "B-A") // an old cursor still gets all changes
 		edges = append(edges, fleet.Edge{Name: "a", ID: "A"})
 		next(third, "A-")
 		if d := read(t, h, "other-1"); d.Part || keys(d) != "BCA-" {
@@ -135,7 +135,7 @@ func TestChanges(t *testing.T) {
 	})
 }
 
-// What 2,000 edges cost: at first, and each time when little happens.
+// Checks the size of the full document for 2,000 edges, and of an update with few changes.
 func TestSize(t *testing.T) { synctest.Test(t, testSize) }
 
 func testSize(t *testing.T) {
@@ -172,7 +172,7 @@ func testSize(t *testing.T) {
 	}
 }
 
-// A server that starts or stops says so, instead of what is not there yet.
+// While the server starts or stops, it responds with the reason instead of data.
 func TestUnready(t *testing.T) {
 	h := page.New(page.Options{Login: &gate{}, Unready: func() error { return errors.New("it reads its store") }})
 	for _, request := range []string{"GET /fleet.json", "GET /login", "POST /login"} {

@@ -21,24 +21,24 @@ import (
 
 const (
 	cookieName  = "petiole"
-	idleTime    = 24 * time.Hour         // a login ends when nobody has looked for so long
-	reviewTime  = time.Minute            // how long a login counts before it is looked at again
-	refusalTime = 500 * time.Millisecond // no refusal comes sooner: time is not to tell what was wrong
-	nonceTime   = 2 * time.Minute        // how long there is to sign one
+	idleTime    = 24 * time.Hour         // a session expires after this long without a request
+	reviewTime  = time.Minute            // interval at which a session's credentials are rechecked
+	refusalTime = 500 * time.Millisecond // minimum duration of a refusal, so that timing does not reveal its reason
+	nonceTime   = 2 * time.Minute        // how long a nonce is valid
 	maxSessions = 1000
-	maxLogin    = 64 << 10 // octets of a login
+	maxLogin    = 64 << 10 // maximum size of a login request, in bytes
 )
 
-// sessions are those who have logged in.
+// sessions handles logins and holds the open sessions.
 type sessions struct {
 	authorizer Login
 	log        *slog.Logger
 	key        [32]byte // signs nonces
 	limiter    loginLimiter
-	checks     chan struct{} // holds one for each login that is looked at: hashes cost time
+	checks     chan struct{} // semaphore that limits concurrent credential checks, because bcrypt is expensive
 
 	mu   sync.Mutex
-	open map[[32]byte]*session // by hash of what the cookie holds
+	open map[[32]byte]*session // keyed by the hash of the cookie's value
 }
 
 // session is one login.
@@ -46,7 +46,7 @@ type session struct {
 	visitor *Visitor
 	used    time.Time // guarded by sessions.mu
 
-	mu       sync.Mutex // held while the login is looked at again
+	mu       sync.Mutex // held while the credentials are rechecked
 	reviewed time.Time
 	ended    bool
 }
@@ -57,7 +57,7 @@ func newSessions(rule Login, log *slog.Logger) *sessions {
 	return s
 }
 
-// ways tells what to log in with, and what to sign.
+// ways responds with the accepted kinds of credentials and a nonce to sign.
 func (s *sessions) ways(w http.ResponseWriter, _ *http.Request) {
 	if s.authorizer == nil {
 		writeJSON(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
@@ -69,7 +69,7 @@ func (s *sessions) ways(w http.ResponseWriter, _ *http.Request) {
 	}{s.authorizer.Ways(), s.nonce(time.Now())})
 }
 
-// login lets somebody in whose credentials are good.
+// login checks the posted credentials and starts a session.
 func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
 	if s.authorizer == nil {
 		writeJSON(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
@@ -100,7 +100,7 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 		return nil
 	}
 	if errors.Is(err, context.Canceled) && r.Context().Err() != nil {
-		return nil // the client has left, perhaps uncounted: it must not fill the log
+		return nil // the client has disconnected, perhaps before the rate limit applied, so do not log it
 	}
 	if err != nil {
 		s.log.Warn("nobody let in to the page", "user", secret.Mask(c.User), "ip", c.IP, "reason", err)
@@ -114,11 +114,13 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 	return v
 }
 
-// errNonce is also what a copied signature gets.
+// errNonce is the refusal for an expired or unknown nonce, which includes an old signature that is
+// replayed.
 const errNonce = RefusalError("That took too long. Choose the file once more.")
 
-// admit has the rule decide, about few at a time, or returns how long the address must wait.
-// Only running and failed checks count as guesses: a monitor may send many requests at once.
+// admit checks the credentials, with limited concurrency, or returns how long the address must
+// wait. Only running and failed checks count towards the rate limit, because a monitor may send
+// many valid requests at once.
 func (s *sessions) admit(ctx context.Context, c *Credentials) (*Visitor, time.Duration, error) {
 	select {
 	case s.checks <- struct{}{}:
@@ -139,7 +141,7 @@ func (s *sessions) admit(ctx context.Context, c *Credentials) (*Visitor, time.Du
 	return v, 0, err
 }
 
-// begin opens a session, and returns what its cookie holds.
+// begin opens a session and returns the value for its cookie.
 func (s *sessions) begin(v *Visitor, now time.Time) string {
 	value := rand.Text()
 	s.mu.Lock()
@@ -159,7 +161,7 @@ func (s *sessions) begin(v *Visitor, now time.Time) string {
 	return value
 }
 
-// visitor returns who has logged in that sends the request.
+// visitor returns the user name of the request's session, if it has a valid one.
 func (s *sessions) visitor(r *http.Request) (name string, ok bool) {
 	for _, c := range r.CookiesNamed(cookieOf(r)) {
 		id := sha256.Sum256([]byte(c.Value))
@@ -173,7 +175,8 @@ func (s *sessions) visitor(r *http.Request) (name string, ok bool) {
 	return "", false
 }
 
-// find returns a session that is in use.
+// find returns the session with this ID and marks it as used. It returns nil if the session is
+// unknown or expired.
 func (s *sessions) find(id [32]byte, now time.Time) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -192,12 +195,13 @@ func (s *sessions) end(id [32]byte) {
 	delete(s.open, id)
 }
 
-// stillValid reports whether the login still counts: its user may have been removed.
+// stillValid reports whether the session's user is still authorized. The user may have been removed
+// since the login.
 func (o *session) stillValid(ctx context.Context, now time.Time) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.ended && now.Sub(o.reviewed) > reviewTime {
-		o.ended = !o.visitor.Recheck(context.WithoutCancel(ctx)) // who leaves meanwhile is still let in
+		o.ended = !o.visitor.Recheck(context.WithoutCancel(ctx)) // a cancelled request must not end the session
 		o.reviewed = now
 	}
 	return !o.ended
@@ -212,8 +216,8 @@ func (s *sessions) logout(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]string{})
 }
 
-// cookieOf names the cookie. Browsers give those of a host to all of its ports, so that the
-// port has to be part of it where two servers run on one machine.
+// cookieOf returns the name of the session cookie. It includes the port, because browsers share a
+// host's cookies among all ports, and two servers may run on one machine.
 func cookieOf(r *http.Request) string {
 	if _, port, err := net.SplitHostPort(r.Host); err == nil {
 		return cookieName + "-" + port
@@ -222,12 +226,12 @@ func cookieOf(r *http.Request) string {
 }
 
 func cookie(r *http.Request, value string, age int) *http.Cookie {
-	secure := r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" // a proxy may have the certificate
+	secure := r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" // a proxy may terminate TLS
 	return &http.Cookie{Name: cookieOf(r), Value: value, MaxAge: age, HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode}
 }
 
-// nonce returns something to sign that nobody has to remember: its time, and a proof that it
-// is from here.
+// nonce returns a stateless challenge: a timestamp, followed by an HMAC that proves that this
+// server issued it.
 func (s *sessions) nonce(now time.Time) string {
 	b := binary.BigEndian.AppendUint64(nil, uint64(now.UnixNano())) //nolint:gosec // after 1970
 	return base64.RawURLEncoding.EncodeToString(append(b, s.proof(b)...))

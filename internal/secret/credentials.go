@@ -14,11 +14,11 @@ import (
 // token matches JWTs.
 var token = lazy.Regexp(`\bey[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+`)
 
-// maxCredentials bounds a credentials file, in octets.
+// maxCredentials is the maximum size of a credentials file, in bytes.
 const maxCredentials = 1 << 20
 
-// Credentials finds the JWT of a user, and the seed of the user's key, in the contents of a
-// credentials file. It does not look at who has signed the JWT, nor whether it has expired.
+// Credentials extracts a user's JWT and key pair from the contents of a credentials file. It checks
+// neither the JWT's signature nor its expiry.
 func Credentials(file []byte) (jwt string, key nkeys.KeyPair, err error) {
 	if len(file) > maxCredentials {
 		return "", nil, errors.New("it is too large for a credentials file")
@@ -43,7 +43,7 @@ func Credentials(file []byte) (jwt string, key nkeys.KeyPair, err error) {
 	return "", nil, err
 }
 
-// subject returns the user whose JWT it is; empty if it is none of a user.
+// subject returns the public key in a user JWT, or "" if it is not a user JWT.
 func subject(jwt string) string {
 	text, err := base64.RawURLEncoding.DecodeString(strings.Split(jwt, ".")[1])
 	if err != nil {

@@ -67,7 +67,7 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-// Whatever is in a file, what is found in it belongs together, and an error shows no secret.
+// For any input, the returned JWT and seed belong to the same user, and an error shows no secret.
 func FuzzCredentials(f *testing.F) {
 	file, _ := newCredentials(f)
 	f.Add(file)

@@ -1,6 +1,6 @@
-// Package secret knows what secrets look like: passwords and tokens, kept in
-// clear or as bcrypt hashes, and the seeds of nkeys. It checks them, and keeps
-// them out of messages wherever somebody has put one by mistake.
+// Package secret recognizes and checks secrets: passwords and tokens, in plain text or as bcrypt
+// hashes, and nkey seeds. It also masks them in messages, in case a user has put one into the wrong
+// setting.
 package secret
 
 import (
@@ -15,34 +15,35 @@ import (
 	"petiole/internal/lazy"
 )
 
-// Redacted stands for a secret in what is printed.
+// Redacted replaces a secret in output.
 const Redacted = "[REDACTED]"
 
-// ExampleLogin shows in advice where a URL has its login. [MaskKeys] keeps it.
+// ExampleLogin is the placeholder for a URL's login in advice. [MaskKeys] does not mask it.
 const ExampleLogin = "USER:PASSWORD@"
 
 var (
-	// seed matches seeds and private keys, also those that miss a few letters.
+	// seed matches seeds and private keys, even slightly truncated ones.
 	seed = lazy.Regexp(`\b[SP][A-Z2-7]{40,}\b`)
 	hash = lazy.Regexp(`^\$2[abxy]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{53}$`)
-	// hashLike matches what somebody must have meant to be a hash.
+	// hashLike matches text that was evidently meant to be a bcrypt hash.
 	hashLike = lazy.Regexp(`^\$2[a-z]?\$`)
 	hashText = lazy.Regexp(`\$?2[a-z]?\$[0-9]{2}\$[./A-Za-z0-9]*`)
-	// login matches user and password of a URL, whatever is in them, and a query.
+	// login matches the user and password of a URL, whatever characters they contain.
 	login = lazy.Regexp(`(?s)^([a-z]+://)?.*:.*@`)
-	// inText matches them within a text, as far as they have no blank or slash.
+	// inText matches the login of a URL within a text, unless it contains a space or a slash.
 	inText = lazy.Regexp(`\b[a-z]+://[^\s/"']*@`)
 	query  = lazy.Regexp(`(?s)^([^?]*://[^?]*\?).+`)
 )
 
-// Mask returns a value that is no secret by itself without the secrets in it.
+// Mask hides the secrets in a value that is not itself a secret, such as the login and the query of
+// a URL.
 func Mask(value string) string {
 	value = login().ReplaceAllString(value, "${1}"+Redacted+"@")
 	return MaskKeys(query().ReplaceAllString(value, "${1}"+Redacted))
 }
 
-// MaskKeys returns text without seeds, hashes and the logins of URLs: what is told
-// from words by its form alone.
+// MaskKeys hides the secrets in a text that can be recognized by their form: seeds, hashes and the
+// logins of URLs.
 func MaskKeys(text string) string {
 	text = inText().ReplaceAllStringFunc(text, func(found string) string {
 		scheme, login, _ := strings.Cut(found, "://")
@@ -60,8 +61,8 @@ func HasKey(text string) bool { return seed().MatchString(text) }
 // IsHash reports whether a configured secret is a bcrypt hash.
 func IsHash(s string) bool { return hash().MatchString(s) }
 
-// ErrHash says that a configured secret begins as a bcrypt hash and is none. In
-// clear it would be a secret that nobody has chosen.
+// ErrHash reports a configured secret that begins like a bcrypt hash but is not valid. Treating it
+// as plain text would set a password that the user did not intend.
 var ErrHash = errors.New("begins like a bcrypt hash, but is none; make one with \"nats server passwd\", or choose a secret that does not begin with $2")
 
 // Check returns [ErrHash] if it applies to a configured secret.
@@ -72,8 +73,8 @@ func Check(s string) error {
 	return nil
 }
 
-// UserSeed finds the seed of a user nkey in the contents of a file: alone or,
-// as in the files that NATS' tools write, among other text.
+// UserSeed finds the seed of a user nkey in the contents of a file. The seed may be surrounded by
+// other text, as in the files that NATS tools write.
 func UserSeed(file []byte) (nkeys.KeyPair, error) {
 	for _, found := range seed().FindAll(file, -1) {
 		pair, err := nkeys.FromSeed(found)

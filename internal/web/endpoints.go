@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// endpoint is one of nats-server's: a document, and the query parameters that its options
-// are taken from.
+// endpoint is one of nats-server's monitoring endpoints: the name of its document, and its query
+// parameters.
 type endpoint struct {
 	document string
 	params   []param // in the order in which mistakes are reported
 }
 
-// param is a query parameter: an option has its name there, or another one.
+// param maps a query parameter to a JSON option of the document, whose name may differ.
 type param struct {
 	name, option string
 	read         func(name, value string) (any, error)
@@ -59,7 +59,8 @@ var endpoints = map[string]endpoint{
 	"/leafz":    {"LEAFZ", []param{{"subs", "subscriptions", boolean}, {"acc", "account", text}}},
 }
 
-// healthParams are those of /healthz, whose answer has a status of its own.
+// healthParams are the parameters of /healthz, which is handled separately because it sets the HTTP
+// status.
 var healthParams = []param{
 	{"js-enabled", "js-enabled", boolean},
 	{"js-enabled-only", "js-enabled-only", boolean},
@@ -88,7 +89,7 @@ func unsigned(name, value string) (any, error) {
 	return n, decodeError("uint64", name, err)
 }
 
-// decodeError says what nats-server says of a value that cannot be read.
+// decodeError returns nats-server's error for a malformed parameter, or nil if err is nil.
 func decodeError(kind, name string, err error) error {
 	if err != nil {
 		return errors.New("Error decoding " + kind + " for '" + name + "': " + err.Error())
@@ -108,7 +109,7 @@ func state(_, value string) (any, error) {
 	return nil, errors.New("Error decoding state for " + value)
 }
 
-// options makes the options of a document, in JSON, of a query.
+// options converts a query into the JSON options of a document.
 func options(q url.Values, params []param) ([]byte, error) {
 	opts := make(map[string]any)
 	for _, p := range params {
@@ -129,7 +130,7 @@ func options(q url.Values, params []param) ([]byte, error) {
 	return json.Marshal(opts)
 }
 
-// answer sends a document.
+// answer responds with an endpoint's document.
 func (s *Server) answer(w http.ResponseWriter, r *http.Request, e *endpoint) {
 	docs, err := s.o.Documents()
 	if err != nil {
@@ -152,11 +153,11 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, e *endpoint) {
 	writePublicJSON(w, http.StatusOK, body)
 }
 
-// health says whether the server can be used, also by its status.
+// health serves /healthz. The HTTP status also reports the result.
 func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	docs, err := s.o.Documents()
 	if err != nil {
-		body, _ := json.Marshal(map[string]string{"status": "unavailable", "error": err.Error()}) // text
+		body, _ := json.Marshal(map[string]string{"status": "unavailable", "error": err.Error()}) // encoding strings cannot fail
 		writePublicJSON(w, http.StatusServiceUnavailable, body)
 		return
 	}
@@ -181,15 +182,15 @@ func refuse(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), http.StatusBadRequest)
 }
 
-// writePublicJSON sends JSON, which pages from elsewhere may read, as with nats-server.
+// writePublicJSON sends JSON that pages of any origin may read, as nats-server does.
 func writePublicJSON(w http.ResponseWriter, code int, body []byte) {
 	w.Header().Set("Access-Control-Allow-Origin", "*")
 	writeJSON(w, code, body)
 }
 
-// writeJSON sends JSON for whoever asks, and not for other pages in a browser.
+// writeJSON sends JSON without a CORS header, so pages of other origins cannot read it.
 func writeJSON(w http.ResponseWriter, code int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	_, _ = w.Write(body) // who does not take it has gone
+	_, _ = w.Write(body) // an error means that the client has gone
 }

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/fleet"
 )
 
-// exportProblem is an edge that somebody has to do something about.
+// exportProblem describes an edge that needs an operator's action.
 type exportProblem struct {
 	Type  string      `json:"type"`
 	Edge  string      `json:"edge"`
@@ -15,9 +15,9 @@ type exportProblem struct {
 	Error string      `json:"error"`
 }
 
-// exports returns the health check of exports: of all edges, or of the one in the query. It is
-// apart from the server's own, because a restart mends no network. Without names it tells only
-// the overall status.
+// exports returns the health check of exports, for all edges or for the one named in the query. It
+// is separate from /healthz, because restarting the server does not fix a network problem. If names
+// is false, the response has only the overall status.
 func (s *Server) exports(names bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !names && r.URL.Query().Get("edge") != "" {
@@ -64,7 +64,7 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 		doc.Errors = nil
 	}
 	body, err := json.Marshal(&doc)
-	if err != nil { // texts
+	if err != nil { // not expected: the document holds only strings
 		refuse(w, err)
 		return
 	}

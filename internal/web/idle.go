@@ -8,29 +8,30 @@ import (
 	"time"
 )
 
-// silentGrace is how long a new connection may take for its request while the server is full.
+// silentGrace is how long a new connection has to send its request while the server is at its
+// connection limit.
 const silentGrace = 100 * time.Millisecond
 
-// idleConns are the connections that wait for a request. Browsers and exporters keep theirs open, and
-// others never send one. On a full server the one that has waited longest makes room, so that a
-// probe is always answered.
+// idleConns tracks the connections that are waiting for a request. Browsers and exporters keep idle
+// connections open, and some clients never send a request. At the connection limit, the
+// longest-waiting one is closed, so that a health probe always gets through.
 type idleConns struct {
-	limit int // connections that there may be
+	limit int // maximum number of connections
 
 	mu    sync.Mutex
 	open  map[net.Conn]bool
-	idle  []idleConn // the one that has waited longest first
+	idle  []idleConn // the longest-waiting first
 	retry *time.Timer
 }
 
 type idleConn struct {
 	conn net.Conn
-	keep time.Time // it does not make room before
+	keep time.Time // the connection is not closed before this time
 }
 
 func newIdleConns(most int) *idleConns { return &idleConns{limit: most, open: make(map[net.Conn]bool)} }
 
-// track takes in what a connection does now, as [http.Server.ConnState] tells it.
+// track is the [http.Server.ConnState] callback.
 func (i *idleConns) track(c net.Conn, state http.ConnState) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -58,7 +59,7 @@ func (i *idleConns) makeRoom() {
 		conn := i.idle[n].conn
 		i.idle = slices.Delete(i.idle, n, n+1)
 		delete(i.open, conn)
-		go conn.Close() // TLS may take a while
+		go conn.Close() // closing a TLS connection may block
 	} else if i.retry == nil {
 		i.retry = time.AfterFunc(i.idle[0].keep.Sub(now), func() {
 			i.mu.Lock()

@@ -1,6 +1,6 @@
-// Package web answers monitoring tools and browsers over HTTP: nats-server's endpoints with
-// its query parameters and documents, and whatever else is mounted beside them. It runs only
-// where the configuration names a port.
+// Package web is the HTTP listener for monitoring tools and browsers. It serves nats-server's
+// monitoring endpoints with the same parameters and documents, and the handlers that the caller
+// adds. It runs only if the configuration names a port.
 package web
 
 import (
@@ -25,37 +25,38 @@ import (
 const (
 	headerTimeout = 5 * time.Second
 	readTimeout   = 10 * time.Second
-	writeTimeout  = time.Minute // lists of many clients or streams over a slow line
+	writeTimeout  = time.Minute // enough for a long list of clients or streams over a slow network
 	idleTimeout   = time.Minute
 	maxHeader     = 16 << 10
-	// maxConns is how many connections there may be at a time: files are needed elsewhere,
-	// too. Others wait until one is idle.
+	// maxConns limits concurrent connections, to leave file descriptors for other uses. Further
+	// connections wait until an idle one is closed.
 	maxConns = 128
 )
 
-// Options say what is served, and where. Addr, Documents and Log are required.
+// Options configure a [Server]. Addr, Documents and Log are required.
 type Options struct {
 	Addr     string             // host:port; port 0 lets the system choose
-	TLS      func() *tls.Config // for each connection anew; nil: plain HTTP
-	BasePath string             // before all paths, without a slash behind; empty: none
-	// Documents returns what nats-server's documents are made with. Its error says why there
-	// are none: the program starts or stops.
+	TLS      func() *tls.Config // called for each connection; nil: plain HTTP
+	BasePath string             // prefix of all paths, without a trailing slash; may be empty
+	// Documents returns the source of nats-server's monitoring documents. It returns an error while
+	// the program starts or stops.
 	Documents func() (*monitor.Documents, error)
-	// Metrics answers Prometheus at /metrics; nil: nothing does.
+	// Metrics serves /metrics. It may be nil.
 	Metrics http.Handler
-	// Fleet returns how edges fare, for /healthz/exports; false: there are no exports. Nil: as false.
+	// Fleet returns the health of the edges for /healthz/exports, or false if there is no link. It
+	// may be nil.
 	Fleet func() (fleet.Report, bool)
-	// Guard chooses by a request's login between the answer that names edges and the public
-	// one. Nil: nobody has to log in.
+	// Guard chooses, by a request's login, between the full response that names edges and the
+	// public one. If it is nil, no login is needed.
 	Guard func(full, public http.Handler) http.Handler
-	// Page serves all paths that are no endpoint's; nil: / lists the endpoints.
+	// Page serves all paths other than the endpoints. If it is nil, / lists the endpoints.
 	Page    http.Handler
-	Program string // for the list
+	Program string // shown in the list of endpoints
 	Version string
 	Log     *slog.Logger
 }
 
-// Server answers over HTTP until it is closed.
+// Server serves HTTP until it is closed.
 type Server struct {
 	o        Options
 	ln       net.Listener
@@ -64,7 +65,7 @@ type Server struct {
 	done     chan struct{}
 }
 
-// Start listens and answers.
+// Start listens on o.Addr and serves in the background.
 func Start(o Options) (*Server, error) {
 	ln, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", o.Addr)
 	if err != nil {
@@ -91,7 +92,7 @@ func Start(o Options) (*Server, error) {
 	return s, nil
 }
 
-// URL returns where the server is reached from this machine, with the base path.
+// URL returns the URL at which this machine reaches the server, including the base path.
 func (s *Server) URL() string {
 	a := s.ln.Addr().(*net.TCPAddr)
 	host, scheme := a.IP.String(), "http://"
@@ -104,7 +105,7 @@ func (s *Server) URL() string {
 	return scheme + net.JoinHostPort(host, strconv.Itoa(a.Port)) + s.o.BasePath
 }
 
-// Requests counts the requests that there were, by endpoint.
+// Requests returns the number of requests so far, by endpoint.
 func (s *Server) Requests() map[string]uint64 {
 	all := make(map[string]uint64)
 	for path, n := range s.requests {
@@ -115,7 +116,7 @@ func (s *Server) Requests() map[string]uint64 {
 	return all
 }
 
-// Close stops listening. Answers that are under way have until ctx ends.
+// Close stops the server. Responses in progress may continue until ctx ends.
 func (s *Server) Close(ctx context.Context) {
 	if s.http.Shutdown(ctx) != nil {
 		_ = s.http.Close()
@@ -182,7 +183,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprint(w, "</ul>\n")
 }
 
-// links are what the index lists.
+// links are the entries of the index.
 var links = []struct{ path, what string }{
 	{"varz", "Server"},
 	{"jsz", "JetStream"},

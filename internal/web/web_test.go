@@ -41,7 +41,7 @@ func get(t *testing.T, url string) (int, string) {
 	return resp.StatusCode, string(body)
 }
 
-// While the program starts or stops it is not well, and says why.
+// While the program starts or stops, it is unhealthy and reports why.
 func TestUnready(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, errors.New("it reads its store") }})
 	for _, path := range []string{"/healthz", "/healthz?js-server-only=1", "/varz"} {
@@ -51,7 +51,7 @@ func TestUnready(t *testing.T) {
 	}
 }
 
-// Other pages in a browser may read nats-server's documents, but not how the edges fare.
+// Pages of other origins may read nats-server's documents, but not the health of the edges.
 func TestOrigins(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }})
 	resp, err := http.Get(s.URL() + "/healthz/exports") //nolint:noctx // it is in this process
@@ -64,7 +64,7 @@ func TestOrigins(t *testing.T) {
 	}
 }
 
-// Those who keep their connections open, as browsers do, do not keep others out.
+// Idle connections, such as those of browsers, do not lock out new ones.
 func TestManyIdle(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, errors.New("it starts") }})
 	for range maxConns + 10 {
@@ -85,7 +85,7 @@ func TestManyIdle(t *testing.T) {
 	}
 }
 
-// A page has all paths but the endpoints', below the base path.
+// The page receives all paths below the base path, except the endpoints.
 func TestPage(t *testing.T) {
 	page := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "page "+r.URL.Path) })
 	s := serve(t, Options{Page: page, BasePath: "/shop", Documents: func() (*monitor.Documents, error) { return nil, errors.New("no") }})
@@ -96,7 +96,7 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// Exports are apart from the server's health.
+// The health of exports is checked separately from the server's health.
 func TestExports(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, Fleet: func() (fleet.Report, bool) {
 		return fleet.Report{Edges: []fleet.Edge{

@@ -39,8 +39,9 @@ func Command(self config.Program, play func(context.Context, Options) error) *co
 	}
 	c.Flags().BoolVar(&o.Keep, "keep", false, "leave the programs running at the end, until Ctrl-C")
 	c.Flags().StringVar(o.path(other), other.String(), "", "the "+other.String()+" `program`")
-	// The program's other flags mean nothing here. A template could hide them, but it calls
-	// methods by name, so the linker would keep all methods: a fifth more to load.
+	// Hide the program's inherited flags, which have no effect here. A usage template could do
+	// that, but templates call methods by name, which makes the linker keep all methods and the
+	// binary a fifth larger.
 	c.SetUsageFunc(func(cmd *cobra.Command) error {
 		_, err := fmt.Fprintf(cmd.OutOrStderr(), "Usage:\n  %s\n\nFlags:\n%s", cmd.UseLine(), cmd.LocalFlags().FlagUsages())
 		return err

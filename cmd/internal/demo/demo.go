@@ -21,19 +21,20 @@ import (
 	"petiole/internal/config"
 )
 
-// patience bounds a single wait.
+// patience is the timeout of a single wait.
 const patience = time.Minute
 
 // Options configure a demonstration.
 type Options struct {
-	// Edge and Hub are the programs. One may be empty: it is found beside the other, or built.
+	// Edge and Hub are the paths of the programs. If one is empty, it is found next to the other,
+	// or built.
 	Edge, Hub string
 	Keep      bool      // leave the processes running at the end, until ctx ends
-	Out       io.Writer // where to show it
-	Bar       bool      // Out is a terminal: draw a bar that moves
+	Out       io.Writer // receives the demonstration's output
+	Bar       bool      // Out is a terminal, so draw a progress bar
 }
 
-// path returns the field that names a program.
+// path returns a pointer to the field that holds the path of program p.
 func (o *Options) path(p config.Program) *string {
 	if p == config.Hub {
 		return &o.Hub
@@ -41,23 +42,23 @@ func (o *Options) path(p config.Program) *string {
 	return &o.Edge
 }
 
-// scenario is the plot of one demonstration.
+// scenario is one demonstration.
 type scenario interface {
 	show(ctx context.Context) error
-	// lookAround suggests what to try next.
+	// lookAround prints commands that the user can try next.
 	lookAround()
 }
 
 // demo owns the files, processes and connections of a demonstration.
 type demo struct {
 	Options
-	dir      string // has a store, a configuration and a log for each process, by its name
+	dir      string // holds a store, a configuration and a log for each process, named after it
 	password string
 	started  []*process
 	conns    []*nats.Conn
 }
 
-// run plays a scenario and cleans up. The limit does not count building a program.
+// run runs a scenario and cleans up. The time limit excludes building a program.
 func run(ctx context.Context, o Options, limit time.Duration, plot func(*demo) scenario) (err error) {
 	dir, err := os.MkdirTemp("", "petiole-demo-")
 	if err != nil {
@@ -95,7 +96,7 @@ func run(ctx context.Context, o Options, limit time.Duration, plot func(*demo) s
 	return nil
 }
 
-// stop ends all connections and processes, the youngest first.
+// stop closes all connections and stops all processes, in reverse order of their start.
 func (d *demo) stop() (err error) {
 	for _, nc := range d.conns {
 		nc.Close()
@@ -112,12 +113,13 @@ func (d *demo) say(format string, args ...any) { fmt.Fprintf(d.Out, "• "+forma
 // store returns the store directory of a process.
 func (d *demo) store(name string) string { return filepath.Join(d.dir, name) }
 
-// status asks a process.
+// status returns the status of the named process.
 func (d *demo) status(ctx context.Context, name string) (admin.Status, error) {
 	return admin.Ask(ctx, filepath.Join(d.store(name), admin.SocketName))
 }
 
-// connect returns a client of a process. It ends with that process, or with the demonstration.
+// connect returns a client connected to the named process. The connection closes when that process
+// or the demonstration ends.
 func (d *demo) connect(ctx context.Context, name string) (*nats.Conn, error) {
 	st, err := d.status(ctx, name)
 	if err != nil {

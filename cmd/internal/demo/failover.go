@@ -16,13 +16,13 @@ import (
 	"petiole/internal/config"
 )
 
-// failoverPasses is how often Failover publishes the samples. The backlog must outlast the
-// moment between the first acknowledgement and the kill.
+// failoverPasses is how many times Failover publishes the samples. The backlog must be large enough
+// to last from the first acknowledgement until the kill.
 const failoverPasses = 10
 
 var (
 	nodeNames = []string{"a", "b", "c"}
-	edgeNames = []string{"plant", "shop"} // each has one of exports
+	edgeNames = []string{"plant", "shop"} // edgeNames[i] has exports[i]
 )
 
 // failover is the state of [Failover].
@@ -53,7 +53,7 @@ func (d *failover) show(ctx context.Context) (err error) {
 	return nil
 }
 
-// found starts the nodes and waits until they are a cluster.
+// found starts the nodes and waits until they have formed a cluster.
 func (d *failover) found(ctx context.Context) error {
 	for _, name := range nodeNames {
 		if err := d.startNode(ctx, name); err != nil {
@@ -109,7 +109,7 @@ func (d *failover) killLeader(ctx context.Context) error {
 	if err := d.connectEdges(ctx); err != nil {
 		return err
 	}
-	before, err := d.waitThrough(ctx, uint64(d.pub.total()/100), edge) // more than link has sent
+	before, err := d.waitThrough(ctx, uint64(d.pub.total()/100), edge) // more than the link step has already sent
 	if err != nil {
 		return err
 	}
@@ -196,13 +196,13 @@ func (d *failover) readReplica(ctx context.Context, node, stream string) (got []
 		if got, err = read(ctx, nc, stream); err != nil {
 			return err
 		}
-		return makeLeader(ctx, nc, stream) // after an election another replica has answered
+		return makeLeader(ctx, nc, stream) // check again: after an election, another replica may have served the read
 	})
 	return got, err
 }
 
 // makeLeader returns nil if the client's node leads the stream. Otherwise it asks the leader to
-// hand over, and fails.
+// hand over to that node and returns an error, so that the caller retries.
 func makeLeader(ctx context.Context, nc *nats.Conn, stream string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -306,7 +306,8 @@ func (d *failover) restartEdges(ctx context.Context, hub string) (err error) {
 	return nil
 }
 
-// waitGroup waits until a stream's replicas are as wanted. The empty name means the meta group.
+// waitGroup waits until wanted returns true for a stream's group. The empty name means the meta
+// group.
 func (d *failover) waitGroup(ctx context.Context, stream string, wanted func(*admin.Group) bool) (found admin.Group, err error) {
 	err = retry(ctx, func() error {
 		st, err := d.status(ctx, d.liveNodes()[0])

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// gauge shows how a backlog shrinks: a bar that is drawn over on a terminal,
-// a line now and then elsewhere.
+// gauge shows a shrinking backlog: as a progress bar on a terminal, and as occasional lines
+// otherwise.
 type gauge struct {
 	out   io.Writer
 	bar   bool
 	most  uint64    // the largest backlog seen
-	last  time.Time // of the last drawing
-	left  uint64    // shown then
+	last  time.Time // time of the last drawing
+	left  uint64    // backlog shown in the last drawing
 	drawn bool
 }
 
-// Pace of drawing.
+// Redraw intervals, and the width of the bar in characters.
 const (
 	barEvery  = 40 * time.Millisecond
 	lineEvery = 250 * time.Millisecond
@@ -27,9 +27,9 @@ const (
 
 func newGauge(out io.Writer, bar bool) *gauge { return &gauge{out: out, bar: bar} }
 
-// draw shows the state at now: left messages to go, done ones replayed so far
-// at the rate of so many a second. It leaves most calls out; the last state,
-// none left, is always shown.
+// draw shows the progress: left messages are waiting, and done messages have been replayed at rate
+// per second. It skips calls that come too soon after the last drawing, but always shows the final
+// state.
 func (g *gauge) draw(now time.Time, left, done uint64, rate float64) {
 	g.most = max(g.most, left+done)
 	every := lineEvery
@@ -53,7 +53,7 @@ func (g *gauge) draw(now time.Time, left, done uint64, rate float64) {
 	fmt.Fprintf(g.out, "\r  backlog [%s%s] %3.0f %%  %d to go, %.0f a second \x1b[K", strings.Repeat("█", full), strings.Repeat("·", barWidth-full), 100*part, left, rate)
 }
 
-// end leaves the line of the bar.
+// end terminates the line of the progress bar.
 func (g *gauge) end() {
 	if g.bar && g.drawn {
 		fmt.Fprintln(g.out)

@@ -14,7 +14,7 @@ import (
 	"petiole/internal/config"
 )
 
-// outagePasses is how often Outage publishes the samples.
+// outagePasses is how many times Outage publishes the samples.
 const outagePasses = 3
 
 // outage is the state of [Outage].
@@ -70,7 +70,7 @@ func (d *outage) show(ctx context.Context) error {
 		return err
 	}
 
-	// The kill falls into the middle of it: the hub has some, not all.
+	// Kill the hub in mid-transfer, when it has some of the messages but not all.
 	before, err := d.waitThrough(ctx, 1, "edge")
 	if err != nil {
 		return err
@@ -111,8 +111,8 @@ func (d *outage) show(ctx context.Context) error {
 	return nil
 }
 
-// startHub writes the hub's configuration and starts it. The first time the
-// system chooses the ports; the one for edges is kept for the next.
+// startHub writes the hub's configuration and starts it. The system chooses the ports. A restart
+// reuses the port for edges.
 func (d *outage) startHub(ctx context.Context) (time.Duration, error) {
 	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-hub\njetstream { store_dir: %q }\nedges {\n  listen: %q\n  users: [ { user: demo, password: %q, streams: \"PLANT_*\" } ]\n}\n",
 		d.store("hub"), d.hubAddr, d.password)
@@ -150,7 +150,7 @@ func (d *outage) startEdge(ctx context.Context) (time.Duration, error) {
 	return took, err
 }
 
-// compare reads both sides and judges them against what was published.
+// compare reads the streams of edge and hub and compares them with what was published.
 func (d *outage) compare(ctx context.Context, edge *nats.Conn, pub *publisher) error {
 	hub, err := d.connect(ctx, "hub")
 	if err != nil {
@@ -171,7 +171,7 @@ func (d *outage) compare(ctx context.Context, edge *nats.Conn, pub *publisher) e
 	return nil
 }
 
-// lookAround tells what to try next.
+// lookAround prints commands that the user can try next.
 func (d *outage) lookAround() {
 	fmt.Fprintln(d.Out)
 	if !d.Keep {

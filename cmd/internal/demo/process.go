@@ -17,23 +17,22 @@ import (
 	"petiole/internal/config"
 )
 
-// stopTimeout is how long a program may take to stop before it is killed. Each
-// lets go of the other (2 s at most) and of its clients (5 s), and takes into its
-// files what only the log has: some thirty syncs in a row, which a disk that
-// others use, too, may answer in tenths of a second each. A cluster's node also
-// hands over (5 s) and closes a second log.
+// stopTimeout is how long a program may take to stop before it is killed. A program closes its link
+// (up to 2 s) and its clients (5 s), then writes a checkpoint. That takes about thirty consecutive
+// syncs, each of which can take tenths of a second on a shared disk. A cluster node also hands over
+// its leaderships (5 s) and closes a second log.
 const stopTimeout = 40 * time.Second
 
-// process is a program that runs on its own.
+// process is a running edge or hub.
 type process struct {
 	name   string
 	cmd    *exec.Cmd
-	done   chan struct{} // closed once it has ended
-	killed bool          // by us: its exit is no failure
+	done   chan struct{} // closed when the process has exited
+	killed bool          // the demo killed it, so its exit is not a failure
 }
 
-// start writes the configuration, runs the program with it, and waits until
-// it says that it is ready. It returns how long that took.
+// start writes the configuration, starts the program and waits until it logs that it is ready. It
+// also returns how long that took.
 func (d *demo) start(ctx context.Context, program config.Program, name, conf string) (*process, time.Duration, error) {
 	path := filepath.Join(d.dir, name+".conf")
 	if err := os.WriteFile(path, []byte(conf), 0o600); err != nil {
@@ -44,7 +43,8 @@ func (d *demo) start(ctx context.Context, program config.Program, name, conf str
 	if err != nil {
 		return nil, 0, err
 	}
-	// Not bound to ctx: stop and kill end it, so that it can save its state.
+	// The process is not bound to ctx, which would kill it. stop ends it cleanly, so that it can
+	// save its state.
 	cmd := exec.Command(*d.path(program), "-c", path)
 	cmd.Args[0] = program.String()
 	ready := &watcher{log: log, want: []byte(program.String() + " is ready"), found: make(chan struct{})}
@@ -56,7 +56,7 @@ func (d *demo) start(ctx context.Context, program config.Program, name, conf str
 	}
 	p := &process{name: name, cmd: cmd, done: make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // how it ended is in cmd.ProcessState
+		_ = cmd.Wait() // the exit status is in cmd.ProcessState
 		log.Close()
 		close(p.done)
 	}()
@@ -88,14 +88,14 @@ func (p *process) stop() error {
 	if p.killed {
 		return nil
 	}
-	if runtime.GOOS == "windows" { // which has no signal to ask with
+	if runtime.GOOS == "windows" { // Windows has no SIGTERM
 		p.kill()
 		return nil
 	}
 	select {
 	case <-p.done:
 		if !p.cmd.ProcessState.Exited() {
-			return nil // somebody tried what happens when it is killed
+			return nil // the user has killed it as an experiment
 		}
 	default:
 	}
@@ -112,7 +112,7 @@ func (p *process) stop() error {
 	return nil
 }
 
-// watcher copies a log into a file and closes found when want came by.
+// watcher copies a process's log into a file, and closes found when the log contains want.
 type watcher struct {
 	log   *os.File
 	want  []byte
@@ -131,7 +131,8 @@ func (w *watcher) Write(p []byte) (int, error) {
 	return w.log.Write(p)
 }
 
-// find returns the program that stands beside self, or builds it from source.
+// find returns the path of the program in the directory of self. If it is not there, find builds it
+// from source.
 func (d *demo) find(ctx context.Context, program config.Program, self string) (string, error) {
 	file := program.String()
 	if runtime.GOOS == "windows" {

@@ -21,7 +21,7 @@ func retry(ctx context.Context, try func() error) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%w (%w)", cmp.Or(last, err), ctx.Err()) // the final attempt may be cut short
+			return fmt.Errorf("%w (%w)", cmp.Or(last, err), ctx.Err()) // the last attempt may have failed only because ctx ended
 		case <-time.After(poll + min(time.Since(began)/50, time.Second)):
 			last = err
 		}
@@ -31,7 +31,7 @@ func retry(ctx context.Context, try func() error) error {
 // progress sums up the exports of edges.
 type progress struct {
 	through uint64 // messages that the hub has acknowledged
-	behind  uint64 // messages that wait for it
+	behind  uint64 // messages that wait for the hub
 	trouble string // the last error of an export or a link
 }
 
@@ -64,10 +64,10 @@ func (d *demo) waitThrough(ctx context.Context, n uint64, edges ...string) (p pr
 	return p, err
 }
 
-// replayed is what draining the backlog took.
+// replayed describes the draining of a backlog.
 type replayed struct {
-	first time.Duration // from the hub being back to the first message
-	took  time.Duration // from the first to the last
+	first time.Duration // from the hub's return to the first replayed message
+	took  time.Duration // from the first message to the last
 	msgs  uint64
 }
 
@@ -95,7 +95,7 @@ func (d *demo) drain(ctx context.Context, back time.Time, through uint64, publis
 		}
 		g.draw(now, behind, have-through, rate)
 		if published == nil && behind == 0 && !first.IsZero() {
-			// The first sight of progress may come with all of it.
+			// The first poll that sees progress may already see the whole backlog replayed.
 			r.took, r.msgs = max(now.Sub(first), poll), have-through
 			return r, nil
 		}

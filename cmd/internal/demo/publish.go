@@ -29,10 +29,10 @@ const maxUnacked = 512
 // publisher publishes the samples in order and remembers what the edge has
 // acknowledged. It is used by one goroutine at a time.
 type publisher struct {
-	js   []jetstream.JetStream // per stream: the edge that has it
+	js   []jetstream.JetStream // for each stream, a client of the edge that has it
 	msgs []outgoing
 	next int
-	// sent lists, per stream, what was published, by its number from 1.
+	// sent holds the published messages of each stream, in order.
 	sent [][]*nats.Msg
 }
 
@@ -42,7 +42,7 @@ type outgoing struct {
 	msg    *nats.Msg
 }
 
-// newPublisher prepares the samples, repeated so many times.
+// newPublisher prepares the messages: the samples, repeated passes times.
 func newPublisher(passes int) (*publisher, error) {
 	kinds, err := samples()
 	if err != nil {
@@ -50,7 +50,7 @@ func newPublisher(passes int) (*publisher, error) {
 	}
 	p := &publisher{js: make([]jetstream.JetStream, len(exports)), sent: make([][]*nats.Msg, len(exports))}
 	for pass := range passes {
-		// Two readings, one receipt, as long as there are both.
+		// Interleave two readings with one receipt while both kinds remain.
 		for i, k := 0, 0; i < len(kinds[0]) || k < len(kinds[1]); {
 			for range 2 {
 				if i < len(kinds[0]) {
@@ -89,7 +89,7 @@ func (p *publisher) add(stream, pass int, r testdata.Record) {
 		h = nats.Header{}
 	}
 	if id := h.Get(nats.MsgIdHdr); id != "" && pass > 0 {
-		// A receipt of the next pass is another one, not the same again.
+		// Each pass needs new message IDs, or the stream would drop its receipts as duplicates.
 		h[nats.MsgIdHdr] = []string{id + "/" + strconv.Itoa(pass)}
 	}
 	h.Set(numberHeader, strconv.Itoa(len(p.sent[stream])+1))
@@ -98,10 +98,10 @@ func (p *publisher) add(stream, pass int, r testdata.Record) {
 	p.sent[stream] = append(p.sent[stream], msg)
 }
 
-// total is how many messages there are.
+// total returns the number of messages to publish.
 func (p *publisher) total() int { return len(p.msgs) }
 
-// acked is how many messages the edge has acknowledged.
+// acked returns the number of messages that the edge has acknowledged.
 func (p *publisher) acked() int { return p.next }
 
 // until publishes up to the n-th message and returns when the edge has
@@ -109,8 +109,8 @@ func (p *publisher) acked() int { return p.next }
 func (p *publisher) until(ctx context.Context, n int) error {
 	futures := make([]jetstream.PubAckFuture, 0, n-p.next)
 	for _, m := range p.msgs[p.next:n] {
-		// The client sets reply and headers of its own on what it is given. It
-		// waits for acknowledgements while too many are outstanding.
+		// Pass a copy, because the client modifies the reply subject and the headers. The call
+		// blocks while too many acknowledgements are outstanding.
 		f, err := p.js[m.stream].PublishMsgAsync(&nats.Msg{Subject: m.msg.Subject, Header: maps.Clone(m.msg.Header), Data: m.msg.Data},
 			jetstream.WithStallWait(patience))
 		if err != nil {
@@ -135,8 +135,7 @@ func (p *publisher) until(ctx context.Context, n int) error {
 	return nil
 }
 
-// samples returns what is published: the sample messages of both streams,
-// mixed, by index into exports.
+// samples returns the sample messages of each stream, indexed like exports.
 func samples() ([][]testdata.Record, error) {
 	readings, err := testdata.Readings()
 	if err != nil {

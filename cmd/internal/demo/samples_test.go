@@ -12,8 +12,8 @@ import (
 	"petiole/testdata"
 )
 
-// The go tool leaves directories named testdata out of ./..., so that what the
-// demonstration publishes is tested from here.
+// The go tool excludes directories named testdata from ./..., so the demonstration's samples are
+// tested here.
 const root = "../../.."
 
 func TestSamplesAreWhatTheGeneratorWrites(t *testing.T) {

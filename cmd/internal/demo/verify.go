@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// ErrMismatch says that edge and hub do not hold the same.
+// ErrMismatch reports that a copy of a stream differs from what was published.
 var ErrMismatch = errors.New("edge and hub do not hold the same messages")
 
 // table compares copies of streams with the published messages, one row each.
@@ -94,7 +94,7 @@ func read(ctx context.Context, nc *nats.Conn, stream string) ([]*nats.Msg, error
 	return out, nil
 }
 
-// verdict compares what a side holds with what was published.
+// verdict counts the messages of a copy and its differences from what was published.
 type verdict struct {
 	messages, missing, duplicated, disordered, different int
 }
@@ -103,9 +103,8 @@ func (v verdict) good(want int) bool {
 	return v == verdict{messages: want}
 }
 
-// judge compares what was got with what was sent, whose n-th message has the
-// number n in its header. A message that has no valid number counts as
-// different.
+// judge compares the received messages with the sent ones. The n-th sent message has the number n
+// in its header. A message without a valid number counts as different.
 func judge(sent, got []*nats.Msg) verdict {
 	v := verdict{messages: len(got)}
 	seen := make([]bool, len(sent))

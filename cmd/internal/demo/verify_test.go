@@ -53,9 +53,9 @@ func TestGauge(t *testing.T) {
 	start := time.Unix(100, 0)
 	g := newGauge(&out, false)
 	g.draw(start, 100, 0, 0)
-	g.draw(start.Add(time.Millisecond), 90, 10, 10) // too soon
+	g.draw(start.Add(time.Millisecond), 90, 10, 10) // skipped: too soon after the last drawing
 	g.draw(start.Add(lineEvery), 50, 50, 200)
-	g.draw(start.Add(lineEvery+1), 0, 100, 300) // the end is never left out
+	g.draw(start.Add(lineEvery+1), 0, 100, 300) // the final state is always drawn
 	g.draw(start.Add(lineEvery+2), 0, 100, 300)
 	g.end()
 	want := "  backlog: 100 to go, 0 replayed (0 %), 0 a second\n" +

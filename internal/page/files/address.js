@@ -1,4 +1,4 @@
-// The address says what is shown, so that every view can be bookmarked: #state=behind&q=werk&sort=name&edge=...
+// The URL fragment holds the view's state, so that every view can be bookmarked: #state=behind&q=werk&sort=name&edge=...
 import { edges } from './data.js';
 
 export const address = () => new URLSearchParams(location.hash.slice(1));
@@ -9,7 +9,7 @@ export function link(changes) {
   return '#' + (to.toString() || 'view=edges');
 }
 
-// An edge stands there by its name, or by its key if another one has that name, too.
+// The URL identifies an edge by its name, or by its key if the name is not unique.
 let keys = new Map();
 export function nameEdges() {
   keys = new Map();

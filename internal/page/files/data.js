@@ -1,23 +1,23 @@
-// What the server tells. After the first answer it is only asked for what has changed.
+// The data from the server. After the first response, only changes are requested.
 
 export const edges = new Map();  // all edges, by key
-export let fleet = null;         // the last answer; what is about edges stands in the map
-export let now = 0;              // the server's time then
-export let causes = {};          // the words for each cause of loss
+export let fleet = null;         // the last response; its edges are merged into the map above
+export let now = 0;              // the server's time in that response
+export let causes = {};          // the display text for each cause of loss
 let next = '';
 
-// Locked says that somebody has to log in.
+// Locked is thrown when the server requires a login.
 export class Locked extends Error {}
 
-// Unready is why a server has nothing to tell: it starts or stops.
+// Unready is thrown while the server starts or stops.
 export class Unready extends Error {}
 
-// Go's zero time stands for none.
+// Go's zero time means that no time is set.
 const time = text => text && !text.startsWith('0001-') ? Date.parse(text) : 0;
 
 function readEdge(edge) {
   const exports = (edge.exports || []).map(e => ({ ...e, oldest: time(e.oldest) }));
-  const key = (edge.edge_id || edge.name) + (edge.account ? ' ' + edge.account : '');  // as in journal.go
+  const key = (edge.edge_id || edge.name) + (edge.account ? ' ' + edge.account : '');  // as in changes.go
   return {
     ...edge, exports, key, seen: time(edge.seen), since: time(edge.since), history: edge.history || [],
     errors: (edge.errors || []).map(error => ({ ...error, time: time(error.time) })),
@@ -25,7 +25,7 @@ function readEdge(edge) {
   };
 }
 
-// read asks once and returns the edges that have changed.
+// read makes one request and returns the edges that have changed.
 export async function read() {
   const answer = await fetch('fleet.json?since=' + next, { signal: AbortSignal.timeout(15e3) });
   if (answer.status === 401) throw new Locked();
@@ -45,7 +45,7 @@ export async function read() {
   return changed;
 }
 
-// forget drops what somebody has seen who may see it no longer.
+// forget drops all data when the user is no longer logged in.
 export function forget() {
   edges.clear();
   fleet = null;

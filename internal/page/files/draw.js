@@ -1,4 +1,4 @@
-// Elements. Text from outside only ever becomes a text node.
+// Helpers that build DOM elements. Untrusted text only ever becomes a text node.
 import { day, inWeek, number, untagged, when } from './words.js';
 import { now } from './data.js';
 
@@ -18,7 +18,7 @@ const svg = (tag, attributes) => set(document.createElementNS('http://www.w3.org
 export const pair = (left, right) => html('div.pair', html('span', left), html('span', right));
 export function put(node, text) { if (node.textContent !== text) node.textContent = text; }
 
-// prose makes nodes of a sentence of the server, which puts commands between backticks.
+// prose converts a sentence from the server into nodes. Text between backticks is a command.
 export const prose = text => untagged(text).split(/`([^`]*)`/).map((part, i) => i % 2 ? html('code', part) : part);
 const said = new WeakMap();
 export function say(node, text) {
@@ -32,7 +32,7 @@ export function sign(state, act) {
   return node;
 }
 
-// curve draws the values of a day. Where nothing is known, it is dotted.
+// curve draws a day's history. Unknown periods are dotted.
 export function curve(values, height, floor = 1000) {
   const last = values.length - 1, top = Math.max(floor, ...values);
   let area = '', line = '', gap = '';

@@ -4,7 +4,7 @@ import { causes, edges, fleet, now } from './data.js';
 import { $, announce, figure, html, pair, prose, set, sign } from './draw.js';
 import { day, number, plural, size, span, states, when } from './words.js';
 
-// pace says how the backlog of an export goes on.
+// pace describes how the backlog of an export is changing.
 function pace(e, online) {
   const { waiting_msgs: waiting, comes_per_second: comes, leaves_per_second: leaves } = e;
   if (!online || !waiting) return '';
@@ -14,10 +14,10 @@ function pace(e, online) {
   return `${number(leaves)}/s, ${left > 365 * day ? 'more than a year' : span(left)} left`;
 }
 
-// recent says whether a count has risen, or the hub has heard of it, within a day.
+// recent reports whether a count has risen, or the hub has learned of that, within a day.
 const recent = count => count?.msgs && (!count.last || now - Date.parse(count.last) < day || now - Date.parse(count.heard) < day);
 
-// losses has a line for each cause of loss, and one for refusals. An older edge tells only the sum.
+// losses returns a line for each cause of loss, and one for refusals. An older edge reports only the sum.
 function losses({ ledger, lost_msgs: lost }) {
   if (!ledger) return lost ? [html('div.act', `${plural(lost, 'message')} lost`)] : [];
   const line = ({ msgs, last, heard, unknown }, what) => html(recent({ msgs, last, heard }) ? 'div.act' : 'div',
@@ -36,7 +36,7 @@ function exported(e, online) {
     e.error ? html('div', ...prose(e.error)) : '', ...losses(e));
 }
 
-// lasts is how long the disk takes what now comes in, if nothing leaves; NaN if that is not known.
+// lasts estimates the time until the disk is full if nothing is exported; NaN if unknown.
 function lasts({ disk, exports }) {
   const growth = exports.reduce((sum, e) => sum + (e.waiting_msgs ? e.comes_per_second * e.waiting_bytes / e.waiting_msgs : 0), 0);
   return disk.free > 0 && growth > 0 ? disk.free / growth * 1000 : NaN;
@@ -58,7 +58,7 @@ function machine(edge) {
 
 const section = (title, ...content) => html('section', html(fleet.here ? 'h2.part' : 'h3.part', title), ...content);
 
-// Edges of one site have what stands before " / " in common.
+// Edges of one site share the part of their names before " / ".
 function neighbours(edge) {
   const [site, place] = edge.name.split(' / ');
   return place ? [...edges.values()].filter(other => other !== edge && other.name.startsWith(site + ' / ')) : [];
@@ -68,7 +68,7 @@ function sections(edge) {
   const errors = edge.errors.map(error => html('li', html('span.soft', when(error.time)), ' ', ...prose(error.text)));
   const near = neighbours(edge).map(other =>
     html('li', pair(set(html('a', other.name.slice(other.name.indexOf(' / ') + 3)), { href: link({ edge: named(other) }) }), states[other.state])));
-  if (!fleet.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // it has told nothing else
+  if (!fleet.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // the hub knows nothing else about it
   return [
     figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${edge.online || fleet.here ? '' : ' when last heard'}`, edge.history),
     section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge.online))) : html('p.soft', 'None')),
@@ -90,7 +90,7 @@ export function drawPanel() {
     html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.'))), ...sections(edge));
 }
 
-// trouble is the headline of an edge that is linked and not well.
+// trouble is the headline of an edge that is connected but has a problem.
 function trouble({ exports, disk, waiting }) {
   const stuck = exports.reduce((sum, e) => sum + (e.error || e.retired ? e.waiting_msgs : 0), 0);
   if (disk.full || disk.limit) return 'New messages are refused';
@@ -101,7 +101,7 @@ function trouble({ exports, disk, waiting }) {
   return waiting ? `${plural(waiting, 'message')} on the way` : 'Something to check';
 }
 
-// The page at an edge speaks to the person in front of the machine.
+// The page at an edge addresses the person in front of the machine.
 export function drawHere(edge) {
   const waiting = plural(edge.waiting, 'message'), room = lasts(edge);
   if (!edge.online) {

@@ -1,16 +1,16 @@
-// The login. A credentials file stays here: its key signs what the server asks for.
+// The login. A credentials file never leaves the browser: its key signs the server's nonce.
 import { $, announce, put } from './draw.js';
 
 const form = $('login'), fields = form.elements;
 
-// ask returns what there is to log in with, and something new to sign.
+// ask returns the accepted kinds of credentials, and a new nonce to sign.
 async function ask() {
   const answer = await fetch('login');
   if (!answer.ok) throw new Error(answer.statusText);
   return answer.json();
 }
 
-// show asks who is there.
+// show displays the login form.
 export async function show() {
   const ways = await ask(), any = ways.password || ways.token || ways.file, first = form.hidden;
   for (const [name, on] of Object.entries({ user: ways.password, password: ways.password, token: ways.token, file: ways.file })) {
@@ -43,7 +43,7 @@ function checksum(octets) {
 }
 const base64 = octets => btoa(String.fromCharCode(...octets)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
 
-// sign returns what a credentials file proves, as the server wants to have it.
+// sign returns the login request for a credentials file, with the signed nonce.
 async function sign(text) {
   if (!isSecureContext) throw new Error('A credentials file needs an encrypted connection: open this page by https.');
   const seed = text.match(/\bSU[A-Z2-7]{56}\b/)?.[0], jwt = text.match(/\beyJ[\w-]+\.[\w-]+\.[\w-]+/)?.[0];
@@ -64,7 +64,7 @@ async function send() {
   if (!answer.ok) throw new Error((await answer.json()).error);
 }
 
-// start calls done whenever somebody has logged in or out.
+// start calls done after each login or logout.
 export function start(done) {
   form.addEventListener('submit', async event => {
     event.preventDefault();

@@ -1,4 +1,4 @@
-// The page: which part of it is shown, and what happens as time passes and keys are pressed.
+// The main module: it chooses the view, polls the server, and handles mouse and keyboard.
 import { address, chosen, link, nameEdges } from './address.js';
 import { Locked, Unready, edges, fleet, forget, now, read } from './data.js';
 import { $, announce, figure, put, set, sign } from './draw.js';
@@ -77,7 +77,7 @@ function draw() {
   drawPanel();
 }
 
-// --- Live: figures change in place. Rows move only when asked to, or when nobody has touched the page for a minute.
+// --- Live: figures change in place. Rows are sorted again only on request, or after a minute without user input.
 let touched = 0, page = '';
 for (const type of ['pointermove', 'keydown', 'scroll', 'touchstart']) addEventListener(type, () => { touched = performance.now(); }, { passive: true });
 
@@ -111,10 +111,10 @@ async function refresh() {
   document.body.classList.toggle('stale', Boolean(error));
   $('lost').hidden = !error;
   if (error) return drawLost(error);
-  if (!fleet) return;  // somebody has to log in
+  if (!fleet) return;  // not logged in
 
   page ||= fleet.page;
-  if (page !== fleet.page && performance.now() > minute) return location.reload();  // the server has been upgraded; of several, only some may be
+  if (page !== fleet.page && performance.now() > minute) return location.reload();  // the server was upgraded; at most once a minute, since nodes may differ in version
   nameEdges();
   $('login').hidden = true;
   $('logout').hidden = !fleet.user;
@@ -128,7 +128,7 @@ async function refresh() {
   if (!$('details').contains(document.activeElement) && getSelection().isCollapsed) drawPanel();
 }
 
-// One question at a time. Nobody looks at a page in the background but for its title.
+// One request at a time. A background tab polls less often, because only its title is visible.
 let timer, asking;
 async function live() {
   clearTimeout(timer);

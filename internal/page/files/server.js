@@ -1,4 +1,4 @@
-// The server itself: a hub with its nodes and streams, or one that stands alone.
+// The server itself: a hub with its nodes and streams, or a server without a link.
 import { fleet, now } from './data.js';
 import { $, announce, html, prose, set, sign } from './draw.js';
 import { number, size, span, when } from './words.js';

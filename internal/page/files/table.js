@@ -1,4 +1,4 @@
-// The table of edges. Its rows are made once, and moved when they are sorted.
+// The table of edges. Its rows are created once, and moved when they are sorted.
 import { address, chosen, link, named } from './address.js';
 import { edges, now } from './data.js';
 import { $, curve, html, put, say, set, sign } from './draw.js';
@@ -15,8 +15,8 @@ const orders = {
   waiting: (a, b) => b.waiting - a.waiting || orders.name(a, b),
 };
 
-// The first rows are there at once, the others soon: 2,000 at a time would keep whoever types waiting.
-let order = [], coming;    // keys of the rows as they are to stand; the timer of those that are not there yet
+// The first rows are placed at once and the rest later: placing 2,000 at a time would delay typing.
+let order = [], coming;    // keys of the rows in display order; the timer that places the remaining rows
 const firstRows = 100, moreRows = 200;
 
 export const rowOf = edge => edge && rows.get(edge.key);
@@ -39,7 +39,7 @@ function fillRow(row, edge) {
     for (const [kind, on] of Object.entries({ act, trouble: rank < 5, step: rank > 4 })) row.classList.toggle(kind, on);
     state.replaceChildren(sign(edge.state), states[edge.state] || edge.state);
   }
-  put(waiting, edge.waiting ? (edge.online ? '' : '≥ ') + number(edge.waiting) : '');  // nobody knows what a silent edge has gathered since
+  put(waiting, edge.waiting ? (edge.online ? '' : '≥ ') + number(edge.waiting) : '');  // an offline edge may have collected more since its last report
   say(advice, edge.advice || '');
   if (edge.history.length) history.replaceChildren(curve(edge.history, 22));
   passTime(row, edge);
@@ -48,7 +48,7 @@ function fillRow(row, edge) {
 const passTime = (row, edge) => put(row.cells[2], edge.since ? span(now - edge.since) : '');
 
 // updateRows shows what has changed, and leaves each row where it is. It returns how many edges
-// would stand elsewhere, were the rows sorted again.
+// would move if the rows were sorted again.
 export function updateRows(changed) {
   for (const edge of changed) if (rows.has(edge.key)) fillRow(rows.get(edge.key), edge);
   let moved = 0;
@@ -62,7 +62,7 @@ export function updateRows(changed) {
   return moved;
 }
 
-// showRow returns the row as it is to be now: it leads to the edge from what is shown.
+// showRow returns the edge's row, updated so that its link keeps the current view's state.
 function showRow(key) {
   const edge = edges.get(key), row = rows.get(key) || makeRow(edge);
   set(row.cells[0].firstChild, { href: link({ edge: named(edge) }) });
@@ -77,7 +77,7 @@ function place(from, count) {
   if (more) coming = setTimeout(place, 0, from + count, moreRows);
 }
 
-// Revoked edges count as none: only their filter and a search show them.
+// Revoked edges are not counted: only their filter and a search show them.
 export function drawTable() {
   const at = address(), sort = at.get('sort') || 'worst', words = (at.get('q') || '').toLowerCase().split(/\s+/);
   const list = [...edges.values()].filter(edge => (at.get('state') ? edge.state === at.get('state') : edge.state !== 'revoked' || at.get('q'))
@@ -89,13 +89,13 @@ export function drawTable() {
   if (list.length !== order.length || list.some(({ key }, i) => key !== order[i])) {
     clearTimeout(coming);
     order = list.map(({ key }) => key);
-    place(0, scrollY > innerHeight ? order.length : firstRows);  // who has scrolled stays there
+    place(0, scrollY > innerHeight ? order.length : firstRows);  // place all rows to keep the scroll position
   } else for (const key of order) if (rows.has(key)) showRow(key);
 
   placed.clear();
   for (const edge of edges.values()) placed.set(edge.key, edge.rank);
   for (const { dataset, parentNode } of document.querySelectorAll('[data-sort]')) {
-    const down = sort.startsWith('-') === (dataset.sort === 'name');  // only names begin with the smallest
+    const down = sort.startsWith('-') === (dataset.sort === 'name');  // only names are sorted in ascending order by default
     set(parentNode, { 'aria-sort': sort.replace('-', '') !== dataset.sort ? null : down ? 'descending' : 'ascending' });
   }
   $('nothing').hidden = list.length > 0;

@@ -1,4 +1,4 @@
-// Words and figures as people read them.
+// Formatting of numbers, sizes and times for display.
 import { now } from './data.js';
 
 export const minute = 60e3, hour = 60 * minute, day = 24 * hour;

@@ -1,4 +1,4 @@
-// Package sample invents fleets, for those who work on the page and for its tests.
+// Package sample generates example fleets, for developing and testing the page.
 package sample
 
 import (
@@ -10,19 +10,19 @@ import (
 	"petiole/internal/fleet"
 )
 
-// Start is when the first report of a fleet is made.
+// Start is the time of a fleet's first report.
 var Start = time.Date(2026, 3, 10, 14, 32, 0, 0, time.Local)
 
-// Fleet is one that moves on as its clock does.
+// Fleet is an example fleet whose backlogs change over time.
 type Fleet struct {
 	first fleet.Report
 	alone bool
 }
 
-// Fleets names all that [New] can invent.
+// Fleets lists the names that [New] accepts.
 var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "alone", "restored", "nodes", "edge-blocked", "edge-lost", "edge-refused"}
 
-// New returns one of [Fleets]; nil if there is none of that name.
+// New returns the named fleet, or nil if the name is not in [Fleets].
 func New(name string) *Fleet {
 	r := fleet.Report{Time: Start, Hub: hub()}
 	f := &Fleet{}
@@ -78,7 +78,8 @@ func New(name string) *Fleet {
 	return f
 }
 
-// Report returns how the fleet fares at that time, as [petiole/internal/page.Options] wants it.
+// Report returns the fleet's report at the given time, in the form that
+// [petiole/internal/page.Options] needs.
 func (f *Fleet) Report(now time.Time) (fleet.Report, bool) {
 	r := f.first
 	passed := now.Sub(Start).Seconds()
@@ -113,8 +114,8 @@ func hub() fleet.Hub {
 	return h
 }
 
-// trouble is what is wrong with an edge: since when, how many messages wait, and how many come
-// in and leave each second.
+// trouble describes an example edge's problem: its duration, the backlog, and the rates at which
+// messages arrive and leave.
 type trouble struct {
 	silent, behind time.Duration
 	waiting        uint64
@@ -145,7 +146,7 @@ var troubles = map[string]trouble{
 	"Shop Bath Station Road":                                                                    {behind: 3 * time.Minute, waiting: 130, comes: 1, leaves: 4},
 }
 
-// edges returns as many, the same each time; those that have troubles among them.
+// edges returns count deterministic edges. Those named in bad have the given trouble.
 func edges(count int, bad map[string]trouble) []fleet.Edge {
 	random := rand.New(rand.NewPCG(7, 7))
 	all := make([]fleet.Edge, 0, count)
@@ -196,7 +197,8 @@ func edge(name string, t trouble, random *rand.Rand) fleet.Edge {
 	return e
 }
 
-// history returns what has waited during the last day: for some edges much last night, too.
+// history returns the backlog over the last day. Some edges also get a large backlog during the
+// last night.
 func history(t trouble, since time.Duration, random *rand.Rand) []*int64 {
 	night := 0
 	if t.silent == 0 && random.IntN(7) == 0 {
@@ -230,7 +232,7 @@ func history(t trouble, since time.Duration, random *rand.Rand) []*int64 {
 	return all
 }
 
-// names returns as many: those that do not fit the pattern first.
+// names returns count edge names, the irregular ones first.
 func names(count int) []string {
 	all := []string{
 		"Zentrallager und Kommissionierung Mönchengladbach-Rheindahlen / Wareneingang Tiefkühlkost", `Kiosk <script>alert("Bonjour")</script>`,

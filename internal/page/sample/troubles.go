@@ -20,7 +20,7 @@ func rare(name, kind string) fleet.Edge {
 	e.ID = name
 	x, l := &e.Exports[0], fleet.Ledger{Stored: 21500}
 	switch kind {
-	case "blocked": // nothing comes, and nothing leaves
+	case "blocked": // no messages arrive or leave
 		l.Waiting, x.Oldest, x.Comes, x.Leaves, x.Error = 2, Start.Add(-time.Hour), 0, 0, hubFull
 		e.Errors = []fleet.Error{{Time: x.Oldest, Text: hubFull}}
 	case "lost":
@@ -47,7 +47,7 @@ func restored(r *fleet.Report) {
 	r.Invitations = []fleet.Invitation{{Name: "Shop Lincoln", Expires: Start.Add(20 * time.Hour)}, {Name: "Shop Oxford", Expires: Start.Add(-3 * day)}}
 }
 
-// breakNodes makes one node of a hub full, and another dead.
+// breakNodes makes one node of a hub full, and another unreachable.
 func breakNodes(h *fleet.Hub) {
 	h.Nodes[1].Well, h.Nodes[1].Trouble = false, "its streams have reached max_file: messages are refused until it is raised"
 	h.Nodes[2] = fleet.Node{Name: h.Nodes[2].Name, Free: -1, Trouble: "it is not connected: start it, or check the network to it"}

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/fleet"
 )
 
-// server tells of the program and its clients.
+// server reports the program and its clients.
 func (s *scrape) server() {
 	st := s.Broker.Stats()
 	s.put("build_info", 1, s.Program, s.Version)
@@ -27,7 +27,7 @@ func (s *scrape) server() {
 	s.put("protocol_errors_total", float64(st.ProtoErrors))
 }
 
-// jetstream tells of the store, its streams and their consumers.
+// jetstream reports the store, its streams and their consumers.
 func (s *scrape) jetstream() {
 	st, space := s.Engine.Stats(), s.Engine.Space()
 	if space.Free >= 0 {
@@ -74,7 +74,7 @@ func (s *scrape) jetstream() {
 	s.put("omitted", float64(left), "consumer")
 }
 
-// fleet tells of edges: at a hub of all, at an edge of that one.
+// fleet reports the edges: all of them at a hub, and itself at an edge.
 func (s *scrape) fleet(r *fleet.Report) {
 	states := make(map[fleet.State]int)
 	for i := range r.Edges {
@@ -87,23 +87,23 @@ func (s *scrape) fleet(r *fleet.Report) {
 		s.put("omitted", float64(len(r.Edges)), "edge")
 		return
 	}
-	names, told := make(map[string]int), make(map[string]bool)
+	names, reported := make(map[string]int), make(map[string]bool)
 	for i := range r.Edges {
 		names[r.Edges[i].Name]++
 	}
 	for i := range r.Edges[:min(len(r.Edges), maxEdges)] { // the worst come first
 		e := &r.Edges[i]
 		if !e.Revoked.IsZero() || e.BadLogin {
-			continue // its series end, or never begin
+			continue // revoked edges and failed logins have no series
 		}
 		name := e.Name
-		if e.Stranger { // it must not choose labels, nor the text of alerts
+		if e.Stranger { // an unauthenticated peer must not choose labels, which appear in alerts
 			name = "(refused)"
-		} else if names[name] > 1 { // each keeps its series, whichever is worse today
+		} else if names[name] > 1 { // give edges of the same name stable labels that do not depend on their order
 			name = fmt.Sprintf("%s (%s)", name, strings.TrimSuffix(e.ID+" "+e.Account, " "))
 		}
-		if !told[name] { // no two series may have the same labels
-			told[name] = true
+		if !reported[name] { // no two series may have the same labels
+			reported[name] = true
 			s.edge(r, e, name)
 		}
 	}
@@ -125,13 +125,13 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 	}
 	s.put("edge_store_full", boolValue(e.Disk.Full || e.Disk.Limit != ""), name)
 	type route struct{ stream, to string }
-	told := make(map[route]bool)
+	reported := make(map[route]bool)
 	for i := range e.Exports {
 		x := &e.Exports[i]
-		if told[route{x.Stream, x.To}] {
-			continue // of another account
+		if reported[route{x.Stream, x.To}] {
+			continue // another account has an export with the same labels
 		}
-		told[route{x.Stream, x.To}] = true
+		reported[route{x.Stream, x.To}] = true
 		lag := 0.0
 		if x.Waiting > 0 && !x.Oldest.IsZero() {
 			lag = max(r.Time.Sub(x.Oldest).Seconds(), 0)

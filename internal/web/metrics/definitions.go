@@ -1,7 +1,7 @@
 package metrics
 
-// definition is a metric without its prefix. Those whose names end in _total count, all others
-// go up and down.
+// definition describes a metric. Its name lacks the common prefix. Names that end in _total are
+// counters, and all others are gauges.
 type definition struct{ name, labels, help string }
 
 var definitions = []definition{

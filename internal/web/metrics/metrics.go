@@ -1,5 +1,5 @@
-// Package metrics tells Prometheus how a server, its streams and its edges fare. Everything
-// is read when it is asked for: nothing is counted or kept for it in between.
+// Package metrics exposes the state of a server, its streams and its edges to Prometheus. All
+// values are read at scrape time; the package keeps no counters of its own.
 package metrics
 
 import (
@@ -17,34 +17,35 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// Source says what metrics are about. Engine and Cluster may be nil, all else is required.
+// Source provides the data for the metrics. Engine and Cluster may be nil. All other fields are
+// required.
 type Source struct {
 	Program, Version string
 	Broker           *broker.Server
 	Engine           *jetstream.Engine
-	Healthy          func() bool                 // as /healthz says
-	Reloaded         func() bool                 // false: the configuration in force is an older one
+	Healthy          func() bool                 // the result of /healthz
+	Reloaded         func() bool                 // false if the last reload failed
 	Fleet            func() (fleet.Report, bool) // false: there is no link
 	Cluster          func(*admin.Status)         // fills in routes, replicas and gateways
 	Public           bool                        // the scraper has not logged in: edges are counted, not named
 }
 
-// What there is one series of for each is bounded, so that a scrape costs no more than that.
+// These limit the number of objects with their own series, which bounds the cost of a scrape.
 const (
 	maxStreams   = 1000
 	maxConsumers = 1000
 	maxEdges     = 5000
-	maxScrapes   = 2 // at a time
+	maxScrapes   = 2 // concurrent scrapes
 )
 
-// Handler answers scrapes. source is asked at each; its error says why there is nothing to tell.
+// Handler serves scrapes. It calls source for each one, and responds with 503 if that fails.
 func Handler(source func() (*Source, error), log *slog.Logger) http.Handler {
 	c := NewCollector(source)
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(c, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	h := promhttp.HandlerFor(reg, promhttp.HandlerOpts{
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes,
-		OfferedCompressions: []promhttp.Compression{promhttp.Identity, promhttp.Gzip}, // others take megabytes
+		OfferedCompressions: []promhttp.Compression{promhttp.Identity, promhttp.Gzip}, // other algorithms need megabytes of memory
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := source(); err != nil {
@@ -55,7 +56,7 @@ func Handler(source func() (*Source, error), log *slog.Logger) http.Handler {
 	})
 }
 
-// metric is a definition that values can be sent for.
+// metric is the Prometheus descriptor and type of a definition.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
@@ -67,7 +68,8 @@ type collector struct {
 	metrics map[string]metric
 }
 
-// NewCollector returns what Handler registers, apart from the metrics of process and run time.
+// NewCollector returns the collector of Petiole's own metrics. Handler adds those of the process
+// and the Go runtime.
 func NewCollector(source func() (*Source, error)) prometheus.Collector {
 	c := &collector{source: source, metrics: make(map[string]metric, len(definitions))}
 	for _, d := range definitions {
@@ -91,7 +93,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	src, err := c.source()
 	if err != nil {
-		return // it has begun to stop
+		return // the program has begun to stop
 	}
 	s := scrape{Source: src, metrics: c.metrics, ch: ch}
 	s.server()
@@ -106,7 +108,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// scrape sends the values of one answer.
+// scrape sends the values of one scrape.
 type scrape struct {
 	*Source
 	metrics map[string]metric
@@ -122,9 +124,9 @@ func (s *scrape) put(name string, value float64, labels ...string) {
 	s.ch <- prometheus.MustNewConstMetric(m.desc, m.kind, value, labels...)
 }
 
-// boolValue boolValue 1 for what boolValue so.
-func boolValue(so bool) float64 {
-	if so {
+// boolValue returns 1 for true and 0 for false.
+func boolValue(b bool) float64 {
+	if b {
 		return 1
 	}
 	return 0

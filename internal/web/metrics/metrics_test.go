@@ -23,7 +23,7 @@ import (
 	"petiole/internal/web/metrics"
 )
 
-// source is a server with a stream and a consumer, and with somebody else's edges.
+// source returns a server with a stream, a consumer and a made-up fleet.
 func source(t *testing.T) *metrics.Source {
 	t.Helper()
 	cfg := config.Default()
@@ -99,7 +99,7 @@ func gather(t *testing.T, src *metrics.Source) map[string][]float64 {
 	return values
 }
 
-// Everything that is defined is told, and dashboard and alert rules name nothing else.
+// Every defined metric is reported, and the dashboard and the alert rules use no others.
 func TestMetrics(t *testing.T) {
 	src := source(t)
 	got := gather(t, src)
@@ -170,7 +170,7 @@ func TestMetrics(t *testing.T) {
 func TestNamesakes(t *testing.T) {
 	src := source(t)
 	edges := []fleet.Edge{{Name: "till", ID: "A", Online: true}, {Name: "till", ID: "B"}, {Name: "till", ID: "B", Account: "NORTH"}, {Name: "shop", ID: "C"}}
-	edges = append(edges, fleet.Edge{Name: "x", ID: "D", Stranger: true}, fleet.Edge{Name: "y", ID: "E", Stranger: true}) // they choose no label
+	edges = append(edges, fleet.Edge{Name: "x", ID: "D", Stranger: true}, fleet.Edge{Name: "y", ID: "E", Stranger: true}) // strangers' names must not become labels
 	src.Fleet = func() (fleet.Report, bool) { return fleet.Report{Edges: edges}, true }
 	up := func() string {
 		all, err := registry(src).Gather()
