@@ -166,7 +166,7 @@ func (l *Leaf) Run(ctx context.Context) error {
 	l.started = true
 	l.mu.Unlock()
 	for _, w := range l.cfg.Warnings {
-		l.log.Warn("setting to look at", "at", w.String())
+		l.log.Warn("configuration warning", "at", w.String())
 	}
 	node, err := app.Start(app.Program{Program: config.Edge, Link: app.Uplink}, l.cfg, l.log)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 var descriptions = map[string]string{
 	"edge": `NATS server for places that lose power and network
 It keeps what it acknowledged through power cuts, and sends it to a hub in order
-and exactly once, as soon as there is a way.`,
+and exactly once, whenever the hub is reachable.`,
 	"hub": `NATS server that stores what Petiole's edges send
 Each message arrives once, in the edge's order, across outages of either side.`,
 }

@@ -10,14 +10,14 @@ import (
 // demoCommand returns `edge demo`.
 func demoCommand() *cobra.Command {
 	c := demo.Command(config.Edge, demo.Outage)
-	c.Short = "See it work: edge and hub on this machine, a hub that is killed, and nothing lost"
-	c.Long = `See it work, in less than half a minute. The demonstration runs a hub and an
-edge as processes of their own on this machine, publishes readings and receipts
-to the edge, kills the hub in the middle, publishes on, starts the hub again,
-and compares what both hold at the end. It ends with 0 only if both hold
-exactly what was published, in order.
+	c.Short = "Run a demo: an edge and a hub on this machine lose nothing when the hub is killed"
+	c.Long = `Run a demo that takes less than half a minute. It starts a hub and an edge as
+separate processes on this machine, and publishes readings and receipts to the
+edge. It kills the hub midway, keeps publishing, restarts the hub, and finally
+compares both. The exit code is 0 only if both hold exactly what was published,
+in order.
 
-The hub program is taken from beside the edge program, or built with the go
-command from the source.`
+The hub program is taken from the directory of this one, or built from source
+with the go command.`
 	return c
 }

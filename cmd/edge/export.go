@@ -21,7 +21,7 @@ import (
 func exportCommand(f *cli.Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "export",
-		Short: "Look after the streams that go to the hub",
+		Short: "Inspect the streams that are exported to the hub",
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cli.NeedsCommand(cmd) },
 	}
 	c.AddCommand(exportList(f))
@@ -39,7 +39,7 @@ func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 	case e.Retired && !e.Failing:
 		return "no longer exported"
 	case e.Active && len(e.Overlaps) > 0:
-		return "some subjects are not captured: stream " + strings.Join(e.Overlaps, ", ") + " has some of them and not all"
+		return "some subjects are not captured: stream " + strings.Join(e.Overlaps, ", ") + " covers only part of them"
 	case e.Active && e.Advice != "":
 		return e.Advice
 	case e.Active: // earlier errors no longer matter
@@ -70,14 +70,14 @@ func exportList(f *cli.Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
-		Short:   "List the exported streams and how far the hub has them",
+		Short:   "List the exports and their progress",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			st, err := f.Ask(cmd)
 			if err != nil {
 				return err
 			}
 			if st.Program != config.Edge.String() {
-				return app.Exit(app.ExitUnavailable, fmt.Errorf("no edge answers there but a %s, which has no exports: say where the edge runs with -c or -sd; `%s status` shows what the edges bring", st.Program, st.Program))
+				return app.Exit(app.ExitUnavailable, fmt.Errorf("the running program is a %s, which has no exports: point to the edge with -c or -sd; `%s status` shows what edges export to it", st.Program, st.Program))
 			}
 			exports := []transfer.ExportStatus{}
 			if st.Hub != nil {

@@ -18,15 +18,15 @@ func main() {
 func program() cli.Program {
 	return cli.Program{
 		Server: app.Program{Program: config.Edge, Link: app.Uplink},
-		Short:  "NATS server that keeps working, and keeps what it acknowledged, without network and after power cuts",
+		Short:  "NATS server that works offline and keeps acknowledged messages through power cuts",
 		Long: `edge serves NATS clients, keeps JetStream streams on disk, and sends the streams
-it exports to a hub, in order and exactly once, as soon as there is a way.
+it exports to a hub, in order and exactly once, whenever the hub is reachable.
 
   edge -js -sd /var/lib/petiole           serve with JetStream
   edge -c edge.conf                       serve as configured
   edge join TOKEN                         join the hub that has invited it
-  edge status -c edge.conf                ask the running server
-  edge demo                               see it work, with a hub that is killed`,
+  edge status -c edge.conf                show the status of the running server
+  edge demo                               run a demo in which the hub is killed`,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
 			root.AddCommand(cli.JoinCommand(f), exportCommand(f), demoCommand())
 		},

@@ -35,9 +35,9 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "drain [NODE]",
 		Short: "Move streams and leaderships off a node before maintenance",
-		Long: `Move streams and leaderships off a node, by default the one that is asked. Until --undo,
-also after a restart, it holds only the replicas that no other node can take. It keeps
-its clients.
+		Long: `Move streams and leaderships off a node, by default the one that this command connects to.
+Until --undo, even across restarts, the node holds only the replicas that no other node can
+take. It keeps its clients.
 
 The exit code is 0 if the node can stop without interrupting a stream.`,
 		Args: optionalArg(&req.Node, "node"),
@@ -62,7 +62,7 @@ The exit code is 0 if the node can stop without interrupting a stream.`,
 		},
 	}
 	c.Flags().BoolVar(&req.Undo, "undo", false, "let the node take streams again")
-	c.Flags().DurationVar(&req.Wait, "wait", 10*time.Minute, "how long to wait; the draining goes on afterwards")
+	c.Flags().DurationVar(&req.Wait, "wait", 10*time.Minute, "how long to wait; draining continues afterwards")
 	return c
 }
 

@@ -34,10 +34,10 @@ func edgesCommand(f *cli.Flags) *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "edges",
-		Short: "Show how the edges fare, the worst first",
-		Long: `Show every edge that was ever linked, the worst first: whether it is connected, what
-waits there for each export and for how long, and what to do about it. The running hub
-is asked, as by "hub status".`,
+		Short: "Show the health of all edges, worst first",
+		Long: `Show every edge that has ever linked, worst first: whether it is connected, the size and
+age of each export's backlog, and what to do about it. The command finds the running hub
+as "hub status" does.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := cmd.OutOrStdout()
 			show := func() error {
@@ -60,10 +60,10 @@ is asked, as by "hub status".`,
 			return watchLoop(cmd.Context(), show)
 		},
 	}
-	c.Flags().BoolVar(&which.behind, "behind", false, "only those where messages have been waiting for more than a minute")
-	c.Flags().BoolVar(&which.offline, "offline", false, "only those that are not connected (with --behind: these, too)")
+	c.Flags().BoolVar(&which.behind, "behind", false, "only edges whose messages have waited for more than a minute")
+	c.Flags().BoolVar(&which.offline, "offline", false, "only edges that are not connected (with --behind: both kinds)")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	c.Flags().BoolVar(&watch, "watch", false, "show them again every two seconds, until interrupted")
+	c.Flags().BoolVar(&watch, "watch", false, "refresh every two seconds until interrupted")
 	c.AddCommand(showCommand(f), revokeCommand(f), replaceCommand(f), forgetCommand(f))
 	return c
 }

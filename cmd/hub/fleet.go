@@ -63,9 +63,9 @@ func writeInvitations(out io.Writer, r *fleet.Report) {
 	fmt.Fprintln(w, "\nINVITED\tINVITATION\tTO DO")
 	for _, i := range r.Invitations {
 		if left := i.Expires.Sub(r.Time); left > 0 {
-			fmt.Fprintf(w, "%s\tunused, ends in %s\tRun its `%s join` command in the shop.\n", i.Name, fleet.Span(left), app.CommandName(config.Edge))
+			fmt.Fprintf(w, "%s\tunused, expires in %s\tRun its `%s join` command in the shop.\n", i.Name, fleet.Span(left), app.CommandName(config.Edge))
 		} else {
-			fmt.Fprintf(w, "%s\tunused, ended %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.CommandName(config.Hub))
+			fmt.Fprintf(w, "%s\tunused, expired %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.CommandName(config.Hub))
 		}
 	}
 	_ = w.Flush() // earlier writes have already reported a broken output

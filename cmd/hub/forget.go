@@ -15,9 +15,9 @@ func forgetCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "forget NAME",
 		Short: "Forget an edge that is not coming back",
-		Long: `Forget an edge that is not connected and not coming back, so that nobody is told to look
-after it. NAME may be its device key, where several have one name. The messages that it has
-sent stay. It is not shut out: if it comes back, it is listed again.`,
+		Long: `Remove an edge that is offline and not coming back from the list, so that it no longer
+needs attention. If several edges share a name, NAME may be the device key. The edge's
+messages stay at the hub. Its access is not revoked: if it reconnects, it is listed again.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done struct{}
@@ -33,7 +33,7 @@ func (e edges) forget(name string) error {
 		return err
 	}
 	if n == 0 {
-		return fmt.Errorf("no edge %q is away: `hub edges --offline` lists those that are", name)
+		return fmt.Errorf("no edge %q is offline: `hub edges --offline` lists the offline edges", name)
 	}
 	e.node.Log.Info("edge forgotten", "name", name)
 	return nil

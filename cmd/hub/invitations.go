@@ -64,7 +64,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 		return nil, usage("--expires %v: accepted: a duration such as 24h or 7d", i.Valid)
 	}
 	if text, _ := json.Marshal(i.Rights); i.Count == 0 && bytes.Contains(text, []byte("{n}")) {
-		return nil, usage("{n} is the number of one of several edges: say how many with --count, or write {name}")
+		return nil, usage("{n} needs --count: add that flag, or use {name}")
 	}
 	out := &issued{}
 	var err error
@@ -212,7 +212,7 @@ func (e edges) check(name string, r *devices.Rights) error {
 	// The edge must be able to parse the configuration that it will receive.
 	w := invite.Welcome{Name: name, Exports: r.Exports}
 	if _, _, err := config.Joined("", w.Config(&invite.Token{URLs: []string{"quic://hub"}, Pins: []string{e.Fingerprint()}})); err != nil {
-		return usage("an edge could not do what --export says: %v", err)
+		return usage("--export is not valid for an edge: %v", err)
 	}
 	for _, s := range r.Streams {
 		if !config.ValidStreamName(strings.ReplaceAll(s, "*", "x")) {
@@ -224,7 +224,7 @@ func (e edges) check(name string, r *devices.Rights) error {
 	}
 	account := cmp.Or(r.Account, accounts.Global)
 	if r.Account == "" && e.node.Config().Operator != nil {
-		return usage("with an operator each stream is an account's: name its public key with --account")
+		return usage("in operator mode every stream belongs to an account: give its public key with --account")
 	}
 	if !e.node.Engine.Serves(account) {
 		e.node.FindAccount(account)
@@ -243,7 +243,7 @@ func (e edges) device(name string) (devices.Device, error) {
 	}
 	for _, c := range e.Status().Edges {
 		if c.Name == name {
-			return d, fmt.Errorf("edge %q was not invited, it logs in as %q, which the hub's configuration lets in: change `edges { users }` there, and have the hub reload", name, c.User)
+			return d, fmt.Errorf("edge %q was not invited, it logs in as %q, a user in the hub's configuration: change `edges { users }` there, and reload the hub", name, c.User)
 		}
 	}
 	return d, err
@@ -257,7 +257,7 @@ func (e edges) revoke(name string) error {
 	} else if err != nil {
 		return err
 	}
-	e.node.Log.Info("edge shut out", "name", name)
+	e.node.Log.Info("edge revoked", "name", name)
 	if d, err := e.invited.Device(name); err == nil {
 		e.Review(d.Account)
 	}
@@ -283,7 +283,7 @@ func (e edges) urls(given []string) (urls []string, guess bool, err error) {
 			return nil, false, usage("--url %q: accepted: HOST, HOST:PORT or quic://HOST:PORT", u)
 		}
 		if n, err := strconv.Atoi(cmp.Or(p.Port(), port)); err != nil || n < 1 || n > 65535 {
-			return nil, false, usage("--url %q: its port is not one of 1 to 65535", u)
+			return nil, false, usage("--url %q: the port must be 1 to 65535", u)
 		}
 		urls = append(urls, "quic://"+net.JoinHostPort(p.Hostname(), cmp.Or(p.Port(), port)))
 	}
@@ -337,7 +337,7 @@ const (
 // decodeRequest decodes the JSON request of an admin command.
 func decodeRequest(request []byte, to any) error {
 	if err := json.Unmarshal(request, to); err != nil {
-		return usage("the command's document: %v", err)
+		return usage("invalid request: %v", err)
 	}
 	return nil
 }

@@ -23,23 +23,23 @@ func inviteCommand(f *cli.Flags) *cobra.Command {
 	var list string
 	c := &cobra.Command{
 		Use:   "invite NAME",
-		Short: "Invite an edge: print the command by which it joins this hub",
-		Long: `Invite an edge: print the command by which it joins this hub.
+		Short: "Invite an edge: print the command with which it joins this hub",
+		Long: `Invite an edge: print the command with which it joins this hub.
 
-  hub invite store-42 --export 'pos.>=SALES'          what is published to pos.> there arrives in SALES
-  hub invite store-42 --export 'pos.>,stock.*=SALES'  likewise, for several subjects
-  hub invite store-42 --streams SALES,STORE_42_*      it may fill these, and its configuration says with what
+  hub invite store-42 --export 'pos.>=SALES'          export the edge's pos.> to the hub's SALES
+  hub invite store-42 --export 'pos.>,stock.*=SALES'  the same, for several subjects
+  hub invite store-42 --streams SALES,STORE_42_*      allow these streams; the edge configures its exports
   hub invite store --count 400 --export 'pos.>=SALES' --prefix 'store-{n}' > tokens
   hub invite --names shops.csv --export 'pos.>=SALES' --prefix '{name}' > tokens
 
-The command that is printed works once, for a day, and says to the edge where the
-hub is and how to know it. Keep it as secret as a password until then.`,
+The printed command works once, by default for a day. It contains the hub's address
+and certificate fingerprint. Keep it as secret as a password until it is used.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if !cmd.Flags().Changed("names") {
 				return oneName(cmd, args)
 			}
 			if len(args) > 0 || cmd.Flags().Changed("count") {
-				return usage("--names takes the place of NAME and --count: leave these out")
+				return usage("--names replaces NAME and --count: leave these out")
 			}
 			return nil
 		},
@@ -56,8 +56,8 @@ hub is and how to know it. Keep it as secret as a password until then.`,
 		},
 	}
 	i.flags(c)
-	c.Flags().IntVar(&i.Count, "count", 0, "invite so many edges, `n`amed NAME-1, NAME-2 and so on, skipping names in use; {n} in streams and exports is the number")
-	c.Flags().StringVar(&list, "names", "", "invite the edges of a `file`: one name a line, or a CSV file's column \"name\" or its first; {name} in streams and exports is the name")
+	c.Flags().IntVar(&i.Count, "count", 0, "invite `n` edges, named NAME-1, NAME-2 and so on, skipping names in use; {n} in streams and exports is the number")
+	c.Flags().StringVar(&list, "names", "", "invite the edges listed in a `file`: one name per line, or CSV with a column \"name\" (default: the first column); {name} in streams and exports is the name")
 	return c
 }
 
@@ -67,12 +67,12 @@ func replaceCommand(f *cli.Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "replace NAME",
 		Short: "Invite new hardware that takes the name and the rights of an edge",
-		Long: `Invite new hardware that takes the name and the rights of an edge: print the
-command by which it joins. The edge that has the name now stays until then. What it
-has sent remains, and the new one's messages are stored beside it.
+		Long: `Invite new hardware that takes the name and the rights of an edge, and print the
+command with which it joins. The current edge keeps its access until then. Its messages
+stay at the hub, and the new edge's messages are added to them.
 
-With --streams, --export or --account the rights change. The same hardware may use
-the invitation, too.`,
+--streams, --export and --account change the rights. The current hardware may also use
+the invitation.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i.Name = args[0]
@@ -87,10 +87,10 @@ the invitation, too.`,
 func revokeCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke NAME",
-		Short: "Shut out an edge that was invited",
-		Long: `Shut out an edge that was invited, or withdraw its invitation if it has not come
-yet. Its link ends at once. The edge goes on serving its clients and keeps its
-messages; "hub invite NAME" lets it in again.`,
+		Short: "Revoke an invited edge's access to the hub",
+		Long: `Revoke an invited edge's access to the hub, or withdraw its invitation if it has not
+joined yet. Its link closes at once. The edge keeps serving its clients and keeps its
+messages; "hub invite NAME" admits it again.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done struct{}
@@ -101,7 +101,7 @@ messages; "hub invite NAME" lets it in again.`,
 
 func oneName(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 {
-		return usage("%s needs one name of an edge, not %d", cmd.CommandPath(), len(args))
+		return usage("%s needs one edge name, not %d", cmd.CommandPath(), len(args))
 	}
 	return nil
 }
@@ -111,23 +111,23 @@ func (i *invitation) flags(c *cobra.Command) {
 	fl := c.Flags()
 	fl.SortFlags = false
 	fl.StringSliceVar(&i.Streams, "streams", nil, "`streams` of the hub that the edge may fill; * matches any characters")
-	fl.Var((*exportFlag)(&i.Exports), "export", "`what=stream`: subjects, or a stream, of the edge, and the hub's stream that gets them; may be repeated")
-	fl.StringVar(&i.prefix, "prefix", "", "`text` that the hub puts before the subjects of what is exported, such as store-42")
-	fl.BoolVar(&i.origin, "origin", false, "have the hub add headers that say where messages came from")
-	fl.StringVar(&i.keep, "keep", "", "`time` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
+	fl.Var((*exportFlag)(&i.Exports), "export", "`source=stream`: export the edge's subjects, or one of its streams, to a stream of the hub; may be repeated")
+	fl.StringVar(&i.prefix, "prefix", "", "`text` that the hub prepends to the subjects of exported messages, such as store-42")
+	fl.BoolVar(&i.origin, "origin", false, "add headers at the hub that identify the source of each message")
+	fl.StringVar(&i.keep, "keep", "", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
 	fl.StringVar(&i.onFull, "on-full", "", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
-	fl.BoolVar(&i.outbox, "outbox", false, "have the edge remove delivered messages from an exported work queue that has no consumer")
-	fl.StringVar(&i.Account, "account", "", "`account` of the hub whose streams these are")
+	fl.BoolVar(&i.outbox, "outbox", false, "make the edge remove delivered messages from an exported work queue that has no consumer")
+	fl.StringVar(&i.Account, "account", "", "hub `account` that owns the streams")
 	i.Valid = 24 * time.Hour
-	fl.Var((*days)(&i.Valid), "expires", "`time` for which the invitation is open, such as 2h or 30d")
-	fl.StringSliceVar(&i.URLs, "url", nil, "`address` at which edges reach the hub, host or host:port; may be repeated (default: those of this machine)")
+	fl.Var((*days)(&i.Valid), "expires", "`duration` for which the invitation is valid, such as 2h or 30d")
+	fl.StringSliceVar(&i.URLs, "url", nil, "`address` at which edges reach the hub, host or host:port; may be repeated (default: this machine's addresses)")
 	fl.Bool("json", false, "print JSON")
 }
 
 // send sends the request to the running hub and prints the issued invitations.
 func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 	if len(i.Exports) == 0 && (i.prefix != "" || i.origin) {
-		return usage("--prefix and --origin are about what is exported: name that with --export")
+		return usage("--prefix and --origin apply to exports: name those with --export")
 	}
 	if len(i.Exports) == 0 && (i.keep != "" || i.onFull != "" || i.outbox) {
 		return usage("--keep, --on-full and --outbox apply to exports: name those with --export")

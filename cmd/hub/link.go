@@ -36,7 +36,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		return nil, nil
 	}
 	if n.Engine == nil {
-		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges: a hub keeps what edges export in JetStream, which is off: leave jetstream on"))
+		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges: a hub stores exports in JetStream, which is off: turn jetstream on"))
 	}
 	lc := node.LinkConfig(c, n.Broker)
 	lc.Clustered = clusterNode(n) != nil

@@ -23,10 +23,10 @@ func program() cli.Program {
 each message once, in the edge's order, across outages of either side.
 
   hub -c hub.conf                         serve as configured
-  hub invite store-42 --streams SALES     let in an edge, with the command it prints
-  hub edges                               show how the edges fare, the worst first
-  hub status -c hub.conf                  ask the running server
-  hub demo                                see a cluster work, with a leader that is killed`,
+  hub invite store-42 --streams SALES     print the command with which an edge joins
+  hub edges                               show the health of all edges, worst first
+  hub status -c hub.conf                  show the status of the running server
+  hub demo                                run a demo in which a leader is killed`,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
 			root.AddCommand(inviteCommand(f), edgesCommand(f), demoCommand())
 			root.AddCommand(verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))

@@ -24,10 +24,10 @@ func rebalanceCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rebalance",
 		Short: "Spread replicas, leaders and edges evenly over the nodes",
-		Long: `Spread replicas and leaders over the nodes, by their number and within each stream's
+		Long: `Spread replicas and leaders evenly over the nodes, by count and within each stream's
 placement. Use it after adding or restarting nodes. Streams keep serving while they move.
-Large ones go on moving after the command; repeat it later to spread their leaders.
-Edges move from the nodes that have most, and lose no message by that.`,
+Large streams keep moving after the command returns; repeat it later to spread their leaders.
+Edges move away from the nodes that have the most, without losing messages.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var r rebalanced
 			if err := askCluster(cmd, f, doRebalance, struct{}{}, &r); err != nil {

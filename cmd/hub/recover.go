@@ -36,12 +36,12 @@ func recoverCommand(f *cli.Flags) *cobra.Command {
 	var req recoverRequest
 	c := &cobra.Command{
 		Use:   "recover [STREAM]",
-		Short: "Go on with this node's replicas after the majority is gone for good",
-		Long: `Go on with the replicas of the running node after their majority is gone for good. This
-concerns the cluster's metadata and every stream without a majority, or the one named.
-Each continues from this node's copy alone, and grows again when nodes join.
+		Short: "Continue from this node's replicas after the majority is permanently lost",
+		Long: `Continue from the replicas of the running node after their majority is permanently lost.
+This applies to the cluster's metadata and to every stream without a majority, or only to
+STREAM. Each continues from this node's copy alone, and regains replicas when nodes join.
 
-Acknowledged messages that only the missing nodes have are lost, even if those return.
+Acknowledged messages that only the missing nodes have are lost, even if those nodes return.
 If they can be started, start them instead. They must not be running behind a network
 fault, or there will be two clusters. Without --force the command only shows its plan.`,
 		Args: optionalArg(&req.Stream, "stream"),

@@ -19,7 +19,7 @@ func showCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "show NAME",
-		Short: "Show what has become of an edge's messages",
+		Short: "Show how many of an edge's messages are stored, waiting or lost",
 		Long: `Show the ledger of each export of an edge:
 
   acknowledged = stored at the hub + waiting + lost

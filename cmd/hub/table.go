@@ -159,7 +159,7 @@ func summary(all []fleet.Edge) string {
 		}
 	}
 	if len(parts) == 0 {
-		return "no edge was ever linked; `hub invite NAME` lets one in, and it is here as soon as it has linked"
+		return "no edge was ever linked; `hub invite NAME` invites one, which is listed here once it has connected"
 	}
 	return strings.Join(parts, ", ")
 }

@@ -76,7 +76,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) func() *tls.Config {
 	return func() *tls.Config {
 		next, err := t.Read()
 		if err != nil { // the files may be in the middle of being replaced
-			log.Error("the certificates for nodes of the cluster were not read anew; those from before are used", "error", err)
+			log.Error("cannot reload the certificates for cluster connections; the previous ones stay in use", "error", err)
 			return last.Load()
 		}
 		last.Store(next)

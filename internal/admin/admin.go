@@ -279,7 +279,7 @@ func removeLeftover(path, name string) error {
 	}
 	// Windows reports its sockets as irregular files.
 	if fi.Mode()&(fs.ModeSocket|fs.ModeIrregular) == 0 {
-		return fmt.Errorf("admin socket %s: there is something else of that name: move it away, or name another with --socket", path)
+		return fmt.Errorf("admin socket %s: another file has that name: move it away, or name another with --socket", path)
 	}
 	if c, err := (&net.Dialer{Timeout: time.Second}).Dial("unix", name); err == nil {
 		c.Close()

@@ -48,12 +48,12 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 		return c.Command(ctx, name, request)
 	}
 	if n.program.Program == config.Hub {
-		return nil, Exit(ExitConfig, errors.New("this hub takes no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and start it again or have it reload"))
+		return nil, Exit(ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))
 	}
 	return nil, UnknownCommand(name)
 }
 
 // UnknownCommand returns the error for an admin command that the program does not have.
 func UnknownCommand(name string) error {
-	return Exit(ExitUnavailable, fmt.Errorf("the running program does not know the command %q: it may be the other of edge and hub, or another version", name))
+	return Exit(ExitUnavailable, fmt.Errorf("the running program does not know the command %q: check whether it is an edge or a hub, and its version", name))
 }

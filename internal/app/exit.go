@@ -73,7 +73,7 @@ func StoreError(dir string, err error) error {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return Exit(ExitCannotStore, fmt.Errorf("cannot write to store directory %s: let this user write there, or choose another directory with -sd (%w)", dir, err))
 	case errors.Is(err, fs.ErrNotExist):
-		return Exit(ExitCannotStore, fmt.Errorf("store directory %s can not be made there: choose another one with -sd (%w)", dir, err))
+		return Exit(ExitCannotStore, fmt.Errorf("store directory %s cannot be created: choose another one with -sd (%w)", dir, err))
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
 		return Exit(ExitCannotStore, fmt.Errorf("store directory %s is not a directory: choose another one with -sd (%w)", dir, err))
 	case errors.Is(err, storage.ErrFormat):

@@ -28,7 +28,7 @@ func ReadToken(text string) (*invite.Token, error) {
 	}
 	t, err := invite.Parse(text)
 	if err != nil {
-		return nil, Exit(ExitData, fmt.Errorf("%w: copy all of what `hub invite` has printed", err))
+		return nil, Exit(ExitData, fmt.Errorf("%w: copy the whole line that `hub invite` printed", err))
 	}
 	return t, nil
 }
@@ -41,7 +41,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 	}
 	device, err := auth.LoadDevice(dir, nil, log)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, Exit(ExitCannotStore, fmt.Errorf("this user may not use the store: give the command as the user that runs the edge, or as root (%w)", err))
+		return nil, Exit(ExitCannotStore, fmt.Errorf("this user may not use the store: run the command as the user that runs the edge, or as root (%w)", err))
 	}
 	if err != nil {
 		return nil, Exit(ExitCannotStore, fmt.Errorf("device key: %w", err))
@@ -61,10 +61,10 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 		_, _, err = config.Joined(file, text)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("this edge does not understand what the hub has for it: update it, and join again with the same token (%w)", err)
+		return nil, fmt.Errorf("this edge cannot parse the configuration from the hub: update the edge, and join again with the same token (%w)", err)
 	}
 	if err := auth.WriteFile(file, text); err != nil {
-		return nil, Exit(ExitCannotStore, fmt.Errorf("the hub has let this edge in, but that cannot be kept: %w; make room, or let this user write there, and join again with the same token", err))
+		return nil, Exit(ExitCannotStore, fmt.Errorf("the hub has admitted this edge, but the result cannot be saved: %w; free disk space, or let this user write there, and join again with the same token", err))
 	}
 	return w, nil
 }
@@ -77,11 +77,11 @@ func joinError(err error) error {
 	)
 	switch {
 	case errors.As(err, &cert):
-		return Exit(ExitUnavailable, fmt.Errorf("another hub answers at %s than the one that made this invitation, with the certificate %s: check the address, or have a new invitation made if the hub was set up anew", cert.URL, cert.Actual))
+		return Exit(ExitUnavailable, fmt.Errorf("another hub answers at %s: its certificate %s is not the one in the invitation; check the address, or get a new invitation if the hub was reinstalled", cert.URL, cert.Actual))
 	case errors.As(err, &refused) && refused.Code == frame.CodeAuth:
 		return Exit(ExitRefused, errors.New(escape.Line(refused.Text)))
 	case refused != nil:
-		return Exit(ExitUnavailable, fmt.Errorf("the hub cannot let this edge in now, and the invitation is still good: %s", escape.Line(refused.Text)))
+		return Exit(ExitUnavailable, fmt.Errorf("the hub cannot admit this edge now, and the invitation is still valid: %s", escape.Line(refused.Text)))
 	}
-	return Exit(ExitUnavailable, fmt.Errorf("the hub was not reached, and the invitation is still good: %w", err))
+	return Exit(ExitUnavailable, fmt.Errorf("the hub was not reached, and the invitation is still valid: %w", err))
 }

@@ -18,9 +18,9 @@ func TestNotJoined(t *testing.T) {
 		says string
 	}{
 		{&frame.Error{Code: frame.CodeAuth, Text: "it was used"}, ExitRefused, "it was used"},
-		{&frame.Error{Code: frame.CodeInternal, Text: "no space"}, ExitUnavailable, "the hub cannot let this edge in now, and the invitation is still good: no space"},
+		{&frame.Error{Code: frame.CodeInternal, Text: "no space"}, ExitUnavailable, "the hub cannot admit this edge now, and the invitation is still valid: no space"},
 		{fmt.Errorf("x: %w", &auth.CertError{URL: "quic://h", Actual: "sha256:ab"}), ExitUnavailable, "another hub answers at quic://h"},
-		{errors.New("no answer"), ExitUnavailable, "the hub was not reached, and the invitation is still good: no answer"},
+		{errors.New("no answer"), ExitUnavailable, "the hub was not reached, and the invitation is still valid: no answer"},
 	} {
 		if err := joinError(tt.err); ExitCode(err) != tt.code || !strings.HasPrefix(err.Error(), tt.says) {
 			t.Errorf("%v: %d, %v", tt.err, ExitCode(err), err)

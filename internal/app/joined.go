@@ -30,7 +30,7 @@ func AddJoinedHub(cfg *config.Config) {
 	}
 	if err != nil {
 		p := &config.Problem{
-			File: file, What: "the edge has joined a hub, and this does not say which: " + err.Error(), Remedy: "let this user read it, or have a new invitation made with `hub edges replace`, and join again",
+			File: file, What: "cannot read which hub the edge has joined: " + err.Error(), Remedy: "let this user read it, or get a new invitation with `hub edges replace` and join again",
 		}
 		cfg.HubUnknown = p.String()
 		cfg.Warnings = append(cfg.Warnings, p)
@@ -57,7 +57,7 @@ const linkTime = 5 * time.Second
 func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	load := n.load.Load()
 	if load == nil {
-		return nil, errors.New("it is part of another program, which has to start it anew")
+		return nil, errors.New("it is embedded in another program, which must restart it")
 	}
 	if err := n.reload(*load); err != nil {
 		return nil, err
@@ -125,11 +125,11 @@ func (n *Node) joinAtStart(ctx context.Context) {
 		case failure == nil:
 			n.Log.Info("joined the hub", "name", w.Name)
 			if _, err := n.linkJoined(ctx); err != nil {
-				n.Log.Error("the hub is joined and not linked to; start this edge again", "error", err)
+				n.Log.Error("joined the hub, but cannot start the link; restart this edge", "error", err)
 			}
 			return
 		case ExitCode(failure) == ExitUnavailable:
-			n.Log.Warn("the hub is not joined yet; this edge tries again", "error", failure)
+			n.Log.Warn("cannot join the hub yet; retrying", "error", failure)
 			select {
 			case <-ctx.Done():
 			case <-time.After(joinPause):
@@ -138,5 +138,5 @@ func (n *Node) joinAtStart(ctx context.Context) {
 			err = failure
 		}
 	}
-	n.Log.Error("the hub is not joined; clients are served all the same", "token", JoinVariable, "error", err)
+	n.Log.Error("cannot join the hub; clients are still served", "token", JoinVariable, "error", err)
 }

@@ -130,7 +130,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	go n.Broker.ID() // compute the ID in the background while the store waits for the disk
 	n.Broker.AnswerSystem()
 	if opts.MaxConn < min(cfg.MaxConnections, fewClients) {
-		log.Warn("the system lets this process open so few files that only so many clients can connect; raise the limit (ulimit -n, LimitNOFILE of systemd)",
+		log.Warn("the open-file limit reduces max_connections; raise ulimit -n or systemd's LimitNOFILE",
 			"clients", opts.MaxConn, "open_files", openFiles(), "max_connections", cfg.MaxConnections)
 	}
 	if err := n.serveHTTP(cfg); err != nil {
@@ -186,7 +186,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		n.setLink(link)
 	}
 	if err := n.serveAdmin(); admin.Unavailable(err) {
-		log.Warn("there is no admin socket: the program serves, but `status` does not reach it; if the disk is full make room, and start it again", "err", err)
+		log.Warn("there is no admin socket: the program serves, but `status` does not reach it; if the disk is full, free space and restart", "err", err)
 	} else if err != nil {
 		return n, Exit(ExitCannotStore, err)
 	}
@@ -241,14 +241,14 @@ func (n *Node) openStore() error {
 	cfg := n.Config()
 	if n.program.Program == config.Hub {
 		if key := filepath.Join(cfg.JetStream.StoreDir, auth.DeviceFile); fileExists(key) {
-			n.Log.Warn("the store directory is that of an edge: what it holds is served as the hub's own, and no edge has exported it; if that is not meant, stop the hub and name its own store directory with -c or -sd", "store_dir", cfg.JetStream.StoreDir, "device_key", key)
+			n.Log.Warn("the store directory is that of an edge: the hub serves its streams as its own, although no edge exported them; if that is a mistake, stop the hub and name its own store directory with -c or -sd", "store_dir", cfg.JetStream.StoreDir, "device_key", key)
 		}
 	}
 	clients, stores := divideFiles(openFiles())
 	for _, l := range storagetool.Leftovers(cfg.JetStream.StoreDir) {
 		// If the restore was killed just before it finished, the node is starting with an empty
 		// store.
-		n.Log.Warn("a restore of the store was killed before its end; restore the backup again if the store is not the one wanted, and remove what is left, unless the restore still runs", "left", l.Path)
+		n.Log.Warn("a restore of the store did not finish; unless it is still running, remove its leftover, and restore the backup again if the store is not the right one", "left", l.Path)
 	}
 	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
 		return Exit(ExitCannotStore, err)
@@ -306,10 +306,10 @@ func (n *Node) Ready() time.Duration { return time.Duration(n.ready.Load()) }
 func (n *Node) adminStatus() (admin.Status, error) {
 	since := func(t time.Time) time.Duration { return time.Since(t).Round(time.Second) }
 	if began := n.leaving.Load(); began != nil {
-		return admin.Status{}, fmt.Errorf("%s has been stopping for %s: clients get what is queued for them, and the store is closed", n.program.Program, since(*began))
+		return admin.Status{}, fmt.Errorf("%s has been stopping for %s: it is flushing messages to clients and closing the store", n.program.Program, since(*began))
 	}
 	if n.Ready() == 0 {
-		return admin.Status{}, fmt.Errorf("%s has been starting for %s: it reads its store", n.program.Program, since(n.start))
+		return admin.Status{}, fmt.Errorf("%s has been starting for %s: it is recovering its store", n.program.Program, since(n.start))
 	}
 	return n.Status(), nil
 }
@@ -343,7 +343,7 @@ func (n *Node) Status() admin.Status {
 				CompactionPostponed: s.CompactionPostponed(),
 			}
 			if !serve[s.Account()] {
-				st.State, st.Reason = "resting", fmt.Sprintf("account %s has no JetStream; give it back, or hand the stream over with `%s storage move`", s.Account(), CommandName(n.program.Program))
+				st.State, st.Reason = "resting", fmt.Sprintf("account %s has no JetStream; enable it again, or move the stream with `%s storage move`", s.Account(), CommandName(n.program.Program))
 			}
 			for _, l := range s.Lost(0) {
 				st.LostMsgs += l.Len()
@@ -433,7 +433,7 @@ func (n *Node) Stop() error {
 		cancel()
 		if errors.Is(err, context.DeadlineExceeded) {
 			// A slow disk or peer does not make the stop fail.
-			n.Log.Warn("the link is left in the middle of its work; what was not acknowledged is sent again", "error", err)
+			n.Log.Warn("the link did not close in time; unacknowledged messages will be sent again", "error", err)
 			err = nil
 		}
 		errs = append(errs, err)
@@ -450,7 +450,7 @@ func (n *Node) Stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	if err := n.Broker.Shutdown(ctx); err != nil {
-		n.Log.Warn("clients did not take all that was queued for them", "error", err)
+		n.Log.Warn("some clients did not read all their queued messages before the stop", "error", err)
 	}
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Close())

@@ -44,7 +44,7 @@ func (n *Node) unready() error {
 	case n.leaving.Load() != nil:
 		return fmt.Errorf("%s is stopping", n.program.Program)
 	case n.Ready() == 0:
-		return fmt.Errorf("%s is starting: it reads its store", n.program.Program)
+		return fmt.Errorf("%s is starting: it is recovering its store", n.program.Program)
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (o pageAuthorizer) Admit(ctx context.Context, c *page.Credentials) (*page.V
 
 // errSentinel refuses a viewer who was admitted as the sentinel user, which requires no
 // credentials.
-var errSentinel = errors.New("user and password were not looked at: the account of default_sentinel has no authorization service")
+var errSentinel = errors.New("user and password were not checked: the account of default_sentinel has no authorization service")
 
 func (o pageAuthorizer) identify(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
 	adm, err := o.n.Broker.Identify(ctx, l)

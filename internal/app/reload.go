@@ -215,7 +215,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 			if p.Line == 0 && slices.ContainsFunc(refused, func(o *config.Problem) bool { return strings.HasPrefix(p.Key, o.Key+".") }) {
 				continue // a default that changed only because its refused parent key did
 			}
-			p.What, p.Remedy = "can not change while the program runs", "restart it, or put back what was there; nothing is reloaded"
+			p.What, p.Remedy = "cannot change while the program runs", "restart it, or restore the previous value; nothing is reloaded"
 			refused = append(refused, p)
 			continue
 		}
@@ -254,7 +254,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		undo = func() {
 			before()
 			if err := n.relink(cur); err != nil {
-				n.Log.Error("the link is not up again", "error", err)
+				n.Log.Error("cannot restart the link with the previous configuration", "error", err)
 			}
 		}
 	}
@@ -328,7 +328,7 @@ func (n *Node) relink(next *config.Config) error {
 		if err := old.Close(ctx); err != nil {
 			// The old link may still be running, so a new one must not start.
 			n.setLink(old)
-			return fmt.Errorf("the link does not end: %w; restart the program", err)
+			return fmt.Errorf("cannot close the link: %w; restart the program", err)
 		}
 	}
 	n.conf.Store(next)
@@ -337,7 +337,7 @@ func (n *Node) relink(next *config.Config) error {
 		n.conf.Store(cur)
 		var back error
 		if link, back = n.program.Link(n); back != nil {
-			n.Log.Error("the link is down: what was there is not to be had any more; correct the configuration and reload it", "error", back)
+			n.Log.Error("the link is down: the previous configuration no longer works either; correct the configuration and reload it", "error", back)
 		}
 	}
 	n.setLink(link)

@@ -231,7 +231,7 @@ func TestReloadRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = n.Reload(next)
-	const what = ": can not change while the program runs; restart it, or put back what was there; nothing is reloaded"
+	const what = ": cannot change while the program runs; restart it, or restore the previous value; nothing is reloaded"
 	want := strings.Join([]string{
 		"FILE:2: listen" + what,
 		"FILE: server_name" + what,
@@ -298,7 +298,7 @@ func TestStopWithBusyLink(t *testing.T) {
 	t.Run("", func(t *testing.T) { // the subtest's cleanup stops the node, and fails the test if Stop fails
 		_, _, log = startLinked(t, "port: -1", func(*Node) (Link, error) { return slowLink{}, nil })
 	})
-	if got := log.String(); !strings.Contains(got, "the link is left in the middle of its work") {
+	if got := log.String(); !strings.Contains(got, "the link did not close in time") {
 		t.Errorf("the log says only\n%s", got)
 	}
 }
@@ -381,11 +381,11 @@ func TestReloadOfTheLink(t *testing.T) {
 		{conf: "hub { url: \"quic://b\" }\nmax_payload: 6", changed: "hub max_payload", events: []string{"end quic://a", "begin quic://b"}, hub: "quic://b"},
 		{conf: "hub { url: \"quic://b\", user: u, password: p }\nmax_payload: 6", changed: "hub", events: []string{"end quic://b", "begin quic://b"}, hub: "quic://b"},
 		{conf: "hub { url: \"quic://wrong\" }\nmax_payload: 7", err: "no such hub", events: []string{"end quic://b", "refuse quic://wrong", "begin quic://b"}, hub: "quic://b"},
-		{conf: "hub { url: \"quic://c\" }\nlisten: \"127.0.0.1:4999\"", err: "listen: can not change", hub: "quic://b"},
+		{conf: "hub { url: \"quic://c\" }\nlisten: \"127.0.0.1:4999\"", err: "listen: cannot change", hub: "quic://b"},
 		{conf: "hub { url: \"quic://c\" }\npid_file: /does/not/exist/x.pid", err: "x.pid", hub: "quic://b"},
 		{conf: "max_payload: 6", changed: "hub", events: []string{"end quic://b", "begin none"}},
 		{conf: "hub { url: \"quic://d\" }\nmax_payload: 6", stuck: true, changed: "hub", events: []string{"begin quic://d"}, hub: "quic://d"},
-		{conf: "max_payload: 9", err: "the link does not end", hub: "quic://d"},
+		{conf: "max_payload: 9", err: "cannot close the link", hub: "quic://d"},
 	} {
 		events, stuck = nil, tc.stuck
 		text := tc.conf
@@ -503,8 +503,8 @@ func TestLameDuckSignals(t *testing.T) {
 	}
 	var at int
 	for _, want := range []string{
-		`msg="configuration reloaded" changed=`, `msg="log file opened anew"`, `msg="lame duck: no new clients are taken" clients=1`,
-		`msg="lame duck: the stop that is asked for is under way" signal=terminated`, "msg=stopping signal=interrupt", "msg=stopped",
+		`msg="configuration reloaded" changed=`, `msg="log file reopened"`, `msg="lame duck: no new clients are accepted" clients=1`,
+		`msg="lame duck: the program is already stopping" signal=terminated`, "msg=stopping signal=interrupt", "msg=stopped",
 	} {
 		i := strings.Index(log.String()[at:], want)
 		if i < 0 {
@@ -550,7 +550,7 @@ func TestLogRotation(t *testing.T) {
 	for _, name := range append(old, path) {
 		text, err := os.ReadFile(name)
 		if err != nil || len(text) != 80 {
-			t.Errorf("%s: %d octets, %v", name, len(text), err)
+			t.Errorf("%s: %d bytes, %v", name, len(text), err)
 		}
 	}
 	if _, err := os.Stat(other); err != nil {
@@ -561,7 +561,7 @@ func TestLogRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text, err := os.ReadFile(path); err != nil || len(text) != 500 {
-		t.Errorf("%d octets, %v", len(text), err)
+		t.Errorf("%d bytes, %v", len(text), err)
 	}
 	// Without a limit the log is not rotated. A new name opens a new file.
 	next := filepath.Join(filepath.Dir(path), "next.log")
@@ -572,7 +572,7 @@ func TestLogRotation(t *testing.T) {
 		_, _ = l.Write(line)
 	}
 	if text, err := os.ReadFile(next); err != nil || len(text) != 800 {
-		t.Errorf("%d octets, %v", len(text), err)
+		t.Errorf("%d bytes, %v", len(text), err)
 	}
 	if err := l.set(config.Logging{File: "/does/not/exist/x.log"}); err == nil {
 		t.Error("a file that cannot be")
@@ -613,7 +613,7 @@ func TestLogRotationOfLinks(t *testing.T) {
 	l.seen = time.Time{} // as if a second had passed
 	_, _ = l.Write(line)
 	if text, err := os.ReadFile(target); err != nil || len(text) != len(line) {
-		t.Errorf("after its removal: %d octets, %v", len(text), err)
+		t.Errorf("after its removal: %d bytes, %v", len(text), err)
 	}
 
 	// This resembles /dev/stdout when a service manager has redirected it to a file.
@@ -631,7 +631,7 @@ func TestLogRotationOfLinks(t *testing.T) {
 	}
 	log(stdout)
 	if text, err := os.ReadFile(opened.Name()); err != nil || len(text) != 3*len(line) {
-		t.Errorf("standard output has %d octets, %v", len(text), err)
+		t.Errorf("standard output has %d bytes, %v", len(text), err)
 	}
 }
 

@@ -37,10 +37,10 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 	for _, p := range pairs {
 		f, err := certs.Load(p.CertFile, p.KeyFile, func(err error) {
 			if err != nil {
-				log.Error("the certificate for clients was not read anew", "error", err)
+				log.Error("cannot reload the certificate for clients", "error", err)
 				return
 			}
-			log.Info("the certificate for clients has changed and was read anew", "cert_file", p.CertFile)
+			log.Info("the certificate for clients has changed and was reloaded", "cert_file", p.CertFile)
 		})
 		if err != nil { // the files are probably being replaced; a configuration reload reads them again
 			log.Warn("a change of the certificate for clients needs a reload", "error", err)

@@ -34,7 +34,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 		return err
 	}
 	for _, w := range cfg.Warnings {
-		log.Warn("setting to look at", "at", w.String())
+		log.Warn("configuration warning", "at", w.String())
 	}
 	relaxTimers() // before a thread can wait for the disk, because all of them have to take part
 	// The handlers are never removed. A signal that arrives while the program exits for another
@@ -59,7 +59,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	// The watchdog checks only that the broker is not deadlocked. A slow disk is no reason for a
 	// restart.
 	if err := n.supervisor.ready(func() { n.Broker.Stats() }); err != nil {
-		log.Warn("the service manager does not hear that the program serves, and may end it", "error", err)
+		log.Warn("cannot notify the service manager that the program is ready; it may kill the program", "error", err)
 	}
 	n.load.Store(&o.Load)
 	joining, cancel := context.WithCancel(context.Background())
@@ -99,22 +99,22 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 			return n.storageFailed(err)
 		case err := <-duck:
 			if err != nil {
-				log.Warn("lame duck: the clients that are left are cut off", "error", err)
+				log.Warn("lame duck: disconnecting the remaining clients", "error", err)
 			}
 			return n.stop(signals, "clients are gone")
 		case sig := <-signals:
 			switch {
 			case slices.Contains(reopenSignals, sig):
 				if err := n.log.reopen(); err != nil {
-					log.Error("log file not opened anew", "error", err)
+					log.Error("cannot reopen the log file", "error", err)
 				} else {
-					log.Info("log file opened anew")
+					log.Info("log file reopened")
 				}
 			case slices.Contains(reloadSignals, sig):
 				_ = n.reload(load) // reload logs its errors
 			case slices.Contains(lameDuckSignals, sig) && duck == nil:
 				c := n.Config()
-				log.Info("lame duck: no new clients are taken", "clients", n.Broker.Stats().Connections, "grace", c.LameDuckGrace, "duration", c.LameDuck)
+				log.Info("lame duck: no new clients are accepted", "clients", n.Broker.Stats().Connections, "grace", c.LameDuckGrace, "duration", c.LameDuck)
 				duck = make(chan error, 1)
 				if m := n.monitor.Load(); m != nil {
 					m.LameDuck()
@@ -127,7 +127,7 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 			case sig == syscall.SIGTERM && duck != nil:
 				// A service manager sends SIGTERM after the hook that started lame duck mode.
 				// Clients still get their full time to leave.
-				log.Info("lame duck: the stop that is asked for is under way", "signal", sig.String())
+				log.Info("lame duck: the program is already stopping", "signal", sig.String())
 			default:
 				return n.stop(signals, sig.String())
 			}
@@ -197,7 +197,7 @@ func (n *Node) reload(load func() (*config.Config, error)) error {
 	}
 	n.refused.Store(nil)
 	for _, w := range next.Warnings {
-		n.Log.Warn("setting to look at", "at", w.String())
+		n.Log.Warn("configuration warning", "at", w.String())
 	}
 	n.Log.Info("configuration reloaded", "changed", strings.Join(changed, " "))
 	return nil

@@ -70,13 +70,13 @@ func Uplink(n *Node) (Link, error) {
 		return nil, nil
 	}
 	if n.Engine == nil {
-		n.Log.Warn("JetStream is off: there is nothing to export, the hub is not connected to")
+		n.Log.Warn("JetStream is off: there is nothing to export, so the edge does not connect to the hub")
 		return nil, nil
 	}
 	states := export.Meta(n.Engine.Meta())
 	device, err := auth.LoadDevice(c.JetStream.StoreDir, states, n.Log)
 	if errors.Is(err, auth.ErrDeviceKey) {
-		n.Log.Error("the hub is not connected to; clients of this edge are served all the same", "err", err)
+		n.Log.Error("cannot connect to the hub; clients of this edge are still served", "err", err)
 		return noUplink{n, err, time.Now(), c.Exports}, nil
 	}
 	if errors.Is(err, storage.ErrFailed) || errors.Is(err, syscall.EIO) {

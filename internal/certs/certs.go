@@ -63,7 +63,7 @@ func (f *File) refresh() (pair tls.Certificate, changed bool, err error) {
 	f.stamps = now
 	next, err := tls.LoadX509KeyPair(f.cert, f.key)
 	if err != nil { // perhaps only one of the two has been replaced so far
-		return f.pair, true, fmt.Errorf("%s and %s have changed, and are no certificate with its key: %w; the one that was there before is used", f.cert, f.key, err)
+		return f.pair, true, fmt.Errorf("%s and %s have changed, but are not a matching certificate and key: %w; the previous certificate stays in use", f.cert, f.key, err)
 	}
 	f.pair = next
 	return f.pair, true, nil

@@ -67,7 +67,7 @@ func escapeAnswer(cmd *cobra.Command, answer any) {
 // explainNoAnswer adds a remedy to an error from the admin socket at path.
 func (f *Flags) explainNoAnswer(path string, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("this user may not ask the running program: give the command as the user that runs %s, or as root (%w)", app.CommandName(f.kind()), err)
+		return fmt.Errorf("this user may not open the admin socket: run the command as the user that runs %s, or as root (%w)", app.CommandName(f.kind()), err)
 	}
 	if !errors.Is(err, admin.ErrNotRunning) {
 		return err
@@ -76,7 +76,7 @@ func (f *Flags) explainNoAnswer(path string, err error) error {
 	// depends on the working directory.
 	err = fmt.Errorf("%w on %s: start %s with JetStream, or say where it runs with -c, -sd or --socket", admin.ErrNotRunning, app.FullPath(path), app.CommandName(f.kind()))
 	if f.Config != "" && !filepath.IsAbs(path) {
-		err = fmt.Errorf("%w; the store directory in %s counts from where the program was started: go there, or name it in full with -sd", err, f.Config)
+		err = fmt.Errorf("%w; the store directory in %s is relative to the directory where the program was started: change to that, or give the absolute path with -sd", err, f.Config)
 	}
 	return err
 }

@@ -15,10 +15,10 @@ func checkCommand(f *Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check",
 		Short: "Check a configuration file",
-		Long: `Check the configuration file named with -c: every mistake is shown with file,
-line, key, what is accepted and what to do. Nothing is started, opened or
-written beside reading the file and those that it names. It ends with 0 if the
-program would accept the file, with 78 if not.`,
+		Long: `Check the configuration file named with -c. Every mistake is shown with file,
+line, key, accepted values and remedy. The command reads only that file and the
+files that it names, and starts nothing. The exit code is 0 if the program would
+accept the file, and 78 if not.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.Config == "" {
 				return app.Exit(app.ExitUsage, fmt.Errorf("%s needs -c FILE", cmd.CommandPath()))
@@ -44,11 +44,11 @@ func (f *Flags) check(cmd *cobra.Command) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
 	if c := cfg.Cluster; c != nil && cfg.JetStream.Enabled && len(c.Nodes) == 0 && len(c.Routes) == 1 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: JetStream cannot found a cluster of more than two nodes from a single route: "+
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: JetStream cannot form a cluster of more than two nodes from a single route: "+
 			"add the server names of all nodes to every node's `cluster` block, as in `nodes: [%s, NAME, NAME]`\n", f.kind(), cmp.Or(cfg.ServerName, "NAME"))
 	}
 	if cfg.Open() {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: everybody who reaches port %d of this machine may connect without a login: add `authorization`, or listen on 127.0.0.1 only\n", f.kind(), cfg.Port)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: anyone who reaches port %d of this machine may connect without a login: add `authorization`, or listen on 127.0.0.1 only\n", f.kind(), cfg.Port)
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "configuration of %s is valid\n", f.kind())
 	return nil

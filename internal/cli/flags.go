@@ -134,7 +134,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	}
 	if given("log_size_limit") {
 		if f.LogLimit < 0 {
-			return app.Exit(app.ExitUsage, fmt.Errorf("--log_size_limit %d: accepted: octets, or 0 for no bound", f.LogLimit))
+			return app.Exit(app.ExitUsage, fmt.Errorf("--log_size_limit %d: accepted: bytes, or 0 for no limit", f.LogLimit))
 		}
 		cfg.Log.SizeLimit = f.LogLimit
 	}
@@ -165,7 +165,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	}
 	if given("auth") {
 		if f.Token == "" { // probably an unset shell variable; an empty token would admit every client
-			return app.Exit(app.ExitUsage, errors.New("--auth needs a token; leave it out if nobody has to log in"))
+			return app.Exit(app.ExitUsage, errors.New("--auth needs a token; leave it out to run without authentication"))
 		}
 		cfg.Auth = config.Authorization{Token: f.Token, Timeout: cfg.Auth.Timeout}
 	}
@@ -207,7 +207,7 @@ func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 		return
 	}
 	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
-		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the hub that this edge has joined is not connected to, for JetStream is off", Remedy: "turn it on"})
+		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the edge does not connect to the hub that it has joined, because JetStream is off", Remedy: "turn it on"})
 		return
 	}
 	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
@@ -216,4 +216,4 @@ func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 }
 
 // unusedStoreDir is the warning for -sd without JetStream.
-var unusedStoreDir = &config.Problem{Key: "-sd", What: "has no effect, for JetStream is off", Remedy: "turn it on with -js"}
+var unusedStoreDir = &config.Problem{Key: "-sd", What: "has no effect, because JetStream is off", Remedy: "turn it on with -js"}

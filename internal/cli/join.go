@@ -29,13 +29,13 @@ func JoinCommand(f *Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "join [TOKEN]",
 		Short: "Join the hub that has invited this edge",
-		Long: `Join the hub that has invited this edge: "hub invite" prints the command. The token
-may also be in a file (--token-file, - for standard input) or in the environment
+		Long: `Join the hub that has invited this edge. "hub invite" prints the whole command. The
+token may also be in a file (--token-file, - for standard input) or in the environment
 variable PETIOLE_JOIN.
 
-The edge's store says from then on which hub it belongs to, so name that store as the
-edge is told it: with -c or -sd. An edge that runs links at once, any other when it
-starts. If the answer was lost, the same command may be given again on this machine.`,
+The hub is recorded in the edge's store, so pass the same -c or -sd as to the edge. A
+running edge connects at once, and a stopped one at its next start. If the hub's response
+is lost, the same command can be repeated on this machine.`,
 		Args: cobra.ArbitraryArgs, // a mail program may have split the token into several words
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := givenToken(cmd, args, file)
@@ -46,7 +46,7 @@ starts. If the answer was lost, the same command may be given again on this mach
 		},
 	}
 	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
-	c.Flags().DurationVar(&patience, "timeout", 30*time.Second, "how `long` the hub is tried")
+	c.Flags().DurationVar(&patience, "timeout", 30*time.Second, "how long to try to reach the hub")
 	return c
 }
 
@@ -55,7 +55,7 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 	text := strings.Join(args, " ")
 	switch {
 	case text != "" && file != "":
-		return nil, app.Exit(app.ExitUsage, errors.New("there is a token, and --token-file: leave one of them out"))
+		return nil, app.Exit(app.ExitUsage, errors.New("both a token and --token-file are given: leave one of them out"))
 	case file == "-":
 		b, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 1<<20))
 		if err != nil {
@@ -84,7 +84,7 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration
 	}
 	if cfg.Uplink != nil {
 		p := cfg.At("hub")
-		p.What, p.Remedy = "the configuration names a hub already", "remove `hub` there, and join then; the invitation is still good"
+		p.What, p.Remedy = "the configuration names a hub already", "remove `hub` there, then join again; the invitation is still valid"
 		return &config.Error{Problems: []*config.Problem{p}}
 	}
 	dir, err := app.StoreDir(f.kind(), cfg)
@@ -103,7 +103,7 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration
 		if off > 0 {
 			is = "ahead of"
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine's clock is %s %s the hub's: set it, or switch on time synchronisation, for messages carry its time\n", fleet.Span(off.Abs()), is)
+		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine's clock is %s %s the hub's: set it, or switch on time synchronisation, because messages are stamped with it\n", fleet.Span(off.Abs()), is)
 	}
 	return f.linkNow(cmd, cfg, escape.Line(w.Name))
 }
@@ -119,7 +119,7 @@ func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) err
 	escape.All(&st)
 	switch {
 	case errors.Is(err, admin.ErrNotRunning):
-		fmt.Fprintf(out, "joined as %s; the edge links when it starts next (%s says so)\n", name, app.FullPath(filepath.Join(cfg.JetStream.StoreDir, config.JoinedFile)))
+		fmt.Fprintf(out, "joined as %s; the edge links when it starts next (saved in %s)\n", name, app.FullPath(filepath.Join(cfg.JetStream.StoreDir, config.JoinedFile)))
 		return nil
 	case err != nil:
 		return fmt.Errorf("joined as %s, but the running edge does not link: %w", name, err)

@@ -71,12 +71,12 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 func serviceCommands(f *Flags) []*cobra.Command {
 	c := &cobra.Command{
 		Use:   "service",
-		Short: "Run as a service of Windows",
+		Short: "Run as a Windows service",
 		RunE:  func(cmd *cobra.Command, _ []string) error { return NeedsCommand(cmd) },
 	}
 	c.AddCommand(&cobra.Command{
 		Use:   "install",
-		Short: "Have Windows start this program now and at each start, with the configuration of -c",
+		Short: "Install and start the service with the configuration of -c; it then starts at each boot",
 		RunE:  func(cmd *cobra.Command, _ []string) error { return f.installService(cmd) },
 	}, &cobra.Command{
 		Use:   "remove",

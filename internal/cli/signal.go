@@ -65,11 +65,11 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 // processesLike returns the running processes with this name whose IDs have the prefix begins.
 func processesLike(name, begins string) ([]int, error) {
 	if _, err := strconv.ParseUint(begins, 10, 32); begins != "" && err != nil {
-		return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s* is no beginning of process ids; name one, a pid file, or * for all", begins))
+		return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s* is not a prefix of process ids; give a process id, a pid file, or * for all", begins))
 	}
 	pids, err := processes(name)
 	if err != nil {
-		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("running processes can not be listed: %w; name one with --signal COMMAND=PID", err))
+		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("cannot list the running processes: %w; name one with --signal COMMAND=PID", err))
 	}
 	pids = slices.DeleteFunc(pids, func(pid int) bool { return !strings.HasPrefix(strconv.Itoa(pid), begins) })
 	if len(pids) == 0 {
@@ -106,7 +106,7 @@ func (f *Flags) checkPIDFile(path string, pid int) error {
 		return nil // without /proc, the check is not possible
 	}
 	if comm, err := processName(strconv.Itoa(pid)); err == nil && comm != own && !isNamed(comm, name) {
-		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is of a process that has ended: %d is %s today; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
+		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is stale: process %d is now %s; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 	pids, err := processes(name)
 	switch {
 	case err != nil:
-		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("running processes can not be listed: %w; name one with --signal COMMAND=PID, or its configuration with -c", err))
+		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("cannot list the running processes: %w; name one with --signal COMMAND=PID, or its configuration with -c", err))
 	case len(pids) == 0:
 		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("no %s processes running", name))
 	case len(pids) > 1:

@@ -20,14 +20,14 @@ func statusCommand(f *Flags) *cobra.Command {
 	var asJSON, check bool
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "Show what the running program does",
-		Long: `Show what the running program does. It is asked over the admin socket in its
-store directory; name that directory as the program was told it: with -c, with
--sd, or the socket itself with --socket.
+		Short: "Show the status of the running program",
+		Long: `Show the status of the running program. The command connects to the admin socket in
+the store directory. Pass the same -c or -sd as to the program, or name the socket with
+--socket.
 
-With --check it prints one line for each trouble, for scripts, and ends with 0 if there
-is none; with 2 if the program refuses messages or a stream is out of service; with 1 if
-there is only something else to do, such as an edge that has been silent.`,
+With --check it prints one line for each problem, for scripts. The exit code is then 0 if
+there is none, 2 if the program refuses messages or a stream is out of service, and 1 for
+other problems, such as a silent edge.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			st, err := f.Ask(cmd)
 			if err != nil {
@@ -43,7 +43,7 @@ there is only something else to do, such as an edge that has been silent.`,
 		},
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	c.Flags().BoolVar(&check, "check", false, "print troubles only, and end with a code for them")
+	c.Flags().BoolVar(&check, "check", false, "print only problems, and report them in the exit code")
 	return c
 }
 
@@ -78,7 +78,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		row("log", "%s (budget %s), %s and %s since the start", Bytes(uint64(js.Log.Bytes)), Bytes(uint64(js.Log.Budget)),
 			count(js.Log.Records, "record"), count(js.Log.Syncs, "sync"))
 		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // the numbers would omit the cluster's log
-			row("written", "%.2f times what came in, since %s: %s of messages, %s of log, %s of streams' files",
+			row("written", "%.2f times the size of the messages, since %s: %s of messages, %s of log, %s of streams' files",
 				wr.Amplification, wr.Since.Format(time.DateOnly), Bytes(wr.Messages), Bytes(wr.Log), Bytes(wr.Files))
 		}
 		if js.Log.Stalled > 0 {
@@ -88,7 +88,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			row("disk", "full for %s, messages are refused until there is room: %s", time.Since(sp.Since).Round(time.Second), sp.Reason)
 		}
 		if js.Limit != "" {
-			row("disk", "streams have all that %s lets them take, messages are refused", js.Limit)
+			row("disk", "streams have reached %s, messages are refused", js.Limit)
 		}
 		if d := js.Damage; d != (admin.Damage{}) {
 			row("damage", "%s repaired with %s lost, %s quarantined, %s of the log lost, %s put aside", count(d.Repairs, "stream"),
@@ -103,7 +103,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 				continue
 			}
 			if s.CompactionPostponed != "" {
-				row("disk", "the files of stream %s cannot be made smaller yet: %s", s.Label(), s.CompactionPostponed)
+				row("disk", "the files of stream %s cannot be compacted yet: %s", s.Label(), s.CompactionPostponed)
 			}
 			if s.Msgs == 0 { // First is then the next sequence to be assigned
 				row("stream "+s.Label(), "empty, last was %d%s", s.Last, rests)
@@ -154,7 +154,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 					text += fmt.Sprintf(", %s messages/s", rate(x.MsgRate))
 				}
 				if x.Namesake != "" {
-					text += fmt.Sprintf(", as is edge %s of the same name: give each a server_name of its own", x.Namesake)
+					text += fmt.Sprintf(", as does edge %s with the same name: give each a server_name of its own", x.Namesake)
 				}
 				if x.Error != "" {
 					text += ", " + x.Error
@@ -202,7 +202,7 @@ func exportText(e *transfer.ExportStatus, now time.Time) string {
 		text += fmt.Sprintf(", history cut %s", count(e.Regressions, "time"))
 	}
 	if len(e.Overlaps) > 0 && e.Stream != "" {
-		text += fmt.Sprintf(", some subjects are not captured: stream %s has some of them and not all", strings.Join(e.Overlaps, ", "))
+		text += fmt.Sprintf(", some subjects are not captured: stream %s covers only part of them", strings.Join(e.Overlaps, ", "))
 	}
 	if e.Advice != "" {
 		text += ", " + e.Advice

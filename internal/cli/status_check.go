@@ -57,7 +57,7 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 			severe("the disk is full, messages are refused until there is room: %s", js.Space.Reason)
 		}
 		if js.Limit != "" {
-			severe("messages are refused, as streams have all that they may take: raise %s, or delete or purge streams", js.Limit)
+			severe("messages are refused, because streams have reached their limit: raise %s, or delete or purge streams", js.Limit)
 		}
 		for i := range js.Streams {
 			switch s := &js.Streams[i]; s.State {
@@ -81,7 +81,7 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 	}
 	if st.Refused != nil {
 		for _, reason := range st.Refused.Reasons {
-			other("the configuration is an older one, as the file was refused: %s", reason)
+			other("the previous configuration is in force, because the reload failed: %s", reason)
 		}
 	}
 	for _, a := range st.Attention {

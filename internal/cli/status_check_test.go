@@ -23,9 +23,9 @@ func TestCheckStatus(t *testing.T) {
 		"resting":  {admin.Status{JetStream: stream("resting")}, app.ExitFailure, "stream SALES rests: why\n"},
 		"damaged":  {admin.Status{JetStream: stream("quarantined"), Attention: edges}, app.ExitNotWell, "stream SALES is out of service: why\nedge store-42: Call the shop.\n"},
 		"full":     {admin.Status{JetStream: &admin.JetStream{Space: admin.Space{Full: true, Reason: "why"}}}, app.ExitNotWell, "the disk is full, messages are refused until there is room: why\n"},
-		"limited":  {admin.Status{JetStream: &admin.JetStream{Limit: "max_file"}}, app.ExitNotWell, "messages are refused, as streams have all that they may take: raise max_file, or delete or purge streams\n"},
+		"limited":  {admin.Status{JetStream: &admin.JetStream{Limit: "max_file"}}, app.ExitNotWell, "messages are refused, because streams have reached their limit: raise max_file, or delete or purge streams\n"},
 		"stalled":  {admin.Status{JetStream: &admin.JetStream{Log: admin.WAL{Stalled: 7 * time.Second, Waiting: "fsync 1.wal"}}}, app.ExitNotWell, "the disk does not answer, for 7s so far (fsync 1.wal): nothing is acknowledged until it does\n"},
-		"reload":   {admin.Status{Refused: &admin.Refused{Reasons: []string{"a", "b"}}}, app.ExitFailure, "the configuration is an older one, as the file was refused: a\nthe configuration is an older one, as the file was refused: b\n"},
+		"reload":   {admin.Status{Refused: &admin.Refused{Reasons: []string{"a", "b"}}}, app.ExitFailure, "the previous configuration is in force, because the reload failed: a\nthe previous configuration is in force, because the reload failed: b\n"},
 		"attended": {admin.Status{Attention: edges}, app.ExitFailure, "edge store-42: Call the shop.\n"},
 	} {
 		var out strings.Builder

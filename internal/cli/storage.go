@@ -25,10 +25,9 @@ import (
 func storageCommand(f *Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "storage",
-		Short: "Look after the store directory of a program that is stopped",
-		Long: `Look after the store directory of a program that is stopped. Name the directory
-as the program was told it: with -c or with -sd. stat, verify, dump and backup
-change nothing.`,
+		Short: "Inspect, repair or back up the store of a stopped program",
+		Long: `Inspect, repair or back up the store of a stopped program. Pass the same -c or -sd
+as to the program. stat, verify, dump and backup do not change the store.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs a command: stat, verify, dump, salvage, compact, move, backup or restore", cmd.CommandPath()))
 		},
@@ -110,9 +109,9 @@ func storageStat(f *Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "stat",
-		Short: "Show what is in the store, and what it takes",
-		Long: `Show what is in the store, and what it takes. The exit code is 0 if all that is
-looked at can be read, which is much less than verify reads, and 1 otherwise.`,
+		Short: "Show the store's contents and disk usage",
+		Long: `Show the store's contents and disk usage. The exit code is 1 if the command finds
+damage, and 0 otherwise. It reads much less of the store than verify does.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				st, err := s.Stat()
@@ -183,7 +182,7 @@ func writeStat(out io.Writer, st *storagetool.Stat, program string) error {
 	row("", "%s preallocated, %s (%s)", size(l.Preallocated), count(uint64(l.Spares), "spare segment"), size(l.SpareBytes))
 	row("meta.db", "%s", size(st.MetaBytes))
 	if st.BallastBytes > 0 {
-		row("ballast", "%s, given up when the disk is full", size(st.BallastBytes))
+		row("ballast", "%s, released when the disk is full", size(st.BallastBytes))
 	}
 	if st.ParkedBytes > 0 {
 		row("parked", "%s (%s) that repairs have put aside; remove them when you do not need them",
@@ -192,17 +191,17 @@ func writeStat(out io.Writer, st *storagetool.Stat, program string) error {
 	t := &st.Total
 	row("total", "%s (%s) in files of %s: %s used, %s reserved", count(t.Messages, "message"), Bytes(t.Content), size(t.Disk), size(t.Used), size(t.Reserved))
 	if t.PerContent > 0 {
-		row("", "what is in use of the files is %.2f times the size of the messages", t.PerContent)
+		row("", "the used part of the files is %.2f times the size of the messages", t.PerContent)
 	}
 	if wr := st.Written; st.Amplification > 0 {
-		row("written", "%.2f times what came in, since %s: %s of messages, %s of log, %s of streams' files",
+		row("written", "%.2f times the size of the messages, since %s: %s of messages, %s of log, %s of streams' files",
 			st.Amplification, wr.Since.Format(time.DateOnly), Bytes(wr.Messages), Bytes(wr.Log), Bytes(wr.Files))
 	}
 	for _, d := range st.Damage {
 		row("damage", "%s", d)
 	}
 	if len(st.Damage) > 0 {
-		row("", "`%s storage verify` says all that is damaged, and what to do about it", program)
+		row("", "`%s storage verify` lists all damage, and what to do about it", program)
 	}
 	return w.Flush()
 }
@@ -211,8 +210,8 @@ func storageVerify(f *Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "verify",
-		Short: "Read all of the store and say what is damaged",
-		Long: `Read all of the store and say what is damaged, where, and what can be done.
+		Short: "Read the whole store and report damage",
+		Long: `Read the whole store and report what is damaged, where, and what can be done.
 Nothing is changed. The exit code is 0 if nothing is damaged and 1 otherwise.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.withStore(cmd, func(s *storagetool.Store) error {
@@ -277,18 +276,21 @@ func storageDump(f *Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "dump",
 		Short: "Print the records of the log",
-		Long: `Print the records of the log in order: LSN, group and stream, command, its size
-in octets, its key fields. The log holds what has not been checkpointed, and some
-of what has. Between them stands what its segments have noted: below which LSN all
-was safe, and which sequence each group had come to.
+		Long: `Print the records of the log in order: LSN, group and stream, command, size in
+bytes, and key fields. The log holds all records that are not checkpointed yet, and
+some that are. Between the records appear the segments' summaries: the LSN below
+which all records were durable, and the last sequence of each group.
 
-With --positions, print instead how far the log and each stream have come: the
-last record that is written, the last that the files say to be synced (later ones
-may be, too), up to where the stream's file reflects the log as of its last
-checkpoint (applied) and has done so (floor), and what the next start applies
-again. What was only appended, in the memory of a process, no file tells. A dash
-stands where the log holds no record, as after a clean stop, before which all is
-checkpointed.`,
+With --positions, print these positions of the log and of each stream instead:
+
+  written   the last record in the log's files
+  durable   the last record known to be synced; later ones may be synced too
+  applied   the last record in the stream's file, as of its last checkpoint
+  floor     the highest applied LSN so far; a file below it is an older copy
+  to apply  the number of records that the next start replays
+
+Records that were only in a process's memory are not shown. A dash means that the
+log has no record, as after a clean stop, which checkpoints everything.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.limit < 0 {
 				return app.Exit(app.ExitUsage, fmt.Errorf("--limit %d: accepted: 0 for no limit, or the number of records", o.limit))
@@ -334,10 +336,10 @@ checkpointed.`,
 		},
 	}
 	c.Flags().Uint64Var(&o.from, "from", 0, "first `LSN`")
-	c.Flags().IntVar(&o.limit, "limit", 0, "print `n` records at most")
-	c.Flags().StringVar(&o.group, "group", "", "only the records of a `group`: a stream's name, or a number as stat shows it; 1 is that of the streams' creation and deletion")
+	c.Flags().IntVar(&o.limit, "limit", 0, "print at most `n` records")
+	c.Flags().StringVar(&o.group, "group", "", "only the records of a `group`: a stream's name, or a number as stat shows it; group 1 records the creation and deletion of streams")
 	addAccountFlag(c, "group", &o.group)
-	c.Flags().BoolVar(&o.positions, "positions", false, "print how far everything has come instead")
+	c.Flags().BoolVar(&o.positions, "positions", false, "print the positions of the log and of each stream instead")
 	c.Flags().BoolVar(&o.asJSON, "json", false, "print JSON, with --positions")
 	return c
 }
@@ -378,7 +380,7 @@ func lsn(n storage.LSN) string {
 var logEnds = map[string]string{
 	"clean": "the mark of a clean stop",
 	"open":  "no mark of a stop, as after a crash",
-	"torn":  "a batch that is not complete, which nobody was told to be safe",
+	"torn":  "an incomplete batch, which was never acknowledged",
 }
 
 func writePositions(out io.Writer, p *storagetool.Positions, group storage.GroupID) error {
@@ -421,13 +423,13 @@ func writePositions(out io.Writer, p *storagetool.Positions, group storage.Group
 // addAccountFlag adds --account, which qualifies the stream named by another flag. Without it, the
 // stream belongs to the global account.
 func addAccountFlag(c *cobra.Command, flag string, name *string) {
-	account := c.Flags().String("account", "", "the `account` that the stream is of, if it is of one")
+	account := c.Flags().String("account", "", "the stream's `account` (default: the global account)")
 	c.PreRunE = func(*cobra.Command, []string) error {
 		if *account == "" {
 			return nil
 		}
 		if *name == "" {
-			return app.Exit(app.ExitUsage, fmt.Errorf("--account says whose stream --%s names: add that", flag))
+			return app.Exit(app.ExitUsage, fmt.Errorf("--account needs --%s: add that", flag))
 		}
 		if *account == broker.GlobalAccount {
 			return nil // streams of the global account have no prefix

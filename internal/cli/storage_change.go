@@ -26,15 +26,14 @@ func storageSalvage(f *Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "salvage",
-		Short: "Repair damaged files of streams, keeping everything that is intact",
-		Long: `Repair damaged files of streams, keeping everything that is intact. Streams
-without damage are left alone. A damaged file stays beside the new one, as
-msgs.db.damaged-TIME; there has to be room for both. Of a stream that has been
-repaired before, the three newest of these are kept, and of those beyond the
-newest no more than 1 GiB. Messages that are lost become gaps, and are named. The
-program does the same by itself when it meets damage.
+		Short: "Repair damaged stream files, keeping everything that is intact",
+		Long: `Repair damaged stream files, keeping everything that is intact. Undamaged streams
+are left alone. The damaged file is kept next to the new one as msgs.db.damaged-TIME,
+so the disk needs space for both. Each stream keeps its three newest damaged files,
+and at most 1 GiB of them beyond the newest. Lost messages become gaps, and are
+listed. The running program does the same automatically when it finds damage.
 
-The exit code is 0 if nothing is lost, and 1 if messages are, or a file could
+The exit code is 0 if nothing is lost, and 1 if messages are lost or a file could
 not be repaired.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -71,9 +70,9 @@ not be repaired.`,
 			})
 		},
 	}
-	c.Flags().StringVar(&o.Stream, "stream", "", "only the `stream` of that name")
+	c.Flags().StringVar(&o.Stream, "stream", "", "only this `stream`")
 	addAccountFlag(c, "stream", &o.Stream)
-	c.Flags().BoolVar(&o.All, "all", false, "make the files of undamaged streams anew as well")
+	c.Flags().BoolVar(&o.All, "all", false, "also rebuild the files of undamaged streams")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -120,7 +119,7 @@ func writeSalvaged(out io.Writer, done []storagetool.Salvaged) error {
 		former := "damaged"
 		if v.Found == 0 && len(r.Damage) == 0 && r.LostMsgs() == 0 {
 			former = "former"
-			p.line("%s: made anew, %s kept", name, count(r.Kept, "message"))
+			p.line("%s: rebuilt, %s kept", name, count(r.Kept, "message"))
 		} else {
 			p.line("%s: repaired, %s kept, %s lost", name, count(r.Kept, "message"), count(r.LostMsgs(), "message"))
 		}
@@ -128,7 +127,7 @@ func writeSalvaged(out io.Writer, done []storagetool.Salvaged) error {
 			p.line("  lost: %s", spanList(r.Lost))
 		}
 		if len(r.Doubtful) > 0 && r.Kept > 0 {
-			p.line("  some that had been deleted may be back among: %s", spanList(r.Doubtful))
+			p.line("  deleted messages may have reappeared among: %s", spanList(r.Doubtful))
 		}
 		if n := len(r.LostKeys); n > 0 {
 			p.line("  lost state: %q", r.LostKeys)
@@ -166,10 +165,9 @@ func storageCompact(f *Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "compact",
-		Short: "Make files of streams smaller that hold little for their size",
-		Long: `Make files of streams smaller that hold little for their size. There has to be
-room for a copy of what they hold. The program does the same by itself while it
-runs.`,
+		Short: "Shrink stream files that are mostly unused space",
+		Long: `Shrink stream files that are mostly unused space. The disk needs space for a copy
+of their contents. The running program does the same automatically.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := untilInterrupted(cmd)
@@ -197,9 +195,9 @@ runs.`,
 			})
 		},
 	}
-	c.Flags().StringVar(&o.Stream, "stream", "", "only the `stream` of that name")
+	c.Flags().StringVar(&o.Stream, "stream", "", "only this `stream`")
 	addAccountFlag(c, "stream", &o.Stream)
-	c.Flags().BoolVar(&o.All, "all", false, "also where it is not worth it")
+	c.Flags().BoolVar(&o.All, "all", false, "also compact files that would shrink little")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -230,7 +228,7 @@ func storageBackup(f *Flags) *cobra.Command {
 into a new directory. The store is verified first, and the copy has a manifest
 with the SHA-256 of every file. TO appears only when it is complete and on disk.
 
-A backup holds the device key: keep it as you keep the store.`,
+A backup holds the device key: protect it as you protect the store.`,
 		Args: exactArgs(1, "the name of a file that does not exist yet"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := untilInterrupted(cmd)
@@ -258,13 +256,13 @@ A backup holds the device key: keep it as you keep the store.`,
 func storageRestore(f *Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "restore FROM",
-		Short: "Put a backup in place as the store",
-		Long: `Put a backup, a file or a directory, in place as the store. The store directory
-must be empty or not exist. All of the backup is verified before anything is put
-in place. Never start the original and the restored store both.
+		Short: "Restore the store from a backup",
+		Long: `Restore the store from a backup, which is a file or a directory. The store directory
+must be empty or not exist. The whole backup is verified before anything is put in
+place. Never start both the original and the restored store.
 
-An edge with a restored store finds by itself what its hub has got since the
-backup was made, and goes on from the last point that both agree on.`,
+An edge with a restored store finds out what its hub has received since the backup,
+and continues from the last point that both agree on.`,
 		Args: exactArgs(1, "the name of a backup"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir, err := f.storeDir(cmd)

@@ -17,13 +17,13 @@ func storageMove(f *Flags) *cobra.Command {
 	var stream string
 	c := &cobra.Command{
 		Use:   "move FROM TO",
-		Short: "Hand the streams of one account over to another",
-		Long: `Hand the streams of one account over to another, with their messages and
-consumers. Users without an account have theirs in '$G' (with the quotes, or the
-shell takes it for a variable). All streams are moved or none: not if the other
-account has one of the same name, or one that takes messages on the same subjects.
-The program has to have been stopped cleanly.`,
-		Args: exactArgs(2, "two accounts: whose the streams are, and whose they are to be"),
+		Short: "Move the streams of one account to another",
+		Long: `Move the streams of one account to another, with their messages and consumers.
+The streams of users without an account are in '$G' (keep the quotes, or the shell
+expands it). Either all streams are moved or none. The move fails if the other account
+has a stream with the same name or with overlapping subjects. The program must have
+been stopped cleanly.`,
+		Args: exactArgs(2, "two accounts: the source and the destination"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			from, to := args[0], args[1]
 			for _, name := range args {
@@ -32,7 +32,7 @@ The program has to have been stopped cleanly.`,
 				}
 			}
 			if from == to {
-				return app.Exit(app.ExitUsage, fmt.Errorf("the streams of %s are to stay in %s", from, to))
+				return app.Exit(app.ExitUsage, fmt.Errorf("the source %s and the destination %s are the same account", from, to))
 			}
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				names, err := s.Move(from, to, stream)
@@ -41,16 +41,16 @@ The program has to have been stopped cleanly.`,
 				}
 				p := &printer{out: cmd.OutOrStdout()}
 				for _, name := range names {
-					p.line("stream %s is of account %s", name, to)
+					p.line("stream %s now belongs to account %s", name, to)
 				}
 				if cfg, err := f.Load(cmd); err == nil && p.err == nil && lacksJetStream(cfg, to) {
-					fmt.Fprintf(cmd.ErrOrStderr(), "note: account %s has no JetStream in the configuration: its streams rest until it has\n", to)
+					fmt.Fprintf(cmd.ErrOrStderr(), "note: account %s has no JetStream in the configuration: its streams are not served until it has\n", to)
 				}
 				return p.err
 			})
 		},
 	}
-	c.Flags().StringVar(&stream, "stream", "", "only the `stream` of that name")
+	c.Flags().StringVar(&stream, "stream", "", "only this `stream`")
 	return c
 }
 

@@ -46,7 +46,7 @@ func TestWriteStat(t *testing.T) {
 	}
 	contains(t, b.String(), []string{
 		"cannot be read, see damage", "no file yet", "the file is 3.00 times the size of the messages", "allocated ahead",
-		"`hub storage verify` says all that is damaged, and what to do about it",
+		"`hub storage verify` lists all damage, and what to do about it",
 		"postponed: it needs 70.0 MiB beside the file, the file system has 5.0 MiB; make room",
 	}, []string{"has 71.0 MiB"})
 }
@@ -62,8 +62,8 @@ func TestWriteSalvaged(t *testing.T) {
 		t.Fatal(err)
 	}
 	contains(t, b.String(), []string{
-		"stream WELL: made anew, 53 messages kept\n", "the former file is a;", "stream GONE: repaired, 0 messages kept, 5 messages lost\n", "the damaged file is b;",
-	}, []string{"may be back"})
+		"stream WELL: rebuilt, 53 messages kept\n", "the former file is a;", "stream GONE: repaired, 0 messages kept, 5 messages lost\n", "the damaged file is b;",
+	}, []string{"may have reappeared"})
 }
 
 // Positions without a log record are shown as a dash.

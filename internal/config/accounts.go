@@ -53,11 +53,11 @@ func (c *Config) accounts(d *decoder, v value, accepts string) {
 	add := func(v value, name string) *Account {
 		switch {
 		case name == accounts.Global:
-			d.fail(v, "$G is the account of users who belong to no other", "", "name it otherwise, or move its users to authorization.users")
+			d.fail(v, "$G is the account of users who belong to no other", "", "rename it, or move its users to authorization.users")
 		case name == "" || strings.ContainsAny(name, " \t\r\n"):
 			d.wrong(v, "a name without blanks")
 		case there[name]:
-			d.fail(v, fmt.Sprintf("account %q is there twice", name), "", "keep one of them")
+			d.fail(v, fmt.Sprintf("account %q appears twice", name), "", "keep one of them")
 		default:
 			there[name] = true
 			c.Accounts = append(c.Accounts, Account{Account: accounts.Account{Name: name}})
@@ -136,7 +136,7 @@ func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported fun
 			for _, u := range d.users(v) {
 				login := [2]string{u.Name, u.Nkey}
 				if logins[login] {
-					d.fail(v, fmt.Sprintf("user %s is there twice", show(u.Name+u.Nkey)), "", "keep one of them: a login leads to one account")
+					d.fail(v, fmt.Sprintf("user %s appears twice", show(u.Name+u.Nkey)), "", "keep one of them: a login belongs to one account")
 				}
 				logins[login], u.Account = true, a.Name
 				c.Auth.Users = append(c.Auth.Users, u)
@@ -166,9 +166,9 @@ func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported fun
 		}},
 		{names: []string{"limits"}, accepts: "a block { max_connections, max_subscriptions, max_payload }", set: func(d *decoder, v value, _ string) {
 			d.block(v, append([]key{
-				{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients, or -1 for no bound", set: quotaKey(&a.MaxConn, math.MaxInt32, "admits no client")},
-				{names: []string{"max_subscriptions", "max_subs"}, accepts: "a number for each client, or -1 for no bound", set: quotaKey(&a.MaxSubs, math.MaxInt32, "permits no subscription")},
-				{names: []string{"max_payload", "max_pay"}, accepts: "octets, or -1 for no bound", set: quotaKey(&a.MaxPayload, math.MaxInt32, "permits only empty messages")},
+				{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients, or -1 for no limit", set: quotaKey(&a.MaxConn, math.MaxInt32, "admits no client")},
+				{names: []string{"max_subscriptions", "max_subs"}, accepts: "a number for each client, or -1 for no limit", set: quotaKey(&a.MaxSubs, math.MaxInt32, "permits no subscription")},
+				{names: []string{"max_payload", "max_pay"}, accepts: "bytes, or -1 for no limit", set: quotaKey(&a.MaxPayload, math.MaxInt32, "permits only empty messages")},
 			}, ignored(map[string]string{
 				"max_leafnodes": "there are no leaf nodes",
 				"max_leafs":     "there are no leaf nodes",
@@ -223,7 +223,7 @@ func (d *decoder) sampled(v value, accepts, to string, subj *string, percent *in
 			*percent = n
 		}},
 	}) && *subj == "" {
-		d.fail(v, "it does not say where", "{ "+to+": SUBJECT }", "")
+		d.fail(v, "the destination subject is missing", "{ "+to+": SUBJECT }", "")
 	}
 }
 
@@ -234,13 +234,13 @@ func (a *Account) jetstream(d *decoder, v value, accepts string) {
 	on, isBool := v.raw.(bool)
 	switch _, isBlock := v.raw.(map[string]any); {
 	case isBlock:
-		const size = "octets, such as 10GB, or -1 for no bound"
+		const size = "bytes, such as 10GB, or -1 for no limit"
 		d.block(v, append([]key{
 			{names: []string{"max_memory", "max_mem", "mem", "memory"}, accepts: size, set: quotaKey(&js.MaxMemory, math.MaxInt64, "permits no new streams or messages in memory")},
 			{names: []string{"max_store", "max_file", "max_disk", "store", "disk"}, accepts: size, set: quotaKey(&js.MaxStore, math.MaxInt64, "permits no new streams or messages on disk (stored ones stay)")},
-			{names: []string{"max_streams", "streams"}, accepts: "a number, or -1 for no bound", set: limitKey(&js.MaxStreams)},
-			{names: []string{"max_consumers", "consumers"}, accepts: "a number for each stream, or -1 for no bound", set: limitKey(&js.MaxConsumers)},
-			{names: []string{"max_ack_pending"}, accepts: "a number for each consumer, or -1 for no bound", set: limitKey(&js.MaxAckPending)},
+			{names: []string{"max_streams", "streams"}, accepts: "a number, or -1 for no limit", set: limitKey(&js.MaxStreams)},
+			{names: []string{"max_consumers", "consumers"}, accepts: "a number for each stream, or -1 for no limit", set: limitKey(&js.MaxConsumers)},
+			{names: []string{"max_ack_pending"}, accepts: "a number for each consumer, or -1 for no limit", set: limitKey(&js.MaxAckPending)},
 			{names: []string{"memory_max_stream_bytes", "mem_max_stream_bytes"}, accepts: size, set: bytesKey(&js.MaxMemoryStream)},
 			{names: []string{"store_max_stream_bytes", "disk_max_stream_bytes"}, accepts: size, set: bytesKey(&js.MaxStoreStream)},
 			{names: []string{"max_bytes_required", "max_stream_bytes", "max_bytes"}, accepts: "true or false", set: boolKey(&js.NeedMaxBytes)},
@@ -341,13 +341,13 @@ func (d *decoder) accountExport(v value) (e accounts.Export, ok bool) {
 		d.fail(v, "neither stream nor service is given, or both", "{ stream: SUBJECT } or { service: SUBJECT }", "")
 		return e, false
 	case stream != "" && e.Service:
-		d.fail(v, "response_type, response_threshold, latency and allow_trace are for services", "", "remove them; of a stream its imports have allow_trace")
+		d.fail(v, "response_type, response_threshold, latency and allow_trace are for services", "", "remove them; for a stream, set allow_trace on its imports")
 		return e, false
 	}
 	e.Subject, e.Service = stream+service, service != ""
 	if e.Position > 0 {
 		if tokens := strings.Split(e.Subject, "."); e.Position > len(tokens) || tokens[e.Position-1] != "*" {
-			d.fail(v, fmt.Sprintf("token %d of %q is no wildcard *", e.Position, e.Subject), "", "account_token_position is where importing accounts have their name")
+			d.fail(v, fmt.Sprintf("token %d of %q is not the wildcard *", e.Position, e.Subject), "", "account_token_position is where importing accounts have their name")
 			return e, false
 		}
 	}
@@ -392,7 +392,7 @@ func (d *decoder) accountImport(v value) (im accounts.Import, ok bool) {
 	case im.Account == "" || im.Subject == "":
 		d.fail(v, "account or subject is missing", "{ account, subject }", "")
 	case im.AllowTrace && im.Service:
-		d.fail(v, "allow_trace is for streams", "", "the account that exports the service has it there")
+		d.fail(v, "allow_trace is for streams", "", "for a service, set it on the export")
 	case prefix != "" && im.Service:
 		d.fail(v, "prefix is for streams", "", "use `to`")
 	case prefix != "" && im.To != "":

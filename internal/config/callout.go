@@ -29,7 +29,7 @@ func calloutKey(to **Callout) func(*decoder, value, string) {
 		d.block(v, []key{
 			{names: []string{"issuer"}, accepts: "the public account nkey (A...) that signs the service's answers", set: publicKey(&o.Issuer, nkeys.IsValidPublicAccountKey)},
 			{names: []string{"account", "acc"}, accepts: "the name of the account that the service listens in", set: loginKey(&o.Account)},
-			{names: []string{"auth_users", "users"}, accepts: "a list of users, by name or nkey, as whom the service logs in", set: stringsKey(&o.Users, nil)},
+			{names: []string{"auth_users", "users"}, accepts: "a list of users, by name or nkey, that the service logs in as", set: stringsKey(&o.Users, nil)},
 			{names: []string{"xkey", "key"}, accepts: "the service's public xkey (X...)", set: publicKey(&o.XKey, nkeys.IsValidPublicCurveKey)},
 			{names: []string{"allowed_accounts"}, accepts: "a list of accounts", set: stringsKey(&o.Accounts, nil)},
 		})
@@ -39,7 +39,7 @@ func calloutKey(to **Callout) func(*decoder, value, string) {
 		case o.Issuer == "":
 			d.fail(v, "issuer is missing", "", "add the public account nkey that signs the service's answers; \"nk -gen account -pubout\" makes one")
 		case len(o.Users) == 0:
-			d.fail(v, "auth_users is missing, so the service could not log in", "", "name the user as whom it does")
+			d.fail(v, "auth_users is missing, so the service could not log in", "", "name the user that the service logs in as")
 		default:
 			*to = o
 		}
@@ -102,9 +102,9 @@ func (c *Config) checkCallout(d *decoder, at func(key string) value) {
 	}
 	switch {
 	case !known:
-		d.fail(at(block+".auth_users"), "none of these users exists, so the service could not log in, and nobody else", "", "add one to the users of account "+o.Account)
+		d.fail(at(block+".auth_users"), "none of these users exists, so neither the service nor any client could log in", "", "add one to the users of account "+o.Account)
 	case !hears:
-		warn(fmt.Sprintf("none of these users is in account %s, where logins are asked about", show(o.Account)), "move one there, or name their account in auth_callout.account")
+		warn(fmt.Sprintf("none of these users is in account %s, which receives the authorization requests", show(o.Account)), "move one there, or name their account in auth_callout.account")
 	}
 }
 

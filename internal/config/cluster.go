@@ -60,10 +60,10 @@ func (c *Config) Exposure() (warnings []string) {
 		switch {
 		case loopback(l.Host):
 		case l.TLS != nil && l.TLS.CAFile == "" && l.User == "":
-			warnings = append(warnings, fmt.Sprintf("everybody who reaches %s with a certificate of a public authority can read and change the messages and streams of all accounts: add `ca_file` or `authorization` in `%s`", l.Addr(), block))
+			warnings = append(warnings, fmt.Sprintf("anyone who reaches %s with a certificate of a public authority can read and change the messages and streams of all accounts: add `ca_file` or `authorization` in `%s`", l.Addr(), block))
 		case l.TLS != nil:
 		case l.User == "":
-			warnings = append(warnings, fmt.Sprintf("everybody who reaches %s can read and change the messages and streams of all accounts: add `%s { authorization, tls }`", l.Addr(), block))
+			warnings = append(warnings, fmt.Sprintf("anyone who reaches %s can read and change the messages and streams of all accounts: add `%s { authorization, tls }`", l.Addr(), block))
 		default:
 			warnings = append(warnings, fmt.Sprintf("connections on %s are not encrypted: add `%s { tls }`", l.Addr(), block))
 		}
@@ -117,8 +117,8 @@ type Route struct {
 var connectionIgnored = map[string]string{
 	"connect_backoff": "nodes redial at least every second",
 	"connect_retries": "a configured address is dialled until it answers",
-	"write_deadline":  "a connection that takes nothing for 5 s is closed",
-	"write_timeout":   "a connection that takes nothing for 5 s is closed",
+	"write_deadline":  "a connection that reads nothing for 5 s is closed",
+	"write_timeout":   "a connection that reads nothing for 5 s is closed",
 }
 
 // clusterIgnored are the tuning keys without effect that only the cluster block has.
@@ -208,7 +208,7 @@ func namesKey(to *[]string) func(*decoder, value, string) {
 		d.list(v, func(item value) {
 			var name string
 			if nameKey(&name)(d, item, accepts); name != "" && slices.Contains(*to, name) {
-				d.fail(item, show(name)+" is there twice", "", "keep one of them")
+				d.fail(item, show(name)+" appears twice", "", "keep one of them")
 			}
 			*to = append(*to, name)
 		})
@@ -234,7 +234,7 @@ func (d *decoder) checkCluster(c *Config, at func(string) value) {
 	c.Cluster.completeAdvertise(d, at("cluster.advertise"))
 	d.requireName(c, at("cluster"))
 	if !c.JetStream.Enabled && slices.Contains(c.Cluster.Nodes, c.ServerName) {
-		d.fail(at("cluster.nodes"), show(c.ServerName)+" cannot found the cluster, because its JetStream is off", "", "turn `jetstream` on, or remove the name from the list on all nodes")
+		d.fail(at("cluster.nodes"), show(c.ServerName)+" cannot be a founder of the cluster, because its JetStream is off", "", "turn `jetstream` on, or remove the name from the list on all nodes")
 	}
 }
 

@@ -32,7 +32,7 @@ var ClusterFlags = []ClusterFlag{
 		c.Cluster.NoAdvertise = text == "true"
 		return true
 	}},
-	{Name: "connect_retries", Usage: "has no effect, whatever the `number`", set: func(c *Config, _ string) bool {
+	{Name: "connect_retries", Usage: "has no effect; accepts a `number` for compatibility", set: func(c *Config, _ string) bool {
 		c.Warnings = append(c.Warnings, &Problem{Key: "--connect_retries", What: "has no effect", Remedy: connectionIgnored["connect_retries"]})
 		return true
 	}},

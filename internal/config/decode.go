@@ -234,7 +234,7 @@ func (d *decoder) leaksKey(v value) bool {
 	if !ok || v.hidden || !secret.HasKey(text) {
 		return false
 	}
-	d.fail(v, "holds a private key", "", "remove it: a seed belongs into a file of its own, and here at most the public key (U...) or the name of that file")
+	d.fail(v, "holds a private key", "", "remove it: keep a seed in a file of its own, and put only the public key (U...) or that file's name here")
 	return true
 }
 
@@ -271,7 +271,7 @@ func stringKey(to *string) func(*decoder, value, string) {
 				d.readAsNumber(v, text)
 				return
 			}
-			d.fail(v, "it is not clear which text is meant", "", "put it in quotes")
+			d.fail(v, "the value is ambiguous without quotes", "", "put it in quotes")
 		default:
 			d.wrong(v, accepts)
 		}
@@ -354,7 +354,7 @@ func durationKey(to *time.Duration, lo time.Duration) func(*decoder, value, stri
 		if text, typed := d.text(v); typed && ok && strings.ContainsAny(text, "kKmMgGtTpPeE") {
 			if _, isText := v.raw.(string); !isText {
 				// Without quotes, the parser reads the suffix m as a million, not as minutes.
-				d.fail(v, fmt.Sprintf("%s is a number of octets here, and no duration", text), accepts, "put it in quotes")
+				d.fail(v, fmt.Sprintf("%s is read as a size here, not as a duration", text), accepts, "put it in quotes")
 				return
 			}
 		}
@@ -421,7 +421,7 @@ func HostPort(s string) (host string, port int, err error) {
 	}
 	n, err := strconv.ParseInt(p, 10, 32)
 	if err != nil || !validPort(n) {
-		return "", 0, fmt.Errorf("%q is no port; accepted: 1 to 65535, or -1 for one the system chooses", p)
+		return "", 0, fmt.Errorf("%q is not a port; accepted: 1 to 65535, or -1 for one the system chooses", p)
 	}
 	return host, int(n), nil
 }

@@ -54,7 +54,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 	if n := len(c.Exports); n > frame.MaxOffers {
 		d.warnings = append(d.warnings, &Problem{
 			File: v.file, Line: v.line, Key: v.key,
-			What:   fmt.Sprintf("%d streams are exported, a hub takes %d of an edge at a time: the others wait", n, frame.MaxOffers),
+			What:   fmt.Sprintf("%d streams are exported, a hub accepts %d per edge at a time: the others wait", n, frame.MaxOffers),
 			Remedy: "export fewer, or run a second edge",
 		})
 	}
@@ -64,7 +64,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 func (d *decoder) export(item value, e *Export) bool {
 	switch {
 	case len(e.Subjects) > 0 && e.Stream != "":
-		d.fail(item, "names subjects and a stream", acceptsExport, "keep one of them: the stream that has the subjects is found, or made")
+		d.fail(item, "names subjects and a stream", acceptsExport, "keep one of them: a stream for the subjects is found or created automatically")
 	case len(e.Subjects) > 0 && e.To == "":
 		d.fail(item, "to is missing", acceptsExport, "name the stream of the hub that gets the messages")
 	case len(e.Subjects) == 0 && e.Stream == "":
@@ -115,7 +115,7 @@ func (d *decoder) capturable(item value, subjects []string) bool {
 	for i, s := range subjects {
 		for _, space := range []string{"$JS.>", "$JSC.>", "$NRG.>", "$SYS.>"} {
 			if subject.Overlaps(s, space) {
-				d.fail(item, fmt.Sprintf("%s takes what clients ask the server, such as %s", show(s), show(space)), "", "begin the subject with a word of your own, such as \"pos.>\"")
+				d.fail(item, fmt.Sprintf("%s would capture requests to the server, such as %s", show(s), show(space)), "", "begin the subject with a word of your own, such as \"pos.>\"")
 				return false
 			}
 		}
@@ -149,7 +149,7 @@ func (d *decoder) compatibleExport(item value, e, other *Export, named bool) boo
 		for _, s := range e.Subjects {
 			for _, o := range other.Subjects {
 				if subject.Overlaps(s, o) {
-					d.fail(item, fmt.Sprintf("subjects %s and %s of two exports overlap", show(o), show(s)), "", "let one of them have these: a message goes to one stream of the hub")
+					d.fail(item, fmt.Sprintf("subjects %s and %s of two exports overlap", show(o), show(s)), "", "keep them in only one export: a message goes to one stream of the hub")
 					return false
 				}
 			}

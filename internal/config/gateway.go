@@ -58,7 +58,7 @@ func (g *Gateway) remote(d *decoder, v value, accepts string) {
 	case r.Name == "" || len(r.Routes) == 0:
 		d.fail(v, "name or urls is missing", accepts, "")
 	case slices.ContainsFunc(g.Remotes, func(o RemoteGateway) bool { return o.Name == r.Name }):
-		d.fail(v, "cluster "+show(r.Name)+" is there twice", "", "put all its addresses into one `urls`")
+		d.fail(v, "cluster "+show(r.Name)+" appears twice", "", "put all its addresses into one `urls`")
 	default:
 		g.Remotes = append(g.Remotes, r)
 	}

@@ -52,7 +52,7 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) {
 			return e.Account == invited.Account && e.Stream == invited.Stream && (e.Stream != "" || e.To == invited.To)
 		})
 		if twin >= 0 && own[twin].To != invited.To {
-			warn(fmt.Sprintf("the invitation exports stream %q to %q, and the configuration to %q, which counts", invited.Stream, invited.To, own[twin].To),
+			warn(fmt.Sprintf("the invitation exports stream %q to %q, and the configuration to %q, which takes precedence", invited.Stream, invited.To, own[twin].To),
 				"remove that export from the configuration to have the invitation's")
 			continue
 		}
@@ -86,7 +86,7 @@ func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
 	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !within(subj, invited.Subjects) })
 	e.Subjects = slices.Concat(added, slices.DeleteFunc(slices.Clone(e.Subjects), func(subj string) bool { return within(subj, added) }))
 	differs := func(key string, counts any) {
-		warn(fmt.Sprintf("the invitation and the configuration export to %q with a different %s; %s counts for both", e.To, key, show(fmt.Sprint(counts))),
+		warn(fmt.Sprintf("the invitation and the configuration export to %q with a different %s; %s applies to both", e.To, key, show(fmt.Sprint(counts))),
 			"use the same in both, or export to another stream of the hub")
 	}
 	switch {

@@ -54,15 +54,15 @@ func topKeys(c *Config) []key {
 		{names: []string{"host", "net"}, accepts: "a host name or address", set: nonEmpty(&c.Host)},
 		{names: []string{"port"}, accepts: "1 to 65535, or -1 for one the system chooses", set: portKey(&c.Port)},
 		{names: []string{"server_name"}, accepts: "a name without blanks", set: nameKey(&c.ServerName)},
-		{names: []string{"max_payload"}, accepts: "octets, 1 to 64MB", set: intKey(&c.MaxPayload, 1, 64<<20)},
-		{names: []string{"max_control_line"}, accepts: "octets, 64 to 64MB", set: intKey(&c.MaxControlLine, 64, 64<<20)},
+		{names: []string{"max_payload"}, accepts: "bytes, 1 to 64MB", set: intKey(&c.MaxPayload, 1, 64<<20)},
+		{names: []string{"max_control_line"}, accepts: "bytes, 64 to 64MB", set: intKey(&c.MaxControlLine, 64, 64<<20)},
 		{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients; 0 or -1 for none", set: func(d *decoder, v value, accepts string) {
 			intKey(&c.MaxConnections, -1, math.MaxInt32)(d, v, accepts)
 			if c.MaxConnections == 0 { // as with nats-server
 				c.MaxConnections = -1
 			}
 		}},
-		{names: []string{"max_subscriptions", "max_subs"}, accepts: "a number for each client; 0 or -1 for no bound", set: func(d *decoder, v value, accepts string) {
+		{names: []string{"max_subscriptions", "max_subs"}, accepts: "a number for each client; 0 or -1 for no limit", set: func(d *decoder, v value, accepts string) {
 			intKey(&c.MaxSubs, -1, math.MaxInt32)(d, v, accepts)
 			c.MaxSubs = max(c.MaxSubs, 0)
 		}},
@@ -70,7 +70,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"no_header_support"}, accepts: "true or false", set: boolKey(&c.NoHeaders)},
 		{names: []string{"no_fast_producer_stall"}, accepts: "true or false", set: boolKey(&c.NoStall)},
 		{names: []string{"proxy_protocol"}, accepts: "true or false", set: boolKey(&c.ProxyProtocol)},
-		{names: []string{"max_pending"}, accepts: "octets, such as 64MB", set: intKey(&c.MaxPending, 1, math.MaxInt64)},
+		{names: []string{"max_pending"}, accepts: "bytes, such as 64MB", set: intKey(&c.MaxPending, 1, math.MaxInt64)},
 		{names: []string{"ping_interval"}, accepts: `a duration such as "2m", or seconds`, set: durationKey(&c.PingInterval, time.Millisecond)},
 		{names: []string{"ping_max"}, accepts: "a number of pings, at least 1", set: intKey(&c.PingMax, 1, math.MaxInt32)},
 		{names: []string{"write_deadline"}, accepts: `a duration such as "10s", or seconds`, set: durationKey(&c.WriteDeadline, time.Millisecond)},
@@ -112,8 +112,8 @@ func topKeys(c *Config) []key {
 		{names: []string{"logtime"}, accepts: "true or false", set: boolKey(&c.Log.Time)},
 		{names: []string{"logtime_utc"}, accepts: "true or false", set: boolKey(&c.Log.UTC)},
 		{names: []string{"log_file", "logfile"}, accepts: "a file name", set: nonEmpty(&c.Log.File)},
-		{names: []string{"logfile_size_limit", "log_size_limit"}, accepts: "octets, such as 100MB; 0 for no bound", set: intKey(&c.Log.SizeLimit, 0, math.MaxInt64)},
-		{names: []string{"logfile_max_num", "log_max_num"}, accepts: "a number of files, the current one included; 0 for no bound", set: intKey(&c.Log.MaxFiles, 0, math.MaxInt32)},
+		{names: []string{"logfile_size_limit", "log_size_limit"}, accepts: "bytes, such as 100MB; 0 for no limit", set: intKey(&c.Log.SizeLimit, 0, math.MaxInt64)},
+		{names: []string{"logfile_max_num", "log_max_num"}, accepts: "a number of files, the current one included; 0 for no limit", set: intKey(&c.Log.MaxFiles, 0, math.MaxInt32)},
 		{names: []string{"log_format"}, accepts: "text or json", set: enumKey(&c.Log.Format, "text", "json")},
 		{names: []string{"pid_file", "pidfile"}, accepts: "a file name", set: nonEmpty(&c.PIDFile)},
 		{names: []string{"ports_file_dir"}, accepts: "a directory", set: nonEmpty(&c.PortsDir)},
@@ -227,7 +227,7 @@ func (c *Config) authorization(d *decoder, v value, _ string) {
 	for i := range a.Users {
 		name := a.Users[i].Name + a.Users[i].Nkey
 		if names[name] {
-			d.fail(v, fmt.Sprintf("user %s is there twice", show(name)), "", "keep one of them")
+			d.fail(v, fmt.Sprintf("user %s appears twice", show(name)), "", "keep one of them")
 		}
 		names[name] = true
 		if a.Users[i].Permissions == nil && a.Users[i].Account == "" {
@@ -303,7 +303,7 @@ func permissionsKey(to **Permissions) func(*decoder, value, string) {
 				case map[string]any:
 					r := &Responses{Max: 1, Expires: 2 * time.Minute}
 					d.block(v, []key{
-						{names: []string{"max", "max_msgs", "max_messages", "max_responses"}, accepts: "a number of messages, or -1 for no bound", set: intKey(&r.Max, -1, math.MaxInt32)},
+						{names: []string{"max", "max_msgs", "max_messages", "max_responses"}, accepts: "a number of messages, or -1 for no limit", set: intKey(&r.Max, -1, math.MaxInt32)},
 						{names: []string{"expires", "expiration", "ttl"}, accepts: `a duration such as "2m"`, set: durationKey(&r.Expires, math.MinInt64)},
 					})
 					p.Responses = r
@@ -369,8 +369,8 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 		js.Enabled = true
 		d.block(v, slices.Concat([]key{
 			{names: []string{"store_dir", "storedir", "store"}, accepts: "a directory", set: nonEmpty(&js.StoreDir)},
-			{names: []string{"max_mem", "max_mem_store", "max_memory_store"}, accepts: "octets, such as 256MB, or -1 for no bound", set: serverQuotaKey(&js.MaxMemory)},
-			{names: []string{"max_file", "max_file_store"}, accepts: "octets, such as 10GB, or -1 for no bound", set: serverQuotaKey(&js.MaxStore)},
+			{names: []string{"max_mem", "max_mem_store", "max_memory_store"}, accepts: "bytes, such as 256MB, or -1 for no limit", set: serverQuotaKey(&js.MaxMemory)},
+			{names: []string{"max_file", "max_file_store"}, accepts: "bytes, such as 10GB, or -1 for no limit", set: serverQuotaKey(&js.MaxStore)},
 			{names: []string{"sync_interval", "sync"}, accepts: `always, or a duration such as "100ms"`, set: func(d *decoder, v value, accepts string) {
 				if s, ok := v.raw.(string); ok && strings.EqualFold(s, "always") {
 					js.SyncInterval = 0
@@ -398,7 +398,7 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 			"prev_encryption_key": "encrypt the disk underneath",
 			"cipher":              "encrypt the disk underneath",
 			"tpm":                 "encrypt the disk underneath",
-			"strict":              "remove it: unknown fields of requests are passed over",
+			"strict":              "remove it: unknown fields of requests are ignored",
 		})))
 	default:
 		d.wrong(v, accepts)
@@ -406,7 +406,7 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 }
 
 func (l *JetStreamLimits) decode(d *decoder, v value, _ string) {
-	const accepts = "a number; 0 for no bound"
+	const accepts = "a number; 0 for no limit"
 	d.block(v, append([]key{
 		{names: []string{"max_ack_pending"}, accepts: accepts, set: intKey(&l.MaxAckPending, -1, math.MaxInt32)},
 		{names: []string{"max_request_batch"}, accepts: accepts, set: intKey(&l.MaxRequestBatch, -1, math.MaxInt32)},
@@ -580,8 +580,8 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 		switch {
 		case name == "" && c.Operator != nil:
 			d.warnings = append(d.warnings, &Problem{
-				File: v.file, Line: v.line, Key: v.key, What: "names no account, so that streams of " + accounts.Global + " are meant: with an operator it has no users",
-				Remedy: "add `account` with the account's public key; `storage move` hands streams over that are there already",
+				File: v.file, Line: v.line, Key: v.key, What: "names no account, so it refers to streams of " + accounts.Global + ", which has no users in operator mode",
+				Remedy: "add `account` with the account's public key; `storage move` moves existing streams",
 			})
 		case name == "":
 		case c.Operator != nil && nkeys.IsValidPublicAccountKey(name): // the account's JWT decides at run time
@@ -597,7 +597,7 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 		}
 	}
 	for _, e := range c.Exports {
-		check(at("exports"), e.Account, "its streams rest")
+		check(at("exports"), e.Account, "its streams are not served")
 	}
 	if c.Edges == nil {
 		return
@@ -623,7 +623,7 @@ func (d *decoder) check(c *Config) {
 	}
 	d.checkHTTP(c, at)
 	if c.AllowNonTLS && c.TLS == nil {
-		d.fail(at("allow_non_tls"), "there is no TLS to choose", "", "add a `tls` block, or remove it")
+		d.fail(at("allow_non_tls"), "TLS is not configured", "", "add a `tls` block, or remove it")
 	}
 	users := func(u User) value { // the position of the list that defines u
 		if u.Account != "" {
@@ -662,15 +662,15 @@ func (d *decoder) check(c *Config) {
 	d.checkGateway(c, at)
 	for _, a := range c.Accounts {
 		if a.Name == c.SystemAccount && a.JetStream != nil {
-			d.fail(at("accounts"), "the system account "+show(a.Name)+" can not have JetStream", "", "remove `jetstream` there, and keep streams in another account")
+			d.fail(at("accounts"), "the system account "+show(a.Name)+" cannot have JetStream", "", "remove `jetstream` there, and keep streams in another account")
 		}
 	}
 	for _, u := range c.Auth.Users {
 		if len(u.ConnTypes) > 0 && !slices.Contains(u.ConnTypes, "STANDARD") && !slices.Contains(u.ConnTypes, "IN_PROCESS") {
 			w := users(u)
 			d.warnings = append(d.warnings, &Problem{
-				File: w.file, Line: w.line, Key: w.key, What: fmt.Sprintf("user %s can not connect", show(u.Name+u.Nkey)),
-				Remedy: "there are no clients but STANDARD and IN_PROCESS: add one to allowed_connection_types",
+				File: w.file, Line: w.line, Key: w.key, What: fmt.Sprintf("user %s cannot connect", show(u.Name+u.Nkey)),
+				Remedy: "the only connection types here are STANDARD and IN_PROCESS: add one to allowed_connection_types",
 			})
 		}
 	}
@@ -685,7 +685,7 @@ func (d *decoder) check(c *Config) {
 		})
 	}
 	if c.Edges != nil && !c.JetStream.Enabled {
-		d.fail(at("edges"), "a hub keeps what edges export in JetStream, which is off", "", "turn `jetstream` on")
+		d.fail(at("edges"), "a hub stores exports in JetStream, which is off", "", "turn `jetstream` on")
 	}
 }
 

@@ -290,11 +290,11 @@ func TestMistakes(t *testing.T) {
 				"  {subjects: \">\", to: ALL}\n  {subjects: [\"stock.*\", stock.a], to: A}\n  {subjects: [x, \"*.1\"], to: B}\n  {subjects: [x, pos.1], to: B}\n  {subjects: x, to: SALES}\n  {to: A}\n  {stream: S, keep: 1d}\n  {subjects: y, to: Y, keep: \"0d\", on_full: wait, prefix: \"a.*\"}\n]\n",
 			want: []string{
 				"FILE:4: exports[1]: to is missing; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; name the stream of the hub that gets the messages",
-				"FILE:5: exports[2]: names subjects and a stream; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; keep one of them: the stream that has the subjects is found, or made",
-				`FILE:6: exports[3]: ">" takes what clients ask the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
+				"FILE:5: exports[2]: names subjects and a stream; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; keep one of them: a stream for the subjects is found or created automatically",
+				`FILE:6: exports[3]: ">" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
 				`FILE:7: exports[4]: subjects "stock.*" and "stock.a" overlap; keep the wider one`,
-				`FILE:8: exports[5]: "*.1" takes what clients ask the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
-				`FILE:9: exports[6]: subjects "pos.>" and "pos.1" of two exports overlap; let one of them have these: a message goes to one stream of the hub`,
+				`FILE:8: exports[5]: "*.1" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
+				`FILE:9: exports[6]: subjects "pos.>" and "pos.1" of two exports overlap; keep them in only one export: a message goes to one stream of the hub`,
 				`FILE:10: exports[7]: subjects go to "SALES" twice; put all of them into one export`,
 				"FILE:11: exports[8]: subjects is missing; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; name what is to be exported",
 				`FILE:13: exports[10].keep: bad value "0d"; accepted: a duration such as "7d" or "12h"`,
@@ -426,7 +426,7 @@ func TestWhatIsAccepted(t *testing.T) {
 	for text, want := range map[string]string{
 		"mappings { \"foo.*\": \"bar.$2\" }":       "; accepted: $1, for foo.* has one wildcard * only",
 		"mappings { \"foo.*.*\": \"bar.$3\" }":     "; accepted: $1 to $2, one for each wildcard * of foo.*.*",
-		"mappings { foo: \"bar.$1\" }":             "; accepted: no reference, for foo has no wildcard *",
+		"mappings { foo: \"bar.$1\" }":             "; accepted: no reference, because foo has no wildcard *",
 		"jetstream { cipher: x }":                  ": jetstream.cipher: not supported yet; encrypt the disk underneath",
 		"jetstream { quorum: 3 }":                  ": jetstream.quorum: unknown key; accepted: store_dir, max_mem, max_file, sync_interval, enabled, domain, limits",
 		"exports: [ { stream: A, retention: 3 } ]": "unknown key; accepted: subjects, stream, to, keep, on_full, outbox, prefix, origin, account",
@@ -585,7 +585,7 @@ func TestTooManyExports(t *testing.T) {
 		}
 		want := ""
 		if n > frame.MaxOffers {
-			want = path + ":2: exports: 257 streams are exported, a hub takes 256 of an edge at a time: the others wait; export fewer, or run a second edge"
+			want = path + ":2: exports: 257 streams are exported, a hub accepts 256 per edge at a time: the others wait; export fewer, or run a second edge"
 		}
 		if got != want {
 			t.Errorf("%d exports: warned %q, want %q", n, got, want)

@@ -68,9 +68,9 @@ func references(source string) string {
 	}
 	switch len(refs) {
 	case 0:
-		return "no reference, for " + source + " has no wildcard *"
+		return "no reference, because " + source + " has no wildcard *"
 	case 1:
-		return refs[0] + ", for " + source + " has one wildcard * only"
+		return refs[0] + ", because " + source + " has one wildcard * only"
 	}
 	return refs[0] + " to " + refs[len(refs)-1] + ", one for each wildcard * of " + source
 }

@@ -144,7 +144,7 @@ func (d *decoder) clientTLS(v value) *TLS {
 	if cert != nil || key != nil {
 		pair, err := tls.X509KeyPair(cert, key)
 		if err != nil {
-			d.fail(v, fmt.Sprintf("cert_file and key_file are no certificate with its key: %v", err), "two PEM files", "check that they belong together")
+			d.fail(v, fmt.Sprintf("cert_file and key_file are not a matching certificate and key: %v", err), "two PEM files", "check that they belong together")
 			return nil
 		}
 		t.Config.Certificates = []tls.Certificate{pair}
@@ -199,7 +199,7 @@ func (c *Config) resolver(d *decoder, v value, accepts string) {
 		{names: []string{"dir"}, accepts: "a directory", set: nonEmpty(&r.Dir)},
 		{names: []string{"allow_delete"}, accepts: "true or false", set: boolKey(&r.AllowDelete)},
 		{names: []string{"hard_delete"}, accepts: "true or false", set: boolKey(&r.HardDelete)},
-		{names: []string{"limit"}, accepts: "a number of accounts; 0 for no bound", set: intKey(&r.Limit, 0, math.MaxInt32)},
+		{names: []string{"limit"}, accepts: "a number of accounts; 0 for no limit", set: intKey(&r.Limit, 0, math.MaxInt32)},
 		{names: []string{"interval"}, accepts: `a duration such as "2m"`, set: durationKey(&r.Interval, 0)},
 		{names: []string{"ttl"}, accepts: `a duration such as "1h"`, set: durationKey(&r.TTL, 0)},
 		{names: []string{"timeout"}, accepts: `a duration such as "1.9s"`, set: durationKey(&r.Timeout, 0)},
@@ -213,9 +213,9 @@ func (c *Config) resolver(d *decoder, v value, accepts string) {
 	case r.Kind != ResolverMemory && r.Dir == "":
 		d.fail(v, "dir is missing", "{ type, dir }", "name the directory for the JWTs")
 	case cached && (r.AllowDelete || r.HardDelete || r.Interval > 0):
-		d.fail(v, "allow_delete, hard_delete and interval are for `type: full`", "", "remove them: a cache has what others keep")
+		d.fail(v, "allow_delete, hard_delete and interval are for `type: full`", "", "remove them: a cache only holds copies")
 	case !cached && r.TTL > 0:
-		d.fail(v, "ttl is for `type: cache`", "", "remove it: what is kept here is kept until it is deleted")
+		d.fail(v, "ttl is for `type: cache`", "", "remove it: this resolver keeps JWTs until they are deleted")
 	case r.HardDelete && !r.AllowDelete:
 		d.fail(v, "hard_delete without allow_delete", "", "add allow_delete, or remove it")
 	}
@@ -271,41 +271,41 @@ func (d *decoder) checkOperator(c *Config, at func(string) value) {
 		there       bool
 		key, remedy string
 	}{
-		{len(c.Accounts) > 0, "accounts", "remove it: accounts are what their JWTs say; `nsc add account` makes one"},
+		{len(c.Accounts) > 0, "accounts", "remove it: JWTs define the accounts; `nsc add account` makes one"},
 		{c.Auth.NoAuthUser != "", "no_auth_user", "remove it, or let a `default_sentinel` stand for clients without a JWT"},
 		{c.Auth.User != "" || c.Auth.Token != "" || c.Auth.Callout != nil || slices.ContainsFunc(c.Auth.Users, func(u User) bool { return u.Account == "" }), "authorization", "remove it: users log in with credentials files; `nsc add user` and `nsc generate creds` make one"},
 	} {
 		if not.there {
-			d.fail(at(not.key), "does not go with an operator, whose accounts have all users", "", not.remedy)
+			d.fail(at(not.key), "cannot be combined with an operator, whose JWTs define all users", "", not.remedy)
 		}
 	}
 	if len(o.Claims)+len(o.TrustedKeys) == 0 {
 		for _, key := range []string{"resolver", "resolver_preload", "resolver_pinned_accounts", "resolver_tls", "default_sentinel"} {
 			if _, set := d.where[key]; set {
-				d.fail(at(key), "there is no operator whose accounts could be found", "", "add `operator: FILE`, or remove it")
+				d.fail(at(key), "needs an operator, and none is configured", "", "add `operator: FILE`, or remove it")
 			}
 		}
 		return
 	}
 	if len(o.Claims) > 0 && len(o.TrustedKeys) > 0 {
-		d.fail(at("trusted_keys"), "does not go with `operator`, whose JWT names its keys", "", "keep one of them")
+		d.fail(at("trusted_keys"), "cannot be combined with `operator`, whose JWT names its keys", "", "keep one of them")
 	}
 	if o.Resolver == nil && single.AccountServerURL != "" && validAccountServer(single.AccountServerURL) {
 		o.Resolver = &Resolver{Kind: ResolverURL, URL: strings.TrimSuffix(single.AccountServerURL, "/") + "/accounts"}
 	}
 	if o.Resolver == nil {
-		d.fail(where, "nothing says where the JWTs of its accounts are", "", "add `resolver`; `nsc generate config --nats-resolver` writes what it takes")
+		d.fail(where, "no resolver is configured for the JWTs of its accounts", "", "add `resolver`; `nsc generate config --nats-resolver` writes the settings")
 		return
 	}
 	if o.Resolver.Kind == ResolverURL && len(o.Preload) > 0 {
-		d.fail(at("resolver_preload"), "does not go with a resolver that asks a URL", "", "remove it, or use another resolver")
+		d.fail(at("resolver_preload"), "cannot be combined with a resolver that asks a URL", "", "remove it, or use another resolver")
 	}
 	if o.TLS != nil && o.Resolver.Kind != ResolverURL {
 		d.fail(at("resolver_tls"), "is for a resolver that asks a URL", "", "remove it")
 	}
 	for _, claims := range o.Claims {
 		if v, ok := assertedVersion(claims); !ok {
-			d.fail(where, fmt.Sprintf("the operator asserts version %s of nats-server, and what is here is like %d.%d.%d", v, compatibleVersion[0], compatibleVersion[1], compatibleVersion[2]), "", "sign the operator without asserting so new a version")
+			d.fail(where, fmt.Sprintf("the operator asserts version %s of nats-server, and this server corresponds to %d.%d.%d", v, compatibleVersion[0], compatibleVersion[1], compatibleVersion[2]), "", "sign the operator with an older asserted version")
 		}
 	}
 	d.operatorSystemAccount(c, at)

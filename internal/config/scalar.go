@@ -98,7 +98,7 @@ func (d *decoder) checkQuotes(v value) {
 	first, n := utf8.DecodeRuneInString(text)
 	last, _ := utf8.DecodeLastRuneInString(text[n:])
 	if strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last) {
-		d.warn(v, "stands between typographic quotes, which count as part of the value", `replace them with straight quotes (")`)
+		d.warn(v, "is enclosed in typographic quotes, which count as part of the value", `replace them with straight quotes (")`)
 	}
 }
 
@@ -123,7 +123,7 @@ func loginKey(to *string) func(*decoder, value, string) {
 		}
 		switch {
 		case !ok:
-			d.fail(v, "it is not clear which text is meant", "", "put it in quotes")
+			d.fail(v, "the value is ambiguous without quotes", "", "put it in quotes")
 		case text == "":
 			d.wrong(v, accepts)
 		case !utf8.ValidString(text):
@@ -141,7 +141,7 @@ func (d *decoder) readAsNumber(v value, text string) {
 	if n, ok := v.raw.(int64); ok && text != strconv.FormatInt(n, 10) {
 		d.warnings = append(d.warnings, &Problem{
 			File: v.file, Line: v.line, Key: v.key,
-			What:   "counts as it is typed; the first versions of edge and hub take another number for it, without the zeros or the unit",
+			What:   "is used as typed; the first versions of edge and hub read it as a number, without the zeros or the unit",
 			Remedy: "put it in quotes, at both ends",
 		})
 	}

@@ -41,7 +41,7 @@ func syntax(path string, err error) *Problem {
 		if why := missing().FindStringSubmatch(m[2]); why != nil {
 			p.File, p.Line = path, includeLine(path, m[1])
 			p.What = fmt.Sprintf("cannot read the included file %s: %s", m[1], why[1])
-			p.Remedy = "check its name, which counts from the directory of the file that includes it, and who may read it"
+			p.Remedy = "check its name, which is relative to the directory of the file that includes it, and who may read it"
 			return p
 		}
 		path, err = includedPath(path, m[1]), errors.New(m[2])
@@ -66,7 +66,7 @@ func syntax(path string, err error) *Problem {
 			p.Remedy = "write the character itself, such as & for \\u0026"
 		case strings.Contains(m[2], "ISO8601"):
 			p.What = "syntax error: this begins like a date"
-			p.Remedy = "put it in quotes, if it is none"
+			p.Remedy = "put it in quotes if it is not a date"
 		case m[2] != "":
 			p.What = "syntax error: " + strings.TrimSuffix(m[2], ".")
 		case m[3] != "":
@@ -110,7 +110,7 @@ func describeUnparsed(p *Problem, text string) bool {
 				p.Line = 1 + bytes.Count(file[:i], []byte("\n"))
 			}
 		}
-		p.What, p.Remedy = "a number is too large, or a date is none", "put it in quotes, if it is meant as text"
+		p.What, p.Remedy = "a number is too large, or a date is invalid", "put it in quotes, if it is meant as text"
 		return true
 	}
 	return false

@@ -14,7 +14,7 @@ func TestSystemAccount(t *testing.T) {
 		{"accounts { $SYS { users: [ { user: a, password: p } ] } }", "$SYS", ""}, // as with nats-server
 		{"system_account: \"$SYS\"", "", ""},                                      // the account has no users
 		{accounts + "system_account: B", "", `there is no account "B"`},
-		{"accounts { A { jetstream: enabled } }\nsystem_account: A", "", `the system account "A" can not have JetStream`},
+		{"accounts { A { jetstream: enabled } }\nsystem_account: A", "", `the system account "A" cannot have JetStream`},
 		{"system_account: \"$G\"", "", `there is no account "$G"`},
 	} {
 		cfg, err := Load(write(t, "x.conf", tc.text), Edge)

@@ -87,7 +87,7 @@ func clientTLSKeys(t *TLS) []key {
 				t.Pinned[strings.ToLower(s)] = true
 			})
 		}},
-		{names: []string{"connection_rate_limit"}, accepts: "a number of handshakes per second; 0 for no bound", set: intKey(&t.RateLimit, 0, math.MaxInt32)},
+		{names: []string{"connection_rate_limit"}, accepts: "a number of handshakes per second; 0 for no limit", set: intKey(&t.RateLimit, 0, math.MaxInt32)},
 	}, cipherKeys(t))
 }
 
@@ -203,7 +203,7 @@ func (t *TLS) load(d *decoder, v value) {
 		}
 		pair, err := tls.X509KeyPair(cert, key)
 		if err != nil {
-			d.fail(v, fmt.Sprintf("%s and %s are no certificate with its key: %v", p.CertFile, p.KeyFile, err), "two PEM files", "check that they belong together")
+			d.fail(v, fmt.Sprintf("%s and %s are not a matching certificate and key: %v", p.CertFile, p.KeyFile, err), "two PEM files", "check that they belong together")
 			return
 		}
 		c.Certificates = append(c.Certificates, pair)

@@ -88,7 +88,7 @@ func TestTLS(t *testing.T) {
 	for text, want := range map[string]string{
 		"tls { cert_file: x }": "x.conf:1: tls: cert_file and key_file are both needed; accepted: two PEM files; add the missing one",
 		"tls { cert_file: \"" + cert + "\", key_file: \"/none\" }":                     "x.conf:1: tls.key_file: cannot read /none: no such file or directory; check the name and who may read it",
-		"tls { cert_file: \"" + cert + "\", key_file: \"" + cert + "\" }":              " are no certificate with its key: ",
+		"tls { cert_file: \"" + cert + "\", key_file: \"" + cert + "\" }":              " are not a matching certificate and key: ",
 		"tls { cert_file: \"" + cert + "\", key_file: \"" + key + "\", verify: true }": "x.conf:1: tls: verify needs ca_file; name the authority that signs the clients' certificates",
 		"tls { " + files + "pinned_certs: [ abc ] }":                                   "x.conf:2: tls.pinned_certs: bad value \"abc\"; accepted: SHA-256 fingerprints of public keys, 64 hex digits each",
 		"tls { " + files + "pinned_certs: [ " + pin + " ] }":                           "x.conf:1: tls: pinned_certs needs verify; add `verify: true` and ca_file",
@@ -97,7 +97,7 @@ func TestTLS(t *testing.T) {
 		"tls { " + files + "cipher_suites: [ TLS_RSA_WITH_RC4_128_SHA ] }":             "x.conf:1: tls: cipher suite TLS_RSA_WITH_RC4_128_SHA is not secure; choose another one, or set allow_insecure_cipher_suites",
 		"tls { " + files + "handshake_first: maybe }":                                  "x.conf:2: tls.handshake_first: bad value \"maybe\"; accepted: true, false, auto, or how long to wait before INFO is sent in clear, such as \"300ms\"",
 		"tls { " + files + "certs: [ { cert_file: x, key_file: y } ] }":                "x.conf:1: tls: certs excludes cert_file and key_file; keep one of them",
-		"allow_non_tls: true":        "x.conf:1: allow_non_tls: there is no TLS to choose; add a `tls` block, or remove it",
+		"allow_non_tls: true":        "x.conf:1: allow_non_tls: TLS is not configured; add a `tls` block, or remove it",
 		"lame_duck_duration: \"3s\"": "x.conf:1: lame_duck_duration: bad value \"3s\"; accepted: a duration of at least \"30s\"",
 		"lame_duck_duration: \"40s\"\nlame_duck_grace_period: \"50s\"": "x.conf:2: lame_duck_grace_period: 50s is not less than lame_duck_duration (40s); shorten it",
 		"client_advertise: here":                   "x.conf:1: client_advertise: bad value \"here\"; accepted: \"host:port\"",
@@ -105,7 +105,7 @@ func TestTLS(t *testing.T) {
 		"authorization { user: a }":                "x.conf:1: authorization: user without password; add password",
 		"authorization { users: [ { user: a, password: b, connection_types: [ FOO ] } ] }": "x.conf:1: authorization.users[0].connection_types: bad value \"FOO\"; accepted: STANDARD, IN_PROCESS, WEBSOCKET, MQTT, MQTT_WS, LEAFNODE or LEAFNODE_WS, or a list of them",
 		"max_connections: -2": "x.conf:1: max_connections: bad value -2; accepted: a number of clients; 0 or -1 for none",
-		"log_size_limit: -1":  "x.conf:1: log_size_limit: bad value -1; accepted: octets, such as 100MB; 0 for no bound",
+		"log_size_limit: -1":  "x.conf:1: log_size_limit: bad value -1; accepted: bytes, such as 100MB; 0 for no limit",
 	} {
 		_, err := Load(write(t, "x.conf", text), Edge)
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -78,7 +78,7 @@ func TestPasswordsThatOthersReadAsNumbers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := len(c.Warnings) == 1 && strings.Contains(c.Warnings[0].String(), "password: counts as it is typed"); got != warned || got && strings.Contains(c.Warnings[0].String(), typed) {
+			if got := len(c.Warnings) == 1 && strings.Contains(c.Warnings[0].String(), "password: is used as typed"); got != warned || got && strings.Contains(c.Warnings[0].String(), typed) {
 				t.Errorf("%v, %s: %v", p, typed, c.Warnings)
 			}
 		}
@@ -117,7 +117,7 @@ func TestKeep(t *testing.T) {
 // The password of an edge login is checked like a client's, so a malformed hash is refused.
 func TestMalformedHashOfAnEdge(t *testing.T) {
 	path := write(t, "x.conf", "jetstream: true\nedges { users: [ { user: a, password: \"$2a$11$...\", streams: A } ] }")
-	if _, err := Load(path, Hub); err == nil || !strings.Contains(err.Error(), ":2: edges.users[0].password: begins like a bcrypt hash, but is none") {
+	if _, err := Load(path, Hub); err == nil || !strings.Contains(err.Error(), ":2: edges.users[0].password: begins like a bcrypt hash, but is not one") {
 		t.Error(err)
 	}
 }
@@ -134,10 +134,10 @@ func TestWhatPeopleType(t *testing.T) {
 		"authorization { token: $ecret }":          "FILE:1: a value that begins with $ refers to a variable",
 		"authorization { token: $BROKEN }":         `FILE:1: the value that BROKEN has in the environment cannot be read; put it in quotes there, as in BROKEN='"..."'`,
 		"authorization { token: 555-1234 }":        "FILE:1: syntax error: this begins like a date; put it in quotes",
-		"\n\nserver_name: 98765432109876543210":    "FILE:3: a number is too large, or a date is none; put it in quotes",
+		"\n\nserver_name: 98765432109876543210":    "FILE:3: a number is too large, or a date is invalid; put it in quotes",
 		`authorization { token: "a\u0026b" }`:      `FILE:1: syntax error: \u is not known here; write the character itself, such as & for \u0026`,
-		"jetstream { sync_interval: 2m }":          "FILE:1: jetstream.sync_interval: 2m is a number of octets here, and no duration; accepted: always, or a duration such as \"100ms\"; put it in quotes",
-		"D: 1m\nping_interval: $D":                 "FILE:2: ping_interval: 1m is a number",
+		"jetstream { sync_interval: 2m }":          "FILE:1: jetstream.sync_interval: 2m is read as a size here, not as a duration; accepted: always, or a duration such as \"100ms\"; put it in quotes",
+		"D: 1m\nping_interval: $D":                 "FILE:2: ping_interval: 1m is read as a size",
 		string(utf16le):                            "FILE: the file is in UTF-16; save it as UTF-8",
 		string(utf16le[2:]):                        "FILE: the file is in UTF-16; save it as UTF-8",
 		"":                                         "FILE: the file is empty",

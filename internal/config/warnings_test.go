@@ -9,7 +9,7 @@ import (
 
 // Each of these files loads, with the one warning or with none.
 func TestWarnings(t *testing.T) {
-	const quotes = `stands between typographic quotes, which count as part of the value; replace them with straight quotes (")`
+	const quotes = `is enclosed in typographic quotes, which count as part of the value; replace them with straight quotes (")`
 	for _, c := range []struct{ text, want string }{
 		{"http_port: 8222\nmonitor_port: 8222", ""},
 		{"max_conn: 5\nmax_connections: 5", ""},

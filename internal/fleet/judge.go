@@ -139,7 +139,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	case e.Disk.Full:
 		return connected(0, "Free space on its disk: it is full, and new messages are refused.")
 	case e.Disk.Limit != "":
-		return connected(0, "Raise %s there: its streams have all of it, and new messages are refused.", e.Disk.Limit)
+		return connected(0, "Raise %s there: its streams have reached it, and new messages are refused.", e.Disk.Limit)
 	}
 	for i := range e.Exports {
 		if x := &e.Exports[i]; x.Error != "" {

@@ -29,7 +29,7 @@ type Export struct {
 }
 
 // ErrExport reports a text that is not a valid export.
-var ErrExport = errors.New(`it has to be SUBJECTS=STREAM, such as "pos.>=SALES", or the name of a stream, or HERE=THERE with two of them; it needs quotes, as shells read > otherwise`)
+var ErrExport = errors.New(`it has to be SUBJECTS=STREAM, such as "pos.>=SALES", or STREAM, or EDGE_STREAM=HUB_STREAM; put it in quotes, or the shell treats > as a redirection`)
 
 // ParseExport parses "pos.>,stock.*=SALES", "READINGS=PLANT_READINGS" or "READINGS". A source with
 // a dot or a wildcard is a subject.

@@ -58,7 +58,7 @@ func ReadNames(file []byte) (names []Name, above int, err error) {
 		switch {
 		case isHeader(name): // concatenated lists repeat the header
 		case i == len(rows)-1 && r.filled() > 1 && strings.EqualFold(name, "total"):
-			return nil, 0, fmt.Errorf("line %d: %q may be a sum and no edge: remove the row", r.line, name)
+			return nil, 0, fmt.Errorf("line %d: %q may be a total, not an edge: remove the row", r.line, name)
 		default:
 			names = append(names, Name{r.line, name})
 		}

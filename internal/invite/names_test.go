@@ -22,7 +22,7 @@ func TestReadNames(t *testing.T) {
 		"a, Bonn, 1\nb, Ulm, 2":                          "[{1 a} {2 b}]",
 
 		"Shops;\na;1\nb;2":        `line 1: "Shops" may be a title`,
-		"name;rent\na;1\nTotal;1": `line 3: "Total" may be a sum`,
+		"name;rent\na;1\nTotal;1": `line 3: "Total" may be a total`,
 		"a\nKöln, Hbf":            `line 2: "Köln, Hbf" may be one name or several columns`,
 		"a\nK\xf6ln":              "line 2: the text is not UTF-8",
 		"a;1\n\"b;2\nc":           "line 2: a double quote",

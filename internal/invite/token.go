@@ -48,7 +48,7 @@ const (
 )
 
 // ErrToken reports a text that is not a complete token.
-var ErrToken = errors.New("this is not a whole token")
+var ErrToken = errors.New("this is not a complete token")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -96,7 +96,7 @@ func Parse(text string) (*Token, error) {
 		return nil, ErrToken
 	}
 	if b[0] != version {
-		return nil, fmt.Errorf("this token is of a newer hub: update this edge (%w that it can read)", ErrToken)
+		return nil, fmt.Errorf("this token is from a newer hub: update this edge (%w that it can read)", ErrToken)
 	}
 	return decode(bytes.NewBuffer(b[1:]))
 }

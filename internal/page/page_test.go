@@ -68,7 +68,7 @@ func TestFiles(t *testing.T) {
 		path := "/" + strings.TrimSuffix(name, "index.html")
 		w := ask(h, "GET", path, "", nil)
 		if w.Code != http.StatusOK || !bytes.Equal(w.Body.Bytes(), text) || strings.HasPrefix(w.Header().Get("Content-Type"), "text/plain") {
-			t.Errorf("%s: %d, %v, %d octets", path, w.Code, w.Header(), w.Body.Len())
+			t.Errorf("%s: %d, %v, %d bytes", path, w.Code, w.Header(), w.Body.Len())
 		}
 		if policy := w.Header().Get("Content-Security-Policy"); !strings.Contains(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
 			t.Errorf("%s: policy %q", path, policy)
@@ -159,16 +159,16 @@ func testSize(t *testing.T) {
 		return sent, len(text), d.Next
 	}
 	sent, whole, next := size("")
-	t.Logf("all: %d octets, %d compressed", whole, sent)
+	t.Logf("all: %d bytes, %d compressed", whole, sent)
 	if sent > 400_000 {
-		t.Errorf("%d octets for all edges", sent)
+		t.Errorf("%d bytes for all edges", sent)
 	}
 	now = now.Add(2 * time.Second)
 	time.Sleep(2 * time.Second)
 	sent, whole, _ = size(next)
-	t.Logf("changes: %d octets, %d compressed", whole, sent)
+	t.Logf("changes: %d bytes, %d compressed", whole, sent)
 	if sent > 10_000 {
-		t.Errorf("%d octets for the changes of two seconds", sent)
+		t.Errorf("%d bytes for the changes of two seconds", sent)
 	}
 }
 

@@ -60,7 +60,7 @@ func newSessions(rule Login, log *slog.Logger) *sessions {
 // ways responds with the accepted kinds of credentials and a nonce to sign.
 func (s *sessions) ways(w http.ResponseWriter, _ *http.Request) {
 	if s.authorizer == nil {
-		writeJSON(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
+		writeJSON(w, http.StatusNotFound, map[string]string{"error": "no login is required here"})
 		return
 	}
 	writeJSON(w, http.StatusOK, struct {
@@ -72,7 +72,7 @@ func (s *sessions) ways(w http.ResponseWriter, _ *http.Request) {
 // login checks the posted credentials and starts a session.
 func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
 	if s.authorizer == nil {
-		writeJSON(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
+		writeJSON(w, http.StatusNotFound, map[string]string{"error": "no login is required here"})
 		return
 	}
 	var c Credentials
@@ -103,7 +103,7 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 		return nil // the client has disconnected, perhaps before the rate limit applied, so do not log it
 	}
 	if err != nil {
-		s.log.Warn("nobody let in to the page", "user", secret.Mask(c.User), "ip", c.IP, "reason", err)
+		s.log.Warn("login to the page refused", "user", secret.Mask(c.User), "ip", c.IP, "reason", err)
 		select {
 		case <-time.After(time.Until(began.Add(refusalTime))):
 		case <-r.Context().Done():

@@ -37,7 +37,7 @@ func Credentials(file []byte) (jwt string, key nkeys.KeyPair, err error) {
 		case id:
 			return string(found), key, nil
 		default:
-			err = errors.New("its JWT and its seed are not of the same user")
+			err = errors.New("its JWT and its seed belong to different users")
 		}
 	}
 	return "", nil, err

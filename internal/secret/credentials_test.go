@@ -57,7 +57,7 @@ func TestCredentials(t *testing.T) {
 	for want, text := range map[string]string{
 		"no seed of a user nkey":       string(file[:half]),
 		"no JWT of a user":             string(file[half:]),
-		"are not of the same user":     string(file[:half]) + string(other[strings.Index(string(other), "-----BEGIN USER NKEY"):]),
+		"belong to different users":    string(file[:half]) + string(other[strings.Index(string(other), "-----BEGIN USER NKEY"):]),
 		"too large":                    string(file) + strings.Repeat("\n", maxCredentials),
 		"there is no JWT of a user in": "eyJ.e30.x " + string(file[half:]),
 	} {

@@ -63,7 +63,7 @@ func IsHash(s string) bool { return hash().MatchString(s) }
 
 // ErrHash reports a configured secret that begins like a bcrypt hash but is not valid. Treating it
 // as plain text would set a password that the user did not intend.
-var ErrHash = errors.New("begins like a bcrypt hash, but is none; make one with \"nats server passwd\", or choose a secret that does not begin with $2")
+var ErrHash = errors.New("begins like a bcrypt hash, but is not one; make one with \"nats server passwd\", or choose a secret that does not begin with $2")
 
 // Check returns [ErrHash] if it applies to a configured secret.
 func Check(s string) error {

@@ -86,7 +86,7 @@ func Start(o Options) (*Server, error) {
 	go func() {
 		defer close(s.done)
 		if err := s.http.Serve(served); !errors.Is(err, http.ErrServerClosed) {
-			o.Log.Error("HTTP is not answered any more; restart the program", "error", err)
+			o.Log.Error("the HTTP listener has failed; restart the program", "error", err)
 		}
 	}()
 	return s, nil

@@ -129,9 +129,9 @@ test('a page without its server says so', async t => {
 test('a server that starts says so', async t => {
   const context = await browser.newContext(), page = await context.newPage();
   t.after(() => context.close());
-  await page.route('**/fleet.json*', route => route.fulfill({ status: 503, json: { error: 'hub is starting: it reads its store' } }));
+  await page.route('**/fleet.json*', route => route.fulfill({ status: 503, json: { error: 'hub is starting: it is recovering its store' } }));
   await page.goto(url + 'usual/');
-  await until(page, '#lost', 'The hub is starting: it reads its store. Trying again.');
+  await until(page, '#lost', 'The hub is starting: it is recovering its store. Trying again.');
   await page.unroute('**/fleet.json*');
   await until(page, 'h1', '3 silent');
 });

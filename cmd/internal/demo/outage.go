@@ -90,7 +90,7 @@ func (d *outage) show(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.say("the edge went on: %d acknowledged without a hub, %d wait for it", pub.acked(), backlog.behind)
+	d.say("the edge kept working: %d acknowledged without a hub, %d wait for it", pub.acked(), backlog.behind)
 
 	go func() { flowing <- pub.until(ctx, total) }()
 	if took, err = d.startHub(ctx); err != nil {

@@ -23,25 +23,25 @@ export async function show() {
   if (first && any) [...fields].find(field => !field.parentNode.hidden).focus();
 }
 
-// --- nkeys: base32 of a prefix, 32 octets and a checksum.
+// --- nkeys: base32 of a prefix, 32 bytes and a checksum.
 const letters = 'ABCDEFGHIJKLMNOPQRSTUVWXYZ234567';
 function decode(text) {
   const bits = [...text].map(letter => letters.indexOf(letter).toString(2).padStart(5, '0')).join('');
-  return Uint8Array.from(bits.match(/.{8}/g), octet => parseInt(octet, 2));
+  return Uint8Array.from(bits.match(/.{8}/g), byte => parseInt(byte, 2));
 }
-function encode(octets) {
-  const bits = [...octets].map(octet => octet.toString(2).padStart(8, '0')).join('');
+function encode(bytes) {
+  const bits = [...bytes].map(byte => byte.toString(2).padStart(8, '0')).join('');
   return bits.match(/.{1,5}/g).map(five => letters[parseInt(five.padEnd(5, '0'), 2)]).join('');
 }
-function checksum(octets) {
+function checksum(bytes) {
   let sum = 0;
-  for (const octet of octets) {
-    sum ^= octet << 8;
+  for (const byte of bytes) {
+    sum ^= byte << 8;
     for (let i = 0; i < 8; i++) sum = (sum & 0x8000 ? sum << 1 ^ 0x1021 : sum << 1) & 0xffff;
   }
   return [sum & 255, sum >> 8];
 }
-const base64 = octets => btoa(String.fromCharCode(...octets)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
+const base64 = bytes => btoa(String.fromCharCode(...bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
 
 // sign returns the login request for a credentials file, with the signed nonce.
 async function sign(text) {
@@ -53,8 +53,8 @@ async function sign(text) {
   const { nonce } = await ask(), signature = base64(new Uint8Array(await crypto.subtle.sign('Ed25519', key, new TextEncoder().encode(nonce))));
   if (jwt) return { jwt, nonce, signature };
   const { x } = await crypto.subtle.exportKey('jwk', key);
-  const octets = [20 << 3, ...Uint8Array.from(atob(x.replaceAll('-', '+').replaceAll('_', '/')), letter => letter.charCodeAt(0))];
-  return { nkey: encode([...octets, ...checksum(octets)]), nonce, signature };
+  const bytes = [20 << 3, ...Uint8Array.from(atob(x.replaceAll('-', '+').replaceAll('_', '/')), letter => letter.charCodeAt(0))];
+  return { nkey: encode([...bytes, ...checksum(bytes)]), nonce, signature };
 }
 
 async function send() {

@@ -8,10 +8,10 @@ export const number = new Intl.NumberFormat('en', { maximumFractionDigits: 0 }).
 export const plural = (n, word) => `${number(n)} ${word}${n === 1 ? '' : 's'}`;
 
 const short = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 }).format;
-export function size(octets) {
-  if (octets < 0) return 'unknown';
-  const power = Math.min(4, Math.floor(Math.log10(Math.max(1, octets)) / 3));
-  return `${short(octets / 1000 ** power)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`;
+export function size(bytes) {
+  if (bytes < 0) return 'unknown';
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3));
+  return `${short(bytes / 1000 ** power)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`;
 }
 
 const format = options => new Intl.DateTimeFormat('en-GB', options).format;
