@@ -3,13 +3,13 @@ package app
 import (
 	"encoding/json"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
 	"petiole/internal/admin"
+	"petiole/internal/broker"
 )
 
 // writePID writes the pid file, unless path is empty.
@@ -64,14 +64,6 @@ type ports struct {
 	Edges      []string `json:"edges,omitempty"`      // URLs for edges
 }
 
-// reachable returns an address under which this machine reaches a listener.
-func reachable(addr string) string {
-	if host, port, err := net.SplitHostPort(addr); err == nil && net.ParseIP(host).IsUnspecified() {
-		return net.JoinHostPort("127.0.0.1", port)
-	}
-	return addr
-}
-
 // writePorts writes the ports file, unless dir is empty.
 func (n *Node) writePorts(dir string) error {
 	if dir == "" {
@@ -79,7 +71,7 @@ func (n *Node) writePorts(dir string) error {
 	}
 	doc := ports{NATS: []string{n.Broker.ClientURL()}}
 	if routes := n.describeCluster(); routes != nil {
-		doc.Cluster = []string{"nats://" + reachable(routes.Addr)}
+		doc.Cluster = []string{"nats://" + broker.DialAddr(routes.Addr)}
 	}
 	if n.web != nil {
 		doc.Monitoring = []string{n.web.URL()}

@@ -425,15 +425,20 @@ func (s *Server) ClientURL() string {
 	if !ok {
 		return ""
 	}
-	host := a.IP.String()
-	if a.IP.IsUnspecified() {
-		host = "127.0.0.1"
-	}
 	scheme := "nats://"
 	if s.set.Load().TLS != nil {
 		scheme = "tls://"
 	}
-	return scheme + net.JoinHostPort(host, strconv.Itoa(a.Port))
+	return scheme + DialAddr(a.String())
+}
+
+// DialAddr returns the address at which this machine reaches a listener on addr. It replaces an
+// unspecified host, such as 0.0.0.0, with loopback.
+func DialAddr(addr string) string {
+	if host, port, err := net.SplitHostPort(addr); err == nil && net.ParseIP(host).IsUnspecified() {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return addr
 }
 
 // ID returns the server id, a public server nkey ("N...").

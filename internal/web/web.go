@@ -11,13 +11,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/net/netutil"
 
+	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/monitor"
 )
@@ -94,15 +94,11 @@ func Start(o Options) (*Server, error) {
 
 // URL returns the URL at which this machine reaches the server, including the base path.
 func (s *Server) URL() string {
-	a := s.ln.Addr().(*net.TCPAddr)
-	host, scheme := a.IP.String(), "http://"
-	if a.IP.IsUnspecified() {
-		host = "127.0.0.1"
-	}
+	scheme := "http://"
 	if s.o.TLS != nil {
 		scheme = "https://"
 	}
-	return scheme + net.JoinHostPort(host, strconv.Itoa(a.Port)) + s.o.BasePath
+	return scheme + broker.DialAddr(s.ln.Addr().String()) + s.o.BasePath
 }
 
 // Requests returns the number of requests so far, by endpoint.
