@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -45,6 +46,22 @@ func TestLossNeedsAttention(t *testing.T) {
 			if v := r.Edges[0].Verdict; v.Act != want || strings.Contains(v.Advice, "1,234") != want {
 				t.Errorf("cause %d after %v: %+v", c, after, v)
 			}
+		}
+	}
+}
+
+func TestAdviceAboutOneMessage(t *testing.T) {
+	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
+	plural := regexp.MustCompile(`messages|have|they|were`)
+	for c := range NumCauses + 1 {
+		x := Export{Ledger: &Ledger{}}
+		if c == NumCauses {
+			x.Ledger.Refused.Add(1, now)
+		} else {
+			x.Ledger.Lost[c].Add(1, now)
+		}
+		if advice := x.lossAdvice(now); !strings.Contains(advice, "1 message") || plural.MatchString(advice) {
+			t.Errorf("cause %d: %s", c, advice)
 		}
 	}
 }

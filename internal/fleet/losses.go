@@ -57,28 +57,40 @@ func (x *Export) lossAdvice(now time.Time) string {
 	}
 	if latest.Msgs == 0 {
 		if l.Refused.Recent(now) {
-			return fmt.Sprintf("Make room for %s at the edge, or raise its limits: %s messages have been refused.", x.Label(), Number(l.Refused.Msgs))
+			return fmt.Sprintf("Make room for %s at the edge, or raise its limits: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))
 		}
 		return ""
 	}
-	n := Number(latest.Msgs)
+	n := plural(latest.Msgs, "message", "messages")
+	they, were := "they", "were"
+	if latest.Msgs == 1 {
+		they, were = "it", "was"
+	}
 	switch cause {
 	case Dropped:
-		return fmt.Sprintf("Raise the limit for %s: %s messages have been dropped.", x.Label(), n)
+		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), plural(latest.Msgs, "message has", "messages have"))
 	case Deleted:
-		return fmt.Sprintf("Find out who purged or deleted %s at the edge: %s messages had not reached the hub.", x.Label(), n)
+		return fmt.Sprintf("Find out who purged or deleted %s at the edge: %s had not reached the hub.", x.Label(), n)
 	case Damaged:
-		return fmt.Sprintf("Check its disk: damage has taken %s messages of %s.", n, x.Label())
+		return fmt.Sprintf("Check its disk: damage has taken %s of %s.", n, x.Label())
 	case Unexported:
-		return fmt.Sprintf("Check its exports: %s messages had not reached %s when they were taken out of the export.", n, x.To)
+		return fmt.Sprintf("Check its exports: %s had not reached %s when %s %s taken out of the export.", n, x.To, they, were)
 	case Rejected:
-		return fmt.Sprintf("Check max_msg_size and discard_new_per_subject of %s at the hub: it has rejected %s messages.", x.To, n)
+		return fmt.Sprintf("Check max_msg_size and discard_new_per_subject of %s at the hub: it has rejected %s.", x.To, n)
 	case HubRestored:
-		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s messages.", x.To, n)
+		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s.", x.To, n)
 	case HubDeleted:
-		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it: it lacks %s messages.", x.To, n)
+		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it: it lacks %s.", x.To, n)
 	case EdgeReplaced:
-		return fmt.Sprintf("Keep the old machine's disk: it has %s messages for %s that never reached the hub.", n, x.To)
+		return fmt.Sprintf("Keep the old machine's disk: it has %s for %s that never reached the hub.", n, x.To)
 	}
-	return fmt.Sprintf("Read the edge's log: %s messages for %s were lost.", n, x.To)
+	return fmt.Sprintf("Read the edge's log: %s for %s %s lost.", n, x.To, were)
+}
+
+// plural formats n with the words that agree with it.
+func plural(n uint64, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return Number(n) + " " + many
 }
