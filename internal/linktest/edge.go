@@ -29,8 +29,8 @@ type Stream struct {
 	last     uint64
 	watchers map[int]func()
 	nextW    int
-	Damaged  map[uint64]bool // damaged
-	runs     []export.Run    // of exports; see reopen
+	Damaged  map[uint64]bool // sequences whose reads fail
+	runs     []export.Run    // export runs; see reopen
 	opened   uint64
 }
 
@@ -99,7 +99,7 @@ func (s *Stream) Add(data ...[]byte) {
 	}
 }
 
-// AddN appends n messages of that size, each with its number in front.
+// AddN appends n messages of the given size. Each begins with its sequence.
 func (s *Stream) AddN(n, size int) {
 	data := make([][]byte, n)
 	base := s.DurableState().Last
@@ -122,7 +122,7 @@ func (s *Stream) Remove(seqs ...uint64) {
 	}
 }
 
-// Truncate forgets everything above last, as a disk that lied would.
+// Truncate drops all messages after last, like a disk that lost synced writes.
 func (s *Stream) Truncate(last uint64) {
 	s.mu.Lock()
 	for ; s.last > last; s.last-- {
@@ -132,7 +132,7 @@ func (s *Stream) Truncate(last uint64) {
 	s.reopen()
 }
 
-// reopen begins another run of the edge's program.
+// reopen simulates a restart of the edge.
 func (s *Stream) reopen() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -176,7 +176,7 @@ func (s *Stream) NoteRuns(list ...export.Run) error {
 type Sources struct {
 	mu       sync.Mutex
 	streams  map[string]*Stream
-	repaired string // the name of one that is being repaired
+	repaired string // label of the stream that is being repaired
 	watchers []func()
 }
 
@@ -254,10 +254,10 @@ func (m *Sources) Exports(n, msgs, size int) []transfer.Export {
 type States struct {
 	sync.Mutex
 	Values   map[string][]byte
-	PutError error // of Put
+	PutError error // returned by Put
 
-	GetError   error // of Get
-	FailedPuts int   // that failed
+	GetError   error // returned by Get
+	FailedPuts int   // number of calls of Put that failed
 }
 
 // NewStates returns an empty store.

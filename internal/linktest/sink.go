@@ -19,15 +19,15 @@ import (
 type Sink struct {
 	sync.Mutex
 	Streams map[string]*HubStream
-	Delay   time.Duration // of each apply
-	Fail    *frame.Error  // what Ingest answers, if set
+	Delay   time.Duration // duration of each apply
+	Fail    *frame.Error  // if set, every batch fails with this error
 	stored  chan struct{} // closed and replaced whenever something is stored
-	After   func(n int)   // called when a stream holds so many, if set
+	After   func(n int)   // if set, called after each batch with the stream's message count
 }
 
 // HubStream is one stream of a [Sink].
 type HubStream struct {
-	Msgs      []frame.Msg // as stored, Seq is the edge's
+	Msgs      []frame.Msg // as stored; Seq is the edge's sequence
 	Gaps      []frame.Gap
 	Positions map[string]*frame.Position
 }
@@ -93,7 +93,7 @@ func (t *memTarget) Ingest(ctx context.Context, b *frame.Batch, done func(frame.
 	return nil
 }
 
-// Close may run beside Ingest, when an export is offered anew.
+// Close may run concurrently with Ingest, when an export is offered again.
 func (t *memTarget) Close() {}
 
 func (t *memTarget) apply(b *frame.Batch) (frame.Position, error) {

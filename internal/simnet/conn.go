@@ -31,7 +31,7 @@ type conn struct {
 	reset    bool
 }
 
-// segment is data on its way. A segment without data ends the stream.
+// segment is data in flight. A segment without data ends the stream.
 type segment struct {
 	data []byte
 	due  time.Time
@@ -40,7 +40,7 @@ type segment struct {
 func (c *conn) LocalAddr() net.Addr  { return c.addr }
 func (c *conn) RemoteAddr() net.Addr { return c.peer.addr }
 
-// hearsLocked reports whether segments get through to this end.
+// hearsLocked reports whether segments can reach this end.
 func (c *conn) hearsLocked() bool { return !c.peer.out.cut && !c.host.paused && !c.peer.host.paused }
 
 // refusedLocked reports whether the other kernel has answered data for a closed end with a reset.

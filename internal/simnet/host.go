@@ -14,7 +14,8 @@ const (
 	connectTimeout = 2 * time.Minute // about Linux's
 )
 
-// Host is one boot of a machine. After Kill or PowerOff it is useless, and [Network.Host] boots the next.
+// Host is one boot of a machine. After Kill or PowerOff it is unusable, and [Network.Host] boots
+// the next.
 type Host struct {
 	net  *Network
 	name string
@@ -24,13 +25,13 @@ type Host struct {
 	ports     int // ephemeral ports given out
 	paused    bool
 	dead      bool
-	silent    bool // dead without a kernel that answers
+	silent    bool // powered off: no kernel answers with resets
 }
 
 // IP returns the host's address.
 func (h *Host) IP() net.IP { return h.ip }
 
-// Pause holds back all that the host sends and receives. Others can still connect to it, as to a
+// Pause holds back all traffic to and from the host. Other hosts can still connect to it, as to a
 // stopped process. Its goroutines and timers keep running.
 func (h *Host) Pause() { h.net.update(func() { h.paused = true }) }
 
@@ -40,7 +41,8 @@ func (h *Host) Resume() { h.net.update(func() { h.paused = false }) }
 // Kill ends the host's process. Its peers see their connections close, and new ones are refused.
 func (h *Host) Kill() { h.net.update(h.dieLocked) }
 
-// PowerOff ends the host without a word. A peer that writes gets a reset once the host has booted again.
+// PowerOff ends the host without closing its connections. A peer that writes gets a reset once the
+// host has booted again.
 func (h *Host) PowerOff() {
 	h.net.update(func() {
 		h.silent = true
@@ -78,7 +80,7 @@ func splitAddress(address string) (host string, port int, err error) {
 	return host, port, err
 }
 
-// Listen listens at the host's IP address. It heeds only the port of address; 0 picks a free one.
+// Listen listens at the host's IP address. It uses only the port of address; 0 picks a free one.
 func (h *Host) Listen(address string) (net.Listener, error) {
 	_, port, err := splitAddress(address)
 	h.net.mu.Lock()

@@ -101,7 +101,7 @@ func (n *Network) Reset(a, b string) {
 	})
 }
 
-// Octets counts what one host has written to another.
+// Bytes returns the number of bytes that one host has written to another.
 func (n *Network) Octets(from, to string) int64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -124,7 +124,7 @@ func (n *Network) delayLocked(from, to string) time.Duration {
 	return n.delay + n.linkLocked(from, to).delay
 }
 
-// update changes the network and wakes everybody who waits on it.
+// update changes the network and wakes all waiting goroutines.
 func (n *Network) update(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

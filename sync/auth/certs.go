@@ -21,28 +21,28 @@ import (
 	"petiole/sync/frame"
 )
 
-// A hub has a certificate of its own, and the one that takes its place one day. Edges that pin
-// hear of both whenever they connect, so that none is cut off when that day comes, nor when a
-// certificate from files is renewed: they say which ones they trust, and get one of these.
+// A hub has a generated certificate, and a next one that will replace it. Edges that pin
+// certificates learn both at each connection. So neither a rotation nor a renewal of configured
+// files locks them out: an edge lists its pins in the handshake, and the hub presents one of these.
 
-// ServerTLS is the hub's certificate. Without files the hub shows one of its own,
-// which it generates in Dir as hub.crt and hub.key; edges that pin get that in any
-// case, once they have heard of it.
+// ServerTLS configures the hub's certificate. Without files the hub presents a certificate that it
+// generates in Dir as hub.crt and hub.key. An edge that has learned the generated certificate's pin
+// always gets that one.
 type ServerTLS struct {
 	CertFile, KeyFile string
 	Dir               string
 }
 
-// HubNextFile is the certificate, with its key, that takes the place of [HubCertFile] when
-// that is removed.
+// HubNextFile holds the certificate and key that replace [HubCertFile] when that file is removed.
 const HubNextFile = "hub-next.pem"
 
-// Certificates is what a hub shows that it is by.
+// Certificates holds the certificates that a hub presents to edges.
 type Certificates struct {
 	dir  string
 	log  *slog.Logger
-	file *certs.File // as configured; nil: there is none
-	// ring has the generated certificates. A single hub may lack either, and has no others.
+	file *certs.File // the configured certificate, or nil
+	// ring holds the generated certificates. On a single hub Own or Next may be missing, and Others
+	// is empty.
 	ring atomic.Pointer[keyring]
 }
 
@@ -85,15 +85,15 @@ func LoadCertificates(c *ServerTLS, clustered bool, log *slog.Logger) (*Certific
 	return id, nil
 }
 
-// ownCertificates returns the generated certificate in dir and the next one. If the former was
-// removed, or damage has changed it, the next one takes its place.
+// ownCertificates returns the generated certificate in dir and the next one. If the first was
+// removed or is damaged, the next one replaces it.
 func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, err error) {
 	certFile, keyFile, nextFile := filepath.Join(dir, HubCertFile), filepath.Join(dir, HubKeyFile), filepath.Join(dir, HubNextFile)
 	next, nextText := loadNext(nextFile)
 	own, err = loadOwn(certFile, keyFile)
 	switch {
 	case err == nil:
-	case errors.Is(err, fs.ErrPermission): // a copy that an administrator has put back is whole
+	case errors.Is(err, fs.ErrPermission): // not damage: an administrator may have restored it with the wrong owner
 		return nil, nil, fmt.Errorf("%w; let the user that runs the hub read them", err)
 	case next != nil:
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -134,7 +134,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 	return own, next, nil
 }
 
-// loadOwn reads a certificate and its key. One that says to be signed by itself has to be.
+// loadOwn reads a certificate and its key. It verifies the signature of a self-signed certificate.
 func loadOwn(certFile, keyFile string) (*tls.Certificate, error) {
 	c, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
@@ -154,7 +154,7 @@ func whole(c *tls.Certificate) error {
 	return err
 }
 
-// loadNext returns the next certificate, nil if there is none that can be used.
+// loadNext returns the next certificate, or nil if it is missing or unusable.
 func loadNext(file string) (*tls.Certificate, []byte) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -167,7 +167,7 @@ func loadNext(file string) (*tls.Certificate, []byte) {
 	return &c, text
 }
 
-// splitPEM parts a certificate from its key.
+// splitPEM separates a certificate from its key.
 func splitPEM(text []byte) (cert, key []byte) {
 	for {
 		var b *pem.Block
@@ -182,7 +182,7 @@ func splitPEM(text []byte) (cert, key []byte) {
 	}
 }
 
-// usual returns the certificate for edges that do not say which they trust.
+// defaultCert returns the certificate for edges that list no pins.
 func (id *Certificates) usual() *tls.Certificate {
 	if id.file != nil {
 		return id.file.Get()
@@ -190,10 +190,10 @@ func (id *Certificates) usual() *tls.Certificate {
 	return id.ring.Load().Own.cert
 }
 
-// Fingerprint is that of the usual certificate.
+// Fingerprint returns the fingerprint of the default certificate.
 func (id *Certificates) Fingerprint() string { return Fingerprint(id.usual().Certificate[0]) }
 
-// lasting returns the certificates that edges are to trust from now on.
+// toAnnounce returns the certificates that edges should trust from now on.
 func (id *Certificates) lasting() (list []*tls.Certificate) {
 	ring := id.ring.Load()
 	if ring.Own.cert == nil {
@@ -211,11 +211,11 @@ func (id *Certificates) Config() *tls.Config {
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{frame.ALPN},
 		GetCertificate:         id.choose,
-		SessionTicketsDisabled: true, // every edge proves itself anew
+		SessionTicketsDisabled: true, // every connection does a full handshake
 	}
 }
 
-// choose returns a certificate that the edge trusts, if it says which ones that are.
+// choose returns a certificate that the edge has pinned, or else the default one.
 func (id *Certificates) choose(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	all := append([]*tls.Certificate{id.usual()}, id.lasting()...)
 	for _, p := range id.ring.Load().Others {
@@ -251,18 +251,18 @@ func (p *pin) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// trustPrefix is followed by the hint of a certificate that an edge trusts, in the list of
-// protocols that it offers in the TLS handshake. Hubs pass over those that they do not know.
+// trustPrefix marks a pin's hint in the list of ALPN protocols that an edge offers. Hubs ignore
+// hints that they do not know.
 const trustPrefix = "pin/"
 
-// hint is enough of a pin to find the certificate among those of a hub.
+// hint returns a prefix of the pin that is long enough to select one of a hub's certificates.
 func (p pin) hint() string { return hex.EncodeToString(p[:6]) }
 
-// TopicCertificates is what a hub tells its edges: the pins of the certificates that it will
-// show them, one after the other.
+// TopicCertificates is the notice with the concatenated pins of the hub's current and next
+// certificate.
 const TopicCertificates = "certificates"
 
-// Announcement returns what a hub tells an edge that connects.
+// Announcement returns the data of the [TopicCertificates] notice.
 func (id *Certificates) Announcement() []byte {
 	var pins []byte
 	for _, c := range id.lasting() {
@@ -272,8 +272,7 @@ func (id *Certificates) Announcement() []byte {
 	return pins
 }
 
-// Pins returns the fingerprints of the certificates that the hub shows to edges that trust
-// them, now and later.
+// Pins returns the fingerprints of the hub's current and next certificate.
 func (id *Certificates) Pins() (pins []string) {
 	for _, c := range id.lasting() {
 		pins = append(pins, pinOf(c).String())
@@ -281,8 +280,8 @@ func (id *Certificates) Pins() (pins []string) {
 	return pins
 }
 
-// Key derives a stable secret for a purpose from the hub's private key, so
-// that a hub that was restarted can tell edges that their connection is gone.
+// Key derives a stable secret for a purpose from the hub's private key. With it a restarted hub can
+// reset its former connections.
 func (id *Certificates) Key(purpose string) (out [32]byte, err error) {
 	der, err := x509.MarshalPKCS8PrivateKey(id.lasting()[0].PrivateKey)
 	if err != nil {

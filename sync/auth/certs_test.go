@@ -28,7 +28,7 @@ func identityOf(t *testing.T, c ServerTLS) *Certificates {
 	return id
 }
 
-// The next certificate takes the place of one that is removed, damaged or half moved.
+// The next certificate replaces one that is removed, damaged or partly rotated.
 func TestNextCertificate(t *testing.T) {
 	dir := t.TempDir()
 	tls := ServerTLS{Dir: dir}
@@ -47,7 +47,7 @@ func TestNextCertificate(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			b[len(b)/2] ^= 1 // still base64, and another certificate
+			b[len(b)/2] ^= 1 // still valid base64, but a different certificate
 			return os.WriteFile(cert, b, 0o600)
 		},
 	} {
@@ -60,7 +60,7 @@ func TestNextCertificate(t *testing.T) {
 		}
 		last = now
 	}
-	// Without the next one all is as before.
+	// Without a next certificate, the hub keeps the current one.
 	if err := os.Remove(filepath.Join(dir, HubNextFile)); err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func TestAnnounced(t *testing.T) {
 		{"AB", "ABX"}, // X is configured, and so is A
 		{"AB", "ABX"},
 		{"CD", "CDABX"}, // another hub
-		{"BE", "BECDX"}, // A has been given up, though it is configured
+		{"BE", "BECDX"}, // A is retired, although it is configured
 		{"AB", "ABCDX"}, // a hub that was restored
 	} {
 		a = a.with(p(step.hears))
@@ -91,7 +91,7 @@ func TestAnnounced(t *testing.T) {
 	}
 }
 
-// A hub goes on with its next certificate where that cannot be kept in its new place.
+// A hub uses its next certificate even if it cannot write it to the current one's files.
 func TestNextCertificateNotKept(t *testing.T) {
 	dir := t.TempDir()
 	log := slog.New(slog.DiscardHandler)
@@ -115,7 +115,7 @@ func TestNextCertificateNotKept(t *testing.T) {
 	}
 }
 
-// A key that the hub may not read is another administrator's mistake, and stays.
+// An unreadable key is a permission problem, not damage, so it is not replaced.
 func TestUnreadableKey(t *testing.T) {
 	if os.Geteuid() == 0 {
 		t.Skip("root reads everything")
@@ -170,7 +170,7 @@ func TestHalfWrittenCertificate(t *testing.T) {
 	}
 }
 
-// A certificate that is not valid yet, or no longer, is a matter of clocks.
+// The error for a certificate outside its validity period points to the clock.
 func TestCertificateAndClock(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -22,17 +22,17 @@ const DeviceFile = "device.nk"
 // ErrDeviceKey says that neither the device key's file nor its copy can be used.
 var ErrDeviceKey = errors.New("the device key is damaged")
 
-// copyKey is the place of the copy among the states of exports, whose keys begin
-// with the name of a stream.
+// copyKey is the key of the device key's backup in the state store. It cannot collide with an
+// export's key, which begins with a stream's UID.
 const copyKey = "/device key"
 
-// LoadDevice returns the device key kept in dir, creating it at the first use:
-// a user nkey seed in a file of mode 0600, durable before LoadDevice returns.
-// Its public key is the edge id; copying the file clones the edge's identity.
+// LoadDevice returns the device key in dir, and creates it at first use. The key is a user nkey
+// seed in a file of mode 0600, durable before LoadDevice returns. Its public key is the edge ID, so
+// copying the file clones the edge's identity.
 //
-// What the file says counts, and kept (nil: nothing) gets a copy of it. A file that is damaged
-// is made anew from the copy; without one LoadDevice fails with ErrDeviceKey. A
-// file that is missing has been moved away: the edge gets a new identity.
+// The file is authoritative, and kept (which may be nil) gets a backup of it. A damaged file is
+// restored from the backup; without one LoadDevice fails with ErrDeviceKey. A missing file counts
+// as removed on purpose: the edge gets a new identity.
 func LoadDevice(dir string, kept export.StateStore, log *slog.Logger) (nkeys.KeyPair, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -42,7 +42,7 @@ func LoadDevice(dir string, kept export.StateStore, log *slog.Logger) (nkeys.Key
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		kp, err := createDevice(name)
-		if errors.Is(err, fs.ErrExist) { // whoever begins beside this one was faster
+		if errors.Is(err, fs.ErrExist) { // a concurrent process created it first
 			return LoadDevice(dir, kept, log)
 		}
 		if err != nil {
@@ -84,8 +84,8 @@ func parseDevice(seed []byte) (nkeys.KeyPair, error) {
 	return kp, err
 }
 
-// keepCopy has kept hold the seed. A disk that is full, or a database that is
-// damaged, does not keep an edge from its hub: the next start tries again.
+// keepCopy stores a backup of the seed in kept. A full disk or a damaged database must not keep the
+// edge from connecting, so it only logs these. The next start tries again.
 func keepCopy(kept export.StateStore, seed []byte, log *slog.Logger) error {
 	if kept == nil {
 		return nil
@@ -107,8 +107,7 @@ func keepCopy(kept export.StateStore, seed []byte, log *slog.Logger) error {
 	return nil
 }
 
-// repairDevice makes the file with a name anew from the copy; cause is what is
-// wrong with it.
+// repairDevice restores the key file from its backup. cause says why the file is unusable.
 func repairDevice(name string, kept export.StateStore, cause error, log *slog.Logger) (nkeys.KeyPair, error) {
 	cause = fmt.Errorf("%w: %s cannot be used: %w", ErrDeviceKey, name, cause)
 	remedy := "restore the file from a backup, or move it away to have a new identity created, and start again"
@@ -149,7 +148,7 @@ func createDevice(name string) (nkeys.KeyPair, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create device key: %w", err)
 	}
-	// The seed is the key pair's own copy: it must not be cleared, nor grown.
+	// The seed aliases the key pair's memory, so it must not be cleared or appended to.
 	content := append(append([]byte(nil), seed...), '\n')
 	defer clear(content)
 	if err := writeFile(name, content, linkNew); err != nil {
@@ -158,8 +157,8 @@ func createDevice(name string) (nkeys.KeyPair, error) {
 	return kp, nil
 }
 
-// linkNew has a file appear under a name that nobody has, or fails with [fs.ErrExist]. On file
-// systems without hard links whoever comes last has it.
+// linkNew renames a file, or fails with [fs.ErrExist] if the new name exists. On file systems
+// without hard links the last writer wins.
 func linkNew(from, name string) error {
 	err := os.Link(from, name)
 	if err == nil || errors.Is(err, fs.ErrExist) {
@@ -168,11 +167,10 @@ func linkNew(from, name string) error {
 	return os.Rename(from, name)
 }
 
-// WriteFile creates name with the content and mode 0600, whole or not at all,
-// and durably.
+// WriteFile atomically and durably creates a file with the content and mode 0600.
 func WriteFile(name string, content []byte) error { return writeFile(name, content, os.Rename) }
 
-// writeFile is WriteFile with the way in which the file gets its name.
+// writeFile is WriteFile with a function that gives the temporary file its final name.
 func writeFile(name string, content []byte, place func(from, name string) error) (err error) {
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+"-*") // mode 0600

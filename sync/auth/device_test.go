@@ -53,7 +53,7 @@ func TestDeviceKey(t *testing.T) {
 	}
 }
 
-// An edge that starts while it joins has one key.
+// Concurrent calls of LoadDevice, as by a start during a join, get the same key.
 func TestOneDeviceKey(t *testing.T) {
 	for range 20 {
 		dir := t.TempDir()
@@ -135,7 +135,7 @@ func TestDeviceKeyRepaired(t *testing.T) {
 		t.Errorf("the file made anew: %v, %v", st.Mode(), err)
 	}
 
-	// The copy follows the file: a key that was put there, and a new one.
+	// The backup follows the file, both for a replaced key and for a new one.
 	other := t.TempDir()
 	want := idOf(t, other, linktest.NewStates())
 	b, err := os.ReadFile(filepath.Join(other, auth.DeviceFile))
@@ -180,7 +180,7 @@ func TestDeviceKeyWithoutCopy(t *testing.T) {
 	if err := os.Remove(name); err != nil {
 		t.Fatal(err)
 	}
-	// A full disk, and a database that is damaged, do without a copy.
+	// With a full disk or a damaged database, the key loads without a backup.
 	for _, fail := range []error{syscall.ENOSPC, storage.ErrCorrupt} {
 		kept.PutError = fail
 		idOf(t, dir, kept)

@@ -1,7 +1,7 @@
 // Package auth holds the certificates, keys and logins by which edge and hub identify each other.
 //
-// Credentials are bound to the connection: the edge signs a secret exported
-// from its TLS session, so that nobody in between can pass them on.
+// Credentials are bound to the connection: the edge signs a secret exported from its TLS session,
+// so a man in the middle cannot replay them.
 package auth
 
 import (
@@ -18,17 +18,17 @@ import (
 // Identity is an edge whose proof has been verified.
 type Identity struct {
 	EdgeID  string   // public device nkey
-	Name    string   // server name, as told by the edge
+	Name    string   // server name that the edge claims
 	User    string   // user, or public nkey, that it authenticated as
-	Account string   // whose streams it writes at the hub; empty: of the account that every hub has
-	Streams []string // patterns of the streams there that it may write
+	Account string   // hub account that it writes to; empty: the global account
+	Streams []string // patterns of the hub streams that it may write
 	Addr    string   // remote address
 
-	invited bool   // its device key is in the hub's book
-	welcome []byte // it has just joined, and is told this
+	invited bool   // its device key is in the hub's registry
+	welcome []byte // response for an edge that has just joined
 
-	pass  *Pass                 // what it has shown; nil without credentials
-	grant atomic.Pointer[Grant] // what that permits, instead of Streams
+	pass  *Pass                 // its JWT login, or nil
+	grant atomic.Pointer[Grant] // rights from the JWT or invitation; if set, it replaces Streams
 }
 
 // Grant returns the edge's current rights, or nil if the hub's configuration lists them.
@@ -37,8 +37,8 @@ func (id *Identity) Grant() *Grant { return id.grant.Load() }
 // Joined returns the hub's message to an edge that has just joined, and nil for any other edge.
 func (id *Identity) Joined() []byte { return id.welcome }
 
-// Names reports whether the edge may write the hub's stream by that very name, and not only
-// by a wildcard.
+// MayWriteByName reports whether the edge's rights name the hub stream explicitly, not only by a
+// wildcard.
 func (id *Identity) Names(stream string) bool {
 	if g := id.grant.Load(); g != nil {
 		may, named := g.MayWrite(stream)
@@ -47,7 +47,7 @@ func (id *Identity) Names(stream string) bool {
 	return slices.Contains(id.Streams, stream)
 }
 
-// Remedy says how the edge is permitted to write the hub's stream, by name.
+// Remedy returns advice on how to grant the edge the hub stream by name.
 func (id *Identity) Remedy(stream string) string {
 	if g := id.grant.Load(); g != nil {
 		return g.Remedy(stream)
@@ -97,26 +97,26 @@ func match(p, name string) bool {
 	return i == len(p)
 }
 
-// Grant says as whom an edge with credentials is let in. It does not change.
+// Grant holds the identity and rights of an edge with a JWT or an invitation. It is immutable.
 type Grant struct {
 	User, Account string
 	Expires       time.Time // ends the connection; zero: never
-	Payload       int       // the user's limit, as in [Limits]
-	// MayWrite reports whether the edge may write the account's stream, and whether that is
-	// permitted by its very name, not by a wildcard or since nothing is forbidden.
+	Payload       int       // the user's limit on header and data, in bytes; 0: none; negative: nothing is allowed
+	// MayWrite reports whether the edge may write the account's stream. named says that the
+	// permission names the stream, and does not come from a wildcard or a lack of restrictions.
 	MayWrite func(stream string) (may, named bool)
-	// Remedy says how the edge is permitted to write a stream.
+	// Remedy returns advice on how to let the edge write a stream.
 	Remedy func(stream string) string
 
-	exports []invite.Export // of an invitation
+	exports []invite.Export // the invitation's exports
 }
 
-// Invited is an edge as the book has it.
+// Invited is an edge's entry in the hub's registry.
 type Invited struct {
 	Name    string
-	Account string   // whose streams it writes at the hub; empty: of the account that every hub has
-	Streams []string // that it may write there; "*" matches any run of characters
-	// Exports are those of its invitation. The hub enforces their prefix and origin.
+	Account string   // hub account that it writes to; empty: the global account
+	Streams []string // hub streams that it may write; "*" matches any run of characters
+	// Exports lists the invitation's exports. The hub enforces their prefix and origin.
 	Exports []invite.Export
 }
 
@@ -156,7 +156,7 @@ func (id *Identity) Enforce(o *frame.Offer) (changed bool) {
 // Invited reports whether the edge has its rights from an invitation.
 func (id *Identity) Invited() bool { return id.invited }
 
-// enter makes id the edge that g speaks of.
+// applyGrant sets the identity of an invited edge from g.
 func (id *Identity) enter(g *Grant) {
 	id.invited = true
 	id.Name, id.User, id.Account = g.User, g.User, g.Account

@@ -69,11 +69,13 @@ func (p *keyPair) UnmarshalText(text []byte) error {
 type keyring struct {
 	Own  keyPair `json:"own"`
 	Next keyPair `json:"next"`
-	// Others are what nodes presented before they joined. An edge gets one only by asking for it.
+	// Others are the certificates that nodes presented before they joined. An edge gets one only if
+	// it has pinned it.
 	Others []keyPair `json:"others,omitempty"`
 	// Retired are the certificates that rotation has ended. A node that was away cannot bring them back.
 	Retired []pin `json:"retired,omitempty"`
-	// Inherited says that Own, or a predecessor, was a single hub's. Since is when that was issued.
+	// Inherited says that Own, or a predecessor, came from a single hub. Since is the time when the
+	// first certificate was issued.
 	Inherited bool      `json:"inherited,omitempty"`
 	Since     time.Time `json:"since"`
 }
@@ -116,7 +118,7 @@ func (k keyring) outranks(shared keyring) bool {
 	return k.Inherited && k.Since.Before(shared.Since.Add(24*time.Hour))
 }
 
-// mergedInto returns the cluster's keyring with what a node's adds, and whether it adds anything.
+// mergedInto merges a node's keyring into the cluster's, and reports whether that added anything.
 func (k keyring) mergedInto(shared keyring) (keyring, bool) {
 	if shared.knows(k.Own) {
 		return shared, false

@@ -62,7 +62,7 @@ func TestKeyring(t *testing.T) {
 			t.Errorf("restarted alone, a node has %v, want %v and %s", a.Pins(), pinned, early)
 		}
 
-		// A younger single hub's does not.
+		// A younger single hub's certificate does not win.
 		time.Sleep(time.Hour)
 		hubIn(t, dirs[3], false)
 		shared = agree(t, shared, pinned[0], node(3), a)
@@ -75,7 +75,8 @@ func TestKeyring(t *testing.T) {
 			shared = agree(t, shared, pinned[0], node(1), a)
 		}
 
-		// Two stopped nodes are told to rotate: it happens once. A node that was away follows.
+		// Rotation is requested on two stopped nodes, and happens once. A node that was offline
+		// follows.
 		for _, dir := range dirs[:2] {
 			os.Remove(filepath.Join(dir, HubCertFile))
 			os.Remove(filepath.Join(dir, HubKeyFile))

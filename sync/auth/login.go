@@ -12,8 +12,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// Login is how an edge proves that it may use a hub, beside its device key. At
-// most one of the three is set; with none, the device key alone has to do.
+// Login holds the credentials that an edge presents in addition to its device key. At most one kind
+// is set. With none, the device key alone must be authorized.
 type Login struct {
 	Invitation string // the secret of an invitation, for an edge that joins
 
@@ -26,14 +26,14 @@ type Login struct {
 	Credentials string
 }
 
-// Credentials are an edge's, ready to sign.
+// Credentials holds an edge's loaded keys, ready to sign.
 type Credentials struct {
 	device   nkeys.KeyPair
 	DeviceID string // public key of device
 	auth     Login
 	nkey     nkeys.KeyPair // nil without NKeyFile and Credentials
 	nkeyID   string
-	jwt      string // of Credentials
+	jwt      string // from the credentials file
 }
 
 // LoadCredentials reads the files that a login names.
@@ -69,7 +69,7 @@ func LoadCredentials(device nkeys.KeyPair, a Login) (*Credentials, error) {
 	return c, nil
 }
 
-// Renewed returns what the credentials file has now, or c if that cannot be used.
+// Renewed reloads the credentials file. It returns c if there is none or it is unusable.
 func (c *Credentials) Renewed(log *slog.Logger) *Credentials {
 	if c.auth.Credentials == "" {
 		return c

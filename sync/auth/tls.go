@@ -22,15 +22,14 @@ import (
 	"petiole/sync/frame"
 )
 
-// ClientTLS is whom an edge trusts. At most one of CAFile and Pinned is set;
-// with neither, the system's roots decide.
+// ClientTLS says which hub certificates an edge trusts. At most one of CAFile and Pinned is set.
+// With neither, the system's roots are used.
 type ClientTLS struct {
 	// CAFile names a PEM file of certificate authorities (or of the hub's
 	// own self-signed certificate).
 	CAFile string
-	// Pinned is the SHA-256 fingerprint of the hub's certificate:
-	// "sha256:" and 64 hex digits, colons between them allowed. Several have
-	// blanks between them.
+	// Pinned is the SHA-256 fingerprint of the hub's certificate: "sha256:" and 64 hex digits,
+	// optionally with colons. Spaces separate several fingerprints.
 	Pinned string
 	// ServerName is the name expected in the certificate (default: the URL's
 	// host). Not used with Pinned.
@@ -79,14 +78,13 @@ func parsePin(text string) (pin, error) {
 	return pin(b), nil
 }
 
-// helloCurves keeps the edge's first flight within one datagram. A hybrid key
-// share (X25519MLKEM768) makes it two, and when the first of them is lost, or
-// arrives just before the hub listens, the hub answers half a hello and the
-// handshake waits for a retransmission, several round trips long. The price is
-// that recorded traffic is not safe from a future quantum computer.
+// helloCurves keeps the edge's first flight within one datagram. A hybrid key share
+// (X25519MLKEM768) needs two. If the first is lost, or arrives just before the hub listens, the
+// handshake waits several round trips for a retransmission. The price is that recorded traffic is
+// not safe from a future quantum computer.
 var helloCurves = []tls.CurveID{tls.X25519, tls.CurveP256}
 
-// ClientConfig returns the TLS configuration for one URL. What it refuses is a
+// ClientConfig returns the TLS configuration for one URL. It rejects a certificate with a
 // *CertError.
 func ClientConfig(c *ClientTLS, url, host string) (*tls.Config, error) {
 	name := host
@@ -98,8 +96,8 @@ func ClientConfig(c *ClientTLS, url, host string) (*tls.Config, error) {
 		NextProtos:       []string{frame.ALPN},
 		ServerName:       name,
 		CurvePreferences: helloCurves,
-		// Verification is done below, in all cases, so that a failure can
-		// name what came and what was expected.
+		// VerifyConnection below always verifies, so that the error can name the received and the
+		// expected certificate.
 		InsecureSkipVerify: true,
 	}
 	if c.CAFile != "" && c.Pinned != "" {
@@ -161,8 +159,8 @@ func ClientConfig(c *ClientTLS, url, host string) (*tls.Config, error) {
 	return conf, nil
 }
 
-// wrongTime returns the remedy if a certificate was refused for its time: a machine
-// without a battery for its clock starts years in the past.
+// wrongTime returns the remedy if a certificate was rejected as expired or not yet valid. A machine
+// without a clock battery starts years in the past.
 func wrongTime(err error, now time.Time) string {
 	var invalid x509.CertificateInvalidError
 	if !errors.As(err, &invalid) || invalid.Reason != x509.Expired || invalid.Cert == nil {
@@ -212,7 +210,7 @@ func selfSigned() (cert, private []byte, err error) {
 		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: "petiole hub " + host},
 		NotBefore:             time.Now().Add(-time.Hour),
-		NotAfter:              time.Now().AddDate(20, 0, 0), // trusted by its fingerprint, not by its age
+		NotAfter:              time.Now().AddDate(20, 0, 0), // edges trust it by its fingerprint, so it need not expire
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,

@@ -14,27 +14,26 @@ import (
 	"petiole/sync/frame"
 )
 
-// trustKey is the place of what hubs have announced among the states of exports.
+// trustKey is the key of the announced pins in the state store.
 const trustKey = "/hub certificates"
 
 // Limits of what an edge remembers of its hubs.
 const (
-	maxPins    = 8  // announced by one hub
-	maxHubs    = 8  // that have announced some
-	maxRetired = 32 // that hubs have announced, and do not any more
+	maxPins    = 8  // pins from one hub
+	maxHubs    = 8  // hubs that have announced pins
+	maxRetired = 32 // pins that hubs no longer announce
 )
 
-// announced is what hubs have said of their certificates to an edge that pins. It does not
-// change.
+// announced holds the pins that hubs have announced to an edge. It is immutable.
 type announced struct {
-	// Config is the digest of the configured pins that it builds on. When somebody changes
-	// those, what was announced before counts no more.
+	// Config is the digest of the configured pins. If they change, earlier announcements are
+	// discarded.
 	Config [sha256.Size]byte `json:"config"`
-	Hubs   [][]pin           `json:"hubs"`    // the latest of each hub, the newest first
-	Gone   []pin             `json:"retired"` // certificates that their hub has given up
+	Hubs   [][]pin           `json:"hubs"`    // each hub's latest announcement, newest first
+	Gone   []pin             `json:"retired"` // pins that their hub no longer announces
 }
 
-// with returns a after a hub has announced pins.
+// with returns a copy of a that includes a hub's new announcement.
 func (a announced) with(pins []pin) announced {
 	next := announced{Config: a.Config, Hubs: [][]pin{pins}, Gone: slices.Clone(a.Gone)}
 	for _, old := range a.Hubs {
@@ -50,7 +49,7 @@ func (a announced) with(pins []pin) announced {
 	return next
 }
 
-// trusted returns the pins that count beside configured ones, and of those.
+// trusted returns the announced and the configured pins, without the retired ones.
 func (a announced) trusted(configured []pin) (all []pin) {
 	for _, p := range slices.Concat(append(slices.Clone(a.Hubs), configured)...) {
 		if !slices.Contains(a.Gone, p) && !slices.Contains(all, p) {
@@ -60,7 +59,8 @@ func (a announced) trusted(configured []pin) (all []pin) {
 	return all
 }
 
-// Trust is which certificates of hubs an edge accepts that pins them.
+// Trust holds the pins that an edge accepts: the configured ones, and those that hubs have
+// announced.
 type Trust struct {
 	configured []pin
 	states     export.StateStore
@@ -69,7 +69,8 @@ type Trust struct {
 	heard announced
 }
 
-// NewTrust reads pins, with blanks between them, and what was announced to whoever had the same.
+// NewTrust parses space-separated pins, and loads the announcements that were stored for the same
+// pins.
 func NewTrust(pinned string, states export.StateStore, log *slog.Logger) (*Trust, error) {
 	t := &Trust{states: states}
 	var err error
@@ -94,7 +95,7 @@ func NewTrust(pinned string, states export.StateStore, log *slog.Logger) (*Trust
 	return t, nil
 }
 
-// parsePins reads fingerprints with blanks between them.
+// parsePins parses space-separated fingerprints.
 func parsePins(text string) (pins []pin, err error) {
 	for _, one := range strings.Fields(text) {
 		p, err := parsePin(one)
@@ -112,7 +113,7 @@ func (t *Trust) pins() []pin {
 	return t.heard.trusted(t.configured)
 }
 
-// Learn takes an announcement of a hub that is trusted, and keeps it.
+// Learn applies and stores a trusted hub's announcement.
 func (t *Trust) Learn(data []byte) error {
 	var pins []pin
 	for ; len(data) >= sha256.Size && len(pins) < maxPins; data = data[sha256.Size:] {
@@ -136,7 +137,7 @@ func (t *Trust) Learn(data []byte) error {
 	return err
 }
 
-// Client has an edge's TLS accept what is trusted at the moment, and say so.
+// Client returns a copy of conf that accepts the current pins and lists them in the handshake.
 func (t *Trust) Client(conf *tls.Config, url string) *tls.Config {
 	conf = conf.Clone()
 	pins := t.pins()

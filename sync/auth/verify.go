@@ -22,10 +22,10 @@ type User struct {
 	Name string
 	// Password in the clear, or its bcrypt hash ("$2a$…").
 	Password string
-	// Account is whose streams edges of this user write at the hub; empty: of the account
-	// that every hub has.
+	// Account is the hub account that this user's edges write to; empty: the global account.
 	Account string
-	// Streams that they may write there; "*" matches any run of characters. Empty: none.
+	// Streams lists the hub streams that they may write; "*" matches any run of characters. Empty:
+	// none.
 	Streams []string
 }
 
@@ -37,32 +37,33 @@ type NKey struct {
 	Streams []string
 }
 
-// Pass is what an edge shows that logs in with credentials: the JWT of a user, and the proof
-// that it has the user's key, which belongs to this connection alone.
+// JWTLogin is the login of an edge with a credentials file: a user's JWT, and proof that the edge
+// has the user's key. The proof is valid only for this connection.
 type Pass struct {
 	JWT       string
-	Key       string // the user's public key, proven
-	Nonce     string // what was signed
-	Signature string // of Nonce by Key, in base64
-	Addr      string // the edge's
+	Key       string // the user's public key, verified
+	Nonce     string // the signed bytes
+	Signature string // Key's signature of Nonce, in base64
+	Addr      string // the edge's address
 }
 
-// Devices is a hub's book of the edges that were invited.
+// Devices is a hub's registry of invited edges.
 type Devices interface {
-	// Find returns the edge with a device key; nil if the key is unknown. An error is what the
-	// edge is told that may not connect any more. [ErrIsolated] says that only other nodes may know the key.
+	// Find returns the edge with a device key, or nil if the key is unknown. An error means that
+	// the edge may no longer connect, and is sent to it. [frame.ErrIsolated] says that only other
+	// nodes may know the key.
 	Find(edge string) (*Invited, error)
-	// Join has the edge use the invitation with a secret, and returns what it is told. That it
-	// may connect from now on is durable then.
+	// Join redeems the invitation with that secret for the edge, and returns the response for the
+	// edge. The registration is durable when Join returns.
 	Join(edge, secret string) (welcome []byte, err error)
 }
 
-// ErrNoOperator is what an edge with credentials is told where nobody can decide about them.
+// ErrNoOperator is sent to an edge that presents a JWT to a hub without an operator.
 var ErrNoOperator error = &frame.Error{
 	Code: frame.CodeAuth, Text: "this hub has no operator, and takes no credentials file: set `user` and `password` of the link instead, or `nkey_seed_file`",
 }
 
-// OldHub is what hubs say that have never heard of an AuthKind; OldHubRemedy is added here.
+// OldHub is a hub's error text for an unknown AuthKind. The edge appends OldHubRemedy.
 const (
 	OldHub       = "this hub does not know this kind of credentials"
 	OldHubRemedy = "; update the hub, or set `user` and `password` of the link instead, or `nkey_seed_file`"
@@ -72,12 +73,11 @@ const (
 type Verifier struct {
 	users   map[string]User
 	nkeys   map[string]NKey
-	devices Devices                                      // nil: none are let in by invitation
+	devices Devices                                      // nil: invitations are refused
 	login   func(context.Context, *Pass) (*Grant, error) // nil: JWTs are refused
 
-	// bcrypt takes a tenth of a second by design. What it has accepted is
-	// remembered, under a key that never leaves the process, so that edges
-	// that reconnect all at once are not delayed by it.
+	// bcrypt takes a tenth of a second by design. ok caches accepted passwords, so that a mass
+	// reconnect is not delayed. Its entries are HMACs under key, which never leaves the process.
 	key [32]byte
 	mu  sync.Mutex
 	ok  map[[32]byte]struct{}
@@ -110,15 +110,14 @@ func (v *Verifier) Empty() bool {
 	return len(v.users) == 0 && len(v.nkeys) == 0 && v.login == nil && v.devices == nil
 }
 
-// Texts of refusals. They do not tell a stranger which part was wrong; the
-// hub's log does.
+// Texts of refusals. They do not reveal which part of the login was wrong. The hub's log does.
 const (
 	refusedPassword = "the hub does not accept this user and password: check user and password of the link, and the users of the hub"
 	refusedNKey     = "the hub does not accept this nkey: add its public key to the hub's nkeys"
 )
 
-// Verify returns who the edge is: also if it is refused, once it has proved that. The last result is
-// for the hub's log.
+// Verify checks a hello and returns the edge's identity. A refusal may also come with an identity,
+// if the device key was verified. The last result is the reason for the hub's log.
 func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identity, *frame.Error, string) {
 	var id *Identity
 	refuse := func(text, why string) (*Identity, *frame.Error, string) {
@@ -145,13 +144,13 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 			return refuse(refusedNKey+": "+h.NKey, fmt.Sprintf("unknown or unproven nkey %q", h.NKey))
 		}
 		id.User, id.Account, id.Streams = k.Public, k.Account, k.Streams
-	case frame.AuthJWT: // whose it is, and whether it counts, is found out by Authorize
+	case frame.AuthJWT: // Authorize validates the JWT and finds its account
 		if !signed(h.NKey, in, h.NKeySig) {
 			return refuse("the proof that this edge has the user's key does not hold", fmt.Sprintf("unproven nkey %q", h.NKey))
 		}
 		id.User, id.pass = h.NKey, &Pass{JWT: h.JWT, Key: h.NKey, Nonce: string(in), Signature: base64.RawURLEncoding.EncodeToString(h.NKeySig), Addr: addr}
 	case frame.AuthDevice:
-		if g, err := v.invited(h.EdgeID); err != nil { // also one that the configuration lists: it was shut out later
+		if g, err := v.invited(h.EdgeID); err != nil { // a revocation overrides the configured nkeys
 			fe := frame.ErrorOf(err, frame.CodeAuth)
 			return nil, fe, fe.Text
 		} else if g != nil {
@@ -180,8 +179,7 @@ func signed(public string, in, sig []byte) bool {
 	return err == nil && kp.Verify(in, sig) == nil
 }
 
-// absent is compared with when the user is unknown, so that both cases take
-// alike.
+// absent replaces the password of an unknown user, so that the check takes the same time.
 const absent = "\x00no such user"
 
 // password reports whether got is the user's password. It caches matches of hashes.
@@ -207,7 +205,7 @@ func (v *Verifier) password(want, user, got string) bool {
 	return true
 }
 
-// Authorize finds out as whom an edge is let in now that has credentials, or was invited.
+// Authorize sets or refreshes the rights of an edge with a JWT or an invitation.
 func (v *Verifier) Authorize(ctx context.Context, id *Identity) error {
 	if id.invited {
 		return v.again(id)
@@ -222,7 +220,7 @@ func (v *Verifier) Authorize(ctx context.Context, id *Identity) error {
 	if err != nil {
 		return err
 	}
-	if id.grant.Load() == nil { // nobody else knows id yet
+	if id.grant.Load() == nil { // first call: no other goroutine has id yet
 		id.User, id.Account = g.User, g.Account
 	} else if id.Account != g.Account {
 		return fmt.Errorf("user %s belongs to another account now", g.User)
@@ -251,7 +249,7 @@ func (v *Verifier) invited(edge string) (*Grant, error) {
 	return i.grant(), nil
 }
 
-// join lets an edge in that has shown the secret of an invitation.
+// join registers an edge that has presented an invitation's secret.
 func (v *Verifier) join(id *Identity, secret string) error {
 	if v.devices == nil {
 		return &frame.Error{Code: frame.CodeAuth, Text: "this hub takes no invitations"}
@@ -269,7 +267,7 @@ func (v *Verifier) join(id *Identity, secret string) error {
 	return nil
 }
 
-// again looks at an edge that was invited and is connected.
+// recheck refreshes the rights of a connected edge that was invited.
 func (v *Verifier) again(id *Identity) error {
 	g, err := v.invited(id.EdgeID)
 	switch {
@@ -278,7 +276,7 @@ func (v *Verifier) again(id *Identity) error {
 	case g == nil:
 		return &frame.Error{Code: frame.CodeAuth, Text: "the hub does not know this edge any more: have it invited there with `hub invite`"}
 	case g.Account != id.Account || g.User != id.User:
-		return &frame.Error{Code: frame.CodeAuth, Text: "this edge has another name or account at the hub now"} // it comes back with them
+		return &frame.Error{Code: frame.CodeAuth, Text: "this edge has another name or account at the hub now"} // it reconnects under the new identity
 	}
 	id.grant.Store(g)
 	return nil

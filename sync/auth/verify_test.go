@@ -9,7 +9,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// A proof recorded on one connection is worth nothing on another.
+// A proof recorded on one connection is invalid on another.
 func TestProofIsBoundToConnection(t *testing.T) {
 	const password = "correct horse"
 	device, err := nkeys.CreateUser()

@@ -25,9 +25,9 @@ type Carrier interface {
 // Options configure the connections of one Dial or Listen.
 type Options struct {
 	TLS       *tls.Config
-	Handshake time.Duration // silence that ends a handshake
-	Idle      time.Duration // silence that ends a connection; the shorter of both ends' values counts
-	KeepAlive time.Duration // silence after which the carrier sends a ping of its own; 0: never
+	Handshake time.Duration // idle timeout of a handshake
+	Idle      time.Duration // idle timeout of a connection; the shorter of both ends' values applies
+	KeepAlive time.Duration // idle time after which the carrier sends its own ping; 0: never
 
 	// Answered is for Dial, which calls it when the peer first answers. A false result ends the attempt.
 	Answered func() bool
@@ -111,7 +111,7 @@ const (
 	ClosedByPeer            // the peer called Close
 	IdleTimeout             // nothing arrived for Options.Idle
 	PeerRestarted           // the peer answers, but no longer knows the connection
-	Unsent                  // the local system did not send a packet
+	Unsent                  // the local system failed to send a packet
 	HandshakeTimeout        // the handshake did not complete in time
 	Busy                    // the peer takes no more connections at the moment
 	Refused                 // the peer does not speak this protocol

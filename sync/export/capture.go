@@ -14,60 +14,60 @@ import (
 	"petiole/internal/subject"
 )
 
-// Choice is an export of what is published on some subjects. It takes each subject from the stream
-// that covers it. A capture stream takes the subjects that no stream covers.
+// SubjectExport is an export that selects messages by subject. It takes each subject from the
+// stream that covers it. A capture stream takes the subjects that no stream covers.
 type Choice struct {
-	Account  string   // whose messages they are; empty: of the account that every program has
-	Subjects []string // none overlaps another
-	To       string   // stream at the hub; one choice of an account for each
+	Account  string   // account of the messages; empty: the global account
+	Subjects []string // must not overlap each other
+	To       string   // stream at the hub; unique among the account's subject exports
 	// Keep is how long a message stays after its delivery.
 	Keep time.Duration
 	// Outbox makes a work queue remove delivered messages that no consumer waits for.
 	Outbox bool
-	// OnFull is what limits do to messages that the hub does not have yet; empty: Reject where a
-	// stream is made for it, otherwise DropOldest.
+	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
+	// Reject for a capture stream, otherwise DropOldest.
 	OnFull OnFull
 	// Unchecked reports whether a former capture stream with kept copies is to be offered, because
 	// the hub may have lost some of them. It may be nil.
 	Unchecked func(uid [16]byte) bool
 }
 
-// Found is where the messages of a choice are.
+// Location says which stream holds the messages of a subject export.
 type Found struct {
-	Stream string // its name; empty: nowhere, because of Overlaps
-	// Leaves says that the messages are elsewhere now, but for what the hub lacks of those here.
+	Stream string // stream name; empty if Overlaps prevents capturing
+	// Draining says that new messages go to another stream. This one has only a backlog to send.
 	Leaves bool
-	// Captured says that the stream is a capture stream, also where Only is set.
+	// Captured says that the stream is a capture stream, even if Only is set.
 	Captured bool
-	// Only are the subjects that go to the hub; nil: all that the stream has.
+	// Only lists the subjects to export; nil: the whole stream.
 	Only []string
-	// Overlaps are streams that have some of the subjects and not all. As long as there
-	// are any, subjects that no stream has yet are not captured.
+	// Overlaps lists the streams that cover only part of an exported subject. While there are any,
+	// no further subjects are captured.
 	Overlaps []string
 }
 
-// Finder is Sources that find streams by what is published on their subjects, or make them.
+// Finder is implemented by Sources that can find or create the stream for a subject export.
 type Finder interface {
 	Find(*Choice) (Found, error)
 }
 
-// local is a stream of the account as choose sees it.
+// local describes one stream of the account, for placing subject exports.
 type local struct {
 	name     string
 	subjects []string
-	of       string // made for the export to that stream of the hub; empty: somebody else has made it
-	mapped   bool   // its messages are stored under other subjects
+	of       string // for a capture stream, the hub stream of its export; empty for a client's stream
+	mapped   bool   // the stream has a subject transform
 }
 
 // covers reports whether a client's stream stores all messages of a subject under that subject.
 func (s *local) covers(subj string) bool { return s.of == "" && !s.mapped && within(subj, s.subjects) }
 
-// within reports whether one of the patterns matches all that subj does.
+// within reports whether subj is a subset of one of the patterns.
 func within(subj string, patterns []string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Subset(subj, p) })
 }
 
-// part is the subjects of a choice that come from one stream.
+// part holds the subjects of an export that come from one stream.
 type part struct {
 	stream   string // empty: the capture stream
 	subjects []string
@@ -89,15 +89,15 @@ func split(subjects []string, streams []local) (parts []part) {
 	return parts
 }
 
-// site is where a choice's capture stream stands among the other streams.
+// site describes an export's capture stream and the streams that share subjects with it.
 type site struct {
 	own      *local   // the capture stream; nil: there is none yet
-	donors   []string // capture streams of exports that are gone, with some of its subjects
+	donors   []string // capture streams of removed exports that have some of the subjects
 	overlaps []string // other streams with some of its subjects
 }
 
-// survey returns the site of the capture stream that takes subjects for the hub's stream to.
-// claimed tells whether a stream at the hub has a choice.
+// survey returns the site of the capture stream that takes subjects for the hub stream to. claimed
+// reports whether a subject export to a hub stream is configured.
 func survey(to string, subjects []string, streams []local, claimed func(to string) bool) (at site) {
 	for i := range streams {
 		switch s := &streams[i]; {
@@ -113,21 +113,21 @@ func survey(to string, subjects []string, streams []local, claimed func(to strin
 	return at
 }
 
-// overlap reports whether a message may be on subjects of both.
+// overlap reports whether some subject matches both lists.
 func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(x string) bool {
 		return slices.ContainsFunc(b, func(y string) bool { return subject.Overlaps(x, y) })
 	})
 }
 
-// prefixMade begins the names of streams made for exports.
+// prefixMade begins the name of each capture stream.
 const prefixMade = "EXPORT_"
 
-// Named tells whether a stream of an account goes to one of the hub by its name.
+// Named reports whether a stream is exported by name to the hub stream to.
 type Named func(account, stream, to string) bool
 
-// Choosing returns the streams of a JetStream engine as Sources that find those of the
-// choices, which are all that there are beside the exports that are named.
+// SubjectSources returns the streams of a JetStream engine as Sources that implement [Finder].
+// choices must list all subject exports, and named must report all exports by name.
 func Choosing(e *jetstream.Engine, choices []Choice, named Named) Sources {
 	return chooser{engine{e}, choices, named}
 }
@@ -146,8 +146,8 @@ func (s chooser) claimed(account string) func(to string) bool {
 	}
 }
 
-// Parts returns the subjects of a choice, grouped by the stream that they come from. Each group
-// needs an exporter of its own. The groups change when streams do.
+// Parts returns the subjects of an export, grouped by the stream that they come from. Each group
+// needs its own exporter. The groups change when streams do.
 func Parts(e *jetstream.Engine, c *Choice) (groups [][]string) {
 	if len(c.Subjects) == 1 {
 		return [][]string{c.Subjects}
@@ -160,8 +160,8 @@ func Parts(e *jetstream.Engine, c *Choice) (groups [][]string) {
 
 func (c *Choice) account() string { return cmp.Or(c.Account, accounts.Global) }
 
-// Find implements Finder. c may be one of the [Parts] of a choice. It stands for the part that
-// begins with its first subject, and the first part also drains the choice's former streams.
+// Find implements Finder. c may be one of the [Parts] of an export; its first subject identifies
+// the part. The first part also drains the export's former streams.
 func (s chooser) Find(c *Choice) (found Found, err error) {
 	first, unchecked := c.Subjects[0], c.Unchecked
 	if i := slices.IndexFunc(s.choices, func(o Choice) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {
@@ -180,8 +180,8 @@ func (s chooser) Find(c *Choice) (found Found, err error) {
 	return found, err
 }
 
-// former replaces found by a stream that takes no more messages for a choice, if the hub may lack
-// some of that. It removes the capture streams that are done.
+// former replaces found with a stream that takes no more messages for the export, if the hub may
+// lack some of that stream's messages. It deletes capture streams that are drained.
 func (s chooser) former(c *Choice, parts []part, unchecked func([16]byte) bool, found *Found) (err error) {
 	captures := slices.ContainsFunc(parts, func(p part) bool { return p.stream == "" })
 	for _, st := range s.e.StreamsOf(c.account()) {
@@ -223,8 +223,9 @@ func (s chooser) place(p jetstream.Placer, c *Choice, of part, streams []local) 
 	return found, err
 }
 
-// holdOn returns the hold that a choice needs on a stream, and whether the stream lacks that. It
-// adds the subjects that the stream has lost to found, because their messages may be unsent.
+// holdOn returns the hold that an export needs on a stream, and whether the stream lacks that hold.
+// It adds to found the subjects that the stream no longer takes, because their messages may be
+// unsent.
 func (s chooser) holdOn(st *jetstream.Stream, c *Choice, found *Found) (want Hold, outdated bool) {
 	have, held := holdFor(st, c.To)
 	if found.Only != nil {
@@ -251,10 +252,10 @@ func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 	return Hold{}, false
 }
 
-// unsent reports whether a stream that takes no more for an export has something left for it.
+// unsent reports whether a stream takes no new messages for an export but still has unsent ones.
 func (s chooser) unsent(st *jetstream.Stream, h *Hold) bool {
 	ended := !overlap(st.Config().Subjects, h.Subjects)
-	if len(h.Subjects) == 0 { // all that it has
+	if len(h.Subjects) == 0 { // the hold covers the whole stream
 		ended = captureOf(st) == h.To && closed(st)
 	}
 	if !ended || s.named(st.Account(), st.Name(), h.To) {
@@ -282,7 +283,7 @@ func localOf(cfg *api.StreamConfig) local {
 	return local{cfg.Name, cfg.Subjects, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil}
 }
 
-// capture creates or changes the capture stream of a choice, so that it takes the subjects.
+// capture creates or reconfigures an export's capture stream so that it takes the subjects.
 func (s chooser) capture(p jetstream.Placer, c *Choice, subjects []string, streams []local) (found Found, _ error) {
 	account := c.account()
 	at := survey(c.To, subjects, streams, s.claimed(account))
@@ -290,7 +291,7 @@ func (s chooser) capture(p jetstream.Placer, c *Choice, subjects []string, strea
 		found.Stream = at.own.name
 	}
 	if found.Overlaps = at.overlaps; len(at.overlaps) > 0 {
-		return found, nil // it goes on as it is
+		return found, nil // leave the capture stream unchanged
 	}
 	plan := jetstream.Plan{Donors: s.online(account, at.donors)}
 	if at.own != nil {
@@ -317,7 +318,7 @@ func (s chooser) capture(p jetstream.Placer, c *Choice, subjects []string, strea
 	return found, nil
 }
 
-// online returns those of the named streams that serve.
+// online returns the named streams that are in service.
 func (s chooser) online(account string, names []string) (list []*jetstream.Stream) {
 	for _, name := range names {
 		if st, ok := s.e.StreamOf(account, name); ok {
@@ -327,7 +328,8 @@ func (s chooser) online(account string, names []string) (list []*jetstream.Strea
 	return list
 }
 
-// fit configures a capture stream. It has no maximum age, which older versions used for the keep.
+// fit configures a capture stream. It clears the maximum age, which older versions used to
+// implement Keep.
 func fit(cfg *api.StreamConfig, to string, subjects []string) {
 	cfg.Subjects, cfg.MaxAge = subjects, 0
 	meta := map[string]string{}

@@ -9,7 +9,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// TooLargeError says that a message exceeds what the hub takes.
+// TooLargeError reports a message that exceeds the hub's size limit.
 type TooLargeError struct {
 	Seq         uint64
 	Size, Limit int
@@ -20,7 +20,8 @@ func (e *TooLargeError) Error() string {
 		e.Seq, e.Size, e.Limit)
 }
 
-// SubjectError says that a hub is too old for the subject of a message.
+// SubjectError reports a message with a wildcard in its subject, which an older hub does not
+// accept.
 type SubjectError struct {
 	Seq     uint64
 	Subject string
@@ -33,14 +34,14 @@ func (e *SubjectError) Error() string {
 
 // Batch is an encoded batch.
 type Batch struct {
-	Frames  []byte     // frames to write, in one piece
+	Frames  []byte     // encoded frames, to be written in one call
 	First   uint64     // first sequence covered
-	Rung    frame.Rung // end of the batch
-	Msgs    uint64     // messages
-	Gaps    uint64     // runs of missing sequences
-	Missing uint64     // sequences in them
-	Bytes   int64      // subject, header and data of the messages
-	Damaged []uint64   // sequences among the missing whose messages are damaged
+	Rung    frame.Rung // last sequence covered, and the chain there
+	Msgs    uint64     // number of messages
+	Gaps    uint64     // number of gaps (ranges of missing sequences)
+	Missing uint64     // number of sequences in the gaps
+	Bytes   int64      // total size of the messages' subjects, headers and data
+	Damaged []uint64   // sequences that are missing because of damage
 }
 
 var batches = sync.Pool{New: func() any { return new(Batch) }}
@@ -48,7 +49,7 @@ var batches = sync.Pool{New: func() any { return new(Batch) }}
 // maxPooled bounds the buffers that are kept for reuse.
 const maxPooled = 256 << 10
 
-// Release gives the batch's buffer back once it has been written.
+// Release returns the batch to the pool. Call it after the batch has been written.
 func (b *Batch) Release() {
 	if cap(b.Frames) > maxPooled {
 		b.Frames = nil
@@ -57,8 +58,8 @@ func (b *Batch) Release() {
 	batches.Put(b)
 }
 
-// Cursor reads a source from a position on and encodes what it holds, missing
-// sequences as gaps. It is not for concurrent use.
+// Cursor reads a source from a position onward and encodes its messages as batches. It encodes
+// missing sequences as gaps. It is not safe for concurrent use.
 type Cursor struct {
 	src         Source
 	offer       uint32
@@ -68,25 +69,23 @@ type Cursor struct {
 	chain       frame.Chain
 	compress    bool
 	limit       int
-	literal     bool     // the hub takes no subjects with wildcards
-	lost        []uint64 // sequences in the batch at hand that damage has taken
+	literal     bool     // the hub rejects subjects with wildcards
+	lost        []uint64 // sequences in the current batch that were lost to damage
 	sieve       sieve
-	soft        int64 // bytes after which a batch ends; grows from firstBatch
+	soft        int64 // current batch size limit in bytes; grows from firstBatch
 	b           frame.Builder
 }
 
-// firstBatch is how many bytes of messages the first batch after a connection
-// was made holds at most, unless one message alone is larger. The next ones
-// double until they fill a frame. A full frame exceeds what a new connection may
-// have in flight, so the hub would store nothing for a further round trip.
+// firstBatch limits the message bytes in a connection's first batch, unless one message alone is
+// larger. The limit doubles with each batch until it fills a frame. A full frame exceeds a new
+// connection's congestion window, so the hub would store nothing for one more round trip.
 const firstBatch = 8 << 10
 
 // maxLost bounds the sequences listed as damaged in one batch.
 const maxLost = 1 << 16
 
-// NewCursor returns a cursor that goes on where d says, for the connection's
-// offer. Messages of which header and data exceed limit bytes are refused (0:
-// none are).
+// NewCursor returns a cursor for an offer that starts where d says. The cursor refuses messages
+// whose header and data exceed limit bytes (0: no limit).
 func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) *Cursor {
 	return &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
@@ -95,20 +94,18 @@ func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) 
 	}
 }
 
-// SetBrief allows brief frames. All batches have to be sent, in order.
+// SetBrief enables brief frames. The caller must then send all batches, in order.
 func (c *Cursor) SetBrief(on bool) { c.b.SetBrief(on) }
 
-// SetLiteral says whether messages are refused whose subjects have "*" or ">" as a
-// token.
+// SetLiteral sets whether the cursor refuses messages whose subject has a "*" or ">" token.
 func (c *Cursor) SetLiteral(only bool) { c.literal = only }
 
 // Next returns the first sequence not read yet.
 func (c *Cursor) Next() uint64 { return c.next }
 
-// Read appends to out the batches that can be built now, but not more than
-// about room bytes of them (at least one), and returns out. It returns at
-// once: nothing new means nothing appended. Batches appended are good even if
-// it also returns an error.
+// Read appends the batches that can be built now to out, and returns out. It stops after about room
+// bytes, but not before the first batch. It does not wait for new messages. The appended batches
+// are valid even if it also returns an error.
 func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	st := c.src.DurableState()
 	if max(c.next, c.sieve.through+1) > st.Last {
@@ -152,7 +149,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			return true
 		}
 		size := len(m.Subject) + len(m.Header) + len(m.Data)
-		// The limit is that of a publish, which the subject does not count in.
+		// As for a publish, the subject does not count toward the limit.
 		if c.limit > 0 && max(len(m.Header)+len(m.Data), size-frame.MaxFrame) > c.limit {
 			failed = &TooLargeError{Seq: m.Seq, Size: size, Limit: c.limit}
 			return false
@@ -187,7 +184,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			err = nil
 			break
 		}
-		if seq == suspect { // read twice: what the hub is told cannot be taken back
+		if seq == suspect { // the read failed twice; a gap cannot be revoked once it is sent
 			if !c.b.Fits(0) {
 				emit()
 				if room <= 0 {
@@ -210,7 +207,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	}
 	emit()
 	if s, ok := c.src.(Syncer); ok && gaps {
-		// What the hub has as a gap must not come back.
+		// Make the removals durable: a message sent as a gap must not reappear after a power cut.
 		if serr := s.Sync(); serr != nil {
 			c.next, c.chain, c.sieve.through = begin, seed, passed
 			return out[:sent], fmt.Errorf("export gaps from %d on: %w", begin, serr)
@@ -225,8 +222,8 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	return out, nil
 }
 
-// gap adds the sequences up to last as missing, those below first because the
-// stream's limits removed them.
+// gap adds the sequences up to last as missing. Those below first were removed by the stream's
+// limits.
 func (c *Cursor) gap(last, first uint64) {
 	c.b.Gap(min(c.sieve.through, last), frame.GapOther)
 	if l, ok := c.src.(Loser); ok && c.b.Through() < last {
@@ -244,7 +241,7 @@ func (c *Cursor) gap(last, first uint64) {
 	c.missing(last, first)
 }
 
-// missing is gap for sequences that no damage has taken.
+// missing adds gaps for sequences that were removed or deleted, not damaged.
 func (c *Cursor) missing(last, first uint64) {
 	if c.b.Through() < last && c.b.Through()+1 < first {
 		c.b.Gap(min(last, first-1), frame.GapRemoved)
@@ -252,7 +249,8 @@ func (c *Cursor) missing(last, first uint64) {
 	c.b.Gap(last, frame.GapDeleted)
 }
 
-// Chain is the Recompute of a source, of which only some subjects may be exported.
+// Chain returns the Recompute function for a source. If only is not nil, just these subjects are
+// exported.
 func Chain(src Source, only []string) Recompute {
 	var ch frame.Chainer
 	if only != nil {
@@ -269,7 +267,7 @@ func Chain(src Source, only []string) Recompute {
 			return at < through
 		})
 		if _, damaged := storage.Damaged(err); damaged {
-			err = nil // as good as not stored any more
+			err = nil // treat a damaged message as no longer stored
 		}
 		return chain, at == through, err
 	}

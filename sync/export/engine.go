@@ -41,7 +41,7 @@ func (s engine) OnPressure(fn func()) func() { return s.e.OnPressure(fn) }
 
 func (s engine) WatchStreams(fn func()) func() { return s.e.WatchStreams(fn) }
 
-// bucket is where a meta database keeps the states of exports.
+// bucket is the meta database's bucket for export states.
 const bucket = "export"
 
 // Meta returns a store directory's meta database as a StateStore.
@@ -62,7 +62,7 @@ func (m meta) Get(key string) ([]byte, error) {
 	return b, err
 }
 
-// stored returns what the database has.
+// stored returns the value in the database, ignoring lazy writes.
 func (m meta) stored(key string) ([]byte, error) {
 	b, err := m.db.Get(bucket, key)
 	if errors.Is(err, storage.ErrNotFound) {

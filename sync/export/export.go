@@ -1,9 +1,9 @@
-// Package export is the edge's view of a stream that it exports: where the
-// export stands (State), where to go on when a hub answers (Resume) and the
-// cursor that turns stored messages into encoded batches (Cursor).
+// Package export is the edge's view of an exported stream: the export's progress (State), the
+// decision where to continue when a hub answers (Resume), and the cursor that turns stored messages
+// into encoded batches (Cursor).
 //
-// Only what a power cut cannot take is exported: a [Source] shows its durable
-// state, so that a hub never knows of a message that the edge may forget.
+// Only durable messages are exported. A [Source] shows its durable state, so a hub never has a
+// message that the edge could lose in a power cut.
 package export
 
 import (
@@ -15,67 +15,63 @@ import (
 // Source is a local stream as the link reads it. Methods may be called from
 // any goroutine.
 type Source interface {
-	// UID names this life of the stream; a stream created anew has another.
+	// UID identifies this instance of the stream. A recreated stream has a new UID.
 	UID() [16]byte
 	// DurableState summarises what would survive a power cut right now.
 	DurableState() storage.State
-	// Range calls fn for the stored messages from seq on, in order, up to
-	// DurableState().Last as it was when Range was called or later, until fn
-	// returns false. fn does not block.
+	// Range calls fn for each stored message, in order, starting at from, until fn returns false.
+	// It reaches at least the DurableState().Last of the time of the call. fn must not block.
 	Range(from uint64, fn func(storage.Message) bool) error
-	// Watch calls fn, which does not block, whenever the durable state has
-	// grown, until cancel is called.
+	// Watch calls fn whenever the durable state has grown, until cancel is called. fn must not
+	// block.
 	Watch(fn func()) (cancel func())
 
-	// Runs returns what is known of the stream's exports, by incarnation.
+	// Runs returns the stream's export history, one entry per incarnation.
 	Runs() []Run
-	// NoteRuns adds to that, in the place of those with the same incarnation, and
-	// returns when it is durable. Where there are too many, those noted earliest are
-	// forgotten. What is Running ends, for the next run of the program, where the
-	// stream ended when that began.
+	// NoteRuns durably adds runs to the history, replacing entries with the same incarnation. If
+	// the history is full, the entries recorded earliest are dropped. When the program next starts,
+	// a run that is Running ends at the stream's last sequence.
 	NoteRuns(...Run) error
-	// Opened returns where the stream ended when the present run began.
+	// Opened returns the stream's last sequence at the time the program started.
 	Opened() uint64
 }
 
-// Run is what is known of the exports under one incarnation.
+// Run records how far the stream was exported under one incarnation.
 type Run = exports.Run
 
-// Running is the end of what the present run of the program sends.
+// Running is the Run.Last of an incarnation that the current process uses.
 const Running = exports.Running
 
-// Syncer is a Source in which messages may be gone before that is durable: with
-// the log synced at intervals, a power cut brings back what had been removed.
+// Syncer is a Source whose removals may be visible before they are durable. If the log is synced at
+// intervals, a power cut brings removed messages back.
 type Syncer interface {
-	// Sync returns when what the source shows now is durable.
+	// Sync returns when the source's current state is durable.
 	Sync() error
 }
 
-// Loser is a Source that knows which of its messages damage has taken, so that
-// the hub is told why they are missing.
+// LossReporter is a Source that knows which messages it has lost to damage. The cursor reports that
+// cause to the hub.
 type Loser interface {
 	// Lost returns the sequences at or after from that are lost, ascending.
 	Lost(from uint64) []storage.Span
 }
 
-// Sources finds local streams by account and name. An empty account is the one that every
-// program has.
+// Sources finds local streams by account and name. An empty account is the global account.
 type Sources interface {
-	// Stream returns the stream, or false if there is none (now).
+	// Stream returns the stream, or false if it does not exist or is offline.
 	Stream(account, name string) (Source, bool)
-	// WatchStreams calls fn, which does not block, whenever a stream has been
-	// created or deleted, until cancel is called.
+	// WatchStreams calls fn whenever a stream is created or deleted, until cancel is called. fn
+	// must not block.
 	WatchStreams(fn func()) (cancel func())
 }
 
-// Repairer is Sources of which some may be out of service for a while.
+// Repairer is implemented by Sources whose streams can be offline for repair.
 type Repairer interface {
-	// Repairing reports whether the account has a stream of that name, of which the files
-	// are being repaired, or wait for that.
+	// Repairing reports whether the stream is being repaired or waits for repair.
 	Repairing(account, name string) bool
 }
 
-// StateStore keeps the states of exports over restarts.
+// StateStore keeps export states across restarts.
 type StateStore interface {
 	// Get returns a copy of the value stored under key; nil if there is none.
 	Get(key string) ([]byte, error)
@@ -83,45 +79,42 @@ type StateStore interface {
 	Put(key string, value []byte) error
 }
 
-// Noter is a StateStore that can keep a value at next to no cost.
+// LazyStore is a StateStore that also offers a cheap write without a sync.
 type Noter interface {
-	// Note is Put that does not wait for the disk. The next run of the program has the
-	// value, and so has a copy of the store; a power cut may leave an earlier one.
+	// PutLazy is like Put, but does not wait for the disk. The value survives a restart and is part
+	// of a copy of the store. A power cut may leave an earlier value.
 	Note(key string, value []byte) error
 }
 
-// State is what an edge remembers of one export: of one life of a stream to
-// one stream of the hub.
+// State is the edge's stored progress of one export: from one stream instance to one hub stream.
 type State struct {
 	UID         frame.UID
 	Incarnation uint64 // from 1; 0: never started
 	Base        uint64 // first sequence of the incarnation
-	Origin      uint64 // first sequence that was ever to be exported
-	// Adopted says that Base is where the incarnation was taken up, not where its
-	// chain begins.
+	Origin      uint64 // first sequence that the export ever covered
+	// Adopted says that the edge resumed the incarnation at Base. The incarnation's chain begins
+	// earlier.
 	Adopted     bool
-	Ladder      []frame.Rung // ends of batches acknowledged, rising
-	Regressions uint64       // how often the history was cut
-	// Prior is the hub's position against which Base was chosen; the zero
-	// value if the hub had none.
+	Ladder      []frame.Rung // ends of the latest acknowledged batches, ascending
+	Regressions uint64       // number of times that the stream diverged from the hub
+	// Prior is the hub's position at the time Base was chosen. It is zero if the hub had none.
 	Prior Prior
-	// Noted says that the stream knows of its exports, see Adopt.
+	// RunsRecorded says that the stream stores this export's runs; see Adopt.
 	Noted bool
-	// Only are the subjects that are exported, if the stream has others as well. They
-	// are not part of the encoded form.
+	// Only lists the exported subjects if the stream also has others. It is not encoded.
 	Only []string
-	// Moved says that there has been more than one hub: what one has acknowledged
-	// says nothing about another.
+	// MultiHub says that the export has gone to more than one hub. One hub's acknowledgements then
+	// say nothing about another hub.
 	Moved bool
 }
 
-// Prior is a hub's position without what does not identify it.
+// Prior holds the fields that identify a hub's position.
 type Prior struct {
 	Incarnation uint64
 	Rung        frame.Rung
 }
 
-// MaxLadder is how many rungs an edge keeps.
+// MaxHistory is the number of chain points that an edge keeps.
 const MaxLadder = 64
 
 // Key returns the key of an export's state in a StateStore.

@@ -22,10 +22,10 @@ type fake struct {
 	first uint64
 	last  uint64
 	stamp int
-	bad   map[uint64]int // damaged: how many more reads fail
+	bad   map[uint64]int // damaged messages: the number of reads that still fail
 	runs  []Run          // see Source.Runs
-	most  int            // how many of them are kept; 0: all
-	from  uint64         // where it ended when the run began
+	most  int            // limit on runs; 0: none
+	from  uint64         // last sequence when the run began
 }
 
 func newFake() *fake {
@@ -68,7 +68,7 @@ func (f *fake) NoteRuns(list ...Run) error {
 
 func (f *fake) Opened() uint64 { return f.from }
 
-// reopen begins another run of the program.
+// reopen simulates a restart of the program.
 func (f *fake) reopen() {
 	f.from = f.last
 	for i := range f.runs {
@@ -76,7 +76,7 @@ func (f *fake) reopen() {
 	}
 }
 
-// add appends a message unlike any before.
+// add appends a message with unique content.
 func (f *fake) add(size int) {
 	f.last++
 	f.stamp++
@@ -135,7 +135,7 @@ func fill(t *testing.T, src *fake) (*model, State) {
 	return fillAs(t, src, 0)
 }
 
-// fillAs does it under a certain incarnation, unless that is 0.
+// fillAs is fill under the given incarnation, unless that is 0.
 func fillAs(t *testing.T, src *fake, incarnation uint64) (*model, State) {
 	t.Helper()
 	hub, state := &model{}, Begin(src.uid, src.DurableState())
@@ -170,7 +170,7 @@ func fillAs(t *testing.T, src *fake, incarnation uint64) (*model, State) {
 }
 
 func TestResume(t *testing.T) {
-	// another has an earlier or later store send n messages under a number of its own.
+	// another makes a different copy of the store send n messages under its own incarnation.
 	another := func(h *model, inc, base uint64, n int) {
 		b := &frame.Batch{Incarnation: inc, Base: base, First: base, Through: base + uint64(n) - 1, Prev: frame.Seed(frame.UID{7}, inc, base), Chain: frame.Chain{9}}
 		if err := h.apply(frame.UID{7}, b); err != nil {
@@ -183,7 +183,7 @@ func TestResume(t *testing.T) {
 		}
 		src.reopen()
 	}
-	foreign := uint64(1<<48 + 1<<40) // later than what fill draws
+	foreign := uint64(1<<48 + 1<<40) // higher than any incarnation that fill draws
 	for _, c := range []struct {
 		name       string
 		change     func(src *fake, st *State, hub *model)
@@ -262,7 +262,8 @@ func TestResume(t *testing.T) {
 			if d.Action != Renew {
 				return
 			}
-			// The connection ends before anything was sent: the same cut is not another.
+			// The connection ends before anything is sent. The same divergence must not count
+			// twice.
 			if err := src.NoteRuns(d.Runs...); err != nil {
 				t.Fatal(err)
 			}
@@ -277,8 +278,8 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// An edge that is started again and again while nothing is published knows still how far
-// the hub is, though no message is left to compare.
+// An edge that restarts many times while nothing is published still knows the hub's position,
+// although no message is left to compare.
 func TestResumeAfterManyRuns(t *testing.T) {
 	src := newFake()
 	src.most = 8
@@ -302,8 +303,8 @@ func TestResumeAfterManyRuns(t *testing.T) {
 	}
 }
 
-// Two stores that are copies of each other and both run take turns: the one that
-// finds itself overtaken stops. One that was restored does not.
+// Of two running clones of a store, the one that is superseded stops. A restored store does not
+// stop.
 func TestResumeCopied(t *testing.T) {
 	src := newFake()
 	for range 50 {
@@ -315,7 +316,7 @@ func TestResumeCopied(t *testing.T) {
 	if err := hub.apply(src.uid, b); err != nil {
 		t.Fatal(err)
 	}
-	for _, hub.first = range []bool{true, false} { // which cannot tell of the past, and has acknowledged what this store sent
+	for _, hub.first = range []bool{true, false} { // a first-version hub lists no past incarnations, but has acknowledged this store's messages
 		if d, err := Resume(st, src, hub.accept(), true); !errors.Is(err, ErrCopied) {
 			t.Errorf("overtaken: %+v, %v", d, err)
 		}
@@ -326,7 +327,7 @@ func TestResumeCopied(t *testing.T) {
 	}
 }
 
-// What the first version has stored at both ends is honoured.
+// State that the first version stored at either end is still used.
 func TestResumeFirstVersion(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -355,7 +356,7 @@ func TestResumeFirstVersion(t *testing.T) {
 			hub, st := fillAs(t, src, 1)
 			src.runs, st.Noted = nil, false
 			c.change(src, &st)
-			src.reopen() // by a program that notes runs
+			src.reopen() // by a version that records runs
 			st, err := DecodeState(st.Encode())
 			if err != nil {
 				t.Fatal(err)
@@ -420,7 +421,7 @@ func TestCursorBatches(t *testing.T) {
 	}
 }
 
-// A message that the edge's disk has lost leaves a gap, and all others go out.
+// A message lost on the edge's disk becomes a gap, and all others are sent.
 func TestCursorPassesDamaged(t *testing.T) {
 	src := newFake()
 	for range 12 {
@@ -523,8 +524,7 @@ func TestCursorRefusesWildcards(t *testing.T) {
 	}
 }
 
-// A damaged message does not stop an export: the hub is told of a gap. It has
-// to fail twice, though.
+// A damaged message does not stop an export. After two failed reads it is sent as a gap.
 func TestCursorDamaged(t *testing.T) {
 	src := newFake()
 	for range 12 {
@@ -560,7 +560,7 @@ type syncing struct {
 
 func (s *syncing) Sync() error { s.syncs++; return s.fail }
 
-// A gap leaves only when what was removed cannot come back.
+// A gap is sent only after the removal is durable.
 func TestCursorSyncsGaps(t *testing.T) {
 	src := &syncing{fake: newFake()}
 	for range 5 {
@@ -585,7 +585,7 @@ func TestCursorSyncsGaps(t *testing.T) {
 	}
 }
 
-// Damage to what the hub has already does not keep an export from going on.
+// Damage to messages that the hub already has does not stop an export from resuming.
 func TestResumeOverDamaged(t *testing.T) {
 	src := newFake()
 	for range 20 {
@@ -623,7 +623,7 @@ func TestStateRoundTrip(t *testing.T) {
 	})
 }
 
-// loser is a fake that knows what damage has taken.
+// loser is a fake that implements LossReporter.
 type loser struct {
 	*fake
 	spans []storage.Span
@@ -638,8 +638,7 @@ func (l *loser) Lost(from uint64) (spans []storage.Span) {
 	return spans
 }
 
-// Messages that a repair of the stream has given up are told apart from those
-// that were removed or deleted.
+// Messages lost in a repair get a different gap reason than removed or deleted ones.
 func TestCursorTellsLost(t *testing.T) {
 	src := &loser{fake: newFake(), spans: []storage.Span{{First: 2, Last: 3}, {First: 6, Last: 8}, {First: 11, Last: 12}}}
 	for range 12 {

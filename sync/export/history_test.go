@@ -10,10 +10,10 @@ import (
 	"petiole/sync/frame"
 )
 
-// model is a hub with one position, as the contract of the link has it.
+// model is a hub with one position that follows the link's protocol.
 type model struct {
 	known bool
-	first bool // a hub of the first version: it does not tell of the past
+	first bool // a hub of the first version, which lists no past incarnations
 	pos   frame.Position
 	data  []string
 }
@@ -46,7 +46,7 @@ func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 	return nil
 }
 
-// accept is the position as an edge is told.
+// accept returns the position as the hub sends it in an Accept.
 func (h *model) accept() frame.Position {
 	p := h.pos
 	if !h.first && p.Past == nil {
@@ -69,17 +69,17 @@ func (h *model) holds() map[string]int {
 	return held
 }
 
-// store is an edge's store, which runs, or the copy of one.
+// store is a running edge's store, or a backup of one.
 type store struct {
 	src     *fake
 	state   State
-	saved   State     // what a restart finds
-	acked   [2]uint64 // of each hub
-	noted   [2]uint64 // the same, as a restart finds it
-	cut     bool      // its history was, or that of another store from the same copy
-	unsure  [2]bool   // of each hub: nothing proved its position
-	rival   bool      // another store has met a hub since this one was started
-	stopped bool      // because of a copy
+	saved   State     // the state that a restart finds
+	acked   [2]uint64 // acknowledged sequence, per hub
+	noted   [2]uint64 // acked as a restart finds it
+	cut     bool      // this store, or another from the same backup, has diverged
+	unsure  [2]bool   // per hub: its position was not verified
+	rival   bool      // another store has connected to a hub since this one started
+	stopped bool      // the store stopped because a clone runs
 }
 
 func (s *store) copy() *store {
@@ -90,27 +90,26 @@ func (s *store) copy() *store {
 
 func (s *store) save() { s.saved, s.noted = s.state.clone(), s.acked }
 
-// open is a start of the program.
+// open simulates a start of the program.
 func (s *store) open() {
 	s.src.reopen()
 	s.state, s.acked, s.rival, s.stopped = s.saved.clone(), s.noted, false, false
 }
 
-// history is a world of two hubs, an edge, copies of its store, one of which may
-// run beside it.
+// history simulates two hubs, an edge and copies of its store. One copy may run at the same time as
+// the edge.
 type history struct {
 	t      *rapid.T
 	stamp  int
 	hubs   [2]*model
-	olds   [2]*model // copies of their stores
-	stores [2]*store // the edge, and a copy that runs, too; nil if none does
+	olds   [2]*model // backups of the hubs
+	stores [2]*store // the edge, and a running clone or nil
 	backup *store
-	// doubled are messages that a hub may have twice: the store did not know that it
-	// had them when it was copied.
+	// doubled holds the messages that a hub may get twice: they were unacknowledged when the store
+	// was copied.
 	doubled [2]map[string]bool
-	// removed are messages that some store does not hold any more: if that was before
-	// they were sent, and nothing is left to tell it from a crash, a copy of the store
-	// takes them for sent.
+	// removed holds the messages that some store has removed. If it removed them unsent, and
+	// nothing distinguishes that from a crash, a copy of the store assumes that they were sent.
 	removed map[string]bool
 }
 
@@ -121,7 +120,7 @@ func (w *history) remove(s *store, seq uint64) {
 	s.src.remove(seq)
 }
 
-// spare allows what a hub does not have to come from any copy.
+// spare records that messages a hub lacks may arrive from any copy of the store.
 func (w *history) spare() {
 	for i, h := range w.hubs {
 		held := h.holds()
@@ -138,8 +137,8 @@ func (w *history) spare() {
 	}
 }
 
-// replay connects a store to a hub and sends up to that many batches of few
-// messages; the last may be applied without its acknowledgement arriving.
+// replay connects a store to a hub and sends a limited number of small batches. With ackLost, the
+// last batch is applied but its acknowledgement is lost.
 func (w *history) replay(s *store, to, batches int, ackLost bool) {
 	t, hub := w.t, w.hubs[to]
 	if s == nil || s.stopped {
@@ -178,7 +177,7 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 	}
 	c := NewCursor(s.src, 1, &d, false, 0)
 	for batches > 0 && c.Next() <= s.src.last {
-		view := s.src.clone() // a short one makes short batches
+		view := s.src.clone() // a truncated view gives short batches
 		view.last = min(view.last, c.Next()+uint64(rapid.IntRange(0, 9).Draw(t, "len")))
 		c.src = view
 		bs, err := c.Read(nil, 1)
@@ -197,8 +196,7 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 	}
 }
 
-// arrived checks that a hub has all that a store holds, and nothing twice that it
-// may not have.
+// arrived checks that a hub has all of a store's messages, and only permitted duplicates.
 func (w *history) arrived(s *store, to int) {
 	if s == nil || s.stopped {
 		return
@@ -216,11 +214,10 @@ func (w *history) arrived(s *store, to int) {
 	}
 }
 
-// TestHistory plays random histories of edges and hubs: publishing, removals,
-// outages, crashes, lost tails, stores restored from copies, copies that run
-// beside what they were made of, another hub and back. Whatever happened, a hub
-// gets every message that the edge holds; and nothing twice but what had not
-// arrived when a copy was made. Two copies that are left alone come to rest.
+// TestHistory plays random histories of edges and hubs: publishes, removals, outages, crashes, lost
+// tails, restores, running clones, and moves to another hub and back. A hub must get every message
+// that the edge holds. It may get a message twice only if that was unacknowledged when a copy was
+// made. Two running clones must stop superseding each other.
 func TestHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &history{t: t, doubled: [2]map[string]bool{{}, {}}, removed: map[string]bool{}}
@@ -230,8 +227,8 @@ func TestHistory(t *testing.T) {
 		src := newFake()
 		state := Begin(src.uid, src.DurableState())
 		w.stores[0] = &store{src: src, state: state, saved: state.clone()}
-		// A copy of a store that has never met a hub knows of no run, as if damage had
-		// taken that; see TestResume.
+		// A copy of a store that never connected to a hub has no runs, like one that lost them to
+		// damage; see TestResume.
 		w.replay(w.stores[0], 1, 0, false)
 		any := func(t *rapid.T) *store {
 			if s := w.stores[rapid.IntRange(0, 1).Draw(t, "store")]; s != nil {

@@ -2,59 +2,58 @@ package export
 
 import "petiole/internal/jetstream/command"
 
-// Hold says how far a hub has a stream's messages, and what the export asks of the stream
-// until then.
+// Hold tells a stream how far the hub has its messages, and which rules apply to the later ones.
 type Hold = command.Hold
 
 // Holder is a Source that keeps messages until a hub has them.
 type Holder interface {
-	// Hold returns when that is durable, Confirm at once.
+	// Hold sets a hold and returns when it is durable. Confirm does the same without waiting.
 	Hold(*Hold) error
 	Confirm(*Hold) error
-	// Holds returns what there is.
+	// Holds returns the stream's holds.
 	Holds() []Hold
-	// LostBy returns how many messages of an export limits have removed that the hub lacks,
-	// and the sequence of the last one.
+	// LostBy returns how many of an export's messages the stream's limits removed before the hub
+	// had them, and the sequence of the last one.
 	LostBy(to string) (n, last uint64)
-	// Keeps reports whether the stream removes messages that consumers are done with.
+	// Keeps reports whether the stream has work-queue or interest retention.
 	Keeps() bool
 	// Unconsumed reports whether the stream is a work queue without consumers.
 	Unconsumed() bool
-	// Refuses reports whether the stream may refuse messages for want of room; held says that it
-	// removes none for that which the export wants kept.
+	// Refuses reports whether the stream may refuse new messages when it is full. held says that
+	// the export forbids the limits to remove unsent messages.
 	Refuses(held bool) bool
-	// Replaces reports whether messages go though no limit of the whole stream is reached:
-	// others take their place, or they have a time to live.
+	// Replaces reports whether the stream removes messages before any stream-wide limit is reached,
+	// because newer ones replace them or their TTL expires.
 	Replaces() bool
 }
 
-// Keeper is Sources whose streams ask, before they take messages or have consumers decide what
-// stays, which exports want them kept.
+// Keeper is implemented by Sources whose streams ask for their exports' holds. A stream asks before
+// it takes messages or lets consumers remove any.
 type Keeper interface {
-	// OnKeep has fn asked until cancel is called.
+	// OnKeep registers fn to supply a stream's holds, until cancel is called.
 	OnKeep(fn func(account, stream string) []Hold) (cancel func())
-	// OnPressure has fn called before a message is refused for lack of room. fn tells the streams
-	// what the hub has, and returns when they know.
+	// OnPressure registers fn to be called before a message is refused for lack of room. fn must
+	// update the streams' holds, and return when they are applied.
 	OnPressure(fn func()) (cancel func())
 }
 
 // OnFull is what the limits of a stream do to messages that its hub does not have yet.
 type OnFull string
 
-// Ways to go on when a stream is full.
+// Policies for a full stream.
 const (
-	Reject     OnFull = "reject"      // new messages are refused, and none gets too old
-	DropOldest OnFull = "drop_oldest" // what is oldest goes, and the edge says so
+	Reject     OnFull = "reject"      // refuse new messages; unsent ones do not expire
+	DropOldest OnFull = "drop_oldest" // remove the oldest messages, and report the loss
 )
 
-// HoldOf returns what an export of a stream asks of it; false if it goes on as if it were
-// not exported.
+// HoldOf returns the hold that an export needs on a stream. The result is false if the stream needs
+// no hold.
 func HoldOf(h Holder, c *Choice, found *Found) (Hold, bool) {
 	hold := c.Hold(found)
 	return hold, h.Keeps() || hold.Rules != 0 || len(c.Subjects) > 0
 }
 
-// Hold returns what the export asks of the stream found.
+// Hold returns the hold that the export needs on the stream in found.
 func (c *Choice) Hold(found *Found) Hold {
 	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(c.Keep)}
 	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured

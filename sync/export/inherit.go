@@ -19,8 +19,8 @@ import (
 // where the old export stopped, and drains that stream first. The old hold keeps the subjects that
 // no export names, so that their messages stay and show as waiting.
 
-// bequeathed ends the metadata of a capture stream whose backlog has passed to other exports. No
-// stream name ends like that, so no export captures into the stream again.
+// handedOver is appended to the metadata of a capture stream whose backlog has passed to other
+// exports. No stream name ends like that, so no export captures into the stream again.
 const bequeathed = "."
 
 // captureOf returns the hub's stream that a capture stream was made for, or "" for another stream.
@@ -58,12 +58,13 @@ func tidy(st *jetstream.Stream) (deleted bool, err error) {
 	return true, st.Delete()
 }
 
-// gone reports whether no export has that hold any more.
+// gone reports whether the hold's export is no longer configured.
 func (s chooser) gone(st *jetstream.Stream, h *Hold) bool {
 	return !s.claimed(st.Account())(h.To) && !s.named(st.Account(), st.Name(), h.To)
 }
 
-// acknowledged returns how far the hub had a stream when its export to that stream last ran.
+// acknowledged returns the last sequence that the hub acknowledged, according to the export's
+// stored state.
 func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
 	b, err := states.Get(Key(st.UID(), to))
 	if err != nil || b == nil {
@@ -86,8 +87,8 @@ func (s chooser) yields(st *jetstream.Stream, h *Hold) bool {
 	return whole || slices.ContainsFunc(h.Subjects, func(subj string) bool { return !within(subj, s.choices[i].Subjects) })
 }
 
-// catchUp gives the holds that yield subjects their last acknowledged position. An exporter tells
-// its stream late, and an heir would send those messages again.
+// catchUp advances each hold that yields subjects to its last acknowledged position. An exporter
+// updates its hold with a delay, so an heir would otherwise send those messages again.
 func (s chooser) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	for _, h := range st.Holds() {
 		if !s.yields(st, &h) {
@@ -102,9 +103,9 @@ func (s chooser) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logg
 	}
 }
 
-// inherited returns the sequence after which a new export of some subjects starts in a stream:
-// before the first that the former exports of all these subjects have not sent, or else before the
-// first message.
+// inherited returns the sequence after which a new export of some subjects starts in a stream. If
+// former exports covered all these subjects, it starts at their first unsent message. Otherwise it
+// starts at the stream's first message.
 func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
 	start := max(st.State().First, 1) - 1
 	if len(subjects) == 0 {
@@ -140,8 +141,8 @@ func (s chooser) inherit(p jetstream.Placer) {
 	}
 }
 
-// Succeed gives the export of a whole work queue or interest stream the backlog of an export of
-// that stream that is gone. Call it before [Settle], which would release that backlog.
+// InheritBacklog passes the backlog of a removed export to a new export of the same whole
+// work-queue or interest stream. Call it before [Settle], which would release that backlog.
 func Succeed(e *jetstream.Engine, stream string, c *Choice, choices []Choice, named Named, log *slog.Logger) {
 	s := chooser{engine{e}, choices, named}
 	st, ok := e.StreamOf(c.account(), stream)
@@ -161,8 +162,8 @@ func Succeed(e *jetstream.Engine, stream string, c *Choice, choices []Choice, na
 	}
 }
 
-// bequeath passes the backlog of a closed capture stream to the exports that name its subjects. It
-// returns how many messages no export sends.
+// handOver passes the backlog of a closed capture stream to the exports that name its subjects. It
+// returns the number of messages that no export takes.
 func (s chooser) bequeath(st *jetstream.Stream, states StateStore, log *slog.Logger) (stranded uint64, _ error) {
 	for _, old := range st.Holds() {
 		if !s.gone(st, &old) {
@@ -196,7 +197,8 @@ func (s chooser) bequeath(st *jetstream.Stream, states StateStore, log *slog.Log
 	return stranded, nil
 }
 
-// heir returns the hold by which a choice sends its share of an old backlog, and the size of that.
+// heir returns the hold with which an export sends its share of an old backlog, and the number of
+// messages in that share.
 func (s chooser) heir(st *jetstream.Stream, old *Hold, c *Choice, states StateStore) (heir Hold, n uint64) {
 	share := c.Subjects
 	if len(old.Subjects) > 0 {
@@ -226,8 +228,8 @@ func markBequeathed(st *jetstream.Stream) error {
 	return st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, of+bequeathed, cfg.Subjects) })
 }
 
-// remainder returns patterns for the unsent messages of a hold that are on none of the subjects
-// taken. The stream is closed, so its subjects are known.
+// remainder returns patterns that match the hold's unsent messages outside the subjects taken. The
+// stream is closed, so no new subjects can appear.
 func remainder(st *jetstream.Stream, h *Hold, taken []string) []string {
 	rest := map[string]bool{}
 	st.PendingSubjects(h.Through, func(subj string) {
@@ -277,8 +279,8 @@ func narrower(x, y []string) string {
 	return strings.Join(x, ".")
 }
 
-// passed returns how many messages of the selection after a sequence another export's hold names
-// and has gone past: it took their subjects over too late to send them.
+// passed counts the selection's messages after a sequence that hold h covers but has already moved
+// past. That hold's export took their subjects over too late to send them.
 func (s selection) passed(h *Hold, src Tallier, after uint64) uint64 {
 	if h.Through <= after {
 		return 0

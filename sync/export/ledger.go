@@ -13,11 +13,12 @@ import (
 type Ledger struct {
 	all     *Ledgers
 	record  *record
-	first   bool  // of the exporters that share the record: it shows the losses
-	current *life // of the stream that the exporter reads; guarded by all.mu
+	first   bool  // this is the first exporter that shares the record; only it shows the losses
+	current *life // counts of the stream that the exporter reads; guarded by all.mu
 }
 
-// Follow says which stream the exporter reads, and how far its state says that the hub is.
+// Follow sets the stream that the exporter reads. through is the hub's position according to the
+// export's state.
 func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	ls, r, now := x.all, x.record, time.Now()
 	ls.mu.Lock()
@@ -35,7 +36,7 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	}
 }
 
-// with calls fn for the current life, unless that has ended.
+// with calls fn for the current stream's ledger, unless that ledger has ended.
 func (x *Ledger) with(fn func(*life)) {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
@@ -44,10 +45,10 @@ func (x *Ledger) with(fn func(*life)) {
 	}
 }
 
-// Resume takes the hub's answer to an offer, and the decision that follows from it.
+// Resume records the hub's response to an offer, and the resulting decision.
 func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 	r, now := x.record, time.Now()
-	x.all.Changed() // an earlier life may have ended a moment ago
+	x.all.Changed() // an earlier stream may have just been deleted
 	x.all.Update(now)
 	x.with(func(l *life) {
 		if l.src == nil {
@@ -58,7 +59,7 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 			return
 		}
 		l.resume(hub, known, d, &t, now)
-		if d.Action == Renew { // the messages that the lost store took and never sent left no trace
+		if d.Action == Renew { // nothing shows how many messages the lost store accepted and never sent
 			r.Rest.Lost[fleet.EdgeRestored].Unknown, r.Epoch = true, newEpoch()
 		}
 		if hub.Others != nil {
@@ -68,10 +69,10 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 	})
 }
 
-// Reading says that the cursor begins to read. [Ledger.Read] has to follow.
+// Reading records that the cursor begins to read. The caller must call [Ledger.Read] afterwards.
 func (x *Ledger) Reading() { x.with(func(l *life) { l.reading = l.sending }) }
 
-// Read takes the batches that the cursor has made, and the last sequence that it has looked at.
+// Read records the batches that the cursor has built, and the last sequence that it examined.
 func (x *Ledger) Read(batches []*Batch, through uint64) {
 	x.with(func(l *life) {
 		if l.reading = false; !l.sending {
@@ -85,8 +86,8 @@ func (x *Ledger) Read(batches []*Batch, through uint64) {
 	})
 }
 
-// Acknowledged says that the hub has taken msgs more messages, up to a sequence. A complete position
-// also tells how many it has stored in all; stored is nil for a brief one.
+// Acknowledged records that the hub has acknowledged msgs more messages, up to a sequence. stored
+// is the hub's total from a complete position, or nil for a brief one.
 func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
 	x.with(func(l *life) {
 		if !l.sending {
@@ -101,14 +102,14 @@ func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
 	})
 }
 
-// Pause says that the offer has ended.
+// Pause records that the offer has ended.
 func (x *Ledger) Pause() { x.with((*life).pause) }
 
 // View is a snapshot of a ledger.
 type View struct {
 	Spec
 	Counts fleet.Ledger
-	// Key, Epoch, Provisional and Retired are those of [fleet.Export].
+	// Key, Epoch, Provisional and Retired are as in [fleet.Export].
 	Key                  string
 	Epoch                uint32
 	Provisional, Retired bool
@@ -116,12 +117,12 @@ type View struct {
 	Sending *uint64
 	// Queued is the part of Counts.Waiting that is in other streams than the exporter's.
 	Queued     uint64
-	LastStream string // the stream of the latest life
+	LastStream string // name of the export's most recent stream
 
 	backlogs []backlog
 }
 
-// backlog is where messages wait.
+// backlog describes the waiting messages in one stream.
 type backlog struct {
 	src         Source
 	only        []string
@@ -139,7 +140,7 @@ func (v View) Backlog() (bytes uint64, oldest time.Time) {
 		var first storage.Message
 		if t, ok := b.src.(Tallier); ok && b.only != nil {
 			_, first = t.Pending(b.only, b.after)
-		} else { // without an answer the age stays unknown; the exporter reports errors
+		} else { // on an error the age stays unknown; the exporter reports errors
 			_ = storage.RangeIntact(b.src, b.after+1, func(m storage.Message) bool { first.Time = m.Time; return false })
 		}
 		if at := time.Unix(0, first.Time); first.Time != 0 && (oldest.IsZero() || at.Before(oldest)) {

@@ -15,8 +15,8 @@ import (
 
 // Spec names an export as it is configured.
 type Spec struct {
-	Account  string   `json:"account,omitempty"` // empty: the one that every program has
-	Stream   string   `json:"stream,omitempty"`  // empty: it is chosen by Subjects
+	Account  string   `json:"account,omitempty"` // empty: the global account
+	Stream   string   `json:"stream,omitempty"`  // empty for an export by subject
 	Subjects []string `json:"subjects,omitempty"`
 	To       string   `json:"to"`
 }
@@ -40,7 +40,7 @@ type Ledgers struct {
 
 	mu      sync.Mutex
 	records []*record // of configured exports, then of retired ones
-	rows    []*Ledger // one for each of specs, then for retired exports worth showing
+	rows    []*Ledger // one for each of specs, then one for each retired export that is still relevant
 }
 
 // OpenLedgers reads the ledgers and brings them up to date. Call it after [Settle], and before
@@ -69,7 +69,8 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	return ls
 }
 
-// record returns an export's record, which it reads or begins if need be. A new one is retired.
+// record returns an export's record, loading or creating it if needed. A newly added record is
+// marked retired.
 func (ls *Ledgers) record(s *Spec) *record {
 	for _, r := range ls.records {
 		if r.same(s) {
@@ -84,7 +85,7 @@ func (ls *Ledgers) record(s *Spec) *record {
 // Rows returns a ledger for each configured export, in order, and then those of retired exports.
 func (ls *Ledgers) Rows() []*Ledger { return ls.rows }
 
-// Changed says that streams have come, gone or changed. It does not block.
+// Changed records that streams were created, deleted or updated. It does not block.
 func (ls *Ledgers) Changed() { ls.stale.Store(true) }
 
 // Update compares the ledgers with the streams.
@@ -127,7 +128,7 @@ func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 	}
 }
 
-// locate finds the stream of each life, and ends those whose stream is gone.
+// locate finds the stream of each stream ledger, and ends the ledgers of deleted streams.
 func (ls *Ledgers) locate(now time.Time) {
 	repairer, repairs := ls.sources.(Repairer)
 	for _, r := range ls.records {
@@ -145,7 +146,7 @@ func (ls *Ledgers) locate(now time.Time) {
 					if t := tally(l.src, r.To, 0, true); slices.Equal(t.Hold.Subjects, l.Only) {
 						l.take(t.Taken)
 					}
-				} else if r.crashed { // it may have taken more since the ledger was saved
+				} else if r.crashed { // the stream may have accepted more messages after the ledger was saved
 					l.Counts.Lost[fleet.Deleted].Unknown = true
 				}
 				l.end(fleet.Deleted, now)
@@ -154,12 +155,12 @@ func (ls *Ledgers) locate(now time.Time) {
 	}
 }
 
-// discover begins a life for each hold that has none: a backlog that waits for its turn, or whose
-// export is gone.
+// discover begins a stream ledger for each hold that has none. Such a hold is a backlog that waits
+// for its turn, or whose export was removed.
 func (ls *Ledgers) discover(holds []Held, now time.Time) {
 	for _, h := range holds {
 		if ls.configured(h.Account, h.Stream, h.To) {
-			continue // its exporter follows it
+			continue // its exporter calls Follow
 		}
 		src, ok := ls.sources.Stream(h.Account, h.Stream)
 		if !ok {
@@ -177,7 +178,7 @@ func (ls *Ledgers) configured(account, stream, to string) bool {
 	return slices.ContainsFunc(ls.specs, func(s Spec) bool { return s.Account == account && s.Stream == stream && (to == "" || s.To == to) })
 }
 
-// begin starts a life at the hub's position, or takes an ended one up again.
+// begin starts a stream ledger at the hub's position, or reopens one that has ended.
 func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, now time.Time) *life {
 	l := r.life(src)
 	if l == nil {
@@ -193,7 +194,8 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 		l.rebase(t.Pending)
 		return l
 	}
-	// Holes from before the export are no loss. What has gone from the front since is.
+	// Holes from before the export began are no loss. Messages removed from the stream's head since
+	// then are.
 	gone := t.Lost
 	if l.Only == nil {
 		gone = t.State.First - min(t.State.First, l.Through+1)
@@ -204,7 +206,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 	return l
 }
 
-// attach gives a life its stream: after a start, or a repair.
+// attach connects a stream ledger with its stream, after a start or a repair.
 func (ls *Ledgers) attach(r *record, l *life, src Source, now time.Time) {
 	if l.src == src {
 		return
@@ -218,7 +220,7 @@ func (ls *Ledgers) attach(r *record, l *life, src Source, now time.Time) {
 	ls.compare(r, l, true, now)
 }
 
-// compare brings a life up to date with its stream. first is that of [hintsOf].
+// compare brings a stream ledger up to date with its stream. For first, see [hintsOf].
 func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 	filtered := l.Only != nil
 	t := tally(l.src, r.To, l.after(), filtered)
@@ -242,8 +244,8 @@ func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 		return
 	}
 	if l.recount = false; filtered {
-		// The stream goes on while the subjects are counted. New messages may then hide a loss
-		// until the next comparison, but cannot feign one.
+		// The stream keeps changing while the subjects are counted. New messages may hide a loss
+		// until the next comparison, but cannot cause a false one.
 		t.Pending = selecting(l.Only).count(l.src.(Tallier), l.after())
 		later := tally(l.src, r.To, 0, true)
 		if later.Stopped {
@@ -258,8 +260,9 @@ func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 	l.compare(&t, h, now)
 }
 
-// reselect handles an export that has other subjects in a stream now, or has left it. Waiting
-// messages that another export takes over move to its ledger. The others are lost to the hub.
+// reselect handles an export whose subjects in a stream have changed, or that has left the stream.
+// Waiting messages that another export takes over move to that export's ledger. The others count as
+// lost.
 func (ls *Ledgers) reselect(r *record, l *life, t *Tally, stays bool, now time.Time) {
 	src, ok := l.src.(Tallier)
 	if !ok {

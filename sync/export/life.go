@@ -8,14 +8,16 @@ import (
 	"petiole/sync/frame"
 )
 
-// Tally is what a stream knows about the messages of one export.
+// Tally holds a stream's counts for one export.
 type Tally = jetstream.Tally
 
-// life is the part of a ledger that covers one life of one stream. It does no I/O.
+// streamLedger is the part of a ledger that covers one instance (UID) of one stream. It does no
+// I/O.
 //
-// It counts no removals. It compares three numbers that are durable where they arise: what the
-// stream has taken, what is left of that, and what the hub has stored. The difference is lost. So
-// a crash cannot hide a loss or count it twice: the next comparison finds it.
+// It does not count removals. It compares three numbers, each durable at its source: the messages
+// that the stream has accepted, those still waiting, and those that the hub has stored. The
+// difference is the loss. So a crash cannot hide a loss or count it twice: the next comparison
+// finds it.
 type life struct {
 	UID    string   `json:"uid"`
 	Stream string   `json:"stream"`
@@ -23,28 +25,30 @@ type life struct {
 	balance
 
 	src     Source // nil until the stream is found in this run, and while it is offline
-	seen    Tally  // the last one of src
+	seen    Tally  // the latest tally of src
 	sending bool   // a hub has accepted the export
-	reading bool   // a cursor is reading messages that flying does not count yet
+	reading bool   // a cursor is reading messages that inFlight does not count yet
 	read    uint64 // while sending: the cursor's position
-	looked  uint64 // the position at the last complete comparison: what is missing now came after it
+	looked  uint64 // the position at the last complete comparison; newly missing messages come after it
 	flying  uint64 // messages after Through and up to read
-	recount bool   // the next comparison has to count, even if the stream has removed nothing
+	recount bool   // the next comparison must count again, even if the stream has removed nothing
 	skipped uint64 // damaged messages that the cursor has passed since the last comparison
 }
 
-// balance is what changes of a life as it is stored.
+// balance holds the stored fields of a stream ledger that change.
 type balance struct {
 	Through uint64 `json:"through"` // the hub's position
 	Taken   uint64 `json:"taken"`   // Tally.Taken at the last comparison
-	Acked   uint64 `json:"acked"`   // messages taken, including superseded ones
-	// DroppedAt, PurgedAt and DeletedAt are those of the last comparison. The stream replays older ones.
+	Acked   uint64 `json:"acked"`   // messages that the stream accepted, including superseded ones
+	// DroppedAt, PurgedAt and DeletedAt are the tally's values at the last comparison. A stream
+	// that replays its log reports older removals again.
 	DroppedAt uint64 `json:"dropped_at,omitempty"`
 	PurgedAt  uint64 `json:"purged_at,omitempty"`
 	DeletedAt uint64 `json:"deleted_at,omitempty"`
 	// Counts has everything but Waiting, which is the remainder of Acked.
 	Counts fleet.Ledger `json:"counts"`
-	// Doubt is the part of Counts that went while no hub was connected. It may have been on its way.
+	// Doubt is the part of Counts that was removed while no hub was connected. These messages may
+	// have been in flight, so the hub may have them.
 	Doubt fleet.Ledger `json:"doubt,omitzero"`
 	// Synced says that a hub has answered, so that Counts.Stored is known.
 	Synced bool `json:"synced,omitempty"`
@@ -52,12 +56,12 @@ type balance struct {
 	Ended bool `json:"ended,omitempty"`
 }
 
-// hints say why messages are missing.
+// hints help to find the cause of missing messages.
 type hints struct {
-	damaged  uint64 // sequences that the stream knows as lost to damage
+	damaged  uint64 // sequences that the stream lost to damage
 	replaces bool   // the stream removes messages that others supersede
-	bucket   bool   // its clients delete keys and objects by purging their subjects
-	limited  bool   // the stream has limits, and what they removed is not known
+	bucket   bool   // the stream is a key-value or object bucket, whose clients delete by purging subjects
+	limited  bool   // the stream has limits, and the number of messages that they removed is unknown
 }
 
 // waiting returns the remainder of Acked. It is negative if the hub has stored messages that no
@@ -81,8 +85,8 @@ func (l *life) ledger() fleet.Ledger {
 // after returns the sequence after which a tally has to count.
 func (l *life) after() uint64 { return max(l.Through, l.read) }
 
-// take adds the messages that the stream has taken since the last tally. It reports whether the
-// stream has gone back instead: its disk has lost acknowledged records.
+// take adds the messages that the stream has accepted since the last tally. It reports whether the
+// count fell instead, which means that the disk lost acknowledged records.
 func (l *life) take(taken uint64) (wentBack bool) {
 	wentBack = taken < l.Taken
 	l.Acked += taken - min(taken, l.Taken)
@@ -90,10 +94,10 @@ func (l *life) take(taken uint64) (wentBack bool) {
 	return wentBack
 }
 
-// missing returns how many messages are neither stored, nor lost, nor on their way, nor pending.
+// missing returns the number of messages that are not stored, lost, in flight or pending.
 func (l *life) missing(pending uint64) int64 { return l.waiting() - int64(l.flying+pending) }
 
-// rebase makes pending the number of waiting messages, without a loss.
+// rebase sets the number of waiting messages to pending, without counting a loss.
 func (l *life) rebase(pending uint64) { l.Acked -= uint64(l.missing(pending)) }
 
 // lose counts n messages as lost.
@@ -111,14 +115,14 @@ func (l *life) removed(cause fleet.Cause, n uint64, now time.Time) {
 	l.lose(cause, n, now)
 	if doubt := &l.Doubt.Lost[cause]; !l.sending && l.Synced && n > 0 {
 		if doubt.Msgs == 0 {
-			doubt.Last = before.Last // to go back to
+			doubt.Last = before.Last // resolve restores this time if the loss is revoked
 		}
 		doubt.Msgs += l.Counts.Lost[cause].Msgs - before.Msgs
 	}
 }
 
-// compare counts what is missing from the stream by its likely cause. The sum is exact. Where two
-// causes meet between two comparisons, their shares may not be.
+// compare counts the messages missing from the stream, by their likely cause. The sum is exact. If
+// two causes occur between two comparisons, the split between them may not be.
 func (l *life) compare(t *Tally, h hints, now time.Time) {
 	wentBack := l.take(t.Taken)
 	left := uint64(max(l.missing(t.Pending), 0))
@@ -158,32 +162,33 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 	}
 }
 
-// catchUp moves the position to a later one that the stream's hold or the export's state has: a
-// power cut took the latest version of the ledger, or an older program kept none. The messages in
-// between count as stored until a hub says otherwise. t counts after that position.
+// catchUp advances the position to a later one from the stream's hold or the export's state. The
+// ledger lags if a power cut lost its latest version, or if an older program kept none. The
+// messages in between count as stored until a hub says otherwise. t must count after the new
+// position.
 func (l *life) catchUp(through uint64, t *Tally) {
 	l.take(t.Taken)
 	l.Through = through
 	l.Counts.Stored += uint64(max(l.missing(t.Pending+t.Lost), 0))
 }
 
-// end closes the life. The messages that still wait are lost for the cause.
+// end closes the stream ledger. Messages that still wait count as lost for the cause.
 func (l *life) end(cause fleet.Cause, now time.Time) {
 	l.pause()
 	l.removed(cause, uint64(max(l.waiting(), 0)), now)
 	l.Ended, l.src = true, nil
 }
 
-// pause notes that nothing is on its way any more.
+// pause records that no messages are in flight any more.
 func (l *life) pause() {
-	if l.flying > 0 { // their removal has not counted so far, so its cause is still needed
+	if l.flying > 0 { // removals of these messages were not counted yet, so their cause is still needed
 		l.DroppedAt, l.PurgedAt, l.seen.Dropped, l.seen.Deleted = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0, 0
 	}
 	l.looked = min(l.looked, l.Through)
 	l.sending, l.reading, l.read, l.flying, l.recount = false, false, 0, 0, true
 }
 
-// resume takes a hub's answer to an offer. t counts from d.Next on.
+// resume records a hub's response to an offer. t must count from d.Next on.
 func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
 	back := !known || hub.Through < l.Through || hub.Msgs < l.Counts.Stored && d.Next <= l.Through
 	l.take(t.Taken)
@@ -209,8 +214,8 @@ func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, no
 	l.Doubt, l.Synced, l.sending = fleet.Ledger{}, true, true
 }
 
-// reconcile takes how many messages the hub has of a life that is not being offered. restored says
-// that the edge has gone back to a backup.
+// reconcile records how many messages the hub has of a stream that is not being offered. restored
+// says that the edge was restored from a backup.
 func (l *life) reconcile(stored uint64, cause fleet.Cause, restored bool, now time.Time) {
 	if stored < l.Counts.Stored {
 		l.lose(cause, l.Counts.Stored-stored, now)
@@ -222,15 +227,15 @@ func (l *life) reconcile(stored uint64, cause fleet.Cause, restored bool, now ti
 		left = l.recover(l.resolve(more), fleet.HubRestored, fleet.HubDeleted)
 	}
 	l.Counts.Stored += more - left
-	if l.Ended { // otherwise the stream may have them still, and the next offer sorts that out
+	if l.Ended { // otherwise the stream may still have them, and the next offer settles the count
 		l.Counts.Stored += left
 		l.Acked += left
 		l.Doubt = fleet.Ledger{}
 	}
 }
 
-// resolve takes back up to n doubtful counts, because the hub has stored n more messages than
-// expected. It returns how many of them remain unexplained.
+// resolve revokes up to n counts in Doubt, because the hub has stored n more messages than
+// expected. It returns how many of the n remain unexplained.
 func (l *life) resolve(n uint64) uint64 {
 	for c := range l.Doubt.Lost {
 		doubt, lost := &l.Doubt.Lost[c], &l.Counts.Lost[c]
@@ -245,7 +250,7 @@ func (l *life) resolve(n uint64) uint64 {
 	return n - k
 }
 
-// recover is resolve for the losses of some causes.
+// recover revokes up to n losses with the given causes, and returns the rest of n.
 func (l *life) recover(n uint64, causes ...fleet.Cause) uint64 {
 	for _, c := range causes {
 		lost := &l.Counts.Lost[c]

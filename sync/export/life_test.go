@@ -18,7 +18,8 @@ func TestCauseBehindTheCursor(t *testing.T) {
 	}
 }
 
-// What a client deletes is lost, also from a stream that replaces messages, unless that is a bucket.
+// A message that a client deletes counts as lost, even in a stream that replaces messages, unless
+// the stream is a bucket.
 func TestDeletedOrSuperseded(t *testing.T) {
 	for _, c := range []struct {
 		bucket              bool

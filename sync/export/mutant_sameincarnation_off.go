@@ -2,5 +2,6 @@
 
 package export
 
-// sameIncarnation is true in the mutant that starts no new incarnation when the streams have parted.
+// sameIncarnation is true in the mutant that starts no new incarnation when edge and hub have
+// diverged.
 const sameIncarnation = false

@@ -14,12 +14,11 @@ import (
 	"petiole/storage/vfs"
 )
 
-// NotesName is the file beside a meta database with what acknowledgements have
-// changed in the states of exports since those were put there. To put one takes five
-// pages and a sync; a note is overwritten where it is, and not synced: the system
-// writes it every half minute or so, however many there were.
+// LazyFileName is the file beside a meta database that holds newer versions of export states. A Put
+// to the database costs five pages and a sync. An entry in this file is overwritten in place and
+// not synced, so the operating system writes it about every half minute, however often it changes.
 //
-// The file has a page for each export:
+// The file has one page for each export:
 //
 //	0             4           8             12           14
 //	┌─────────────┬───────────┬─────────────┬────────────┬─────┬───────┐
@@ -28,14 +27,14 @@ import (
 //	│ follows u32 │ u32       │ in meta.db  │ u16        │     │       │
 //	└─────────────┴───────────┴─────────────┴────────────┴─────┴───────┘
 //
-// Numbers are little-endian. A note counts for the state in meta.db that it was made
-// of, and is as good as none if a power cut has torn it.
+// Numbers are little-endian. An entry is valid only while meta.db has the state that it was based
+// on. An entry torn by a power cut is ignored.
 const NotesName = "exports"
 
 const (
 	notePage   = 4096
 	noteHeader = 14
-	// maxNotes is how many there may be; what is beyond is put into the database.
+	// maxLazyEntries bounds the file's entries. Further states go into the database.
 	maxNotes = 1024
 )
 
@@ -45,22 +44,22 @@ func sum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
 var errNoNote = errors.New("no room for a note")
 
-// notes is that file, opened when it is used.
+// lazyFile is the file [LazyFileName]. It is opened at first use.
 type notes struct {
 	path string
 
 	mu     sync.Mutex
 	f      *os.File
-	places map[string]int // pages, by key
-	used   int            // pages
+	places map[string]int // page number by key
+	used   int            // number of pages in use
 }
 
 func notesOf(meta string) *notes {
 	return &notes{path: filepath.Join(filepath.Dir(meta), NotesName)}
 }
 
-// open reads which notes there are; with create, there may be none yet. The caller
-// holds mu.
+// open opens the file and indexes its entries. If create is set, it creates a missing file. The
+// caller holds mu.
 func (n *notes) open(create bool) error {
 	if n.f != nil {
 		return nil
@@ -76,7 +75,7 @@ func (n *notes) open(create bool) error {
 	for ; n.used < maxNotes; n.used++ {
 		key, _, _, err := n.read(n.used)
 		if err != nil {
-			return nil // the end
+			return nil // end of file
 		}
 		if key != "" {
 			n.places[key] = n.used
@@ -85,7 +84,7 @@ func (n *notes) open(create bool) error {
 	return nil
 }
 
-// read returns the note on a page; the key is "" if it is none.
+// read returns the entry on a page. The key is "" if the page holds no valid entry.
 func (n *notes) read(page int) (key string, base uint32, state []byte, err error) {
 	b := make([]byte, notePage)
 	if _, err := n.f.ReadAt(b, int64(page)*notePage); err != nil {
@@ -100,12 +99,12 @@ func (n *notes) read(page int) (key string, base uint32, state []byte, err error
 	return string(b[noteHeader : noteHeader+keyed]), le.Uint32(b[8:]), b[noteHeader+keyed : end], nil
 }
 
-// get returns the state noted for key, nil if there is none that was made of base.
+// get returns the state for key, or nil if the file has none that is based on base.
 func (n *notes) get(key string, base []byte) []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.open(false) != nil {
-		return nil // none, or as good as that
+		return nil // an unreadable file counts as empty
 	}
 	page, ok := n.places[key]
 	if !ok {
@@ -117,7 +116,7 @@ func (n *notes) get(key string, base []byte) []byte {
 	return nil
 }
 
-// put notes the state for key, which was made of base.
+// put writes the state for key. base is the database's current value.
 func (n *notes) put(key string, base, state []byte) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -148,7 +147,7 @@ func (n *notes) put(key string, base, state []byte) error {
 	return nil
 }
 
-// close closes the file, for as long as it is not used.
+// close closes the file. The next use reopens it.
 func (n *notes) close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -160,11 +159,11 @@ func (n *notes) close() error {
 	return f.Close()
 }
 
-// Note implements Noter.
+// PutLazy implements LazyStore.
 func (m meta) Note(key string, value []byte) error {
 	base, err := m.stored(key)
 	if err == nil && base == nil {
-		return m.Put(key, value) // for notes to count for
+		return m.Put(key, value) // a lazy entry needs a base value in the database
 	}
 	if err == nil {
 		err = m.notes.put(key, base, value)
@@ -175,7 +174,7 @@ func (m meta) Note(key string, value []byte) error {
 	return nil
 }
 
-// Close closes the file of notes.
+// Close closes the file of lazy writes.
 func (m meta) Close() error { return m.notes.close() }
 
 var (

@@ -9,8 +9,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// Notes leave the database alone. The last one counts after a restart, unless a power
-// cut has torn it, or the database has something newer.
+// Lazy writes do not touch the database. The last one is valid after a restart, unless a power cut
+// tore it or the database has a newer value.
 func TestNotes(t *testing.T) {
 	dir := t.TempDir()
 	db, err := metadb.Open(filepath.Join(dir, "meta.db"))
@@ -53,7 +53,7 @@ func TestNotes(t *testing.T) {
 		return b
 	}
 
-	noted("a", "first") // there is nothing yet that it could be a note to
+	noted("a", "first") // the database has no base value yet
 	put("b", "first")
 	before := contents("meta.db")
 	for _, v := range []string{"second", "third, which is longer", "4th"} {

@@ -12,8 +12,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// Notes belong to whom the store does, also if root has started the program once: else
-// the service can neither use them nor back them up.
+// The lazy file belongs to the store's owner, even if root once started the program. Otherwise the
+// service could neither use it nor back it up.
 func TestNotesBelongToStore(t *testing.T) {
 	const uid = 4711
 	if os.Getuid() != 0 {

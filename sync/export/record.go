@@ -19,32 +19,34 @@ import (
 type record struct {
 	Spec
 	Epoch uint32       `json:"epoch"`         // see [fleet.Export]
-	Rest  fleet.Ledger `json:"rest,omitzero"` // refusals, and the sum of lives that are no longer listed
+	Rest  fleet.Ledger `json:"rest,omitzero"` // refusals, and the sum of the stream ledgers that are no longer listed
 	Lives []*life      `json:"lives"`         // oldest first
 	// Closed says that the edge wrote the record as it stopped.
 	Closed bool `json:"closed,omitempty"`
-	// Puts counts the durable writes. A note for an earlier one then never matches a later one.
+	// Puts counts the durable writes. It makes each one unique, so that a lazy write based on an
+	// earlier one never matches a later one.
 	Puts uint64 `json:"puts"`
 
 	retired bool         // the export is not configured
 	crashed bool         // the record was read without Closed
-	logged  fleet.Losses // the losses that the log has
+	logged  fleet.Losses // the losses already logged
 
 	// Guarded by the store's lock.
 	saved    *record      // a copy of the latest write
-	durable  fleet.Ledger // the losses and refusals of the latest durable one
-	putEpoch uint32       // its epoch
-	put      time.Time    // when the latest durable one was tried
+	durable  fleet.Ledger // losses and refusals in the latest durable write
+	putEpoch uint32       // epoch in the latest durable write
+	put      time.Time    // when the latest durable write was attempted
 }
 
-// maxLives bounds the ended lives that a record lists, so that it fits a note.
+// maxStreams bounds the ended stream ledgers in a record, so that the record fits a page of the
+// lazy file.
 const maxLives = 8
 
 func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }
 
 func uidOf(src Source) string { return frame.UID(src.UID()).String() }
 
-// life returns the life of a stream, or nil.
+// find returns the ledger of a stream, or nil.
 func (r *record) life(src Source) *life {
 	uid := uidOf(src)
 	if i := slices.IndexFunc(r.Lives, func(l *life) bool { return l.UID == uid }); i >= 0 {
@@ -53,7 +55,7 @@ func (r *record) life(src Source) *life {
 	return nil
 }
 
-// add begins a life, and folds the oldest ended one into Rest if there are too many.
+// add begins a stream ledger. If there are too many, it folds the oldest ended one into Rest.
 func (r *record) add(src Source, stream string) *life {
 	if i := slices.IndexFunc(r.Lives, func(l *life) bool { return l.Ended }); i >= 0 && len(r.Lives) >= maxLives {
 		r.Rest.Add(&r.Lives[i].Counts)
@@ -64,7 +66,7 @@ func (r *record) add(src Source, stream string) *life {
 	return l
 }
 
-// clone returns a copy of what is stored.
+// clone returns a copy of the stored fields.
 func (r *record) clone() *record {
 	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Closed: r.Closed, Puts: r.Puts}
 	for _, l := range r.Lives {
@@ -73,7 +75,7 @@ func (r *record) clone() *record {
 	return c
 }
 
-// equal reports whether o has what is stored of r.
+// equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
 	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Closed == o.Closed && slices.Equal(r.Subjects, o.Subjects) &&
 		slices.EqualFunc(r.Lives, o.Lives, func(a, b *life) bool {
@@ -81,7 +83,7 @@ func (r *record) equal(o *record) bool {
 		})
 }
 
-// sum returns the losses and refusals of all lives.
+// sum returns the losses and refusals of all stream ledgers.
 func (r *record) sum() fleet.Ledger {
 	sum := r.Rest
 	for _, l := range r.Lives {
@@ -90,7 +92,8 @@ func (r *record) sum() fleet.Ledger {
 	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused}
 }
 
-// reconcile checks the lives that are not being sent against what the hub's stream has of them.
+// reconcile checks the ledgers of streams that are not being sent against the hub's counts for
+// them.
 func (r *record) reconcile(current *life, others []frame.Other, known, restored bool, now time.Time) {
 	cause := fleet.HubRestored
 	if !known && len(others) == 0 {
@@ -133,13 +136,14 @@ func (r *record) report(log *slog.Logger) {
 // Keys in the StateStore. Released versions ignore both.
 const (
 	indexKey     = "ledgers" // the Spec of each record
-	recordPrefix = "ledger/" // and the export's key
+	recordPrefix = "ledger/" // followed by the export's key
 )
 
 const (
 	// maxRetired bounds the records of former exports that are remembered.
 	maxRetired = 64
-	// putEvery bounds how often new losses or refusals cost a sync. In between they are noted.
+	// putEvery bounds how often new losses or refusals cost a sync. In between they are written
+	// lazily.
 	putEvery = time.Minute
 )
 
@@ -152,7 +156,8 @@ type ledgerStore struct {
 	indexed []Spec     // the index as it is stored
 }
 
-// get decodes the value of a key into v, and returns it; nil if there is no intact one.
+// get decodes the value of a key into v. It returns the raw value, or nil if it is missing or
+// damaged.
 func (s *ledgerStore) get(key string, v any) (b []byte, err error) {
 	if b, err = s.states.Get(key); err == nil && b != nil {
 		err = json.Unmarshal(b, v)
@@ -186,8 +191,8 @@ func (s *ledgerStore) read(spec *Spec) *record {
 	return r
 }
 
-// save writes the records that have changed, and the index. Progress is only noted, because the next
-// comparison recovers it. closing makes everything durable.
+// save writes the records that have changed, and the index. It writes mere progress lazily, because
+// the next comparison recovers it. If closing is set, all writes are durable.
 func (ls *Ledgers) save(now time.Time, closing bool) error {
 	s := &ls.store
 	s.mu.Lock()
@@ -231,7 +236,7 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	next := r.clone()
 	ls.mu.Unlock()
 
-	b, _ := json.Marshal(next) // strings and numbers
+	b, _ := json.Marshal(next) // strings and numbers always encode
 	key := recordPrefix + r.key()
 	var err error
 	if put {
@@ -240,7 +245,8 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 			r.durable, r.putEpoch = sum, epoch
 		}
 	}
-	// A note also follows a Put: it reserves the page that a full disk could not give.
+	// A lazy write also follows a Put. It allocates the file's page now, before the disk can fill
+	// up.
 	if notes && (!closing || err != nil) {
 		if noted := noter.Note(key, b); noted == nil || !put {
 			err = noted
@@ -252,15 +258,15 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	return err
 }
 
-// MarkRestored notes in the ledgers of a restored store that an unknown number of messages is
-// missing. What the edge took after the backup and never sent has left no trace at the hub.
+// MarkRestored records in the ledgers of a restored store that an unknown number of messages is
+// lost. Messages that the edge accepted after the backup and never sent left no trace at the hub.
 func MarkRestored(states StateStore) error {
 	s := ledgerStore{states: states, log: slog.New(slog.DiscardHandler)} // the next start reports damage
 	for _, spec := range s.index() {
 		r := s.read(&spec)
 		r.Rest.Lost[fleet.EdgeRestored].Unknown = true
 		r.Puts++
-		b, _ := json.Marshal(r) // strings and numbers
+		b, _ := json.Marshal(r) // strings and numbers always encode
 		if err := states.Put(recordPrefix+r.key(), b); err != nil {
 			return fmt.Errorf("mark the ledgers of exports as restored: %w", err)
 		}

@@ -11,18 +11,17 @@ import (
 	"petiole/sync/frame"
 )
 
-// Action says how an export goes on.
+// Action says how an export resumes.
 type Action uint8
 
-// Ways to go on.
+// Ways to resume.
 const (
-	// Start: the hub has nothing of this export; send all that is held.
+	// Start: the hub has nothing of this export. Send all stored messages.
 	Start Action = iota + 1
-	// Continue: the hub's position stands; send what follows on it.
+	// Continue: the hub's position is valid. Send the messages after it.
 	Continue
-	// Renew: the history was cut. The hub holds messages that this stream does
-	// not (any more), or others under the same sequences: send what follows on
-	// the last one that both have.
+	// Renew: edge and hub have diverged. The hub has messages that this stream lacks, or different
+	// ones under the same sequences. Send the messages after the last one that both have.
 	Renew
 )
 
@@ -41,49 +40,48 @@ func (a Action) String() string {
 // Decision is the outcome of Resume.
 type Decision struct {
 	Action Action
-	// State replaces the export's state. If there are Runs, the stream has to note
-	// them, and the state has to be durable, before anything is sent.
+	// State replaces the export's state. If Runs is not empty, the caller must record them in the
+	// stream and store State durably before it sends anything.
 	State State
 	Runs  []Run
 	// Next is the first sequence to send, Chain the chain before it.
 	Next  uint64
 	Chain frame.Chain
-	// Verified is false where the hub's position is taken for that of this stream
-	// because nothing speaks against it, not because it is known to be.
+	// Verified is false if the hub's position was accepted only because nothing contradicts it.
 	Verified bool
-	// Reason says in words why, for the log.
+	// Reason explains the decision, for the log.
 	Reason string
 }
 
-// ErrCopied says that a copy of this store exports to the same hub beside it.
+// ErrCopied says that a clone of this store is running and exports to the same hub.
 var ErrCopied = errors.New("a copy of this edge's store exports to the hub as well")
 
-// Resume decides how an export goes on, given what the edge remembers, its
-// stream, and the hub's position (if known is set).
+// Resume decides where an export continues, from the edge's state, its stream and the hub's
+// position (valid if known is set).
 //
-// Every run of an edge sends under a number of its own, its incarnation, and the
-// hub keeps how far it has come under each. The edge knows how far its stream
-// went in each run, and what of it was acknowledged:
+// Each run of an edge sends under its own number, the incarnation. The hub stores how far each
+// incarnation got. The edge stores how far its stream grew in each run, and how much of that was
+// acknowledged:
 //
 //	hub    1000 under a, 1150 under b, 1300 under c
 //	edge   1200 stored under a, 990 acknowledged; b and c are not its own
 //
-// So this store was copied or restored when it held up to 1200, and what the hub
-// has beyond 1000 is from elsewhere. Both have the same up to 990; chains may show
-// that up to 1000. There the edge goes on, under a new number. The rule is the same
-// whether the edge was restarted, moved to another hub and back, lost its tail or
-// was restored, and whether the hub was; it does not need messages that are gone.
+// So this store was copied or restored when it held up to 1200, and the hub's messages after 1000
+// came from another store. Both agree up to 990, and the chains may prove agreement up to 1000. The
+// edge continues there, under a new incarnation. The same rule covers a restart, a move to another
+// hub and back, a lost tail, and a restore at either end. It does not need messages that have been
+// removed.
 //
-//	hub's newest number    its position               the edge
-//	none                                              starts with all it holds
-//	of this store          within what was stored     goes on behind it
-//	of this store          beyond                     goes on where both agree
-//	another                                           goes on where both agree
-//	another, after one of the present run             stops: a copy of it runs
+//	hub's newest incarnation   its position             the edge
+//	none                                                sends all it holds
+//	of this store              within what was stored   continues after it
+//	of this store              beyond that              continues where both agree
+//	of another store                                    continues where both agree
+//	another, after one of the current run               stops: a clone is running
 //
-// Chains tell where numbers do not: a batch of the hub that is still stored whole
-// and gives the hub's chain is the same here, one that gives another is not. Where
-// nothing tells, all is sent that is held: rather twice than never.
+// Chains decide where incarnations cannot. If all messages of one of the hub's batches are still
+// stored here, their chain shows whether they are the same. If nothing proves agreement, the edge
+// sends all it holds: a duplicate is better than a loss.
 func Resume(st State, src Source, hub frame.Position, known bool) (Decision, error) {
 	own, have := ours{}, src.DurableState()
 	for _, r := range src.Runs() {
@@ -129,7 +127,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 		d.Runs = own.list()
 		st.Incarnation, st.Base, st.Adopted, st.Ladder = hub.Incarnation, d.Next, true, nil
 	}
-	st.Base = min(st.Base, d.Next) // a hub that went back may be before where it was taken up
+	st.Base = min(st.Base, d.Next) // a restored hub may be behind the point where the incarnation was resumed
 	st.Acknowledge(frame.Rung{Through: hub.Through, Chain: hub.Chain})
 	d.State, d.Chain = st, hub.Chain
 	return d, nil
@@ -139,29 +137,29 @@ func prior(hub frame.Position) Prior {
 	return Prior{hub.Incarnation, frame.Rung{Through: hub.Through, Chain: hub.Chain}}
 }
 
-// ours are the runs of this store, by incarnation.
+// ownRuns holds the runs of this store, by incarnation.
 type ours map[uint64]Run
 
-// copied reports whether another store has sent under a later incarnation than
-// the present run of this one: a living copy, or they would follow on each other
-// for ever. One that was restored finds others once, before it has sent anything.
+// copied reports whether another store has superseded the current run of this one at the hub. That
+// store is a running clone, and the two would keep superseding each other. A restored store also
+// finds foreign incarnations, but only before it has sent anything.
 func (o ours) copied(st *State, hub frame.Position) bool {
 	if _, mine := o[hub.Incarnation]; mine {
 		return false
 	}
-	if hub.Past == nil { // it cannot tell: what it has acknowledged, it had
+	if hub.Past == nil { // an older hub lists no past incarnations, but an acknowledgement proves that it had ours
 		return len(st.Ladder) > 0 && o[st.Incarnation].Last == Running && st.Incarnation < hub.Incarnation
 	}
 	return slices.ContainsFunc(hub.Past, func(p frame.Reach) bool { return o[p.Incarnation].Last == Running })
 }
 
-// begin has d send under an incarnation that the hub has not seen: the one that
-// the present run has begun for this very position, or a new one.
+// begin makes d use an incarnation that the hub has not seen. It reuses the incarnation that the
+// current run began for this same hub position, or draws a new one.
 func (o ours) begin(st State, hub frame.Position, d Decision) Decision {
 	cut := d.Action == Renew
 	if cut || len(st.Ladder) > 0 || st.Prior != prior(hub) || o[st.Incarnation].Last != Running {
 		d.Runs = o.list()
-		if r, mine := o[hub.Incarnation]; mine { // once more, to be the last to be forgotten
+		if r, mine := o[hub.Incarnation]; mine { // record it again, so that it is dropped last
 			d.Runs = append(d.Runs, r)
 		}
 		last := max(hub.Incarnation, st.Incarnation)
@@ -185,7 +183,7 @@ func (o ours) begin(st State, hub frame.Position, d Decision) Decision {
 	return d
 }
 
-// ack takes note of what a hub has acknowledged under an incarnation.
+// ack records how far a hub has acknowledged an incarnation.
 func (o ours) ack(incarnation, through uint64) {
 	if r, mine := o[incarnation]; mine {
 		r.Acked = max(r.Acked, min(through, r.Last))
@@ -198,33 +196,34 @@ func (o ours) list() []Run {
 	return slices.SortedFunc(maps.Values(o), func(a, b Run) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
 }
 
-// agreement is up to where a hub and a stream have the same.
+// agreement says how far a hub and a stream have the same messages.
 type agreement struct {
 	through  uint64
-	stands   bool // the hub has nothing else behind that
-	doubtful bool // nothing speaks against it, that is all
+	stands   bool // the hub has nothing after through
+	doubtful bool // not proven, only not contradicted
 }
 
-// agree finds the last sequence up to which the hub has what this stream holds,
-// or held.
+// agree finds the last sequence up to which the hub has the messages that this stream holds or once
+// held.
 func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recompute) (a agreement, err error) {
 	last, mine := o[hub.Incarnation]
 	if !mine && st.Incarnation == hub.Incarnation {
-		// Damage has taken what the stream knew, the state knows it still.
+		// The stream lost its runs to damage, but the export's state still has the incarnation.
 		last, mine = Run{Incarnation: hub.Incarnation, Last: have.Last}, true
 	}
 	if last.Last == Running {
 		return agreement{through: hub.Through, stands: true}, nil
 	}
-	// Beyond bound nothing can be the same. What was not acknowledged when a copy
-	// was made may have been removed elsewhere, and have left the hub a gap.
+	// Nothing after bound can agree. Only acknowledged messages count as agreed: one that was
+	// unacknowledged when the store was copied may have been removed from the other copy, and have
+	// reached the hub as a gap.
 	bound := have.Last
 	match := func(r Run, through uint64) {
 		bound = min(r.Last, have.Last)
 		a.through = max(a.through, min(through, r.Last, r.Acked))
 	}
 	if hub.Past == nil && !mine && !st.Moved {
-		for n, r := range o { // the hub cannot tell of them
+		for n, r := range o { // an older hub does not list past incarnations
 			if n < hub.Incarnation {
 				match(r, r.Acked)
 			}
@@ -239,8 +238,8 @@ func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recomp
 	if mine {
 		match(last, hub.Through)
 	}
-	// A copy may have the same number if it was counted, not drawn: then what is
-	// known of it proves nothing, and no more does knowing nothing at all.
+	// A legacy incarnation is a counter, so a clone may use the same number. Then the runs prove
+	// nothing. Neither does an empty list of runs.
 	blind := frame.Counted(hub.Incarnation) || len(o) == 0
 	stands := mine && hub.Through <= last.Last
 	if stands && !blind && a.through == hub.Through {
@@ -254,7 +253,7 @@ func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recomp
 	if err != nil {
 		return a, err
 	}
-	c.refuted = c.refuted && st.Only == nil // or it may be from when other subjects were exported
+	c.refuted = c.refuted && st.Only == nil // with a subject filter, the batch may date from an earlier set of subjects
 	shown := c.joined
 	if blind {
 		shown = c.proven
@@ -270,14 +269,14 @@ func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recomp
 	return a, nil
 }
 
-// comparison is what a hub's batches show.
+// comparison is the result of comparing a hub's batches with the stored messages.
 type comparison struct {
-	refuted bool   // one of them is not what is stored here
-	proven  uint64 // end of the last before it that is
-	joined  uint64 // the same, but for those behind one that cannot be told
+	refuted bool   // one batch differs from the stored messages
+	proven  uint64 // end of the last matching batch before any that differs
+	joined  uint64 // like proven, but stops at the first batch that cannot be checked
 }
 
-// compare looks at the batches that end between from and bound.
+// compare checks the batches that end after from and not after bound.
 func compare(rungs []frame.Rung, from, bound uint64, re Recompute) (c comparison, err error) {
 	c.joined = from
 	for i := 1; i < len(rungs) && !c.refuted; i++ {
@@ -299,9 +298,9 @@ func compare(rungs []frame.Rung, from, bound uint64, re Recompute) (c comparison
 	return c, nil
 }
 
-// ladder returns the ends of the hub's last batches, and before them, if they go
-// back to there, where the incarnation began: behind the one before, unless that
-// would have to be certain.
+// hubPoints returns the ends of the hub's latest batches. If the start of the incarnation is known,
+// it comes first. Unless certain is set, an incarnation is assumed to start right after the
+// previous one.
 func ladder(st *State, hub frame.Position, certain bool) []frame.Rung {
 	rungs := hub.Ladder
 	if n := len(rungs); n == 0 || rungs[n-1].Through != hub.Through {
@@ -313,7 +312,7 @@ func ladder(st *State, hub frame.Position, certain bool) []frame.Rung {
 	} else if n := len(hub.Past); n > 0 && !certain {
 		base = hub.Past[n-1].Through + 1
 	} else if hub.Past != nil && !certain {
-		base = st.Origin // nothing came before it
+		base = st.Origin // this is the first incarnation
 	}
 	if base == 0 || base > rungs[0].Through {
 		return rungs
@@ -321,17 +320,16 @@ func ladder(st *State, hub frame.Position, certain bool) []frame.Rung {
 	return append([]frame.Rung{{Through: base - 1, Chain: frame.Seed(st.UID, hub.Incarnation, base)}}, rungs...)
 }
 
-// Recompute chains the stored messages after from up to through. It reports
-// false if some of them are not stored any more, so that the chain cannot be
-// told.
+// Recompute computes the chain of the stored messages after from, up to through. It returns false
+// if some of them are no longer stored.
 type Recompute func(from frame.Rung, through uint64) (frame.Chain, bool, error)
 
-// maxRecompute bounds the messages chained for one comparison: more than a
-// batch holds, so that only comparisons without a rung nearby are given up.
+// maxRecompute bounds the messages hashed for one comparison. It exceeds the size of a batch, so
+// only comparisons without a nearby chain point are abandoned.
 const maxRecompute = 1 << 17
 
-// same tells whether what is stored leads from one rung to the other: yes, no, or
-// (both false) that it cannot be told.
+// same reports whether the stored messages lead from one chain point to the other. Both results are
+// false if that cannot be checked.
 func same(from, to frame.Rung, re Recompute) (yes, no bool, err error) {
 	if to.Through <= from.Through || to.Through-from.Through > maxRecompute {
 		return false, false, nil
@@ -343,15 +341,14 @@ func same(from, to frame.Rung, re Recompute) (yes, no bool, err error) {
 	return whole && c == to.Chain, whole && c != to.Chain, nil
 }
 
-// Begin returns the state of an export that never ran: it starts with the
-// first message that the stream holds, or will hold.
+// Begin returns the state of a new export, which starts at the stream's first message.
 func Begin(uid frame.UID, have storage.State) State {
 	first := max(have.First, 1)
 	return State{UID: uid, Incarnation: 1, Base: first, Origin: first, Noted: true}
 }
 
-// Adopt notes with the stream what a state of the first version tells of its
-// exports. The state has to be stored after it.
+// Adopt upgrades a state written by the first version: it derives the runs from the state and
+// records them in the stream. The caller must store the state afterwards.
 func Adopt(st *State, src Source) error {
 	if st.Noted {
 		return nil

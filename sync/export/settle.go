@@ -11,11 +11,12 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Settle brings the streams in line with the exports that there are: the choices, and those
-// for which named says that a stream goes to one of the hub by its name. What no export wants
-// any more is not captured any longer, nor kept for a hub. Captured messages pass to the exports
-// that name their subjects. It is for a link that begins, and for an edge without one: what is
-// to be exported later is kept from now on.
+// Settle makes the streams match the configured exports: the subject exports in choices, and the
+// exports by name that named reports. Streams stop capturing and holding messages that no export
+// wants. Captured messages pass to the exports that name their subjects.
+//
+// Call it when a link starts. Call it also on an edge without a link, so that messages are kept for
+// a later export.
 func Settle(e *jetstream.Engine, choices []Choice, named Named, log *slog.Logger) {
 	s := chooser{engine{e}, choices, named}
 	e.Place(func(p jetstream.Placer) {
@@ -40,7 +41,7 @@ func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 			for _, of := range split(c.Subjects, streams) {
 				s.warnNarrowed(c, of, log)
 				found, err := s.place(p, c, of, streams)
-				if err != nil { // the exporter tries again, and tells of it
+				if err != nil { // the exporter retries and reports the error
 					log.Debug("what is to be exported is not captured yet", "to", c.To, "err", err)
 				}
 				again = again || err != nil || len(found.Overlaps) > 0
@@ -64,12 +65,12 @@ func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 			s.giveUp(st, states, log)
 		}
 	}
-	if again { // what was in the way may be gone
+	if again { // the conflicting streams may be gone now
 		find()
 	}
 }
 
-// part has capture streams leave to others what these want now.
+// releaseSubjects makes capture streams release the subjects that other exports now name.
 func (s chooser) part(log *slog.Logger) {
 	for i := range s.choices {
 		c := &s.choices[i]
@@ -80,7 +81,7 @@ func (s chooser) part(log *slog.Logger) {
 				continue
 			}
 			err := st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, c.To, c.Subjects) })
-			if err != nil { // another one has what it is to take
+			if err != nil { // another stream has the subjects that this one needs
 				err = closeCapture(st)
 			}
 			if err != nil {
@@ -92,7 +93,8 @@ func (s chooser) part(log *slog.Logger) {
 
 func label(st *jetstream.Stream) string { return accounts.Label(st.Account(), st.Name()) }
 
-// warnNarrowed logs the unsent messages that a choice leaves behind in a stream that it goes on using.
+// warnNarrowed logs the unsent messages that an export abandons by dropping subjects of a stream
+// that it still uses.
 func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
 	st, ok := s.e.StreamOf(c.account(), of.stream)
 	if !ok {
@@ -108,7 +110,7 @@ func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
 	}
 }
 
-// abandoned counts the unsent messages of a hold that it does not keep and no other export sends.
+// abandoned counts a hold's unsent messages that are outside kept and that no other export sends.
 func (s chooser) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64 {
 	old, passed := selecting(h.Subjects), uint64(0)
 	for _, o := range st.Holds() {
@@ -119,7 +121,7 @@ func (s chooser) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64
 	return passed + old.beyond(kept, st, h.Through)
 }
 
-// letGo ends what a client's stream keeps for an export that is gone.
+// releaseHold ends the hold of a removed export on a client's stream.
 func (s chooser) letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	waiting := s.abandoned(st, &h, selection{})
 	h.Rules = command.HoldEnds
@@ -134,7 +136,7 @@ func (s chooser) letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	}
 }
 
-// giveUp closes the capture stream of an export that is gone, and passes its backlog on.
+// retireCapture closes the capture stream of a removed export, and hands its backlog over.
 func (s chooser) giveUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	log = log.With("stream", label(st), "to", strings.TrimSuffix(captureOf(st), bequeathed))
 	var stranded uint64

@@ -8,31 +8,31 @@ import (
 	"petiole/sync/frame"
 )
 
-// A stream may have messages on other subjects than those exported. The hub's position
-// covers them, as gaps that nobody misses: one for all in a row. As long as none but such
-// messages come nothing is sent, up to a number of them.
+// A stream may have messages on subjects that are not exported. The cursor sends each run of them
+// as one gap with the reason GapOther, which is no loss. While only such messages arrive, it sends
+// nothing, up to maxPassed of them.
 
-// sieve passes over messages that are not for the hub.
+// subjectFilter skips messages that are not exported.
 type sieve struct {
 	only    []string // subjects exported; nil: all
-	through uint64   // all behind the cursor's batch up to here is passed over
+	through uint64   // all sequences after the cursor's batch and up to this one are skipped
 	lost    func() uint64
 }
 
-// SetLost says how to learn how many messages that the hub lacks the stream's limits have removed
-// from its beginning: of the others there nobody misses any.
+// SetLost sets a function that returns how many unsent messages of the export the stream's limits
+// have removed. Other sequences removed from the stream's head then count as not exported.
 func (c *Cursor) SetLost(lost func() uint64) { c.sieve.lost = lost }
 
-// maxPassed is how many sequences are passed over before the hub is told: a restart reads
-// them again.
+// maxPassed is the number of skipped sequences after which the cursor sends a gap anyway. A restart
+// has to read unreported ones again.
 const maxPassed = 1 << 14
 
 func (s *sieve) takes(subj string) bool {
 	return s.only == nil || slices.ContainsFunc(s.only, func(p string) bool { return subject.Matches(p, subj) })
 }
 
-// pass takes the sequences up to last, which hold no message, for some that are not for the
-// hub, unless they may have held what is.
+// pass skips the sequences up to last, which hold no message. Those that may have held an exported
+// message become gaps that count as missing.
 func (c *Cursor) pass(last, first uint64) {
 	from := max(c.b.Through(), c.sieve.through) + 1
 	if from > last {
@@ -51,8 +51,8 @@ func (c *Cursor) pass(last, first uint64) {
 	c.sieve.through = last
 }
 
-// end covers what is left up to last, where the stream ends. If that is nothing but messages
-// that are not for the hub it may wait.
+// end covers the remaining sequences up to last, the end of the stream. If all of them are skipped,
+// it may defer their gap.
 func (c *Cursor) end(last, first uint64) {
 	if c.sieve.only == nil {
 		c.gap(last, first)
@@ -64,11 +64,11 @@ func (c *Cursor) end(last, first uint64) {
 	}
 }
 
-// Ahead returns the first sequence that has not been looked at.
+// Ahead returns the first sequence that the cursor has not examined.
 func (c *Cursor) Ahead() uint64 { return max(c.next, c.sieve.through+1) }
 
-// sieved chains what is stored as a cursor does that passes over other subjects. What differs
-// may have been exported when those were others: it is not told from what is gone.
+// filteredChain returns a Recompute that skips other subjects as a cursor does. A different chain
+// may only mean that other subjects were exported at the time, so it proves no divergence.
 func sieved(src Source, only []string) Recompute {
 	var ch frame.Chainer
 	s := sieve{only: only}
@@ -95,7 +95,7 @@ func sieved(src Source, only []string) Recompute {
 		})
 		flush()
 		if _, damaged := storage.Damaged(err); damaged {
-			err = nil // as good as not stored any more
+			err = nil // treat a damaged message as no longer stored
 		}
 		return chain, at == through, err
 	}

@@ -9,8 +9,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// TestSieve exports some subjects of a stream while it grows and loses messages: the hub gets
-// those, each once and in order, and nothing counts as missing that was not for it.
+// TestSubjectFilter exports some subjects of a stream that grows and loses messages. The hub gets
+// each exported message once and in order. Other subjects never count as missing.
 func TestSieve(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		src, hub := newFake(), new(model)
@@ -71,7 +71,7 @@ func TestSieve(t *testing.T) {
 	})
 }
 
-// Of what limits have removed only that is missed which was for the hub.
+// Of the messages that limits removed, only exported ones count as missing.
 func TestSieveLost(t *testing.T) {
 	src := newFake()
 	for range 10 {

@@ -13,12 +13,11 @@ const stateVersion = 1
 
 var errState = errors.New("export state cannot be read")
 
-// Acknowledge records that the hub holds everything up to the rungs, which
-// rise, and drops the oldest rungs beyond MaxLadder.
+// Acknowledge appends ascending chain points that the hub has acknowledged, and keeps the latest
+// MaxHistory.
 func (s *State) Acknowledge(rungs ...frame.Rung) {
 	for _, r := range rungs {
-		// A hub that went back to an older position has us send again:
-		// what was above is overwritten.
+		// A hub that went back to an older position gets messages again: drop the points after it.
 		for n := len(s.Ladder); n > 0 && s.Ladder[n-1].Through >= r.Through; n-- {
 			s.Ladder = s.Ladder[:n-1]
 		}
@@ -39,10 +38,10 @@ func (s *State) clone() State {
 // Encode returns the state's form in a StateStore:
 //
 //	1 uid(16) incarnation base origin regressions flags prior incarnation (uvarint each)
-//	  prior, two rungs that are not used: through(uvarint) chain(16) each
-//	  rungs(uvarint) {through chain(16)}…
+//	  prior, two unused chain points: through(uvarint) chain(16) each
+//	  points(uvarint) {through chain(16)}…
 //
-// Programs of the first version write no flag but adopted.
+// The first version writes only the flag Adopted.
 func (s *State) Encode() []byte {
 	b := append([]byte{stateVersion}, s.UID[:]...)
 	b = binary.AppendUvarint(b, s.Incarnation)

@@ -19,7 +19,7 @@ type Tallier interface {
 	Config() api.StreamConfig
 }
 
-// Auditor is Sources that show the ledgers what no exporter sees.
+// Auditor is implemented by Sources that give the ledgers facts that no exporter sees.
 type Auditor interface {
 	// Holds returns the holds of all streams.
 	Holds() []Held
@@ -29,7 +29,7 @@ type Auditor interface {
 
 // Held is a hold with its stream.
 type Held struct {
-	Account, Stream string // an empty account is the one that every program has
+	Account, Stream string // an empty account is the global account
 	Hold
 }
 
@@ -49,7 +49,7 @@ func (s engine) Holds() (list []Held) {
 
 func (s engine) TakeRefusals() map[jetstream.Refusal]uint64 { return s.e.TakeRefusals() }
 
-// shown is empty for the account that every program has.
+// shortAccount returns the account's name, or "" for the global account.
 func shown(account string) string {
 	if account == accounts.Global {
 		return ""
@@ -57,7 +57,8 @@ func shown(account string) string {
 	return account
 }
 
-// tally is [Tallier.Tally] for any Source. One that cannot count is taken to have no holes.
+// tally is [Tallier.Tally] for any Source. It assumes that a source without that method has no
+// holes.
 func tally(src Source, to string, after uint64, skip bool) Tally {
 	if t, ok := src.(Tallier); ok {
 		return t.Tally(to, after, skip)
@@ -66,8 +67,8 @@ func tally(src Source, to string, after uint64, skip bool) Tally {
 	return Tally{Taken: st.Last, State: st, Pending: st.Last - min(st.Last, max(after, max(st.First, 1)-1))}
 }
 
-// hintsOf returns why a stream may lack messages after a sequence. first says that it has not been
-// compared in this run, so that its tally may lack what limits removed before.
+// hintsOf returns possible causes of missing messages after a sequence. first says that this is the
+// stream's first comparison in this process, so its tally may lack earlier removals by limits.
 func hintsOf(src Source, after uint64, first bool) (h hints) {
 	if l, ok := src.(Loser); ok {
 		for _, span := range l.Lost(after + 1) {
@@ -109,7 +110,7 @@ func (s selection) count(src Tallier, after uint64) (n uint64) {
 
 // beyond returns how many messages after a sequence are in the selection and not in another.
 func (s selection) beyond(o selection, src Tallier, after uint64) uint64 {
-	theirs := o.count(src, after) // first: a message that comes meanwhile may be in both
+	theirs := o.count(src, after) // count before and after: a message that arrives meanwhile may be in both selections
 	both := s.with(o).count(src, after)
 	if again := o.count(src, after); again > theirs {
 		theirs = again

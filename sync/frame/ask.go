@@ -7,13 +7,13 @@ import (
 	"petiole/internal/varint"
 )
 
-// Beside exports, either end may ask the other something on the control stream, if both
-// have [FeatureAsk]. Answers come in any order.
+// If both ends have [FeatureRequests], either may send requests on the control stream. Responses
+// come in any order.
 
-// Ask is a request.
+// Request is a request or a notice on the control stream.
 type Ask struct {
-	ID    uint32 // of the asking end's choice, for the answer; 0: none is wanted
-	About string // what kind of request it is
+	ID    uint32 // chosen by the sender and repeated in the response; 0: a notice, which gets no response
+	About string // selects the handler
 	Data  []byte
 }
 
@@ -24,7 +24,7 @@ func (a *Ask) Append(dst []byte) []byte {
 	return Append(dst, TypeAsk, append(c, a.Data...), false)
 }
 
-// DecodeAsk decodes a request. Its data alias content.
+// DecodeRequest decodes a request. Its Data aliases content.
 func DecodeAsk(content []byte) (Ask, error) {
 	in := varint.NewReader(content)
 	id := in.Uint()
@@ -35,10 +35,10 @@ func DecodeAsk(content []byte) (Ask, error) {
 	return a, nil
 }
 
-// Answer is what a request comes to: Data, or an error.
+// Response is the result of a request: Data, or an error.
 type Answer struct {
 	ID    uint32
-	Error Error // Code is CodeNone if there is none
+	Error Error // Code is CodeNone on success
 	Data  []byte
 }
 
@@ -49,7 +49,7 @@ func (a *Answer) Append(dst []byte) []byte {
 	return Append(dst, TypeAnswer, append(c, a.Data...), false)
 }
 
-// DecodeAnswer decodes an answer. Its data alias content.
+// DecodeResponse decodes a response. Its Data aliases content.
 func DecodeAnswer(content []byte) (Answer, error) {
 	in := varint.NewReader(content)
 	id := in.Uint()

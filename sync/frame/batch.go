@@ -12,16 +12,14 @@ type GapReason uint8
 
 // Reasons of a gap.
 const (
-	// GapRemoved: the edge's stream dropped them, by its limits or a purge,
-	// before they could be replayed.
+	// GapRemoved: the stream's limits or a purge removed the messages before they were sent.
 	GapRemoved GapReason = 1
 	// GapDeleted: they were deleted one by one inside the stream (consumed
 	// from a work queue, replaced as the last of a subject, deleted by hand).
 	GapDeleted GapReason = 2
-	// GapDamaged: what the edge's disk gives back for them is not what was
-	// stored.
+	// GapDamaged: the messages are damaged on the edge's disk.
 	GapDamaged GapReason = 3
-	// GapOther: they are there, and not for the hub: the export is of other subjects.
+	// GapOther: the messages exist, but their subjects are not exported.
 	GapOther GapReason = 4
 )
 
@@ -48,14 +46,14 @@ type Gap struct {
 // Msg is one message of a batch.
 type Msg struct {
 	Seq     uint64 // sequence in the edge's stream
-	Time    int64  // time of storing at the edge, Unix ns
+	Time    int64  // when the edge stored it, in Unix nanoseconds
 	Subject string
 	Header  []byte // nil if none
 	Data    []byte
 }
 
-// Batch is a run of an export, First to Through without a hole: every sequence
-// is either a message or part of a gap.
+// Batch covers the sequences First to Through of an export. Each sequence is either a message or
+// part of a gap.
 //
 //	payload = offer incarnation base first through   uvarint each
 //	          prev chain                             16 bytes each
@@ -66,7 +64,7 @@ type Msg struct {
 //	            subject header data                  uvarint length + bytes;
 //	                                                 length 0: subject as before
 type Batch struct {
-	Offer       uint32 // which offer of the connection, see [Offer]
+	Offer       uint32 // ID of the [Offer] on this connection
 	Incarnation uint64
 	Base        uint64 // first sequence of the incarnation
 	First       uint64
@@ -77,16 +75,16 @@ type Batch struct {
 	Msgs        []Msg
 }
 
-// MaxRecords is the most records that a batch has. They take many times as much
-// memory as they have bytes on the wire: that of a batch, which may be as large as
-// the largest message, is not to decide how much. Those that share one frame are
-// fewer; what comes on top are gaps before a message that does not fit into it.
+// MaxRecords bounds the records in a batch. A decoded record takes many times its wire size in
+// memory, and a batch may be as large as the largest message, so the size limit alone is not
+// enough. One frame holds fewer records than this. The margin is for gaps before a message that
+// exceeds a frame.
 const MaxRecords = 1 << 16
 
 // maxBatchHead bounds the part of a batch's payload before its records.
 const maxBatchHead = 6*binary.MaxVarintLen64 + 2*16
 
-// maxRecordHead bounds what a record takes beside its contents.
+// maxRecordHead bounds the encoding overhead of one record.
 const maxRecordHead = 1 + 4*binary.MaxVarintLen64
 
 // Builder builds the encoded form of a batch, record by record. The zero value
@@ -105,11 +103,11 @@ type Builder struct {
 	chainer Chainer
 
 	brief  bool
-	before link // the batch encoded last
+	before link // end of the previous batch
 	delta  deltaEncoder
 }
 
-// Reset starts a batch that goes on after first-1, where the chain is prev.
+// Reset starts a new batch at sequence first. prev is the chain before it.
 func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev Chain) {
 	b.head = Batch{
 		Offer: offer, Incarnation: incarnation, Base: base,
@@ -123,8 +121,8 @@ func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev Chai
 // Empty reports whether nothing has been added.
 func (b *Builder) Empty() bool { return b.count == 0 }
 
-// Fits reports whether a message of that many bytes (subject, header and data)
-// still fits into a single frame.
+// Fits reports whether the batch still fits into one frame after adding a message of size bytes
+// (subject, header and data).
 func (b *Builder) Fits(size int) bool {
 	return maxBatchHead+len(b.records)+maxRecordHead+size <= MaxPayload
 }
@@ -172,11 +170,11 @@ func (b *Builder) Gap(last uint64, reason GapReason) {
 // Through returns the last sequence covered, First-1 if the batch is empty.
 func (b *Builder) Through() uint64 { return b.head.Through }
 
-// Rung returns the end of the batch as it stands.
+// End returns the batch's last sequence so far, and the chain there.
 func (b *Builder) Rung() Rung { return Rung{b.head.Through, b.head.Chain} }
 
-// Counts returns how many messages and gaps have been added, how many
-// sequences the gaps span, and the messages' bytes. What is not for the hub is not counted.
+// Counts returns the number of messages, of gaps and of sequences in gaps, and the messages' bytes.
+// Gaps with the reason GapOther are not counted.
 func (b *Builder) Counts() (msgs, gaps, missing uint64, bytes int64) {
 	return b.msgs, b.gaps, b.missing, b.raw
 }
@@ -202,12 +200,12 @@ func appendBatchHead(c []byte, h *Batch, count uint64) []byte {
 	return binary.AppendUvarint(c, count)
 }
 
-// Decoder decodes batches. It keeps subjects seen, so that a stream with few
-// subjects does not allocate one per message. Not for concurrent use.
+// Decoder decodes batches. It interns subjects, so that a stream with few subjects does not
+// allocate one per message. It is not safe for concurrent use.
 type Decoder struct {
 	subjects map[string]string
 	chainer  Chainer
-	before   link // the batch decoded last
+	before   link // end of the previous batch
 	delta    deltaDecoder
 }
 
@@ -261,9 +259,8 @@ func (d *Decoder) Batch(content []byte, b *Batch) error {
 	return nil
 }
 
-// records decodes count records, or fewer if nothing is left, and returns how many are
-// missing. It sets what follows from them: Through, which may not exceed through, and the
-// chain.
+// records decodes up to count records, and returns how many the input lacked. It sets b.Chain and
+// b.Through, which must not exceed through.
 func (d *Decoder) records(in *varint.Reader, b *Batch, through, count uint64) (missing uint64, err error) {
 	b.Gaps, b.Msgs = b.Gaps[:0], b.Msgs[:0]
 	seq, chain := b.First-1, b.Prev

@@ -7,12 +7,11 @@ import (
 	"petiole/internal/varint"
 )
 
-// tagSize is how many octets brief frames have to notice that the two ends do not mean the
-// same: a checksum, or the beginning of a chain. The whole chain is compared when a
-// connection begins.
+// tagSize is the length in bytes of a brief frame's check value: a checksum, or a prefix of the
+// chain. The whole chain is compared when a connection begins.
 const tagSize = 4
 
-// link is the end of a batch, on which the next one follows.
+// batchEnd identifies the end of a batch, where the next batch must begin.
 type link struct {
 	Offer             uint32
 	Incarnation, Base uint64
@@ -23,16 +22,16 @@ func (b *Batch) link() link {
 	return link{b.Offer, b.Incarnation, b.Base, Rung{b.Through, b.Chain}}
 }
 
-// SetBrief has batches that are small, and follow on the one before, encoded as brief
-// frames. Whoever writes them leaves none out.
+// SetBrief enables brief frames for small batches that directly follow the previous batch. The
+// caller must then send every batch.
 func (b *Builder) SetBrief(on bool) { b.brief = on }
 
-// appendBrief appends the batch as a brief frame, if it can be one:
+// appendBrief appends the batch as a brief frame, if it qualifies:
 //
-//	rest = crc32c of the records, uint32 | the records, coded as delta.go says
+//	rest = crc32c of the records, uint32 | the records, delta-encoded (see delta.go)
 //
-// The chain goes on from the batch before; that both ends agree on it shows when the
-// acknowledgement brings it back.
+// The frame omits the chain. Both ends compute it from the previous batch, and the acknowledgement
+// shows whether they agree.
 func (b *Builder) appendBrief(dst []byte) ([]byte, bool) {
 	h := &b.head
 	follows := b.before == link{h.Offer, h.Incarnation, h.Base, Rung{h.First - 1, h.Prev}}
@@ -45,9 +44,9 @@ func (b *Builder) appendBrief(dst []byte) ([]byte, bool) {
 	return appendBrief(dst, TypeBrief, b.content), true
 }
 
-// Brief decodes the rest of a [TypeBrief] frame into b, as Batch does a batch's content,
-// but from the batch decoded before on. What it expands to, which headers and data alias,
-// is appended to buf[:0] and returned.
+// Brief decodes the body of a [TypeBrief] frame into b, continuing from the previous batch. It
+// appends the expanded records to buf[:0] and returns them. The messages' headers and data alias
+// that buffer.
 func (d *Decoder) Brief(rest, buf []byte, b *Batch) ([]byte, error) {
 	if d.before.Incarnation == 0 || len(rest) < tagSize {
 		return buf, fmt.Errorf("brief batch: %w", ErrMalformed)
@@ -72,11 +71,12 @@ func (d *Decoder) Brief(rest, buf []byte, b *Batch) ([]byte, error) {
 	return buf, nil
 }
 
-// Ack is a position in its brief form. The edge knows what it has sent up to there.
+// Ack is the brief form of a position. The edge knows the omitted fields from the batches that it
+// sent.
 type Ack struct {
 	Offer   uint32
 	Through uint64
-	Tag     [tagSize]byte // the beginning of the chain at Through
+	Tag     [tagSize]byte // prefix of the chain at Through
 }
 
 // AppendAck appends p as an acknowledgement of the offer.
@@ -87,7 +87,7 @@ func AppendAck(dst []byte, offer uint32, p *Position) []byte {
 	return appendBrief(dst, TypeAck, binary.AppendUvarint(rest, p.Through))
 }
 
-// DecodeAck decodes the rest of a [TypeAck] frame.
+// DecodeAck decodes the body of a [TypeAck] frame.
 func DecodeAck(rest []byte) (Ack, error) {
 	in := varint.NewReader(rest)
 	var a Ack

@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// reading is a message as machines send them: a few digits differ from the one before.
+// reading returns a typical sensor message: a few digits differ from the previous one.
 func reading(r *rand.Rand, i int) []byte {
 	return fmt.Appendf(nil, `{"ts":"2026-03-14T09:%02d:%02d.%03dZ","line":4,"temp":%.2f,"bar":%.2f,"rpm":%d,"state":"run"}`,
 		i/60%60, i%60, r.IntN(1000), 60+5*r.Float64(), 6+r.Float64(), 470+r.IntN(50))
 }
 
-// Batches arrive as they were built, whatever their sizes, and readings take few octets.
+// Batches of any size survive a round trip, and readings take few bytes.
 func TestBriefBatches(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var b Builder
@@ -107,7 +107,7 @@ func TestBriefRefuses(t *testing.T) {
 		if err := d.Batch(content, &bt); err != nil {
 			t.Fatal(err)
 		}
-		// The place of a copy may change to another with the same octets.
+		// The change may move a copy's source to another offset with the same bytes.
 		if _, err := d.Brief(bad, nil, &bt); err == nil && (len(bt.Msgs) != 1 || string(bt.Msgs[0].Data) != "two" || bt.Msgs[0].Time != 2) {
 			t.Errorf("taken with octet %d changed: %+v", i, bt)
 		}
@@ -124,7 +124,7 @@ func TestBriefRefuses(t *testing.T) {
 	}
 }
 
-// Whatever is coded comes out again, within the bound; whatever is decoded ends well.
+// Any content survives a round trip within the size bound, and no input crashes the decoder.
 func FuzzDelta(f *testing.F) {
 	f.Add([]byte(`{"a":1}{"a":2}{"a":33}`), uint8(7))
 	f.Add(bytes.Repeat([]byte("ab"), 3000), uint8(200))

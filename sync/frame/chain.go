@@ -7,20 +7,20 @@ import (
 	"hash"
 )
 
-// UID names one life of a stream: it is drawn at random when the stream is
-// created, so that a stream deleted and created anew is another one.
+// UID identifies one instance of a stream. It is drawn at random when the stream is created, so a
+// recreated stream has a new UID.
 type UID [16]byte
 
 func (u UID) String() string { return hex.EncodeToString(u[:]) }
 
-// Chain is a link of the hash chain over all that an export has sent: two
-// exports with the same chain at the same sequence have sent the same.
+// Chain is a value of the hash chain over everything that an export has sent. Two exports with the
+// same chain at the same sequence have sent the same messages.
 type Chain [16]byte
 
 func (c Chain) String() string { return hex.EncodeToString(c[:]) }
 
-// Rung is the chain at the end of a batch: a place where edge and hub can
-// compare what they hold.
+// ChainPoint is the chain at the end of a batch. Edge and hub compare their messages at these
+// points.
 type Rung struct {
 	Through uint64 // sequence of the last message or gap in the batch
 	Chain   Chain
@@ -45,8 +45,7 @@ const (
 	recordMsg = 1
 )
 
-// Chainer computes links of the chain. The zero value is ready; it keeps
-// scratch space and is not for concurrent use.
+// Chainer computes chain values. The zero value is ready to use. It is not safe for concurrent use.
 type Chainer struct {
 	scratch []byte
 	h       hash.Hash
@@ -56,7 +55,7 @@ type Chainer struct {
 // writes to the hash.
 const small = 4 << 10
 
-// Msg returns the link after prev for a message:
+// Msg returns the chain after a message:
 //
 //	sha256(prev | 1 | seq uint64 | len(subject) uint32 | subject |
 //	       len(header) uint32 | header | len(data) uint32 | data)[:16]
@@ -91,8 +90,7 @@ func (c *Chainer) Msg(prev Chain, seq uint64, subject string, header, data []byt
 	return Chain(sum[:16])
 }
 
-// Gap returns the link after prev for sequences first to last without
-// messages:
+// Gap returns the chain after a gap:
 //
 //	sha256(prev | 0 | first uint64 | last uint64 | reason uint8)[:16]
 func (c *Chainer) Gap(prev Chain, g Gap) Chain {

@@ -8,8 +8,7 @@ import (
 	"petiole/internal/varint"
 )
 
-// AuthKind says how an edge proves that it may use the hub, beside the proof
-// that it owns its device key.
+// AuthKind says how an edge logs in. Every edge also proves that it owns its device key.
 type AuthKind uint8
 
 // Kinds of authentication.
@@ -17,8 +16,8 @@ const (
 	AuthDevice   AuthKind = 0 // by the device key alone
 	AuthPassword AuthKind = 1 // user and password
 	AuthNKey     AuthKind = 2 // a user nkey that signs the connection's secret
-	AuthJWT      AuthKind = 3 // the same, with the JWT that makes it a user's
-	AuthInvite   AuthKind = 4 // the secret of an invitation, as Password: the device key is let in from now on
+	AuthJWT      AuthKind = 3 // like AuthNKey, with the user's JWT
+	AuthInvite   AuthKind = 4 // an invitation's secret in Password; it registers the device key
 )
 
 // Hello is the edge's first frame.
@@ -33,8 +32,8 @@ type Hello struct {
 	NKey                   string // AuthNKey, AuthJWT: public user nkey
 	JWT                    string // AuthJWT
 
-	// Signed is the encoded form of all the fields above, which the signatures
-	// cover; set by decoding, aliasing the content.
+	// Signed is the encoded form of the fields above, which the signatures cover. DecodeHello sets
+	// it, and it aliases the frame's content.
 	Signed []byte
 	// DeviceSig and NKeySig are signatures of SigningInput by the device key
 	// and by NKey.
@@ -59,16 +58,16 @@ func (h *Hello) AppendSigned(dst []byte) []byte {
 	return dst
 }
 
-// SigningInput returns what an edge signs: the secret exported from the TLS
-// connection and a digest of the hello's fields. A signature is thus worth
-// nothing on any other connection, nor with any other field.
+// SigningInput returns the bytes that an edge signs: the secret exported from the TLS connection
+// and a digest of the hello's fields. So a signature is invalid on another connection, or if a
+// field changes.
 func SigningInput(exporter, signed []byte) []byte {
 	sum := sha256.Sum256(signed)
 	b := append([]byte("petiole link v1 hello\x00"), exporter...)
 	return append(b, sum[:]...)
 }
 
-// Append appends h as a frame. Signed is computed, not used.
+// Append appends h as a frame. It ignores h.Signed and encodes the fields again.
 func (h *Hello) Append(dst []byte) []byte {
 	signed := h.AppendSigned(nil)
 	c := binary.AppendUvarint(nil, uint64(len(signed)))
@@ -100,15 +99,15 @@ func DecodeHello(content []byte) (Hello, error) {
 
 // Welcome is the hub's answer to Hello.
 type Welcome struct {
-	Version    uint64 // the version both speak from here on
+	Version    uint64 // the negotiated protocol version
 	Features   uint64 // features both have
 	HubID      string
 	Name       string
 	Software   string
-	MaxMessage uint64 // largest message taken, in bytes
-	Window     uint64 // bytes an export should have in flight at most; 0: as the edge likes
-	// Account is whose streams the edge fills at the hub; empty: of the account that every
-	// hub has. Only with FeatureAccounts.
+	MaxMessage uint64 // largest message that the hub accepts, in bytes
+	Window     uint64 // limit on an export's bytes in flight; 0: the edge decides
+	// Account is the hub account that the edge writes to; empty: the global account. It needs
+	// FeatureAccounts.
 	Account string
 }
 
@@ -144,21 +143,21 @@ func DecodeWelcome(content []byte) (Welcome, error) {
 	return w, nil
 }
 
-// Offer proposes an export. IDs are chosen by the edge, from 1, and never used
-// twice on a connection; an export that has to start over is offered anew.
+// Offer proposes an export. The edge numbers its offers from 1 and never reuses an ID on a
+// connection. An export that has to start over gets a new offer.
 type Offer struct {
 	ID          uint32
 	Stream      string // the edge's stream, at most MaxName octets
-	To          string // the hub's stream, likewise
+	To          string // the hub's stream, at most MaxName bytes
 	UID         UID
 	Incarnation uint64
 	Base        uint64
-	First, Last uint64 // what the edge holds, for display
-	// Account is whose the edge's stream is, for display; empty: of the account that every
-	// edge has. Hubs that know no accounts pass it over.
+	First, Last uint64 // the sequences that the edge holds, for display
+	// Account is the account of the edge's stream, for display; empty: the global account. Older
+	// hubs ignore it.
 	Account string
-	// Prefix goes before the subjects of messages at the hub, and with Origin they get headers
-	// that tell where they are from. Only with FeatureMark.
+	// Prefix is prepended to the messages' subjects at the hub. Origin adds headers that name their
+	// source. Both need FeatureAnnotate.
 	Prefix string
 	Origin bool
 }
@@ -166,7 +165,7 @@ type Offer struct {
 // MaxName is the longest name of a stream, in octets.
 const MaxName = 255
 
-// MaxOffers is the most exports that an edge has on a connection at a time.
+// MaxOffers bounds the concurrent exports on one connection.
 const MaxOffers = 256
 
 // Append appends o as a frame.
@@ -213,36 +212,35 @@ func DecodeOffer(content []byte) (Offer, error) {
 	return o, nil
 }
 
-// Position is how far an export has come at the hub. The hub stores it in one
-// apply with the messages.
+// Position is an export's progress at the hub. The hub stores it atomically with the messages.
 type Position struct {
 	Incarnation uint64
 	Through     uint64 // every sequence up to here is stored, or known as a gap
-	Chain       Chain  // at Through
-	Ladder      []Rung // the last batch ends, oldest first, Through last
+	Chain       Chain  // the chain at Through
+	Ladder      []Rung // ends of the latest batches, oldest first; the last is at Through
 	Gaps        uint64 // sequences that arrived as gaps so far
 	Msgs        uint64 // messages that arrived so far
-	// Past is how far earlier incarnations had come when others took their place,
-	// oldest first. Only an Accept carries it; nil if the hub does not tell.
+	// Past lists where earlier incarnations ended, oldest first. Only an Accept carries it. It is
+	// nil from an older hub.
 	Past []Reach
-	// Others are the edge's other streams that have filled the hub's stream. Only an Accept
-	// carries them; nil if the hub does not tell.
+	// Others lists the edge's other streams that have written to the hub's stream. Only an Accept
+	// carries it. It is nil from an older hub.
 	Others []Other
 }
 
-// Other is how many messages a hub's stream has stored of one of an edge's streams.
+// OtherStream says how many messages a hub's stream has stored from one stream of an edge.
 type Other struct {
 	UID  UID
 	Msgs uint64
 }
 
-// MaxOthers is the most that an Accept tells of. A list of that length may be incomplete.
+// MaxOthers bounds Position.Others. A list of that length may be incomplete.
 const MaxOthers = 255
 
-// MaxPast is the most earlier incarnations that an Accept tells of.
+// MaxPast bounds Position.Past.
 const MaxPast = 1024
 
-// MaxLadder is the most rungs that a position carries.
+// MaxHistory bounds Position.History.
 const MaxLadder = 64
 
 func appendPosition(c []byte, p *Position) []byte {
@@ -304,8 +302,8 @@ func readOthers(in *varint.Reader) []Other {
 	return list
 }
 
-// Accept answers an offer: the export may start, from Position if the hub has
-// one; or Error.Code says why not.
+// Accept is the hub's response to an offer. Unless Error is set, the export may start, from
+// Position if Known is set.
 type Accept struct {
 	Offer    uint32
 	Known    bool // the hub has a position
@@ -390,7 +388,7 @@ type Code uint64
 
 // Codes of failures.
 const (
-	CodeNone       Code = 0  // no failure: closed in peace
+	CodeNone       Code = 0  // no failure: a normal close
 	CodeProtocol   Code = 1  // frames that break the format or their order
 	CodeTooLarge   Code = 2  // a frame, message or hello beyond the limits
 	CodeVersion    Code = 3  // no common protocol version
@@ -399,13 +397,13 @@ const (
 	CodeSuperseded Code = 6  // a newer connection of the same edge id took over
 	CodeShutdown   Code = 7  // the peer is going away
 	CodeStale      Code = 8  // the hub has seen a later incarnation
-	CodeOrder      Code = 9  // a batch that does not follow on the position
-	CodeDiverged   Code = 10 // a batch whose chain does not follow on the position
+	CodeOrder      Code = 9  // a batch does not start right after the position
+	CodeDiverged   Code = 10 // a batch's chain does not continue the position's chain
 	CodeStorage    Code = 11 // the hub cannot store: full, or failed
-	CodeBusy       Code = 12 // the hub has too much to do
-	CodeInternal   Code = 13 // the peer failed otherwise
+	CodeBusy       Code = 12 // the hub is overloaded
+	CodeInternal   Code = 13 // any other failure of the peer
 	CodeTarget     Code = 14 // the hub's stream cannot take an export
-	CodeTimeout    Code = 15 // the peer did not speak in time
+	CodeTimeout    Code = 15 // the peer sent nothing in time
 	CodeMoved      Code = 16 // another node has to serve the offer, or the connection: try again at once
 )
 
@@ -422,17 +420,17 @@ func (c Code) String() string {
 	return fmt.Sprintf("code %d", uint64(c))
 }
 
-// Error is a failure told to the peer. Text names the cause, and the remedy if
-// there is one; it is shown to users.
+// Error is a failure that is sent to the peer. Text is shown to users. It names the cause, and the
+// remedy if there is one.
 type Error struct {
 	Code       Code
 	Offer      uint32 // the offer that failed; 0: the connection
-	RetryAfter uint32 // seconds after which to try again at the earliest; 0: as usual
+	RetryAfter uint32 // minimum seconds before a retry; 0: the usual back-off
 	Text       string
 }
 
 func (e *Error) Error() string {
-	if e.Code == CodeShutdown || e.Code == CodeOrder { // the text says it, and what comes of it
+	if e.Code == CodeShutdown || e.Code == CodeOrder { // these texts are complete without the code
 		return e.Text
 	}
 	return fmt.Sprintf("%s (%v)", e.Text, e.Code)

@@ -7,34 +7,33 @@ import (
 	"petiole/internal/varint"
 )
 
-// Small contents are coded against earlier ones of their stream: readings of a machine
-// differ in a few digits. Both ends keep the last of what was coded, and the text so far
-// goes on behind it:
+// Small contents are delta-encoded against earlier ones on the same stream, because sensor readings
+// differ in only a few digits. Both ends keep the same window of recent bytes:
 //
 //	text  = … earlier content ‖ this content, as far as it is known
 //	token = copies (5 bits) literals (3 bits)   31 and 7: a uvarint more follows
-//	        literal octets
+//	        literal bytes
 //
-// A token appends the literals, and then copies octets from a place in the text that moves
-// on with each octet appended. So what was replaced by as many octets costs one token. A
-// token of 0 moves the place: by a signed varint. Each content begins at the place where
-// the one before began.
+// A token appends its literals, and then copies bytes from the source offset in the text. The
+// source offset advances with each byte appended, so replacing bytes with the same number of bytes
+// costs one token. A token of 0 moves the source offset by a signed varint. For each content, the
+// source offset starts at the beginning of the previous content.
 
-// Sizes of what is coded, in octets.
+// Limits of delta encoding, in bytes.
 const (
-	maxDelta    = 3 << 10 // the largest content; coded it is a fifth longer at most, and fits a brief frame
-	deltaWindow = 2 << 10 // earlier text that both ends keep at least, if there was as much
-	maxMove     = 1 << 16 // of a place in the text
+	maxDelta    = 3 << 10 // largest content; encoding adds at most a fifth, which still fits a brief frame
+	deltaWindow = 2 << 10 // minimum of earlier text that both ends keep
+	maxMove     = 1 << 16 // largest move of the source offset
 )
 
-// text is what both ends know alike.
+// text is the window of recent bytes. It is identical at both ends.
 type text struct {
 	b    []byte
-	last int // where the content before begins
+	last int // offset of the previous content
 }
 
-// begin makes room for the next content and returns where it begins. Earlier text is
-// dropped in large steps, by how many octets is returned as well.
+// begin makes room for the next content. It returns the content's offset, and the number of old
+// bytes that it dropped. It drops bytes in large steps.
 func (t *text) begin() (at, dropped int) {
 	if len(t.b) > 2*deltaWindow {
 		dropped = min(len(t.b)-deltaWindow, t.last)
@@ -44,18 +43,18 @@ func (t *text) begin() (at, dropped int) {
 	return len(t.b), dropped
 }
 
-// end closes the content that began at at.
+// end finishes the content that began at offset at.
 func (t *text) end(at int) { t.last = at }
 
-// deltaEncoder codes contents. The zero value is ready.
+// deltaEncoder delta-encodes contents. The zero value is ready to use.
 type deltaEncoder struct {
 	text
-	seen [1 << 11]uint16 // by the hash of four octets: a place behind them, in the text
-	done int             // places below are in seen
+	seen [1 << 11]uint16 // maps the hash of four bytes to the offset after them
+	done int             // offsets below this one are in seen
 }
 
-// A match is looked for elsewhere in the text if fewer than goodMatch octets are the same
-// at the place at hand, and has to bring minJump octets more.
+// If fewer than goodMatch bytes match at the source offset, the encoder looks for a match
+// elsewhere. It jumps there only if that match is at least minJump bytes longer.
 const (
 	goodMatch = 16
 	minJump   = 5
@@ -63,14 +62,14 @@ const (
 
 func deltaHash(b []byte) uint32 { return binary.LittleEndian.Uint32(b) * 2654435761 >> 21 }
 
-// note adds to seen what lies before end.
+// index adds the text before end to seen.
 func (e *deltaEncoder) note(end int) {
 	for ; e.done+4 <= end; e.done++ {
 		e.seen[deltaHash(e.b[e.done:])] = uint16(e.done + 4)
 	}
 }
 
-// append appends content to dst in coded form.
+// append appends the encoded content to dst.
 func (e *deltaEncoder) append(dst, content []byte) []byte {
 	start, dropped := e.begin()
 	if dropped > 0 {
@@ -106,8 +105,8 @@ func (e *deltaEncoder) append(dst, content []byte) []byte {
 	return dst
 }
 
-// equal returns how many octets from two places of the text on are the same, none if from
-// is not before at.
+// equal returns the length of the match between two offsets of the text, or 0 if from is not before
+// at.
 func (e *deltaEncoder) equal(from, at int) int {
 	n := 0
 	for from < at && at+n < len(e.b) && e.b[from+n] == e.b[at+n] {
@@ -116,7 +115,7 @@ func (e *deltaEncoder) equal(from, at int) int {
 	return n
 }
 
-// appendToken appends nothing for nothing.
+// appendToken appends a token, unless it would have neither literals nor copies.
 func appendToken(dst, literals []byte, copies int) []byte {
 	l := len(literals)
 	if l == 0 && copies == 0 {
@@ -132,10 +131,10 @@ func appendToken(dst, literals []byte, copies int) []byte {
 	return append(dst, literals...)
 }
 
-// deltaDecoder is the other end. The zero value is ready.
+// deltaDecoder reverses deltaEncoder. The zero value is ready to use.
 type deltaDecoder struct{ text }
 
-// append appends to dst the content that coded stands for.
+// append decodes coded and appends the content to dst.
 func (d *deltaDecoder) append(dst, coded []byte) ([]byte, error) {
 	start, _ := d.begin()
 	from := d.last
@@ -168,7 +167,7 @@ func (d *deltaDecoder) append(dst, coded []byte) ([]byte, error) {
 		if copies > 0 && from >= len(d.b) {
 			return dst, fmt.Errorf("place in coded content: %w", ErrMalformed)
 		}
-		for range copies { // octet by octet: it may copy what it has just written
+		for range copies { // byte by byte, because source and destination may overlap
 			d.b = append(d.b, d.b[from])
 			from++
 		}

@@ -1,12 +1,11 @@
-// Package frame is the codec of the leaf link: how an edge and a hub put what
-// they say to each other into bytes, and the hash chain that proves that both
-// hold the same messages. It does no I/O of its own beyond reading from an
-// [io.Reader], holds no state between calls and trusts nothing it decodes.
+// Package frame is the codec of the link between edge and hub. It defines the wire format, and the
+// hash chain that proves that both ends hold the same messages. Its only I/O is reading from an
+// [io.Reader]. It has no global state, and validates everything that it decodes.
 //
 // # Frame
 //
-// Everything on a link is a frame of at most [MaxFrame] bytes. All fixed-width
-// integers are big-endian.
+// Everything on a link is a frame of at most [MaxFrame] bytes. All fixed-width integers are
+// big-endian.
 //
 //	 0               4      5      6               10
 //	┌───────────────┬──────┬──────┬───────────────┬───────────────────┐
@@ -15,34 +14,30 @@
 //	  payload bytes   Type   Flag*  Castagnoli, over
 //	  on the wire                   bytes 0..5 and the payload
 //
-// With [FlagS2] the payload is one S2 block that expands to at most
-// [MaxPayload] bytes. With [FlagMore] the frame is not the end of its content:
-// frames of type [TypeContinue] follow directly, each with at least one byte,
-// all but the last with FlagMore; the receiver joins the (expanded) payloads
-// under a limit. Types from 0x80 on may be skipped by who does not know them;
-// any other unknown type is an error.
+// With [FlagS2] the payload is one S2 block that expands to at most [MaxPayload] bytes. With
+// [FlagMore] the content continues in frames of type [TypeContinue]. They follow directly, each has
+// at least one byte, and all but the last have FlagMore. The receiver joins the expanded payloads,
+// up to a limit. A receiver skips unknown types from 0x80 on. Any other unknown type is an error.
 //
 // # Brief frames
 //
-// Where little is said, ten octets are much. With [FeatureBrief] two frames that come
-// often have a form of their own, and with [FeatureReport] a third, which a first bit of 1
-// tells from the others:
+// A header of ten bytes is large for a small payload. So frequent frames have a compact form: two
+// types with [FeatureBrief], and a third with [FeatureReport]. A first bit of 1 marks this form:
 //
 //	 0 1    4              16
 //	┌─┬────┬────────────────┬─────────┐
 //	│1│kind│ length of rest │ rest    │   kind 0: [TypeBrief], 1: [TypeAck], 4: [TypeReport]
 //	└─┴────┴────────────────┴─────────┘
 //
-// All begin with four octets to check them by.
+// The rest always begins with a check value of four bytes.
 //
 // # Streams of a connection
 //
-// The edge opens one bidirectional stream, the control stream, and sends
-// Hello and an Offer per export. The hub answers with Welcome and an Accept per
-// Offer. For each accepted export the edge opens one unidirectional stream,
-// starts it with Open and fills it with Batch frames; the hub acknowledges on
-// the control stream with Position frames, once what they tell is durable.
-// Ping and Pong run on the control stream, so no batch ever delays them.
+// The edge opens one bidirectional stream, the control stream, and sends Hello and one Offer per
+// export. The hub answers with Welcome and one Accept per Offer. For each accepted export the edge
+// opens a unidirectional stream, and sends Open and then Batch frames on it. When a batch is
+// durable, the hub acknowledges it with a Position frame on the control stream. Ping and Pong use
+// the control stream, so no batch delays them.
 //
 //	edge                                 hub
 //	  │ control: Hello Offer Offer ───────►│
@@ -101,21 +96,21 @@ const (
 	// FeatureWindow is reserved for windows that the hub sizes while the link
 	// runs; frame types 0x30 to 0x37 belong to it.
 	FeatureWindow uint64 = 1 << 3
-	// FeatureQuiet says that a hub lets an edge be silent for as long as the edge
-	// announces in its QUIC idle timeout. Others end the connection after 5 s.
+	// FeatureQuiet says that the hub honors the edge's QUIC idle timeout. Older hubs end the
+	// connection after 5 s of silence.
 	FeatureQuiet uint64 = 1 << 4
 	// FeatureBrief allows brief frames.
 	FeatureBrief uint64 = 1 << 5
-	// FeatureTokens says that a hub takes messages whose subjects have "*" or ">" as
-	// tokens. Others refuse the batch.
+	// FeatureTokens says that the hub accepts messages whose subject has a "*" or ">" token. Older
+	// hubs refuse the batch.
 	FeatureTokens uint64 = 1 << 6
-	// FeatureAsk allows requests and answers.
+	// FeatureRequests allows requests and responses.
 	FeatureAsk uint64 = 1 << 7
-	// FeatureAccounts says that the hub's Welcome may tell whose streams the edge fills.
+	// FeatureAccounts says that the hub's Welcome may name the edge's account.
 	FeatureAccounts uint64 = 1 << 8
-	// FeatureReport says that a hub takes what edges tell of themselves.
+	// FeatureReport says that the hub accepts the edge's status reports.
 	FeatureReport uint64 = 1 << 9
-	// FeatureMark says that a hub adds to messages what an Offer asks for.
+	// FeatureAnnotate says that the hub applies an Offer's Prefix and Origin.
 	FeatureMark uint64 = 1 << 10
 	// FeatureNodes says that the hub is a cluster. It names its nodes, and may send CodeMoved.
 	FeatureNodes uint64 = 1 << 11
@@ -129,35 +124,35 @@ type Type uint8
 // Frame types. 0x20 to 0x2f are reserved for live subjects, 0x30 to 0x37 for
 // window control, 0x38 to 0x3f for other carriers.
 const (
-	TypeHello    Type = 1  // edge → hub, control: who I am; the first frame
-	TypeWelcome  Type = 2  // hub → edge, control: who you reached
-	TypeOffer    Type = 3  // edge → hub, control: a stream I would export
-	TypeAccept   Type = 4  // hub → edge, control: where that export stands, or why not
-	TypeOpen     Type = 5  // edge → hub, export stream: which offer; its first frame
+	TypeHello    Type = 1  // edge → hub, control: identity and login; the first frame
+	TypeWelcome  Type = 2  // hub → edge, control: the hub's identity and limits
+	TypeOffer    Type = 3  // edge → hub, control: proposes an export
+	TypeAccept   Type = 4  // hub → edge, control: the export's position, or a refusal
+	TypeOpen     Type = 5  // edge → hub, export stream: names the offer; the first frame
 	TypeBatch    Type = 6  // edge → hub, export stream: messages and gaps
-	TypeContinue Type = 7  // either: more of the frame before
+	TypeContinue Type = 7  // either: continues the previous frame
 	TypePosition Type = 8  // hub → edge, control: durable up to here
 	TypePing     Type = 9  // either, control: answer with Pong and the same payload
 	TypePong     Type = 10 // either, control
 	TypeError    Type = 11 // either, control: a typed failure
 
 	// These are brief frames only.
-	TypeBrief Type = 12 // edge → hub, export stream: a batch that follows on the one before
+	TypeBrief Type = 12 // edge → hub, export stream: a batch that directly follows the previous one
 	TypeAck   Type = 13 // hub → edge, control: a position
 
 	TypeAsk    Type = 14 // either, control: a request
-	TypeAnswer Type = 15 // either, control: what it comes to
+	TypeAnswer Type = 15 // either, control: the response to a request
 
-	TypeReport Type = 16 // edge → hub, control: how the edge fares; a brief frame only
+	TypeReport Type = 16 // edge → hub, control: a status report; a brief frame only
 )
 
-// A brief frame's header, and the most octets that follow it.
+// The size of a brief frame's header, and the limit of its body, in bytes.
 const (
 	briefHeader = 2
 	maxBrief    = 1<<12 - 1
 )
 
-// appendBrief appends a brief frame. The rest fits.
+// appendBrief appends a brief frame. rest must not exceed maxBrief.
 func appendBrief(dst []byte, t Type, rest []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, 1<<15|uint16(t-TypeBrief)<<12|uint16(len(rest))), rest...)
 }
@@ -197,17 +192,16 @@ const (
 	knownFlags = FlagS2 | FlagMore
 )
 
-// Errors of decoding. They are wrapped with what was being decoded; test with
-// errors.Is. After any of them the byte stream has no meaning any more.
+// Decoding errors. They are wrapped with context; test with errors.Is. After any of them, the rest
+// of the byte stream is unusable.
 var (
 	// ErrChecksum says that a frame's CRC does not match its bytes.
 	ErrChecksum = errors.New("frame checksum does not match")
-	// ErrTooLarge says that a frame or what frames add up to exceeds a limit.
+	// ErrTooLarge says that a frame, or the content of continued frames, exceeds a limit.
 	ErrTooLarge = errors.New("frame exceeds the size limit")
 	// ErrMalformed says that bytes do not follow the format.
 	ErrMalformed = errors.New("malformed frame")
-	// ErrUnknownType says that a frame has a type that must be understood and
-	// is not.
+	// ErrUnknownType says that a frame's type is unknown and may not be skipped.
 	ErrUnknownType = errors.New("unknown frame type")
 	// ErrChain says that a batch's chain does not follow from its contents.
 	ErrChain = errors.New("batch chain does not match its contents")
@@ -251,7 +245,7 @@ func appendOne(dst []byte, t Type, flags uint8, payload []byte, compress bool) [
 		dst = slices.Grow(dst, s2.MaxEncodedLen(len(payload)))
 		room := dst[len(dst):cap(dst)]
 		enc := s2.Encode(room, payload)
-		// Less than one part in sixteen is not worth expanding at the hub.
+		// A saving of less than one sixteenth is not worth decompressing at the hub.
 		if len(enc) < len(payload)-len(payload)/16 {
 			dst = dst[:len(dst)+len(enc)]
 			flags |= FlagS2
@@ -269,12 +263,11 @@ func appendOne(dst []byte, t Type, flags uint8, payload []byte, compress bool) [
 	return dst
 }
 
-// Reader reads frames from a byte stream, with two reads for each: QUIC's streams keep
-// what has arrived, a buffer here would be one more for each idle export. It is not for
+// Reader reads frames from a byte stream, with two reads per frame. It has no buffer: QUIC streams
+// already buffer, and a second buffer would cost memory for each idle export. It is not safe for
 // concurrent use.
 type Reader struct {
-	// More, if set, is called before each further frame of content that needs
-	// more than one; its error ends the reading.
+	// More, if set, is called before each continuation frame. Its error ends the read.
 	More func() error
 	// Brief allows brief frames. It is set when the peer has agreed to them.
 	Brief bool
@@ -283,14 +276,13 @@ type Reader struct {
 
 	r     io.Reader
 	limit int
-	wire  []byte // a compressed payload
+	wire  []byte // buffer for a compressed payload
 	head  [HeaderSize]byte
-	begun bool // head holds the next frame's
+	begun bool // head holds the next frame's header
 }
 
-// NewReader returns a reader of r that refuses content of more than limit
-// bytes (0: [MaxPayload], that is no continuation). It never holds more than
-// limit and two frames.
+// NewReader returns a reader of r that refuses content of more than limit bytes (0: [MaxPayload],
+// so no continuation). It never holds more than limit bytes plus two frames.
 func NewReader(r io.Reader, limit int) *Reader {
 	if limit <= 0 {
 		limit = MaxPayload
@@ -301,8 +293,8 @@ func NewReader(r io.Reader, limit int) *Reader {
 // SetLimit changes the limit for what is read next.
 func (r *Reader) SetLimit(limit int) { r.limit = limit }
 
-// Wait returns when the next frame has begun to arrive, with the error that Next would
-// return if none does. Meanwhile the reader holds no buffer, nor needs its caller to.
+// Wait blocks until the next frame's header has arrived, or returns the error that Next would.
+// While it waits, neither the reader nor its caller needs to hold a buffer.
 func (r *Reader) Wait() error {
 	if r.begun {
 		return nil
@@ -311,7 +303,7 @@ func (r *Reader) Wait() error {
 	return r.header()
 }
 
-// header reads a frame's header, of a brief frame what there is of one.
+// header reads the header of a normal or brief frame.
 func (r *Reader) header() error {
 	if _, err := io.ReadFull(r.r, r.head[:briefHeader]); err != nil {
 		return err
@@ -388,8 +380,7 @@ func (r *Reader) Next(buf []byte) (Type, []byte, error) {
 	}
 }
 
-// one reads one frame, or what follows its header, and appends its expanded payload to
-// buf.
+// one reads one frame, except for a header already read, and appends its expanded payload to buf.
 func (r *Reader) one(buf []byte) (Type, uint8, []byte, error) {
 	if !r.begun {
 		if err := r.header(); err != nil {
@@ -456,7 +447,7 @@ func (r *Reader) fill(p []byte) error {
 	return err
 }
 
-// grow returns b longer by n bytes.
+// grow returns b extended by n bytes.
 func grow(b []byte, n int) []byte {
 	need := len(b) + n
 	if need <= cap(b) {

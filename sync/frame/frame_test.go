@@ -78,8 +78,7 @@ func TestBatchRoundTrip(t *testing.T) {
 	})
 }
 
-// Whatever byte of a batch's content is changed, it is not taken for another
-// batch of the same chain.
+// Changing any byte of a batch never yields different messages with the same chain.
 func TestBatchChangedIsRefused(t *testing.T) {
 	var d Decoder
 	rapid.Check(t, func(t *rapid.T) {
@@ -105,8 +104,7 @@ func TestBatchChangedIsRefused(t *testing.T) {
 	})
 }
 
-// Records take many times the memory of their bytes. A batch as large as the
-// largest message must not be made of the smallest ones.
+// Decoded records take many times their wire size, so a large batch of tiny records is refused.
 func TestBatchOfTooManyRecords(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -200,7 +198,7 @@ func TestReaderRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 	}
-	// What may be skipped is.
+	// Unknown skippable types are skipped.
 	wire := append(head(2, 0x90, FlagMore, []byte{1, 2}), head(1, TypeContinue, 0, []byte{3})...)
 	typ, _, err := NewReader(bytes.NewReader(append(wire, ping...)), 100).Next(nil)
 	if typ != TypePing || err != nil {
@@ -319,7 +317,7 @@ func TestControlRoundTrips(t *testing.T) {
 	})
 }
 
-// A hub keeps the names of what it is offered.
+// Names in an offer are bounded, because the hub keeps them.
 func TestLongNames(t *testing.T) {
 	for _, n := range []int{MaxName, MaxName + 1} {
 		for _, o := range []Offer{{ID: 1, Stream: strings.Repeat("s", n), To: "T"}, {ID: 1, Stream: "S", To: strings.Repeat("t", n)}} {
@@ -353,7 +351,7 @@ func TestChainIsFixed(t *testing.T) {
 			t.Errorf("%s is %v, want %v", v.name, v.got, v.want)
 		}
 	}
-	// Both ways of hashing are the same one.
+	// The paths for small and large messages give the same hash.
 	data := make([]byte, small)
 	one := c.Msg(seed, 1, "s", nil, data)
 	data = append(data, 0)
@@ -415,7 +413,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// FuzzBatch gets past the checksum.
+// FuzzBatch fuzzes a batch's content directly, without the frame's checksum.
 func FuzzBatch(f *testing.F) {
 	var b Builder
 	b.Reset(1, 1, 1, 1, Chain{})
@@ -432,7 +430,7 @@ func FuzzBatch(f *testing.F) {
 	})
 }
 
-// checkBatch verifies what a decoded batch promises.
+// checkBatch verifies the invariants of a decoded batch.
 func checkBatch(t *testing.T, b *Batch) {
 	t.Helper()
 	next, g := b.First, 0
@@ -479,7 +477,7 @@ func BenchmarkBatch(b *testing.B) {
 	b.ReportMetric(float64(msgs)/b.Elapsed().Seconds(), "msgs/s")
 }
 
-// Numbers rise, those of two copies differ, and people are shown generations.
+// Incarnations rise, differ between two clones, and are displayed as generations.
 func TestIncarnations(t *testing.T) {
 	for _, c := range []struct{ after, same, cut uint64 }{
 		{1, 1, 2},

@@ -2,29 +2,28 @@ package frame
 
 import "math/rand/v2"
 
-// An incarnation's number tells two things apart: how often the history of the
-// exported stream was cut, from 1, and which run of the edge's program sends.
+// An incarnation number has two parts. The generation starts at 1 and rises each time the exported
+// stream diverges from the hub. The run identifies one run of the edge's program.
 //
 //	┌──────────────────┬────────────────────────────────┐
 //	│ generation 16 bit│ run 48 bit                     │
 //	└──────────────────┴────────────────────────────────┘
 //
-// Runs rise by random steps: two copies of one store that both go on never send
-// under the same number. Numbers below 1<<48 are generations alone, which edges
-// of the first version count.
+// The run rises by random steps, so two clones of a store never send under the same number. Numbers
+// below 1<<48 are legacy numbers: plain generation counters from edges of the first version.
 const (
 	runBits = 48
 	runStep = 1 << 32
 )
 
-// Reach is how far the messages go that were sent under an incarnation.
+// IncarnationEnd is the last sequence that was sent under an incarnation.
 type Reach struct {
 	Incarnation uint64
 	Through     uint64
 }
 
-// Generation returns how often the history was cut before an incarnation, and
-// one more; it is what people are shown.
+// Generation returns one plus the number of divergences before an incarnation. Status and logs show
+// this number.
 func Generation(incarnation uint64) uint64 {
 	if Counted(incarnation) {
 		return incarnation
@@ -32,12 +31,12 @@ func Generation(incarnation uint64) uint64 {
 	return incarnation >> runBits
 }
 
-// Counted reports whether an edge of the first version has chosen the number, so
-// that a copy of its store may have the same.
+// IsLegacy reports whether an edge of the first version chose the number. A clone of its store may
+// then use the same number.
 func Counted(incarnation uint64) bool { return incarnation < 1<<runBits }
 
-// NextIncarnation draws a number above after, for a new run, or, with cut set,
-// because the history was cut.
+// NextIncarnation draws a number above after. cut says that the stream has diverged, which raises
+// the generation.
 func NextIncarnation(after uint64, cut bool) uint64 {
 	step := 1 + rand.Uint64N(runStep)
 	generation := max(Generation(after), 1)

@@ -5,10 +5,10 @@ import (
 	"fmt"
 )
 
-// What an edge tells of itself are small documents on the control stream. They are coded as
-// delta.go says, each from those before: a figure that has changed takes a few octets.
+// An edge's status reports are small documents on the control stream. Each is delta-encoded against
+// the earlier ones (see delta.go), so a changed figure takes a few bytes.
 //
-//	rest = crc32c of the document, uint32 | the document, coded
+//	rest = crc32c of the document, uint32 | the document, encoded
 
 // MaxReport is the longest document, in octets.
 const MaxReport = maxDelta
@@ -19,7 +19,7 @@ type Reporter struct {
 	rest  []byte
 }
 
-// Append appends a document as a frame. All have to be sent, in order.
+// Append appends a document as a frame. The caller must send all frames, in order.
 func (r *Reporter) Append(dst, doc []byte) []byte {
 	r.rest = binary.BigEndian.AppendUint32(r.rest[:0], checksum(nil, doc))
 	r.rest = r.delta.append(r.rest, doc)
@@ -29,7 +29,7 @@ func (r *Reporter) Append(dst, doc []byte) []byte {
 // ReportDecoder decodes the documents of one connection. The zero value is ready.
 type ReportDecoder struct{ delta deltaDecoder }
 
-// Append appends to dst the document in the rest of a [TypeReport] frame.
+// Append decodes the body of a [TypeReport] frame and appends the document to dst.
 func (r *ReportDecoder) Append(dst, rest []byte) ([]byte, error) {
 	if len(rest) < tagSize {
 		return dst, fmt.Errorf("report: %w", ErrMalformed)

@@ -11,14 +11,14 @@ import (
 	_ "petiole/internal/seeded"
 )
 
-// What changes in a document costs little, and each arrives as it was.
+// Each document survives a round trip, and a small change takes few bytes.
 func TestReports(t *testing.T) {
 	var enc Reporter
 	var dec ReportDecoder
 	var largest int
 	for i := range 2000 {
 		doc := []byte(fmt.Sprintf(`{"n":1,"export":{"stream":"POS","to":"SALES","waiting_msgs":%d,"waiting_bytes":%d,"error":""}}`, 40_000+i*7, 9_000_000+i*931))
-		if i%400 == 7 { // something else, as long as it may be
+		if i%400 == 7 { // an unrelated document of the maximum size
 			doc = []byte(strings.Repeat(fmt.Sprint(rand.Uint64()), MaxReport)[:MaxReport])
 		}
 		wire := enc.Append(nil, doc)

@@ -11,8 +11,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Whoever has the same device key in two accounts is two edges: neither ends the link of
-// the other.
+// The same device key in two accounts gives two edges. Neither disconnects the other.
 func TestOneDeviceInTwoAccounts(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
@@ -46,7 +45,7 @@ func TestOneDeviceInTwoAccounts(t *testing.T) {
 	})
 }
 
-// An edge that may not be there any more is told why, and comes back when it may again.
+// An edge that loses its rights gets the reason, and reconnects when it has them again.
 func TestReview(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var closed atomic.Bool
@@ -79,8 +78,8 @@ func TestReview(t *testing.T) {
 	})
 }
 
-// What ends a link while the network is down the edge learns when it is up again, and nothing
-// that was under way arrives.
+// An edge that loses its rights during an outage learns the reason afterwards. None of its batches
+// in flight is stored.
 func TestReviewDuringOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var closed atomic.Bool

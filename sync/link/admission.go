@@ -19,7 +19,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// edgeConn is a hub's use of one connection.
+// edgeConn is the hub's state for one edge's connection.
 type edgeConn struct {
 	*session.Session
 	h        *Hub
@@ -30,11 +30,11 @@ type edgeConn struct {
 	reports  report.Collector
 
 	number      uint64    // see Connection.ID
-	limits      Limits    // at the welcome
+	limits      Limits    // the limits at the time of the welcome
 	welcomed    bool      // the welcome is queued, so notices may follow; under the hub's lock
 	askedToMove time.Time // under the hub's lock
 
-	done chan struct{} // closed when nothing of it is under way any more
+	done chan struct{} // closed when the connection is fully torn down
 
 	mu     sync.Mutex
 	expiry *time.Timer // see expire
@@ -44,8 +44,8 @@ type edgeConn struct {
 
 // serve admits or refuses a connection. It calls leave when that is decided.
 //
-// An admitted connection runs on new goroutines: checking signatures has grown the stack
-// of this one, and an idle edge would keep that memory.
+// An admitted connection continues on new goroutines. Checking signatures has grown this
+// goroutine's stack, and an idle edge would keep that memory.
 func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	defer leave()
 	c := &edgeConn{
@@ -67,7 +67,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	}
 	leave()
 	c.SendWelcome(welcome)
-	h.mu.Lock() // no change falls between these notices and c.welcomed
+	h.mu.Lock() // so that no change is missed between these notices and setting c.welcomed
 	c.Notify(auth.TopicCertificates, h.certs.Announcement())
 	if h.nodes != nil && c.knowsNodes() {
 		c.Notify(topicNodes, h.nodes)
@@ -120,7 +120,7 @@ func (c *edgeConn) reject(ctl carrier.Lane, refusal *frame.Error) {
 	if ctl != nil {
 		ctl.SetWriteDeadline(time.Now().Add(time.Second))
 		_, err := ctl.Write(refusal.Append(nil))
-		if err == nil && refusal.RetryAfter > 0 { // the close would overtake it, and has only the text
+		if err == nil && refusal.RetryAfter > 0 { // let the frame arrive first: the close carries no RetryAfter
 			select {
 			case <-c.Context().Done():
 			case <-time.After(time.Second):
@@ -150,7 +150,7 @@ func (c *edgeConn) close() {
 	explained := carrier.Explain(cause, c.id.Addr, h.silence())
 	reason := explained.Error()
 	if bye.Code == frame.CodeShutdown {
-		reason = bye.Text // not that of the context
+		reason = bye.Text // more useful than the context's error
 	}
 	if bye.Code == frame.CodeProtocol || bye.Code == frame.CodeTooLarge {
 		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
@@ -164,8 +164,8 @@ func (c *edgeConn) close() {
 	c.announce(display.Readable(reason))
 }
 
-// register makes c the connection of its edge, unless there are as many edges as
-// may be. It returns the one before.
+// register makes c the current connection of its edge, unless a limit on edges is reached. It
+// returns the previous connection.
 func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	h.mu.Lock()
 	switch older = h.edges[c.login()]; {
@@ -264,14 +264,14 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 
 func (c *edgeConn) login() login { return login{c.id.Account, c.id.EdgeID} }
 
-// admits returns the edge's limits, or why it may not be connected now.
+// admits returns the edge's limits, or the reason to refuse it.
 func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.Error) {
 	err := h.verifier.Authorize(ctx, c.id)
 	badLogin := err != nil
 	if err == nil && h.opts.Admit != nil {
 		err = h.opts.Admit(c.id)
 	}
-	if err == nil && c.id.Joined() == nil { // an edge that joins leaves again
+	if err == nil && c.id.Joined() == nil { // a joining edge disconnects at once, so limits do not apply
 		limits = h.limitsOf(ctx, c.id.Account, c.id.Grant())
 		err = h.checkEdges(c, limits.Edges)
 	}
@@ -279,7 +279,7 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 		return limits, nil
 	}
 	fe := frame.ErrorOf(err, frame.CodeDenied)
-	if c.Context().Err() != nil { // it has left, and nobody could decide
+	if c.Context().Err() != nil { // the edge disconnected before the decision; this is no refusal
 		return limits, fe
 	}
 	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", err.Error())
@@ -287,12 +287,12 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 	return limits, fe
 }
 
-// reviewers is how many edges are looked at again at a time: it may be slow for one.
+// reviewers is the number of edges that Review checks concurrently. A check may be slow.
 const reviewers = 16
 
-// Review ends the connections of edges that may not be here any more: all, or those that fill
-// streams of the accounts named. It is called when something has changed that decides on it,
-// and returns when they have been looked at.
+// Review checks the rights of connected edges again, and disconnects those that have lost them. It
+// checks all edges, or only those of the named accounts. Call it after rights have changed. It
+// returns when all are checked.
 func (h *Hub) Review(of ...string) {
 	h.mu.Lock()
 	todo := make(chan *edgeConn, len(h.edges))
@@ -314,10 +314,10 @@ func (h *Hub) Review(of ...string) {
 	wg.Wait()
 }
 
-// review ends the connection if the edge may not be here any more, and exports to streams
-// that it may not write any more.
+// review closes the connection if the edge is no longer authorized, and ends its exports to streams
+// that it may no longer write.
 func (h *Hub) review(c *edgeConn) {
-	c.reviewing.Lock() // what was found out last counts
+	c.reviewing.Lock() // one at a time, so that the latest result wins
 	defer c.reviewing.Unlock()
 	if c.Context().Err() != nil {
 		return
@@ -336,11 +336,11 @@ func (h *Hub) review(c *edgeConn) {
 	c.receiver.Review()
 }
 
-// expiryLook is how often the clock is looked at while an edge with credentials that expire
-// is connected: it may have been set.
+// expiryCheck is the longest interval between checks of a login's expiry. The wall clock may be set
+// meanwhile.
 const expiryLook = time.Minute
 
-// expire has the edge's login looked at again when it expires.
+// expire schedules a review for the time when the edge's login expires.
 func (c *edgeConn) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,8 +15,7 @@ import (
 	"petiole/sync/auth"
 )
 
-// An edge with a pinned certificate follows its hub from one to the next, though it was away
-// when that happened.
+// An edge with a pinned certificate follows a rotation that happened while it was offline.
 func TestCertificateChanges(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		first := r.hub.Fingerprint()
@@ -42,7 +41,8 @@ func TestCertificateChanges(t *testing.T) {
 		testwait.Until(t, "first one given up", func() bool { return !slices.Contains(trusted(e), "pin/"+first[len("sha256:"):][:12]) })
 		e.Close()
 
-		// One from files is shown to those who have not heard of others, and renewed at will.
+		// A certificate from files is presented to edges that know no other, and may be renewed at
+		// any time.
 		dir := t.TempDir()
 		cert, key := filepath.Join(dir, "c.pem"), filepath.Join(dir, "k.pem")
 		renew := func() {
@@ -61,7 +61,7 @@ func TestCertificateChanges(t *testing.T) {
 		testwait.Until(t, "linked by the file's", func() bool { return e.Status().Connected && len(trusted(e)) > 1 })
 		e.Close()
 		renew()
-		time.Sleep(time.Minute) // the hub looks at the files again
+		time.Sleep(time.Minute) // the hub rereads the files
 		if r.hub.Fingerprint() == file {
 			t.Fatal("the renewed certificate is not read")
 		}
@@ -69,7 +69,7 @@ func TestCertificateChanges(t *testing.T) {
 		testwait.Until(t, "linked after the renewal", func() bool { return e.Status().Connected })
 		e.Close()
 
-		// Whoever changes what is pinned does not trust what was announced before.
+		// After the configured pins change, earlier announcements are no longer trusted.
 		e = r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.TLS.Pinned, o.States = first, states })
 		testwait.Until(t, "refused", func() bool { return strings.Contains(e.Status().LastError, "is not trusted") })
 	})

@@ -13,17 +13,17 @@ import (
 // Default timing of a link.
 const (
 	DefaultReconnect = time.Second      // between attempts to the same URL
-	DefaultAttempt   = 10 * time.Second // life of one attempt
-	DefaultPing      = 25 * time.Second // between pings of an idle link: NAT bindings lapse after 30
-	DefaultIdle      = 10 * time.Second // without an answer, the link is down
+	DefaultAttempt   = 10 * time.Second // timeout of one attempt
+	DefaultPing      = 25 * time.Second // between pings of an idle link; NAT bindings expire after 30 s
+	DefaultIdle      = 10 * time.Second // time without a response after which the link is down
 	DefaultRetryMin  = 5 * time.Second  // back-off after a refusal, doubling
-	DefaultRetryMax  = 60 * time.Second // its upper bound
-	DefaultPart      = 60 * time.Second // for the next frame (64 KiB) of a large message
-	DefaultPort      = 7423             // of the hub, UDP, where a URL names none
-	DefaultMaxMsg    = 64 << 20         // largest message a hub takes, bytes
+	DefaultRetryMax  = 60 * time.Second // upper bound of that back-off
+	DefaultPart      = 60 * time.Second // timeout for the next frame (64 KiB) of a large message
+	DefaultPort      = 7423             // the hub's UDP port if a URL names none
+	DefaultMaxMsg    = 64 << 20         // largest message that a hub accepts, in bytes
 )
 
-// EdgeConfig is the edge's side of a link.
+// EdgeConfig configures the edge's side of a link.
 type EdgeConfig struct {
 	// URLs of the hub: "quic://host:port". With several, all are tried; the
 	// first to answer is used.
@@ -36,15 +36,15 @@ type EdgeConfig struct {
 	// Window is the number of bytes under way per export (0:
 	// replay.DefaultWindow).
 	Window int64
-	// Linger is how long a message waits for others that go with it. One batch of
-	// several readings takes far fewer octets than a batch for each.
+	// Linger is how long a message waits for others to share its batch. One batch of several
+	// readings takes far fewer bytes than one batch for each.
 	Linger time.Duration
 	// NoCompression switches S2 off.
 	NoCompression bool
 	Timing        Timing
 }
 
-// Timing adjusts a link's clocks; zero fields mean the defaults.
+// Timing adjusts a link's timeouts and intervals. Zero fields mean the defaults.
 type Timing struct {
 	Reconnect, Attempt, Ping, Idle, RetryMin, RetryMax, Part time.Duration
 }
@@ -64,11 +64,11 @@ func (t *Timing) defaults() {
 	set(&t.Part, DefaultPart)
 }
 
-// silence is after how long without a packet QUIC gives a connection up, if the peer
-// does not ask for less. The edge notices earlier, see watch; for the hub this is all.
+// silence returns the QUIC idle timeout that the edge offers. The edge detects a dead hub earlier;
+// see [session.Session.Watch]. The hub has only its idle timeout.
 func (t *Timing) silence() time.Duration { return 2*t.Ping + t.Idle }
 
-// HubConfig is the hub's side.
+// HubConfig configures the hub's side of the links.
 type HubConfig struct {
 	// Listen is the UDP address, "host:port"; port 0 is system-chosen.
 	Listen string
@@ -78,8 +78,7 @@ type HubConfig struct {
 	// Users and NKeys may connect. With both empty no edge may.
 	Users []auth.User
 	NKeys []auth.NKey
-	// MaxMessage is the largest message taken, header and data in bytes (0:
-	// DefaultMaxMsg).
+	// MaxMessage limits a message's header and data, in bytes (0: DefaultMaxMsg).
 	MaxMessage int
 	// MaxEdges bounds the connections (0: 10000).
 	MaxEdges int

@@ -14,14 +14,15 @@ type Connection struct {
 	RTT                     time.Duration
 	Msgs, InBytes, OutBytes uint64 // the bytes are those on the wire
 
-	Stop   time.Time // zero while it lasts
+	Stop   time.Time // zero while the connection is open
 	Reason string    // why it has ended
 }
 
-// firstConnectionID keeps the IDs of edges apart from those of clients, which tools mix with them.
+// firstConnectionID keeps the IDs of edges distinct from client IDs, because tools list both
+// together.
 const firstConnectionID = 1 << 40
 
-// connections numbers them across reloads, which replace the hub.
+// connections numbers the connections. It is global because a reload replaces the Hub.
 var connections atomic.Uint64
 
 func (c *edgeConn) connection() Connection {

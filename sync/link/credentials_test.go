@@ -43,11 +43,11 @@ func writeCredentials(t *testing.T, file string) string {
 	return id
 }
 
-// directory decides about users by name.
+// directory authorizes users by name.
 type directory struct {
 	mu    sync.Mutex
 	users map[string]*auth.Grant
-	why   string // what those are told who are not there
+	why   string // error text for unknown users
 }
 
 func (d *directory) set(user string, g *auth.Grant, why string) {
@@ -75,8 +75,8 @@ func grantOf(user, stream string) *auth.Grant {
 	}
 }
 
-// An edge with credentials writes what they permit. It is told at once why they do not count
-// any more, and comes back by itself, with the same or with new ones.
+// An edge with credentials writes the streams that they permit. It learns at once why they were
+// revoked, and reconnects by itself with the same or new ones.
 func TestCredentialsFile(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		file := filepath.Join(t.TempDir(), "edge.creds")
@@ -97,7 +97,7 @@ func TestCredentialsFile(t *testing.T) {
 		})
 
 		d.set(user, grantOf("press", "OTHER"), "")
-		r.hub.Review("B") // concerns others
+		r.hub.Review("B") // another account
 		if !e.Status().Exports[0].Active {
 			t.Error("the export has ended")
 		}
@@ -132,7 +132,7 @@ func TestCredentialsFile(t *testing.T) {
 			t.Errorf("the log does not say why: %v", log.All())
 		}
 
-		// What cannot be used any more does not end the link, nor keep it from coming back.
+		// An unusable credentials file neither ends the link nor prevents a reconnect.
 		if err := os.WriteFile(file, []byte("half"), 0o600); err != nil {
 			t.Fatal(err)
 		}

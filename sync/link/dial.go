@@ -26,7 +26,7 @@ type target struct {
 	backoff   time.Duration // after refusals; 0: none
 	refusedAt time.Time     // the last refusal
 	race      dialRace
-	learned   bool // the hub has named it
+	learned   bool // the URL came from the hub, not from the configuration
 
 	// Tests replace these.
 	resolve func(context.Context, string) (netip.AddrPort, error)
@@ -35,7 +35,7 @@ type target struct {
 
 func newTarget(raw string, conf *auth.ClientTLS) (*target, error) {
 	u, err := url.Parse(raw)
-	if err != nil { // which quotes the URL, and there may be a password in it
+	if err != nil { // do not wrap err: it quotes the URL, which may contain a password
 		return nil, fmt.Errorf("hub URL %q is not of the form quic://host:port", secrets.Mask(raw))
 	}
 	if u.Scheme != "quic" || u.Hostname() == "" || u.User != nil || (u.Path != "" && u.Path != "/") || u.RawQuery != "" {
@@ -50,7 +50,7 @@ func newTarget(raw string, conf *auth.ClientTLS) (*target, error) {
 	return t, err
 }
 
-// refused puts the next attempt off, longer each time.
+// refused delays the next attempt with exponential back-off, and by at least after seconds.
 func (t *target) refused(now time.Time, c *Timing, after uint32) {
 	if t.backoff == 0 {
 		t.backoff = c.RetryMin
@@ -68,7 +68,7 @@ type dialed struct {
 	t *target
 }
 
-// port is the hub's, UDP.
+// port returns the hub's UDP port.
 func (t *target) port() string {
 	_, port, _ := net.SplitHostPort(t.addr) // newTarget joined them
 	return port
@@ -81,12 +81,13 @@ type attempt struct {
 	err   error
 }
 
-// patientAttempts is how many may be under way, one every Timing.Reconnect, before the
-// status says that no answer comes.
+// quietAttempts is the number of unanswered attempts, one per Timing.Reconnect, after which the
+// status reports that the hub does not answer.
 const patientAttempts = 4
 
-// starved is how late a timer fires on a machine too busy to read the hub's answer. Such a
-// machine starts no attempt beside those under way to the same URL: it would slow them down.
+// starved is the timer delay that shows a machine to be too busy to read the hub's answer. Such a
+// machine starts no further attempt to a URL that has one running, because it would slow that one
+// down.
 const starved = 250 * time.Millisecond
 
 // connect starts attempts until one succeeds; it fails only when ctx ends.
@@ -97,7 +98,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 	running, runningTo := 0, map[*target]int{}
 	defer func() {
 		cancel()
-		// Whoever answers later is not needed any more.
+		// Close the connections of attempts that succeed too late.
 		go func(n int) {
 			for ; n > 0; n-- {
 				if a := <-results; a.d != nil {
@@ -124,7 +125,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 				t.next = time.Now().Add(e.conf.Timing.Reconnect)
 				continue
 			}
-			// Whoever refused is not asked by several attempts at a time.
+			// A target that refused gets one attempt per back-off interval.
 			interval := max(e.conf.Timing.Reconnect, t.backoff)
 			if t.learned { // in an outage all of them together cost as much as one configured URL
 				interval = max(interval, e.conf.Timing.Reconnect*time.Duration(len(targets)-len(e.targets)))
@@ -158,7 +159,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 
 func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 	refused := func() {
-		// Of attempts that were under way together, one counts.
+		// Concurrent attempts count as one refusal.
 		if began.After(t.refusedAt) {
 			t.refused(time.Now(), &e.conf.Timing, 0)
 		}
@@ -178,7 +179,7 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 		kind, err = failureProtocol, fmt.Errorf("%s refused the connection: %w; check that a petiole hub of a matching version listens there", t.url, err)
 		refused()
 	case failure == carrier.HandshakeTimeout, errors.Is(err, context.DeadlineExceeded):
-		if t.backoff > 0 { // it is down now: be there when it comes back
+		if t.backoff > 0 { // the hub is down, not refusing: drop the back-off to reconnect quickly
 			t.backoff, t.next = 0, time.Now()
 		}
 		err = fmt.Errorf("no answer from %s within %v; check that the hub runs and that UDP port %s is open on the way to it", t.url, e.conf.Timing.Attempt, t.port())
@@ -194,8 +195,8 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 
 // dial connects to a target. It returns errOvertaken if it yields to another attempt.
 func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
-	// An attempt that the hub has begun to answer is finished, however busy both are: begun
-	// anew it would only add to what they have to do.
+	// The first answer stops the timeout, however busy both ends are. Starting over would only add
+	// to their load.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := time.AfterFunc(e.conf.Timing.Attempt, func() { cancel(context.DeadlineExceeded) })
@@ -210,7 +211,7 @@ func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 	if err != nil {
 		return nil, err
 	}
-	var refused error // what our own check of the certificate said
+	var refused error // the error of our own certificate check
 	tc := t.tls.Clone()
 	if e.trust != nil {
 		tc = e.trust.Client(t.tls, t.url)

@@ -16,7 +16,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// A password in a URL is no way to log in, and is not repeated.
+// A URL with a password is refused, and the error does not show the password.
 func TestURLErrorsShowNoPassword(t *testing.T) {
 	for _, url := range []string{"quic://u:hidden@host:7423", "quic://u:hid den hidden@host", "quic://host:7423?password=hidden", "quic://u:hidden/@host:x"} {
 		if _, err := newTarget(url, &auth.ClientTLS{}); err == nil || strings.Contains(err.Error(), "hidden") {
@@ -72,7 +72,7 @@ func TestOutageInTheLog(t *testing.T) {
 	})
 }
 
-// Before the first attempt has failed the status says what is waited for.
+// Before the first attempt has failed, the status says what the edge waits for.
 func TestNoAnswerYet(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		addr := r.hub.Addr().String()
@@ -86,7 +86,7 @@ func TestNoAnswerYet(t *testing.T) {
 	})
 }
 
-// What quic-go could not send is no refusal of the hub: the edge tries again at once.
+// A local send failure is no refusal by the hub, so the edge retries without back-off.
 func TestNetworkDown(t *testing.T) {
 	e := idleEdge(t, nil)
 	tg := e.targets[0]
@@ -105,7 +105,7 @@ func TestNetworkDown(t *testing.T) {
 	}
 }
 
-// Refusals before a link was up do not keep an edge away after it.
+// A successful link clears the back-off from earlier refusals.
 func TestSuccessClearsBackoff(t *testing.T) {
 	e := idleEdge(t, nil)
 	tg := e.targets[0]

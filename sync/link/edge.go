@@ -27,7 +27,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// EdgeOptions are what an Edge is made of.
+// EdgeOptions holds an Edge's configuration and dependencies.
 type EdgeOptions struct {
 	Config   EdgeConfig
 	Device   nkeys.KeyPair // see auth.LoadDevice
@@ -41,30 +41,30 @@ type EdgeOptions struct {
 	Respond session.Responder
 	// Services register further services with each session.
 	Services []func(*session.Session)
-	// Disk describes the room where the streams are, for the hub to know (nil: it is not told).
+	// Disk returns the state of the streams' disk, for reports to the hub (nil: not reported).
 	Disk    func() fleet.Disk
 	Carrier carrier.Carrier // nil: QUIC
 	Log     *slog.Logger
 }
 
-// Edge is an edge's side of the link: it keeps one connection to a hub, comes
-// back when it breaks, and replays the exports.
+// Edge is an edge's side of the link. It keeps one connection to a hub, reconnects when that
+// breaks, and sends the exports.
 type Edge struct {
 	conf     EdgeConfig
 	cred     *auth.Credentials
-	trust    *auth.Trust // nil: authorities decide about the hub
+	trust    *auth.Trust // nil unless certificates are pinned
 	states   export.StateStore
 	software string
 	respond  session.Responder
 	services []func(*session.Session)
 	carrier  carrier.Carrier
 	log      *slog.Logger
-	targets  []*target // configured
+	targets  []*target // the configured URLs
 	sender   *transfer.Sender
 	observer *report.Observer
 
-	failed    func(failure)     // hears of each failed attempt, if set before Start
-	latest    *auth.Credentials // as read for the last connection; of run
+	failed    func(failure)     // called for each failed attempt; set it before Start
+	latest    *auth.Credentials // the credentials loaded for the last connection; only run uses them
 	alarms    falseAlarms
 	clustered bool // the last session was with a node of a cluster; run writes it between sessions
 
@@ -76,7 +76,7 @@ type Edge struct {
 	session    *uplink
 	learned    []*target // see nodes.go
 	status     EdgeStatus
-	logLimiter loglimit.Limiter // since the link was up
+	logLimiter loglimit.Limiter // cleared when the link comes up
 }
 
 // NewEdge checks the configuration and returns an edge that is not started.
@@ -159,7 +159,7 @@ func (e *Edge) Close() error {
 	return err
 }
 
-// run connects, over and over.
+// run connects and reconnects until ctx ends.
 func (e *Edge) run(ctx context.Context) {
 	var jitter time.Duration
 	var d *dialed
@@ -195,8 +195,7 @@ func (e *Edge) run(ctx context.Context) {
 		} else {
 			targets = e.allTargets()
 		}
-		// Many edges lose a hub in the same moment; they do not all come
-		// back in the same.
+		// Many edges lose a hub at the same moment. Jitter spreads their reconnects.
 		jitter = time.Duration(rand.Int64N(int64(e.conf.Timing.Reconnect / 5)))
 	}
 	if d != nil {
@@ -213,7 +212,7 @@ func (e *Edge) schedule(targets []*target, start time.Time) {
 	}
 }
 
-// after decides when the target of a session that ended is tried again.
+// sessionEnded reports why a session ended, and schedules the next attempt to its target.
 func (e *Edge) after(t *target, welcomed bool, began time.Time, err error) {
 	now := time.Now()
 	var fe *frame.Error
@@ -231,20 +230,20 @@ func (e *Edge) after(t *target, welcomed bool, began time.Time, err error) {
 		}
 		t.refused(now, &e.conf.Timing, fe.RetryAfter)
 		if code == frame.CodeAuth || code == frame.CodeDenied || code == frame.CodeSuperseded {
-			for _, other := range e.allTargets() { // the other nodes would say the same
+			for _, other := range e.allTargets() { // the other nodes would refuse too
 				if other.learned {
 					other.next = t.next
 				}
 			}
 		}
 	default:
-		if welcomed { // what was before counts no more
+		if welcomed { // a successful session resets the back-off
 			t.backoff, t.next = 0, now
 		} else {
 			t.next = now.Add(e.conf.Timing.Reconnect)
 		}
 	}
-	if code == frame.CodeMoved { // the next node may take the edge, and be isolated as well
+	if code == frame.CodeMoved { // the next node may accept the edge and be isolated too
 		kind = code.String()
 		e.sender.SentAway(fe)
 	}
@@ -277,14 +276,14 @@ func (e *Edge) Status() EdgeStatus {
 // EdgeID returns the public device key.
 func (e *Edge) EdgeID() string { return e.cred.DeviceID }
 
-// Kinds of trouble with the hub, beside the codes with which it refuses an edge.
+// Kinds of connection failure. The hub's refusal codes are kinds too.
 const (
-	failureAway     = "away" // there is no hub, or no way to it
+	failureAway     = "away" // the hub is down or unreachable
 	failureCert     = "certificate"
 	failureProtocol = "no petiole hub"
 )
 
-// fail notes a failure in the status, and in the log if it is to be told.
+// fail records a failure in the status, and logs it with a rate limit.
 func (e *Edge) fail(kind, what, url string, err error) {
 	text := err.Error()
 	now := time.Now()
@@ -301,7 +300,7 @@ func (e *Edge) fail(kind, what, url string, err error) {
 	}
 }
 
-// expect tells in the status what is waited for, as long as there is no failure to tell.
+// setWaiting shows in the status what the edge waits for, unless the status has an error.
 func (e *Edge) expect(text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -24,8 +24,8 @@ func arrived(e *Edge, last uint64) func() bool {
 	}
 }
 
-// A hub without memory for more of a large message has an export give way, which is
-// offered again; all arrive.
+// A hub without memory for a large message ends that export. The edge offers it again, and all
+// messages arrive.
 func TestLargeMessagesGiveWay(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
@@ -58,7 +58,7 @@ func TestOffersInOrder(t *testing.T) {
 	})
 }
 
-// Of more exports than a hub takes, those beyond are refused, and nothing else.
+// Exports beyond the hub's limit are refused. The others work.
 func TestTooManyExports(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		exports := r.sources.Exports(frame.MaxOffers+2, 1, 10)
@@ -86,7 +86,7 @@ func TestTooManyExports(t *testing.T) {
 	})
 }
 
-// An edge that offers more all the same is refused these, and keeps its connection.
+// The hub refuses offers beyond its limit, and keeps the connection.
 func TestTooManyOffers(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		h := r.dialRaw(t)
@@ -117,7 +117,8 @@ func TestTooManyOffers(t *testing.T) {
 	})
 }
 
-// The ledger outlasts a restart, finds what went while the edge was stopped, and reaches the hub.
+// The ledger survives a restart, counts messages removed while the edge was stopped, and reaches
+// the hub.
 func TestLedgerOverRestart(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(100, 50)
@@ -142,7 +143,7 @@ func TestLedgerOverRestart(t *testing.T) {
 	})
 }
 
-// The hub knows within seconds what waits at an edge, and why.
+// The hub learns an edge's backlog and its cause within seconds.
 func TestReportArrives(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.sink.Lock()
@@ -180,7 +181,7 @@ func TestReportArrives(t *testing.T) {
 	})
 }
 
-// Messages that may wait for others go together, and a backlog waits for nothing.
+// Lingering messages share a batch. A backlog does not linger.
 func TestLinger(t *testing.T) {
 	const many = 256 // a backlog that does not linger
 	simulate(t, func(t *testing.T, r *rig) {
@@ -189,7 +190,7 @@ func TestLinger(t *testing.T) {
 		testwait.Until(t, "the backlog is acknowledged", func() bool { return e.Status().Exports[0].Through == many })
 		r.stream.AddN(1, 10)
 		time.Sleep(time.Second)
-		e.Close() // does not wait for it
+		e.Close() // Close does not wait for the linger time
 		if x := e.Status().Exports[0]; x.Through != many {
 			t.Errorf("a message did not wait for others: %+v", x)
 		}

@@ -13,23 +13,23 @@ import (
 	"petiole/sync/frame"
 )
 
-// Silence does not tell a dead node from a slow line. So an edge keeps its connection while it
-// dials the other nodes, and moves only if one of them answers and its own node still does not.
-// It does so only while messages wait: an idle link sends nothing more than to a single hub.
+// Silence does not distinguish a dead node from a slow line. So an edge keeps its connection while
+// it dials the other nodes. It moves only if one of them answers and its own node still does not.
+// It does this only while messages wait, so an idle link sends no more than with a single hub.
 
 // Fail-over counts ticks, so that a stalled edge does not blame its node.
 const (
-	failoverTicks = 50 // in Timing.Idle: 200 ms each by default
-	pingTicks     = 3  // of silence before a ping, if no packet is due anyway
-	suspectTicks  = 4  // that a packet is overdue before other nodes are dialed
-	spreadTicks   = 3  // over which these attempts start
+	failoverTicks = 50 // ticks per Timing.Idle: 200 ms each by default
+	pingTicks     = 3  // ticks of silence before a ping, if no packet is due anyway
+	suspectTicks  = 4  // ticks that a packet may be overdue before other nodes are dialed
+	spreadTicks   = 3  // ticks over which those attempts are spread
 )
 
 // falseAlarms limits the handshakes wasted on a line that often pauses, such as a radio that
 // sleeps between readings. The current session owns it.
 type falseAlarms struct {
 	budget *rate.Limiter
-	pause  int // ticks that the last one lasted
+	pause  int // duration of the last false alarm, in ticks
 }
 
 func newFalseAlarms() falseAlarms {
@@ -70,7 +70,8 @@ func (s *uplink) failover() error {
 	return nil
 }
 
-// outwait returns nil when the node sends a packet, or else a connection to another node.
+// probe returns nil when the node sends a packet. If the node stays silent, it returns a connection
+// to another node.
 func (s *uplink) outwait() *dialed {
 	step := s.e.conf.Timing.Idle / failoverTicks
 	tick := time.NewTicker(step)
@@ -149,7 +150,8 @@ func (e *Edge) dialAny(ctx context.Context, targets []*target, spread time.Durat
 	}
 }
 
-// rotation returns all targets in random order, which spreads a lost node's edges, and that node last.
+// rotation returns all targets with the lost one last. The others are in random order, which
+// spreads that node's edges.
 func (e *Edge) rotation(lost *target) []*target {
 	all := e.allTargets()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })

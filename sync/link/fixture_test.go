@@ -15,14 +15,13 @@ import (
 	"petiole/sync/transfer"
 )
 
-// quick is a timing for tests, a tenth of the real one or less, but for the
-// silence that ends a connection.
+// quick is a timing for tests, at most a tenth of the real one, except for the idle timeout.
 var quick = Timing{
 	Reconnect: 100 * time.Millisecond, Attempt: 2 * time.Second, Ping: 100 * time.Millisecond,
 	Idle: 6 * time.Second, RetryMin: 200 * time.Millisecond, RetryMax: time.Second,
 }
 
-// brisk is quick for an edge that is to notice silence soon.
+// brisk returns quick with a short idle timeout.
 func brisk() Timing {
 	t := quick
 	t.Idle = 600 * time.Millisecond
@@ -33,7 +32,7 @@ const password = "correct horse"
 
 const anyPort = "127.0.0.1:0"
 
-// rig is a hub and what an edge needs.
+// rig holds a hub and the dependencies of an edge.
 type rig struct {
 	sources *linktest.Sources
 	stream  *linktest.Stream

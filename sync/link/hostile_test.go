@@ -25,7 +25,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// hostile is an edge that says what it likes.
+// hostile is a fake edge that sends arbitrary frames.
 type hostile struct {
 	t    *testing.T
 	conn carrier.Conn
@@ -33,7 +33,7 @@ type hostile struct {
 	r    *frame.Reader
 }
 
-// dialFrom returns a connection from an IP address, on which nothing has been said.
+// dialFrom returns a new connection from an IP address. It sends no hello.
 func (r *rig) dialFrom(t *testing.T, ip string) carrier.Conn {
 	t.Helper()
 	tc, err := auth.ClientConfig(&auth.ClientTLS{Pinned: r.hub.Fingerprint()}, r.url(), "127.0.0.1")
@@ -122,7 +122,7 @@ func (h *hostile) closed() frame.Code {
 	return frame.CodeOf(carrier.Explain(h.conn.Err(), "", 0))
 }
 
-// raw makes a frame with a correct checksum, whatever it says.
+// raw builds a frame with arbitrary fields and a correct checksum.
 func raw(n uint32, typ frame.Type, flags byte, payload []byte) []byte {
 	b := binary.BigEndian.AppendUint32(nil, n)
 	b = append(b, byte(typ), flags)
@@ -197,14 +197,14 @@ func TestHostileEdges(t *testing.T) {
 		if n := r.sink.Count("PLANT"); n != 0 {
 			t.Errorf("%d messages of hostile edges stored", n)
 		}
-		// An honest edge is served as if nothing had been.
+		// A correct edge is still served.
 		r.stream.AddN(10, 10)
 		r.edge(t, r.url(), nil)
 		r.sink.WaitCount(t, "PLANT", 10)
 	})
 }
 
-// A batch that does not follow stops the export, not the connection.
+// An out-of-order batch stops the export, not the connection.
 func TestOutOfOrderStopsExportOnly(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		h := r.dialRaw(t)
@@ -228,7 +228,7 @@ func TestOutOfOrderStopsExportOnly(t *testing.T) {
 	})
 }
 
-// A large message takes as long as the line needs, if it goes on coming.
+// A large message may take any time, as long as its frames keep arriving.
 func TestLargeMessageOnSlowLine(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		const part = 3 * time.Second
@@ -255,7 +255,7 @@ func TestLargeMessageOnSlowLine(t *testing.T) {
 	})
 }
 
-// One that does not go on coming does not keep its place for ever.
+// A large message that stalls does not hold its memory forever.
 func TestLargeMessageThatStops(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
@@ -282,7 +282,7 @@ func largeBatch() []byte {
 	return b.AppendFrames(nil, false)
 }
 
-// Whoever takes nothing makes the hub hold no more than a bounded outbox.
+// A peer that reads nothing costs the hub only a bounded outbox.
 func TestPingFloodIsBounded(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		h := r.dialRaw(t)
@@ -324,7 +324,7 @@ func TestRandomKills(t *testing.T) {
 					c.Cancel(io.ErrClosedPipe)
 				}
 				r.hub.mu.Unlock()
-			case 1: // the edge does
+			case 1: // the edge drops the connection
 				e.mu.Lock()
 				if e.session != nil {
 					e.session.Conn().Close(&frame.Error{Code: frame.CodeShutdown, Text: "killed"})
@@ -356,8 +356,7 @@ func TestRandomKills(t *testing.T) {
 	})
 }
 
-// Peers that are refused over and over, each time for another reason of their own
-// making, fill neither the log nor the memory.
+// Peers that cause many refusals with different texts fill neither the log nor memory.
 func TestRefusalsAreBounded(t *testing.T) {
 	t.Parallel()
 	var log linktest.Log
@@ -389,7 +388,7 @@ func TestRefusalsAreBounded(t *testing.T) {
 	}
 }
 
-// Edges that come all at once are no more than there may be.
+// Edges that connect at the same time cannot exceed the limit.
 func TestMaxEdgesAtOnce(t *testing.T) {
 	var log linktest.Log
 	h := &Hub{conf: HubConfig{MaxEdges: 3}, log: log.Logger(), edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}}
@@ -410,14 +409,14 @@ func TestMaxEdgesAtOnce(t *testing.T) {
 	if n := admitted.Load(); n != 3 || len(h.edges) != 3 {
 		t.Errorf("%d edges are admitted, %d connected", n, len(h.edges))
 	}
-	for id, c := range h.edges { // a connection that takes over is not one more
+	for id, c := range h.edges { // a connection that supersedes another does not count twice
 		if older, refusal := h.register(&edgeConn{h: h, id: &auth.Identity{EdgeID: id.edge}}); older != c || refusal != nil {
 			t.Errorf("%s: %v", id, refusal)
 		}
 	}
 }
 
-// Connections of one address that say nothing do not keep an edge of another one out.
+// Silent connections from one address do not lock out an edge at another address.
 func TestSilentCrowd(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()

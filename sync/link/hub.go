@@ -21,25 +21,25 @@ import (
 	"petiole/sync/transfer"
 )
 
-// HubOptions are what a Hub is made of.
+// HubOptions holds a Hub's configuration and dependencies.
 type HubOptions struct {
 	Config   HubConfig
 	Sink     transfer.Sink
 	Software string // version for display
-	// Login decides about edges with credentials (nil: none is let in). It is asked again by
-	// [Hub.Review], and when the Grant expires. Its error is what the edge is told.
+	// Login authorizes an edge with a JWT (nil: all are refused). It is called again by
+	// [Hub.Review], and when the Grant expires. Its error is sent to the edge.
 	Login func(context.Context, *auth.Pass) (*auth.Grant, error)
-	// Devices knows the edges that were invited (nil: there are none).
+	// Devices is the registry of invited edges. It may be nil.
 	Devices auth.Devices
-	// Admit returns why an edge that has proven who it is may not be connected now, and nil
-	// if it may (nil: all may). See [Hub.Review].
+	// Admit returns an error to refuse an authenticated edge (nil: all are admitted). [Hub.Review]
+	// calls it again.
 	Admit func(*auth.Identity) error
 	// Respond handles an edge's requests that no service has registered. It may be nil.
 	Respond func(ctx context.Context, id *auth.Identity, topic string, data []byte) ([]byte, error)
 	// Services register further services with the session of each edge that has logged in. The hub
 	// may still refuse the edge, so their work begins in [session.Service.Start].
 	Services []func(*session.Session, *auth.Identity)
-	// Limits returns those of an account (nil: there are none). [Hub.Review] asks again.
+	// Limits returns an account's limits (nil: no limits). [Hub.Review] calls it again.
 	Limits func(ctx context.Context, account string) Limits
 	// CountOlder adds up [Hub.CountOlder] of all nodes (nil: this hub is alone).
 	CountOlder func(Seniority) int
@@ -52,8 +52,8 @@ type HubOptions struct {
 // defaultMaxEdges is the default of HubConfig.MaxEdges.
 const defaultMaxEdges = 10000
 
-// login is what a connection of an edge is found by. What happens in one account concerns
-// no other, not even if somebody has the same device key in both.
+// login is the key of an edge's connection. It includes the account, so the same device key in two
+// accounts gives two independent edges.
 type login struct{ account, edge string }
 
 // Hub is the listening side of links.
@@ -78,12 +78,12 @@ type Hub struct {
 
 	mu         sync.Mutex
 	edges      map[login]*edgeConn
-	perAccount map[string]int // counts edges
+	perAccount map[string]int // number of edges by account
 	nodes      []byte         // see SetNodes; nil: not known yet
 	err        string
 	errTime    time.Time
-	logged     map[string]*refusals  // by whose they were
-	turned     map[string]turnedAway // why edges were not let in that have proved who they are
+	logged     map[string]*refusals  // logged refusals by peer
+	turned     map[string]turnedAway // refused edges whose device key was verified, by that key
 }
 
 // NewHub checks the configuration, loads (or generates) the certificate and
@@ -118,14 +118,14 @@ func NewHub(o HubOptions) (*Hub, error) {
 	return h, nil
 }
 
-// silence is after how long without a packet an edge is gone. People are to see that within a
-// minute, and the edge has given up earlier.
+// silence returns the hub's idle timeout. It is just under a minute by default, so that operators
+// see a lost edge within that time. The edge gives up earlier.
 func (h *Hub) silence() time.Duration { return h.conf.Timing.silence() - h.conf.Timing.Ping/5 }
 
 // Fingerprint returns the certificate's fingerprint, for an edge to pin.
 func (h *Hub) Fingerprint() string { return h.certs.Fingerprint() }
 
-// greet serves a connection if there is room for another stranger.
+// greet serves a new connection if the limit on pending logins allows it.
 func (h *Hub) greet(conn carrier.Conn) {
 	away := func() {
 		h.refused.Add(1)
@@ -139,14 +139,13 @@ func (h *Hub) greet(conn carrier.Conn) {
 }
 
 const (
-	// maxStrangers bounds the connections that have not logged in.
+	// maxPendingLogins bounds the connections that have not logged in.
 	maxStrangers = 256
-	// strangerGrace is how long one of them keeps its place against others of its address.
+	// pendingGrace is how long a pending login is safe from eviction by others from its address.
 	strangerGrace = 2 * time.Second
 )
 
-// Pins returns the fingerprints of the certificates that the hub shows to edges that trust
-// them, now and later.
+// Pins returns the fingerprints of the hub's current and next certificate.
 func (h *Hub) Pins() []string { return h.certs.Pins() }
 
 // MergeKeyring takes the cluster's keyring, nil if it has none yet. If this node has something to

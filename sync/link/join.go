@@ -15,13 +15,13 @@ import (
 	"petiole/sync/session"
 )
 
-// Edges that were invited are known by their device keys alone. One that joins shows the
-// secret of its invitation once, on a connection for that, and comes back with its key.
+// An invited edge authenticates with its device key alone. To join, it presents its invitation's
+// secret once, on a separate connection, and then reconnects with its key.
 
-// topicJoin is what a hub's answer to an edge that joins is about.
+// topicJoin is the notice with the hub's response to a joining edge.
 const topicJoin = "join"
 
-// letIn tells an edge that it has joined.
+// finishJoin sends a joining edge the hub's response and closes the connection.
 func (c *edgeConn) letIn(ctl carrier.Lane, w *frame.Welcome) {
 	b := w.Append(nil)
 	b = (&frame.Ask{About: topicJoin, Data: c.id.Joined()}).Append(b)
@@ -29,7 +29,7 @@ func (c *edgeConn) letIn(ctl carrier.Lane, w *frame.Welcome) {
 	c.h.outdo(c.id)
 	if _, err := ctl.Write(b); err == nil {
 		c.h.log.Info("edge joined", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
-		select { // it leaves when it has read that
+		select { // the edge disconnects when it has read the response
 		case <-c.Context().Done():
 		case <-time.After(session.HelloTimeout):
 		}
@@ -37,8 +37,8 @@ func (c *edgeConn) letIn(ctl carrier.Lane, w *frame.Welcome) {
 	c.Conn().Close(&frame.Error{Text: "joined"})
 }
 
-// outdo ends the connections of edges whose name id has now, and that of its own device
-// under another name.
+// reviewReplaced disconnects the edges that a join has replaced: those with the same name, and the
+// same device under another name.
 func (h *Hub) outdo(id *auth.Identity) {
 	for _, c := range h.conns() {
 		if c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID) {
@@ -52,17 +52,17 @@ type JoinOptions struct {
 	URLs   []string
 	TLS    auth.ClientTLS
 	Device nkeys.KeyPair // see auth.LoadDevice
-	Secret string        // of the invitation
-	// Name and Software are what the hub's log says of an edge that it refuses.
+	Secret string        // the invitation's secret
+	// Name and Software identify the edge in the hub's log if it is refused.
 	Name, Software string
 	Timing         Timing
 	Carrier        carrier.Carrier // nil: QUIC
 }
 
-// Join has a hub let in the device key from now on, and returns what the hub says to the
-// edge. It tries until ctx ends, unless the hub refuses with a [*frame.Error], or no URL leads
-// to a hub that is trusted, a [*auth.CertError]. It may be called again with the same secret and
-// device if the answer was lost.
+// Join registers the device key with a hub, and returns the hub's response. It retries until ctx
+// ends. It gives up earlier with a [*frame.Error] if the hub refuses, or with a [*auth.CertError]
+// if no URL leads to a trusted hub. If the response was lost, Join may be called again with the
+// same secret and device.
 func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 	welcome := make(chan []byte, 1)
 	e, err := NewEdge(EdgeOptions{
@@ -118,7 +118,7 @@ func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 	}
 }
 
-// final reports whether a hub that refuses with a code will do so again.
+// final reports whether a refusal with this code is permanent.
 func final(c frame.Code) bool {
 	switch c {
 	case frame.CodeAuth, frame.CodeDenied, frame.CodeVersion, frame.CodeProtocol, frame.CodeTooLarge:
@@ -127,13 +127,13 @@ func final(c frame.Code) bool {
 	return false
 }
 
-// failure is what went wrong with one attempt to reach a hub.
+// failure describes one failed attempt to reach a hub.
 type failure struct {
 	kind, url string
 	err       error
 }
 
-// nothing is what an edge exports that only joins.
+// noExports is the empty Sources and StateStore of an edge that only joins.
 type nothing struct{}
 
 func (nothing) Stream(string, string) (export.Source, bool) { return nil, false }

@@ -16,13 +16,13 @@ import (
 	"petiole/sync/transfer"
 )
 
-// book is a hub's book of one edge.
+// book is a registry of one invited edge.
 type book struct {
 	mu     sync.Mutex
 	secret string
-	edge   string // who has joined
+	edge   string // device key of the edge that has joined
 	who    auth.Invited
-	why    error // why it is not let in any more
+	why    error // if set, the reason to refuse it
 	joins  int
 }
 
@@ -92,7 +92,7 @@ func TestJoin(t *testing.T) {
 			t.Errorf("%d edges are connected that have only joined", n)
 		}
 
-		// From now on the device key is enough, and the book says who it is.
+		// From now on the device key is enough, and the registry supplies the name.
 		var log linktest.Log
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Name, o.Log = auth.Login{}, "NCXY", log.Logger() })
 		r.stream.AddN(10, 8)
@@ -101,7 +101,7 @@ func TestJoin(t *testing.T) {
 			t.Errorf("%+v", st)
 		}
 
-		// The edge stays while its rights change, and hears why it may not go on.
+		// The edge stays connected while its rights change, and learns why its export stops.
 		b.set(func() { b.who.Streams = []string{"OTHER"} })
 		r.hub.Review()
 		testwait.Until(t, "export refused", func() bool {
@@ -117,8 +117,7 @@ func TestJoin(t *testing.T) {
 	})
 }
 
-// An edge that was shut out is not let in by its key in the configuration, from the time before
-// it was invited.
+// A revoked edge is refused even if the configuration still lists its key.
 func TestRevokedAndListed(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		b := r.invite(t)
@@ -144,7 +143,7 @@ func TestRevokedAndListed(t *testing.T) {
 	})
 }
 
-// An edge that was shut out asks again when the hub says, not every minute.
+// A revoked edge retries when the hub says, not every minute.
 func TestShutOutWaits(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		key, err := r.device.PublicKey()
@@ -192,7 +191,7 @@ func TestJoinElsewhere(t *testing.T) {
 	})
 }
 
-// markSink notes the prefix and origin of the latest offer for each stream.
+// markSink records the prefix and origin of the latest offer for each stream.
 type markSink struct {
 	transfer.Sink
 	marks sync.Map

@@ -12,18 +12,19 @@ import (
 // Limits are what an account's JWT allows its edges. For each, 0 is no limit and a negative value
 // allows nothing.
 type Limits struct {
-	Edges   int // connected at a time
+	Edges   int // edges connected at the same time
 	Payload int // bytes of header and data of a message
 }
 
-// Seniority is an edge's place among those of its account. At the limit the older connections stay.
+// Seniority ranks an edge's connection by age within its account. At the limit the older
+// connections stay.
 type Seniority struct {
 	Account string        `json:"account"`
 	Edge    string        `json:"edge"` // public device key
 	Age     time.Duration `json:"age_ns"`
 }
 
-// CountOlder returns how many other edges of the account have been connected here for as long.
+// CountOlder returns how many of the account's other edges have an older connection to this node.
 func (h *Hub) CountOlder(s Seniority) (n int) {
 	since := time.Now().Add(-s.Age)
 	h.mu.Lock()
@@ -47,7 +48,7 @@ func (h *Hub) limitsOf(ctx context.Context, account string, g *auth.Grant) (l Li
 	return l
 }
 
-// checkEdges refuses an edge if its account has as many older connections as it may.
+// checkEdges refuses an edge if older connections already fill its account's limit.
 func (h *Hub) checkEdges(c *edgeConn, limit int) error {
 	if limit == 0 || limit > 0 && h.opts.CountOlder(Seniority{c.id.Account, c.id.EdgeID, time.Since(c.since)}) < limit {
 		return nil
@@ -60,8 +61,8 @@ func tooManyEdges(limit int) *frame.Error {
 		"the account's JWT allows %d connected edges, and this one keeps its messages: raise its `leaf` limit (nsc edit account --leaf-conns), and push it", max(limit, 0))}
 }
 
-// maxMessage returns the limit for the welcome, where 0 would mean none. The edge sends what comes
-// before a larger message, and then waits.
+// maxMessage returns the message size limit for the welcome. It never returns 0, which means no
+// limit. The edge stops at the first larger message and waits.
 func (c *edgeConn) maxMessage() int {
 	if c.limits.Payload == 0 {
 		return c.h.conf.MaxMessage

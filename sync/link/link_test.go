@@ -84,8 +84,7 @@ func TestGapsAreTold(t *testing.T) {
 	})
 }
 
-// A message that the disk gives back damaged becomes a gap, which both ends
-// tell, and stops nothing.
+// A damaged message becomes a gap that both ends report. The export continues.
 func TestDamagedIsTold(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(100, 50)
@@ -106,7 +105,7 @@ func TestDamagedIsTold(t *testing.T) {
 		if want := "[{40 40 damaged} {41 41 damaged} {100 100 damaged}]"; got != want {
 			t.Errorf("gaps %v, want %v", got, want)
 		}
-		// What comes later goes out, on a new connection too.
+		// Later messages are sent, also on a new connection.
 		e.Close()
 		r.stream.AddN(10, 50)
 		e = r.edge(t, r.url(), nil)
@@ -163,8 +162,8 @@ func TestUnsavedStateSendsNothing(t *testing.T) {
 	})
 }
 
-// An export begins when edge and stream are there, not when a hub is: the
-// status tells how much waits, and what the stream loses meanwhile is a gap.
+// An export begins when its stream exists, even without a hub. The status shows the backlog, and
+// messages lost meanwhile become a gap.
 func TestExportBeginsWithoutHub(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		addr := r.hub.Addr().String()
@@ -186,8 +185,7 @@ func TestExportBeginsWithoutHub(t *testing.T) {
 	})
 }
 
-// What a stream that is deleted takes with it is told, also if it happens during an
-// outage, and once.
+// Messages lost with a deleted stream are reported once, also during an outage.
 func TestDeletedDuringOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		url := r.url()
@@ -207,8 +205,7 @@ func TestDeletedDuringOutage(t *testing.T) {
 	})
 }
 
-// A stream that does not serve while its files are being repaired is not said to have
-// been deleted.
+// A stream that is offline for repair is not reported as deleted.
 func TestRepairedDuringOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		url := r.url()
@@ -229,8 +226,8 @@ func TestRepairedDuringOutage(t *testing.T) {
 	})
 }
 
-// A stream that serves again after a repair, before its exporter has missed it, is read
-// from then on in its new place.
+// If a repair replaces a stream before the exporter notices, the exporter switches to the new
+// instance.
 func TestRepairedMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		e := r.edge(t, r.url(), nil)
@@ -292,7 +289,7 @@ func TestHubRestart(t *testing.T) {
 			r.sink.WaitCount(t, "PLANT", total)
 			if round%2 == 0 {
 				r.hub.Close()
-			} else { // killed: nobody is told
+			} else { // like a kill: the edge gets no close
 				r.hub.listener.Close()
 				r.hub.Close()
 			}
@@ -326,7 +323,7 @@ func TestBlackHole(t *testing.T) {
 		timing := brisk()
 		e := r.edge(t, r.url(), func(o *EdgeOptions) {
 			o.Config.Timing = timing
-			o.Config.Window = 10_000 // octets as they are sent, compressed: a small part of all
+			o.Config.Window = 10_000 // compressed bytes; a small part of the backlog
 		})
 		r.sink.WaitCount(t, "PLANT", total/4)
 		start := time.Now()
@@ -396,7 +393,7 @@ func TestRestoredBackup(t *testing.T) {
 		r.stream.AddN(50, 20)
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
 		e.Close()
-		// The backup holds 1 to 50; the plant went on before the link came back.
+		// The backup holds 1 to 50. New messages are published before the link is back.
 		r.states.Values = backup
 		r.stream.Truncate(50)
 		for i := range 60 {
@@ -414,14 +411,13 @@ func TestRestoredBackup(t *testing.T) {
 	})
 }
 
-// What the edge remembers of an export is damaged: the hub's position and the
-// stream itself are enough to go on.
+// If an export's stored state is damaged, the hub's position and the stream are enough to resume.
 func TestDamagedState(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		last := uint64(0)
 		for i, damage := range []func(key string){
 			func(key string) { r.states.Values[key] = r.states.Values[key][:5] },
-			func(key string) { r.states.Values[key][3] ^= 4 }, // the identity
+			func(key string) { r.states.Values[key][3] ^= 4 }, // damages the UID
 			func(string) { r.states.GetError = fmt.Errorf("%w: a checksum", storage.ErrCorrupt) },
 		} {
 			e := r.edge(t, r.url(), nil)
@@ -449,8 +445,8 @@ func TestDamagedState(t *testing.T) {
 	})
 }
 
-// A copy of the store made soon after all had arrived knows that it had: what
-// has been acknowledged is saved when it grows quiet.
+// Acknowledged positions are saved when the export becomes idle, so a backup made soon afterwards
+// has them.
 func TestSavedWhenQuiet(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		e := r.edge(t, r.url(), nil)
@@ -533,7 +529,7 @@ func TestRefusals(t *testing.T) {
 					return st.LastError + st.Exports[0].LastError
 				}
 				testwait.Until(t, "the cause in the status", func() bool { return strings.Contains(last(), c.want) })
-				// Both ends know an edge that is not let in from one that is away.
+				// Both ends distinguish a refused edge from an offline one.
 				if st := e.Status(); st.Refused == st.Connected || st.Refused != (r.hub.Refused(st.EdgeID) != "") {
 					t.Errorf("connected %v, refused %v, at the hub for %q", st.Connected, st.Refused, r.hub.Refused(st.EdgeID))
 				}

@@ -81,8 +81,7 @@ func (h *Hub) Err() error {
 // Addr returns the UDP address listened on.
 func (h *Hub) Addr() net.Addr { return h.addr }
 
-// Close tells the edges that the hub goes away, waits for batches under way
-// and stops listening.
+// Close disconnects the edges, waits for batches in flight and stops listening.
 func (h *Hub) Close() error {
 	h.cancel()
 	h.wg.Wait()

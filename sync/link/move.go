@@ -57,8 +57,8 @@ func (s *uplink) onMove(notice []byte) {
 	}
 }
 
-// move dials those of the URLs that the edge knows, until one answers. Then it sets s.successor
-// and returns errMoving.
+// move dials the given URLs that the edge already knows, until one answers. Then it sets
+// s.successor and returns errMoving.
 func (s *uplink) move(urls []string) error {
 	targets := slices.DeleteFunc(s.e.allTargets(), func(t *target) bool { return t == s.d.t || !slices.Contains(urls, t.url) })
 	select {

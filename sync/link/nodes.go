@@ -9,19 +9,20 @@ import (
 	"petiole/sync/frame"
 )
 
-// A node of a cluster tells its edges the URLs of all nodes, on connecting and when they change.
+// A node of a cluster sends its edges the URLs of all nodes, on connecting and when they change.
 // The edge stores them, so that it finds the hub after a restart while its configured node is down.
 
 // topicNodes is the notice with the URLs, separated by blanks.
 const topicNodes = "nodes"
 
-// nodesKey is the place of the learned URLs among the states of exports.
+// nodesKey is the key of the learned URLs in the state store.
 const nodesKey = "/hub nodes"
 
 // maxLearned bounds the URLs that an edge learns.
 const maxLearned = 32
 
-// SetNodes tells all edges, now and when they connect, the URLs of the cluster's nodes.
+// SetNodes sets the URLs of the cluster's nodes. The hub sends them to all edges, now and when they
+// connect.
 func (h *Hub) SetNodes(urls []string) {
 	notice := []byte(strings.Join(urls, " "))
 	h.mu.Lock()
@@ -40,7 +41,8 @@ func (h *Hub) SetNodes(urls []string) {
 // knowsNodes reports whether the edge knows that a hub may have several nodes.
 func (c *edgeConn) knowsNodes() bool { return c.hello.Features&frame.FeatureNodes != 0 }
 
-// storedNodes are learned URLs. They are void when the configured ones change.
+// storedNodes is the stored form of the learned URLs. It is discarded if the configured URLs
+// change.
 type storedNodes struct {
 	Configured []string `json:"configured"`
 	Learned    []string `json:"learned"`

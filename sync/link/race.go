@@ -15,8 +15,9 @@ import (
 // errOvertaken ends an attempt because the hub answered another one first.
 var errOvertaken = errors.New("another attempt was faster")
 
-// dialRace are the attempts to one target. Only those to the same address compete: a name may
-// stand for several hubs or routes, of which one answers and then stalls. The zero value is ready.
+// dialRace tracks the attempts to one target. Only attempts to the same address compete: a name may
+// stand for several hubs or routes, and one of them may answer and then stall. The zero value is
+// ready to use.
 type dialRace struct {
 	mu      sync.Mutex
 	running map[context.Context]*racer

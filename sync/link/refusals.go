@@ -14,22 +14,22 @@ import (
 	"petiole/sync/internal/loglimit"
 )
 
-// refusals are those of one peer that have been logged in the last hour.
+// refusals holds the kinds of refusal that were logged for one peer in the last hour.
 type refusals struct {
 	since time.Time
-	kinds map[uint64]struct{} // hashes: they may hold what the peer has said
+	kinds map[uint64]struct{} // hashed, because a kind may contain text from the peer
 }
 
-// Whoever is refused chooses much of what there is to say of it. So what is logged
-// of one peer, and what is remembered of that, is limited in number and length.
+// A refused peer controls much of the text about it. So the number and length of its log lines, and
+// the memory for them, are bounded.
 const (
-	maxRefusers  = 4096 // peers that are told apart
-	maxKinds     = 32   // lines logged of one peer in an hour
-	maxRefusedOf = 512  // octets of a text in such a line
+	maxRefusers  = 4096 // peers tracked
+	maxKinds     = 32   // log lines per peer and hour
+	maxRefusedOf = 512  // bytes of one value in such a line
 )
 
-// refuse notes a refusal of a peer: an address, or an edge that has proved to be
-// it. Each kind is logged once an hour per peer.
+// refuse counts a refusal, and logs each kind once an hour per peer. peer is an address or a
+// verified edge ID.
 func (h *Hub) refuse(peer, kind, what string, args ...any) {
 	h.refused.Add(1)
 	for i, a := range args {
@@ -44,15 +44,16 @@ func (h *Hub) refuse(peer, kind, what string, args ...any) {
 	h.log.Log(context.Background(), level, what, args...)
 }
 
-// turnedAway is an edge that has proved its device key and is not let in.
+// refusedEdge is an edge that was refused after its device key was verified.
 type turnedAway struct {
-	edge fleet.Edge // Seen is its first attempt
+	edge fleet.Edge // Seen is the time of its first attempt
 	last time.Time
 }
 
 func (t *turnedAway) current() bool { return time.Since(t.last) < turnedFor }
 
-// turnAway notes why such an edge is not let in. badLogin says that its credentials are the reason.
+// recordRefusal records why such an edge is refused. badLogin says that its credentials are the
+// reason.
 func (c *edgeConn) turnAway(id *auth.Identity, why string, badLogin bool) {
 	h, now := c.h, time.Now()
 	e := fleet.Edge{
@@ -69,10 +70,10 @@ func (c *edgeConn) turnAway(id *auth.Identity, why string, badLogin bool) {
 	h.turned[e.ID] = turnedAway{e, now}
 }
 
-// turnedFor is for how long an edge counts as refused that does not ask again.
+// refusalTTL is how long an edge counts as refused after its last attempt.
 const turnedFor = 2*DefaultRetryMax + 10*time.Second
 
-// Refused returns why the edge with that device key is not let in; empty: it is, or does not ask.
+// Refused returns why the edge with that device key was recently refused, or "" if it was not.
 func (h *Hub) Refused(edge string) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -95,7 +96,7 @@ func (h *Hub) Refusals() map[string]string {
 	return all
 }
 
-// RefusedEdges describes the edges that ask to be let in and are not. Their names are not proved.
+// RefusedEdges describes the edges that were recently refused. Their names are not verified.
 func (h *Hub) RefusedEdges() (list []fleet.Edge) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -107,7 +108,7 @@ func (h *Hub) RefusedEdges() (list []fleet.Edge) {
 	return list
 }
 
-// mayLog notes a refusal for the status, and says whether it is to be logged.
+// mayLog records a refusal for the status, and reports whether to log it.
 func (h *Hub) mayLog(peer, kind, text string, now time.Time) bool {
 	sum := fnv.New64a()
 	_, _ = io.WriteString(sum, kind) // never fails
@@ -129,7 +130,7 @@ func (h *Hub) mayLog(peer, kind, text string, now time.Time) bool {
 	return true
 }
 
-// sentence puts what a log line says into one string.
+// formatLine joins a log message and its attributes into one string.
 func sentence(what string, args []any) string {
 	b := []byte(what)
 	for i := 0; i+1 < len(args); i += 2 {

@@ -13,7 +13,8 @@ import (
 	"petiole/sync/session"
 )
 
-// An edge asks its hub, whose refusals it gets as they are; a hub tells its edges.
+// An edge's requests get the hub's responses and refusals unchanged. A hub's notices reach its
+// edges.
 func TestAsk(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		large := bytes.Repeat([]byte("x"), 1<<20)
@@ -55,7 +56,8 @@ func TestAsk(t *testing.T) {
 	})
 }
 
-// What the other end would not take is not sent: it would end the link, again and again.
+// A request or response above the peer's limit is not sent, because it would end the link each
+// time.
 func TestAskTooLarge(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		answer := func(_ context.Context, _ *auth.Identity, about string, data []byte) ([]byte, error) {

@@ -14,19 +14,19 @@ import (
 type EdgeStatus struct {
 	EdgeID        string                  `json:"edge_id"`
 	Connected     bool                    `json:"connected"`
-	Since         time.Time               `json:"since,omitzero"` // connected or disconnected since
+	Since         time.Time               `json:"since,omitzero"` // when Connected last changed
 	URL           string                  `json:"url,omitempty"`
-	LearnedURLs   []string                `json:"learned_urls,omitempty"` // of the hub's other nodes
+	LearnedURLs   []string                `json:"learned_urls,omitempty"` // URLs of the hub's other nodes
 	HubName       string                  `json:"hub_name,omitempty"`
 	HubID         string                  `json:"hub_id,omitempty"`
 	HubVersion    string                  `json:"hub_version,omitempty"`
-	HubAccount    string                  `json:"hub_account,omitempty"` // whose streams are filled there
+	HubAccount    string                  `json:"hub_account,omitempty"` // hub account that the edge writes to
 	RTT           time.Duration           `json:"rtt_ns,omitempty"`
-	Attempts      uint64                  `json:"attempts"` // since the last connection
+	Attempts      uint64                  `json:"attempts"` // attempts since the last connection
 	Connects      uint64                  `json:"connects"` // connections so far
 	LastError     string                  `json:"last_error,omitempty"`
 	LastErrorTime time.Time               `json:"last_error_time,omitzero"`
-	Refused       bool                    `json:"refused,omitempty"` // the last error is about a hub that answers
+	Refused       bool                    `json:"refused,omitempty"` // the hub was reachable, but the link failed with LastError
 	Exports       []transfer.ExportStatus `json:"exports"`
 }
 
@@ -46,7 +46,7 @@ type EdgeConn struct {
 	EdgeID  string                  `json:"edge_id"`
 	Name    string                  `json:"name"`
 	User    string                  `json:"user,omitempty"`
-	Account string                  `json:"account,omitempty"` // whose streams it fills
+	Account string                  `json:"account,omitempty"` // hub account that the edge writes to
 	Version string                  `json:"version,omitempty"`
 	Addr    string                  `json:"addr"`
 	Since   time.Time               `json:"since"`
@@ -81,8 +81,8 @@ func (h *Hub) Status() HubStatus {
 	return st
 }
 
-// findNamesakes points out edges with one name that fill one stream: whoever reads that cannot tell
-// their messages apart.
+// findNamesakes marks edges with the same name that write to the same stream. A consumer cannot
+// tell their messages apart.
 func (st *HubStatus) findNamesakes() {
 	type place struct{ name, account, to string }
 	first := map[place]*transfer.IntakeStatus{}
@@ -106,7 +106,7 @@ func (st *HubStatus) findNamesakes() {
 	}
 }
 
-// Fleet describes the edge as it knows itself; where it runs is for others to add.
+// Fleet converts the status to the fleet view. The caller adds where the edge runs.
 func (s *EdgeStatus) Fleet(now time.Time) fleet.Edge {
 	e := fleet.Edge{
 		ID: s.EdgeID, Account: s.HubAccount, Online: s.Connected, Seen: s.Since, RTT: s.RTT,
@@ -123,7 +123,7 @@ func (s *EdgeStatus) Fleet(now time.Time) fleet.Edge {
 	return e
 }
 
-// Fleet describes the edge as it knows itself; its version and name are for others to add.
+// Fleet returns the edge's own entry for the fleet view. The caller adds its version and name.
 func (e *Edge) Fleet() fleet.Edge {
 	now := time.Now()
 	st := e.Status()

@@ -13,14 +13,14 @@ import (
 	"petiole/sync/session"
 )
 
-// uplink is an edge's use of one connection.
+// uplink is the edge's state for one connection.
 type uplink struct {
 	*session.Session
 	e         *Edge
 	d         *dialed
 	began     time.Time
 	moving    atomic.Bool            // see move
-	successor atomic.Pointer[dialed] // the connection to go on with
+	successor atomic.Pointer[dialed] // the connection that replaces this one
 }
 
 // newUplink returns a session with all services of the edge.
@@ -64,7 +64,7 @@ func (s *uplink) run(ctx context.Context) error {
 	return carrier.Explain(cause, s.d.t.url, t.Idle)
 }
 
-// start says hello and starts the goroutines.
+// start sends the hello and starts the goroutines.
 func (s *uplink) start() error {
 	control, err := s.Conn().OpenControl()
 	if err != nil {
@@ -115,7 +115,8 @@ func (e *Edge) learnCertificates(pins []byte) {
 	}
 }
 
-// clustered reports whether the hub has other nodes. Before the welcome, earlier sessions tell.
+// clustered reports whether the hub has other nodes. Before the welcome it returns the previous
+// session's value.
 func (s *uplink) clustered() bool {
 	if s.IsReady() {
 		return s.Has(frame.FeatureNodes)
@@ -123,7 +124,7 @@ func (s *uplink) clustered() bool {
 	return s.e.clustered
 }
 
-// handOver makes d the connection to go on with, unless there is one already.
+// handOver makes d the successor. If there already is one, it closes d.
 func (s *uplink) handOver(d *dialed) {
 	if !s.successor.CompareAndSwap(nil, d) {
 		d.Close(&frame.Error{Text: errOvertaken.Error()})
@@ -169,7 +170,7 @@ func (e *Edge) Await(ctx context.Context) {
 	}
 }
 
-// Welcomed returns a channel that is closed when a hub has welcomed the edge the next time.
+// Welcomed returns a channel that is closed at the hub's next welcome.
 func (e *Edge) Welcomed() <-chan struct{} {
 	e.mu.Lock()
 	defer e.mu.Unlock()

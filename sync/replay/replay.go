@@ -1,6 +1,6 @@
-// Package replay keeps the books of a replay in progress: which batches are
-// under way, how many more may be, how fast it goes. It does no I/O and has no
-// goroutines; its types are not for concurrent use unless they say so.
+// Package replay tracks an export's flow control: the batches in flight, the room in the window,
+// and the rate. It does no I/O and has no goroutines. Its types are not safe for concurrent use
+// unless they say so.
 package replay
 
 import (
@@ -11,14 +11,14 @@ import (
 	"petiole/sync/frame"
 )
 
-// DefaultWindow is the number of bytes that an export has under way at most.
+// DefaultWindow is the default limit on an export's bytes in flight.
 const DefaultWindow = 8 << 20
 
 // Limiter sizes a window. An adaptive one learns from the acknowledgements.
 type Limiter interface {
 	// Limit returns the bytes that may be under way now.
 	Limit() int64
-	// Acked tells of bytes acknowledged and how long after sending.
+	// Acked reports acknowledged bytes, and the time since they were sent.
 	Acked(bytes int64, after time.Duration)
 }
 
@@ -31,28 +31,28 @@ func (f Fixed) Limit() int64 { return int64(f) }
 // Acked does nothing.
 func (Fixed) Acked(int64, time.Duration) {}
 
-// Capped is a Limiter held below a bound, such as the peer's wish.
+// Capped is a Limiter with an upper bound, such as the hub's window.
 type Capped struct {
 	Limiter
 	Bound int64
 }
 
-// Limit returns the smaller of both.
+// Limit returns the smaller of the inner limit and the bound.
 func (c Capped) Limit() int64 { return min(c.Limiter.Limit(), c.Bound) }
 
 // Item is one batch under way.
 type Item struct {
-	Rung    frame.Rung // its end
+	Rung    frame.Rung // last sequence covered, and the chain there
 	Wire    int64      // bytes on the wire
 	Bytes   int64      // bytes of its messages
 	Msgs    uint64
-	Gaps    uint64   // runs of missing sequences
-	Missing uint64   // sequences in them
-	Damaged []uint64 // sequences among the missing whose messages are damaged
+	Gaps    uint64   // number of gaps (ranges of missing sequences)
+	Missing uint64   // number of sequences in the gaps
+	Damaged []uint64 // sequences that are missing because of damage
 	Sent    time.Time
 }
 
-// ErrAck says that the hub acknowledged something that was not sent like this.
+// ErrAck says that the hub's acknowledgement matches no batch that was sent.
 var ErrAck = errors.New("the hub acknowledged what was not sent")
 
 // Window is the sliding window of an export: batches sent and not yet
@@ -91,7 +91,7 @@ func (w *Window) InFlight() (bytes int64, batches int) {
 // Through returns the sequence acknowledged.
 func (w *Window) Through() uint64 { return w.through }
 
-// Rung returns the end of the batch under way that ends at through.
+// BatchEnd returns the chain point of the batch in flight that ends at through.
 func (w *Window) Rung(through uint64) (frame.Rung, bool) {
 	for _, it := range w.items[w.head:] {
 		if it.Rung.Through == through {
@@ -101,7 +101,7 @@ func (w *Window) Rung(through uint64) (frame.Rung, bool) {
 	return frame.Rung{}, false
 }
 
-// Sent notes that a batch is under way.
+// Sent records that a batch is in flight.
 func (w *Window) Sent(it Item) {
 	if w.head > 32 && w.head*2 > len(w.items) {
 		w.items = append(w.items[:0], w.items[w.head:]...)
@@ -111,9 +111,8 @@ func (w *Window) Sent(it Item) {
 	w.inFlight += it.Wire
 }
 
-// Ack takes the hub's position and calls fn for every batch that it settles.
-// It returns ErrAck if the position is not the end of a batch under way.
-// A position that is already known changes nothing.
+// Ack applies the hub's position and calls fn for each batch that it acknowledges. It returns
+// ErrAck if the position is not the end of a batch in flight. An old position changes nothing.
 func (w *Window) Ack(through uint64, chain frame.Chain, now time.Time, fn func(Item)) error {
 	if through <= w.through {
 		return nil
@@ -172,7 +171,7 @@ func (m *Meter) Rate(now time.Time) (msgs, bytes float64) {
 			bytes += float64(b.bytes)
 		}
 	}
-	// A replay that began less than ten seconds ago is not slower for it.
+	// In the first ten seconds, average only over the time since the start.
 	span := float64(min(meterSpan, s-m.start)) + float64(now.Nanosecond())/1e9
 	span = min(max(span, 1), meterSpan)
 	return msgs / span, bytes / span

@@ -14,8 +14,8 @@ import (
 
 func rung(n uint64) frame.Rung { return frame.Rung{Through: n, Chain: frame.Chain{byte(n)}} }
 
-// The window agrees with a list of what is under way, whatever is sent and
-// acknowledged.
+// The window agrees with a plain list of the batches in flight, for any order of sends and
+// acknowledgements.
 func TestWindowModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const limit = 1000

@@ -13,17 +13,17 @@ import (
 	"petiole/sync/transfer"
 )
 
-// What edges tell of themselves, at the hub. All of it is for display: nothing is decided by it.
+// Reports are for display only. The hub bases no decision on them.
 
-// Collector is what an edge has told on a connection.
+// Collector holds the latest reports that an edge has sent on one connection.
 type Collector struct {
 	mu      sync.Mutex
 	wire    frame.ReportDecoder
 	disk    *fleet.Disk
 	errors  []fleet.Error
-	exports []*document // by their numbers, less 1; nil: not told of
-	clock   time.Time   // what the edge's clock said
-	at      time.Time   // when it did
+	exports []*document // by export number minus 1; nil: not reported
+	clock   time.Time   // the edge's clock in its last report
+	at      time.Time   // when that report arrived
 }
 
 // Attach registers the collector with a session.
@@ -31,8 +31,8 @@ func (t *Collector) Attach(s *session.Session) {
 	s.Register(session.Service{Feature: frame.FeatureReport, Frames: map[frame.Type]func([]byte) error{frame.TypeReport: t.onReport}})
 }
 
-// onReport takes a report. Only one that cannot be decoded is an error: what is in it may be of
-// later versions.
+// onReport applies a report. Only a frame that cannot be decoded is an error: an unreadable
+// document may come from a later version.
 func (t *Collector) onReport(rest []byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,7 +81,8 @@ func (t *Collector) ahead(now time.Time, rtt time.Duration) time.Duration {
 	if t.clock.IsZero() {
 		return 0
 	}
-	// Both have gone on since, ours perhaps by a step.
+	// Advance the edge's time by the monotonic time since the report. Our wall clock may have been
+	// set meanwhile.
 	off := t.clock.Add(now.Sub(t.at) + rtt/2).Round(0).Sub(now.Round(0))
 	return off.Round(100 * time.Millisecond)
 }
@@ -94,7 +95,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	if t.disk != nil {
 		e.Disk = *t.disk
 	}
-	here := func(at time.Time) time.Time { // by our clock
+	here := func(at time.Time) time.Time { // converts to the hub's clock
 		if at.IsZero() {
 			return at
 		}
@@ -112,7 +113,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		x.Oldest = here(x.Oldest)
 		if x.Ledger != nil {
 			l := *x.Ledger
-			l.Shift(-e.Clock.Round(time.Minute)) // a loss keeps its time from one look to the next
+			l.Shift(-e.Clock.Round(time.Minute)) // rounded, so that a loss has the same time in each call
 			if stored, ok := c.Stored(&x); ok && r.Sending != nil && l.Waiting == 0 {
 				l.Stored += stored - min(l.Stored, *r.Sending)
 			}

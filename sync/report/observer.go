@@ -19,15 +19,16 @@ import (
 
 // gauge watches whether an export keeps up.
 type gauge struct {
-	lasts   []uint64 // where the stream ended at the last steps, the latest last
+	lasts   []uint64 // the stream's last sequence at each recent step, oldest first
 	through uint64
 	comes   replay.Meter
 	behind  bool
 	moved   bool      // something was acknowledged in the last step
-	at      time.Time // when that was last so
+	at      time.Time // when the hub's position last advanced
 }
 
-// step notes how far stream and hub are. So many steps are how long a message may take.
+// step records the stream's last sequence and the hub's position. The export is behind if a message
+// stays unacknowledged for the given number of steps.
 func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 	if n := len(g.lasts); n > 0 && last > g.lasts[n-1] {
 		g.comes.Add(now, last-g.lasts[n-1], 0)
@@ -50,15 +51,15 @@ type Options struct {
 	Exports   int                // number of configured exports
 	Disk      func() fleet.Disk  // nil: the disk is not reported
 	LinkError func() fleet.Error // the link's latest error; its text is empty if there was none
-	Step      time.Duration      // between observations
-	Ping      time.Duration      // between pings of an idle link
+	Step      time.Duration      // interval between observations
+	Ping      time.Duration      // interval between pings of an idle link
 	Linger    time.Duration      // see [transfer.SenderOptions]
 }
 
 // Observer watches the edge's exports, and keeps its hub informed.
 type Observer struct {
 	opts    Options
-	session atomic.Pointer[session.Session] // the latest
+	session atomic.Pointer[session.Session] // the latest session
 
 	mu     sync.Mutex // guards what follows
 	gauges []gauge
@@ -82,12 +83,12 @@ func (o *Observer) Run(ctx context.Context) {
 	tick := time.NewTicker(step)
 	defer tick.Stop()
 	var (
-		of    *session.Session // whom reports go to
+		of    *session.Session // the session that gets the reports
 		rep   reporter
 		wire  frame.Reporter
-		heard uint64    // packets
-		since time.Time // when the last of them came
-		busy  int       // steps in a row with some
+		heard uint64    // packets received
+		since time.Time // when the last packet arrived
+		busy  int       // consecutive steps in which packets arrived
 	)
 	for {
 		select {
@@ -111,8 +112,8 @@ func (o *Observer) Run(ctx context.Context) {
 		} else {
 			busy = 0
 		}
-		// A report just before a ping is due takes its place. Where packets go to and fro for
-		// other reasons, one more now and then is nothing.
+		// A report sent just before a ping is due replaces the ping. On a link that is busy anyway,
+		// an occasional extra packet is negligible.
 		ping := o.opts.Ping
 		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping
 		for _, r := range rep.next(now, o.state(now), along) {
@@ -123,7 +124,7 @@ func (o *Observer) Run(ctx context.Context) {
 	}
 }
 
-// look brings the gauges up to date. It reports whether messages flow.
+// updateGauges updates the gauges. It reports whether messages flow.
 func (o *Observer) look(now time.Time, step time.Duration) (moved bool) {
 	steps := int((keepsUp + o.opts.Linger + step - 1) / step)
 	o.mu.Lock()
@@ -142,7 +143,7 @@ func (o *Observer) look(now time.Time, step time.Duration) (moved bool) {
 	return moved
 }
 
-// state returns all that the hub is to know.
+// state returns the current documents for the edge and all its exports.
 func (o *Observer) state(now time.Time) []*document {
 	exports, disk := o.opts.Sender.Status(now), o.disk()
 	list := []*document{{Disk: &disk, Clock: now, Errors: Errors(o.opts.LinkError(), exports)}}
@@ -150,7 +151,7 @@ func (o *Observer) state(now time.Time) []*document {
 	defer o.mu.Unlock()
 	for i := range exports[:min(len(exports), frame.MaxOffers)] {
 		x, v := describe(&exports[i], now, &o.gauges[i]), exports[i].View()
-		if !o.gauges[i].behind && v.Queued == 0 { // the hub knows how fast it comes
+		if !o.gauges[i].behind && v.Queued == 0 { // the hub measures the rate itself
 			x.Ledger.Waiting, x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, 0, time.Time{}, 0
 		}
 		// An older hub reads the summary, and adds the messages that it has rejected.
@@ -183,7 +184,7 @@ func (o *Observer) Describe(e *fleet.Edge, exports []transfer.ExportStatus, now 
 // Export describes an export from its status alone.
 func Export(s *transfer.ExportStatus, now time.Time) fleet.Export { return describe(s, now, nil) }
 
-// describe describes the export as its edge knows it, with a gauge if there is one.
+// describe converts an export's status to the fleet view. g may be nil.
 func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	x := fleet.Export{Stream: s.Stream, Subjects: s.Subjects, To: s.To, WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired}
 	x.SetLedger(s.Ledger)
@@ -196,19 +197,19 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	if g != nil {
 		x.Comes, _ = g.comes.Rate(now)
 	}
-	// Between attempts that fail nothing is wrong, and nothing arrives.
+	// An export that keeps failing is not Failing between its attempts, so check for progress too.
 	if s.Failing || g != nil && g.behind && s.LastErrorTime.After(g.at) {
 		x.Error = s.LastError
 	}
 	return x
 }
 
-// bounded returns the text of an error without secrets, and not too long.
+// bounded masks secrets in an error's text and shortens it.
 func bounded(text string) string {
 	return display.Shorten(secrets.MaskKeys(text), maxErrorText)
 }
 
-// Errors returns what went wrong last, the newest first.
+// Errors returns the latest errors, newest first.
 func Errors(ofLink fleet.Error, exports []transfer.ExportStatus) []fleet.Error {
 	var list []fleet.Error
 	add := func(at time.Time, text string) {

@@ -12,52 +12,52 @@ import (
 	"petiole/sync/internal/display"
 )
 
-// What only the edge knows of itself it tells its hub: what waits for an export, its disk, its
-// clock, what went wrong. An export that keeps up has nothing to tell, so that an idle link, or
-// a quiet one, costs no more for it.
+// An edge reports the facts that the hub cannot see: each export's backlog, the disk, the clock and
+// recent errors. An export that keeps up needs no reports, so they cost an idle or quiet link
+// nothing.
 
-// document is one of the documents that the hub has of an edge: about the edge itself, or about
-// one of its exports. A later one takes its place.
+// document is a report about the edge itself or about one of its exports. A later one replaces it.
 type document struct {
-	// Export counts exports from 1, as the edge's configuration does; 0: the edge itself.
+	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself.
 	Export int           `json:"n"`
 	Is     *fleet.Export `json:"export,omitempty"`
 	// Sending is the part of the ledger's stored messages that is from the stream being sent. The
-	// hub puts its own count in its place, so that progress needs no report.
+	// hub substitutes its own count, so progress needs no report.
 	Sending *uint64 `json:"sending,omitempty"`
 
 	Disk   *fleet.Disk   `json:"disk,omitempty"`
-	Clock  time.Time     `json:"clock,omitzero"` // what the edge's says
+	Clock  time.Time     `json:"clock,omitzero"` // the edge's wall clock
 	Errors []fleet.Error `json:"errors,omitempty"`
 }
 
-// Limits of what is told.
+// Limits of a report.
 const (
 	maxErrors    = 3
 	maxErrorText = 400 // bytes
 )
 
-// How grave it is that the hub does not know something.
+// The urgency of a change.
 const (
 	same   = iota
-	slight // it goes along with something else
-	grave  // it goes soon
+	slight // sent when packets leave anyway
+	grave  // sent soon
 )
 
 const (
-	// gravePause and slightPause are between reports. With the time that it takes to see that
-	// an export does not keep up, the hub knows within 5 s.
+	// urgentPause and minorPause are the minimum intervals between reports. Including the time to
+	// detect it, the hub learns of a lagging export within 5 s.
 	gravePause  = time.Second
 	slightPause = 4 * time.Second
-	// keepsUp is how long a message may be on its way before its export is behind.
+	// maxDelay is how long a message may stay unacknowledged before its export counts as behind.
 	keepsUp = 2 * time.Second
-	// busySteps is for how many steps in a row packets come if it is not but a ping's answer.
+	// busySteps is the number of consecutive steps with packets above which a link counts as busy.
+	// A ping and its response take fewer.
 	busySteps = 3
-	// clockAgain is after how long the clock is told again: it may run fast or slow.
+	// clockRefresh is the interval at which the clock is reported again, because it may drift.
 	clockAgain = time.Hour
 )
 
-// than says how much changes for somebody who knows r0.
+// changeSince returns the urgency of the change from r0 to r.
 func (r *document) than(r0 *document) int {
 	if r0 == nil {
 		return grave
@@ -65,7 +65,7 @@ func (r *document) than(r0 *document) int {
 	if r.Is != nil {
 		return max(exportChange(r0.Is, r.Is), ledgerChange(r0, r))
 	}
-	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // by the steady clock; Round(0) is the one that people set
+	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // by the monotonic clock; Round(0) gives the wall clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
 	switch {
 	case r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
@@ -88,8 +88,8 @@ func exportChange(a, b *fleet.Export) int {
 	return same
 }
 
-// ledgerChange is exportChange for the ledger. New losses and refusals go soon, unless they add
-// little to others of the last minute.
+// ledgerChange is exportChange for the ledger. New losses and refusals are urgent, unless they add
+// little to those of the last minute.
 func ledgerChange(r0, r *document) int {
 	a, b := r0.Is.Counts(), r.Is.Counts()
 	if r0.Sending != nil && r.Sending != nil {
@@ -116,16 +116,16 @@ func ledgerChange(r0, r *document) int {
 	return slight
 }
 
-// differs reports whether b is off a by more than one part in n.
+// differs reports whether b differs from a by more than a/n.
 func differs(a, b, n float64) bool { return max(a-b, b-a)*n > max(a, 0) && a != b }
 
-// reporter decides what a hub is told, and when. It has no clock and does no I/O.
+// reporter decides which documents to send, and when. It has no clock and does no I/O.
 type reporter struct {
-	sent map[int]*document // what the hub has
-	last time.Time         // when it was told anything
+	sent map[int]*document // the last document sent, by export number
+	last time.Time         // time of the last report
 }
 
-// next returns what to tell of the state that there is now. With along, packets leave anyway.
+// next returns the documents of state to send now. along says that packets are leaving anyway.
 func (t *reporter) next(now time.Time, state []*document, along bool) (send []*document) {
 	worst := same
 	for _, r := range state {
@@ -148,7 +148,7 @@ func (t *reporter) next(now time.Time, state []*document, along bool) (send []*d
 	return send
 }
 
-// encode returns the document, without what makes it too long.
+// encode returns the document as JSON. It drops details until the result fits a report.
 func (r *document) encode() []byte {
 	brief := *r
 	brief.Clock = r.Clock.Truncate(time.Millisecond).UTC()
@@ -171,7 +171,7 @@ func (r *document) encode() []byte {
 		case len(r.Errors) > 0:
 			short.Errors = r.Errors[:len(r.Errors)-1]
 		default:
-			return nil // names as long as no stream has
+			return nil // only names longer than any valid stream name get here
 		}
 		r = &short
 	}

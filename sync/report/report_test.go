@@ -11,7 +11,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// What an export's backlog is told as, step by step.
+// The gauge decides at each step whether the export is behind.
 func TestGauge(t *testing.T) {
 	var g gauge
 	now := time.Now()
@@ -71,7 +71,7 @@ func TestReporter(t *testing.T) {
 		{time.Second, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3000})}, 2},
 		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001})}, 0},
 		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1},
-		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1}, // the clock
+		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1}, // the clock is due again
 	} {
 		now = now.Add(s.after)
 		if s.state[0].Clock = now; len(rep.next(now, s.state, s.along)) != s.want {
@@ -82,7 +82,7 @@ func TestReporter(t *testing.T) {
 		t.Error("told again without a change")
 	}
 	set := self(disk, "x")
-	set.Clock = now.Round(0).Add(time.Hour) // somebody has set it
+	set.Clock = now.Round(0).Add(time.Hour) // the wall clock was set
 	if len(rep.next(now, []*document{set}, true)) != 1 {
 		t.Error("a clock that was set is not told")
 	}
@@ -114,7 +114,7 @@ func TestLedgerChange(t *testing.T) {
 	}
 }
 
-// Whatever is long in a report, it fits.
+// A report with long fields is shortened until it fits.
 func TestReportFits(t *testing.T) {
 	long := strings.Repeat("<", 255)
 	x := fleet.Export{Stream: long, To: "SALES", Error: strings.Repeat("\x01", maxErrorText)}

@@ -155,8 +155,7 @@ func (s *Session) serveLane(l carrier.ReceiveLane) error {
 	return serve(l, r, first)
 }
 
-// LaneError sorts out what a failed read of an export stream means: nil if
-// only the stream has ended.
+// LaneError classifies a failed read of a lane. It returns nil if the lane has simply ended.
 func (s *Session) LaneError(err error) error {
 	switch kind := carrier.KindOf(err); {
 	case errors.Is(err, io.EOF), kind == carrier.LaneCanceled, kind == carrier.LaneCanceledByPeer, s.ctx.Err() != nil:

@@ -10,8 +10,8 @@ import (
 
 // Limits of an outbox, in bytes.
 const (
-	maxOutbox    = 1 << 20 // control frames that the peer has not taken yet
-	maxResponses = 8 << 20 // responses among them, which count apart: one may be large, and the line slow
+	maxOutbox    = 1 << 20 // control frames that the peer has not read yet
+	maxResponses = 8 << 20 // responses, which count separately: one may be large, and the line slow
 )
 
 // Send queues the frames that fn appends, and never blocks. It ends the session if the peer does not read.
@@ -33,7 +33,7 @@ type outbox struct {
 	large int    // bytes of responses in buf
 }
 
-// add queues what fn appends.
+// add queues the frames that fn appends.
 func (o *outbox) add(fn func([]byte) []byte) {
 	o.mu.Lock()
 	full := len(o.buf)-o.large > maxOutbox
@@ -47,7 +47,7 @@ func (o *outbox) add(fn func([]byte) []byte) {
 	o.kick()
 }
 
-// addResponse queues an answer, which fn appends, if there is room.
+// addResponse queues the response that fn appends, if there is room.
 func (o *outbox) addResponse(fn func([]byte) []byte) (queued bool) {
 	o.mu.Lock()
 	if queued = o.large <= maxResponses; queued {

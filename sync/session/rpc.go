@@ -14,7 +14,7 @@ import (
 var (
 	// ErrNoLink says that there is no connection to a hub, or that it has ended.
 	ErrNoLink = errors.New("the hub is not connected")
-	// ErrNoRequests says that the hub is too old to answer.
+	// ErrNoRequests says that the hub is too old to handle requests.
 	ErrNoRequests = errors.New("this hub answers no requests: update it")
 )
 
@@ -24,16 +24,16 @@ type Responder func(ctx context.Context, topic string, data []byte) ([]byte, err
 // AnyTopic is the key in [Service.Requests] for the topics that no service has registered.
 const AnyTopic = "*"
 
-// maxRequests is how many requests of a peer are answered at a time.
+// maxRequests bounds a peer's requests that are handled concurrently.
 const maxRequests = 32
 
-// rpcOverhead is more than a request or an answer has beside its text and data, in octets.
+// rpcOverhead bounds the bytes that a request or response needs in addition to its topic and data.
 const rpcOverhead = 64
 
 // rpc holds the open requests of a session, in both directions.
 type rpc struct {
 	s     *Session
-	limit int // bytes in a frame that the peer takes; more would end the connection
+	limit int // the peer's frame size limit in bytes; a larger frame would end the connection
 
 	mu      sync.Mutex
 	last    uint32
@@ -41,7 +41,7 @@ type rpc struct {
 	serving int // requests of the peer that have no response yet
 }
 
-// fits returns an error if the peer does not take so many octets at a time.
+// fits returns an error if n bytes exceed the peer's limit.
 func (r *rpc) fits(n int) error {
 	if n+rpcOverhead <= r.limit {
 		return nil
@@ -94,7 +94,7 @@ func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byt
 	}
 }
 
-// onResponse hands an answer to who waits for it.
+// onResponse passes a response to the waiting caller of Request.
 func (r *rpc) onResponse(content []byte) error {
 	a, err := frame.DecodeAnswer(content)
 	if err != nil {

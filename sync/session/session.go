@@ -32,8 +32,8 @@ const (
 	Hub  Side = true
 )
 
-// Service is one end of a use of the connection, such as exports or reports. All fields are optional.
-// An error of a handler ends the session, and is sent to the peer.
+// Service is one end of a protocol on the connection, such as exports or reports. All fields are
+// optional. A handler's error ends the session, and is sent to the peer.
 type Service struct {
 	// Feature is the service's bit in hello and welcome. Unless both ends set it, Frames, Lanes,
 	// Notices and Requests get nothing. A service without a bit is always on.
@@ -68,7 +68,7 @@ type Service struct {
 // LaneHandler reads a lane through r. first is the content of the frame that has been read.
 type LaneHandler func(l carrier.ReceiveLane, r *frame.Reader, first []byte) error
 
-// Session is one end's use of one connection.
+// Session is one end's state of one connection.
 type Session struct {
 	conn     carrier.Conn
 	side     Side

@@ -87,7 +87,7 @@ func TestSilence(t *testing.T) {
 		t.Errorf("nothing is due, and %d ticks are owed after %d", s.owed, s.quiet)
 	}
 	s.tick(1, true)
-	s.tick(1, false) // what was due once is until a packet comes
+	s.tick(1, false) // a response stays due until a packet arrives
 	if s.owed != 2 {
 		t.Errorf("%d ticks are owed, want 2", s.owed)
 	}

@@ -8,30 +8,32 @@ import (
 	"petiole/sync/frame"
 )
 
-// An idle link costs a packet and its acknowledgement every DefaultPing, which QUIC sends
-// on its own. Whether the hub is still there shows in any packet of it, so that nothing is
-// asked as long as some come.
+// An idle link costs one QUIC keep-alive packet and its acknowledgement per ping interval. Any
+// packet from the hub shows that it is alive, so the edge sends no ping of its own while packets
+// arrive.
 
-// WatchTicks is in how many steps the time without an answer is measured.
+// WatchTicks is the number of ticks into which Watch divides its timeout.
 const WatchTicks = 10
 
-// probeTicks is when an unanswered ping of QUIC is followed by a large one: late enough for a
-// radio to wake up, and early enough for an idle edge to be back within 30 s of a hub's crash.
+// probeTicks is the tick at which a large ping follows an unanswered keep-alive. It is late enough
+// for a radio to wake up, and early enough for an idle edge to reconnect within 30 s of a hub's
+// crash.
 const probeTicks = 3
 
-// olderPing is how often a hub is pinged that ends connections after 5 s of silence. A
-// restarted one answers with a reset, which QUIC's own pings are too small for.
+// legacyPing is the ping interval for older hubs, which end a connection after 5 s of silence. A
+// restarted hub answers such a ping with a reset. QUIC's keep-alives are too small for that.
 const olderPing = 2 * time.Second
 
-// silence counts for how many ticks a hub has owed an answer. A process that was stopped,
-// or starved, has missed ticks and not answers.
+// silence counts the ticks for which the hub's response is overdue. It counts ticks, not time, so
+// that a stopped or starved edge does not blame the hub.
 type silence struct {
-	packets uint64 // received so far
+	packets uint64 // packets received so far
 	quiet   int    // ticks without a packet
-	owed    int    // ticks without a packet, while something was to be answered
+	owed    int    // ticks without a packet while a response was due
 }
 
-// tick takes the number of packets received and whether an answer is due.
+// tick counts one tick. packets is the number received so far, and due says that a response is
+// expected.
 func (s *silence) tick(packets uint64, due bool) {
 	if packets != s.packets {
 		*s = silence{packets: packets}
@@ -42,7 +44,7 @@ func (s *silence) tick(packets uint64, due bool) {
 	}
 }
 
-// Wrote notes that something is written now that the hub has to answer.
+// Wrote records a write that the hub has to answer.
 func (s *Session) Wrote() {
 	if s.side == Hub { // only the edge watches
 		return
@@ -60,7 +62,7 @@ func (s *Session) Written() <-chan struct{} { return s.written }
 // Unanswered reports whether something was written while Arrivals returned arrivals, or later.
 func (s *Session) Unanswered(arrivals uint64) bool { return s.asked.Load() > arrivals }
 
-// Ping asks the hub for a sign of life.
+// Ping sends a ping to the hub.
 func (s *Session) Ping() {
 	n := s.pings.Add(1)
 	s.Send(func(b []byte) []byte { return frame.AppendPing(b, n) })
@@ -74,9 +76,10 @@ func (s *Session) Waiting() bool {
 	return slices.ContainsFunc(s.services, func(v Service) bool { return v.Waiting != nil && v.Waiting() })
 }
 
-// Watch looks after the hub until the session ends. It sends pings when an answer is due,
-// large enough for a restarted hub to answer with a reset: soon if not one packet has come
-// since something was written, otherwise after probeTicks and half of the time that ends the link.
+// Watch monitors the hub until the session ends. It ends the session if a response is overdue for
+// idle. Before that it sends pings, which are large enough for a restarted hub to answer with a
+// reset. It pings soon if no packet has arrived since a write, and otherwise after probeTicks and
+// after half of idle.
 func (s *Session) Watch(url string, idle, ping time.Duration) {
 	step := idle / WatchTicks
 	tick := time.NewTicker(step)

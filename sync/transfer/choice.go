@@ -11,41 +11,41 @@ import (
 	"petiole/sync/export"
 )
 
-// Export is a local stream whose messages go to the hub, or the subjects of those that do.
+// Export selects the messages that go to the hub, by local stream or by subjects.
 type Export struct {
-	Account  string        // whose messages they are; empty: of the account that every program has
-	Stream   string        // local stream; empty: the one that has Subjects
-	Subjects []string      // see export.Choice
-	To       string        // stream at the hub (default: the same name), of the login's account there
+	Account  string        // account of the messages; empty: the global account
+	Stream   string        // local stream; empty for an export by subject
+	Subjects []string      // see export.SubjectExport
+	To       string        // stream in the login's account at the hub (default: the same name)
 	Keep     time.Duration // how long a message stays after its delivery
-	Outbox   bool          // see export.Choice
-	// OnFull is what limits do to messages that the hub does not have yet; empty: Reject where a
-	// stream is made for Subjects, otherwise DropOldest.
+	Outbox   bool          // see export.SubjectExport
+	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
+	// Reject for a capture stream, otherwise DropOldest.
 	OnFull export.OnFull
-	// Prefix goes before the subjects of messages at the hub, and with Origin they get headers
-	// that tell where they are from.
+	// Prefix is prepended to the messages' subjects at the hub. Origin adds headers that name their
+	// source.
 	Prefix string
 	Origin bool
 }
 
-// String names the export as its owner has chosen it.
+// String returns the export's configured subjects or stream.
 func (x *Export) String() string { return chosen(x.Account, x.Stream, x.Subjects) }
 
 func chosen(account, stream string, subjects []string) string {
 	return accounts.Label(account, cmp.Or(strings.Join(subjects, " "), stream))
 }
 
-// Choice returns the export as one by subject; false if it names a stream.
+// BySubject converts x to a subject export. The result is false if x names a stream.
 func (x *Export) Choice() (export.Choice, bool) {
 	return export.Choice{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull}, len(x.Subjects) > 0
 }
 
-// same reports whether both take the same to the same place.
+// same reports whether both exports have the same source and destination.
 func (x *Export) same(y *Export) bool {
 	return x.Account == y.Account && x.Stream == y.Stream && x.To == y.To && slices.Equal(x.Subjects, y.Subjects)
 }
 
-// find returns the stream that the export is of now; false if there is none.
+// find returns the export's current stream, or false if there is none.
 func (x *exporter) find() (src export.Source, ok bool, err error) {
 	if c, chosen := x.conf.Choice(); chosen {
 		finder, can := x.sender.opts.Sources.(export.Finder)
@@ -72,7 +72,7 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	return src, ok, nil
 }
 
-// unchecked implements [export.Choice.Unchecked]: each connection offers such a stream once.
+// unchecked implements [export.SubjectExport.Unchecked]: each connection offers such a stream once.
 func (x *exporter) unchecked(uid [16]byte) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -93,7 +93,7 @@ func (x *exporter) begin(src export.Source) export.State {
 	return export.Begin(src.UID(), have)
 }
 
-// take notes where the messages of the export are.
+// take records the export's location, and logs new overlaps.
 func (x *exporter) take(found *export.Found) {
 	x.mu.Lock()
 	news := !slices.Equal(x.found.Overlaps, found.Overlaps)
@@ -104,8 +104,8 @@ func (x *exporter) take(found *export.Found) {
 	}
 }
 
-// overlap says what is wrong if streams have some of the subjects; made is the stream that the
-// export has all the same, if any.
+// overlap returns the error text for streams that cover only part of the subjects. made is the
+// export's existing capture stream, if any.
 func overlap(streams []string, made string) string {
 	what := "the export waits"
 	if made != "" {
@@ -122,7 +122,7 @@ func (x *exporter) stream() string {
 	return cmp.Or(x.conf.Stream, x.found.Stream)
 }
 
-// leaves reports whether the export goes on with another stream when the hub has what this one holds.
+// draining reports whether the export moves to another stream once the hub has this one's messages.
 func (x *exporter) leaves() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -16,30 +16,31 @@ import (
 	"petiole/sync/replay"
 )
 
-// exporter is one configured export, over all connections.
+// exporter runs one configured export. It outlives connections.
 type exporter struct {
 	sender *Sender
 	conf   Export
 	ledger *export.Ledger
 
 	saveMu sync.Mutex // orders writes of the state
-	holdMu sync.Mutex // orders what the stream is told of the hub
-	// busy is a lock, held by a run and to load the state. A run lasts for days, and a
-	// simulated clock would stand still for as long as a goroutine waited for a mutex.
+	holdMu sync.Mutex // orders updates of the stream's hold
+	// busy is a lock that is held during a run and while the state is loaded. It is a channel
+	// because a run lasts for days, and a simulated clock stops while a goroutine waits for a
+	// mutex.
 	busy chan struct{}
 
 	mu     sync.Mutex
 	src    export.Source
-	found  export.Found // if it is chosen by subject
+	found  export.Found // set for an export by subject
 	held   holding
 	state  export.State
 	loaded bool // state belongs to src
 	dirty  bool // state has to be saved
-	noted  bool // it has been noted since it was saved
+	noted  bool // state was written lazily after its last durable save
 	// checked has the former streams that this connection has drained; nil without a connection.
 	checked map[[16]byte]bool
-	// need counts states that have to be durable before anything is sent under
-	// them, safe how many are.
+	// need counts the states that must be durable before anything is sent under them. safe counts
+	// those that are.
 	need, safe uint64
 	win        *replay.Window
 	active     bool
@@ -49,19 +50,19 @@ type exporter struct {
 	gapped     uint64
 	// damaged counts the sequences in gaps whose messages are damaged.
 	damaged    uint64
-	through    uint64 // how far the hub is known to be
+	through    uint64 // the hub's last known position
 	err        string // the last failure
 	errTime    time.Time
-	failing    bool // err still stands: neither has the export resumed since, nor has the connection ended
-	copied     bool // err says that a copy of this store exports, which a new connection does not change
+	failing    bool // err still applies: the export has not resumed, and the connection has not ended
+	copied     bool // err reports a running clone of this store; a new connection does not clear it
 	logLimiter loglimit.Limiter
 	told       bool // err has been logged, and nothing was acknowledged since
 }
 
-// errGone says that the stream was deleted, created anew, or taken out of service.
+// errGone says that the stream was deleted, recreated or taken offline.
 var errGone = errors.New("the stream was deleted or created anew")
 
-// fail notes a failure in the status, and in the log if it is to be told.
+// fail records a failure in the status, and logs it with a rate limit.
 func (x *exporter) fail(err error) {
 	text := err.Error()
 	kind := "here"
@@ -79,8 +80,8 @@ func (x *exporter) fail(err error) {
 	x.sender.log.Log(context.Background(), level, "export does not proceed", "stream", x.conf.String(), "to", x.conf.To, "error", text)
 }
 
-// load, with busy held, finds the stream and what is remembered of its export. It returns nil
-// if there is no such stream.
+// load finds the stream and loads the export's state. It returns nil if there is no such stream.
+// The caller holds busy.
 func (x *exporter) load() (export.Source, error) {
 	src, ok, err := x.find()
 	if err != nil {
@@ -88,7 +89,7 @@ func (x *exporter) load() (export.Source, error) {
 	}
 	if !ok {
 		x.mu.Lock()
-		x.src, x.loaded, x.failing = nil, false, false // no acceptance would end the error
+		x.src, x.loaded, x.failing = nil, false, false // without a stream there is no offer, whose acceptance would clear the error
 		x.mu.Unlock()
 		return nil, nil
 	}
@@ -112,7 +113,7 @@ func (x *exporter) load() (export.Source, error) {
 		st = x.begin(src)
 	}
 	if st.Only = x.only(); st.Only != nil {
-		st.Moved = true // the stream may have other exports: what one hub has of it says nothing about another
+		st.Moved = true // the stream may have other exports, so its runs may refer to another hub stream
 	}
 	adopted := !st.Noted
 	if err := export.Adopt(&st, src); err != nil {
@@ -138,10 +139,9 @@ func (x *exporter) load() (export.Source, error) {
 	return src, x.secure()
 }
 
-// remembered returns what is remembered of the export of a stream; fresh if that
-// is nothing. What is damaged counts as nothing: what the hub has is compared with
-// the stream itself, and where that proves nothing it is sent twice rather than
-// never.
+// loadState returns the export's stored state for a stream. fresh says that there is none. A
+// damaged state counts as none: the hub's position is then compared with the stream itself, and
+// unproven messages are sent again.
 func (x *exporter) remembered(uid frame.UID) (st export.State, fresh bool, err error) {
 	b, err := x.sender.opts.States.Get(export.Key(uid, x.conf.To))
 	switch {
@@ -162,8 +162,8 @@ func (x *exporter) remembered(uid frame.UID) (st export.State, fresh bool, err e
 	return st, false, nil
 }
 
-// secure saves the state if what is sent under it might otherwise be
-// forgotten, also when an earlier attempt has failed.
+// ensureDurable saves the state if it must be durable before sending. It also retries a save that
+// failed earlier.
 func (x *exporter) secure() error {
 	x.mu.Lock()
 	safe := x.safe >= x.need
@@ -174,8 +174,7 @@ func (x *exporter) secure() error {
 	return x.save(true)
 }
 
-// note is save at next to no cost, for what acknowledgements have changed: a power
-// cut may take it.
+// saveLazy stores acknowledged progress without a sync. A power cut may lose it.
 func (x *exporter) note() error {
 	n, ok := x.sender.opts.States.(export.Noter)
 	if !ok {
@@ -199,7 +198,7 @@ func (x *exporter) note() error {
 	return nil
 }
 
-// save stores the state if it changed, or in any case.
+// save durably stores the state if it has changed, or if always is set.
 func (x *exporter) save(always bool) error {
 	x.saveMu.Lock()
 	defer x.saveMu.Unlock()
@@ -224,12 +223,11 @@ func (x *exporter) save(always bool) error {
 	return nil
 }
 
-// copiedRetry is after how long a hub is tried again at which there is a copy of
-// this edge.
+// copiedRetry is the delay before the edge retries a hub to which its clone exports.
 const copiedRetry = time.Hour
 
-// copied ends the connection of an edge of which a copy exports, too: both have
-// the same device key, so that they would go on throwing each other out.
+// copied returns the error that ends the connection when a clone of this edge exports too. Both
+// have the same device key, so they would keep disconnecting each other.
 func copied() *frame.Error {
 	return &frame.Error{
 		Code: frame.CodeSuperseded, RetryAfter: uint32(copiedRetry / time.Second),
@@ -237,8 +235,8 @@ func copied() *frame.Error {
 	}
 }
 
-// settledAfter is how long an export has to run before what ends it is new trouble: a
-// hub that is full may take some of each attempt.
+// settledAfter is how long an export must run before its next failure is logged as new. Progress
+// alone is not enough: a full hub may accept a few messages in each attempt.
 const settledAfter = time.Minute
 
 // drive offers the export to the hub and replays it, until the session ends.
@@ -248,8 +246,7 @@ func (x *exporter) drive(s *outbound) error {
 	x.checked = map[[16]byte]bool{}
 	x.mu.Unlock()
 	defer func() {
-		// What the hub of this connection refused may be no trouble to the
-		// next one.
+		// A refusal on this connection may not apply to the next one.
 		x.mu.Lock()
 		x.failing, x.checked = false, nil
 		x.mu.Unlock()
@@ -310,7 +307,7 @@ func (x *exporter) drive(s *outbound) error {
 	return nil
 }
 
-// wait returns how long to wait after a failure, given how long it was before.
+// wait returns the back-off after a failure, given the previous back-off.
 func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	t := &x.sender.opts
 	least := t.RetryMin
@@ -321,20 +318,20 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	if errors.As(err, &fe) {
 		switch fe.Code {
 		case frame.CodeOrder, frame.CodeDiverged, frame.CodeStale, frame.CodeNone:
-			// Asking the hub anew where it stands is all that it takes.
+			// A new offer fetches the hub's position, which fixes these.
 			least = t.RetryMin / 100
 		}
 		least = max(least, time.Duration(fe.RetryAfter)*time.Second)
 		if fe.Code == frame.CodeStorage && fe.RetryAfter > 0 {
-			// The hub is as it should be but for room, and says when to look again.
+			// The hub only lacks room, and says when to retry.
 			return time.Duration(fe.RetryAfter) * time.Second
 		}
 	}
 	return max(least, min(2*last, t.RetryMax))
 }
 
-// checkMarks refuses a prefix or origin that the hub would ignore. Other offers leave with
-// the hello; these wait for the welcome, which lists the hub's features.
+// checkAnnotation refuses a prefix or origin that the hub would ignore. Other offers are sent with
+// the hello. These wait for the welcome, which lists the hub's features.
 func (x *exporter) checkMarks(s *outbound) error {
 	if x.conf.Prefix == "" && !x.conf.Origin {
 		return nil
@@ -350,8 +347,8 @@ func (x *exporter) checkMarks(s *outbound) error {
 	return nil
 }
 
-// once makes one offer and replays until something ends it. It reports whether
-// the hub acknowledged anything.
+// offerOnce makes one offer and sends messages until the run ends. It reports whether the hub
+// acknowledged anything.
 func (x *exporter) once(s *outbound, src export.Source) (progress bool, err error) {
 	if err := x.checkMarks(s); err != nil {
 		return false, err

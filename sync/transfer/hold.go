@@ -10,10 +10,10 @@ import (
 	"petiole/sync/export"
 )
 
-// What the hub has may go here, where the stream is kept for it, and nothing else. The stream
-// learns how far the hub is by a record for many messages (export.Holder).
+// A stream with a hold may remove only the messages that the hub has. The exporter updates the
+// hold's position with one log record for many messages (export.Holder).
 
-// holds returns what the exports that name a stream ask of it from its beginning on.
+// holds returns the initial holds of the exports that name a stream.
 func (s *Sender) holds(account, stream string) (list []export.Hold) {
 	for _, x := range s.exports {
 		if x.conf.Stream != stream || cmp.Or(x.conf.Account, accounts.Global) != account {
@@ -25,28 +25,28 @@ func (s *Sender) holds(account, stream string) (list []export.Hold) {
 	return list
 }
 
-// holding is what an exporter has told its stream.
+// holdState is the hold that an exporter last set on its stream.
 type holding struct {
-	holder export.Holder // nil: the stream goes on as if it were not exported
-	hold   export.Hold   // as it was told last
-	at     time.Time     // when that was
-	later  bool          // it will be told more
+	holder export.Holder // nil: the stream needs no hold
+	hold   export.Hold   // the last hold sent
+	at     time.Time     // when it was sent
+	later  bool          // a timer for the next update is running
 	lazy   bool          // the stream may not have applied hold yet
 }
 
-// fewConfirmed is how many messages are not worth a record of their own. They wait for
-// others, for twice as long as an export does after a refusal: each record is a write to a disk
-// that may be a cheap one.
+// minConfirm is the number of acknowledged messages that justifies an immediate hold update. For
+// fewer, the update waits up to twice RetryMin, because each update is a write to a disk that may
+// be cheap flash.
 const fewConfirmed = 64
 
-// mayWait reports whether the stream need not know yet that the hub has got to through. Where a
-// limit refuses messages, it has to.
+// mayWait reports whether advancing the hold to through can be deferred. It cannot if the stream
+// refuses messages when it is full.
 func (h *holding) mayWait(through uint64, now time.Time, most time.Duration) bool {
 	return through > h.hold.Through && through-h.hold.Through < fewConfirmed && now.Sub(h.at) < most &&
 		!h.holder.Refuses(h.hold.Rules&command.HoldLimits != 0)
 }
 
-// hold has the stream keep what the hub does not have yet.
+// hold makes the stream keep the messages that the hub does not have yet.
 func (x *exporter) hold(src export.Source) error {
 	h, ok := src.(export.Holder)
 	if !ok {
@@ -62,7 +62,7 @@ func (x *exporter) hold(src export.Source) error {
 	want.Through = through
 	have := h.Holds()
 	i := slices.IndexFunc(have, func(o export.Hold) bool { return o.To == want.To })
-	if i >= 0 { // what the stream knows was durable at the hub
+	if i >= 0 { // keep the stream's position, which was durable at the hub
 		want.Through = have[i].Through
 	}
 	if outdated(have, &want, needed) {
@@ -111,7 +111,7 @@ func (x *exporter) holdNamed() {
 	}
 }
 
-// leave ends the export of a stream of which the hub has got what it lacked: the others are elsewhere.
+// leave ends the export of a drained stream. New messages are in another stream.
 func (x *exporter) leave(src export.Source, through uint64) error {
 	if err := x.save(false); err != nil { // the stream may be offered again
 		return err
@@ -130,16 +130,16 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 	}
 	last.Through = through
 	if err := h.Hold(&last); err != nil || last.Rules&command.HoldFrees != 0 || len(last.Subjects) == 0 {
-		return err // what was made for the export goes with it
+		return err // a capture stream keeps its hold until it is deleted
 	}
 	last.Rules = command.HoldEnds
 	return h.Hold(&last)
 }
 
-// confirm tells the stream how far the hub is.
+// confirm passes the hub's position to the stream's hold.
 func (x *exporter) confirm() error { return x.tell(false) }
 
-// relieve tells all streams at once how far the hub is, because room is short or the link ends.
+// confirmAll updates all holds at once, because room is short or the link ends.
 func (s *Sender) relieve() {
 	for _, x := range s.exports {
 		if err := x.tell(true); err != nil {
@@ -148,9 +148,10 @@ func (s *Sender) relieve() {
 	}
 }
 
-// tell is confirm. If urgent, it returns when the stream has removed what the hub has.
+// updateHold implements confirm. If urgent is set, it returns only after the stream has removed the
+// acknowledged messages.
 func (x *exporter) tell(urgent bool) error {
-	x.holdMu.Lock() // what one hub has is not to be told after another one has been found to lack it
+	x.holdMu.Lock() // an old hub's position must not overwrite the lower one of a new hub
 	defer x.holdMu.Unlock()
 	x.mu.Lock()
 	h, next, through := x.held.holder, x.held.hold, x.through
@@ -177,7 +178,7 @@ func (x *exporter) tell(urgent bool) error {
 		}
 	}
 	tell := h.Confirm
-	if back || urgent { // nothing more may go that it does not have
+	if back || urgent { // wait, so that the stream removes no more messages that this hub lacks
 		tell = h.Hold
 	}
 	if err := tell(&next); err != nil {
@@ -201,7 +202,7 @@ const adviseFrom = 20
 const outboxAdvice = "this work queue has no consumer, so it keeps the messages that the hub has; " +
 	"to remove them, set outbox: true in the export, or invite the edge with --outbox"
 
-// advice returns [ExportStatus.Advice] for a stream that the hub has through a sequence.
+// advice returns [ExportStatus.Advice] for a stream, given the hub's position.
 func (x *exporter) advice(src export.Source, through uint64) string {
 	h, ok := src.(export.Holder)
 	if !ok || x.conf.Outbox || !h.Unconsumed() {

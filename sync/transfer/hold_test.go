@@ -12,7 +12,7 @@ import (
 	"petiole/sync/export"
 )
 
-// toldHolder notes what it is told of a hub; meanwhile happens while it hears the first word.
+// recordingHolder records its hold updates. It calls meanwhile during the first one.
 type toldHolder struct {
 	export.Holder
 	meanwhile func()
@@ -31,8 +31,8 @@ func (h *toldHolder) Hold(x *export.Hold) error {
 	return nil
 }
 
-// Where a hub is found to lack what the last one had, that is the last that the stream hears: it
-// would let go what nobody has.
+// If a new hub lacks messages that the previous hub had, its lower position is the stream's last
+// update. Otherwise the stream would remove messages that no hub has.
 func TestHubThatLacksHasTheLastWord(t *testing.T) {
 	h, second := new(toldHolder), make(chan error, 1)
 	x := &exporter{sender: &Sender{}, through: 100, held: holding{holder: h}}
@@ -46,7 +46,7 @@ func TestHubThatLacksHasTheLastWord(t *testing.T) {
 			close(ended)
 		}()
 		select {
-		case <-ended: // it has overtaken the first
+		case <-ended: // the second update has overtaken the first
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -61,7 +61,8 @@ func TestHubThatLacksHasTheLastWord(t *testing.T) {
 	}
 }
 
-// A hub that has lost what is gone here is pointed out, whatever the export takes of its stream.
+// The edge warns if the hub has lost messages that are gone here too, with or without a subject
+// filter.
 func TestHubLacksWhatIsGone(t *testing.T) {
 	log, src := new(bytes.Buffer), fixedSource{state: storage.State{Msgs: 5, First: 6, Last: 10}}
 	x := &exporter{sender: &Sender{log: slog.New(slog.NewTextHandler(log, nil))}, src: src, through: 5}

@@ -12,7 +12,7 @@ import (
 	"petiole/sync/replay"
 )
 
-// intake is one offer at the hub: from the offer to the end of its stream.
+// intake is the hub's state for one offer, until the offer's lane ends.
 type intake struct {
 	c      *Receiver
 	o      frame.Offer
@@ -22,7 +22,7 @@ type intake struct {
 
 	mu      sync.Mutex
 	target  Target // nil before ready, if refused, or after end
-	open    bool   // its stream has come
+	open    bool   // the offer's lane has been opened
 	pending int    // batches under way
 	idle    chan struct{}
 	pos     frame.Position
@@ -38,8 +38,8 @@ type intake struct {
 // lostEvery bounds how often messages lost at an edge are logged, per export.
 const lostEvery = 10 * time.Second
 
-// tellLost logs messages that the edge lost before it could send them. What was
-// deleted one by one was meant to be.
+// logLost logs the messages that the edge lost before it could send them. It ignores single
+// deletions, which are intentional.
 func (in *intake) tellLost(now time.Time) {
 	in.mu.Lock()
 	removed, damaged := in.lost[frame.GapRemoved], in.lost[frame.GapDamaged]
@@ -56,7 +56,7 @@ func (in *intake) tellLost(now time.Time) {
 	}
 }
 
-// fail ends the intake, and tells the edge why unless the edge wanted it.
+// fail ends the intake, and sends the error to the edge unless its code is CodeNone.
 func (in *intake) fail(fe *frame.Error) {
 	in.mu.Lock()
 	first := in.failed == nil
@@ -74,7 +74,7 @@ func (in *intake) fail(fe *frame.Error) {
 	in.cancel(fe)
 }
 
-// end waits for batches under way and lets go of the target.
+// end waits for batches in flight and closes the target.
 func (in *intake) end() {
 	in.cancel(nil)
 	in.mu.Lock()
@@ -103,9 +103,9 @@ func (in *intake) end() {
 	}
 }
 
-// parcel is a batch with the buffer that it aliases.
+// batchBuffer is a batch with the buffer that it aliases.
 type parcel struct {
-	buf   []byte // what was read; of a brief batch what it expands to
+	buf   []byte // the frame's content; for a brief batch, the expanded records
 	batch frame.Batch
 }
 
@@ -122,8 +122,8 @@ func (p *parcel) release() {
 	parcels.Put(p)
 }
 
-// receive reads an export stream and hands its batches to the target. Only a
-// breach of the protocol is returned: it ends the connection.
+// receive reads an export's lane and passes its batches to the target. It returns only protocol
+// errors, which end the connection.
 func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []byte) error {
 	id, err := frame.DecodeOpen(content)
 	if err != nil {
@@ -131,7 +131,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 	}
 	in := c.find(id)
 	if in == nil {
-		return nil // ended in the meantime; the edge knows, or will
+		return nil // the offer has ended; the edge gets the reason on the control lane
 	}
 	<-in.ready
 	in.mu.Lock()
@@ -149,9 +149,8 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 	stop := context.AfterFunc(in.ctx, rs.Cancel)
 	defer stop()
 
-	// A message beyond a frame needs memory out of proportion to what is read at a
-	// time, and each has to get on. How long the whole may take is the line's
-	// business.
+	// A message larger than a frame holds memory until it is complete, so each of its frames has a
+	// deadline. The whole message has none, because the line may be slow.
 	var large int64
 	release := func() {
 		c.large.give(large)
@@ -217,7 +216,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 	}
 }
 
-// settled takes the outcome of a batch.
+// settled records the result of a batch, and acknowledges it or stops the intake.
 func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 	in.mu.Lock()
 	failed, leftOut := in.failed != nil, uint64(0)
@@ -256,8 +255,8 @@ func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 	in.mu.Unlock()
 }
 
-// rejected returns how many messages of a batch the target left out. Its position counts
-// them as gaps, beside those that the edge sent.
+// rejected returns how many messages of a batch the target left out. The target's position counts
+// them as gaps, in addition to the gaps that the edge sent.
 func rejected(b *frame.Batch, before, after *frame.Position) uint64 {
 	expected := before.Gaps
 	for _, g := range b.Gaps {
@@ -268,7 +267,8 @@ func rejected(b *frame.Batch, before, after *frame.Position) uint64 {
 	return after.Gaps - min(after.Gaps, expected)
 }
 
-// stop ends the intake because its target takes no more, and says so at both ends.
+// stop ends the intake because its target takes no more. It logs the reason and sends it to the
+// edge.
 func (in *intake) stop(err error) {
 	if in.ctx.Err() != nil {
 		return

@@ -8,35 +8,33 @@ import (
 	"petiole/sync/frame"
 )
 
-// A message beyond a frame takes memory at the hub before it can be handed on. Its
-// stream is never left unread for that: what is unread fills the connection's
-// receive window, which all streams of an edge share, and then nothing of that edge
-// arrives any more. So the edge sends few such messages at a time, and where the
-// hub has no memory for more, an export gives way and is offered again.
+// The hub must buffer a message larger than a frame until it is complete. It never stops reading a
+// lane to save that memory: unread data fills the connection's shared receive window and blocks all
+// of the edge's lanes. Instead the edge sends only a few large messages at a time. If the hub still
+// runs out of memory, it ends the export, and the edge offers it again.
 
-// errCrowded says that there is no memory for more of a large message now.
+// errLargeMemory says that the budget for large messages is used up.
 var errCrowded = errors.New("no memory for large messages")
 
-// crowded is what the edge is told of that.
+// largeMemoryRefusal is sent to the edge in that case.
 var crowded = frame.Error{
 	Code: frame.CodeStorage, RetryAfter: 1,
 	Text: "the hub receives as many large messages as it has memory for; this export goes on in a moment",
 }
 
-// Memory for messages beyond a frame, as a multiple of the largest one.
+// Memory for messages larger than a frame, as a multiple of the maximum message size.
 const (
 	largePerEdge = 2
 	largeInAll   = 8
 )
 
-// largest returns the most octets that a batch with one message has: what it adds to
-// the message is less than two frames.
+// largest returns the maximum size of a batch with one message. The batch adds less than two frames
+// to the message.
 func largest(maxMessage int) int64 { return int64(maxMessage) + 2*frame.MaxFrame }
 
-// Budget counts the octets of large messages that are being received, of an edge and
-// of all.
+// Budget limits the bytes of the large messages being received, for one edge or for the whole hub.
 type Budget struct {
-	of   *Budget // nil: of all
+	of   *Budget // the hub's budget; nil in that budget itself
 	Max  int64
 	used atomic.Int64
 }
@@ -47,7 +45,7 @@ func NewBudget(maxMessage int) *Budget { return &Budget{Max: largeInAll * larges
 // Used returns the bytes in use.
 func (p *Budget) Used() int64 { return p.used.Load() }
 
-// take counts n more octets if there is room for them.
+// take reserves n bytes, and reports whether there was room.
 func (p *Budget) take(n int64) bool {
 	if p == nil {
 		return true
@@ -68,8 +66,8 @@ func (p *Budget) give(n int64) {
 // largeAtOnce is how many exports of an edge send large messages at a time.
 const largeAtOnce = 2
 
-// turns is who of an edge's exports may send large messages. A turn ends when the
-// hub has acknowledged them.
+// turns is a semaphore for the exports that send large messages. A turn ends when the hub has
+// acknowledged them.
 type turns struct {
 	free    chan struct{}
 	waiting atomic.Int32
@@ -77,17 +75,17 @@ type turns struct {
 
 func newTurns() *turns { return &turns{free: make(chan struct{}, largeAtOnce)} }
 
-// turn is one export's share in them.
+// turn is one export's handle on that semaphore.
 type turn struct {
 	of *turns
 
 	mu      sync.Mutex
-	through uint64 // the last large message sent in this turn; 0: it is not ours
+	through uint64 // sequence of the last large message sent in this turn; 0: the export has no turn
 }
 
-// take waits for a turn to send a large message with that sequence. It returns false
-// if done is closed first. Who has a turn keeps it while nobody waits; acked signals
-// that the hub has acknowledged something.
+// take waits for a turn to send the large message with that sequence. It returns false if done is
+// closed first. An export keeps its turn while no other export waits. acked signals an
+// acknowledgement from the hub.
 func (t *turn) take(through uint64, acked <-chan struct{}, done <-chan struct{}) bool {
 	for {
 		t.mu.Lock()
@@ -120,7 +118,7 @@ func (t *turn) take(through uint64, acked <-chan struct{}, done <-chan struct{})
 	return true
 }
 
-// acked ends the turn if the hub has all that was sent in it.
+// acked ends the turn if the hub has acknowledged all its messages.
 func (t *turn) acked(through uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -70,8 +70,8 @@ func (s *outbound) onAck(content []byte) error {
 	return err
 }
 
-// offer numbers a run and queues its offer in one step: the hub takes offers in the
-// order of their numbers only.
+// offer assigns a run's ID and queues its offer under one lock, because the hub requires ascending
+// IDs.
 func (s *outbound) offer(r *run, o frame.Offer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,8 +91,7 @@ func (s *outbound) find(id uint32) *run {
 	return s.runs[id]
 }
 
-// waits reports whether the hub owes an export more than a packet: the answer to its
-// offer, or the acknowledgement of what was sent.
+// waits reports whether an export waits for the hub to answer its offer or acknowledge a batch.
 func (s *outbound) waits() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

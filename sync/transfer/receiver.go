@@ -18,7 +18,7 @@ import (
 	"petiole/sync/session"
 )
 
-// Sink is where a hub puts what edges export.
+// Sink stores exported messages at the hub.
 type Sink interface {
 	// Open finds (or creates) the stream that an offer asks for and checks
 	// that the edge may write it. A failure the edge should see is a
@@ -30,23 +30,23 @@ type Sink interface {
 // Target is one export's end at the hub. The link calls Ingest from one
 // goroutine at a time.
 type Target interface {
-	// Position returns where the export stands; false if it never started.
+	// Position returns the export's position, or false if it never started.
 	Position() (frame.Position, bool)
-	// Ingest hands in a batch. It may block while too much is under way, but
-	// returns once ctx, which is that of Open, ends. The batch and what it aliases belong to the
-	// target until done is called, which happens exactly once per accepted
-	// batch (nil error of Ingest), in order, after the batch is durably
-	// applied or has failed; done does not block.
+	// Ingest submits a batch. It may block while too many are in flight, but returns when ctx ends.
+	// ctx is the context of Open.
+	//
+	// If Ingest returns nil, the target calls done exactly once, in batch order, after the batch is
+	// durably applied or has failed. Until then the target owns the batch and the memory that it
+	// aliases. done does not block.
 	Ingest(ctx context.Context, b *frame.Batch, done func(frame.Position, error)) error
-	// Close ends the export's use of the target; batches under way are still
-	// reported.
+	// Close ends the export's use of the target. The target still calls done for batches in flight.
 	Close()
 }
 
-// Ender is a Target that may end while nothing is on its way to it.
+// CloseNotifier is a Target that can end while no batch is in flight.
 type Ender interface {
-	// OnEnd has fn called with the reason, on a goroutine of its own, if the
-	// target ends by itself before ctx does.
+	// OnEnd registers fn to be called with the reason, on its own goroutine, if the target ends
+	// before ctx does.
 	OnEnd(ctx context.Context, fn func(error))
 }
 
@@ -59,7 +59,7 @@ type ReceiverOptions struct {
 	MaxMessage  int           // the hub's limit for one message, in bytes
 	Payload     int           // this edge's limit for header and data; 0: none; negative: nothing is allowed
 	Large       *Budget       // shared by all receivers of the hub
-	PartTimeout time.Duration // for the next frame of a large message
+	PartTimeout time.Duration // timeout for the next frame of a large message
 	KnowsNodes  bool          // the edge has [frame.FeatureNodes]
 	Log         *slog.Logger
 	// Refuse counts a refusal, and logs it unless the peer had one of that kind recently.
@@ -72,7 +72,7 @@ type Receiver struct {
 	id    *auth.Identity
 	opts  ReceiverOptions
 	large Budget
-	msgs  atomic.Uint64 // received
+	msgs  atomic.Uint64 // messages received
 
 	mu     sync.Mutex
 	offers map[uint32]*intake
@@ -139,7 +139,7 @@ func (c *Receiver) forget(in *intake) {
 	c.mu.Unlock()
 }
 
-// offer takes up an export.
+// offer handles an Offer frame.
 func (c *Receiver) offer(content []byte) error {
 	decoded, err := frame.DecodeOffer(content)
 	if err != nil {
@@ -154,7 +154,7 @@ func (c *Receiver) offer(content []byte) error {
 	}
 	c.mu.Lock()
 	var older []*intake
-	others := 0 // exports beside this one; of its own an earlier run may still be ending
+	others := 0 // offers of other exports; an earlier run of this export may still be ending
 	for _, x := range c.offers {
 		if x.o.To == o.To && x.o.UID == o.UID {
 			older = append(older, x)
@@ -184,8 +184,8 @@ func (c *Receiver) offer(content []byte) error {
 		return nil
 	}
 	c.s.Go(func() error {
-		// The position answered must not be overtaken by what an earlier
-		// run of the same export has under way.
+		// End earlier runs of this export first. Their batches in flight would make the position in
+		// the response stale.
 		for _, x := range older {
 			x.fail(&frame.Error{Code: frame.CodeNone, Offer: x.o.ID, Text: "offered anew"})
 			x.end()
@@ -197,7 +197,7 @@ func (c *Receiver) offer(content []byte) error {
 			if errors.Is(err, frame.ErrIsolated) {
 				c.sendAway()
 			}
-			if in.ctx.Err() != nil { // nobody waits for the answer
+			if in.ctx.Err() != nil { // the offer or the connection has ended
 				c.forget(in)
 				close(in.ready)
 				return nil
@@ -221,7 +221,7 @@ func (c *Receiver) offer(content []byte) error {
 	return nil
 }
 
-// refuse logs why an offer is not taken, and returns what the edge is told.
+// refuse logs why an offer is refused, and returns the error for the edge.
 func (c *Receiver) refuse(o *frame.Offer, err error) frame.Error {
 	fe := *frame.ErrorOf(err, frame.CodeInternal)
 	fe.Offer = o.ID
@@ -252,8 +252,8 @@ func (c *Receiver) take(b *frame.Batch) error {
 	return nil
 }
 
-// compatible replaces CodeMoved for older edges. They offer anew at once after CodeOrder, but double
-// their delay each time that the offer made no progress. CodeStorage has a fixed delay.
+// compatible replaces CodeMoved for older edges. After CodeOrder they offer again at once, but
+// double their delay each time an offer makes no progress. CodeStorage has a fixed delay.
 func (c *Receiver) compatible(fe frame.Error, progress bool) frame.Error {
 	switch {
 	case fe.Code != frame.CodeMoved || c.opts.KnowsNodes:

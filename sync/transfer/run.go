@@ -19,9 +19,9 @@ type run struct {
 	s      *outbound
 	id     uint32
 	accept chan frame.Accept
-	room   chan struct{} // an acknowledgement came: for the sender
-	acked  chan struct{} // the same, for the encoder
-	large  turn          // to send messages beyond a frame
+	room   chan struct{} // signals an acknowledgement to send
+	acked  chan struct{} // signals an acknowledgement to encode
+	large  turn          // for messages larger than a frame
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
@@ -103,7 +103,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 			if !ok || now != src {
 				return errGone
 			}
-			if looked != nil { // consumers may decide now what the stream keeps
+			if looked != nil { // the stream's retention policy may have changed
 				if err := errors.Join(r.x.hold(src), r.x.confirm()); err != nil {
 					return err
 				}
@@ -124,7 +124,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 			}
 		}
 		if err != nil {
-			// What was read before the failure goes out all the same.
+			// Deliver the batches read before the failure.
 			return r.drain(c.Next()-1, err)
 		}
 		if len(bs) > 0 {
@@ -146,11 +146,11 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 	}
 }
 
-// manyWaiting is from how many messages on none waits for others.
+// noLinger is the backlog, in messages, from which batches are sent without lingering.
 const manyWaiting = 256
 
-// linger lets messages gather if only a few wait from next on. It returns false if the run
-// ends first.
+// linger waits for more messages if only a few are waiting from next on. It returns false if the
+// run ends first.
 func (r *run) linger(src export.Source, next uint64) bool {
 	d := r.x.sender.opts.Linger
 	last := src.DurableState().Last
@@ -229,7 +229,7 @@ func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*exp
 	}
 }
 
-// brief takes the hub's position in its brief form.
+// brief handles an acknowledgement in its brief form.
 func (r *run) brief(a frame.Ack) {
 	x := r.x
 	x.mu.Lock()
@@ -247,7 +247,7 @@ func (r *run) brief(a frame.Ack) {
 	r.ack(frame.Position{Through: rung.Through, Chain: rung.Chain}, nil)
 }
 
-// ack takes the hub's position. stored is its count of messages, which a brief one lacks.
+// ack applies the hub's position. stored is the hub's message count, or nil for a brief position.
 func (r *run) ack(p frame.Position, stored *uint64) {
 	x := r.x
 	now := time.Now()

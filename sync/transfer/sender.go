@@ -37,7 +37,7 @@ type Sender struct {
 	log     *slog.Logger
 	exports []*exporter
 	ledgers *export.Ledgers
-	unsaved atomic.Bool // the last attempt to save them has failed
+	unsaved atomic.Bool // the last attempt to save the ledgers failed
 
 	stop    func()        // undoes Start
 	saver   chan struct{} // wakes the saver
@@ -102,8 +102,8 @@ func (s *Sender) Close() error {
 	return errors.Join(errs...)
 }
 
-// SentAway records at each export why an isolated node ended the connection. The error stands
-// until a node accepts the export or its stream is gone.
+// SentAway records at each export why an isolated node ended the connection. The error remains
+// until a node accepts the export or its stream is deleted.
 func (s *Sender) SentAway(reason error) {
 	for _, x := range s.exports {
 		x.mu.Lock()
@@ -164,13 +164,11 @@ func (s *Sender) streamsChanged() <-chan struct{} {
 	return s.streams
 }
 
-// Acknowledged positions are noted when none has come for saveQuiet, and after
-// saveEvery if they keep coming. After a power cut, losing some costs comparing a
-// few more batches. For a copy of the store that is restored later it decides
-// how much is sent twice: what the hub acknowledged beyond the saved positions,
-// if the hub has gone on by more batches than its ladder holds. So a copy made
-// when everything had arrived is to have it all, and saving must not compete
-// with publishers for the disk while they are busy.
+// Acknowledged positions are saved after saveQuiet without an acknowledgement, and every saveEvery
+// while they keep coming. Losing some in a power cut only costs comparing a few more batches. For a
+// backup they decide how much is sent twice after a restore: everything after the saved position,
+// if the hub has moved on by more batches than its chain history holds. So an idle edge saves soon,
+// and a busy one does not compete with publishers for the disk.
 const (
 	saveQuiet = 50 * time.Millisecond
 	saveEvery = time.Second
@@ -200,7 +198,8 @@ func (s *Sender) save(ctx context.Context) {
 		for _, x := range s.exports {
 			if err := errors.Join(x.confirm(), x.note()); err != nil {
 				x.fail(err)
-				// What the hub has may be all that makes room, and it has nothing more to tell.
+				// Retry on a timer: only this update may free room, and no further acknowledgement
+				// may come.
 				time.AfterFunc(s.opts.RetryMin, s.saveSoon)
 			}
 		}
@@ -215,9 +214,9 @@ func (s *Sender) saveSoon() {
 	}
 }
 
-// follow loads the state when the stream comes, with or without a hub: what the
-// stream loses from then on is a gap, and the status tells how far behind the
-// hub is. It works until ctx ends.
+// follow loads the export's state as soon as the stream exists, with or without a hub. From then
+// on, messages that the stream loses become gaps, and the status shows the lag. It runs until ctx
+// ends.
 func (x *exporter) follow(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := x.sender.streamsChanged()
@@ -230,7 +229,7 @@ func (x *exporter) follow(ctx context.Context) {
 		var again <-chan time.Time
 		if err != nil {
 			x.fail(err)
-			again = time.After(x.sender.opts.RetryMax) // what keeps a stream from being made may pass in silence
+			again = time.After(x.sender.opts.RetryMax) // no event signals that the stream can be created now
 		}
 		select {
 		case <-ctx.Done():

@@ -14,11 +14,11 @@ import (
 
 // ExportStatus is a snapshot of one export at the edge.
 type ExportStatus struct {
-	Account string `json:"account,omitempty"` // whose the stream is
+	Account string `json:"account,omitempty"` // the stream's account
 	Stream  string `json:"stream"`
-	// Subjects are what it is chosen by, if by subject; Stream has them.
+	// Subjects are the subjects of an export by subject. Stream is then their current stream.
 	Subjects []string `json:"subjects,omitempty"`
-	// Overlaps are streams that have some of the subjects and not all, which holds it up.
+	// Overlaps lists the streams that block the export by covering only part of a subject.
 	Overlaps    []string `json:"overlaps,omitempty"`
 	To          string   `json:"to"`
 	Active      bool     `json:"active"`      // accepted by the hub, batches flow
@@ -36,20 +36,20 @@ type ExportStatus struct {
 	InFlight    int64         `json:"in_flight_bytes"`
 	MsgRate     float64       `json:"msgs_per_second"`
 	ByteRate    float64       `json:"bytes_per_second"`
-	Sent        uint64        `json:"msgs_acknowledged"` // by this process
-	Gaps        uint64        `json:"gaps"`              // runs of messages lost before replay
-	GapMsgs     uint64        `json:"gap_msgs"`          // sequences in them
-	DamagedMsgs uint64        `json:"damaged_msgs"`      // of these, damaged on disk
+	Sent        uint64        `json:"msgs_acknowledged"` // messages acknowledged since this process started
+	Gaps        uint64        `json:"gaps"`              // ranges of messages lost before they were sent
+	GapMsgs     uint64        `json:"gap_msgs"`          // number of sequences in these ranges
+	DamagedMsgs uint64        `json:"damaged_msgs"`      // those of GapMsgs that were damaged on disk
 	// DroppedMsgs counts the messages that limits, purges and deletions removed before the hub had them.
 	DroppedMsgs   uint64    `json:"dropped_msgs"`
-	Failing       bool      `json:"failing"` // it does not proceed, because of LastError; otherwise that is past
+	Failing       bool      `json:"failing"` // LastError currently blocks the export; otherwise that error is past
 	LastError     string    `json:"last_error,omitempty"`
 	LastErrorTime time.Time `json:"last_error_time,omitzero"`
 	// Advice names something that works as configured, but may not be what the operator wants.
 	Advice string `json:"advice,omitempty"`
 	// Ledger has the counts since the export began. LagMsgs and DroppedMsgs summarize it.
 	Ledger fleet.Ledger `json:"ledger"`
-	// Retired is that of [fleet.Export].
+	// Retired is as in [fleet.Export].
 	Retired bool `json:"retired,omitempty"`
 
 	view *export.View // nil in a status that was decoded
@@ -61,7 +61,7 @@ func (s *ExportStatus) View() *export.View { return s.view }
 // Lost returns how many messages the hub does not have and will not get.
 func (s *ExportStatus) Lost() uint64 { return s.Ledger.Lost.Total().Msgs }
 
-// Label names what is exported as its owner has chosen it.
+// Label returns the export's configured subjects or stream.
 func (s *ExportStatus) Label() string { return chosen(s.Account, s.Stream, s.Subjects) }
 
 // status returns a snapshot without the ledger.
@@ -92,13 +92,13 @@ func (x *exporter) status(now time.Time) ExportStatus {
 
 // IntakeStatus is one export of a connected edge, as the hub sees it.
 type IntakeStatus struct {
-	Account     string  `json:"account,omitempty"` // whose the edge's stream is there
+	Account     string  `json:"account,omitempty"` // the stream's account at the edge
 	Stream      string  `json:"stream"`            // the edge's stream
-	To          string  `json:"to"`                // the hub's
+	To          string  `json:"to"`                // the hub's stream
 	UID         string  `json:"uid"`
 	Incarnation uint64  `json:"incarnation"`
 	Through     uint64  `json:"through"`
-	Msgs        uint64  `json:"msgs"`     // received in all
+	Msgs        uint64  `json:"msgs"`     // total messages received
 	GapMsgs     uint64  `json:"gap_msgs"` // sequences received as gaps
 	MsgRate     float64 `json:"msgs_per_second"`
 	ByteRate    float64 `json:"bytes_per_second"`
@@ -107,7 +107,7 @@ type IntakeStatus struct {
 	Namesake string `json:"namesake,omitempty"`
 }
 
-// Label names the edge's stream, with whose it is there.
+// Label returns the name of the edge's stream, qualified by its account.
 func (x *IntakeStatus) Label() string { return accounts.Label(x.Account, x.Stream) }
 
 // Status describes the edge's exports, sorted by their stream at the hub.
@@ -149,23 +149,23 @@ func (c *Receiver) Stored(x *fleet.Export) (msgs uint64, ok bool) {
 	return msgs, latest > 0
 }
 
-// names returns the offer's streams as a report has them.
+// names returns the offer's stream names in the form that reports use.
 func (in *intake) names() (stream, to string) {
 	return display.Printable(accounts.Label(in.o.Account, in.o.Stream)), display.Printable(in.o.To)
 }
 
-// Describe adds what the hub knows of the edge's exports to e.
+// Describe adds the hub's own data on the edge's exports to e.
 func (c *Receiver) Describe(now time.Time, e *fleet.Edge) {
 	for _, in := range c.intakes() {
 		in.describe(now, e)
 	}
 }
 
-// describe adds to an edge what the hub knows of one of its exports.
+// describe adds the hub's own data on one export to e.
 func (in *intake) describe(now time.Time, e *fleet.Edge) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.failed != nil && (in.failed.Code == frame.CodeNone || in.failed.Code == frame.CodeMoved) { // it is offered anew
+	if in.failed != nil && (in.failed.Code == frame.CodeNone || in.failed.Code == frame.CodeMoved) { // the edge offers it again
 		return
 	}
 	stream, to := in.names()
@@ -175,7 +175,7 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 			x = &e.Exports[i]
 		}
 	}
-	if x == nil { // the edge is older than reports, or has just come: what it had then is known
+	if x == nil { // no report yet, or an older edge: infer the backlog from the offer
 		e.Exports = append(e.Exports, fleet.Export{Stream: stream, To: to, Inferred: true})
 		x = &e.Exports[len(e.Exports)-1]
 		if in.pos.Through < in.o.Last {

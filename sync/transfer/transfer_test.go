@@ -27,7 +27,7 @@ func idleSession(t *testing.T) *outbound {
 	return &outbound{Session: session.New(t.Context(), fullConn{}, session.Edge)}
 }
 
-// An older edge offers anew within a second however often the leader changes. It computes its
+// An older edge offers again within a second, however often the leader changes. It computes its
 // delay as exporter.wait does.
 func TestMovedForOlderEdges(t *testing.T) {
 	x, older := &exporter{sender: &Sender{opts: SenderOptions{RetryMin: 5 * time.Second, RetryMax: time.Minute}}}, &Receiver{}
@@ -54,7 +54,7 @@ func TestOfferEndsBeforeItsStream(t *testing.T) {
 	}
 }
 
-// An export with a prefix judges the hub by its welcome, and not before.
+// An export with a prefix waits for the welcome before it checks the hub's features.
 func TestMarksWaitForTheWelcome(t *testing.T) {
 	for _, welcome := range []frame.Welcome{{Features: frame.FeatureMark}, {}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestMarksWaitForTheWelcome(t *testing.T) {
 	}
 }
 
-// Of an edge that tells nothing, the hub knows what it had when it came.
+// For an edge that sends no reports, the hub infers the backlog from the offer.
 func TestOlderEdge(t *testing.T) {
 	in := &intake{o: frame.Offer{Stream: "A", To: "B", First: 11, Last: 100}}
 	var e fleet.Edge

@@ -92,7 +92,7 @@ func (c *conn) deliver() {
 		}
 		if c.n.blackhole || gone && c.n.listeners[c.peer.addr] == nil {
 			if c.Err() != nil {
-				c.packets = nil // an end that is gone sends nothing again
+				c.packets = nil // a closed end does not retransmit
 			} else {
 				c.after(retransmit+2*c.n.delay, c.deliver)
 			}

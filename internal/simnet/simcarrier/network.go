@@ -142,9 +142,9 @@ type listener struct {
 	addr    netip.AddrPort
 	opts    carrier.Options
 	changed *sync.Cond
-	stopped bool    // it takes no new connections
-	conns   []*conn // all that it has taken
-	ready   []*conn // those that wait for Accept
+	stopped bool    // the listener accepts no new connections
+	conns   []*conn // all connections so far
+	ready   []*conn // connections that wait for Accept
 }
 
 func (l *listener) Addr() net.Addr { return net.UDPAddrFromAddrPort(l.addr) }

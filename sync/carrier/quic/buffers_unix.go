@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// buffers returns how large the system has made a socket's buffers; false if it does
-// not tell.
+// buffers returns the actual sizes of a socket's buffers, or false if they are unknown.
 func buffers(sock *net.UDPConn) (receive, send int, ok bool) {
 	raw, err := sock.SyscallConn()
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 // conn implements [carrier.Conn].
 type conn struct {
 	*quicgo.Conn
-	transport *quicgo.Transport // of a dialed connection, which owns it
+	transport *quicgo.Transport // set only for a dialed connection, which owns it
 }
 
 func (c *conn) OpenControl() (carrier.Lane, error) { return control(c.OpenStream()) }
@@ -30,7 +30,7 @@ func control(s *quicgo.Stream, err error) (carrier.Lane, error) {
 	if err != nil {
 		return nil, translate(err)
 	}
-	s.SetPriority(0, true) // before any batch
+	s.SetPriority(0, true) // control frames are sent before any batch
 	return lane{s}, nil
 }
 

@@ -14,8 +14,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// quick is a timing for tests, a tenth of the real one or less, but for the
-// silence that ends a connection: a busy machine may be silent for a while.
+// quick is a timing for tests, at most a tenth of the real one. Only the idle timeout is longer,
+// because a busy machine may stall.
 var quick = link.Timing{
 	Reconnect: 100 * time.Millisecond, Attempt: 2 * time.Second, Ping: 100 * time.Millisecond,
 	Idle: 6 * time.Second, RetryMin: 200 * time.Millisecond, RetryMax: time.Second,
@@ -25,7 +25,7 @@ const password = "correct horse"
 
 const anyPort = "127.0.0.1:0"
 
-// rig is a hub and what an edge needs.
+// rig holds a hub and the dependencies of an edge.
 type rig struct {
 	sources *linktest.Sources
 	stream  *linktest.Stream
@@ -35,8 +35,8 @@ type rig struct {
 	hub     *link.Hub
 	device  nkeys.KeyPair
 	net     *network                                           // nil: real sockets
-	socket  func(string, *net.UDPAddr) (net.PacketConn, error) // opens the hub's
-	sock    net.PacketConn                                     // the hub's first
+	socket  func(string, *net.UDPAddr) (net.PacketConn, error) // opens the hub's socket
+	sock    net.PacketConn                                     // the hub's first socket
 }
 
 func newRigWithoutHub(t *testing.T) *rig {

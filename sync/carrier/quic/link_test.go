@@ -32,8 +32,8 @@ func arrived(e *link.Edge, last uint64) func() bool {
 	}
 }
 
-// Large messages of several exports at once, over a way with a delay: whichever has to
-// wait must not take the connection's receive window from the others.
+// Several exports send large messages at once over a path with delay. An export that has to wait
+// must not use up the connection's receive window.
 func TestLargeMessagesTogether(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
@@ -48,8 +48,8 @@ func TestLargeMessagesTogether(t *testing.T) {
 	})
 }
 
-// A way that carries no more than IPv6 promises, an MTU of 1,280, is one, also if it
-// becomes so in the middle of a replay.
+// The link works over a path with IPv6's minimum MTU of 1,280, even if the MTU drops in the middle
+// of a replay.
 func TestSmallMTU(t *testing.T) {
 	r := newRig(t)
 	relay, err := udprelay.New(r.hub.Addr().String())
@@ -120,8 +120,7 @@ func TestResumeRoundTrips(t *testing.T) {
 	})
 }
 
-// A link on which nothing happens is two packets for each ping, and notices all the same
-// that the hub is gone.
+// An idle link costs two packets per ping, and still detects a dead hub.
 func TestIdleLink(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		timing := quick
@@ -147,8 +146,7 @@ func TestIdleLink(t *testing.T) {
 	})
 }
 
-// A hub that was killed and restarted is found by an idle edge through the reset with
-// which it answers a ping.
+// An idle edge detects a killed and restarted hub by the reset that answers its ping.
 func TestIdleLinkToRestartedHub(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
@@ -161,7 +159,7 @@ func TestIdleLinkToRestartedHub(t *testing.T) {
 		e := r.edge(t, r.url(), func(o *link.EdgeOptions) { o.Config.Timing, o.Log = timing, log.Logger() })
 		testwait.Until(t, "the link is up", func() bool { return e.Status().Connected })
 		time.Sleep(time.Second) // the link falls idle
-		r.sock.Close()          // killed: nobody is told
+		r.sock.Close()          // like a kill: the edge gets no close
 		r.hub.Close()
 		r.startHub(t, addr, long)
 		testwait.Until(t, "the link is up again", func() bool { return e.Status().Connects == 2 })
@@ -171,7 +169,7 @@ func TestIdleLinkToRestartedHub(t *testing.T) {
 	})
 }
 
-// Readings that come one by one take few octets on the line, both ways.
+// Readings that are sent one by one take few bytes on the wire, in both directions.
 func TestOctetsOfReadings(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		timing := quick
@@ -208,7 +206,7 @@ func (s failingSocket) ReadFrom(p []byte) (int, net.Addr, error) {
 	return n, addr, err
 }
 
-// After a read error the hub says that it does not listen, until it does again.
+// After a read error the hub reports that it is down, until it listens again.
 func TestListensAgain(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var broken atomic.Bool

@@ -65,7 +65,7 @@ func newNetwork(t *testing.T) *network {
 			case f := <-n.queue:
 				time.Sleep(time.Until(f.due))
 				if !n.blackhole.Load() {
-					_ = n.PerfectRouter.SendPacket(f.Packet) // fails if nobody listens
+					_ = n.PerfectRouter.SendPacket(f.Packet) // fails if no socket listens
 				}
 			}
 		}
@@ -108,14 +108,14 @@ func (n *network) setDelay(d time.Duration) {
 	n.delay = d
 }
 
-// from returns what one address has sent.
+// from returns the traffic that one address has sent.
 func (n *network) from(addr net.Addr) traffic {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.sent[addr.String()]
 }
 
-// total returns what all addresses have sent.
+// total returns the traffic of all addresses.
 func (n *network) total() (packets, octets int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -28,20 +28,18 @@ type Carrier struct {
 	buffers sync.Once
 }
 
-// packetSize is that of the packets sent, in octets of UDP payload: the least that a way
-// for QUIC carries (RFC 9000, section 14). It fits through tunnels and over IPv6 with
-// its smallest MTU of 1,280. Larger ones are not tried: when the way changes, those
-// under way would be lost one round after the other.
+// packetSize is the UDP payload of a packet, in bytes. It is the minimum that every QUIC path must
+// carry (RFC 9000, section 14), so it fits tunnels and IPv6's minimum MTU of 1,280. Larger sizes
+// are not probed: after a path change, the packets in flight would be lost for several round trips.
 const packetSize = 1200
 
 // Receive windows, in bytes.
 const (
 	edgeWindow = 512 << 10 // the edge receives control frames only
 
-	// Receive windows. What a stranger can make the hub hold is bounded by
-	// the initial ones: they grow only as data is read. That of a connection is
-	// larger than that of a stream at any time, or an export that waits for room
-	// at the hub would hold up all others, and the control stream.
+	// The hub's windows grow only as data is read, so the initial ones bound the memory for a peer
+	// that has not logged in. The connection's window always exceeds a stream's. Otherwise one
+	// export that waits for room at the hub would block all others and the control stream.
 	hubInitialStream = 256 << 10
 	hubInitialWindow = 512 << 10
 	hubStreamWindow  = 8 << 20
@@ -109,7 +107,7 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 		return nil, fmt.Errorf("listen on %s: %w", addr, err)
 	}
 	purpose := "stateless reset"
-	if o.Node != "" { // or one node would hand out resets for another's connections (RFC 9000, section 21.11)
+	if o.Node != "" { // otherwise one node could reset another's connections (RFC 9000, section 21.11)
 		purpose += " " + o.Node
 	}
 	reset, err := o.Key(purpose)

@@ -21,7 +21,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Small buffers are a line of the log, with the setting, and none on standard error.
+// Small buffers give one log line that names the setting, and nothing on standard error.
 func TestSmallBuffersAreLogged(t *testing.T) {
 	sock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -29,7 +29,7 @@ func TestSmallBuffersAreLogged(t *testing.T) {
 	}
 	defer sock.Close()
 	if _, _, ok := buffers(sock); !ok {
-		return // this system does not tell
+		return // the sizes are unknown on this system
 	}
 	if err := errors.Join(sock.SetReadBuffer(10_000), sock.SetWriteBuffer(10_000)); err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestTranslate(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		kind carrier.Kind
-		text string // in the explanation
+		text string // expected in the explanation
 	}{
 		{&quicgo.ApplicationError{Remote: true, ErrorCode: 4, ErrorMessage: "who"}, carrier.ClosedByPeer, "who (auth)"},
 		{&quicgo.ApplicationError{ErrorCode: 4}, carrier.Other, ""},

@@ -31,11 +31,11 @@ func TestRigHubRestart(t *testing.T) {
 		r.stream.AddN(1, 100)
 		total++
 		r.sink.WaitCount(t, "PLANT", total)
-		r.sock.Close() // killed: nobody is told
+		r.sock.Close() // like a kill: the edge gets no close
 		r.hub.Close()
 		r.stream.AddN(1, 100)
 		total++
-		// From restarts at once to outages beyond the idle timeout.
+		// The outages range from none to longer than the idle timeout.
 		time.Sleep(time.Duration(i%8) * 1100 * time.Millisecond)
 		r.startHub(t, addr, real)
 		start := time.Now()
@@ -50,7 +50,7 @@ func TestRigHubRestart(t *testing.T) {
 	}
 }
 
-// The network swallows everything for 20 s in the middle of a drain.
+// The network drops all packets for 20 s in the middle of a drain.
 func TestRigBlackHole(t *testing.T) {
 	r := newRig(t)
 	r.hub.Close()

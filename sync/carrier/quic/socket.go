@@ -11,11 +11,11 @@ import (
 	"golang.org/x/net/ipv4"
 )
 
-// wantBuffer is how many octets the system should keep of what has arrived on a socket
-// and has not been read yet, or is to be sent. It is what quic-go asks for.
+// wantBuffer is the desired size of a socket's receive and send buffers, in bytes. It is the size
+// that quic-go requests.
 const wantBuffer = 7 << 20
 
-// quietQUIC keeps quic-go from writing to standard error what logBuffers logs.
+// quietQUIC disables quic-go's buffer warning on standard error. logBuffers logs it instead.
 var quietQUIC = sync.OnceFunc(func() {
 	const name = "QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING"
 	if _, set := os.LookupEnv(name); !set {

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/escape"
 )
 
-// Printable bounds and cleans what a peer calls itself, for logs and displays.
+// Printable truncates a name from a peer and replaces its unsafe characters, for logs and displays.
 func Printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if escape.Unsafe(r) || r == utf8.RuneError {
@@ -18,7 +18,7 @@ func Printable(s string) string {
 	}, cut(s, 128))
 }
 
-// Readable cleans a longer text of a peer.
+// Readable replaces the unsafe characters in a peer's text of any length.
 func Readable(s string) string {
 	var clean strings.Builder
 	for s != "" {
@@ -29,7 +29,7 @@ func Readable(s string) string {
 	return clean.String()
 }
 
-// cut returns as much of the text as fits into n octets, in whole characters.
+// cut truncates s to at most n bytes, at a character boundary.
 func cut(s string, n int) string {
 	if len(s) <= n {
 		return s
@@ -39,7 +39,7 @@ func cut(s string, n int) string {
 			return s[:i]
 		}
 	}
-	return s[:n] // it is no text
+	return s[:n] // not valid UTF-8
 }
 
 // Shorten returns at most n bytes of an error's text. It leaves out the middle, because the remedy

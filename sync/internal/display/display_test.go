@@ -17,7 +17,7 @@ func TestShortenKeepsTheRemedy(t *testing.T) {
 	}
 }
 
-// Texts of edges stay as they are, but for what a terminal or a reader would be misled by.
+// Text from an edge is unchanged, except for characters that could mislead a terminal or a reader.
 func TestReadable(t *testing.T) {
 	long := "x" + strings.Repeat("Köln, größer als я ", 20)
 	if got := Readable(long); got != long {

@@ -3,15 +3,14 @@ package loglimit
 
 import "time"
 
-// Repeat is after how long trouble that goes on is logged again.
+// Repeat is the interval at which a lasting failure is logged again.
 const Repeat = time.Hour
 
-// Limiter decides what is logged of failures that come again and again: one line for
-// each kind when it begins, and one an hour, whatever the errors say. A gateway may be
-// without its hub for weeks, and its log on an SD card.
-type Limiter map[string]time.Time // when the kind was logged
+// Limiter allows one log line per kind of failure per [Repeat], even if the error texts differ. An
+// edge device may be offline for weeks, and its log may be on an SD card.
+type Limiter map[string]time.Time // when each kind was last logged
 
-// Allow reports whether a failure of that kind is to be logged.
+// Allow reports whether a failure of that kind should be logged now.
 func (t Limiter) Allow(kind string, now time.Time) bool {
 	if last, ok := t[kind]; ok && now.Sub(last) < Repeat {
 		return false

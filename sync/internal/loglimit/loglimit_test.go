@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Trouble is logged when it begins and once an hour, not for each new text.
+// A failure is logged when it begins and once an hour, not for each new text.
 func TestLimiter(t *testing.T) {
 	now := time.Now()
 	told := 0
