@@ -191,7 +191,7 @@ func TestFullEdge(t *testing.T) {
 	if _, err := js.Publish(ctx, "A", []byte("x")); err != nil || len(a.Holds()) != 0 {
 		t.Errorf("holds %+v, %v", a.Holds(), err)
 	}
-	if !strings.Contains(log.String(), "an export is gone before the hub had all of it") || !strings.Contains(log.String(), "messages=10") {
+	if !strings.Contains(log.String(), "an export was removed before the hub had all its messages") || !strings.Contains(log.String(), "messages=10") {
 		t.Errorf("log: %s", log)
 	}
 }

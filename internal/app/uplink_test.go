@@ -63,10 +63,10 @@ func TestDamagedDeviceKey(t *testing.T) {
 	first, _ := start()
 	damage()
 	st, log := start()
-	if st.Hub.EdgeID != first.Hub.EdgeID || !strings.Contains(log, "made anew from its copy") {
+	if st.Hub.EdgeID != first.Hub.EdgeID || !strings.Contains(log, "restored from its copy") {
 		t.Errorf("edge id %s, was %s; log:\n%s", st.Hub.EdgeID, first.Hub.EdgeID, log)
 	}
-	if st, log := start(); st.Hub.EdgeID != first.Hub.EdgeID || strings.Contains(log, "made anew") {
+	if st, log := start(); st.Hub.EdgeID != first.Hub.EdgeID || strings.Contains(log, "restored from its copy") {
 		t.Errorf("second start: edge id %s, was %s; log:\n%s", st.Hub.EdgeID, first.Hub.EdgeID, log)
 	}
 

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Window is the number of unread octets at which a Write blocks.
+// Window is the number of unread bytes at which a Write blocks.
 const Window = 256 << 10
 
 // conn is one end of a connection.
@@ -20,7 +20,7 @@ type conn struct {
 	out  *link
 
 	inbox  []segment
-	unread int // octets in inbox
+	unread int // bytes in inbox
 
 	readBy, writeBy    time.Time
 	readable, writable signal

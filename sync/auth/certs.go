@@ -60,10 +60,10 @@ func LoadCertificates(c *ServerTLS, clustered bool, log *slog.Logger) (*Certific
 	if c.CertFile != "" {
 		if id.file, err = certs.Load(c.CertFile, c.KeyFile, func(err error) {
 			if err != nil {
-				log.Error("the certificate was not read anew", "error", err)
+				log.Error("cannot reload the certificate", "error", err)
 				return
 			}
-			log.Info("the certificate has changed and was read anew", "certificate", id.Fingerprint())
+			log.Info("reloaded the changed certificate", "certificate", id.Fingerprint())
 		}); err != nil {
 			return nil, fmt.Errorf("tls: %w", err)
 		}
@@ -80,7 +80,7 @@ func LoadCertificates(c *ServerTLS, clustered bool, log *slog.Logger) (*Certific
 	if ring.Own.cert, ring.Next.cert, err = ownCertificates(c.Dir, log); err != nil && id.file == nil {
 		return nil, fmt.Errorf("tls: self-signed certificate: %w", err)
 	} else if err != nil {
-		log.Warn("the hub has no certificate of its own beside the configured one", "error", err)
+		log.Warn("cannot load or generate the hub's own certificate; only the configured one is used", "error", err)
 	}
 	return id, nil
 }
@@ -97,14 +97,14 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 		return nil, nil, fmt.Errorf("%w; let the user that runs the hub read them", err)
 	case next != nil:
 		if !errors.Is(err, fs.ErrNotExist) {
-			log.Error("the hub's certificate is damaged; the next one takes its place, which edges know; check the disk", "error", err)
+			log.Error("the hub's certificate is damaged; using the next one, which edges already trust; check the disk", "error", err)
 		}
 		cert, key := splitPEM(nextText)
 		if err := errors.Join(WriteFile(keyFile, key), WriteFile(certFile, cert)); err != nil { // a full disk: the next start tries again
-			log.Error("the hub's next certificate is used, and could not take its place on disk", "error", err)
+			log.Error("using the hub's next certificate, but cannot store it as the current one; the next start tries again", "error", err)
 			return next, nil, nil
 		}
-		log.Info("the hub's next certificate has taken the place of the one that was removed", "certificate", Fingerprint(next.Certificate[0]))
+		log.Info("the hub's next certificate replaces the one that was removed", "certificate", Fingerprint(next.Certificate[0]))
 		own = next
 	case errors.Is(err, fs.ErrNotExist):
 		if _, there := os.Stat(certFile); there == nil {
@@ -127,7 +127,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 		err = WriteFile(nextFile, append(cert, key...))
 	}
 	if err != nil { // a full disk: the next start tries again
-		log.Warn("there is no next certificate yet; leave the one there is in place", "error", err)
+		log.Warn("cannot store a next certificate; do not remove the current one", "error", err)
 		return own, nil, nil
 	}
 	next, _ = loadNext(nextFile)

@@ -42,7 +42,7 @@ func TestNextCertificate(t *testing.T) {
 		"cert removed": func(cert, _ string) error { return os.Remove(cert) },
 		"key removed":  func(_, key string) error { return os.Remove(key) },
 		"power cut":    func(cert, _ string) error { return os.WriteFile(cert, nil, 0o600) },
-		"flipped octet": func(cert, _ string) error {
+		"flipped byte": func(cert, _ string) error {
 			b, err := os.ReadFile(cert)
 			if err != nil {
 				return err

@@ -96,13 +96,13 @@ func keepCopy(kept export.StateStore, seed []byte, log *slog.Logger) error {
 		return nil
 	}
 	if err != nil {
-		log.Warn("the copy of the device key is damaged, it is made anew", "err", err)
+		log.Warn("the copy of the device key is damaged; rewriting it", "err", err)
 	}
 	if err := kept.Put(copyKey, bytes.Clone(seed)); err != nil {
 		if errors.Is(err, storage.ErrFailed) {
 			return fmt.Errorf("keep a copy of the device key: %w", err)
 		}
-		log.Warn("there is no copy of the device key", "err", err)
+		log.Warn("cannot store a copy of the device key; the next start tries again", "err", err)
 	}
 	return nil
 }
@@ -130,11 +130,11 @@ func repairDevice(name string, kept export.StateStore, cause error, log *slog.Lo
 	defer clear(content)
 	switch err := WriteFile(name, content); {
 	case err == nil:
-		log.Error("the device key's file was damaged and has been made anew from its copy; check the disk", "file", name, "err", cause)
+		log.Error("the device key's file was damaged and has been restored from its copy; check the disk", "file", name, "err", cause)
 	case vfs.IsNoSpace(err):
-		log.Error("the device key's file is damaged, its copy is used; there is no room to make the file anew", "file", name, "err", cause)
+		log.Error("the device key's file is damaged; using its copy, because the disk has no room to restore the file", "file", name, "err", cause)
 	default:
-		return nil, fmt.Errorf("make device key anew: %w", err)
+		return nil, fmt.Errorf("restore the device key: %w", err)
 	}
 	return kp, nil
 }

@@ -114,10 +114,10 @@ func TestDeviceKeyRepaired(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := idOf(t, dir, kept); got != id {
-			t.Fatalf("bit %d of octet %d flipped: another identity", bit%8, bit/8)
+			t.Fatalf("bit %d of byte %d flipped: another identity", bit%8, bit/8)
 		}
 		if got := idOf(t, dir, linktest.NewStates()); got != id {
-			t.Fatalf("bit %d of octet %d flipped: another identity at the second start", bit%8, bit/8)
+			t.Fatalf("bit %d of byte %d flipped: another identity at the second start", bit%8, bit/8)
 		}
 	}
 	for n := range len(good) {
@@ -125,14 +125,14 @@ func TestDeviceKeyRepaired(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := idOf(t, dir, kept); got != id {
-			t.Fatalf("cut to %d octets: another identity", n)
+			t.Fatalf("cut to %d bytes: another identity", n)
 		}
 		if now, err := os.ReadFile(name); err != nil || string(now) != string(good) && n < len(good)-1 {
-			t.Fatalf("cut to %d octets: the file is not made anew (%v)", n, err)
+			t.Fatalf("cut to %d bytes: the file is not restored (%v)", n, err)
 		}
 	}
 	if st, err := os.Stat(name); err != nil || st.Mode().Perm() != 0o600 {
-		t.Errorf("the file made anew: %v, %v", st.Mode(), err)
+		t.Errorf("the restored file: %v, %v", st.Mode(), err)
 	}
 
 	// The backup follows the file, both for a replaced key and for a new one.

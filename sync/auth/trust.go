@@ -87,7 +87,7 @@ func NewTrust(pinned string, states export.StateStore, log *slog.Logger) (*Trust
 		err = json.Unmarshal(b, &t.heard)
 	}
 	if err != nil {
-		log.Warn("what the hub has announced of its next certificate is lost; it will do so again", "error", err)
+		log.Warn("cannot read the hub's announced certificates; the edge learns them again when it connects", "error", err)
 	}
 	if err != nil || t.heard.Config != config {
 		t.heard = announced{Config: config}
@@ -160,6 +160,6 @@ func checkPins(pins []pin, url string, cs tls.ConnectionState) error {
 	}
 	return &CertError{
 		URL: url, Expected: strings.Join(names, " or "), Actual: Fingerprint(leaf.Raw),
-		Remedy: "if the hub's certificate was renewed on purpose, put its fingerprint (the hub logs it at start) into pinned, or have this edge invited anew with `hub edges replace` and join again; if not, somebody else answers at this address",
+		Remedy: "if the hub's certificate was renewed on purpose, put its fingerprint (the hub logs it at start) into pinned, or get a new invitation with `hub edges replace` and join again; if not, another server answers at this address",
 	}
 }

@@ -151,7 +151,7 @@ func Explain(err error, peer string, idle time.Duration) error {
 	case e.Kind == PeerRestarted:
 		return fmt.Errorf("the hub at %s was restarted", peer)
 	case e.Kind == Unsent:
-		return fmt.Errorf("the local network takes no packets to %s (%s); check this machine's interface, address and routes", peer, e.Text)
+		return fmt.Errorf("cannot send packets over the local network to %s (%s); check this machine's interface, address and routes", peer, e.Text)
 	}
 	return err
 }

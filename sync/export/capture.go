@@ -312,7 +312,7 @@ func (s chooser) capture(p jetstream.Placer, c *Choice, subjects []string, strea
 	fit(&cfg, c.To, subjects)
 	plan.Holds = []Hold{c.Hold(&found)}
 	if _, err := p.Create(account, &cfg, plan); err != nil {
-		return found, fmt.Errorf("a stream for %v cannot be made: %w", subjects, err)
+		return found, fmt.Errorf("cannot create a stream for %v: %w", subjects, err)
 	}
 	found.Stream = cfg.Name
 	return found, nil

@@ -37,7 +37,7 @@ func closeCapture(st *jetstream.Stream) error {
 		return nil
 	}
 	if err := st.Reconfigure(func(cfg *api.StreamConfig) { cfg.Subjects = jetstream.NoSubjects(st.Name()) }); err != nil {
-		return fmt.Errorf("stream %s cannot be given up: %w", st.Name(), err)
+		return fmt.Errorf("cannot close capture stream %s: %w", st.Name(), err)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func sum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-var errNoNote = errors.New("no room for a note")
+var errNoNote = errors.New("no room for a lazy write")
 
 // lazyFile is the file [LazyFileName]. It is opened at first use.
 type notes struct {
@@ -169,7 +169,7 @@ func (m meta) Note(key string, value []byte) error {
 		err = m.notes.put(key, base, value)
 	}
 	if err != nil {
-		return fmt.Errorf("note export state %s: %w", key, err)
+		return fmt.Errorf("write export state %s: %w", key, err)
 	}
 	return nil
 }

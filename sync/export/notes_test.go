@@ -65,7 +65,7 @@ func TestNotes(t *testing.T) {
 		t.Error("a note changes the database")
 	}
 	if n := len(contents(NotesName)); n != 2*notePage {
-		t.Errorf("the notes of two exports take %d octets", n)
+		t.Errorf("the notes of two exports take %d bytes", n)
 	}
 	restart()
 	want("a", "4th")

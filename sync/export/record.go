@@ -163,7 +163,7 @@ func (s *ledgerStore) get(key string, v any) (b []byte, err error) {
 		err = json.Unmarshal(b, v)
 	}
 	if err != nil {
-		s.log.Error("a ledger of exports cannot be read; its counts begin again", "key", key, "err", err)
+		s.log.Error("cannot read an export's ledger; its counts restart from zero", "key", key, "err", err)
 		return nil, err
 	}
 	return b, nil

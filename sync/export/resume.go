@@ -104,7 +104,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	if err != nil {
 		return Decision{}, err
 	}
-	d := Decision{Action: Continue, Next: a.through + 1, Verified: !a.doubtful, Reason: "the hub's position stands"}
+	d := Decision{Action: Continue, Next: a.through + 1, Verified: !a.doubtful, Reason: "the hub's position is valid"}
 	if !a.stands {
 		d.Next = min(max(d.Next, st.Origin, 1), have.Last+1)
 		if st.Prior == prior(hub) && frame.Generation(st.Incarnation) > frame.Generation(hub.Incarnation) {
@@ -112,7 +112,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 			return own.begin(st, hub, d), nil
 		}
 		d.Action = Renew
-		d.Reason = fmt.Sprintf("the hub is at %d and has the same as this stream up to %d only: its tail was lost or an older copy restored", hub.Through, d.Next-1)
+		d.Reason = fmt.Sprintf("the hub is at %d but agrees with this stream only up to %d: the stream's tail was lost or an older copy restored", hub.Through, d.Next-1)
 		st.Regressions++
 		return own.begin(st, hub, d), nil
 	}

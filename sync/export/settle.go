@@ -42,7 +42,7 @@ func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 				s.warnNarrowed(c, of, log)
 				found, err := s.place(p, c, of, streams)
 				if err != nil { // the exporter retries and reports the error
-					log.Debug("what is to be exported is not captured yet", "to", c.To, "err", err)
+					log.Debug("an export's subjects are not captured yet", "to", c.To, "err", err)
 				}
 				again = again || err != nil || len(found.Overlaps) > 0
 				for _, name := range append(found.Overlaps, found.Stream) { // a waiting export keeps its holds
@@ -85,7 +85,7 @@ func (s chooser) part(log *slog.Logger) {
 				err = closeCapture(st)
 			}
 			if err != nil {
-				log.Warn("a stream made for an export keeps subjects that another export wants", "stream", label(st), "err", err)
+				log.Warn("a capture stream cannot release subjects that another export names", "stream", label(st), "err", err)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
 		return
 	}
 	if n := s.abandoned(st, &h, selecting(c.Subjects)); n > 0 {
-		log.Warn("an export has given up subjects before the hub had all their messages; the hub will not get them",
+		log.Warn("subjects were removed from an export before the hub had all their messages; the hub will not get them",
 			"stream", label(st), "to", c.To, "messages", n)
 	}
 }
@@ -128,11 +128,11 @@ func (s chooser) letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	log = log.With("stream", label(st), "to", h.To)
 	switch err := st.Hold(&h); {
 	case err != nil:
-		log.Warn("a stream goes on keeping messages for an export that is gone", "err", err)
+		log.Warn("a stream still keeps messages for a removed export", "err", err)
 	case waiting > 0:
-		log.Warn("an export is gone before the hub had all of it: the stream does not keep messages for it any more", "messages", waiting)
+		log.Warn("an export was removed before the hub had all its messages; the stream no longer keeps them for it", "messages", waiting)
 	default:
-		log.Info("an export is gone: the stream does not keep messages for it any more")
+		log.Info("an export was removed; the stream no longer keeps messages for it")
 	}
 }
 
@@ -150,10 +150,10 @@ func (s chooser) giveUp(st *jetstream.Stream, states StateStore, log *slog.Logge
 	}
 	switch {
 	case err != nil:
-		log.Warn("a stream made for an export that is gone cannot be given up", "err", err)
+		log.Warn("cannot retire the capture stream of a removed export", "err", err)
 	case stranded > 0:
-		log.Warn("the export that a stream was made for is gone, and it takes no more; export the subjects of its messages again, or delete the stream", "messages", stranded)
+		log.Warn("the capture stream of a removed export has unsent messages and takes no new ones; export the subjects of its messages again, or delete the stream", "messages", stranded)
 	case deleted:
-		log.Info("the stream made for an export is gone with that")
+		log.Info("deleted the capture stream of a removed export")
 	}
 }

@@ -104,7 +104,7 @@ func DecodeState(b []byte) (State, error) {
 	rung()
 	n := next()
 	if n > MaxLadder {
-		return State{}, fmt.Errorf("%d rungs: %w", n, errState)
+		return State{}, fmt.Errorf("%d chain points: %w", n, errState)
 	}
 	var last uint64
 	for ; n > 0 && !bad; n-- {
@@ -116,7 +116,7 @@ func DecodeState(b []byte) (State, error) {
 		s.Ladder = append(s.Ladder, r)
 	}
 	if bad || len(b) != 0 {
-		return State{}, fmt.Errorf("rungs: %w", errState)
+		return State{}, fmt.Errorf("chain points: %w", errState)
 	}
 	return s, nil
 }

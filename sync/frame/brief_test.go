@@ -76,7 +76,7 @@ func TestBriefBatches(t *testing.T) {
 		sum += n
 	}
 	if mean := sum / len(sizes); brief < 480 || mean > 45 {
-		t.Errorf("%d brief batches of 500, %d octets for one message", brief, mean)
+		t.Errorf("%d brief batches of 500, %d bytes for one message", brief, mean)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestBriefRefuses(t *testing.T) {
 		}
 		// The change may move a copy's source to another offset with the same bytes.
 		if _, err := d.Brief(bad, nil, &bt); err == nil && (len(bt.Msgs) != 1 || string(bt.Msgs[0].Data) != "two" || bt.Msgs[0].Time != 2) {
-			t.Errorf("taken with octet %d changed: %+v", i, bt)
+			t.Errorf("taken with byte %d changed: %+v", i, bt)
 		}
 	}
 	if _, _, err := NewReader(bytes.NewReader(second), 0).Next(nil); err == nil {
@@ -135,7 +135,7 @@ func FuzzDelta(f *testing.F) {
 			n := min(len(rest), 1+int(step)*11)
 			coded := e.append(nil, rest[:n])
 			if len(coded) > n+n/5+4 {
-				t.Fatalf("%d octets were coded in %d", n, len(coded))
+				t.Fatalf("%d bytes were coded in %d", n, len(coded))
 			}
 			got, err := d.append(nil, coded)
 			if err != nil || !bytes.Equal(got, rest[:n]) {
@@ -145,7 +145,7 @@ func FuzzDelta(f *testing.F) {
 		}
 		for rest := data; len(rest) > 0; rest = rest[min(len(rest), 1+int(step)):] {
 			if out, err := d.append(nil, rest); err == nil && len(out) > maxDelta {
-				t.Fatalf("%d octets decoded", len(out))
+				t.Fatalf("%d bytes decoded", len(out))
 			}
 		}
 	})

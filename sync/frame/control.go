@@ -147,7 +147,7 @@ func DecodeWelcome(content []byte) (Welcome, error) {
 // connection. An export that has to start over gets a new offer.
 type Offer struct {
 	ID          uint32
-	Stream      string // the edge's stream, at most MaxName octets
+	Stream      string // the edge's stream, at most MaxName bytes
 	To          string // the hub's stream, at most MaxName bytes
 	UID         UID
 	Incarnation uint64
@@ -162,7 +162,7 @@ type Offer struct {
 	Origin bool
 }
 
-// MaxName is the longest name of a stream, in octets.
+// MaxName is the longest name of a stream, in bytes.
 const MaxName = 255
 
 // MaxOffers bounds the concurrent exports on one connection.

@@ -326,7 +326,7 @@ func TestLongNames(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := DecodeOffer(content); (err == nil) != (n <= MaxName) || err != nil && !errors.Is(err, ErrMalformed) {
-				t.Errorf("names of %d octets: %v", n, err)
+				t.Errorf("names of %d bytes: %v", n, err)
 			}
 		}
 	}

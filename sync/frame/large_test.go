@@ -18,6 +18,6 @@ func TestAppendLargeContent(t *testing.T) {
 		}
 	}
 	if copied > 8*len(buf) {
-		t.Errorf("%d octets were copied to append %d", copied, len(buf))
+		t.Errorf("%d bytes were copied to append %d", copied, len(buf))
 	}
 }

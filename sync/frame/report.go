@@ -10,7 +10,7 @@ import (
 //
 //	rest = crc32c of the document, uint32 | the document, encoded
 
-// MaxReport is the longest document, in octets.
+// MaxReport is the longest document, in bytes.
 const MaxReport = maxDelta
 
 // Reporter encodes the documents of one connection. The zero value is ready.

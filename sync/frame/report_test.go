@@ -36,7 +36,7 @@ func TestReports(t *testing.T) {
 		}
 	}
 	if largest > 40 {
-		t.Errorf("two figures that have changed take %d octets", largest)
+		t.Errorf("two figures that have changed take %d bytes", largest)
 	}
 }
 
@@ -47,7 +47,7 @@ func TestReportsRefused(t *testing.T) {
 		bad := bytes.Clone(wire[briefHeader:])
 		bad[at-briefHeader] ^= 4
 		if got, err := new(ReportDecoder).Append(nil, bad); !errors.Is(err, ErrChecksum) && !errors.Is(err, ErrMalformed) {
-			t.Errorf("octet %d changed: %q, %v", at, got, err)
+			t.Errorf("byte %d changed: %q, %v", at, got, err)
 		}
 	}
 	if _, err := new(ReportDecoder).Append(nil, nil); !errors.Is(err, ErrMalformed) {

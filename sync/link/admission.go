@@ -156,7 +156,7 @@ func (c *edgeConn) close() {
 		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
 	}
 	if byEdge && frame.CodeOf(explained) == frame.CodeSuperseded {
-		h.log.Warn("an edge runs twice, from copies of one store, and one of them has stopped exporting: stop it, or give it a device key and a stream of its own",
+		h.log.Warn("an edge runs twice, from copies of one store, and one copy has stopped exporting: stop that copy, or give it its own device key and stream",
 			"edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
 	}
 	h.log.Info("edge disconnected", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "reason", reason)

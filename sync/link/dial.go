@@ -173,7 +173,7 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 	case failure == carrier.Unsent:
 		err = carrier.Explain(err, t.url, 0)
 	case failure == carrier.Busy:
-		kind, err = frame.CodeBusy.String(), fmt.Errorf("%s has more connections to answer than it can now; this edge tries again", t.url)
+		kind, err = frame.CodeBusy.String(), fmt.Errorf("%s is too busy to accept the connection; this edge tries again", t.url)
 		refused()
 	case failure == carrier.Refused:
 		kind, err = failureProtocol, fmt.Errorf("%s refused the connection: %w; check that a petiole hub of a matching version listens there", t.url, err)

@@ -366,10 +366,10 @@ func TestRefusalsAreBounded(t *testing.T) {
 		h.refuse("192.0.2.1", fmt.Sprint("unknown user ", i, long), "edge refused", "reason", fmt.Sprint("unknown user ", i, long), "n", i)
 	}
 	if n, size := log.Count("edge refused"), len(log.All()); n != maxKinds || size > maxKinds*4*maxRefusedOf {
-		t.Errorf("%d lines of %d octets", n, size)
+		t.Errorf("%d lines of %d bytes", n, size)
 	}
 	if n := len(h.Status().LastError); n > 2*maxRefusedOf {
-		t.Errorf("an error of %d octets in the status", n)
+		t.Errorf("an error of %d bytes in the status", n)
 	}
 	for range 3 {
 		h.refuse("192.0.2.2", "wrong password", "edge refused", "reason", "another's wrong password")

@@ -438,7 +438,7 @@ func TestDamagedState(t *testing.T) {
 			if b, err := r.states.Get(export.Key(r.stream.UID(), "PLANT")); err != nil {
 				t.Error(err)
 			} else if _, err := export.DecodeState(b); err != nil {
-				t.Errorf("damage %d: the state is not made anew: %v", i, err)
+				t.Errorf("damage %d: the state is not restored: %v", i, err)
 			}
 		}
 		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, last)

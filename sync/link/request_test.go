@@ -36,7 +36,7 @@ func TestAsk(t *testing.T) {
 		})
 		got, err := e.Request(t.Context(), "account", []byte("A")) // waits for the connection
 		if want := "edge asks for A: "; err != nil || !strings.HasPrefix(string(got), want) || len(got) != len(want)+len(large) {
-			t.Errorf("%d octets, %v", len(got), err)
+			t.Errorf("%d bytes, %v", len(got), err)
 		}
 		var fe *frame.Error
 		if _, err := e.Request(t.Context(), "weather", nil); !errors.As(err, &fe) || fe.Code != frame.CodeDenied || fe.Text != "nothing is known about weather" {

@@ -53,7 +53,7 @@ type Item struct {
 }
 
 // ErrAck says that the hub's acknowledgement matches no batch that was sent.
-var ErrAck = errors.New("the hub acknowledged what was not sent")
+var ErrAck = errors.New("the hub acknowledged a batch that was not sent")
 
 // Window is the sliding window of an export: batches sent and not yet
 // acknowledged, in order.

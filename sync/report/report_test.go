@@ -124,7 +124,7 @@ func TestReportFits(t *testing.T) {
 	b := (&document{Export: 1, Is: &x}).encode()
 	var got document
 	if err := json.Unmarshal(b, &got); err != nil || got.Is.To != "SALES" || len(b) > frame.MaxReport {
-		t.Errorf("%d octets, %v: %.200s", len(b), err, b)
+		t.Errorf("%d bytes, %v: %.200s", len(b), err, b)
 	}
 }
 

@@ -81,7 +81,7 @@ func (o *outbox) flush() {
 	}
 }
 
-// maxSpare bounds the buffers that an outbox keeps for reuse, in octets.
+// maxSpare bounds the buffers that an outbox keeps for reuse, in bytes.
 const maxSpare = 4 << 10
 
 // take returns the queued frames, valid until the next call. If there are none, the

@@ -46,7 +46,7 @@ func (r *rpc) fits(n int) error {
 	if n+rpcOverhead <= r.limit {
 		return nil
 	}
-	return &frame.Error{Code: frame.CodeTooLarge, Text: fmt.Sprintf("%d octets are more than the other end takes at a time, %d", n, r.limit-rpcOverhead)}
+	return &frame.Error{Code: frame.CodeTooLarge, Text: fmt.Sprintf("%d bytes are more than the other end takes at a time, %d", n, r.limit-rpcOverhead)}
 }
 
 // Notify sends a request that wants no response, unless the peer is too old for requests.

@@ -50,7 +50,7 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	if c, chosen := x.conf.Choice(); chosen {
 		finder, can := x.sender.opts.Sources.(export.Finder)
 		if !can {
-			return nil, false, fmt.Errorf("nothing here finds the stream of %v", c.Subjects)
+			return nil, false, fmt.Errorf("these sources cannot find a stream by its subjects %v", c.Subjects)
 		}
 		c.Unchecked = x.unchecked
 		found, err := finder.Find(&c)
@@ -109,9 +109,9 @@ func (x *exporter) take(found *export.Found) {
 func overlap(streams []string, made string) string {
 	what := "the export waits"
 	if made != "" {
-		what = "the export goes on with the subjects it had"
+		what = "the export continues with its previous subjects"
 	}
-	return fmt.Sprintf("%s: stream %s has some of its subjects and not all; export that by its name and take its subjects out here, or have one stream take all",
+	return fmt.Sprintf("%s: stream %s covers only part of its subjects; export that stream by name and remove its subjects from this export, or let one stream cover them all",
 		what, strings.Join(streams, ", "))
 }
 

@@ -60,7 +60,7 @@ type exporter struct {
 }
 
 // errGone says that the stream was deleted, recreated or taken offline.
-var errGone = errors.New("the stream was deleted or created anew")
+var errGone = errors.New("the stream was deleted or recreated")
 
 // fail records a failure in the status, and logs it with a rate limit.
 func (x *exporter) fail(err error) {
@@ -155,7 +155,7 @@ func (x *exporter) remembered(uid frame.UID) (st export.State, fresh bool, err e
 		}
 	}
 	if err != nil {
-		x.sender.log.Error("what is remembered of an export is damaged; it goes on from what the hub has, compared with the stream",
+		x.sender.log.Error("an export's stored state is damaged; resuming by comparing the hub's position with the stream",
 			"stream", x.conf.String(), "to", x.conf.To, "err", err)
 		return export.State{}, true, nil
 	}

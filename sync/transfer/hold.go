@@ -173,7 +173,7 @@ func (x *exporter) tell(urgent bool) error {
 	x.mu.Unlock()
 	if back && src != nil {
 		if first := src.DurableState().First; first > through+1 {
-			x.sender.log.Warn("the hub lacks messages that a hub had, and some of them are gone here: it was restored from a backup, or is another one",
+			x.sender.log.Warn("the hub lacks messages that were acknowledged earlier, and this edge no longer has all of them: the hub was restored from a backup, or is a different hub",
 				"stream", x.conf.String(), "to", x.conf.To, "hub_has", through, "had", had, "first_here", first)
 		}
 	}

@@ -76,7 +76,7 @@ func (s *outbound) offer(r *run, o frame.Offer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.runs) >= frame.MaxOffers {
-		return fmt.Errorf("a hub takes %d exports of an edge at a time, and as many are there: export fewer streams, or run a second edge", frame.MaxOffers)
+		return fmt.Errorf("a hub takes %d exports of an edge at a time, and this edge has reached that limit: export fewer streams, or run a second edge", frame.MaxOffers)
 	}
 	s.nextID++
 	r.id, o.ID = s.nextID, s.nextID

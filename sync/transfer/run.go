@@ -278,7 +278,7 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 		x.sender.log.Info("export proceeds again", "stream", x.conf.String(), "to", x.conf.To, "hub_has", p.Through)
 	}
 	if n := len(damaged); n > 0 {
-		x.sender.log.Error("messages are damaged on disk and were not exported, the hub has been told of a gap; check the disk, and delete them to be rid of them",
+		x.sender.log.Error("messages are damaged on disk and were not exported; the hub got a gap instead; check the disk, and delete these messages",
 			"stream", x.conf.String(), "to", x.conf.To, "messages", n, "first_seq", damaged[0], "last_seq", damaged[n-1])
 	}
 	if err != nil {

@@ -170,7 +170,7 @@ func TestIdleLinkToRestartedHub(t *testing.T) {
 }
 
 // Readings that are sent one by one take few bytes on the wire, in both directions.
-func TestOctetsOfReadings(t *testing.T) {
+func TestBytesOfReadings(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		timing := quick
 		timing.Ping = testwait.Patience
@@ -187,7 +187,7 @@ func TestOctetsOfReadings(t *testing.T) {
 		}
 		_, end := r.net.total()
 		if n := (end - start) / counted; n > 200 {
-			t.Errorf("%d octets for a reading", n)
+			t.Errorf("%d bytes for a reading", n)
 		}
 	})
 }

@@ -46,8 +46,8 @@ type flight struct {
 
 // traffic counts the packets of one sender.
 type traffic struct {
-	packets, octets int
-	first           time.Time
+	packets, bytes int
+	first          time.Time
 }
 
 func newNetwork(t *testing.T) *network {
@@ -94,7 +94,7 @@ func (n *network) SendPacket(p simnet.Packet) error {
 	if was.packets == 0 {
 		was.first = time.Now()
 	}
-	n.sent[from] = traffic{was.packets + 1, was.octets + len(p.Data), was.first}
+	n.sent[from] = traffic{was.packets + 1, was.bytes + len(p.Data), was.first}
 	select {
 	case n.queue <- flight{p, time.Now().Add(n.delay)}:
 	default: // a full router drops it
@@ -116,11 +116,11 @@ func (n *network) from(addr net.Addr) traffic {
 }
 
 // total returns the traffic of all addresses.
-func (n *network) total() (packets, octets int) {
+func (n *network) total() (packets, bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, s := range n.sent {
-		packets, octets = packets+s.packets, octets+s.octets
+		packets, bytes = packets+s.packets, bytes+s.bytes
 	}
-	return packets, octets
+	return packets, bytes
 }

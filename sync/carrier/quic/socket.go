@@ -33,7 +33,7 @@ func logBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
 	if !ok || receive >= wantBuffer && send >= wantBuffer {
 		return
 	}
-	log.Log(context.Background(), level, "the system's buffers for UDP are small: what arrives all at once is lost in part, and sent again; raise their limits",
+	log.Log(context.Background(), level, "the system's UDP buffers are small, so bursts lose packets that must be resent; raise their limits",
 		"receive", receive, "send", send, "want", wantBuffer,
 		"remedy", fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d", wantBuffer))
 }
