@@ -40,7 +40,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	}
 	lc := node.LinkConfig(c, n.Broker)
 	lc.Clustered = clusterNode(n) != nil
-	var credentials func(context.Context, *auth.Pass) (*auth.Grant, error)
+	var credentials func(context.Context, *auth.JWTLogin) (*auth.Grant, error)
 	if c.Operator != nil {
 		credentials = node.EdgeLogin(n.Broker)
 	}

@@ -191,7 +191,7 @@ func (w *world) crossed() (size int64) {
 	for from := range w.nodes {
 		for to := range w.nodes {
 			if from[0] != to[0] {
-				size += w.Octets(from, to)
+				size += w.Bytes(from, to)
 			}
 		}
 	}

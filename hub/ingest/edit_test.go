@@ -203,7 +203,7 @@ func TestRefusedStreamLeavesCapture(t *testing.T) {
 	edge.engine.SetLimits(0, 1<<20)
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
 	must(t, err)
-	export.Settle(edge.engine, []export.Choice{{Subjects: []string{"pos.>"}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+	export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"pos.>"}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 	for says, cfg := range map[string]jetstream.StreamConfig{
 		`captures "pos.>" for the hub`: {Subjects: []string{"pos.1"}},
 		"without a transform":          {Subjects: []string{"pos.>"}, SubjectTransform: &jetstream.SubjectTransformConfig{Source: "pos.>", Destination: "p.>"}},
@@ -292,8 +292,8 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	send(t, js, "a.4")
 
 	x.Keep = 0
-	c, _ := x.Choice()
-	late := c.Hold(&export.Found{})
+	c, _ := x.BySubject()
+	late := c.Hold(&export.Location{})
 	late.Through = 1
 	capture, _ := edge.engine.Stream("EXPORT_PLANT")
 	must(t, capture.Hold(&late))

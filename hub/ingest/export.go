@@ -36,7 +36,7 @@ type request struct {
 
 func newRequest(id *auth.Identity, o *frame.Offer) *request {
 	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, Invited: id.Invited()}
-	if !id.Names(o.To) {
+	if !id.MayWriteByName(o.To) {
 		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",
 			o.To, id.User, id.Remedy(o.To))
 	}
@@ -48,7 +48,7 @@ func (r *request) label() string { return accounts.Label(r.Account, r.To) }
 
 // writer stores an export's commands, either on this node (target) or through a relay (relayed).
 type writer interface {
-	transfer.Ender
+	transfer.CloseNotifier
 	Position() (frame.Position, bool)
 	// write is like [transfer.Target.Ingest]. It may modify in, but does not retain it.
 	write(in *command.Ingest, done func(frame.Position, error)) error

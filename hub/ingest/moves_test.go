@@ -22,9 +22,9 @@ import (
 // configured starts an edge's link as a configuration file with these exports does.
 func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...transfer.Export) *link.Edge {
 	t.Helper()
-	var choices []export.Choice
+	var choices []export.SubjectExport
 	for i := range exports {
-		if c, ok := exports[i].Choice(); ok {
+		if c, ok := exports[i].BySubject(); ok {
 			choices = append(choices, c)
 		}
 	}
@@ -33,14 +33,14 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...tr
 	}
 	log := slog.New(slog.DiscardHandler)
 	for _, x := range exports {
-		if c, bySubject := x.Choice(); !bySubject {
-			export.Succeed(n.engine, x.Stream, &c, choices, named, log)
+		if c, bySubject := x.BySubject(); !bySubject {
+			export.InheritBacklog(n.engine, x.Stream, &c, choices, named, log)
 		}
 	}
 	export.Settle(n.engine, choices, named, log)
 	var parts []transfer.Export
 	for _, x := range exports {
-		c, bySubject := x.Choice()
+		c, bySubject := x.BySubject()
 		if !bySubject {
 			parts = append(parts, x)
 			continue
@@ -54,7 +54,7 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...tr
 		t.Fatal(err)
 	}
 	e, err := link.NewEdge(link.EdgeOptions{
-		Device: device, Sources: export.Choosing(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
+		Device: device, Sources: export.SubjectSources(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: "edge", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: parts, Timing: timing,
@@ -180,8 +180,8 @@ func TestSettleHolds(t *testing.T) {
 			x := transfer.Export{To: "PLANT"}
 			for _, s := range c.starts {
 				x.Subjects = strings.Fields(s.subjects)
-				choice, _ := x.Choice()
-				export.Settle(edge.engine, []export.Choice{choice}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+				choice, _ := x.BySubject()
+				export.Settle(edge.engine, []export.SubjectExport{choice}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 				if _, err := js.Publish(t.Context(), s.publish, nil); err != nil {
 					t.Fatal(err)
 				}
@@ -328,7 +328,7 @@ func TestSettleReportsAbandoned(t *testing.T) {
 		}
 		var log strings.Builder
 		settle := func(subject string) {
-			export.Settle(edge.engine, []export.Choice{{Subjects: []string{subject}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.NewTextHandler(&log, nil)))
+			export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{subject}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.NewTextHandler(&log, nil)))
 		}
 		settle("a.*")
 		for _, s := range []string{"a.b", "a.c"} {

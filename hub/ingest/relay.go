@@ -133,7 +133,7 @@ func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
 	x.id = r.lastID
 	r.exports[x.id] = x
 	r.mu.Unlock()
-	r.wire.send((&frame.Ask{ID: x.id, About: relayVersion, Data: doc}).Append)
+	r.wire.send((&frame.Request{ID: x.id, Topic: relayVersion, Data: doc}).Append)
 	unwatch := context.AfterFunc(r.wire.ctx, func() { x.end(errMoved) })
 	context.AfterFunc(x.ctx, func() {
 		unwatch()

@@ -96,7 +96,7 @@ func TestOnFullAtEachLimit(t *testing.T) {
 				t.Parallel()
 				edge := c.start(t)
 				js := connect(t, edge)
-				export.Settle(edge.engine, []export.Choice{{Subjects: []string{"temp"}, To: "PLANT", OnFull: onFull, Keep: time.Hour}},
+				export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: onFull, Keep: time.Hour}},
 					func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 				taken := uint64(0)
 				for data := make([]byte, c.size); taken < uint64(c.msgs); taken++ {
@@ -176,7 +176,7 @@ func TestOutbox(t *testing.T) {
 func TestShortDiskSparesSmallBacklog(t *testing.T) {
 	t.Parallel()
 	edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })
-	export.Settle(edge.engine, []export.Choice{{Subjects: []string{"temp"}, To: "PLANT", OnFull: export.DropOldest}},
+	export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: export.DropOldest}},
 		func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 	js := connect(t, edge)
 	for range 20 {

@@ -42,7 +42,7 @@ func (s *Sink) Serve(node string, conn net.Conn) {
 
 func (v *server) handle(t frame.Type, content []byte) error {
 	switch {
-	case t == frame.TypeAsk:
+	case t == frame.TypeRequest:
 		return v.open(content)
 	case t == frame.TypeBatch && len(content) > 4:
 		if x := v.exports[binary.BigEndian.Uint32(content)]; x != nil && x.ctx.Err() == nil {
@@ -64,12 +64,12 @@ func (v *server) handle(t frame.Type, content []byte) error {
 }
 
 func (v *server) open(content []byte) error {
-	q, err := frame.DecodeAsk(content)
+	q, err := frame.DecodeRequest(content)
 	if err != nil {
 		return err
 	}
 	req := &request{}
-	if q.About != relayVersion || json.Unmarshal(q.Data, req) != nil || v.exports[q.ID] != nil {
+	if q.Topic != relayVersion || json.Unmarshal(q.Data, req) != nil || v.exports[q.ID] != nil {
 		v.wire.send((&frame.Error{Code: frame.CodeVersion, Offer: q.ID, Text: "the stream's leader does not understand this node: update all nodes of the hub"}).Append)
 		return nil
 	}

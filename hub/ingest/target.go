@@ -59,15 +59,15 @@ func (t *target) start() error {
 	}
 	t.pos, t.known = position(p), known
 	for _, r := range p.History {
-		t.pos.Ladder = append(t.pos.Ladder, frame.Rung{Through: r.Through, Chain: r.Chain})
+		t.pos.History = append(t.pos.History, frame.ChainPoint{Through: r.Through, Chain: r.Chain})
 	}
 	for _, r := range p.Past {
-		t.pos.Past = append(t.pos.Past, frame.Reach(r))
+		t.pos.Past = append(t.pos.Past, frame.IncarnationEnd(r))
 	}
-	t.pos.Others = []frame.Other{}
+	t.pos.Others = []frame.OtherStream{}
 	for uid, msgs := range t.stream.StoredOf(t.req.Edge) {
 		if uid != t.req.UID {
-			t.pos.Others = append(t.pos.Others, frame.Other{UID: uid, Msgs: msgs})
+			t.pos.Others = append(t.pos.Others, frame.OtherStream{UID: uid, Msgs: msgs})
 		}
 	}
 	return context.Cause(t.ctx)

@@ -19,8 +19,8 @@ import (
 
 // EdgeLogin returns the function that authenticates edges that present a user JWT. The broker
 // checks their credentials as it checks a client's.
-func EdgeLogin(b *broker.Server) func(context.Context, *auth.Pass) (*auth.Grant, error) {
-	return func(ctx context.Context, p *auth.Pass) (*auth.Grant, error) {
+func EdgeLogin(b *broker.Server) func(context.Context, *auth.JWTLogin) (*auth.Grant, error) {
+	return func(ctx context.Context, p *auth.JWTLogin) (*auth.Grant, error) {
 		host, _, _ := net.SplitHostPort(p.Addr)
 		adm, err := b.Admit(ctx, &broker.Login{
 			JWT: p.JWT, Nonce: p.Nonce, Signature: p.Signature, ConnType: broker.ConnEdge, IP: host,

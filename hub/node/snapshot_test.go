@@ -73,7 +73,7 @@ func TestNode_CatchesUpWithWhatItLacks(t *testing.T) {
 			_, got, err := b.Digest()
 			return err == nil && got == want
 		}
-		received := func() int64 { return network.Octets("n0", "n2") + network.Octets("n1", "n2") }
+		received := func() int64 { return network.Bytes("n0", "n2") + network.Bytes("n1", "n2") }
 		check(js.AddStream(&nats.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Replicas: 3, MaxMsgs: had, AllowRollup: true}))
 		publish(had)
 		c.Await("the replicas are equal", equal)

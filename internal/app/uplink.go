@@ -46,8 +46,8 @@ func (n *Node) settleExports(c *config.Config) {
 	if n.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
 		for i := range exports {
-			if choice, bySubject := exports[i].Choice(); !bySubject {
-				export.Succeed(n.Engine, exports[i].Stream, &choice, choices, byName(exports), n.Log)
+			if choice, bySubject := exports[i].BySubject(); !bySubject {
+				export.InheritBacklog(n.Engine, exports[i].Stream, &choice, choices, byName(exports), n.Log)
 			}
 		}
 		export.Settle(n.Engine, choices, byName(exports), n.Log)
@@ -105,7 +105,7 @@ func Uplink(n *Node) (Link, error) {
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config:   lc,
 		Device:   device,
-		Sources:  export.Choosing(n.Engine, choices, named),
+		Sources:  export.SubjectSources(n.Engine, choices, named),
 		States:   states,
 		Software: Version,
 		Respond:  handleAccountUpdates(cache),
@@ -122,7 +122,7 @@ func Uplink(n *Node) (Link, error) {
 // partsOf returns one export for each stream that the exports take messages from.
 func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.Export) {
 	for _, x := range exports {
-		choice, bySubject := x.Choice()
+		choice, bySubject := x.BySubject()
 		if !bySubject {
 			parts = append(parts, x)
 			continue
@@ -174,14 +174,14 @@ func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 }
 
 // exportsOf returns the configured exports, and separately those that select messages by subject.
-func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Choice) {
+func exportsOf(c *config.Config) (list []transfer.Export, choices []export.SubjectExport) {
 	for _, e := range c.Exports {
 		x := transfer.Export{
 			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, Outbox: e.Outbox, OnFull: export.OnFull(e.OnFull),
 			Prefix: e.Prefix, Origin: e.Origin,
 		}
 		list = append(list, x)
-		if choice, ok := x.Choice(); ok {
+		if choice, ok := x.BySubject(); ok {
 			choices = append(choices, choice)
 		}
 	}

@@ -127,14 +127,14 @@ func (t *memTarget) apply(b *frame.Batch) (frame.Position, error) {
 	if p != nil {
 		n.Gaps, n.Msgs = p.Gaps, p.Msgs
 		if p.Incarnation == b.Incarnation {
-			n.Ladder = append(n.Ladder, p.Ladder[max(0, len(p.Ladder)-31):]...)
+			n.History = append(n.History, p.History[max(0, len(p.History)-31):]...)
 		}
 		n.Past = p.Past
 		if p.Incarnation != b.Incarnation {
-			n.Past = append(slices.Clone(n.Past), frame.Reach{Incarnation: p.Incarnation, Through: p.Through})
+			n.Past = append(slices.Clone(n.Past), frame.IncarnationEnd{Incarnation: p.Incarnation, Through: p.Through})
 		}
 	}
-	n.Ladder = append(n.Ladder, frame.Rung{Through: b.Through, Chain: b.Chain})
+	n.History = append(n.History, frame.ChainPoint{Through: b.Through, Chain: b.Chain})
 	for _, m := range b.Msgs {
 		m.Data = append([]byte(nil), m.Data...)
 		m.Header = append([]byte(nil), m.Header...)

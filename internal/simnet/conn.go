@@ -139,7 +139,7 @@ func (c *conn) sendLocked(data []byte) {
 	p := c.peer
 	p.inbox = append(p.inbox, segment{data, time.Now().Add(c.host.net.delayLocked(c.host.name, p.host.name))})
 	p.unread += len(data)
-	c.out.octets += int64(len(data))
+	c.out.written += int64(len(data))
 	if p.closed {
 		c.readable.fire() // for the reset
 	} else if len(p.inbox) == 1 {

@@ -28,9 +28,9 @@ type route struct{ from, to string }
 
 // link is one direction between two hosts.
 type link struct {
-	cut    bool
-	delay  time.Duration
-	octets int64
+	cut     bool
+	delay   time.Duration
+	written int64
 }
 
 // New returns a network without hosts or delay. Call it inside the bubble.
@@ -102,10 +102,10 @@ func (n *Network) Reset(a, b string) {
 }
 
 // Bytes returns the number of bytes that one host has written to another.
-func (n *Network) Octets(from, to string) int64 {
+func (n *Network) Bytes(from, to string) int64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.linkLocked(from, to).octets
+	return n.linkLocked(from, to).written
 }
 
 func (n *Network) linkLocked(from, to string) *link {

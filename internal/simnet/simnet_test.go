@@ -63,8 +63,8 @@ func TestTransfer(t *testing.T) {
 		}()
 		got, err := io.ReadAll(b)
 		is(t, err, nil)
-		if took := time.Since(began); !bytes.Equal(got, sent) || took != 3*delay || n.Octets("a", "b") != int64(len(sent)) {
-			t.Errorf("got %d of %d bytes in %v, counted %d", len(got), len(sent), took, n.Octets("a", "b"))
+		if took := time.Since(began); !bytes.Equal(got, sent) || took != 3*delay || n.Bytes("a", "b") != int64(len(sent)) {
+			t.Errorf("got %d of %d bytes in %v, counted %d", len(got), len(sent), took, n.Bytes("a", "b"))
 		}
 		if ip := b.RemoteAddr().(*net.TCPAddr).IP; !ip.Equal(n.Host("a").IP()) {
 			t.Errorf("the peer is %v", ip)

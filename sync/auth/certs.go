@@ -140,13 +140,13 @@ func loadOwn(certFile, keyFile string) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load %s and %s: %w", certFile, keyFile, err)
 	}
-	if err := whole(&c); err != nil {
+	if err := checkSelfSignature(&c); err != nil {
 		return nil, fmt.Errorf("%s: %w", certFile, err)
 	}
 	return &c, nil
 }
 
-func whole(c *tls.Certificate) error {
+func checkSelfSignature(c *tls.Certificate) error {
 	x, err := x509.ParseCertificate(c.Certificate[0])
 	if err == nil && bytes.Equal(x.RawIssuer, x.RawSubject) {
 		err = x.CheckSignature(x.SignatureAlgorithm, x.RawTBSCertificate, x.Signature)
@@ -161,7 +161,7 @@ func loadNext(file string) (*tls.Certificate, []byte) {
 		return nil, nil
 	}
 	c, err := tls.X509KeyPair(text, text)
-	if err != nil || whole(&c) != nil {
+	if err != nil || checkSelfSignature(&c) != nil {
 		return nil, nil
 	}
 	return &c, text
@@ -183,7 +183,7 @@ func splitPEM(text []byte) (cert, key []byte) {
 }
 
 // defaultCert returns the certificate for edges that list no pins.
-func (id *Certificates) usual() *tls.Certificate {
+func (id *Certificates) defaultCert() *tls.Certificate {
 	if id.file != nil {
 		return id.file.Get()
 	}
@@ -191,13 +191,13 @@ func (id *Certificates) usual() *tls.Certificate {
 }
 
 // Fingerprint returns the fingerprint of the default certificate.
-func (id *Certificates) Fingerprint() string { return Fingerprint(id.usual().Certificate[0]) }
+func (id *Certificates) Fingerprint() string { return Fingerprint(id.defaultCert().Certificate[0]) }
 
 // toAnnounce returns the certificates that edges should trust from now on.
-func (id *Certificates) lasting() (list []*tls.Certificate) {
+func (id *Certificates) toAnnounce() (list []*tls.Certificate) {
 	ring := id.ring.Load()
 	if ring.Own.cert == nil {
-		return []*tls.Certificate{id.usual()}
+		return []*tls.Certificate{id.defaultCert()}
 	}
 	if list = append(list, ring.Own.cert); ring.Next.cert != nil {
 		list = append(list, ring.Next.cert)
@@ -217,7 +217,7 @@ func (id *Certificates) Config() *tls.Config {
 
 // choose returns a certificate that the edge has pinned, or else the default one.
 func (id *Certificates) choose(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	all := append([]*tls.Certificate{id.usual()}, id.lasting()...)
+	all := append([]*tls.Certificate{id.defaultCert()}, id.toAnnounce()...)
 	for _, p := range id.ring.Load().Others {
 		all = append(all, p.cert)
 	}
@@ -232,7 +232,7 @@ func (id *Certificates) choose(hello *tls.ClientHelloInfo) (*tls.Certificate, er
 			}
 		}
 	}
-	return id.usual(), nil
+	return id.defaultCert(), nil
 }
 
 // pin is the SHA-256 of a certificate.
@@ -265,7 +265,7 @@ const TopicCertificates = "certificates"
 // Announcement returns the data of the [TopicCertificates] notice.
 func (id *Certificates) Announcement() []byte {
 	var pins []byte
-	for _, c := range id.lasting() {
+	for _, c := range id.toAnnounce() {
 		p := pinOf(c)
 		pins = append(pins, p[:]...)
 	}
@@ -274,7 +274,7 @@ func (id *Certificates) Announcement() []byte {
 
 // Pins returns the fingerprints of the hub's current and next certificate.
 func (id *Certificates) Pins() (pins []string) {
-	for _, c := range id.lasting() {
+	for _, c := range id.toAnnounce() {
 		pins = append(pins, pinOf(c).String())
 	}
 	return pins
@@ -283,7 +283,7 @@ func (id *Certificates) Pins() (pins []string) {
 // Key derives a stable secret for a purpose from the hub's private key. With it a restarted hub can
 // reset its former connections.
 func (id *Certificates) Key(purpose string) (out [32]byte, err error) {
-	der, err := x509.MarshalPKCS8PrivateKey(id.lasting()[0].PrivateKey)
+	der, err := x509.MarshalPKCS8PrivateKey(id.toAnnounce()[0].PrivateKey)
 	if err != nil {
 		return out, fmt.Errorf("tls: derive %s: %w", purpose, err)
 	}

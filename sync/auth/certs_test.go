@@ -110,7 +110,7 @@ func TestNextCertificateNotKept(t *testing.T) {
 	if err := os.RemoveAll(key); err != nil {
 		t.Fatal(err)
 	}
-	if id, err = LoadCertificates(&ServerTLS{Dir: dir}, false, log); err != nil || id.Fingerprint() != next || len(id.lasting()) != 2 {
+	if id, err = LoadCertificates(&ServerTLS{Dir: dir}, false, log); err != nil || id.Fingerprint() != next || len(id.toAnnounce()) != 2 {
 		t.Errorf("with room again: %v, %v", id, err)
 	}
 }

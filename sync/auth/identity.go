@@ -27,7 +27,7 @@ type Identity struct {
 	invited bool   // its device key is in the hub's registry
 	welcome []byte // response for an edge that has just joined
 
-	pass  *Pass                 // its JWT login, or nil
+	jwt   *JWTLogin             // its JWT login, or nil
 	grant atomic.Pointer[Grant] // rights from the JWT or invitation; if set, it replaces Streams
 }
 
@@ -39,7 +39,7 @@ func (id *Identity) Joined() []byte { return id.welcome }
 
 // MayWriteByName reports whether the edge's rights name the hub stream explicitly, not only by a
 // wildcard.
-func (id *Identity) Names(stream string) bool {
+func (id *Identity) MayWriteByName(stream string) bool {
 	if g := id.grant.Load(); g != nil {
 		may, named := g.MayWrite(stream)
 		return may && named
@@ -124,7 +124,7 @@ func (i *Invited) grant() *Grant {
 	may := &Identity{Streams: i.Streams}
 	return &Grant{
 		User: i.Name, Account: i.Account, exports: i.Exports,
-		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.Names(stream) },
+		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.MayWriteByName(stream) },
 		Remedy: func(stream string) string {
 			return fmt.Sprintf("have it invited anew with `hub edges replace '%s' --streams '%s'`, and join again",
 				i.Name, strings.Join(append(slices.Clip(i.Streams), stream), ","))
@@ -157,7 +157,7 @@ func (id *Identity) Enforce(o *frame.Offer) (changed bool) {
 func (id *Identity) Invited() bool { return id.invited }
 
 // applyGrant sets the identity of an invited edge from g.
-func (id *Identity) enter(g *Grant) {
+func (id *Identity) applyGrant(g *Grant) {
 	id.invited = true
 	id.Name, id.User, id.Account = g.User, g.User, g.Account
 	id.grant.Store(g)

@@ -62,7 +62,7 @@ func (p *keyPair) UnmarshalText(text []byte) error {
 		return err
 	}
 	p.cert, p.text = &c, bytes.Clone(text)
-	return whole(&c)
+	return checkSelfSignature(&c)
 }
 
 // keyring holds a hub's generated certificates. It is immutable.

@@ -65,8 +65,8 @@ type Trust struct {
 	configured []pin
 	states     export.StateStore
 
-	mu    sync.Mutex
-	heard announced
+	mu      sync.Mutex
+	learned announced
 }
 
 // NewTrust parses space-separated pins, and loads the announcements that were stored for the same
@@ -84,13 +84,13 @@ func NewTrust(pinned string, states export.StateStore, log *slog.Logger) (*Trust
 	config := [sha256.Size]byte(sum.Sum(nil))
 	b, err := states.Get(trustKey)
 	if err == nil && b != nil {
-		err = json.Unmarshal(b, &t.heard)
+		err = json.Unmarshal(b, &t.learned)
 	}
 	if err != nil {
 		log.Warn("cannot read the hub's announced certificates; the edge learns them again when it connects", "error", err)
 	}
-	if err != nil || t.heard.Config != config {
-		t.heard = announced{Config: config}
+	if err != nil || t.learned.Config != config {
+		t.learned = announced{Config: config}
 	}
 	return t, nil
 }
@@ -110,7 +110,7 @@ func parsePins(text string) (pins []pin, err error) {
 func (t *Trust) pins() []pin {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.heard.trusted(t.configured)
+	return t.learned.trusted(t.configured)
 }
 
 // Learn applies and stores a trusted hub's announcement.
@@ -123,12 +123,12 @@ func (t *Trust) Learn(data []byte) error {
 		return &frame.Error{Code: frame.CodeProtocol, Text: "an announcement without certificates"}
 	}
 	t.mu.Lock()
-	if len(t.heard.Hubs) > 0 && slices.Equal(t.heard.Hubs[0], pins) {
+	if len(t.learned.Hubs) > 0 && slices.Equal(t.learned.Hubs[0], pins) {
 		t.mu.Unlock()
 		return nil
 	}
-	next := t.heard.with(pins)
-	t.heard = next
+	next := t.learned.with(pins)
+	t.learned = next
 	t.mu.Unlock()
 	b, err := json.Marshal(next)
 	if err == nil {

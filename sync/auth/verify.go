@@ -39,7 +39,7 @@ type NKey struct {
 
 // JWTLogin is the login of an edge with a credentials file: a user's JWT, and proof that the edge
 // has the user's key. The proof is valid only for this connection.
-type Pass struct {
+type JWTLogin struct {
 	JWT       string
 	Key       string // the user's public key, verified
 	Nonce     string // the signed bytes
@@ -73,8 +73,8 @@ const (
 type Verifier struct {
 	users   map[string]User
 	nkeys   map[string]NKey
-	devices Devices                                      // nil: invitations are refused
-	login   func(context.Context, *Pass) (*Grant, error) // nil: JWTs are refused
+	devices Devices                                          // nil: invitations are refused
+	login   func(context.Context, *JWTLogin) (*Grant, error) // nil: JWTs are refused
 
 	// bcrypt takes a tenth of a second by design. ok caches accepted passwords, so that a mass
 	// reconnect is not delayed. Its entries are HMACs under key, which never leaves the process.
@@ -84,7 +84,7 @@ type Verifier struct {
 }
 
 // NewVerifier checks a hub's users and nkeys. devices and login may be nil.
-func NewVerifier(users []User, keys []NKey, devices Devices, login func(context.Context, *Pass) (*Grant, error)) (*Verifier, error) {
+func NewVerifier(users []User, keys []NKey, devices Devices, login func(context.Context, *JWTLogin) (*Grant, error)) (*Verifier, error) {
 	v := &Verifier{users: map[string]User{}, nkeys: map[string]NKey{}, devices: devices, login: login, ok: map[[32]byte]struct{}{}}
 	rand.Read(v.key[:])
 	for _, u := range users {
@@ -148,13 +148,13 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 		if !signed(h.NKey, in, h.NKeySig) {
 			return refuse("the proof that this edge has the user's key does not hold", fmt.Sprintf("unproven nkey %q", h.NKey))
 		}
-		id.User, id.pass = h.NKey, &Pass{JWT: h.JWT, Key: h.NKey, Nonce: string(in), Signature: base64.RawURLEncoding.EncodeToString(h.NKeySig), Addr: addr}
+		id.User, id.jwt = h.NKey, &JWTLogin{JWT: h.JWT, Key: h.NKey, Nonce: string(in), Signature: base64.RawURLEncoding.EncodeToString(h.NKeySig), Addr: addr}
 	case frame.AuthDevice:
 		if g, err := v.invited(h.EdgeID); err != nil { // a revocation overrides the configured nkeys
 			fe := frame.ErrorOf(err, frame.CodeAuth)
 			return nil, fe, fe.Text
 		} else if g != nil {
-			id.enter(g)
+			id.applyGrant(g)
 			break
 		}
 		k, ok := v.nkeys[h.EdgeID]
@@ -208,15 +208,15 @@ func (v *Verifier) password(want, user, got string) bool {
 // Authorize sets or refreshes the rights of an edge with a JWT or an invitation.
 func (v *Verifier) Authorize(ctx context.Context, id *Identity) error {
 	if id.invited {
-		return v.again(id)
+		return v.recheck(id)
 	}
-	if id.pass == nil {
+	if id.jwt == nil {
 		return nil
 	}
 	if v.login == nil {
 		return ErrNoOperator
 	}
-	g, err := v.login(ctx, id.pass)
+	g, err := v.login(ctx, id.jwt)
 	if err != nil {
 		return err
 	}
@@ -262,13 +262,13 @@ func (v *Verifier) join(id *Identity, secret string) error {
 	if err != nil || g == nil {
 		return errors.Join(errors.New("the edge was let in, and shut out in the same moment"), err)
 	}
-	id.enter(g)
+	id.applyGrant(g)
 	id.welcome = welcome
 	return nil
 }
 
 // recheck refreshes the rights of a connected edge that was invited.
-func (v *Verifier) again(id *Identity) error {
+func (v *Verifier) recheck(id *Identity) error {
 	g, err := v.invited(id.EdgeID)
 	switch {
 	case err != nil:

@@ -16,7 +16,7 @@ import (
 
 // SubjectExport is an export that selects messages by subject. It takes each subject from the
 // stream that covers it. A capture stream takes the subjects that no stream covers.
-type Choice struct {
+type SubjectExport struct {
 	Account  string   // account of the messages; empty: the global account
 	Subjects []string // must not overlap each other
 	To       string   // stream at the hub; unique among the account's subject exports
@@ -33,10 +33,10 @@ type Choice struct {
 }
 
 // Location says which stream holds the messages of a subject export.
-type Found struct {
+type Location struct {
 	Stream string // stream name; empty if Overlaps prevents capturing
 	// Draining says that new messages go to another stream. This one has only a backlog to send.
-	Leaves bool
+	Draining bool
 	// Captured says that the stream is a capture stream, even if Only is set.
 	Captured bool
 	// Only lists the subjects to export; nil: the whole stream.
@@ -48,7 +48,7 @@ type Found struct {
 
 // Finder is implemented by Sources that can find or create the stream for a subject export.
 type Finder interface {
-	Find(*Choice) (Found, error)
+	Find(*SubjectExport) (Location, error)
 }
 
 // local describes one stream of the account, for placing subject exports.
@@ -128,27 +128,27 @@ type Named func(account, stream, to string) bool
 
 // SubjectSources returns the streams of a JetStream engine as Sources that implement [Finder].
 // choices must list all subject exports, and named must report all exports by name.
-func Choosing(e *jetstream.Engine, choices []Choice, named Named) Sources {
-	return chooser{engine{e}, choices, named}
+func SubjectSources(e *jetstream.Engine, choices []SubjectExport, named Named) Sources {
+	return locator{engine{e}, choices, named}
 }
 
-type chooser struct {
+type locator struct {
 	engine
-	choices []Choice
+	choices []SubjectExport
 	named   Named
 }
 
-var _ Finder = chooser{}
+var _ Finder = locator{}
 
-func (s chooser) claimed(account string) func(to string) bool {
+func (s locator) claimed(account string) func(to string) bool {
 	return func(to string) bool {
-		return slices.ContainsFunc(s.choices, func(c Choice) bool { return c.To == to && c.account() == account })
+		return slices.ContainsFunc(s.choices, func(c SubjectExport) bool { return c.To == to && c.account() == account })
 	}
 }
 
 // Parts returns the subjects of an export, grouped by the stream that they come from. Each group
 // needs its own exporter. The groups change when streams do.
-func Parts(e *jetstream.Engine, c *Choice) (groups [][]string) {
+func Parts(e *jetstream.Engine, c *SubjectExport) (groups [][]string) {
 	if len(c.Subjects) == 1 {
 		return [][]string{c.Subjects}
 	}
@@ -158,13 +158,13 @@ func Parts(e *jetstream.Engine, c *Choice) (groups [][]string) {
 	return groups
 }
 
-func (c *Choice) account() string { return cmp.Or(c.Account, accounts.Global) }
+func (c *SubjectExport) account() string { return cmp.Or(c.Account, accounts.Global) }
 
 // Find implements Finder. c may be one of the [Parts] of an export; its first subject identifies
 // the part. The first part also drains the export's former streams.
-func (s chooser) Find(c *Choice) (found Found, err error) {
+func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	first, unchecked := c.Subjects[0], c.Unchecked
-	if i := slices.IndexFunc(s.choices, func(o Choice) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {
+	if i := slices.IndexFunc(s.choices, func(o SubjectExport) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {
 		c = &s.choices[i]
 	}
 	s.e.Place(func(p jetstream.Placer) {
@@ -182,7 +182,7 @@ func (s chooser) Find(c *Choice) (found Found, err error) {
 
 // former replaces found with a stream that takes no more messages for the export, if the hub may
 // lack some of that stream's messages. It deletes capture streams that are drained.
-func (s chooser) former(c *Choice, parts []part, unchecked func([16]byte) bool, found *Found) (err error) {
+func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte) bool, found *Location) (err error) {
 	captures := slices.ContainsFunc(parts, func(p part) bool { return p.stream == "" })
 	for _, st := range s.e.StreamsOf(c.account()) {
 		if st.Name() == found.Stream {
@@ -194,8 +194,8 @@ func (s chooser) former(c *Choice, parts []part, unchecked func([16]byte) bool, 
 		}
 		h, held := holdFor(st, c.To)
 		copies := closed(st) && h.Rules.Keep() > 0 && st.State().Msgs > 0 && unchecked != nil && unchecked(st.UID())
-		if held && !found.Leaves && (s.unsent(st, &h) || copies && !s.named(st.Account(), st.Name(), c.To)) {
-			*found = Found{Stream: st.Name(), Only: h.Subjects, Leaves: true, Captured: of != ""}
+		if held && !found.Draining && (s.unsent(st, &h) || copies && !s.named(st.Account(), st.Name(), c.To)) {
+			*found = Location{Stream: st.Name(), Only: h.Subjects, Draining: true, Captured: of != ""}
 		} else if closed(st) && (of != c.To || !captures) && (held || of == c.To) {
 			_, failed := tidy(st)
 			err = errors.Join(err, failed)
@@ -206,11 +206,11 @@ func (s chooser) former(c *Choice, parts []part, unchecked func([16]byte) bool, 
 
 // place returns the stream that takes the new messages of a part, and makes it hold them. The
 // exporter cannot do that: it starts later, and may have a former stream to drain first.
-func (s chooser) place(p jetstream.Placer, c *Choice, of part, streams []local) (found Found, err error) {
+func (s locator) place(p jetstream.Placer, c *SubjectExport, of part, streams []local) (found Location, err error) {
 	if of.stream == "" {
 		found, err = s.capture(p, c, of.subjects, streams)
 	} else {
-		found = Found{Stream: of.stream, Only: of.subjects}
+		found = Location{Stream: of.stream, Only: of.subjects}
 	}
 	st, ok := s.e.StreamOf(c.account(), found.Stream)
 	if !ok {
@@ -226,7 +226,7 @@ func (s chooser) place(p jetstream.Placer, c *Choice, of part, streams []local) 
 // holdOn returns the hold that an export needs on a stream, and whether the stream lacks that hold.
 // It adds to found the subjects that the stream no longer takes, because their messages may be
 // unsent.
-func (s chooser) holdOn(st *jetstream.Stream, c *Choice, found *Found) (want Hold, outdated bool) {
+func (s locator) holdOn(st *jetstream.Stream, c *SubjectExport, found *Location) (want Hold, outdated bool) {
 	have, held := holdFor(st, c.To)
 	if found.Only != nil {
 		found.Only = slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool {
@@ -253,7 +253,7 @@ func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 }
 
 // unsent reports whether a stream takes no new messages for an export but still has unsent ones.
-func (s chooser) unsent(st *jetstream.Stream, h *Hold) bool {
+func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
 	ended := !overlap(st.Config().Subjects, h.Subjects)
 	if len(h.Subjects) == 0 { // the hold covers the whole stream
 		ended = captureOf(st) == h.To && closed(st)
@@ -284,7 +284,7 @@ func localOf(cfg *api.StreamConfig) local {
 }
 
 // capture creates or reconfigures an export's capture stream so that it takes the subjects.
-func (s chooser) capture(p jetstream.Placer, c *Choice, subjects []string, streams []local) (found Found, _ error) {
+func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string, streams []local) (found Location, _ error) {
 	account := c.account()
 	at := survey(c.To, subjects, streams, s.claimed(account))
 	if at.own != nil {
@@ -319,7 +319,7 @@ func (s chooser) capture(p jetstream.Placer, c *Choice, subjects []string, strea
 }
 
 // online returns the named streams that are in service.
-func (s chooser) online(account string, names []string) (list []*jetstream.Stream) {
+func (s locator) online(account string, names []string) (list []*jetstream.Stream) {
 	for _, name := range names {
 		if st, ok := s.e.StreamOf(account, name); ok {
 			list = append(list, st)
@@ -339,9 +339,9 @@ func fit(cfg *api.StreamConfig, to string, subjects []string) {
 }
 
 // plan implements [jetstream.Planner]: capture streams hand their subjects over to a client's stream.
-func (s chooser) plan(account string, cfg *api.StreamConfig) (plan jetstream.Plan, _ error) {
+func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Plan, _ error) {
 	heir := localOf(cfg)
-	wanted := func(c Choice) bool { return c.account() == account && overlap(c.Subjects, cfg.Subjects) }
+	wanted := func(c SubjectExport) bool { return c.account() == account && overlap(c.Subjects, cfg.Subjects) }
 	if heir.of != "" || !slices.ContainsFunc(s.choices, wanted) {
 		return plan, nil
 	}
@@ -361,7 +361,7 @@ func (s chooser) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 	}
 	st, exists := s.e.StreamOf(account, cfg.Name)
 	for _, c := range s.choices {
-		found := Found{Only: slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool { return !heir.covers(subj) })}
+		found := Location{Only: slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool { return !heir.covers(subj) })}
 		if c.account() != account || len(found.Only) == 0 || s.named(account, cfg.Name, c.To) {
 			continue
 		}

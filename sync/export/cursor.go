@@ -34,14 +34,14 @@ func (e *SubjectError) Error() string {
 
 // Batch is an encoded batch.
 type Batch struct {
-	Frames  []byte     // encoded frames, to be written in one call
-	First   uint64     // first sequence covered
-	Rung    frame.Rung // last sequence covered, and the chain there
-	Msgs    uint64     // number of messages
-	Gaps    uint64     // number of gaps (ranges of missing sequences)
-	Missing uint64     // number of sequences in the gaps
-	Bytes   int64      // total size of the messages' subjects, headers and data
-	Damaged []uint64   // sequences that are missing because of damage
+	Frames  []byte           // encoded frames, to be written in one call
+	First   uint64           // first sequence covered
+	End     frame.ChainPoint // last sequence covered, and the chain there
+	Msgs    uint64           // number of messages
+	Gaps    uint64           // number of gaps (ranges of missing sequences)
+	Missing uint64           // number of sequences in the gaps
+	Bytes   int64            // total size of the messages' subjects, headers and data
+	Damaged []uint64         // sequences that are missing because of damage
 }
 
 var batches = sync.Pool{New: func() any { return new(Batch) }}
@@ -71,7 +71,7 @@ type Cursor struct {
 	limit       int
 	literal     bool     // the hub rejects subjects with wildcards
 	lost        []uint64 // sequences in the current batch that were lost to damage
-	sieve       sieve
+	filter      subjectFilter
 	soft        int64 // current batch size limit in bytes; grows from firstBatch
 	b           frame.Builder
 }
@@ -90,7 +90,7 @@ func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) 
 	return &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
 		next: d.Next, chain: d.Chain, compress: compress, limit: limit, soft: firstBatch,
-		sieve: sieve{only: d.State.Only},
+		filter: subjectFilter{only: d.State.Only},
 	}
 }
 
@@ -108,12 +108,12 @@ func (c *Cursor) Next() uint64 { return c.next }
 // are valid even if it also returns an error.
 func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	st := c.src.DurableState()
-	if max(c.next, c.sieve.through+1) > st.Last {
+	if max(c.next, c.filter.through+1) > st.Last {
 		return out, nil
 	}
 	c.b.Reset(c.offer, c.incarnation, c.base, c.next, c.chain)
 	c.lost = nil
-	begin, seed, sent, passed := c.next, c.chain, len(out), c.sieve.through
+	begin, seed, sent, passed := c.next, c.chain, len(out), c.filter.through
 	gaps := false
 	var damaged []uint64
 	emit := func() {
@@ -122,12 +122,12 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		}
 		b := batches.Get().(*Batch)
 		b.Frames = c.b.AppendFrames(b.Frames[:0], c.compress)
-		b.First, b.Rung = c.next, c.b.Rung()
+		b.First, b.End = c.next, c.b.End()
 		b.Msgs, b.Gaps, b.Missing, b.Bytes = c.b.Counts()
 		b.Damaged, damaged = append(damaged, c.lost...), nil
 		c.lost = nil
 		gaps = gaps || b.Gaps > 0
-		c.next, c.chain = b.Rung.Through+1, b.Rung.Chain
+		c.next, c.chain = b.End.Through+1, b.End.Chain
 		c.b.Reset(c.offer, c.incarnation, c.base, c.next, c.chain)
 		c.soft = min(2*c.soft, frame.MaxPayload)
 		room -= len(b.Frames)
@@ -139,13 +139,13 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		if m.Seq > st.Last {
 			return false
 		}
-		if m.Seq <= max(c.b.Through(), c.sieve.through) {
+		if m.Seq <= max(c.b.Through(), c.filter.through) {
 			failed = fmt.Errorf("stream returned message %d after %d: %w", m.Seq, c.b.Through(), storage.ErrCorrupt)
 			return false
 		}
-		if !c.sieve.takes(m.Subject) {
+		if !c.filter.takes(m.Subject) {
 			c.pass(m.Seq-1, st.First)
-			c.sieve.through = m.Seq
+			c.filter.through = m.Seq
 			return true
 		}
 		size := len(m.Subject) + len(m.Header) + len(m.Data)
@@ -166,14 +166,14 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 				return false
 			}
 		}
-		if c.sieve.only != nil {
+		if c.filter.only != nil {
 			c.pass(m.Seq-1, st.First)
 		}
 		c.gap(m.Seq-1, st.First)
 		c.b.Msg(m.Time, m.Subject, m.Header, m.Data)
 		return true
 	}
-	err := c.src.Range(max(c.next, c.sieve.through+1), each)
+	err := c.src.Range(max(c.next, c.filter.through+1), each)
 	suspect := uint64(0)
 	for err != nil && failed == nil && !full {
 		seq, ok := storage.Damaged(err)
@@ -209,7 +209,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	if s, ok := c.src.(Syncer); ok && gaps {
 		// Make the removals durable: a message sent as a gap must not reappear after a power cut.
 		if serr := s.Sync(); serr != nil {
-			c.next, c.chain, c.sieve.through = begin, seed, passed
+			c.next, c.chain, c.filter.through = begin, seed, passed
 			return out[:sent], fmt.Errorf("export gaps from %d on: %w", begin, serr)
 		}
 	}
@@ -225,8 +225,8 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 // gap adds the sequences up to last as missing. Those below first were removed by the stream's
 // limits.
 func (c *Cursor) gap(last, first uint64) {
-	c.b.Gap(min(c.sieve.through, last), frame.GapOther)
-	if l, ok := c.src.(Loser); ok && c.b.Through() < last {
+	c.b.Gap(min(c.filter.through, last), frame.GapOther)
+	if l, ok := c.src.(LossReporter); ok && c.b.Through() < last {
 		for _, span := range l.Lost(c.b.Through() + 1) {
 			if span.First > last {
 				break
@@ -254,9 +254,9 @@ func (c *Cursor) missing(last, first uint64) {
 func Chain(src Source, only []string) Recompute {
 	var ch frame.Chainer
 	if only != nil {
-		return sieved(src, only)
+		return filteredChain(src, only)
 	}
-	return func(from frame.Rung, through uint64) (frame.Chain, bool, error) {
+	return func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error) {
 		at, chain := from.Through, from.Chain
 		err := src.Range(at+1, func(m storage.Message) bool {
 			if m.Seq != at+1 || m.Seq > through {

@@ -45,17 +45,17 @@ func (s engine) WatchStreams(fn func()) func() { return s.e.WatchStreams(fn) }
 const bucket = "export"
 
 // Meta returns a store directory's meta database as a StateStore.
-func Meta(db *metadb.DB) StateStore { return meta{db, notesOf(db.Path())} }
+func Meta(db *metadb.DB) StateStore { return meta{db, lazyFileOf(db.Path())} }
 
 type meta struct {
-	db    *metadb.DB
-	notes *notes
+	db   *metadb.DB
+	lazy *lazyFile
 }
 
 func (m meta) Get(key string) ([]byte, error) {
 	b, err := m.stored(key)
 	if err == nil && b != nil {
-		if later := m.notes.get(key, b); later != nil {
+		if later := m.lazy.get(key, b); later != nil {
 			b = later
 		}
 	}

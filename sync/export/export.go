@@ -51,7 +51,7 @@ type Syncer interface {
 
 // LossReporter is a Source that knows which messages it has lost to damage. The cursor reports that
 // cause to the hub.
-type Loser interface {
+type LossReporter interface {
 	// Lost returns the sequences at or after from that are lost, ascending.
 	Lost(from uint64) []storage.Span
 }
@@ -80,10 +80,10 @@ type StateStore interface {
 }
 
 // LazyStore is a StateStore that also offers a cheap write without a sync.
-type Noter interface {
+type LazyStore interface {
 	// PutLazy is like Put, but does not wait for the disk. The value survives a restart and is part
 	// of a copy of the store. A power cut may leave an earlier value.
-	Note(key string, value []byte) error
+	PutLazy(key string, value []byte) error
 }
 
 // State is the edge's stored progress of one export: from one stream instance to one hub stream.
@@ -95,27 +95,27 @@ type State struct {
 	// Adopted says that the edge resumed the incarnation at Base. The incarnation's chain begins
 	// earlier.
 	Adopted     bool
-	Ladder      []frame.Rung // ends of the latest acknowledged batches, ascending
-	Regressions uint64       // number of times that the stream diverged from the hub
+	History     []frame.ChainPoint // ends of the latest acknowledged batches, ascending
+	Regressions uint64             // number of times that the stream diverged from the hub
 	// Prior is the hub's position at the time Base was chosen. It is zero if the hub had none.
 	Prior Prior
 	// RunsRecorded says that the stream stores this export's runs; see Adopt.
-	Noted bool
+	RunsRecorded bool
 	// Only lists the exported subjects if the stream also has others. It is not encoded.
 	Only []string
 	// MultiHub says that the export has gone to more than one hub. One hub's acknowledgements then
 	// say nothing about another hub.
-	Moved bool
+	MultiHub bool
 }
 
 // Prior holds the fields that identify a hub's position.
 type Prior struct {
 	Incarnation uint64
-	Rung        frame.Rung
+	End         frame.ChainPoint
 }
 
 // MaxHistory is the number of chain points that an edge keeps.
-const MaxLadder = 64
+const MaxHistory = 64
 
 // Key returns the key of an export's state in a StateStore.
 func Key(uid frame.UID, to string) string { return uid.String() + "/" + to }

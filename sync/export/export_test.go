@@ -121,7 +121,7 @@ func decode(t interface{ Fatal(...any) }, bs []*Batch) []*frame.Batch {
 				gaps++
 			}
 		}
-		if fb.First != b.First || fb.Through != b.Rung.Through || fb.Chain != b.Rung.Chain || uint64(len(fb.Msgs)) != b.Msgs || gaps != b.Gaps {
+		if fb.First != b.First || fb.Through != b.End.Through || fb.Chain != b.End.Chain || uint64(len(fb.Msgs)) != b.Msgs || gaps != b.Gaps {
 			t.Fatal("what the batch tells of itself is wrong: ", b, fb)
 		}
 		out = append(out, fb)
@@ -164,7 +164,7 @@ func fillAs(t *testing.T, src *fake, incarnation uint64) (*model, State) {
 				t.Fatal(err)
 			}
 		}
-		state.Acknowledge(bs[0].Rung)
+		state.Acknowledge(bs[0].End)
 	}
 	return hub, state
 }
@@ -214,8 +214,8 @@ func TestResume(t *testing.T) {
 			}
 		}, Continue, 51, 1, false},
 		{"hub went back", func(_ *fake, _ *State, h *model) {
-			h.pos.Ladder = h.pos.Ladder[:len(h.pos.Ladder)-2]
-			r := h.pos.Ladder[len(h.pos.Ladder)-1]
+			h.pos.History = h.pos.History[:len(h.pos.History)-2]
+			r := h.pos.History[len(h.pos.History)-1]
 			h.pos.Through, h.pos.Chain = r.Through, r.Chain
 		}, Continue, 41, 1, false},
 		{"tail lost", func(src *fake, _ *State, _ *model) { lose(src, 47) }, Renew, 48, 2, true},
@@ -336,11 +336,11 @@ func TestResumeFirstVersion(t *testing.T) {
 		next   uint64
 	}{
 		{"in step", func(*fake, *State) {}, Continue, 51},
-		{"acknowledgements not saved", func(_ *fake, st *State) { st.Ladder = st.Ladder[:3] }, Continue, 51},
-		{"messages gone", func(src *fake, st *State) { st.Ladder = nil; src.remove(50) }, Continue, 51},
+		{"acknowledgements not saved", func(_ *fake, st *State) { st.History = st.History[:3] }, Continue, 51},
+		{"messages gone", func(src *fake, st *State) { st.History = nil; src.remove(50) }, Continue, 51},
 		{"a new incarnation begun, and not at the hub yet", func(_ *fake, st *State) {
 			st.Prior = Prior{Incarnation: 1}
-			st.Incarnation, st.Base, st.Ladder = 2, 31, nil
+			st.Incarnation, st.Base, st.History = 2, 31, nil
 		}, Renew, 31},
 		{"restored and written to before the update", func(src *fake, _ *State) {
 			for q := uint64(43); q <= 50; q++ {
@@ -354,7 +354,7 @@ func TestResumeFirstVersion(t *testing.T) {
 				src.add(10)
 			}
 			hub, st := fillAs(t, src, 1)
-			src.runs, st.Noted = nil, false
+			src.runs, st.RunsRecorded = nil, false
 			c.change(src, &st)
 			src.reopen() // by a version that records runs
 			st, err := DecodeState(st.Encode())
@@ -403,8 +403,8 @@ func TestCursorBatches(t *testing.T) {
 		if len(all[i].Frames) > frame.MaxFrame && len(b.Msgs) != 1 {
 			t.Errorf("batch of %d messages has %d bytes", len(b.Msgs), len(all[i].Frames))
 		}
-		if i > 0 && b.First != all[i-1].Rung.Through+1 {
-			t.Errorf("batch starts at %d after %d", b.First, all[i-1].Rung.Through)
+		if i > 0 && b.First != all[i-1].End.Through+1 {
+			t.Errorf("batch starts at %d after %d", b.First, all[i-1].End.Through)
 		}
 	}
 	want := []frame.Gap{
@@ -458,7 +458,7 @@ func TestCursorPassesDamaged(t *testing.T) {
 	if fmt.Sprint(seqs) != "[2 5 6 7 10 11]" || !reflect.DeepEqual(gaps, want) {
 		t.Errorf("messages %v, gaps %v", seqs, gaps)
 	}
-	if _, whole, err := Chain(src, nil)(frame.Rung{Through: 1}, 5); whole || err != nil {
+	if _, whole, err := Chain(src, nil)(frame.ChainPoint{Through: 1}, 5); whole || err != nil {
 		t.Errorf("a chain over damage: %v, %v", whole, err)
 	}
 }
@@ -493,11 +493,11 @@ func TestCursorRefusesTooLarge(t *testing.T) {
 	c := NewCursor(src, 1, &d, false, 1000)
 	bs, err := c.Read(nil, 1<<20)
 	var large *TooLargeError
-	if !errors.As(err, &large) || large.Seq != 2 || len(bs) != 1 || bs[0].Rung.Through != 1 {
+	if !errors.As(err, &large) || large.Seq != 2 || len(bs) != 1 || bs[0].End.Through != 1 {
 		t.Fatalf("%d batches, %v", len(bs), err)
 	}
 	src.remove(2)
-	if bs, err = c.Read(nil, 1<<20); err != nil || len(bs) != 1 || bs[0].Rung.Through != 3 || bs[0].Missing != 1 {
+	if bs, err = c.Read(nil, 1<<20); err != nil || len(bs) != 1 || bs[0].End.Through != 3 || bs[0].Missing != 1 {
 		t.Fatalf("after its removal: %d batches, %v", len(bs), err)
 	}
 }
@@ -515,11 +515,11 @@ func TestCursorRefusesWildcards(t *testing.T) {
 	c.SetLiteral(true)
 	bs, err := c.Read(nil, 1<<20)
 	var bad *SubjectError
-	if !errors.As(err, &bad) || bad.Seq != 2 || len(bs) != 1 || bs[0].Rung.Through != 1 {
+	if !errors.As(err, &bad) || bad.Seq != 2 || len(bs) != 1 || bs[0].End.Through != 1 {
 		t.Fatalf("%d batches, %v", len(bs), err)
 	}
 	c.SetLiteral(false)
-	if bs, err = c.Read(nil, 1<<20); err != nil || len(bs) != 1 || bs[0].Rung.Through != 3 || bs[0].Msgs != 2 {
+	if bs, err = c.Read(nil, 1<<20); err != nil || len(bs) != 1 || bs[0].End.Through != 3 || bs[0].Msgs != 2 {
 		t.Fatalf("%d batches, %v", len(bs), err)
 	}
 }
@@ -604,13 +604,13 @@ func TestStateRoundTrip(t *testing.T) {
 		s := State{
 			UID: frame.UID{1, 2}, Incarnation: rapid.Uint64().Draw(t, "inc"), Base: rapid.Uint64().Draw(t, "base"),
 			Regressions: rapid.Uint64().Draw(t, "reg"), Origin: rapid.Uint64().Draw(t, "origin"), Adopted: rapid.Bool().Draw(t, "adopted"),
-			Prior: Prior{rapid.Uint64().Draw(t, "pinc"), frame.Rung{Through: rapid.Uint64().Draw(t, "pthrough"), Chain: frame.Chain{3}}},
-			Noted: rapid.Bool().Draw(t, "noted"), Moved: rapid.Bool().Draw(t, "moved"),
+			Prior:        Prior{rapid.Uint64().Draw(t, "pinc"), frame.ChainPoint{Through: rapid.Uint64().Draw(t, "pthrough"), Chain: frame.Chain{3}}},
+			RunsRecorded: rapid.Bool().Draw(t, "noted"), MultiHub: rapid.Bool().Draw(t, "moved"),
 		}
 		through := uint64(0)
-		for range rapid.IntRange(0, 2*MaxLadder).Draw(t, "rungs") {
+		for range rapid.IntRange(0, 2*MaxHistory).Draw(t, "rungs") {
 			through += rapid.Uint64Range(1, 1<<50).Draw(t, "step")
-			s.Acknowledge(frame.Rung{Through: through, Chain: frame.Chain{rapid.Byte().Draw(t, "c")}})
+			s.Acknowledge(frame.ChainPoint{Through: through, Chain: frame.Chain{rapid.Byte().Draw(t, "c")}})
 		}
 		b := s.Encode()
 		got, err := DecodeState(b)
@@ -639,7 +639,7 @@ func (l *loser) Lost(from uint64) (spans []storage.Span) {
 }
 
 // Messages lost in a repair get a different gap reason than removed or deleted ones.
-func TestCursorTellsLost(t *testing.T) {
+func TestCursorReportsLost(t *testing.T) {
 	src := &loser{fake: newFake(), spans: []storage.Span{{First: 2, Last: 3}, {First: 6, Last: 8}, {First: 11, Last: 12}}}
 	for range 12 {
 		src.add(10)

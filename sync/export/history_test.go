@@ -32,13 +32,13 @@ func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 		if b.First != h.pos.Through+1 || b.Prev != h.pos.Chain {
 			return errRefused
 		}
-		n.Ladder = append(n.Ladder, h.pos.Ladder[max(0, len(h.pos.Ladder)-7):]...)
+		n.History = append(n.History, h.pos.History[max(0, len(h.pos.History)-7):]...)
 	case b.First != b.Base || b.Prev != frame.Seed(uid, b.Incarnation, b.Base):
 		return errRefused
 	case h.known && !h.first:
-		n.Past = append(slices.Clone(n.Past), frame.Reach{Incarnation: h.pos.Incarnation, Through: h.pos.Through})
+		n.Past = append(slices.Clone(n.Past), frame.IncarnationEnd{Incarnation: h.pos.Incarnation, Through: h.pos.Through})
 	}
-	n.Ladder = append(n.Ladder, frame.Rung{Through: b.Through, Chain: b.Chain})
+	n.History = append(n.History, frame.ChainPoint{Through: b.Through, Chain: b.Chain})
 	for _, m := range b.Msgs {
 		h.data = append(h.data, string(m.Data))
 	}
@@ -50,7 +50,7 @@ func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 func (h *model) accept() frame.Position {
 	p := h.pos
 	if !h.first && p.Past == nil {
-		p.Past = []frame.Reach{}
+		p.Past = []frame.IncarnationEnd{}
 	}
 	return p
 }
@@ -190,8 +190,8 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 			}
 		}
 		if batches--; batches > 0 || !ackLost {
-			s.state.Acknowledge(bs[0].Rung)
-			s.acked[to] = bs[0].Rung.Through
+			s.state.Acknowledge(bs[0].End)
+			s.acked[to] = bs[0].End.Through
 		}
 	}
 }

@@ -48,13 +48,13 @@ const (
 
 // HoldOf returns the hold that an export needs on a stream. The result is false if the stream needs
 // no hold.
-func HoldOf(h Holder, c *Choice, found *Found) (Hold, bool) {
+func HoldOf(h Holder, c *SubjectExport, found *Location) (Hold, bool) {
 	hold := c.Hold(found)
 	return hold, h.Keeps() || hold.Rules != 0 || len(c.Subjects) > 0
 }
 
 // Hold returns the hold that the export needs on the stream in found.
-func (c *Choice) Hold(found *Found) Hold {
+func (c *SubjectExport) Hold(found *Location) Hold {
 	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(c.Keep)}
 	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured
 	if c.OnFull == Reject || captured && c.OnFull == "" {

@@ -21,7 +21,7 @@ import (
 
 // handedOver is appended to the metadata of a capture stream whose backlog has passed to other
 // exports. No stream name ends like that, so no export captures into the stream again.
-const bequeathed = "."
+const handedOver = "."
 
 // captureOf returns the hub's stream that a capture stream was made for, or "" for another stream.
 func captureOf(st *jetstream.Stream) string { return st.Config().Metadata[jetstream.MetaExport] }
@@ -59,7 +59,7 @@ func tidy(st *jetstream.Stream) (deleted bool, err error) {
 }
 
 // gone reports whether the hold's export is no longer configured.
-func (s chooser) gone(st *jetstream.Stream, h *Hold) bool {
+func (s locator) gone(st *jetstream.Stream, h *Hold) bool {
 	return !s.claimed(st.Account())(h.To) && !s.named(st.Account(), st.Name(), h.To)
 }
 
@@ -71,15 +71,15 @@ func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
 		return 0
 	}
 	state, err := DecodeState(b)
-	if err != nil || len(state.Ladder) == 0 {
+	if err != nil || len(state.History) == 0 {
 		return 0
 	}
-	return state.Ladder[len(state.Ladder)-1].Through
+	return state.History[len(state.History)-1].Through
 }
 
 // yields reports whether a hold has subjects that its export no longer names.
-func (s chooser) yields(st *jetstream.Stream, h *Hold) bool {
-	i := slices.IndexFunc(s.choices, func(c Choice) bool { return c.To == h.To && c.account() == st.Account() })
+func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
+	i := slices.IndexFunc(s.choices, func(c SubjectExport) bool { return c.To == h.To && c.account() == st.Account() })
 	if i < 0 || s.named(st.Account(), st.Name(), h.To) {
 		return s.gone(st, h)
 	}
@@ -89,7 +89,7 @@ func (s chooser) yields(st *jetstream.Stream, h *Hold) bool {
 
 // catchUp advances each hold that yields subjects to its last acknowledged position. An exporter
 // updates its hold with a delay, so an heir would otherwise send those messages again.
-func (s chooser) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
+func (s locator) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	for _, h := range st.Holds() {
 		if !s.yields(st, &h) {
 			continue
@@ -106,7 +106,7 @@ func (s chooser) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logg
 // inherited returns the sequence after which a new export of some subjects starts in a stream. If
 // former exports covered all these subjects, it starts at their first unsent message. Otherwise it
 // starts at the stream's first message.
-func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
+func (s locator) inherited(st *jetstream.Stream, subjects []string) uint64 {
 	start := max(st.State().First, 1) - 1
 	if len(subjects) == 0 {
 		return start
@@ -127,7 +127,7 @@ func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
 
 // inherit creates and widens the holds on clients' streams. It runs before other holds are
 // narrowed, which would hide how far their subjects were sent, and release their backlog.
-func (s chooser) inherit(p jetstream.Placer) {
+func (s locator) inherit(p jetstream.Placer) {
 	for i := range s.choices {
 		c := &s.choices[i]
 		streams := locals(s.e, c.account())
@@ -143,8 +143,8 @@ func (s chooser) inherit(p jetstream.Placer) {
 
 // InheritBacklog passes the backlog of a removed export to a new export of the same whole
 // work-queue or interest stream. Call it before [Settle], which would release that backlog.
-func Succeed(e *jetstream.Engine, stream string, c *Choice, choices []Choice, named Named, log *slog.Logger) {
-	s := chooser{engine{e}, choices, named}
+func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choices []SubjectExport, named Named, log *slog.Logger) {
+	s := locator{engine{e}, choices, named}
 	st, ok := e.StreamOf(c.account(), stream)
 	if !ok || !st.Keeps() {
 		return
@@ -155,7 +155,7 @@ func Succeed(e *jetstream.Engine, stream string, c *Choice, choices []Choice, na
 	states := Meta(e.Meta()).(meta)
 	defer states.Close() // it was only read
 	s.catchUp(st, states, log)
-	want := c.Hold(&Found{})
+	want := c.Hold(&Location{})
 	want.Through = s.inherited(st, []string{">"})
 	if err := st.Hold(&want); err != nil { // the exporter tries again
 		log.Warn("a stream does not keep messages for its export yet", "err", err)
@@ -164,7 +164,7 @@ func Succeed(e *jetstream.Engine, stream string, c *Choice, choices []Choice, na
 
 // handOver passes the backlog of a closed capture stream to the exports that name its subjects. It
 // returns the number of messages that no export takes.
-func (s chooser) bequeath(st *jetstream.Stream, states StateStore, log *slog.Logger) (stranded uint64, _ error) {
+func (s locator) handOver(st *jetstream.Stream, states StateStore, log *slog.Logger) (stranded uint64, _ error) {
 	for _, old := range st.Holds() {
 		if !s.gone(st, &old) {
 			continue
@@ -175,7 +175,7 @@ func (s chooser) bequeath(st *jetstream.Stream, states StateStore, log *slog.Log
 			if n == 0 {
 				continue
 			}
-			if err := errors.Join(markBequeathed(st), st.Hold(&heir)); err != nil {
+			if err := errors.Join(markHandedOver(st), st.Hold(&heir)); err != nil {
 				return stranded, err
 			}
 			taken = append(taken, s.choices[i].Subjects...)
@@ -199,7 +199,7 @@ func (s chooser) bequeath(st *jetstream.Stream, states StateStore, log *slog.Log
 
 // heir returns the hold with which an export sends its share of an old backlog, and the number of
 // messages in that share.
-func (s chooser) heir(st *jetstream.Stream, old *Hold, c *Choice, states StateStore) (heir Hold, n uint64) {
+func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states StateStore) (heir Hold, n uint64) {
 	share := c.Subjects
 	if len(old.Subjects) > 0 {
 		share = intersection(c.Subjects, old.Subjects)
@@ -211,7 +211,7 @@ func (s chooser) heir(st *jetstream.Stream, old *Hold, c *Choice, states StateSt
 	if n == 0 || acknowledged(states, st, c.To) >= first.Seq { // the hub takes each sequence of a stream once
 		return heir, 0
 	}
-	heir = c.Hold(&Found{Only: share, Captured: true})
+	heir = c.Hold(&Location{Only: share, Captured: true})
 	heir.Through = old.Through
 	if have, held := holdFor(st, c.To); held {
 		heir.Through = min(heir.Through, have.Through)
@@ -220,12 +220,12 @@ func (s chooser) heir(st *jetstream.Stream, old *Hold, c *Choice, states StateSt
 	return heir, n
 }
 
-func markBequeathed(st *jetstream.Stream) error {
+func markHandedOver(st *jetstream.Stream) error {
 	of := captureOf(st)
-	if strings.HasSuffix(of, bequeathed) {
+	if strings.HasSuffix(of, handedOver) {
 		return nil
 	}
-	return st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, of+bequeathed, cfg.Subjects) })
+	return st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, of+handedOver, cfg.Subjects) })
 }
 
 // remainder returns patterns that match the hold's unsent messages outside the subjects taken. The

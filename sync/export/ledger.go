@@ -13,8 +13,8 @@ import (
 type Ledger struct {
 	all     *Ledgers
 	record  *record
-	first   bool  // this is the first exporter that shares the record; only it shows the losses
-	current *life // counts of the stream that the exporter reads; guarded by all.mu
+	first   bool          // this is the first exporter that shares the record; only it shows the losses
+	current *streamLedger // counts of the stream that the exporter reads; guarded by all.mu
 }
 
 // Follow sets the stream that the exporter reads. through is the hub's position according to the
@@ -24,7 +24,7 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ls.Changed()
-	if x.current = r.life(src); x.current == nil || x.current.Ended {
+	if x.current = r.find(src); x.current == nil || x.current.Ended {
 		x.current = ls.begin(r, src, stream, through, now)
 	} else {
 		ls.attach(r, x.current, src, now)
@@ -37,7 +37,7 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 }
 
 // with calls fn for the current stream's ledger, unless that ledger has ended.
-func (x *Ledger) with(fn func(*life)) {
+func (x *Ledger) with(fn func(*streamLedger)) {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
 	if l := x.current; l != nil && !l.Ended {
@@ -50,7 +50,7 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 	r, now := x.record, time.Now()
 	x.all.Changed() // an earlier stream may have just been deleted
 	x.all.Update(now)
-	x.with(func(l *life) {
+	x.with(func(l *streamLedger) {
 		if l.src == nil {
 			return
 		}
@@ -70,17 +70,17 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 }
 
 // Reading records that the cursor begins to read. The caller must call [Ledger.Read] afterwards.
-func (x *Ledger) Reading() { x.with(func(l *life) { l.reading = l.sending }) }
+func (x *Ledger) Reading() { x.with(func(l *streamLedger) { l.reading = l.sending }) }
 
 // Read records the batches that the cursor has built, and the last sequence that it examined.
 func (x *Ledger) Read(batches []*Batch, through uint64) {
-	x.with(func(l *life) {
+	x.with(func(l *streamLedger) {
 		if l.reading = false; !l.sending {
 			return
 		}
 		l.read = through
 		for _, b := range batches {
-			l.flying += b.Msgs
+			l.inFlight += b.Msgs
 			l.skipped += uint64(len(b.Damaged))
 		}
 	})
@@ -89,11 +89,11 @@ func (x *Ledger) Read(batches []*Batch, through uint64) {
 // Acknowledged records that the hub has acknowledged msgs more messages, up to a sequence. stored
 // is the hub's total from a complete position, or nil for a brief one.
 func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
-	x.with(func(l *life) {
+	x.with(func(l *streamLedger) {
 		if !l.sending {
 			return
 		}
-		l.Through, l.flying = through, l.flying-min(l.flying, msgs)
+		l.Through, l.inFlight = through, l.inFlight-min(l.inFlight, msgs)
 		l.Counts.Stored += msgs
 		if stored != nil && *stored < l.Counts.Stored {
 			l.lose(fleet.Rejected, l.Counts.Stored-*stored, time.Now())
@@ -103,7 +103,7 @@ func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
 }
 
 // Pause records that the offer has ended.
-func (x *Ledger) Pause() { x.with((*life).pause) }
+func (x *Ledger) Pause() { x.with((*streamLedger).pause) }
 
 // View is a snapshot of a ledger.
 type View struct {
@@ -163,7 +163,7 @@ func (x *Ledger) view() View {
 	if x.first {
 		v.Counts, v.Key, v.Epoch = r.Rest, r.key(), r.Epoch
 	}
-	for _, l := range r.Lives {
+	for _, l := range r.Streams {
 		counts, own := l.ledger(), l == x.current
 		if !x.first {
 			counts = fleet.Ledger{Stored: counts.Stored, Waiting: counts.Waiting}

@@ -48,7 +48,7 @@ type Ledgers struct {
 func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Logger) *Ledgers {
 	ls := &Ledgers{sources: sources, store: ledgerStore{states: states, log: log}, log: log}
 	for _, s := range specs {
-		s.Account = shown(s.Account)
+		s.Account = shortAccount(s.Account)
 		r := ls.record(&s)
 		ls.specs, ls.rows = append(ls.specs, s), append(ls.rows, &Ledger{all: ls, record: r, first: r.retired})
 		if r.retired {
@@ -103,7 +103,7 @@ func (ls *Ledgers) Update(now time.Time) {
 		}
 	}
 	for _, r := range ls.records {
-		for _, l := range r.Lives {
+		for _, l := range r.Streams {
 			if l.src != nil {
 				ls.compare(r, l, false, now)
 			}
@@ -115,13 +115,13 @@ func (ls *Ledgers) Update(now time.Time) {
 // refused counts each refused publish for the exports that would have taken it.
 func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 	for refusal, n := range counts {
-		account, stream := shown(refusal.Stream.Account), refusal.Stream.Name
-		takes := func(l *life) bool {
+		account, stream := shortAccount(refusal.Stream.Account), refusal.Stream.Name
+		takes := func(l *streamLedger) bool {
 			return !l.Ended && l.Stream == stream && (l.Only == nil || refusal.Subject == "" ||
 				slices.ContainsFunc(l.Only, func(p string) bool { return subject.Matches(p, refusal.Subject) }))
 		}
 		for _, r := range ls.records {
-			if !r.retired && r.Account == account && (r.Stream == stream || slices.ContainsFunc(r.Lives, takes)) && !fleet.Omits("refused") {
+			if !r.retired && r.Account == account && (r.Stream == stream || slices.ContainsFunc(r.Streams, takes)) && !fleet.Omits("refused") {
 				r.Rest.Refused.Add(n, now)
 			}
 		}
@@ -132,7 +132,7 @@ func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 func (ls *Ledgers) locate(now time.Time) {
 	repairer, repairs := ls.sources.(Repairer)
 	for _, r := range ls.records {
-		for _, l := range r.Lives {
+		for _, l := range r.Streams {
 			if l.Ended {
 				continue
 			}
@@ -167,7 +167,7 @@ func (ls *Ledgers) discover(holds []Held, now time.Time) {
 			continue
 		}
 		r := ls.record(&Spec{Account: h.Account, Subjects: h.Subjects, To: h.To})
-		if l := r.life(src); l == nil || l.Ended {
+		if l := r.find(src); l == nil || l.Ended {
 			ls.begin(r, src, h.Stream, h.Through, now)
 		}
 	}
@@ -179,8 +179,8 @@ func (ls *Ledgers) configured(account, stream, to string) bool {
 }
 
 // begin starts a stream ledger at the hub's position, or reopens one that has ended.
-func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, now time.Time) *life {
-	l := r.life(src)
+func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, now time.Time) *streamLedger {
+	l := r.find(src)
 	if l == nil {
 		l = r.add(src, stream)
 	}
@@ -207,7 +207,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 }
 
 // attach connects a stream ledger with its stream, after a start or a repair.
-func (ls *Ledgers) attach(r *record, l *life, src Source, now time.Time) {
+func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time) {
 	if l.src == src {
 		return
 	}
@@ -221,7 +221,7 @@ func (ls *Ledgers) attach(r *record, l *life, src Source, now time.Time) {
 }
 
 // compare brings a stream ledger up to date with its stream. For first, see [hintsOf].
-func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
+func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time) {
 	filtered := l.Only != nil
 	t := tally(l.src, r.To, l.after(), filtered)
 	if t.Stopped {
@@ -263,7 +263,7 @@ func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 // reselect handles an export whose subjects in a stream have changed, or that has left the stream.
 // Waiting messages that another export takes over move to that export's ledger. The others count as
 // lost.
-func (ls *Ledgers) reselect(r *record, l *life, t *Tally, stays bool, now time.Time) {
+func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, now time.Time) {
 	src, ok := l.src.(Tallier)
 	if !ok {
 		l.end(fleet.Unexported, now)

@@ -14,7 +14,7 @@ import (
 
 // The lazy file belongs to the store's owner, even if root once started the program. Otherwise the
 // service could neither use it nor back it up.
-func TestNotesBelongToStore(t *testing.T) {
+func TestLazyFileBelongsToStore(t *testing.T) {
 	const uid = 4711
 	if os.Getuid() != 0 {
 		t.Skip("only root can give files away")
@@ -26,10 +26,10 @@ func TestNotesBelongToStore(t *testing.T) {
 	}
 	defer db.Close()
 	s := Meta(db).(meta)
-	if err := errors.Join(os.Chown(dir, uid, uid), s.Put("a", []byte("1")), s.Note("a", []byte("2")), s.Close()); err != nil {
+	if err := errors.Join(os.Chown(dir, uid, uid), s.Put("a", []byte("1")), s.PutLazy("a", []byte("2")), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	fi, err := os.Stat(filepath.Join(dir, NotesName))
+	fi, err := os.Stat(filepath.Join(dir, LazyFileName))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,9 +18,9 @@ import (
 // record is the ledger of one export as it is stored, in JSON.
 type record struct {
 	Spec
-	Epoch uint32       `json:"epoch"`         // see [fleet.Export]
-	Rest  fleet.Ledger `json:"rest,omitzero"` // refusals, and the sum of the stream ledgers that are no longer listed
-	Lives []*life      `json:"lives"`         // oldest first
+	Epoch   uint32          `json:"epoch"`         // see [fleet.Export]
+	Rest    fleet.Ledger    `json:"rest,omitzero"` // refusals, and the sum of the stream ledgers that are no longer listed
+	Streams []*streamLedger `json:"lives"`         // oldest first
 	// Closed says that the edge wrote the record as it stopped.
 	Closed bool `json:"closed,omitempty"`
 	// Puts counts the durable writes. It makes each one unique, so that a lazy write based on an
@@ -40,37 +40,37 @@ type record struct {
 
 // maxStreams bounds the ended stream ledgers in a record, so that the record fits a page of the
 // lazy file.
-const maxLives = 8
+const maxStreams = 8
 
 func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }
 
 func uidOf(src Source) string { return frame.UID(src.UID()).String() }
 
 // find returns the ledger of a stream, or nil.
-func (r *record) life(src Source) *life {
+func (r *record) find(src Source) *streamLedger {
 	uid := uidOf(src)
-	if i := slices.IndexFunc(r.Lives, func(l *life) bool { return l.UID == uid }); i >= 0 {
-		return r.Lives[i]
+	if i := slices.IndexFunc(r.Streams, func(l *streamLedger) bool { return l.UID == uid }); i >= 0 {
+		return r.Streams[i]
 	}
 	return nil
 }
 
 // add begins a stream ledger. If there are too many, it folds the oldest ended one into Rest.
-func (r *record) add(src Source, stream string) *life {
-	if i := slices.IndexFunc(r.Lives, func(l *life) bool { return l.Ended }); i >= 0 && len(r.Lives) >= maxLives {
-		r.Rest.Add(&r.Lives[i].Counts)
-		r.Lives = slices.Delete(r.Lives, i, i+1)
+func (r *record) add(src Source, stream string) *streamLedger {
+	if i := slices.IndexFunc(r.Streams, func(l *streamLedger) bool { return l.Ended }); i >= 0 && len(r.Streams) >= maxStreams {
+		r.Rest.Add(&r.Streams[i].Counts)
+		r.Streams = slices.Delete(r.Streams, i, i+1)
 	}
-	l := &life{UID: uidOf(src), Stream: stream}
-	r.Lives = append(r.Lives, l)
+	l := &streamLedger{UID: uidOf(src), Stream: stream}
+	r.Streams = append(r.Streams, l)
 	return l
 }
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
 	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Closed: r.Closed, Puts: r.Puts}
-	for _, l := range r.Lives {
-		c.Lives = append(c.Lives, &life{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
+	for _, l := range r.Streams {
+		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
 	return c
 }
@@ -78,7 +78,7 @@ func (r *record) clone() *record {
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
 	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Closed == o.Closed && slices.Equal(r.Subjects, o.Subjects) &&
-		slices.EqualFunc(r.Lives, o.Lives, func(a, b *life) bool {
+		slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
 			return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
 		})
 }
@@ -86,7 +86,7 @@ func (r *record) equal(o *record) bool {
 // sum returns the losses and refusals of all stream ledgers.
 func (r *record) sum() fleet.Ledger {
 	sum := r.Rest
-	for _, l := range r.Lives {
+	for _, l := range r.Streams {
 		sum.Add(&l.Counts)
 	}
 	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused}
@@ -94,18 +94,18 @@ func (r *record) sum() fleet.Ledger {
 
 // reconcile checks the ledgers of streams that are not being sent against the hub's counts for
 // them.
-func (r *record) reconcile(current *life, others []frame.Other, known, restored bool, now time.Time) {
+func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, known, restored bool, now time.Time) {
 	cause := fleet.HubRestored
 	if !known && len(others) == 0 {
 		cause = fleet.HubDeleted
 		r.Rest.Lost[cause].Add(r.Rest.Stored, now)
 		r.Rest.Stored = 0
 	}
-	for _, l := range r.Lives {
+	for _, l := range r.Streams {
 		if l == current || l.sending || !l.Synced {
 			continue
 		}
-		if i := slices.IndexFunc(others, func(o frame.Other) bool { return o.UID.String() == l.UID }); i >= 0 {
+		if i := slices.IndexFunc(others, func(o frame.OtherStream) bool { return o.UID.String() == l.UID }); i >= 0 {
 			l.reconcile(others[i].Msgs, cause, restored, now)
 		} else if len(others) < frame.MaxOthers { // otherwise the hub may have evicted the position
 			l.reconcile(0, cause, restored, now)
@@ -125,8 +125,8 @@ func (r *record) report(log *slog.Logger) {
 			text = "messages were removed before the hub had them, by a limit; with on_full: reject the edge refuses new ones instead"
 		}
 		stream := r.Stream
-		if k := len(r.Lives); k > 0 {
-			stream = r.Lives[k-1].Stream
+		if k := len(r.Streams); k > 0 {
+			stream = r.Streams[k-1].Stream
 		}
 		log.Warn(text, "stream", accounts.Label(r.Account, stream), "to", r.To, "messages", n.Msgs-r.logged[c].Msgs, "cause", fleet.Cause(c).String())
 	}
@@ -221,10 +221,10 @@ func (ls *Ledgers) save(now time.Time, closing bool) error {
 
 func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	ls.mu.Lock()
-	r.Closed = closing || r.retired && !slices.ContainsFunc(r.Lives, func(l *life) bool { return !l.Ended })
+	r.Closed = closing || r.retired && !slices.ContainsFunc(r.Streams, func(l *streamLedger) bool { return !l.Ended })
 	sum, epoch := r.sum(), r.Epoch
 	changed, important := !r.equal(r.saved), sum != r.durable || epoch != r.putEpoch
-	noter, notes := ls.store.states.(Noter)
+	noter, notes := ls.store.states.(LazyStore)
 	put := important && (closing || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
 	if !put && !changed {
 		ls.mu.Unlock()
@@ -248,7 +248,7 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	// A lazy write also follows a Put. It allocates the file's page now, before the disk can fill
 	// up.
 	if notes && (!closing || err != nil) {
-		if noted := noter.Note(key, b); noted == nil || !put {
+		if noted := noter.PutLazy(key, b); noted == nil || !put {
 			err = noted
 		}
 	}

@@ -83,16 +83,16 @@ var ErrCopied = errors.New("a copy of this edge's store exports to the hub as we
 // stored here, their chain shows whether they are the same. If nothing proves agreement, the edge
 // sends all it holds: a duplicate is better than a loss.
 func Resume(st State, src Source, hub frame.Position, known bool) (Decision, error) {
-	own, have := ours{}, src.DurableState()
+	own, have := ownRuns{}, src.DurableState()
 	for _, r := range src.Runs() {
 		own[r.Incarnation] = r
 	}
 	st = st.clone()
-	if n := len(st.Ladder); n > 0 {
-		own.ack(st.Incarnation, st.Ladder[n-1].Through)
+	if n := len(st.History); n > 0 {
+		own.ack(st.Incarnation, st.History[n-1].Through)
 	}
 	if !known {
-		st.Moved = st.Moved || len(st.Ladder) > 0
+		st.MultiHub = st.MultiHub || len(st.History) > 0
 		return own.begin(st, frame.Position{}, Decision{
 			Action: Start, Next: min(max(st.Origin, 1), have.Last+1), Verified: true, Reason: "the hub has no position of this export",
 		}), nil
@@ -116,8 +116,8 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 		st.Regressions++
 		return own.begin(st, hub, d), nil
 	}
-	if n := len(st.Ladder); n > 0 && !st.Moved && st.Ladder[n-1].Through > hub.Through {
-		d.Reason = fmt.Sprintf("the hub went back from %d to %d", st.Ladder[n-1].Through, hub.Through)
+	if n := len(st.History); n > 0 && !st.MultiHub && st.History[n-1].Through > hub.Through {
+		d.Reason = fmt.Sprintf("the hub went back from %d to %d", st.History[n-1].Through, hub.Through)
 	}
 	own.ack(hub.Incarnation, hub.Through)
 	if own[hub.Incarnation].Last != Running {
@@ -125,39 +125,39 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	}
 	if st.Incarnation != hub.Incarnation {
 		d.Runs = own.list()
-		st.Incarnation, st.Base, st.Adopted, st.Ladder = hub.Incarnation, d.Next, true, nil
+		st.Incarnation, st.Base, st.Adopted, st.History = hub.Incarnation, d.Next, true, nil
 	}
 	st.Base = min(st.Base, d.Next) // a restored hub may be behind the point where the incarnation was resumed
-	st.Acknowledge(frame.Rung{Through: hub.Through, Chain: hub.Chain})
+	st.Acknowledge(frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
 	d.State, d.Chain = st, hub.Chain
 	return d, nil
 }
 
 func prior(hub frame.Position) Prior {
-	return Prior{hub.Incarnation, frame.Rung{Through: hub.Through, Chain: hub.Chain}}
+	return Prior{hub.Incarnation, frame.ChainPoint{Through: hub.Through, Chain: hub.Chain}}
 }
 
 // ownRuns holds the runs of this store, by incarnation.
-type ours map[uint64]Run
+type ownRuns map[uint64]Run
 
 // copied reports whether another store has superseded the current run of this one at the hub. That
 // store is a running clone, and the two would keep superseding each other. A restored store also
 // finds foreign incarnations, but only before it has sent anything.
-func (o ours) copied(st *State, hub frame.Position) bool {
+func (o ownRuns) copied(st *State, hub frame.Position) bool {
 	if _, mine := o[hub.Incarnation]; mine {
 		return false
 	}
 	if hub.Past == nil { // an older hub lists no past incarnations, but an acknowledgement proves that it had ours
-		return len(st.Ladder) > 0 && o[st.Incarnation].Last == Running && st.Incarnation < hub.Incarnation
+		return len(st.History) > 0 && o[st.Incarnation].Last == Running && st.Incarnation < hub.Incarnation
 	}
-	return slices.ContainsFunc(hub.Past, func(p frame.Reach) bool { return o[p.Incarnation].Last == Running })
+	return slices.ContainsFunc(hub.Past, func(p frame.IncarnationEnd) bool { return o[p.Incarnation].Last == Running })
 }
 
 // begin makes d use an incarnation that the hub has not seen. It reuses the incarnation that the
 // current run began for this same hub position, or draws a new one.
-func (o ours) begin(st State, hub frame.Position, d Decision) Decision {
+func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 	cut := d.Action == Renew
-	if cut || len(st.Ladder) > 0 || st.Prior != prior(hub) || o[st.Incarnation].Last != Running {
+	if cut || len(st.History) > 0 || st.Prior != prior(hub) || o[st.Incarnation].Last != Running {
 		d.Runs = o.list()
 		if r, mine := o[hub.Incarnation]; mine { // record it again, so that it is dropped last
 			d.Runs = append(d.Runs, r)
@@ -176,7 +176,7 @@ func (o ours) begin(st State, hub frame.Position, d Decision) Decision {
 		}
 		d.Runs = append(d.Runs, r)
 	}
-	st.Base, st.Adopted, st.Ladder = d.Next, false, nil
+	st.Base, st.Adopted, st.History = d.Next, false, nil
 	st.Origin = min(st.Origin, st.Base)
 	st.Prior = prior(hub)
 	d.State, d.Chain = st, frame.Seed(st.UID, st.Incarnation, st.Base)
@@ -184,7 +184,7 @@ func (o ours) begin(st State, hub frame.Position, d Decision) Decision {
 }
 
 // ack records how far a hub has acknowledged an incarnation.
-func (o ours) ack(incarnation, through uint64) {
+func (o ownRuns) ack(incarnation, through uint64) {
 	if r, mine := o[incarnation]; mine {
 		r.Acked = max(r.Acked, min(through, r.Last))
 		o[incarnation] = r
@@ -192,7 +192,7 @@ func (o ours) ack(incarnation, through uint64) {
 }
 
 // list returns the runs, oldest first.
-func (o ours) list() []Run {
+func (o ownRuns) list() []Run {
 	return slices.SortedFunc(maps.Values(o), func(a, b Run) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
 }
 
@@ -205,7 +205,7 @@ type agreement struct {
 
 // agree finds the last sequence up to which the hub has the messages that this stream holds or once
 // held.
-func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recompute) (a agreement, err error) {
+func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Recompute) (a agreement, err error) {
 	last, mine := o[hub.Incarnation]
 	if !mine && st.Incarnation == hub.Incarnation {
 		// The stream lost its runs to damage, but the export's state still has the incarnation.
@@ -222,7 +222,7 @@ func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recomp
 		bound = min(r.Last, have.Last)
 		a.through = max(a.through, min(through, r.Last, r.Acked))
 	}
-	if hub.Past == nil && !mine && !st.Moved {
+	if hub.Past == nil && !mine && !st.MultiHub {
 		for n, r := range o { // an older hub does not list past incarnations
 			if n < hub.Incarnation {
 				match(r, r.Acked)
@@ -240,7 +240,7 @@ func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recomp
 	}
 	// A legacy incarnation is a counter, so a clone may use the same number. Then the runs prove
 	// nothing. Neither does an empty list of runs.
-	blind := frame.Counted(hub.Incarnation) || len(o) == 0
+	blind := frame.IsLegacy(hub.Incarnation) || len(o) == 0
 	stands := mine && hub.Through <= last.Last
 	if stands && !blind && a.through == hub.Through {
 		return agreement{through: hub.Through, stands: true}, nil
@@ -249,7 +249,7 @@ func (o ours) agree(st *State, have storage.State, hub frame.Position, re Recomp
 	if blind {
 		from = 0
 	}
-	c, err := compare(ladder(st, hub, blind), from, bound, re)
+	c, err := compare(hubPoints(st, hub, blind), from, bound, re)
 	if err != nil {
 		return a, err
 	}
@@ -277,7 +277,7 @@ type comparison struct {
 }
 
 // compare checks the batches that end after from and not after bound.
-func compare(rungs []frame.Rung, from, bound uint64, re Recompute) (c comparison, err error) {
+func compare(rungs []frame.ChainPoint, from, bound uint64, re Recompute) (c comparison, err error) {
 	c.joined = from
 	for i := 1; i < len(rungs) && !c.refuted; i++ {
 		if rungs[i].Through <= from || rungs[i].Through > bound {
@@ -301,10 +301,10 @@ func compare(rungs []frame.Rung, from, bound uint64, re Recompute) (c comparison
 // hubPoints returns the ends of the hub's latest batches. If the start of the incarnation is known,
 // it comes first. Unless certain is set, an incarnation is assumed to start right after the
 // previous one.
-func ladder(st *State, hub frame.Position, certain bool) []frame.Rung {
-	rungs := hub.Ladder
+func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
+	rungs := hub.History
 	if n := len(rungs); n == 0 || rungs[n-1].Through != hub.Through {
-		rungs = append(append([]frame.Rung(nil), rungs...), frame.Rung{Through: hub.Through, Chain: hub.Chain})
+		rungs = append(append([]frame.ChainPoint(nil), rungs...), frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
 	}
 	base := uint64(0)
 	if st.Incarnation == hub.Incarnation && !st.Adopted {
@@ -317,12 +317,12 @@ func ladder(st *State, hub frame.Position, certain bool) []frame.Rung {
 	if base == 0 || base > rungs[0].Through {
 		return rungs
 	}
-	return append([]frame.Rung{{Through: base - 1, Chain: frame.Seed(st.UID, hub.Incarnation, base)}}, rungs...)
+	return append([]frame.ChainPoint{{Through: base - 1, Chain: frame.Seed(st.UID, hub.Incarnation, base)}}, rungs...)
 }
 
 // Recompute computes the chain of the stored messages after from, up to through. It returns false
 // if some of them are no longer stored.
-type Recompute func(from frame.Rung, through uint64) (frame.Chain, bool, error)
+type Recompute func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error)
 
 // maxRecompute bounds the messages hashed for one comparison. It exceeds the size of a batch, so
 // only comparisons without a nearby chain point are abandoned.
@@ -330,7 +330,7 @@ const maxRecompute = 1 << 17
 
 // same reports whether the stored messages lead from one chain point to the other. Both results are
 // false if that cannot be checked.
-func same(from, to frame.Rung, re Recompute) (yes, no bool, err error) {
+func same(from, to frame.ChainPoint, re Recompute) (yes, no bool, err error) {
 	if to.Through <= from.Through || to.Through-from.Through > maxRecompute {
 		return false, false, nil
 	}
@@ -344,19 +344,19 @@ func same(from, to frame.Rung, re Recompute) (yes, no bool, err error) {
 // Begin returns the state of a new export, which starts at the stream's first message.
 func Begin(uid frame.UID, have storage.State) State {
 	first := max(have.First, 1)
-	return State{UID: uid, Incarnation: 1, Base: first, Origin: first, Noted: true}
+	return State{UID: uid, Incarnation: 1, Base: first, Origin: first, RunsRecorded: true}
 }
 
 // Adopt upgrades a state written by the first version: it derives the runs from the state and
 // records them in the stream. The caller must store the state afterwards.
 func Adopt(st *State, src Source) error {
-	if st.Noted {
+	if st.RunsRecorded {
 		return nil
 	}
 	opened := src.Opened()
 	r := Run{Incarnation: st.Incarnation, Acked: max(st.Base, 1) - 1, Last: opened}
-	if n := len(st.Ladder); n > 0 {
-		r.Acked = st.Ladder[n-1].Through
+	if n := len(st.History); n > 0 {
+		r.Acked = st.History[n-1].Through
 	}
 	list := []Run{r}
 	if p := st.Prior.Incarnation; p != 0 && p != st.Incarnation {
@@ -365,6 +365,6 @@ func Adopt(st *State, src Source) error {
 	if err := src.NoteRuns(list...); err != nil {
 		return err
 	}
-	st.Noted = true
+	st.RunsRecorded = true
 	return nil
 }

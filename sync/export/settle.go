@@ -17,21 +17,21 @@ import (
 //
 // Call it when a link starts. Call it also on an edge without a link, so that messages are kept for
 // a later export.
-func Settle(e *jetstream.Engine, choices []Choice, named Named, log *slog.Logger) {
-	s := chooser{engine{e}, choices, named}
+func Settle(e *jetstream.Engine, choices []SubjectExport, named Named, log *slog.Logger) {
+	s := locator{engine{e}, choices, named}
 	e.Place(func(p jetstream.Placer) {
 		e.OnSubjects(s.plan)
 		s.settle(p, log)
 	})
 }
 
-func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
+func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	states := Meta(s.e.Meta()).(meta)
 	defer states.Close() // it was only read
 	for _, st := range s.e.Streams() {
 		s.catchUp(st, states, log)
 	}
-	s.part(log)
+	s.releaseSubjects(log)
 	s.inherit(p)
 	chosen := map[[3]string]bool{}
 	find := func() (again bool) {
@@ -58,11 +58,11 @@ func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 		for _, h := range st.Holds() {
 			captured := h.To == of || of != "" && h.Rules&command.HoldFrees != 0
 			if !captured && !chosen[[3]string{st.Account(), st.Name(), h.To}] && !s.named(st.Account(), st.Name(), h.To) && (!claimed(h.To) || !s.unsent(st, &h)) {
-				s.letGo(st, h, log)
+				s.releaseHold(st, h, log)
 			}
 		}
 		if of != "" && !claimed(of) {
-			s.giveUp(st, states, log)
+			s.retireCapture(st, states, log)
 		}
 	}
 	if again { // the conflicting streams may be gone now
@@ -71,11 +71,11 @@ func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 }
 
 // releaseSubjects makes capture streams release the subjects that other exports now name.
-func (s chooser) part(log *slog.Logger) {
+func (s locator) releaseSubjects(log *slog.Logger) {
 	for i := range s.choices {
 		c := &s.choices[i]
 		for _, st := range s.e.StreamsOf(c.account()) {
-			if captureOf(st) != c.To || !slices.ContainsFunc(s.choices, func(o Choice) bool {
+			if captureOf(st) != c.To || !slices.ContainsFunc(s.choices, func(o SubjectExport) bool {
 				return o.To != c.To && o.account() == c.account() && overlap(o.Subjects, st.Config().Subjects)
 			}) {
 				continue
@@ -95,7 +95,7 @@ func label(st *jetstream.Stream) string { return accounts.Label(st.Account(), st
 
 // warnNarrowed logs the unsent messages that an export abandons by dropping subjects of a stream
 // that it still uses.
-func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
+func (s locator) warnNarrowed(c *SubjectExport, of part, log *slog.Logger) {
 	st, ok := s.e.StreamOf(c.account(), of.stream)
 	if !ok {
 		return
@@ -111,7 +111,7 @@ func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
 }
 
 // abandoned counts a hold's unsent messages that are outside kept and that no other export sends.
-func (s chooser) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64 {
+func (s locator) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64 {
 	old, passed := selecting(h.Subjects), uint64(0)
 	for _, o := range st.Holds() {
 		if o.To != h.To && !s.gone(st, &o) {
@@ -122,7 +122,7 @@ func (s chooser) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64
 }
 
 // releaseHold ends the hold of a removed export on a client's stream.
-func (s chooser) letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
+func (s locator) releaseHold(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	waiting := s.abandoned(st, &h, selection{})
 	h.Rules = command.HoldEnds
 	log = log.With("stream", label(st), "to", h.To)
@@ -137,13 +137,13 @@ func (s chooser) letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
 }
 
 // retireCapture closes the capture stream of a removed export, and hands its backlog over.
-func (s chooser) giveUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
-	log = log.With("stream", label(st), "to", strings.TrimSuffix(captureOf(st), bequeathed))
+func (s locator) retireCapture(st *jetstream.Stream, states StateStore, log *slog.Logger) {
+	log = log.With("stream", label(st), "to", strings.TrimSuffix(captureOf(st), handedOver))
 	var stranded uint64
 	deleted := false
 	err := closeCapture(st)
 	if err == nil {
-		stranded, err = s.bequeath(st, states, log)
+		stranded, err = s.handOver(st, states, log)
 	}
 	if err == nil {
 		deleted, err = tidy(st)

@@ -15,23 +15,23 @@ var errState = errors.New("export state cannot be read")
 
 // Acknowledge appends ascending chain points that the hub has acknowledged, and keeps the latest
 // MaxHistory.
-func (s *State) Acknowledge(rungs ...frame.Rung) {
+func (s *State) Acknowledge(rungs ...frame.ChainPoint) {
 	for _, r := range rungs {
 		// A hub that went back to an older position gets messages again: drop the points after it.
-		for n := len(s.Ladder); n > 0 && s.Ladder[n-1].Through >= r.Through; n-- {
-			s.Ladder = s.Ladder[:n-1]
+		for n := len(s.History); n > 0 && s.History[n-1].Through >= r.Through; n-- {
+			s.History = s.History[:n-1]
 		}
-		s.Ladder = append(s.Ladder, r)
+		s.History = append(s.History, r)
 	}
-	if over := len(s.Ladder) - MaxLadder; over > 0 {
-		s.Ladder = append(s.Ladder[:0], s.Ladder[over:]...)
+	if over := len(s.History) - MaxHistory; over > 0 {
+		s.History = append(s.History[:0], s.History[over:]...)
 	}
 }
 
 // clone returns a copy that shares nothing with s.
 func (s *State) clone() State {
 	c := *s
-	c.Ladder = append([]frame.Rung(nil), s.Ladder...)
+	c.History = append([]frame.ChainPoint(nil), s.History...)
 	return c
 }
 
@@ -49,23 +49,23 @@ func (s *State) Encode() []byte {
 	b = binary.AppendUvarint(b, s.Origin)
 	b = binary.AppendUvarint(b, s.Regressions)
 	flags := uint64(0)
-	for i, set := range []bool{s.Adopted, s.Noted, s.Moved} {
+	for i, set := range []bool{s.Adopted, s.RunsRecorded, s.MultiHub} {
 		if set {
 			flags |= 1 << i
 		}
 	}
 	b = binary.AppendUvarint(b, flags)
 	b = binary.AppendUvarint(b, s.Prior.Incarnation)
-	b = appendRung(b, s.Prior.Rung)
-	b = appendRung(appendRung(b, frame.Rung{}), frame.Rung{})
-	b = binary.AppendUvarint(b, uint64(len(s.Ladder)))
-	for _, r := range s.Ladder {
-		b = appendRung(b, r)
+	b = appendPoint(b, s.Prior.End)
+	b = appendPoint(appendPoint(b, frame.ChainPoint{}), frame.ChainPoint{})
+	b = binary.AppendUvarint(b, uint64(len(s.History)))
+	for _, r := range s.History {
+		b = appendPoint(b, r)
 	}
 	return b
 }
 
-func appendRung(b []byte, r frame.Rung) []byte {
+func appendPoint(b []byte, r frame.ChainPoint) []byte {
 	return append(binary.AppendUvarint(b, r.Through), r.Chain[:]...)
 }
 
@@ -86,8 +86,8 @@ func DecodeState(b []byte) (State, error) {
 		b = b[n:]
 		return v
 	}
-	rung := func() frame.Rung {
-		r := frame.Rung{Through: next()}
+	rung := func() frame.ChainPoint {
+		r := frame.ChainPoint{Through: next()}
 		if len(b) < len(r.Chain) {
 			bad, b = true, nil
 			return r
@@ -98,12 +98,12 @@ func DecodeState(b []byte) (State, error) {
 	}
 	s.Incarnation, s.Base, s.Origin, s.Regressions = next(), next(), next(), next()
 	flags := next()
-	s.Adopted, s.Noted, s.Moved = flags&1 != 0, flags&2 != 0, flags&4 != 0
-	s.Prior = Prior{Incarnation: next(), Rung: rung()}
+	s.Adopted, s.RunsRecorded, s.MultiHub = flags&1 != 0, flags&2 != 0, flags&4 != 0
+	s.Prior = Prior{Incarnation: next(), End: rung()}
 	rung()
 	rung()
 	n := next()
-	if n > MaxLadder {
+	if n > MaxHistory {
 		return State{}, fmt.Errorf("%d chain points: %w", n, errState)
 	}
 	var last uint64
@@ -113,7 +113,7 @@ func DecodeState(b []byte) (State, error) {
 			bad = true
 		}
 		last = r.Through
-		s.Ladder = append(s.Ladder, r)
+		s.History = append(s.History, r)
 	}
 	if bad || len(b) != 0 {
 		return State{}, fmt.Errorf("chain points: %w", errState)

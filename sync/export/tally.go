@@ -41,7 +41,7 @@ var (
 func (s engine) Holds() (list []Held) {
 	for _, st := range s.e.Streams() {
 		for _, h := range st.Holds() {
-			list = append(list, Held{shown(st.Account()), st.Name(), h})
+			list = append(list, Held{shortAccount(st.Account()), st.Name(), h})
 		}
 	}
 	return list
@@ -50,7 +50,7 @@ func (s engine) Holds() (list []Held) {
 func (s engine) TakeRefusals() map[jetstream.Refusal]uint64 { return s.e.TakeRefusals() }
 
 // shortAccount returns the account's name, or "" for the global account.
-func shown(account string) string {
+func shortAccount(account string) string {
 	if account == accounts.Global {
 		return ""
 	}
@@ -70,7 +70,7 @@ func tally(src Source, to string, after uint64, skip bool) Tally {
 // hintsOf returns possible causes of missing messages after a sequence. first says that this is the
 // stream's first comparison in this process, so its tally may lack earlier removals by limits.
 func hintsOf(src Source, after uint64, first bool) (h hints) {
-	if l, ok := src.(Loser); ok {
+	if l, ok := src.(LossReporter); ok {
 		for _, span := range l.Lost(after + 1) {
 			h.damaged += span.Last + 1 - max(span.First, after+1)
 		}

@@ -103,7 +103,7 @@ type Builder struct {
 	chainer Chainer
 
 	brief  bool
-	before link // end of the previous batch
+	before batchEnd // end of the previous batch
 	delta  deltaEncoder
 }
 
@@ -171,7 +171,7 @@ func (b *Builder) Gap(last uint64, reason GapReason) {
 func (b *Builder) Through() uint64 { return b.head.Through }
 
 // End returns the batch's last sequence so far, and the chain there.
-func (b *Builder) Rung() Rung { return Rung{b.head.Through, b.head.Chain} }
+func (b *Builder) End() ChainPoint { return ChainPoint{b.head.Through, b.head.Chain} }
 
 // Counts returns the number of messages, of gaps and of sequences in gaps, and the messages' bytes.
 // Gaps with the reason GapOther are not counted.
@@ -205,7 +205,7 @@ func appendBatchHead(c []byte, h *Batch, count uint64) []byte {
 type Decoder struct {
 	subjects map[string]string
 	chainer  Chainer
-	before   link // end of the previous batch
+	before   batchEnd // end of the previous batch
 	delta    deltaDecoder
 }
 
@@ -255,7 +255,7 @@ func (d *Decoder) Batch(content []byte, b *Batch) error {
 	if b.Chain != last {
 		return fmt.Errorf("batch of %d to %d: %w", b.First, through, ErrChain)
 	}
-	d.before = b.link()
+	d.before = b.end()
 	return nil
 }
 

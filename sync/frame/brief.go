@@ -12,14 +12,14 @@ import (
 const tagSize = 4
 
 // batchEnd identifies the end of a batch, where the next batch must begin.
-type link struct {
+type batchEnd struct {
 	Offer             uint32
 	Incarnation, Base uint64
-	Rung
+	ChainPoint
 }
 
-func (b *Batch) link() link {
-	return link{b.Offer, b.Incarnation, b.Base, Rung{b.Through, b.Chain}}
+func (b *Batch) end() batchEnd {
+	return batchEnd{b.Offer, b.Incarnation, b.Base, ChainPoint{b.Through, b.Chain}}
 }
 
 // SetBrief enables brief frames for small batches that directly follow the previous batch. The
@@ -34,8 +34,8 @@ func (b *Builder) SetBrief(on bool) { b.brief = on }
 // shows whether they agree.
 func (b *Builder) appendBrief(dst []byte) ([]byte, bool) {
 	h := &b.head
-	follows := b.before == link{h.Offer, h.Incarnation, h.Base, Rung{h.First - 1, h.Prev}}
-	b.before = h.link()
+	follows := b.before == batchEnd{h.Offer, h.Incarnation, h.Base, ChainPoint{h.First - 1, h.Prev}}
+	b.before = h.end()
 	if !b.brief || !follows || len(b.records) > maxDelta {
 		return dst, false
 	}
@@ -67,7 +67,7 @@ func (d *Decoder) Brief(rest, buf []byte, b *Batch) ([]byte, error) {
 	if in.Len() != 0 || b.Through < b.First {
 		return buf, fmt.Errorf("brief batch from %d on: %w", b.First, ErrMalformed)
 	}
-	d.before = b.link()
+	d.before = b.end()
 	return buf, nil
 }
 

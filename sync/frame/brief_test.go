@@ -41,7 +41,7 @@ func TestBriefBatches(t *testing.T) {
 		if msgs, _, _, _ := b.Counts(); msgs == 1 && i%50 != 49 && i > 50 {
 			sizes = append(sizes, len(wire)-before)
 		}
-		next, chain = b.Rung().Through+1, b.Rung().Chain
+		next, chain = b.End().Through+1, b.End().Chain
 	}
 	rd := NewReader(bytes.NewReader(wire), 1<<20)
 	rd.Brief = true
@@ -86,7 +86,7 @@ func TestBriefRefuses(t *testing.T) {
 	b.Reset(1, 1, 1, 1, Seed(UID{}, 1, 1))
 	b.Msg(1, "s", nil, []byte("one"))
 	first := b.AppendFrames(nil, false)
-	b.Reset(1, 1, 1, 2, b.Rung().Chain)
+	b.Reset(1, 1, 1, 2, b.End().Chain)
 	b.Msg(2, "s", nil, []byte("two"))
 	second := b.AppendFrames(nil, false)
 	if second[0]&0x80 == 0 {
@@ -166,6 +166,6 @@ func BenchmarkBrief(b *testing.B) {
 		bd.Reset(1, 1, 1, next, chain)
 		bd.Msg(int64(i), "plant.press.7", nil, data[i%256])
 		wire = bd.AppendFrames(wire[:0], true)
-		next, chain = bd.Rung().Through+1, bd.Rung().Chain
+		next, chain = bd.End().Through+1, bd.End().Chain
 	}
 }

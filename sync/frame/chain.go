@@ -21,7 +21,7 @@ func (c Chain) String() string { return hex.EncodeToString(c[:]) }
 
 // ChainPoint is the chain at the end of a batch. Edge and hub compare their messages at these
 // points.
-type Rung struct {
+type ChainPoint struct {
 	Through uint64 // sequence of the last message or gap in the batch
 	Chain   Chain
 }

@@ -215,21 +215,21 @@ func DecodeOffer(content []byte) (Offer, error) {
 // Position is an export's progress at the hub. The hub stores it atomically with the messages.
 type Position struct {
 	Incarnation uint64
-	Through     uint64 // every sequence up to here is stored, or known as a gap
-	Chain       Chain  // the chain at Through
-	Ladder      []Rung // ends of the latest batches, oldest first; the last is at Through
-	Gaps        uint64 // sequences that arrived as gaps so far
-	Msgs        uint64 // messages that arrived so far
+	Through     uint64       // every sequence up to here is stored, or known as a gap
+	Chain       Chain        // the chain at Through
+	History     []ChainPoint // ends of the latest batches, oldest first; the last is at Through
+	Gaps        uint64       // sequences that arrived as gaps so far
+	Msgs        uint64       // messages that arrived so far
 	// Past lists where earlier incarnations ended, oldest first. Only an Accept carries it. It is
 	// nil from an older hub.
-	Past []Reach
+	Past []IncarnationEnd
 	// Others lists the edge's other streams that have written to the hub's stream. Only an Accept
 	// carries it. It is nil from an older hub.
-	Others []Other
+	Others []OtherStream
 }
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
-type Other struct {
+type OtherStream struct {
 	UID  UID
 	Msgs uint64
 }
@@ -241,7 +241,7 @@ const MaxOthers = 255
 const MaxPast = 1024
 
 // MaxHistory bounds Position.History.
-const MaxLadder = 64
+const MaxHistory = 64
 
 func appendPosition(c []byte, p *Position) []byte {
 	c = binary.AppendUvarint(c, p.Incarnation)
@@ -249,7 +249,7 @@ func appendPosition(c []byte, p *Position) []byte {
 	c = append(c, p.Chain[:]...)
 	c = binary.AppendUvarint(c, p.Gaps)
 	c = binary.AppendUvarint(c, p.Msgs)
-	ladder := p.Ladder[max(0, len(p.Ladder)-MaxLadder):]
+	ladder := p.History[max(0, len(p.History)-MaxHistory):]
 	c = binary.AppendUvarint(c, uint64(len(ladder)))
 	for _, r := range ladder {
 		c = binary.AppendUvarint(c, r.Through)
@@ -263,38 +263,38 @@ func readPosition(in *varint.Reader) Position {
 	in.Fill(p.Chain[:])
 	p.Gaps, p.Msgs = in.Uint(), in.Uint()
 	n := in.Uint()
-	if n > MaxLadder {
+	if n > MaxHistory {
 		in.Fail()
 		return p
 	}
 	for ; n > 0 && !in.Failed(); n-- {
-		r := Rung{Through: in.Uint()}
+		r := ChainPoint{Through: in.Uint()}
 		in.Fill(r.Chain[:])
-		p.Ladder = append(p.Ladder, r)
+		p.History = append(p.History, r)
 	}
 	return p
 }
 
-func readPast(in *varint.Reader) []Reach {
+func readPast(in *varint.Reader) []IncarnationEnd {
 	n := in.Uint()
 	if n > MaxPast {
 		in.Fail()
 		return nil
 	}
-	list := make([]Reach, 0, n)
+	list := make([]IncarnationEnd, 0, n)
 	for ; n > 0 && !in.Failed(); n-- {
-		list = append(list, Reach{Incarnation: in.Uint(), Through: in.Uint()})
+		list = append(list, IncarnationEnd{Incarnation: in.Uint(), Through: in.Uint()})
 	}
 	return list
 }
 
-func readOthers(in *varint.Reader) []Other {
+func readOthers(in *varint.Reader) []OtherStream {
 	n := in.Uint()
 	if n > MaxOthers {
 		in.Fail()
 		return nil
 	}
-	list := make([]Other, n)
+	list := make([]OtherStream, n)
 	for i := range list {
 		in.Fill(list[i].UID[:])
 		list[i].Msgs = in.Uint()

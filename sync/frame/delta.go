@@ -63,7 +63,7 @@ const (
 func deltaHash(b []byte) uint32 { return binary.LittleEndian.Uint32(b) * 2654435761 >> 21 }
 
 // index adds the text before end to seen.
-func (e *deltaEncoder) note(end int) {
+func (e *deltaEncoder) index(end int) {
 	for ; e.done+4 <= end; e.done++ {
 		e.seen[deltaHash(e.b[e.done:])] = uint16(e.done + 4)
 	}
@@ -78,7 +78,7 @@ func (e *deltaEncoder) append(dst, content []byte) []byte {
 	}
 	from := e.last
 	e.b = append(e.b, content...)
-	e.note(start)
+	e.index(start)
 	lit := start // literals not written yet begin here
 	for at := start; at < len(e.b); {
 		n := e.equal(from, at)
@@ -98,7 +98,7 @@ func (e *deltaEncoder) append(dst, content []byte) []byte {
 		dst = appendToken(dst, e.b[lit:at], n)
 		at, from = at+n, from+n
 		lit = at
-		e.note(at)
+		e.index(at)
 	}
 	dst = appendToken(dst, e.b[lit:], 0)
 	e.end(start)

@@ -105,13 +105,13 @@ const (
 	// hubs refuse the batch.
 	FeatureTokens uint64 = 1 << 6
 	// FeatureRequests allows requests and responses.
-	FeatureAsk uint64 = 1 << 7
+	FeatureRequests uint64 = 1 << 7
 	// FeatureAccounts says that the hub's Welcome may name the edge's account.
 	FeatureAccounts uint64 = 1 << 8
 	// FeatureReport says that the hub accepts the edge's status reports.
 	FeatureReport uint64 = 1 << 9
 	// FeatureAnnotate says that the hub applies an Offer's Prefix and Origin.
-	FeatureMark uint64 = 1 << 10
+	FeatureAnnotate uint64 = 1 << 10
 	// FeatureNodes says that the hub is a cluster. It names its nodes, and may send CodeMoved.
 	FeatureNodes uint64 = 1 << 11
 	// FeatureMove says that the edge moves to another node when the hub asks it to.
@@ -140,8 +140,8 @@ const (
 	TypeBrief Type = 12 // edge → hub, export stream: a batch that directly follows the previous one
 	TypeAck   Type = 13 // hub → edge, control: a position
 
-	TypeAsk    Type = 14 // either, control: a request
-	TypeAnswer Type = 15 // either, control: the response to a request
+	TypeRequest  Type = 14 // either, control: a request
+	TypeResponse Type = 15 // either, control: the response to a request
 
 	TypeReport Type = 16 // edge → hub, control: a status report; a brief frame only
 )
@@ -161,7 +161,7 @@ func appendBrief(dst []byte, t Type, rest []byte) []byte {
 const skippable Type = 0x80
 
 func (t Type) known() bool {
-	return t >= TypeHello && t <= TypeError || t == TypeAsk || t == TypeAnswer
+	return t >= TypeHello && t <= TypeError || t == TypeRequest || t == TypeResponse
 }
 
 // Brief reports whether t exists only as a brief frame.

@@ -51,7 +51,7 @@ func genBatch(t *rapid.T) (*Batch, *Builder) {
 		b.Msg(m.Time, m.Subject, m.Header, m.Data)
 		want.Msgs = append(want.Msgs, m)
 	}
-	want.Through, want.Chain = b.Rung().Through, b.Rung().Chain
+	want.Through, want.Chain = b.End().Through, b.End().Chain
 	return want, &b
 }
 
@@ -238,10 +238,10 @@ func genPosition(t *rapid.T) Position {
 		Gaps: rapid.Uint64().Draw(t, "gaps"), Msgs: rapid.Uint64().Draw(t, "msgs"),
 	}
 	copy(p.Chain[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "chain"))
-	for range rapid.IntRange(0, MaxLadder).Draw(t, "rungs") {
-		r := Rung{Through: rapid.Uint64().Draw(t, "rung")}
+	for range rapid.IntRange(0, MaxHistory).Draw(t, "rungs") {
+		r := ChainPoint{Through: rapid.Uint64().Draw(t, "rung")}
 		r.Chain[rapid.IntRange(0, 15).Draw(t, "i")] = rapid.Byte().Draw(t, "c")
-		p.Ladder = append(p.Ladder, r)
+		p.History = append(p.History, r)
 	}
 	return p
 }
@@ -286,12 +286,12 @@ func TestControlRoundTrips(t *testing.T) {
 		same(t, ge, &e, err)
 
 		a := Accept{Offer: o.ID, Known: rapid.Bool().Draw(t, "known"), Position: genPosition(t), Error: e}
-		a.Position.Past = make([]Reach, rapid.IntRange(0, MaxPast).Draw(t, "past"))
+		a.Position.Past = make([]IncarnationEnd, rapid.IntRange(0, MaxPast).Draw(t, "past"))
 		for i := range a.Position.Past {
-			a.Position.Past[i] = Reach{Incarnation: uint64(i) << 40, Through: uint64(i)}
+			a.Position.Past[i] = IncarnationEnd{Incarnation: uint64(i) << 40, Through: uint64(i)}
 		}
 		for i := range rapid.IntRange(0, MaxOthers).Draw(t, "others") {
-			a.Position.Others = append(a.Position.Others, Other{UID{byte(i)}, uint64(i) << 30})
+			a.Position.Others = append(a.Position.Others, OtherStream{UID{byte(i)}, uint64(i) << 30})
 		}
 		ga, err := DecodeAccept(next(t, a.Append(nil), TypeAccept))
 		same(t, ga, a, err)
@@ -304,12 +304,12 @@ func TestControlRoundTrips(t *testing.T) {
 		oid, err := DecodeOpen(next(t, AppendOpen(nil, o.ID), TypeOpen))
 		same(t, oid, o.ID, err)
 
-		q := Ask{ID: rapid.Uint32().Draw(t, "ask"), About: genString(t, "about"), Data: []byte(genString(t, "data"))}
-		gq, err := DecodeAsk(next(t, q.Append(nil), TypeAsk))
+		q := Request{ID: rapid.Uint32().Draw(t, "ask"), Topic: genString(t, "about"), Data: []byte(genString(t, "data"))}
+		gq, err := DecodeRequest(next(t, q.Append(nil), TypeRequest))
 		same(t, gq, q, err)
 
-		an := Answer{ID: o.ID, Error: e, Data: q.Data}
-		gan, err := DecodeAnswer(next(t, an.Append(nil), TypeAnswer))
+		an := Response{ID: o.ID, Error: e, Data: q.Data}
+		gan, err := DecodeResponse(next(t, an.Append(nil), TypeResponse))
 		same(t, gan, an, err)
 
 		ping := next(t, AppendPing(nil, h.Features), TypePing)
@@ -372,7 +372,7 @@ func FuzzReader(f *testing.F) {
 	f.Add(Append(nil, TypeBatch, make([]byte, 2*MaxPayload), true))
 	h := Hello{MaxVersion: 1, EdgeID: "U1", Auth: AuthPassword, User: "u", Password: "p", DeviceSig: []byte("s")}
 	f.Add(h.Append(nil))
-	p := Position{Incarnation: 1, Through: 2, Ladder: []Rung{{Through: 2}}}
+	p := Position{Incarnation: 1, Through: 2, History: []ChainPoint{{Through: 2}}}
 	f.Add(AppendPosition(AppendPing(nil, 1), 1, &p))
 	a := Accept{Offer: 1, Known: true, Position: p}
 	f.Add(a.Append((&Error{Code: 1, Text: "x"}).Append(nil)))
@@ -487,7 +487,7 @@ func TestIncarnations(t *testing.T) {
 	} {
 		for cut, want := range map[bool]uint64{false: c.same, true: c.cut} {
 			a, b := NextIncarnation(c.after, cut), NextIncarnation(c.after, cut)
-			if a <= c.after || b <= c.after || a == b || Generation(a) != want || Counted(a) {
+			if a <= c.after || b <= c.after || a == b || Generation(a) != want || IsLegacy(a) {
 				t.Errorf("after %d, cut %v, come %d and %d of generation %d, want %d", c.after, cut, a, b, Generation(a), want)
 			}
 		}

@@ -17,7 +17,7 @@ const (
 )
 
 // IncarnationEnd is the last sequence that was sent under an incarnation.
-type Reach struct {
+type IncarnationEnd struct {
 	Incarnation uint64
 	Through     uint64
 }
@@ -25,7 +25,7 @@ type Reach struct {
 // Generation returns one plus the number of divergences before an incarnation. Status and logs show
 // this number.
 func Generation(incarnation uint64) uint64 {
-	if Counted(incarnation) {
+	if IsLegacy(incarnation) {
 		return incarnation
 	}
 	return incarnation >> runBits
@@ -33,7 +33,7 @@ func Generation(incarnation uint64) uint64 {
 
 // IsLegacy reports whether an edge of the first version chose the number. A clone of its store may
 // then use the same number.
-func Counted(incarnation uint64) bool { return incarnation < 1<<runBits }
+func IsLegacy(incarnation uint64) bool { return incarnation < 1<<runBits }
 
 // NextIncarnation draws a number above after. cut says that the stream has diverged, which raises
 // the generation.
@@ -43,7 +43,7 @@ func NextIncarnation(after uint64, cut bool) uint64 {
 	if cut {
 		generation++
 	}
-	if generation >= 1<<(64-runBits) || !cut && !Counted(after) {
+	if generation >= 1<<(64-runBits) || !cut && !IsLegacy(after) {
 		return after + step
 	}
 	return generation<<runBits + step

@@ -54,7 +54,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	}
 	ctl, welcome, refusal := c.admit()
 	if refusal == nil && c.id.Joined() != nil {
-		c.letIn(ctl, welcome)
+		c.finishJoin(ctl, welcome)
 		return
 	}
 	var older *edgeConn
@@ -179,12 +179,12 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	}
 	if refusal == nil {
 		h.edges[c.login()] = c
-		delete(h.turned, c.id.EdgeID)
+		delete(h.refusedEdges, c.id.EdgeID)
 	}
 	h.mu.Unlock()
 	if refusal != nil {
 		h.refuse("", "full "+refusal.Text, "edge refused, too many are connected", "edge", c.id.EdgeID, "addr", c.id.Addr, "reason", refusal.Text)
-		c.turnAway(c.id, refusal.Text, false)
+		c.recordRefusal(c.id, refusal.Text, false)
 	}
 	return older, refusal
 }
@@ -240,7 +240,7 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	if refusal != nil {
 		h.refuse(host, "auth "+why, "edge refused", "addr", addr, "edge", display.Printable(hello.EdgeID), "name", display.Printable(hello.Name), "reason", why)
 		if id != nil {
-			c.turnAway(id, why, hello.Auth != frame.AuthDevice)
+			c.recordRefusal(id, why, hello.Auth != frame.AuthDevice)
 		}
 		return ctl, nil, refusal
 	}
@@ -283,7 +283,7 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 		return limits, fe
 	}
 	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", err.Error())
-	c.turnAway(c.id, err.Error(), badLogin)
+	c.recordRefusal(c.id, err.Error(), badLogin)
 	return limits, fe
 }
 
@@ -338,7 +338,7 @@ func (h *Hub) review(c *edgeConn) {
 
 // expiryCheck is the longest interval between checks of a login's expiry. The wall clock may be set
 // meanwhile.
-const expiryLook = time.Minute
+const expiryCheck = time.Minute
 
 // expire schedules a review for the time when the edge's login expires.
 func (c *edgeConn) expire() {
@@ -352,7 +352,7 @@ func (c *edgeConn) expire() {
 	if g == nil || g.Expires.IsZero() || c.Context().Err() != nil {
 		return
 	}
-	c.expiry = time.AfterFunc(min(max(time.Until(g.Expires), time.Millisecond), expiryLook), func() {
+	c.expiry = time.AfterFunc(min(max(time.Until(g.Expires), time.Millisecond), expiryCheck), func() {
 		if time.Now().Before(g.Expires) {
 			c.expire()
 			return

@@ -56,7 +56,7 @@ func (d *directory) set(user string, g *auth.Grant, why string) {
 	d.users, d.why = map[string]*auth.Grant{user: g}, why
 }
 
-func (d *directory) login(_ context.Context, p *auth.Pass) (*auth.Grant, error) {
+func (d *directory) login(_ context.Context, p *auth.JWTLogin) (*auth.Grant, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	g := d.users[p.Key]

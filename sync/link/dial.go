@@ -83,7 +83,7 @@ type attempt struct {
 
 // quietAttempts is the number of unanswered attempts, one per Timing.Reconnect, after which the
 // status reports that the hub does not answer.
-const patientAttempts = 4
+const quietAttempts = 4
 
 // starved is the timer delay that shows a machine to be too busy to read the hub's answer. Such a
 // machine starts no further attempt to a URL that has one running, because it would slow that one
@@ -132,8 +132,8 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			}
 			began := time.Now()
 			t.next = began.Add(interval*9/10 + time.Duration(rand.Int64N(int64(interval/5)+1)))
-			if running++; running > patientAttempts && !t.learned {
-				e.expect(fmt.Sprintf("no answer yet from %s; is UDP port %s open?", t.url, t.port()))
+			if running++; running > quietAttempts && !t.learned {
+				e.setWaiting(fmt.Sprintf("no answer yet from %s; is UDP port %s open?", t.url, t.port()))
 			}
 			runningTo[t]++
 			go func() {
@@ -165,7 +165,7 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 		}
 	}
 	var cert *auth.CertError
-	kind, what := failureAway, "hub cannot be reached"
+	kind, what := failureUnreachable, "hub cannot be reached"
 	switch failure := carrier.KindOf(err); {
 	case errors.As(err, &cert):
 		kind, what, err = failureCert, "hub answers, but is not trusted", cert
@@ -186,7 +186,7 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 	default:
 		err = fmt.Errorf("connect to %s: %w", t.url, err)
 	}
-	if t.learned && kind == failureAway { // the status keeps the reason of a configured URL
+	if t.learned && kind == failureUnreachable { // the status keeps the reason of a configured URL
 		e.log.Debug(what, "url", t.url, "error", err)
 		return
 	}

@@ -29,7 +29,7 @@ func TestURLErrorsShowNoPassword(t *testing.T) {
 func idleEdge(t *testing.T, log *slog.Logger) *Edge {
 	t.Helper()
 	e, err := NewEdge(EdgeOptions{
-		Config: EdgeConfig{URLs: []string{"quic://127.0.0.1:7423"}}, Device: linktest.Device(t), Sources: nothing{}, States: nothing{}, Log: log,
+		Config: EdgeConfig{URLs: []string{"quic://127.0.0.1:7423"}}, Device: linktest.Device(t), Sources: noExports{}, States: noExports{}, Log: log,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +112,7 @@ func TestSuccessClearsBackoff(t *testing.T) {
 	for range 5 {
 		tg.refused(time.Now(), &e.conf.Timing, 0)
 	}
-	e.after(tg, true, time.Now(), &frame.Error{Code: frame.CodeShutdown, Text: "the hub is shutting down"})
+	e.sessionEnded(tg, true, time.Now(), &frame.Error{Code: frame.CodeShutdown, Text: "the hub is shutting down"})
 	if tg.backoff != 0 || tg.next.After(time.Now()) {
 		t.Errorf("the next attempt waits %v, backing off by %v", time.Until(tg.next), tg.backoff)
 	}

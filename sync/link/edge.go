@@ -188,7 +188,7 @@ func (e *Edge) run(ctx context.Context) {
 			break
 		}
 		if !errors.Is(err, errMoving) {
-			e.after(s.d.t, s.IsReady(), s.began, err)
+			e.sessionEnded(s.d.t, s.IsReady(), s.began, err)
 		}
 		if e.clustered = s.clustered(); e.clustered {
 			targets = e.rotation(s.d.t)
@@ -213,14 +213,14 @@ func (e *Edge) schedule(targets []*target, start time.Time) {
 }
 
 // sessionEnded reports why a session ended, and schedules the next attempt to its target.
-func (e *Edge) after(t *target, welcomed bool, began time.Time, err error) {
+func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error) {
 	now := time.Now()
 	var fe *frame.Error
 	code := frame.CodeNone
 	if errors.As(err, &fe) {
 		code = fe.Code
 	}
-	kind := failureAway
+	kind := failureUnreachable
 	switch code {
 	case frame.CodeAuth, frame.CodeDenied, frame.CodeVersion, frame.CodeProtocol,
 		frame.CodeTooLarge, frame.CodeSuperseded, frame.CodeBusy, frame.CodeInternal:
@@ -278,9 +278,9 @@ func (e *Edge) EdgeID() string { return e.cred.DeviceID }
 
 // Kinds of connection failure. The hub's refusal codes are kinds too.
 const (
-	failureAway     = "away" // the hub is down or unreachable
-	failureCert     = "certificate"
-	failureProtocol = "no petiole hub"
+	failureUnreachable = "away" // the hub is down or unreachable
+	failureCert        = "certificate"
+	failureProtocol    = "no petiole hub"
 )
 
 // fail records a failure in the status, and logs it with a rate limit.
@@ -288,7 +288,7 @@ func (e *Edge) fail(kind, what, url string, err error) {
 	text := err.Error()
 	now := time.Now()
 	e.mu.Lock()
-	e.status.LastError, e.status.LastErrorTime, e.status.Refused = text, now, kind != failureAway
+	e.status.LastError, e.status.LastErrorTime, e.status.Refused = text, now, kind != failureUnreachable
 	level := slog.LevelDebug
 	if e.logLimiter.Allow(kind, now) {
 		level = slog.LevelWarn
@@ -301,7 +301,7 @@ func (e *Edge) fail(kind, what, url string, err error) {
 }
 
 // setWaiting shows in the status what the edge waits for, unless the status has an error.
-func (e *Edge) expect(text string) {
+func (e *Edge) setWaiting(text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.status.LastError == "" {

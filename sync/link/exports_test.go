@@ -204,8 +204,8 @@ func TestLinger(t *testing.T) {
 		r.sink.Lock()
 		defer r.sink.Unlock()
 		for _, p := range r.sink.Streams["PLANT"].Positions {
-			if n := len(p.Ladder); p.Ladder[n-1].Through-p.Ladder[n-2].Through < 5 {
-				t.Errorf("messages went one by one: %+v", p.Ladder)
+			if n := len(p.History); p.History[n-1].Through-p.History[n-2].Through < 5 {
+				t.Errorf("messages went one by one: %+v", p.History)
 			}
 		}
 	})

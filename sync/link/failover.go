@@ -54,7 +54,7 @@ func (f *falseAlarms) patience() int {
 func (s *uplink) failover() error {
 	for ready := s.Ready(); ready != nil || s.clustered(); {
 		for s.Context().Err() == nil && s.clustered() && s.Waiting() {
-			if d := s.outwait(); d != nil {
+			if d := s.probe(); d != nil {
 				s.handOver(d)
 				return fmt.Errorf("%s does not answer; going on at %s", s.d.t.url, d.t.url)
 			}
@@ -72,7 +72,7 @@ func (s *uplink) failover() error {
 
 // probe returns nil when the node sends a packet. If the node stays silent, it returns a connection
 // to another node.
-func (s *uplink) outwait() *dialed {
+func (s *uplink) probe() *dialed {
 	step := s.e.conf.Timing.Idle / failoverTicks
 	tick := time.NewTicker(step)
 	defer tick.Stop()

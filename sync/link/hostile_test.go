@@ -365,10 +365,10 @@ func TestRefusalsAreBounded(t *testing.T) {
 	for i := range 1000 {
 		h.refuse("192.0.2.1", fmt.Sprint("unknown user ", i, long), "edge refused", "reason", fmt.Sprint("unknown user ", i, long), "n", i)
 	}
-	if n, size := log.Count("edge refused"), len(log.All()); n != maxKinds || size > maxKinds*4*maxRefusedOf {
+	if n, size := log.Count("edge refused"), len(log.All()); n != maxKinds || size > maxKinds*4*maxRefusalText {
 		t.Errorf("%d lines of %d bytes", n, size)
 	}
-	if n := len(h.Status().LastError); n > 2*maxRefusedOf {
+	if n := len(h.Status().LastError); n > 2*maxRefusalText {
 		t.Errorf("an error of %d bytes in the status", n)
 	}
 	for range 3 {
@@ -377,10 +377,10 @@ func TestRefusalsAreBounded(t *testing.T) {
 	if n := log.Count("another's wrong password"); n != 1 {
 		t.Errorf("another peer's refusal is logged %d times", n)
 	}
-	for i := range 3 * maxRefusers {
+	for i := range 3 * maxRefusedPeers {
 		h.refuse(fmt.Sprint("peer ", i), "hello", "refused")
 	}
-	if n := len(h.logged); n > maxRefusers {
+	if n := len(h.logged); n > maxRefusedPeers {
 		t.Errorf("%d peers are remembered", n)
 	}
 	if !h.mayLog("192.0.2.3", "hello", "", time.Now().Add(-loglimit.Repeat)) || !h.mayLog("192.0.2.3", "hello", "", time.Now()) {
@@ -421,7 +421,7 @@ func TestSilentCrowd(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
 		hub := r.newHub(t, nil)
-		hub.strangers = pending.NewSet(8, strangerGrace)
+		hub.pendingLogins = pending.NewSet(8, pendingGrace)
 		r.start(t, hub)
 		for range 20 {
 			r.dialFrom(t, "127.0.0.2")

@@ -28,7 +28,7 @@ type HubOptions struct {
 	Software string // version for display
 	// Login authorizes an edge with a JWT (nil: all are refused). It is called again by
 	// [Hub.Review], and when the Grant expires. Its error is sent to the edge.
-	Login func(context.Context, *auth.Pass) (*auth.Grant, error)
+	Login func(context.Context, *auth.JWTLogin) (*auth.Grant, error)
 	// Devices is the registry of invited edges. It may be nil.
 	Devices auth.Devices
 	// Admit returns an error to refuse an authenticated edge (nil: all are admitted). [Hub.Review]
@@ -73,17 +73,17 @@ type Hub struct {
 	wg     sync.WaitGroup
 	large  *transfer.Budget
 
-	strangers *pending.Set // connections that have not logged in
-	refused   atomic.Uint64
+	pendingLogins *pending.Set // connections that have not logged in
+	refused       atomic.Uint64
 
-	mu         sync.Mutex
-	edges      map[login]*edgeConn
-	perAccount map[string]int // number of edges by account
-	nodes      []byte         // see SetNodes; nil: not known yet
-	err        string
-	errTime    time.Time
-	logged     map[string]*refusals  // logged refusals by peer
-	turned     map[string]turnedAway // refused edges whose device key was verified, by that key
+	mu           sync.Mutex
+	edges        map[login]*edgeConn
+	perAccount   map[string]int // number of edges by account
+	nodes        []byte         // see SetNodes; nil: not known yet
+	err          string
+	errTime      time.Time
+	logged       map[string]*refusals   // logged refusals by peer
+	refusedEdges map[string]refusedEdge // refused edges whose device key was verified, by that key
 }
 
 // NewHub checks the configuration, loads (or generates) the certificate and
@@ -99,7 +99,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 	}
 	h := &Hub{
 		conf: c, opts: o, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), large: transfer.NewBudget(c.MaxMessage),
-		edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}, strangers: pending.NewSet(maxStrangers, strangerGrace),
+		edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}, pendingLogins: pending.NewSet(maxPendingLogins, pendingGrace),
 	}
 	if o.CountOlder == nil {
 		h.opts.CountOlder = h.CountOlder
@@ -131,7 +131,7 @@ func (h *Hub) greet(conn carrier.Conn) {
 		h.refused.Add(1)
 		conn.Close(&frame.Error{Code: frame.CodeBusy, Text: "too many connections at once, try again later"})
 	}
-	if known, ok := h.strangers.Add(conn.RemoteAddr(), func() { go away() }); ok {
+	if known, ok := h.pendingLogins.Add(conn.RemoteAddr(), func() { go away() }); ok {
 		h.serve(conn, known)
 		return
 	}
@@ -140,9 +140,9 @@ func (h *Hub) greet(conn carrier.Conn) {
 
 const (
 	// maxPendingLogins bounds the connections that have not logged in.
-	maxStrangers = 256
+	maxPendingLogins = 256
 	// pendingGrace is how long a pending login is safe from eviction by others from its address.
-	strangerGrace = 2 * time.Second
+	pendingGrace = 2 * time.Second
 )
 
 // Pins returns the fingerprints of the hub's current and next certificate.

@@ -22,11 +22,11 @@ import (
 const topicJoin = "join"
 
 // finishJoin sends a joining edge the hub's response and closes the connection.
-func (c *edgeConn) letIn(ctl carrier.Lane, w *frame.Welcome) {
+func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
 	b := w.Append(nil)
-	b = (&frame.Ask{About: topicJoin, Data: c.id.Joined()}).Append(b)
+	b = (&frame.Request{Topic: topicJoin, Data: c.id.Joined()}).Append(b)
 	ctl.SetWriteDeadline(time.Now().Add(session.HelloTimeout))
-	c.h.outdo(c.id)
+	c.h.reviewReplaced(c.id)
 	if _, err := ctl.Write(b); err == nil {
 		c.h.log.Info("edge joined", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
 		select { // the edge disconnects when it has read the response
@@ -39,7 +39,7 @@ func (c *edgeConn) letIn(ctl carrier.Lane, w *frame.Welcome) {
 
 // reviewReplaced disconnects the edges that a join has replaced: those with the same name, and the
 // same device under another name.
-func (h *Hub) outdo(id *auth.Identity) {
+func (h *Hub) reviewReplaced(id *auth.Identity) {
 	for _, c := range h.conns() {
 		if c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID) {
 			h.review(c)
@@ -68,7 +68,7 @@ func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 	e, err := NewEdge(EdgeOptions{
 		Config:  EdgeConfig{URLs: o.URLs, Name: o.Name, TLS: o.TLS, Auth: auth.Login{Invitation: o.Secret}, Timing: o.Timing},
 		Device:  o.Device,
-		Sources: nothing{}, States: nothing{},
+		Sources: noExports{}, States: noExports{},
 		Software: o.Software, Carrier: o.Carrier,
 		Respond: func(_ context.Context, topic string, data []byte) ([]byte, error) {
 			if topic == topicJoin {
@@ -134,9 +134,9 @@ type failure struct {
 }
 
 // noExports is the empty Sources and StateStore of an edge that only joins.
-type nothing struct{}
+type noExports struct{}
 
-func (nothing) Stream(string, string) (export.Source, bool) { return nil, false }
-func (nothing) WatchStreams(func()) func()                  { return func() {} }
-func (nothing) Get(string) ([]byte, error)                  { return nil, nil }
-func (nothing) Put(string, []byte) error                    { return nil }
+func (noExports) Stream(string, string) (export.Source, bool) { return nil, false }
+func (noExports) WatchStreams(func()) func()                  { return func() {} }
+func (noExports) Get(string) ([]byte, error)                  { return nil, nil }
+func (noExports) Put(string, []byte) error                    { return nil }

@@ -155,7 +155,7 @@ func TestShutOutWaits(t *testing.T) {
 		failed := make(chan struct{}, 100)
 		e, err := NewEdge(EdgeOptions{
 			Config: EdgeConfig{URLs: []string{r.url()}, TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick},
-			Device: r.device, Sources: nothing{}, States: nothing{}, Carrier: r.net,
+			Device: r.device, Sources: noExports{}, States: noExports{}, Carrier: r.net,
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -54,7 +54,7 @@ func TestReplay(t *testing.T) {
 	})
 }
 
-func TestGapsAreTold(t *testing.T) {
+func TestGapsAreReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(100, 50)
 		e := r.edge(t, r.url(), nil)
@@ -85,7 +85,7 @@ func TestGapsAreTold(t *testing.T) {
 }
 
 // A damaged message becomes a gap that both ends report. The export continues.
-func TestDamagedIsTold(t *testing.T) {
+func TestDamagedIsReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(100, 50)
 		r.stream.Damaged = map[uint64]bool{40: true, 41: true, 100: true}
@@ -263,7 +263,7 @@ func TestLargeMessages(t *testing.T) {
 	})
 }
 
-func TestTooLargeForHubIsTold(t *testing.T) {
+func TestTooLargeForHubIsReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
 		r.startHub(t, anyPort, func(c *HubConfig) { c.MaxMessage = 1000 })
@@ -453,10 +453,10 @@ func TestSavedWhenQuiet(t *testing.T) {
 		saved := func() uint64 {
 			b, _ := r.states.Get(export.Key(r.stream.UID(), "PLANT"))
 			st, err := export.DecodeState(b)
-			if err != nil || len(st.Ladder) == 0 {
+			if err != nil || len(st.History) == 0 {
 				return 0
 			}
-			return st.Ladder[len(st.Ladder)-1].Through
+			return st.History[len(st.History)-1].Through
 		}
 		last := uint64(0)
 		for range 3 { // more than one acknowledgement
@@ -648,7 +648,7 @@ func TestNewestConnectionWins(t *testing.T) {
 	})
 }
 
-func TestStorageFullIsTold(t *testing.T) {
+func TestStorageFullIsReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.sink.Lock()
 		r.sink.Fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}

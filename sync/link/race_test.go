@@ -57,7 +57,7 @@ func muteEdge(t *testing.T, ports ...int) (*Edge, muteCarrier) {
 	for _, port := range ports {
 		conf.URLs = append(conf.URLs, fmt.Sprint("quic://127.0.0.1:", port))
 	}
-	e, err := NewEdge(EdgeOptions{Config: conf, Device: linktest.Device(t), Sources: nothing{}, States: nothing{}, Carrier: mute})
+	e, err := NewEdge(EdgeOptions{Config: conf, Device: linktest.Device(t), Sources: noExports{}, States: noExports{}, Carrier: mute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,9 +23,9 @@ type refusals struct {
 // A refused peer controls much of the text about it. So the number and length of its log lines, and
 // the memory for them, are bounded.
 const (
-	maxRefusers  = 4096 // peers tracked
-	maxKinds     = 32   // log lines per peer and hour
-	maxRefusedOf = 512  // bytes of one value in such a line
+	maxRefusedPeers = 4096 // peers tracked
+	maxKinds        = 32   // log lines per peer and hour
+	maxRefusalText  = 512  // bytes of one value in such a line
 )
 
 // refuse counts a refusal, and logs each kind once an hour per peer. peer is an address or a
@@ -33,51 +33,51 @@ const (
 func (h *Hub) refuse(peer, kind, what string, args ...any) {
 	h.refused.Add(1)
 	for i, a := range args {
-		if text, ok := a.(string); ok && len(text) > maxRefusedOf {
-			args[i] = display.Shorten(text, maxRefusedOf)
+		if text, ok := a.(string); ok && len(text) > maxRefusalText {
+			args[i] = display.Shorten(text, maxRefusalText)
 		}
 	}
 	level := slog.LevelDebug
-	if h.mayLog(peer, kind, sentence(what, args), time.Now()) {
+	if h.mayLog(peer, kind, formatLine(what, args), time.Now()) {
 		level = slog.LevelWarn
 	}
 	h.log.Log(context.Background(), level, what, args...)
 }
 
 // refusedEdge is an edge that was refused after its device key was verified.
-type turnedAway struct {
+type refusedEdge struct {
 	edge fleet.Edge // Seen is the time of its first attempt
 	last time.Time
 }
 
-func (t *turnedAway) current() bool { return time.Since(t.last) < turnedFor }
+func (t *refusedEdge) current() bool { return time.Since(t.last) < refusalTTL }
 
 // recordRefusal records why such an edge is refused. badLogin says that its credentials are the
 // reason.
-func (c *edgeConn) turnAway(id *auth.Identity, why string, badLogin bool) {
+func (c *edgeConn) recordRefusal(id *auth.Identity, why string, badLogin bool) {
 	h, now := c.h, time.Now()
 	e := fleet.Edge{
 		Name: display.Printable(id.Name), ID: id.EdgeID, Account: id.Account, Version: display.Printable(c.hello.Software), Address: id.Addr,
-		Seen: now, BadLogin: badLogin, Refused: display.Readable(display.Shorten(why, maxRefusedOf)), Exports: []fleet.Export{}, Disk: fleet.Disk{Free: -1},
+		Seen: now, BadLogin: badLogin, Refused: display.Readable(display.Shorten(why, maxRefusalText)), Exports: []fleet.Export{}, Disk: fleet.Disk{Free: -1},
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if before := h.turned[e.ID]; before.current() {
+	if before := h.refusedEdges[e.ID]; before.current() {
 		e.Seen = before.edge.Seen
-	} else if h.turned == nil || len(h.turned) >= maxRefusers {
-		h.turned = map[string]turnedAway{}
+	} else if h.refusedEdges == nil || len(h.refusedEdges) >= maxRefusedPeers {
+		h.refusedEdges = map[string]refusedEdge{}
 	}
-	h.turned[e.ID] = turnedAway{e, now}
+	h.refusedEdges[e.ID] = refusedEdge{e, now}
 }
 
 // refusalTTL is how long an edge counts as refused after its last attempt.
-const turnedFor = 2*DefaultRetryMax + 10*time.Second
+const refusalTTL = 2*DefaultRetryMax + 10*time.Second
 
 // Refused returns why the edge with that device key was recently refused, or "" if it was not.
 func (h *Hub) Refused(edge string) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if r := h.turned[edge]; r.current() {
+	if r := h.refusedEdges[edge]; r.current() {
 		return r.edge.Refused
 	}
 	return ""
@@ -88,7 +88,7 @@ func (h *Hub) Refusals() map[string]string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	all := map[string]string{}
-	for edge, r := range h.turned {
+	for edge, r := range h.refusedEdges {
 		if r.current() {
 			all[edge] = r.edge.Refused
 		}
@@ -100,7 +100,7 @@ func (h *Hub) Refusals() map[string]string {
 func (h *Hub) RefusedEdges() (list []fleet.Edge) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, r := range h.turned {
+	for _, r := range h.refusedEdges {
 		if r.current() {
 			list = append(list, r.edge)
 		}
@@ -117,7 +117,7 @@ func (h *Hub) mayLog(peer, kind, text string, now time.Time) bool {
 	h.err, h.errTime = display.Readable(text), now
 	r := h.logged[peer]
 	if r == nil || now.Sub(r.since) >= loglimit.Repeat {
-		if r == nil && len(h.logged) >= maxRefusers {
+		if r == nil && len(h.logged) >= maxRefusedPeers {
 			clear(h.logged)
 		}
 		r = &refusals{since: now, kinds: map[uint64]struct{}{}}
@@ -131,7 +131,7 @@ func (h *Hub) mayLog(peer, kind, text string, now time.Time) bool {
 }
 
 // formatLine joins a log message and its attributes into one string.
-func sentence(what string, args []any) string {
+func formatLine(what string, args []any) string {
 	b := []byte(what)
 	for i := 0; i+1 < len(args); i += 2 {
 		b = fmt.Appendf(b, " %v=%v", args[i], args[i+1])

@@ -15,7 +15,7 @@ import (
 
 // An edge's requests get the hub's responses and refusals unchanged. A hub's notices reach its
 // edges.
-func TestAsk(t *testing.T) {
+func TestRequest(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		large := bytes.Repeat([]byte("x"), 1<<20)
 		r.prepareHub(t, func(o *HubOptions) {
@@ -58,7 +58,7 @@ func TestAsk(t *testing.T) {
 
 // A request or response above the peer's limit is not sent, because it would end the link each
 // time.
-func TestAskTooLarge(t *testing.T) {
+func TestRequestTooLarge(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		answer := func(_ context.Context, _ *auth.Identity, about string, data []byte) ([]byte, error) {
 			if about == "much" {

@@ -42,9 +42,9 @@ func (c Capped) Limit() int64 { return min(c.Limiter.Limit(), c.Bound) }
 
 // Item is one batch under way.
 type Item struct {
-	Rung    frame.Rung // last sequence covered, and the chain there
-	Wire    int64      // bytes on the wire
-	Bytes   int64      // bytes of its messages
+	End     frame.ChainPoint // last sequence covered, and the chain there
+	Wire    int64            // bytes on the wire
+	Bytes   int64            // bytes of its messages
 	Msgs    uint64
 	Gaps    uint64   // number of gaps (ranges of missing sequences)
 	Missing uint64   // number of sequences in the gaps
@@ -92,13 +92,13 @@ func (w *Window) InFlight() (bytes int64, batches int) {
 func (w *Window) Through() uint64 { return w.through }
 
 // BatchEnd returns the chain point of the batch in flight that ends at through.
-func (w *Window) Rung(through uint64) (frame.Rung, bool) {
+func (w *Window) BatchEnd(through uint64) (frame.ChainPoint, bool) {
 	for _, it := range w.items[w.head:] {
-		if it.Rung.Through == through {
-			return it.Rung, true
+		if it.End.Through == through {
+			return it.End, true
 		}
 	}
-	return frame.Rung{}, false
+	return frame.ChainPoint{}, false
 }
 
 // Sent records that a batch is in flight.
@@ -118,10 +118,10 @@ func (w *Window) Ack(through uint64, chain frame.Chain, now time.Time, fn func(I
 		return nil
 	}
 	end := w.head
-	for end < len(w.items) && w.items[end].Rung.Through < through {
+	for end < len(w.items) && w.items[end].End.Through < through {
 		end++
 	}
-	if end == len(w.items) || w.items[end].Rung != (frame.Rung{Through: through, Chain: chain}) {
+	if end == len(w.items) || w.items[end].End != (frame.ChainPoint{Through: through, Chain: chain}) {
 		return fmt.Errorf("position %d: %w", through, ErrAck)
 	}
 	for ; w.head <= end; w.head++ {

@@ -12,7 +12,9 @@ import (
 	"petiole/sync/frame"
 )
 
-func rung(n uint64) frame.Rung { return frame.Rung{Through: n, Chain: frame.Chain{byte(n)}} }
+func rung(n uint64) frame.ChainPoint {
+	return frame.ChainPoint{Through: n, Chain: frame.Chain{byte(n)}}
+}
 
 // The window agrees with a plain list of the batches in flight, for any order of sends and
 // acknowledgements.
@@ -29,7 +31,7 @@ func TestWindowModel(t *testing.T) {
 					return
 				}
 				last += rapid.Uint64Range(1, 5).Draw(t, "n")
-				it := Item{Rung: rung(last), Wire: rapid.Int64Range(1, 3000).Draw(t, "wire"), Sent: now}
+				it := Item{End: rung(last), Wire: rapid.Int64Range(1, 3000).Draw(t, "wire"), Sent: now}
 				w.Sent(it)
 				model = append(model, it)
 			},
@@ -39,7 +41,7 @@ func TestWindowModel(t *testing.T) {
 				}
 				n := rapid.IntRange(1, len(model)).Draw(t, "batches")
 				var got []Item
-				if err := w.Ack(model[n-1].Rung.Through, model[n-1].Rung.Chain, now, func(it Item) { got = append(got, it) }); err != nil {
+				if err := w.Ack(model[n-1].End.Through, model[n-1].End.Chain, now, func(it Item) { got = append(got, it) }); err != nil {
 					t.Fatal(err)
 				}
 				if !reflect.DeepEqual(got, model[:n]) {

@@ -57,7 +57,7 @@ func (t *Collector) onReport(rest []byte) error {
 		t.disk, t.errors, t.clock, t.at = r.Disk, r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
 		return nil
 	}
-	x := r.Is
+	x := r.Status
 	if x == nil {
 		return nil
 	}
@@ -109,7 +109,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		if r == nil {
 			continue
 		}
-		x := *r.Is
+		x := *r.Status
 		x.Oldest = here(x.Oldest)
 		if x.Ledger != nil {
 			l := *x.Ledger

@@ -21,7 +21,7 @@ import (
 type gauge struct {
 	lasts   []uint64 // the stream's last sequence at each recent step, oldest first
 	through uint64
-	comes   replay.Meter
+	inRate  replay.Meter
 	behind  bool
 	moved   bool      // something was acknowledged in the last step
 	at      time.Time // when the hub's position last advanced
@@ -31,9 +31,9 @@ type gauge struct {
 // stays unacknowledged for the given number of steps.
 func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 	if n := len(g.lasts); n > 0 && last > g.lasts[n-1] {
-		g.comes.Add(now, last-g.lasts[n-1], 0)
+		g.inRate.Add(now, last-g.lasts[n-1], 0)
 	} else if n == 0 {
-		g.comes.Add(now, 0, 0)
+		g.inRate.Add(now, 0, 0)
 	}
 	g.behind = len(g.lasts) >= steps && through < g.lasts[len(g.lasts)-steps]
 	if g.moved = through != g.through; g.moved {
@@ -97,7 +97,7 @@ func (o *Observer) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		now := time.Now()
-		moved := o.look(now, step)
+		moved := o.updateGauges(now, step)
 		o.opts.Sender.UpdateLedgers(now)
 		s := o.session.Load()
 		if s == nil || s.Context().Err() != nil || !s.Has(frame.FeatureReport) {
@@ -125,8 +125,8 @@ func (o *Observer) Run(ctx context.Context) {
 }
 
 // updateGauges updates the gauges. It reports whether messages flow.
-func (o *Observer) look(now time.Time, step time.Duration) (moved bool) {
-	steps := int((keepsUp + o.opts.Linger + step - 1) / step)
+func (o *Observer) updateGauges(now time.Time, step time.Duration) (moved bool) {
+	steps := int((maxDelay + o.opts.Linger + step - 1) / step)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var waiting int64
@@ -158,7 +158,7 @@ func (o *Observer) state(now time.Time) []*document {
 		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}
 		x.Leaves = 0
 		x.Stream, x.Error = accounts.Label(exports[i].Account, exports[i].Stream), bounded(x.Error)
-		list = append(list, &document{Export: i + 1, Is: &x, Sending: v.Sending})
+		list = append(list, &document{Export: i + 1, Status: &x, Sending: v.Sending})
 	}
 	return list
 }
@@ -195,7 +195,7 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 		x.Oldest = now.Add(-s.LagAge).Round(time.Millisecond)
 	}
 	if g != nil {
-		x.Comes, _ = g.comes.Rate(now)
+		x.Comes, _ = g.inRate.Rate(now)
 	}
 	// An export that keeps failing is not Failing between its attempts, so check for progress too.
 	if s.Failing || g != nil && g.behind && s.LastErrorTime.After(g.at) {

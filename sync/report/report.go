@@ -20,7 +20,7 @@ import (
 type document struct {
 	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself.
 	Export int           `json:"n"`
-	Is     *fleet.Export `json:"export,omitempty"`
+	Status *fleet.Export `json:"export,omitempty"`
 	// Sending is the part of the ledger's stored messages that is from the stream being sent. The
 	// hub substitutes its own count, so progress needs no report.
 	Sending *uint64 `json:"sending,omitempty"`
@@ -38,82 +38,82 @@ const (
 
 // The urgency of a change.
 const (
-	same   = iota
-	slight // sent when packets leave anyway
-	grave  // sent soon
+	unchanged = iota
+	minor     // sent when packets leave anyway
+	urgent    // sent soon
 )
 
 const (
 	// urgentPause and minorPause are the minimum intervals between reports. Including the time to
 	// detect it, the hub learns of a lagging export within 5 s.
-	gravePause  = time.Second
-	slightPause = 4 * time.Second
+	urgentPause = time.Second
+	minorPause  = 4 * time.Second
 	// maxDelay is how long a message may stay unacknowledged before its export counts as behind.
-	keepsUp = 2 * time.Second
+	maxDelay = 2 * time.Second
 	// busySteps is the number of consecutive steps with packets above which a link counts as busy.
 	// A ping and its response take fewer.
 	busySteps = 3
 	// clockRefresh is the interval at which the clock is reported again, because it may drift.
-	clockAgain = time.Hour
+	clockRefresh = time.Hour
 )
 
 // changeSince returns the urgency of the change from r0 to r.
-func (r *document) than(r0 *document) int {
+func (r *document) changeSince(r0 *document) int {
 	if r0 == nil {
-		return grave
+		return urgent
 	}
-	if r.Is != nil {
-		return max(exportChange(r0.Is, r.Is), ledgerChange(r0, r))
+	if r.Status != nil {
+		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r))
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // by the monotonic clock; Round(0) gives the wall clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
 	switch {
 	case r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
-		return grave
+		return urgent
 	case differs(float64(r0.Disk.Free), float64(r.Disk.Free), 20), r.Disk.Size != r0.Disk.Size,
-		len(r.Errors) > 0 && !r.Errors[0].Time.Equal(r0.Errors[0].Time), set > time.Second, r.Clock.Sub(r0.Clock) > clockAgain:
-		return slight
+		len(r.Errors) > 0 && !r.Errors[0].Time.Equal(r0.Errors[0].Time), set > time.Second, r.Clock.Sub(r0.Clock) > clockRefresh:
+		return minor
 	}
-	return same
+	return unchanged
 }
 
 func exportChange(a, b *fleet.Export) int {
 	switch {
 	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, !slices.Equal(a.Subjects, b.Subjects),
 		(a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
-		return grave
+		return urgent
 	case a.Waiting != b.Waiting, a.Lost != b.Lost, !a.Oldest.Equal(b.Oldest), differs(a.Comes, b.Comes, 8):
-		return slight
+		return minor
 	}
-	return same
+	return unchanged
 }
 
 // ledgerChange is exportChange for the ledger. New losses and refusals are urgent, unless they add
 // little to those of the last minute.
 func ledgerChange(r0, r *document) int {
-	a, b := r0.Is.Counts(), r.Is.Counts()
+	a, b := r0.Status.Counts(), r.Status.Counts()
 	if r0.Sending != nil && r.Sending != nil {
 		a.Stored, b.Stored = a.Stored-*r0.Sending, b.Stored-*r.Sending
 	}
 	a.Waiting, b.Waiting = 0, 0
 	switch {
-	case (r0.Sending == nil) != (r.Sending == nil), r0.Is.Epoch != r.Is.Epoch, r0.Is.Provisional != r.Is.Provisional, a.Stored != b.Stored:
-		return grave
+	case (r0.Sending == nil) != (r.Sending == nil), r0.Status.Epoch != r.Status.Epoch, r0.Status.Provisional != r.Status.Provisional, a.Stored != b.Stored:
+		return urgent
 	case a == b:
-		return same
+		return unchanged
 	}
 	news := func(a, b fleet.Count) bool {
 		return differs(float64(a.Msgs), float64(b.Msgs), 8) || a.Unknown != b.Unknown || b.Last.Sub(a.Last) > time.Minute
 	}
 	for c := range a.Lost {
 		if news(a.Lost[c], b.Lost[c]) {
-			return grave
+			return urgent
 		}
 	}
 	if news(a.Refused, b.Refused) {
-		return grave
+		return urgent
 	}
-	return slight
+	return minor
 }
 
 // differs reports whether b differs from a by more than a/n.
@@ -127,15 +127,15 @@ type reporter struct {
 
 // next returns the documents of state to send now. along says that packets are leaving anyway.
 func (t *reporter) next(now time.Time, state []*document, along bool) (send []*document) {
-	worst := same
+	worst := unchanged
 	for _, r := range state {
-		if how := r.than(t.sent[r.Export]); how > same {
+		if how := r.changeSince(t.sent[r.Export]); how > unchanged {
 			send = append(send, r)
 			worst = max(worst, how)
 		}
 	}
 	pause := now.Sub(t.last)
-	if worst == same || worst == slight && (!along || pause < slightPause) || pause < gravePause {
+	if worst == unchanged || worst == minor && (!along || pause < minorPause) || pause < urgentPause {
 		return nil
 	}
 	if t.sent == nil {
@@ -160,14 +160,14 @@ func (r *document) encode() []byte {
 		}
 		short := *r
 		switch {
-		case r.Is != nil && len(r.Is.Subjects) > 0:
-			x := *r.Is
+		case r.Status != nil && len(r.Status.Subjects) > 0:
+			x := *r.Status
 			x.Subjects = x.Subjects[:len(x.Subjects)/2]
-			short.Is = &x
-		case r.Is != nil && r.Is.Error != "":
-			x := *r.Is
+			short.Status = &x
+		case r.Status != nil && r.Status.Error != "":
+			x := *r.Status
 			x.Error = display.Shorten(x.Error, len(x.Error)/2)
-			short.Is = &x
+			short.Status = &x
 		case len(r.Errors) > 0:
 			short.Errors = r.Errors[:len(r.Errors)-1]
 		default:

@@ -53,7 +53,7 @@ func TestReporter(t *testing.T) {
 		}
 		return r
 	}
-	export := func(x fleet.Export) *document { return &document{Export: 1, Is: &x} }
+	export := func(x fleet.Export) *document { return &document{Export: 1, Status: &x} }
 	disk := fleet.Disk{Free: 1000, Size: 4000}
 	for i, s := range []struct {
 		after time.Duration
@@ -94,21 +94,21 @@ func TestLedgerChange(t *testing.T) {
 	state := func(stored, sending, dropped uint64) *document {
 		l := fleet.Ledger{Stored: stored}
 		l.Lost[fleet.Dropped].Add(dropped, now)
-		r := &document{Export: 1, Is: &fleet.Export{}, Sending: &sending}
-		r.Is.SetLedger(l)
+		r := &document{Export: 1, Status: &fleet.Export{}, Sending: &sending}
+		r.Status.SetLedger(l)
 		return r
 	}
 	for name, c := range map[string]struct {
 		was, is *document
 		want    int
 	}{
-		"idle":           {state(5, 5, 3), state(5, 5, 3), same},
-		"progress":       {state(15, 5, 0), state(1010, 1000, 0), same},
-		"another stream": {state(15, 5, 0), state(15, 0, 0), grave},
-		"a first loss":   {state(5, 5, 0), state(5, 5, 1), grave},
-		"one more loss":  {state(5, 5, 1000), state(5, 5, 1001), slight},
+		"idle":           {state(5, 5, 3), state(5, 5, 3), unchanged},
+		"progress":       {state(15, 5, 0), state(1010, 1000, 0), unchanged},
+		"another stream": {state(15, 5, 0), state(15, 0, 0), urgent},
+		"a first loss":   {state(5, 5, 0), state(5, 5, 1), urgent},
+		"one more loss":  {state(5, 5, 1000), state(5, 5, 1001), minor},
 	} {
-		if got := c.is.than(c.was); got != c.want {
+		if got := c.is.changeSince(c.was); got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)
 		}
 	}
@@ -121,9 +121,9 @@ func TestReportFits(t *testing.T) {
 	for range 200 {
 		x.Subjects = append(x.Subjects, long)
 	}
-	b := (&document{Export: 1, Is: &x}).encode()
+	b := (&document{Export: 1, Status: &x}).encode()
 	var got document
-	if err := json.Unmarshal(b, &got); err != nil || got.Is.To != "SALES" || len(b) > frame.MaxReport {
+	if err := json.Unmarshal(b, &got); err != nil || got.Status.To != "SALES" || len(b) > frame.MaxReport {
 		t.Errorf("%d bytes, %v: %.200s", len(b), err, b)
 	}
 }

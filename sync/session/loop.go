@@ -55,7 +55,7 @@ func (s *Session) read(control io.Reader) error {
 
 // applyFeatures lets r read what the agreed features allow.
 func (s *Session) applyFeatures(r *frame.Reader) {
-	if s.side == Edge && s.Has(frame.FeatureAsk) {
+	if s.side == Edge && s.Has(frame.FeatureRequests) {
 		r.SetLimit(MaxResponse)
 	}
 	for i := range s.services {
@@ -87,9 +87,9 @@ func (s *Session) handle(t frame.Type, content []byte) error {
 	case t == frame.TypePing:
 		s.Send(func(b []byte) []byte { return frame.AppendPong(b, content) })
 	case t == frame.TypePong: // Watch needs only its arrival
-	case t == frame.TypeAsk:
+	case t == frame.TypeRequest:
 		return s.rpc.onRequest(content)
-	case t == frame.TypeAnswer:
+	case t == frame.TypeResponse:
 		return s.rpc.onResponse(content)
 	default:
 		if handler := s.frameHandler(t); handler != nil {

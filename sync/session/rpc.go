@@ -37,7 +37,7 @@ type rpc struct {
 
 	mu      sync.Mutex
 	last    uint32
-	waiting map[uint32]chan frame.Answer
+	waiting map[uint32]chan frame.Response
 	serving int // requests of the peer that have no response yet
 }
 
@@ -51,27 +51,27 @@ func (r *rpc) fits(n int) error {
 
 // Notify sends a request that wants no response, unless the peer is too old for requests.
 func (s *Session) Notify(topic string, data []byte) {
-	if s.Has(frame.FeatureAsk) {
-		s.Send((&frame.Ask{About: topic, Data: data}).Append)
+	if s.Has(frame.FeatureRequests) {
+		s.Send((&frame.Request{Topic: topic, Data: data}).Append)
 	}
 }
 
 // Request sends a request and returns the response. The session must be ready. The peer's refusal
 // is a [*frame.Error].
 func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byte, error) {
-	if !s.Has(frame.FeatureAsk) {
+	if !s.Has(frame.FeatureRequests) {
 		return nil, ErrNoRequests
 	}
 	r := &s.rpc
 	if err := r.fits(len(topic) + len(data)); err != nil {
 		return nil, err
 	}
-	got := make(chan frame.Answer, 1)
+	got := make(chan frame.Response, 1)
 	r.mu.Lock()
 	r.last++
 	id := r.last
 	if r.waiting == nil {
-		r.waiting = map[uint32]chan frame.Answer{}
+		r.waiting = map[uint32]chan frame.Response{}
 	}
 	r.waiting[id] = got
 	r.mu.Unlock()
@@ -80,7 +80,7 @@ func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byt
 		delete(r.waiting, id)
 		r.mu.Unlock()
 	}()
-	s.Send((&frame.Ask{ID: id, About: topic, Data: data}).Append)
+	s.Send((&frame.Request{ID: id, Topic: topic, Data: data}).Append)
 	select {
 	case a := <-got:
 		if a.Error.Code != frame.CodeNone {
@@ -96,7 +96,7 @@ func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byt
 
 // onResponse passes a response to the waiting caller of Request.
 func (r *rpc) onResponse(content []byte) error {
-	a, err := frame.DecodeAnswer(content)
+	a, err := frame.DecodeResponse(content)
 	if err != nil {
 		return err
 	}
@@ -112,11 +112,11 @@ func (r *rpc) onResponse(content []byte) error {
 
 // onRequest passes a notice to its handler, or starts a goroutine that responds to the request.
 func (r *rpc) onRequest(content []byte) error {
-	q, err := frame.DecodeAsk(content)
+	q, err := frame.DecodeRequest(content)
 	if err != nil {
 		return err
 	}
-	if notice := lookup(r.s, q.About, func(v *Service) map[string]func([]byte) { return v.Notices }); notice != nil && q.ID == 0 {
+	if notice := lookup(r.s, q.Topic, func(v *Service) map[string]func([]byte) { return v.Notices }); notice != nil && q.ID == 0 {
 		notice(q.Data)
 		return nil
 	}
@@ -133,13 +133,13 @@ func (r *rpc) onRequest(content []byte) error {
 		if err == nil {
 			err = r.fits(len(data))
 		}
-		if err == nil && r.s.out.addResponse((&frame.Answer{ID: q.ID, Data: data}).Append) {
+		if err == nil && r.s.out.addResponse((&frame.Response{ID: q.ID, Data: data}).Append) {
 			return
 		}
 		if err == nil {
 			err = &frame.Error{Code: frame.CodeBusy, Text: "earlier answers are still on their way: ask again later"}
 		}
-		r.s.Send((&frame.Answer{ID: q.ID, Error: *frame.ErrorOf(err, frame.CodeInternal)}).Append)
+		r.s.Send((&frame.Response{ID: q.ID, Error: *frame.ErrorOf(err, frame.CodeInternal)}).Append)
 	}
 	if busy {
 		reply(nil, &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("%d requests are being answered: ask fewer at a time", maxRequests)})
@@ -147,7 +147,7 @@ func (r *rpc) onRequest(content []byte) error {
 	}
 	q.Data = bytes.Clone(q.Data)
 	r.s.Go(func() error {
-		reply(r.responder(q.About)(r.s.ctx, q.About, q.Data))
+		reply(r.responder(q.Topic)(r.s.ctx, q.Topic, q.Data))
 		r.mu.Lock()
 		r.serving--
 		r.mu.Unlock()

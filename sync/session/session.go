@@ -105,7 +105,7 @@ func (s *Session) Register(service Service) { s.services = append(s.services, se
 
 // Features returns the feature bits that this end sets.
 func (s *Session) Features() uint64 {
-	bits := frame.FeatureAsk
+	bits := frame.FeatureRequests
 	for i := range s.services {
 		bits |= s.services[i].Feature | s.services[i].Options
 	}

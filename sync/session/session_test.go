@@ -21,7 +21,7 @@ func (silentConn) Context() context.Context { return context.Background() }
 func responding(t *testing.T, respond Responder) (s *Session, request func()) {
 	s = New(t.Context(), silentConn{}, Hub)
 	s.Register(Service{Requests: map[string]Responder{"topic": respond}})
-	_, content, err := frame.NewReader(bytes.NewReader((&frame.Ask{ID: 7, About: "topic"}).Append(nil)), 0).Next(nil)
+	_, content, err := frame.NewReader(bytes.NewReader((&frame.Request{ID: 7, Topic: "topic"}).Append(nil)), 0).Next(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestTooManyRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a, err := frame.DecodeAnswer(content); err != nil || a.ID != 7 || a.Error.Code != frame.CodeBusy || running.Load() != maxRequests {
+		if a, err := frame.DecodeResponse(content); err != nil || a.ID != 7 || a.Error.Code != frame.CodeBusy || running.Load() != maxRequests {
 			t.Errorf("%d running; %+v, %v", running.Load(), a, err)
 		}
 		close(free)
@@ -83,16 +83,16 @@ func TestSilence(t *testing.T) {
 	for range 100 {
 		s.tick(1, false)
 	}
-	if s.owed != 0 || s.quiet != 100 {
-		t.Errorf("nothing is due, and %d ticks are owed after %d", s.owed, s.quiet)
+	if s.overdue != 0 || s.quiet != 100 {
+		t.Errorf("nothing is due, and %d ticks are owed after %d", s.overdue, s.quiet)
 	}
 	s.tick(1, true)
 	s.tick(1, false) // a response stays due until a packet arrives
-	if s.owed != 2 {
-		t.Errorf("%d ticks are owed, want 2", s.owed)
+	if s.overdue != 2 {
+		t.Errorf("%d ticks are owed, want 2", s.overdue)
 	}
 	s.tick(2, false)
-	if s.owed != 0 || s.quiet != 1 {
-		t.Errorf("after a packet %d ticks are owed, %d quiet", s.owed, s.quiet)
+	if s.overdue != 0 || s.quiet != 1 {
+		t.Errorf("after a packet %d ticks are owed, %d quiet", s.overdue, s.quiet)
 	}
 }

@@ -22,14 +22,14 @@ const probeTicks = 3
 
 // legacyPing is the ping interval for older hubs, which end a connection after 5 s of silence. A
 // restarted hub answers such a ping with a reset. QUIC's keep-alives are too small for that.
-const olderPing = 2 * time.Second
+const legacyPing = 2 * time.Second
 
 // silence counts the ticks for which the hub's response is overdue. It counts ticks, not time, so
 // that a stopped or starved edge does not blame the hub.
 type silence struct {
 	packets uint64 // packets received so far
 	quiet   int    // ticks without a packet
-	owed    int    // ticks without a packet while a response was due
+	overdue int    // ticks without a packet while a response was due
 }
 
 // tick counts one tick. packets is the number received so far, and due says that a response is
@@ -39,8 +39,8 @@ func (s *silence) tick(packets uint64, due bool) {
 		*s = silence{packets: packets}
 	}
 	s.quiet++
-	if due || s.owed > 0 {
-		s.owed++
+	if due || s.overdue > 0 {
+		s.overdue++
 	}
 }
 
@@ -99,7 +99,7 @@ func (s *Session) Watch(url string, idle, ping time.Duration) {
 			ready = nil
 			welcome.Stop()
 			if s.welcome.Features&frame.FeatureQuiet == 0 {
-				every := time.NewTicker(min(olderPing, ping))
+				every := time.NewTicker(min(legacyPing, ping))
 				defer every.Stop()
 				older = every.C
 			}
@@ -112,10 +112,10 @@ func (s *Session) Watch(url string, idle, ping time.Duration) {
 			unanswered := s.Unanswered(packets)
 			sil.tick(packets, unanswered || s.Waiting() || packets == sil.packets && time.Duration(sil.quiet)*step > ping)
 			switch {
-			case sil.owed > WatchTicks:
+			case sil.overdue > WatchTicks:
 				s.cancel(fmt.Errorf("nothing heard from %s for %v: the network or the hub is down", url, idle))
 				return
-			case sil.owed == probeTicks, sil.owed == WatchTicks/2, unanswered && sil.owed > 1:
+			case sil.overdue == probeTicks, sil.overdue == WatchTicks/2, unanswered && sil.overdue > 1:
 				s.Ping()
 			}
 		}

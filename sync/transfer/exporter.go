@@ -29,14 +29,14 @@ type exporter struct {
 	// mutex.
 	busy chan struct{}
 
-	mu     sync.Mutex
-	src    export.Source
-	found  export.Found // set for an export by subject
-	held   holding
-	state  export.State
-	loaded bool // state belongs to src
-	dirty  bool // state has to be saved
-	noted  bool // state was written lazily after its last durable save
+	mu          sync.Mutex
+	src         export.Source
+	found       export.Location // set for an export by subject
+	held        holdState
+	state       export.State
+	loaded      bool // state belongs to src
+	dirty       bool // state has to be saved
+	savedLazily bool // state was written lazily after its last durable save
 	// checked has the former streams that this connection has drained; nil without a connection.
 	checked map[[16]byte]bool
 	// need counts the states that must be durable before anything is sent under them. safe counts
@@ -56,7 +56,7 @@ type exporter struct {
 	failing    bool // err still applies: the export has not resumed, and the connection has not ended
 	copied     bool // err reports a running clone of this store; a new connection does not clear it
 	logLimiter loglimit.Limiter
-	told       bool // err has been logged, and nothing was acknowledged since
+	errLogged  bool // err has been logged, and nothing was acknowledged since
 }
 
 // errGone says that the stream was deleted, recreated or taken offline.
@@ -74,7 +74,7 @@ func (x *exporter) fail(err error) {
 	x.err, x.errTime, x.failing = text, now, true
 	level := slog.LevelDebug
 	if x.logLimiter.Allow(kind, now) {
-		x.told, level = true, slog.LevelWarn
+		x.errLogged, level = true, slog.LevelWarn
 	}
 	x.mu.Unlock()
 	x.sender.log.Log(context.Background(), level, "export does not proceed", "stream", x.conf.String(), "to", x.conf.To, "error", text)
@@ -103,9 +103,9 @@ func (x *exporter) load() (export.Source, error) {
 			return nil, err
 		}
 		x.followLedger(src)
-		return src, x.secure()
+		return src, x.ensureDurable()
 	}
-	st, fresh, err := x.remembered(uid)
+	st, fresh, err := x.loadState(uid)
 	if err != nil {
 		return nil, err
 	}
@@ -113,17 +113,17 @@ func (x *exporter) load() (export.Source, error) {
 		st = x.begin(src)
 	}
 	if st.Only = x.only(); st.Only != nil {
-		st.Moved = true // the stream may have other exports, so its runs may refer to another hub stream
+		st.MultiHub = true // the stream may have other exports, so its runs may refer to another hub stream
 	}
-	adopted := !st.Noted
+	adopted := !st.RunsRecorded
 	if err := export.Adopt(&st, src); err != nil {
 		return nil, err
 	}
 	x.mu.Lock()
-	x.state, x.loaded, x.held = st, true, holding{}
+	x.state, x.loaded, x.held = st, true, holdState{}
 	x.through = max(st.Base, 1) - 1
-	if n := len(st.Ladder); n > 0 {
-		x.through = st.Ladder[n-1].Through
+	if n := len(st.History); n > 0 {
+		x.through = st.History[n-1].Through
 	}
 	x.dirty = fresh || adopted
 	if x.dirty {
@@ -136,13 +136,13 @@ func (x *exporter) load() (export.Source, error) {
 		return nil, err
 	}
 	x.followLedger(src)
-	return src, x.secure()
+	return src, x.ensureDurable()
 }
 
 // loadState returns the export's stored state for a stream. fresh says that there is none. A
 // damaged state counts as none: the hub's position is then compared with the stream itself, and
 // unproven messages are sent again.
-func (x *exporter) remembered(uid frame.UID) (st export.State, fresh bool, err error) {
+func (x *exporter) loadState(uid frame.UID) (st export.State, fresh bool, err error) {
 	b, err := x.sender.opts.States.Get(export.Key(uid, x.conf.To))
 	switch {
 	case err != nil && !errors.Is(err, storage.ErrCorrupt):
@@ -164,7 +164,7 @@ func (x *exporter) remembered(uid frame.UID) (st export.State, fresh bool, err e
 
 // ensureDurable saves the state if it must be durable before sending. It also retries a save that
 // failed earlier.
-func (x *exporter) secure() error {
+func (x *exporter) ensureDurable() error {
 	x.mu.Lock()
 	safe := x.safe >= x.need
 	x.mu.Unlock()
@@ -175,8 +175,8 @@ func (x *exporter) secure() error {
 }
 
 // saveLazy stores acknowledged progress without a sync. A power cut may lose it.
-func (x *exporter) note() error {
-	n, ok := x.sender.opts.States.(export.Noter)
+func (x *exporter) saveLazy() error {
+	n, ok := x.sender.opts.States.(export.LazyStore)
 	if !ok {
 		return x.save(false)
 	}
@@ -187,10 +187,10 @@ func (x *exporter) note() error {
 		x.saveMu.Unlock()
 		return nil
 	}
-	x.dirty, x.noted = false, true
+	x.dirty, x.savedLazily = false, true
 	key, b := export.Key(x.state.UID, x.conf.To), x.state.Encode()
 	x.mu.Unlock()
-	err := n.Note(key, b)
+	err := n.PutLazy(key, b)
 	x.saveMu.Unlock()
 	if err != nil {
 		return x.save(false)
@@ -203,11 +203,11 @@ func (x *exporter) save(always bool) error {
 	x.saveMu.Lock()
 	defer x.saveMu.Unlock()
 	x.mu.Lock()
-	if !x.loaded || !x.dirty && !x.noted && !always {
+	if !x.loaded || !x.dirty && !x.savedLazily && !always {
 		x.mu.Unlock()
 		return nil
 	}
-	x.dirty, x.noted = false, false
+	x.dirty, x.savedLazily = false, false
 	need := x.need
 	key, b := export.Key(x.state.UID, x.conf.To), x.state.Encode()
 	x.mu.Unlock()
@@ -258,7 +258,7 @@ func (x *exporter) drive(s *outbound) error {
 		src, err := x.load()
 		if err == nil && src != nil {
 			began := time.Now()
-			progress, err = x.once(s, src)
+			progress, err = x.offerOnce(s, src)
 			settled = progress && time.Since(began) >= settledAfter
 		}
 		<-x.busy
@@ -332,7 +332,7 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 
 // checkAnnotation refuses a prefix or origin that the hub would ignore. Other offers are sent with
 // the hello. These wait for the welcome, which lists the hub's features.
-func (x *exporter) checkMarks(s *outbound) error {
+func (x *exporter) checkAnnotation(s *outbound) error {
 	if x.conf.Prefix == "" && !x.conf.Origin {
 		return nil
 	}
@@ -341,7 +341,7 @@ func (x *exporter) checkMarks(s *outbound) error {
 		return context.Cause(s.Context())
 	case <-s.Ready():
 	}
-	if s.Welcome().Features&frame.FeatureMark == 0 {
+	if s.Welcome().Features&frame.FeatureAnnotate == 0 {
 		return errors.New("this version of the hub adds neither prefix nor origin to messages: update the hub, or take them out of the export")
 	}
 	return nil
@@ -349,8 +349,8 @@ func (x *exporter) checkMarks(s *outbound) error {
 
 // offerOnce makes one offer and sends messages until the run ends. It reports whether the hub
 // acknowledged anything.
-func (x *exporter) once(s *outbound, src export.Source) (progress bool, err error) {
-	if err := x.checkMarks(s); err != nil {
+func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err error) {
+	if err := x.checkAnnotation(s); err != nil {
 		return false, err
 	}
 	x.mu.Lock()
@@ -403,14 +403,14 @@ func (x *exporter) once(s *outbound, src export.Source) (progress bool, err erro
 		x.need++
 	}
 	x.through = d.Next - 1
-	told := x.told
+	told := x.errLogged
 	x.mu.Unlock()
 	x.ledger.Resume(&a.Position, a.Known, &d)
 	x.sender.saveLedgers(time.Now())
 	if err := x.confirm(); err != nil {
 		return false, err
 	}
-	if err := x.secure(); err != nil {
+	if err := x.ensureDurable(); err != nil {
 		return false, err
 	}
 	level := slog.LevelInfo

@@ -19,14 +19,14 @@ func (s *Sender) holds(account, stream string) (list []export.Hold) {
 		if x.conf.Stream != stream || cmp.Or(x.conf.Account, accounts.Global) != account {
 			continue
 		}
-		c, _ := x.conf.Choice()
-		list = append(list, c.Hold(&export.Found{}))
+		c, _ := x.conf.BySubject()
+		list = append(list, c.Hold(&export.Location{}))
 	}
 	return list
 }
 
 // holdState is the hold that an exporter last set on its stream.
-type holding struct {
+type holdState struct {
 	holder export.Holder // nil: the stream needs no hold
 	hold   export.Hold   // the last hold sent
 	at     time.Time     // when it was sent
@@ -37,12 +37,12 @@ type holding struct {
 // minConfirm is the number of acknowledged messages that justifies an immediate hold update. For
 // fewer, the update waits up to twice RetryMin, because each update is a write to a disk that may
 // be cheap flash.
-const fewConfirmed = 64
+const minConfirm = 64
 
 // mayWait reports whether advancing the hold to through can be deferred. It cannot if the stream
 // refuses messages when it is full.
-func (h *holding) mayWait(through uint64, now time.Time, most time.Duration) bool {
-	return through > h.hold.Through && through-h.hold.Through < fewConfirmed && now.Sub(h.at) < most &&
+func (h *holdState) mayWait(through uint64, now time.Time, most time.Duration) bool {
+	return through > h.hold.Through && through-h.hold.Through < minConfirm && now.Sub(h.at) < most &&
 		!h.holder.Refuses(h.hold.Rules&command.HoldLimits != 0)
 }
 
@@ -54,7 +54,7 @@ func (x *exporter) hold(src export.Source) error {
 	}
 	x.holdMu.Lock()
 	defer x.holdMu.Unlock()
-	c, _ := x.conf.Choice()
+	c, _ := x.conf.BySubject()
 	x.mu.Lock()
 	found, through := x.found, x.through
 	x.mu.Unlock()
@@ -74,7 +74,7 @@ func (x *exporter) hold(src export.Source) error {
 		h = nil
 	}
 	x.mu.Lock()
-	x.held = holding{holder: h, hold: want}
+	x.held = holdState{holder: h, hold: want}
 	x.mu.Unlock()
 	return nil
 }
@@ -92,7 +92,7 @@ func outdated(have []export.Hold, want *export.Hold, needed bool) bool {
 // holdNamed brings the hold of an export by name up to date before the exporter runs.
 // [export.Settle] does that for exports by subject.
 func (x *exporter) holdNamed() {
-	c, bySubject := x.conf.Choice()
+	c, bySubject := x.conf.BySubject()
 	if bySubject {
 		return
 	}
@@ -101,7 +101,7 @@ func (x *exporter) holdNamed() {
 	if !found || !holds {
 		return
 	}
-	if want, needed := export.HoldOf(h, &c, &export.Found{}); !outdated(h.Holds(), &want, needed) {
+	if want, needed := export.HoldOf(h, &c, &export.Location{}); !outdated(h.Holds(), &want, needed) {
 		return
 	}
 	x.busy <- struct{}{}
@@ -120,7 +120,7 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 	defer x.holdMu.Unlock()
 	x.mu.Lock()
 	h, last := x.held.holder, x.held.hold
-	x.held, x.src, x.loaded = holding{}, nil, false
+	x.held, x.src, x.loaded = holdState{}, nil, false
 	if x.checked != nil {
 		x.checked[src.UID()] = true
 	}
@@ -137,12 +137,12 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 }
 
 // confirm passes the hub's position to the stream's hold.
-func (x *exporter) confirm() error { return x.tell(false) }
+func (x *exporter) confirm() error { return x.updateHold(false) }
 
 // confirmAll updates all holds at once, because room is short or the link ends.
-func (s *Sender) relieve() {
+func (s *Sender) confirmAll() {
 	for _, x := range s.exports {
-		if err := x.tell(true); err != nil {
+		if err := x.updateHold(true); err != nil {
 			s.saveSoon() // the saver tries again, and reports it
 		}
 	}
@@ -150,7 +150,7 @@ func (s *Sender) relieve() {
 
 // updateHold implements confirm. If urgent is set, it returns only after the stream has removed the
 // acknowledged messages.
-func (x *exporter) tell(urgent bool) error {
+func (x *exporter) updateHold(urgent bool) error {
 	x.holdMu.Lock() // an old hub's position must not overwrite the lower one of a new hub
 	defer x.holdMu.Unlock()
 	x.mu.Lock()
@@ -188,7 +188,7 @@ func (x *exporter) tell(urgent bool) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.held.holder == h {
-		x.held = holding{holder: h, hold: next, at: now, lazy: !back && !urgent}
+		x.held = holdState{holder: h, hold: next, at: now, lazy: !back && !urgent}
 	}
 	return nil
 }

@@ -13,20 +13,20 @@ import (
 )
 
 // recordingHolder records its hold updates. It calls meanwhile during the first one.
-type toldHolder struct {
+type recordingHolder struct {
 	export.Holder
 	meanwhile func()
 	told      []uint64
 }
 
-func (h *toldHolder) Refuses(bool) bool { return true }
+func (h *recordingHolder) Refuses(bool) bool { return true }
 
-func (h *toldHolder) Confirm(x *export.Hold) error {
+func (h *recordingHolder) Confirm(x *export.Hold) error {
 	h.meanwhile()
 	return h.Hold(x)
 }
 
-func (h *toldHolder) Hold(x *export.Hold) error {
+func (h *recordingHolder) Hold(x *export.Hold) error {
 	h.told = append(h.told, x.Through)
 	return nil
 }
@@ -34,8 +34,8 @@ func (h *toldHolder) Hold(x *export.Hold) error {
 // If a new hub lacks messages that the previous hub had, its lower position is the stream's last
 // update. Otherwise the stream would remove messages that no hub has.
 func TestHubThatLacksHasTheLastWord(t *testing.T) {
-	h, second := new(toldHolder), make(chan error, 1)
-	x := &exporter{sender: &Sender{}, through: 100, held: holding{holder: h}}
+	h, second := new(recordingHolder), make(chan error, 1)
+	x := &exporter{sender: &Sender{}, through: 100, held: holdState{holder: h}}
 	h.meanwhile = func() {
 		x.mu.Lock()
 		x.through = 7
@@ -67,7 +67,7 @@ func TestHubLacksWhatIsGone(t *testing.T) {
 	log, src := new(bytes.Buffer), fixedSource{state: storage.State{Msgs: 5, First: 6, Last: 10}}
 	x := &exporter{sender: &Sender{log: slog.New(slog.NewTextHandler(log, nil))}, src: src, through: 5}
 	for _, through := range []uint64{5, 2} {
-		x.through, x.held = through, holding{holder: new(toldHolder), hold: export.Hold{Through: 8}}
+		x.through, x.held = through, holdState{holder: new(recordingHolder), hold: export.Hold{Through: 8}}
 		if err := x.confirm(); err != nil {
 			t.Fatal(err)
 		}

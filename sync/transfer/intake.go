@@ -40,7 +40,7 @@ const lostEvery = 10 * time.Second
 
 // logLost logs the messages that the edge lost before it could send them. It ignores single
 // deletions, which are intentional.
-func (in *intake) tellLost(now time.Time) {
+func (in *intake) logLost(now time.Time) {
 	in.mu.Lock()
 	removed, damaged := in.lost[frame.GapRemoved], in.lost[frame.GapDamaged]
 	tell := removed+damaged > 0 && now.Sub(in.lostLog) >= lostEvery
@@ -99,27 +99,27 @@ func (in *intake) end() {
 		in.mu.Lock()
 		in.lostLog = time.Time{}
 		in.mu.Unlock()
-		in.tellLost(time.Now())
+		in.logLost(time.Now())
 	}
 }
 
 // batchBuffer is a batch with the buffer that it aliases.
-type parcel struct {
+type batchBuffer struct {
 	buf   []byte // the frame's content; for a brief batch, the expanded records
 	batch frame.Batch
 }
 
-var parcels = sync.Pool{New: func() any { return new(parcel) }}
+var batchBuffers = sync.Pool{New: func() any { return new(batchBuffer) }}
 
-// maxParcel bounds the buffers that are kept for reuse.
-const maxParcel = 128 << 10
+// maxPooled bounds the buffers that are kept for reuse.
+const maxPooled = 128 << 10
 
-func (p *parcel) release() {
-	if cap(p.buf) > maxParcel {
+func (p *batchBuffer) release() {
+	if cap(p.buf) > maxPooled {
 		p.buf = nil
 	}
 	clear(p.batch.Msgs)
-	parcels.Put(p)
+	batchBuffers.Put(p)
 }
 
 // receive reads an export's lane and passes its batches to the target. It returns only protocol
@@ -159,7 +159,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 	defer release()
 	r.More = func() error {
 		if !c.large.take(frame.MaxFrame) {
-			return errCrowded
+			return errLargeMemory
 		}
 		large += frame.MaxFrame
 		return rs.SetReadDeadline(time.Now().Add(c.opts.PartTimeout))
@@ -172,13 +172,13 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 		if err := r.Wait(); err != nil {
 			return c.s.LaneError(err)
 		}
-		p := parcels.Get().(*parcel)
+		p := batchBuffers.Get().(*batchBuffer)
 		var t frame.Type
 		t, p.buf, err = r.Next(p.buf)
 		if err != nil {
 			p.release()
-			if errors.Is(err, errCrowded) {
-				fe := crowded
+			if errors.Is(err, errLargeMemory) {
+				fe := largeMemoryRefusal
 				in.fail(&fe)
 				return nil
 			}
@@ -217,7 +217,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 }
 
 // settled records the result of a batch, and acknowledges it or stops the intake.
-func (in *intake) settled(p *parcel, pos frame.Position, err error) {
+func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 	in.mu.Lock()
 	failed, leftOut := in.failed != nil, uint64(0)
 	if err == nil && !failed {
@@ -244,7 +244,7 @@ func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 		in.stop(err)
 	default:
 		in.c.acknowledge(in.o.ID, pos, leftOut > 0)
-		in.tellLost(time.Now())
+		in.logLost(time.Now())
 	}
 	in.mu.Lock()
 	in.pending--

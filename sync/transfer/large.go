@@ -14,10 +14,10 @@ import (
 // runs out of memory, it ends the export, and the edge offers it again.
 
 // errLargeMemory says that the budget for large messages is used up.
-var errCrowded = errors.New("no memory for large messages")
+var errLargeMemory = errors.New("no memory for large messages")
 
 // largeMemoryRefusal is sent to the edge in that case.
-var crowded = frame.Error{
+var largeMemoryRefusal = frame.Error{
 	Code: frame.CodeStorage, RetryAfter: 1,
 	Text: "the hub receives as many large messages as it has memory for; this export goes on in a moment",
 }

@@ -21,7 +21,7 @@ type outbound struct {
 // Attach registers the sender with a session, on which it then offers its exports.
 func (s *Sender) Attach(to *session.Session) {
 	out := &outbound{Session: to, large: newTurns(), runs: map[uint32]*run{}}
-	options := frame.FeatureTokens | frame.FeatureMark
+	options := frame.FeatureTokens | frame.FeatureAnnotate
 	if !s.opts.NoCompression {
 		options |= frame.FeatureS2
 	}

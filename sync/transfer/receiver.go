@@ -44,7 +44,7 @@ type Target interface {
 }
 
 // CloseNotifier is a Target that can end while no batch is in flight.
-type Ender interface {
+type CloseNotifier interface {
 	// OnEnd registers fn to be called with the reason, on its own goroutine, if the target ends
 	// before ctx does.
 	OnEnd(ctx context.Context, fn func(error))
@@ -86,7 +86,7 @@ type Receiver struct {
 func NewReceiver(s *session.Session, id *auth.Identity, o ReceiverOptions) *Receiver {
 	c := &Receiver{s: s, id: id, opts: o, offers: map[uint32]*intake{}, large: Budget{of: o.Large, Max: largePerEdge * largest(o.MaxMessage)}}
 	s.Register(session.Service{
-		Options: frame.FeatureS2 | frame.FeatureBrief | frame.FeatureTokens | frame.FeatureMark,
+		Options: frame.FeatureS2 | frame.FeatureBrief | frame.FeatureTokens | frame.FeatureAnnotate,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeOffer: c.offer},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeOpen: c.receive},
 		Pending: c.appendAcks,
@@ -210,7 +210,7 @@ func (c *Receiver) offer(content []byte) error {
 			in.mu.Lock()
 			in.target, in.pos = target, a.Position
 			in.mu.Unlock()
-			if e, ok := target.(Ender); ok {
+			if e, ok := target.(CloseNotifier); ok {
 				e.OnEnd(in.ctx, in.stop)
 			}
 		}
@@ -285,7 +285,7 @@ type queuedPosition struct {
 // acknowledge queues an acknowledgement, replacing an earlier one of the offer. complete says that
 // the edge needs its counts, because the hub has not stored all that it was sent.
 func (c *Receiver) acknowledge(offer uint32, p frame.Position, complete bool) {
-	p.Ladder = nil
+	p.History = nil
 	c.ackMu.Lock()
 	if i := slices.IndexFunc(c.acks, func(q queuedPosition) bool { return q.offer == offer }); i >= 0 {
 		c.acks[i] = queuedPosition{p, offer, complete || c.acks[i].complete}

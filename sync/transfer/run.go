@@ -130,7 +130,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 		if len(bs) > 0 {
 			continue
 		}
-		if r.x.leaves() {
+		if r.x.draining() {
 			err := r.drain(c.Next()-1, errGone)
 			if err != nil {
 				err = errors.Join(err, r.x.leave(src, c.Ahead()-1))
@@ -147,14 +147,14 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 }
 
 // noLinger is the backlog, in messages, from which batches are sent without lingering.
-const manyWaiting = 256
+const noLinger = 256
 
 // linger waits for more messages if only a few are waiting from next on. It returns false if the
 // run ends first.
 func (r *run) linger(src export.Source, next uint64) bool {
 	d := r.x.sender.opts.Linger
 	last := src.DurableState().Last
-	if d <= 0 || last < next || last-next+1 >= manyWaiting {
+	if d <= 0 || last < next || last-next+1 >= noLinger {
 		return true
 	}
 	timer := time.NewTimer(d)
@@ -196,11 +196,11 @@ func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*exp
 		case bs = <-in:
 		}
 		for _, b := range bs {
-			if frame.Continued(b.Frames) && !r.large.take(b.Rung.Through, r.room, r.ctx.Done()) {
+			if frame.Continued(b.Frames) && !r.large.take(b.End.Through, r.room, r.ctx.Done()) {
 				return nil
 			}
 			it := replay.Item{
-				Rung: b.Rung, Wire: int64(len(b.Frames)), Bytes: b.Bytes, Msgs: b.Msgs,
+				End: b.End, Wire: int64(len(b.Frames)), Bytes: b.Bytes, Msgs: b.Msgs,
 				Gaps: b.Gaps, Missing: b.Missing, Damaged: b.Damaged,
 			}
 			for {
@@ -233,10 +233,10 @@ func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*exp
 func (r *run) brief(a frame.Ack) {
 	x := r.x
 	x.mu.Lock()
-	var rung frame.Rung
+	var rung frame.ChainPoint
 	known := true
 	if x.win != nil && a.Through > x.win.Through() {
-		rung, known = x.win.Rung(a.Through)
+		rung, known = x.win.BatchEnd(a.Through)
 		known = known && [len(a.Tag)]byte(rung.Chain[:]) == a.Tag
 	}
 	x.mu.Unlock()
@@ -256,17 +256,17 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 	var damaged []uint64
 	again := false
 	if x.win != nil && r.ctx.Err() == nil {
-		again, x.told = x.told && p.Through > x.through, x.told && p.Through <= x.through
+		again, x.errLogged = x.errLogged && p.Through > x.through, x.errLogged && p.Through <= x.through
 		sent, through := x.sent, x.through
 		err = x.win.Ack(p.Through, p.Chain, now, func(it replay.Item) {
-			x.state.Acknowledge(it.Rung)
+			x.state.Acknowledge(it.End)
 			x.sent += it.Msgs
 			x.gaps += it.Gaps
 			x.gapped += it.Missing
 			x.damaged += uint64(len(it.Damaged))
 			damaged = append(damaged, it.Damaged...)
 			x.meter.Add(now, it.Msgs, uint64(it.Bytes))
-			x.through = it.Rung.Through
+			x.through = it.End.Through
 			x.dirty = true
 		})
 		if x.through > through {

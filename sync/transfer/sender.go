@@ -75,7 +75,7 @@ func (s *Sender) Start(ctx context.Context) {
 	})
 	unkeep, unpress := func() {}, func() {}
 	if k, ok := s.opts.Sources.(export.Keeper); ok {
-		unkeep, unpress = k.OnKeep(s.holds), k.OnPressure(s.relieve)
+		unkeep, unpress = k.OnKeep(s.holds), k.OnPressure(s.confirmAll)
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { s.save(ctx) })
@@ -94,7 +94,7 @@ func (s *Sender) Start(ctx context.Context) {
 // Close stores the exports' states. The context of Start and the last session must have ended.
 func (s *Sender) Close() error {
 	s.stop()
-	s.relieve()
+	s.confirmAll()
 	errs := []error{s.ledgers.Close()}
 	for _, x := range s.exports {
 		errs = append(errs, x.save(false))
@@ -196,7 +196,7 @@ func (s *Sender) save(ctx context.Context) {
 		}
 		s.saveLedgers(time.Now()) // before the streams release what the hub has
 		for _, x := range s.exports {
-			if err := errors.Join(x.confirm(), x.note()); err != nil {
+			if err := errors.Join(x.confirm(), x.saveLazy()); err != nil {
 				x.fail(err)
 				// Retry on a timer: only this update may free room, and no further acknowledgement
 				// may come.

@@ -62,7 +62,7 @@ func (s *ExportStatus) View() *export.View { return s.view }
 func (s *ExportStatus) Lost() uint64 { return s.Ledger.Lost.Total().Msgs }
 
 // Label returns the export's configured subjects or stream.
-func (s *ExportStatus) Label() string { return chosen(s.Account, s.Stream, s.Subjects) }
+func (s *ExportStatus) Label() string { return exportLabel(s.Account, s.Stream, s.Subjects) }
 
 // status returns a snapshot without the ledger.
 func (x *exporter) status(now time.Time) ExportStatus {

@@ -56,12 +56,12 @@ func TestOfferEndsBeforeItsStream(t *testing.T) {
 
 // An export with a prefix waits for the welcome before it checks the hub's features.
 func TestMarksWaitForTheWelcome(t *testing.T) {
-	for _, welcome := range []frame.Welcome{{Features: frame.FeatureMark}, {}} {
+	for _, welcome := range []frame.Welcome{{Features: frame.FeatureAnnotate}, {}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := idleSession(t)
 			x := &exporter{conf: Export{Prefix: "shop"}}
 			verdict := make(chan error, 1)
-			go func() { verdict <- x.checkMarks(s) }()
+			go func() { verdict <- x.checkAnnotation(s) }()
 			synctest.Wait()
 			s.SendWelcome(&welcome)
 			if err := <-verdict; (err == nil) != (welcome.Features != 0) {

@@ -255,9 +255,9 @@ func (s *site) stopEdge() {
 
 // startLink does what the edge does at its start and at a reload.
 func (s *site) startLink() {
-	var choices []export.Choice
+	var choices []export.SubjectExport
 	for _, x := range s.exports {
-		if c, bySubject := x.Choice(); bySubject {
+		if c, bySubject := x.BySubject(); bySubject {
 			choices = append(choices, c)
 		}
 	}
@@ -268,7 +268,7 @@ func (s *site) startLink() {
 	export.Settle(s.edge.engine, choices, named, log)
 	s.link = must(link.NewEdge(link.EdgeOptions{
 		Device: must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
-		Sources: export.Choosing(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
+		Sources: export.SubjectSources(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{fmt.Sprint("quic://127.0.0.1:", hubPort)}, Name: "shop", Auth: auth.Login{User: "shop", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: s.pinned}, Exports: s.exports, Timing: timing,

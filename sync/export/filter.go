@@ -13,7 +13,7 @@ import (
 // nothing, up to maxPassed of them.
 
 // subjectFilter skips messages that are not exported.
-type sieve struct {
+type subjectFilter struct {
 	only    []string // subjects exported; nil: all
 	through uint64   // all sequences after the cursor's batch and up to this one are skipped
 	lost    func() uint64
@@ -21,58 +21,58 @@ type sieve struct {
 
 // SetLost sets a function that returns how many unsent messages of the export the stream's limits
 // have removed. Other sequences removed from the stream's head then count as not exported.
-func (c *Cursor) SetLost(lost func() uint64) { c.sieve.lost = lost }
+func (c *Cursor) SetLost(lost func() uint64) { c.filter.lost = lost }
 
 // maxPassed is the number of skipped sequences after which the cursor sends a gap anyway. A restart
 // has to read unreported ones again.
 const maxPassed = 1 << 14
 
-func (s *sieve) takes(subj string) bool {
+func (s *subjectFilter) takes(subj string) bool {
 	return s.only == nil || slices.ContainsFunc(s.only, func(p string) bool { return subject.Matches(p, subj) })
 }
 
 // pass skips the sequences up to last, which hold no message. Those that may have held an exported
 // message become gaps that count as missing.
 func (c *Cursor) pass(last, first uint64) {
-	from := max(c.b.Through(), c.sieve.through) + 1
+	from := max(c.b.Through(), c.filter.through) + 1
 	if from > last {
 		return
 	}
-	if gone := min(last, first-1); from <= gone && c.sieve.lost != nil {
-		c.sieve.through = gone - min(c.sieve.lost(), gone+1-from)
+	if gone := min(last, first-1); from <= gone && c.filter.lost != nil {
+		c.filter.through = gone - min(c.filter.lost(), gone+1-from)
 		c.gap(gone, first)
 		c.pass(last, 0)
 		return
 	}
-	if l, ok := c.src.(Loser); from < first || ok && slices.ContainsFunc(l.Lost(from), func(s storage.Span) bool { return s.First <= last }) {
+	if l, ok := c.src.(LossReporter); from < first || ok && slices.ContainsFunc(l.Lost(from), func(s storage.Span) bool { return s.First <= last }) {
 		c.gap(last, first)
 		return
 	}
-	c.sieve.through = last
+	c.filter.through = last
 }
 
 // end covers the remaining sequences up to last, the end of the stream. If all of them are skipped,
 // it may defer their gap.
 func (c *Cursor) end(last, first uint64) {
-	if c.sieve.only == nil {
+	if c.filter.only == nil {
 		c.gap(last, first)
 		return
 	}
 	c.pass(last, first)
-	if !c.b.Empty() || c.sieve.through >= c.next+maxPassed {
-		c.gap(c.sieve.through, first)
+	if !c.b.Empty() || c.filter.through >= c.next+maxPassed {
+		c.gap(c.filter.through, first)
 	}
 }
 
 // Ahead returns the first sequence that the cursor has not examined.
-func (c *Cursor) Ahead() uint64 { return max(c.next, c.sieve.through+1) }
+func (c *Cursor) Ahead() uint64 { return max(c.next, c.filter.through+1) }
 
 // filteredChain returns a Recompute that skips other subjects as a cursor does. A different chain
 // may only mean that other subjects were exported at the time, so it proves no divergence.
-func sieved(src Source, only []string) Recompute {
+func filteredChain(src Source, only []string) Recompute {
 	var ch frame.Chainer
-	s := sieve{only: only}
-	return func(from frame.Rung, through uint64) (frame.Chain, bool, error) {
+	s := subjectFilter{only: only}
+	return func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error) {
 		at, passed, chain := from.Through, from.Through, from.Chain
 		flush := func() {
 			if passed > at {

@@ -11,7 +11,7 @@ import (
 
 // Lazy writes do not touch the database. The last one is valid after a restart, unless a power cut
 // tore it or the database has a newer value.
-func TestNotes(t *testing.T) {
+func TestLazyWrites(t *testing.T) {
 	dir := t.TempDir()
 	db, err := metadb.Open(filepath.Join(dir, "meta.db"))
 	if err != nil {
@@ -21,7 +21,7 @@ func TestNotes(t *testing.T) {
 	s := Meta(db)
 	noted := func(key, value string) {
 		t.Helper()
-		if err := s.(Noter).Note(key, []byte(value)); err != nil {
+		if err := s.(LazyStore).PutLazy(key, []byte(value)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -64,7 +64,7 @@ func TestNotes(t *testing.T) {
 	if !bytes.Equal(contents("meta.db"), before) {
 		t.Error("a note changes the database")
 	}
-	if n := len(contents(NotesName)); n != 2*notePage {
+	if n := len(contents(LazyFileName)); n != 2*lazyPage {
 		t.Errorf("the notes of two exports take %d bytes", n)
 	}
 	restart()
@@ -79,9 +79,9 @@ func TestNotes(t *testing.T) {
 	restart()
 	want("a", "newest")
 
-	torn := contents(NotesName)
-	torn[noteHeader+3] ^= 1
-	if err := os.WriteFile(filepath.Join(dir, NotesName), torn, 0o600); err != nil {
+	torn := contents(LazyFileName)
+	torn[lazyHeader+3] ^= 1
+	if err := os.WriteFile(filepath.Join(dir, LazyFileName), torn, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	restart()

@@ -18,21 +18,21 @@ type Tally = jetstream.Tally
 // that the stream has accepted, those still waiting, and those that the hub has stored. The
 // difference is the loss. So a crash cannot hide a loss or count it twice: the next comparison
 // finds it.
-type life struct {
+type streamLedger struct {
 	UID    string   `json:"uid"`
 	Stream string   `json:"stream"`
 	Only   []string `json:"only,omitempty"` // the subjects exported; nil: all
 	balance
 
-	src     Source // nil until the stream is found in this run, and while it is offline
-	seen    Tally  // the latest tally of src
-	sending bool   // a hub has accepted the export
-	reading bool   // a cursor is reading messages that inFlight does not count yet
-	read    uint64 // while sending: the cursor's position
-	looked  uint64 // the position at the last complete comparison; newly missing messages come after it
-	flying  uint64 // messages after Through and up to read
-	recount bool   // the next comparison must count again, even if the stream has removed nothing
-	skipped uint64 // damaged messages that the cursor has passed since the last comparison
+	src      Source // nil until the stream is found in this run, and while it is offline
+	seen     Tally  // the latest tally of src
+	sending  bool   // a hub has accepted the export
+	reading  bool   // a cursor is reading messages that inFlight does not count yet
+	read     uint64 // while sending: the cursor's position
+	looked   uint64 // the position at the last complete comparison; newly missing messages come after it
+	inFlight uint64 // messages after Through and up to read
+	recount  bool   // the next comparison must count again, even if the stream has removed nothing
+	skipped  uint64 // damaged messages that the cursor has passed since the last comparison
 }
 
 // balance holds the stored fields of a stream ledger that change.
@@ -66,12 +66,12 @@ type hints struct {
 
 // waiting returns the remainder of Acked. It is negative if the hub has stored messages that no
 // comparison has seen yet.
-func (l *life) waiting() int64 {
+func (l *streamLedger) waiting() int64 {
 	return int64(l.Acked - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
 }
 
 // ledger returns the counts with Waiting.
-func (l *life) ledger() fleet.Ledger {
+func (l *streamLedger) ledger() fleet.Ledger {
 	counts := l.Counts
 	if !fleet.Omits("waiting") {
 		counts.Waiting = uint64(max(l.waiting(), 0))
@@ -83,11 +83,11 @@ func (l *life) ledger() fleet.Ledger {
 }
 
 // after returns the sequence after which a tally has to count.
-func (l *life) after() uint64 { return max(l.Through, l.read) }
+func (l *streamLedger) after() uint64 { return max(l.Through, l.read) }
 
 // take adds the messages that the stream has accepted since the last tally. It reports whether the
 // count fell instead, which means that the disk lost acknowledged records.
-func (l *life) take(taken uint64) (wentBack bool) {
+func (l *streamLedger) take(taken uint64) (wentBack bool) {
 	wentBack = taken < l.Taken
 	l.Acked += taken - min(taken, l.Taken)
 	l.Taken = taken
@@ -95,13 +95,13 @@ func (l *life) take(taken uint64) (wentBack bool) {
 }
 
 // missing returns the number of messages that are not stored, lost, in flight or pending.
-func (l *life) missing(pending uint64) int64 { return l.waiting() - int64(l.flying+pending) }
+func (l *streamLedger) missing(pending uint64) int64 { return l.waiting() - int64(l.inFlight+pending) }
 
 // rebase sets the number of waiting messages to pending, without counting a loss.
-func (l *life) rebase(pending uint64) { l.Acked -= uint64(l.missing(pending)) }
+func (l *streamLedger) rebase(pending uint64) { l.Acked -= uint64(l.missing(pending)) }
 
 // lose counts n messages as lost.
-func (l *life) lose(cause fleet.Cause, n uint64, now time.Time) {
+func (l *streamLedger) lose(cause fleet.Cause, n uint64, now time.Time) {
 	if fleet.Omits(cause.String()) {
 		l.Acked -= n
 		return
@@ -110,7 +110,7 @@ func (l *life) lose(cause fleet.Cause, n uint64, now time.Time) {
 }
 
 // removed counts n messages that the stream has removed.
-func (l *life) removed(cause fleet.Cause, n uint64, now time.Time) {
+func (l *streamLedger) removed(cause fleet.Cause, n uint64, now time.Time) {
 	before := l.Counts.Lost[cause]
 	l.lose(cause, n, now)
 	if doubt := &l.Doubt.Lost[cause]; !l.sending && l.Synced && n > 0 {
@@ -123,7 +123,7 @@ func (l *life) removed(cause fleet.Cause, n uint64, now time.Time) {
 
 // compare counts the messages missing from the stream, by their likely cause. The sum is exact. If
 // two causes occur between two comparisons, the split between them may not be.
-func (l *life) compare(t *Tally, h hints, now time.Time) {
+func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	wentBack := l.take(t.Taken)
 	left := uint64(max(l.missing(t.Pending), 0))
 	share := func(most uint64) uint64 {
@@ -166,30 +166,30 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 // ledger lags if a power cut lost its latest version, or if an older program kept none. The
 // messages in between count as stored until a hub says otherwise. t must count after the new
 // position.
-func (l *life) catchUp(through uint64, t *Tally) {
+func (l *streamLedger) catchUp(through uint64, t *Tally) {
 	l.take(t.Taken)
 	l.Through = through
 	l.Counts.Stored += uint64(max(l.missing(t.Pending+t.Lost), 0))
 }
 
 // end closes the stream ledger. Messages that still wait count as lost for the cause.
-func (l *life) end(cause fleet.Cause, now time.Time) {
+func (l *streamLedger) end(cause fleet.Cause, now time.Time) {
 	l.pause()
 	l.removed(cause, uint64(max(l.waiting(), 0)), now)
 	l.Ended, l.src = true, nil
 }
 
 // pause records that no messages are in flight any more.
-func (l *life) pause() {
-	if l.flying > 0 { // removals of these messages were not counted yet, so their cause is still needed
+func (l *streamLedger) pause() {
+	if l.inFlight > 0 { // removals of these messages were not counted yet, so their cause is still needed
 		l.DroppedAt, l.PurgedAt, l.seen.Dropped, l.seen.Deleted = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0, 0
 	}
 	l.looked = min(l.looked, l.Through)
-	l.sending, l.reading, l.read, l.flying, l.recount = false, false, 0, 0, true
+	l.sending, l.reading, l.read, l.inFlight, l.recount = false, false, 0, 0, true
 }
 
 // resume records a hub's response to an offer. t must count from d.Next on.
-func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
+func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
 	back := !known || hub.Through < l.Through || hub.Msgs < l.Counts.Stored && d.Next <= l.Through
 	l.take(t.Taken)
 	l.Through, l.looked, l.Counts.Stored = d.Next-1, d.Next-1, hub.Msgs
@@ -216,7 +216,7 @@ func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, no
 
 // reconcile records how many messages the hub has of a stream that is not being offered. restored
 // says that the edge was restored from a backup.
-func (l *life) reconcile(stored uint64, cause fleet.Cause, restored bool, now time.Time) {
+func (l *streamLedger) reconcile(stored uint64, cause fleet.Cause, restored bool, now time.Time) {
 	if stored < l.Counts.Stored {
 		l.lose(cause, l.Counts.Stored-stored, now)
 		l.Counts.Stored = stored
@@ -236,7 +236,7 @@ func (l *life) reconcile(stored uint64, cause fleet.Cause, restored bool, now ti
 
 // resolve revokes up to n counts in Doubt, because the hub has stored n more messages than
 // expected. It returns how many of the n remain unexplained.
-func (l *life) resolve(n uint64) uint64 {
+func (l *streamLedger) resolve(n uint64) uint64 {
 	for c := range l.Doubt.Lost {
 		doubt, lost := &l.Doubt.Lost[c], &l.Counts.Lost[c]
 		k := min(n, doubt.Msgs, lost.Msgs)
@@ -251,7 +251,7 @@ func (l *life) resolve(n uint64) uint64 {
 }
 
 // recover revokes up to n losses with the given causes, and returns the rest of n.
-func (l *life) recover(n uint64, causes ...fleet.Cause) uint64 {
+func (l *streamLedger) recover(n uint64, causes ...fleet.Cause) uint64 {
 	for _, c := range causes {
 		lost := &l.Counts.Lost[c]
 		k := min(n, lost.Msgs)
@@ -263,4 +263,4 @@ func (l *life) recover(n uint64, causes ...fleet.Cause) uint64 {
 }
 
 // doubtful reports whether the hub may have messages that count as lost.
-func (l *life) doubtful() bool { return l.Doubt.Lost.Total().Msgs > 0 }
+func (l *streamLedger) doubtful() bool { return l.Doubt.Lost.Total().Msgs > 0 }

@@ -11,51 +11,51 @@ import (
 // come in any order.
 
 // Request is a request or a notice on the control stream.
-type Ask struct {
+type Request struct {
 	ID    uint32 // chosen by the sender and repeated in the response; 0: a notice, which gets no response
-	About string // selects the handler
+	Topic string // selects the handler
 	Data  []byte
 }
 
 // Append appends a as a frame.
-func (a *Ask) Append(dst []byte) []byte {
+func (a *Request) Append(dst []byte) []byte {
 	c := binary.AppendUvarint(nil, uint64(a.ID))
-	c = appendString(c, a.About)
-	return Append(dst, TypeAsk, append(c, a.Data...), false)
+	c = appendString(c, a.Topic)
+	return Append(dst, TypeRequest, append(c, a.Data...), false)
 }
 
 // DecodeRequest decodes a request. Its Data aliases content.
-func DecodeAsk(content []byte) (Ask, error) {
+func DecodeRequest(content []byte) (Request, error) {
 	in := varint.NewReader(content)
 	id := in.Uint()
-	a := Ask{ID: uint32(id), About: in.Text(), Data: in.Rest()}
+	a := Request{ID: uint32(id), Topic: in.Text(), Data: in.Rest()}
 	if in.Failed() || id > 1<<32-1 {
-		return Ask{}, fmt.Errorf("request: %w", ErrMalformed)
+		return Request{}, fmt.Errorf("request: %w", ErrMalformed)
 	}
 	return a, nil
 }
 
 // Response is the result of a request: Data, or an error.
-type Answer struct {
+type Response struct {
 	ID    uint32
 	Error Error // Code is CodeNone on success
 	Data  []byte
 }
 
 // Append appends a as a frame.
-func (a *Answer) Append(dst []byte) []byte {
+func (a *Response) Append(dst []byte) []byte {
 	c := binary.AppendUvarint(nil, uint64(a.ID))
 	c = appendError(c, &a.Error)
-	return Append(dst, TypeAnswer, append(c, a.Data...), false)
+	return Append(dst, TypeResponse, append(c, a.Data...), false)
 }
 
 // DecodeResponse decodes a response. Its Data aliases content.
-func DecodeAnswer(content []byte) (Answer, error) {
+func DecodeResponse(content []byte) (Response, error) {
 	in := varint.NewReader(content)
 	id := in.Uint()
-	a := Answer{ID: uint32(id), Error: readError(&in), Data: in.Rest()}
+	a := Response{ID: uint32(id), Error: readError(&in), Data: in.Rest()}
 	if in.Failed() || id == 0 || id > 1<<32-1 {
-		return Answer{}, fmt.Errorf("answer: %w", ErrMalformed)
+		return Response{}, fmt.Errorf("answer: %w", ErrMalformed)
 	}
 	return a, nil
 }

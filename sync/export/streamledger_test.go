@@ -9,7 +9,7 @@ import (
 
 // A loss keeps its cause when the cursor passes the gap before the next comparison.
 func TestCauseBehindTheCursor(t *testing.T) {
-	l := life{sending: true, read: 14, flying: 11}
+	l := streamLedger{sending: true, read: 14, inFlight: 11}
 	tally := Tally{Taken: 14}
 	tally.Dropped, tally.DroppedAt = 6, 6
 	l.compare(&tally, hints{}, time.Now())
@@ -26,7 +26,7 @@ func TestDeletedOrSuperseded(t *testing.T) {
 		at, counted         uint64 // counted: DeletedAt before a crash
 		deleted, superseded uint64
 	}{{false, 10, 0, 3, 2}, {true, 10, 0, 0, 5}, {false, 0, 0, 0, 5}, {false, 10, 10, 0, 5}} {
-		l := life{balance: balance{DeletedAt: c.counted}}
+		l := streamLedger{balance: balance{DeletedAt: c.counted}}
 		tally := Tally{Taken: 10, Pending: 5}
 		tally.Deleted, tally.DeletedAt = 3, c.at
 		l.compare(&tally, hints{replaces: true, bucket: c.bucket}, time.Now())

@@ -11,7 +11,7 @@ import (
 
 // TestSubjectFilter exports some subjects of a stream that grows and loses messages. The hub gets
 // each exported message once and in order. Other subjects never count as missing.
-func TestSieve(t *testing.T) {
+func TestSubjectFilter(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		src, hub := newFake(), new(model)
 		st := Begin(src.uid, src.DurableState())
@@ -53,7 +53,7 @@ func TestSieve(t *testing.T) {
 				for _, m := range b.Msgs {
 					got = append(got, m.Seq)
 				}
-				chain, whole, err := Chain(src, st.Only)(frame.Rung{Through: b.First - 1, Chain: b.Prev}, b.Through)
+				chain, whole, err := Chain(src, st.Only)(frame.ChainPoint{Through: b.First - 1, Chain: b.Prev}, b.Through)
 				if err != nil || whole && chain != b.Chain {
 					t.Fatalf("batch %d to %d: what is stored gives another chain (%v)", b.First, b.Through, err)
 				}
@@ -72,7 +72,7 @@ func TestSieve(t *testing.T) {
 }
 
 // Of the messages that limits removed, only exported ones count as missing.
-func TestSieveLost(t *testing.T) {
+func TestSubjectFilterLost(t *testing.T) {
 	src := newFake()
 	for range 10 {
 		src.add(1)

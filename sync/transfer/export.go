@@ -29,15 +29,15 @@ type Export struct {
 }
 
 // String returns the export's configured subjects or stream.
-func (x *Export) String() string { return chosen(x.Account, x.Stream, x.Subjects) }
+func (x *Export) String() string { return exportLabel(x.Account, x.Stream, x.Subjects) }
 
-func chosen(account, stream string, subjects []string) string {
+func exportLabel(account, stream string, subjects []string) string {
 	return accounts.Label(account, cmp.Or(strings.Join(subjects, " "), stream))
 }
 
 // BySubject converts x to a subject export. The result is false if x names a stream.
-func (x *Export) Choice() (export.Choice, bool) {
-	return export.Choice{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull}, len(x.Subjects) > 0
+func (x *Export) BySubject() (export.SubjectExport, bool) {
+	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull}, len(x.Subjects) > 0
 }
 
 // same reports whether both exports have the same source and destination.
@@ -47,7 +47,7 @@ func (x *Export) same(y *Export) bool {
 
 // find returns the export's current stream, or false if there is none.
 func (x *exporter) find() (src export.Source, ok bool, err error) {
-	if c, chosen := x.conf.Choice(); chosen {
+	if c, chosen := x.conf.BySubject(); chosen {
 		finder, can := x.sender.opts.Sources.(export.Finder)
 		if !can {
 			return nil, false, fmt.Errorf("these sources cannot find a stream by its subjects %v", c.Subjects)
@@ -94,7 +94,7 @@ func (x *exporter) begin(src export.Source) export.State {
 }
 
 // take records the export's location, and logs new overlaps.
-func (x *exporter) take(found *export.Found) {
+func (x *exporter) take(found *export.Location) {
 	x.mu.Lock()
 	news := !slices.Equal(x.found.Overlaps, found.Overlaps)
 	x.found = *found
@@ -123,10 +123,10 @@ func (x *exporter) stream() string {
 }
 
 // draining reports whether the export moves to another stream once the hub has this one's messages.
-func (x *exporter) leaves() bool {
+func (x *exporter) draining() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.found.Leaves
+	return x.found.Draining
 }
 
 // only returns the subjects that are exported, if the stream may have others; otherwise nil.

@@ -29,23 +29,23 @@ import (
 //
 // Numbers are little-endian. An entry is valid only while meta.db has the state that it was based
 // on. An entry torn by a power cut is ignored.
-const NotesName = "exports"
+const LazyFileName = "exports"
 
 const (
-	notePage   = 4096
-	noteHeader = 14
+	lazyPage   = 4096
+	lazyHeader = 14
 	// maxLazyEntries bounds the file's entries. Further states go into the database.
-	maxNotes = 1024
+	maxLazyEntries = 1024
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func sum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-var errNoNote = errors.New("no room for a lazy write")
+var errLazyFull = errors.New("no room for a lazy write")
 
 // lazyFile is the file [LazyFileName]. It is opened at first use.
-type notes struct {
+type lazyFile struct {
 	path string
 
 	mu     sync.Mutex
@@ -54,13 +54,13 @@ type notes struct {
 	used   int            // number of pages in use
 }
 
-func notesOf(meta string) *notes {
-	return &notes{path: filepath.Join(filepath.Dir(meta), NotesName)}
+func lazyFileOf(meta string) *lazyFile {
+	return &lazyFile{path: filepath.Join(filepath.Dir(meta), LazyFileName)}
 }
 
 // open opens the file and indexes its entries. If create is set, it creates a missing file. The
 // caller holds mu.
-func (n *notes) open(create bool) error {
+func (n *lazyFile) open(create bool) error {
 	if n.f != nil {
 		return nil
 	}
@@ -72,7 +72,7 @@ func (n *notes) open(create bool) error {
 		return err
 	}
 	n.f, n.places, n.used = f, map[string]int{}, 0
-	for ; n.used < maxNotes; n.used++ {
+	for ; n.used < maxLazyEntries; n.used++ {
 		key, _, _, err := n.read(n.used)
 		if err != nil {
 			return nil // end of file
@@ -85,22 +85,22 @@ func (n *notes) open(create bool) error {
 }
 
 // read returns the entry on a page. The key is "" if the page holds no valid entry.
-func (n *notes) read(page int) (key string, base uint32, state []byte, err error) {
-	b := make([]byte, notePage)
-	if _, err := n.f.ReadAt(b, int64(page)*notePage); err != nil {
+func (n *lazyFile) read(page int) (key string, base uint32, state []byte, err error) {
+	b := make([]byte, lazyPage)
+	if _, err := n.f.ReadAt(b, int64(page)*lazyPage); err != nil {
 		return "", 0, nil, err
 	}
 	le := binary.LittleEndian
 	size, keyed := int64(le.Uint32(b[4:])), int(le.Uint16(b[12:]))
-	end := int64(noteHeader+keyed) + size
-	if keyed == 0 || end > notePage || le.Uint32(b) != sum(b[4:end]) {
+	end := int64(lazyHeader+keyed) + size
+	if keyed == 0 || end > lazyPage || le.Uint32(b) != sum(b[4:end]) {
 		return "", 0, nil, nil
 	}
-	return string(b[noteHeader : noteHeader+keyed]), le.Uint32(b[8:]), b[noteHeader+keyed : end], nil
+	return string(b[lazyHeader : lazyHeader+keyed]), le.Uint32(b[8:]), b[lazyHeader+keyed : end], nil
 }
 
 // get returns the state for key, or nil if the file has none that is based on base.
-func (n *notes) get(key string, base []byte) []byte {
+func (n *lazyFile) get(key string, base []byte) []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.open(false) != nil {
@@ -117,7 +117,7 @@ func (n *notes) get(key string, base []byte) []byte {
 }
 
 // put writes the state for key. base is the database's current value.
-func (n *notes) put(key string, base, state []byte) error {
+func (n *lazyFile) put(key string, base, state []byte) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if err := n.open(true); err != nil {
@@ -127,17 +127,17 @@ func (n *notes) put(key string, base, state []byte) error {
 	if !ok {
 		page = n.used
 	}
-	if page >= maxNotes || noteHeader+len(key)+len(state) > notePage {
-		return errNoNote
+	if page >= maxLazyEntries || lazyHeader+len(key)+len(state) > lazyPage {
+		return errLazyFull
 	}
 	le := binary.LittleEndian
-	b := make([]byte, noteHeader, notePage)
+	b := make([]byte, lazyHeader, lazyPage)
 	le.PutUint32(b[4:], uint32(len(state)))
 	le.PutUint32(b[8:], sum(base))
 	le.PutUint16(b[12:], uint16(len(key)))
 	b = append(append(b, key...), state...)
 	le.PutUint32(b, sum(b[4:]))
-	if _, err := n.f.WriteAt(b[:notePage], int64(page)*notePage); err != nil {
+	if _, err := n.f.WriteAt(b[:lazyPage], int64(page)*lazyPage); err != nil {
 		return err
 	}
 	if !ok {
@@ -148,7 +148,7 @@ func (n *notes) put(key string, base, state []byte) error {
 }
 
 // close closes the file. The next use reopens it.
-func (n *notes) close() error {
+func (n *lazyFile) close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.f == nil {
@@ -160,13 +160,13 @@ func (n *notes) close() error {
 }
 
 // PutLazy implements LazyStore.
-func (m meta) Note(key string, value []byte) error {
+func (m meta) PutLazy(key string, value []byte) error {
 	base, err := m.stored(key)
 	if err == nil && base == nil {
 		return m.Put(key, value) // a lazy entry needs a base value in the database
 	}
 	if err == nil {
-		err = m.notes.put(key, base, value)
+		err = m.lazy.put(key, base, value)
 	}
 	if err != nil {
 		return fmt.Errorf("write export state %s: %w", key, err)
@@ -175,9 +175,9 @@ func (m meta) Note(key string, value []byte) error {
 }
 
 // Close closes the file of lazy writes.
-func (m meta) Close() error { return m.notes.close() }
+func (m meta) Close() error { return m.lazy.close() }
 
 var (
-	_ Noter     = meta{}
+	_ LazyStore = meta{}
 	_ io.Closer = meta{}
 )
