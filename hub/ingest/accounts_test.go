@@ -9,6 +9,7 @@ import (
 	"petiole/hub/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/export"
@@ -28,7 +29,7 @@ func startTenantsHub(t *testing.T, n *node, users map[string]string) *hub {
 		c.Users = append(c.Users, auth.User{Name: name, Password: "pw", Account: account, Streams: []string{"*"}})
 	}
 	l, err := link.NewHub(link.HubOptions{
-		Config: c, Sink: ingest.New(ingest.Options{Engine: n.engine}),
+		Config: c, Carrier: network, Sink: ingest.New(ingest.Options{Engine: n.engine}),
 		Admit: func(id *auth.Identity) error {
 			if id.Account == "" || n.engine.Serves(id.Account) {
 				return nil
@@ -54,7 +55,8 @@ func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.E
 		t.Fatal(err)
 	}
 	e, err := link.NewEdge(link.EdgeOptions{
-		Device: device, Sources: export.Engine(n.engine), States: export.Meta(n.engine.Meta()),
+		Carrier: network,
+		Device:  device, Sources: export.Engine(n.engine), States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: user, Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,
@@ -80,14 +82,14 @@ func fill(t *testing.T, n *node, account string, more int) {
 	for i := range more {
 		n.broker.Account().Named(account).Publish("readings", "", nil, binary.BigEndian.AppendUint64([]byte(account), before+uint64(i)+1))
 	}
-	until(t, "published", func() bool { return s.DurableState().Last == before+uint64(more) })
+	testwait.Until(t, "published", func() bool { return s.DurableState().Last == before+uint64(more) })
 }
 
 // checkFilled verifies that the hub's stream of an account has what fill has put into the
 // edge's of another, from 1 to n.
 func checkFilled(t *testing.T, h *hub, account, name, from string, n int) {
 	t.Helper()
-	until(t, account+"/"+name+" to have all", func() bool {
+	testwait.Until(t, account+"/"+name+" to have all", func() bool {
 		s, ok := h.engine.StreamOf(account, name)
 		return ok && s.DurableState().Last >= uint64(n)
 	})
@@ -107,115 +109,123 @@ func checkFilled(t *testing.T, h *hub, account, name, from string, n int) {
 // Streams of one name in several accounts, at edges and hub, have nothing to do with each
 // other.
 func TestStreamsOfOneName(t *testing.T) {
-	dir := t.TempDir()
-	h := startTenantsHub(t, startNode(t, filepath.Join(dir, "hub"), tenants), map[string]string{"a": "A", "b": "B", "g": ""})
-	one, two := startNode(t, filepath.Join(dir, "one"), tenants), startNode(t, filepath.Join(dir, "two"), tenants)
-	for i, account := range []string{"$G", "A", "B"} {
-		fill(t, one, account, 100*(i+1))
-	}
-	fill(t, two, "A", 50)
-	startUser(t, one, h, "a", transfer.Export{Stream: "READINGS"}, transfer.Export{Account: "A", Stream: "READINGS", To: "OF_A"}, transfer.Export{Account: "B", Stream: "READINGS", To: "OF_B"})
-	startUser(t, two, h, "b", transfer.Export{Account: "A", Stream: "READINGS"})
-	checkFilled(t, h, "A", "READINGS", "$G", 100)
-	checkFilled(t, h, "A", "OF_A", "A", 200)
-	checkFilled(t, h, "A", "OF_B", "B", 300)
-	checkFilled(t, h, "B", "READINGS", "A", 50)
-	if n := len(h.engine.Streams()); n != 4 {
-		t.Errorf("the hub has %d streams", n)
-	}
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		h := startTenantsHub(t, startNode(t, filepath.Join(dir, "hub"), tenants), map[string]string{"a": "A", "b": "B", "g": ""})
+		one, two := startNode(t, filepath.Join(dir, "one"), tenants), startNode(t, filepath.Join(dir, "two"), tenants)
+		for i, account := range []string{"$G", "A", "B"} {
+			fill(t, one, account, 100*(i+1))
+		}
+		fill(t, two, "A", 50)
+		startUser(t, one, h, "a", transfer.Export{Stream: "READINGS"}, transfer.Export{Account: "A", Stream: "READINGS", To: "OF_A"}, transfer.Export{Account: "B", Stream: "READINGS", To: "OF_B"})
+		startUser(t, two, h, "b", transfer.Export{Account: "A", Stream: "READINGS"})
+		checkFilled(t, h, "A", "READINGS", "$G", 100)
+		checkFilled(t, h, "A", "OF_A", "A", 200)
+		checkFilled(t, h, "A", "OF_B", "B", 300)
+		checkFilled(t, h, "B", "READINGS", "A", 50)
+		if n := len(h.engine.Streams()); n != 4 {
+			t.Errorf("the hub has %d streams", n)
+		}
+	})
 }
 
 // A login that comes to fill another account's streams begins there from the start, and
 // goes on where it was when it comes back.
 func TestLoginMovesToAnotherAccount(t *testing.T) {
-	dir := t.TempDir()
-	n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
-	total := 0
-	for _, account := range []string{"A", "B", "A", "", "B"} {
-		h := startTenantsHub(t, n, map[string]string{"plant": account})
-		e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
-		fill(t, edge, "$G", 100)
-		total += 100
-		if account == "" {
-			account = "$G"
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
+		total := 0
+		for _, account := range []string{"A", "B", "A", "", "B"} {
+			h := startTenantsHub(t, n, map[string]string{"plant": account})
+			e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
+			fill(t, edge, "$G", 100)
+			total += 100
+			if account == "" {
+				account = "$G"
+			}
+			checkFilled(t, h, account, "READINGS", "$G", total)
+			if err := e.Close(); err != nil {
+				t.Error(err)
+			}
+			h.link.Close()
 		}
-		checkFilled(t, h, account, "READINGS", "$G", total)
-		if err := e.Close(); err != nil {
-			t.Error(err)
-		}
-		h.link.Close()
-	}
+	})
 }
 
 // An account that is removed while an edge replays ends the link; the edge says why, keeps
 // its messages, and goes on when the account is back.
 func TestAccountRemovedMeanwhile(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
-	h := startTenantsHub(t, n, map[string]string{"plant": "A"})
-	const all = 30_000
-	fill(t, edge, "$G", all)
-	e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
-	for range 3 {
-		had := e.Status().Exports[0].Through
-		until(t, "replaying", func() bool { return e.Status().Exports[0].Through > had || had == all })
-		n.engine.SetAccounts(nil)
-		h.link.Review()
-		until(t, "the reason", func() bool {
-			st := e.Status()
-			return !st.Connected && strings.Contains(st.LastError, "account A has no JetStream")
-		})
-		until(t, "the hub to see it go", func() bool { return len(h.link.Status().Edges) == 0 })
-		n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {}})
-	}
-	checkFilled(t, h, "A", "READINGS", "$G", all)
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
+		h := startTenantsHub(t, n, map[string]string{"plant": "A"})
+		const all = 30_000
+		fill(t, edge, "$G", all)
+		e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
+		for range 3 {
+			had := e.Status().Exports[0].Through
+			testwait.Until(t, "replaying", func() bool { return e.Status().Exports[0].Through > had || had == all })
+			n.engine.SetAccounts(nil)
+			h.link.Review()
+			testwait.Until(t, "the reason", func() bool {
+				st := e.Status()
+				return !st.Connected && strings.Contains(st.LastError, "account A has no JetStream")
+			})
+			testwait.Until(t, "the hub to see it go", func() bool { return len(h.link.Status().Edges) == 0 })
+			n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {}})
+		}
+		checkFilled(t, h, "A", "READINGS", "$G", all)
+	})
 }
 
 // An account that is full takes what fits. The edge says so, and sends the rest when there
 // is room.
 func TestAccountIsFull(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
-	const limit = 40_000
-	n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStore: limit, MaxStreams: 1}, "B": {}})
-	h := startTenantsHub(t, n, map[string]string{"plant": "A", "office": "B"})
-	const all = 5000
-	fill(t, edge, "$G", all)
-	e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
-	until(t, "the cause in the status", func() bool {
-		return strings.Contains(e.Status().Exports[0].LastError, `"A/READINGS" of the hub accepts no messages, its account has reached its storage limit`)
-	})
-	if s, ok := n.engine.StreamOf("A", "READINGS"); ok && s.DurableState().Bytes > limit {
-		t.Errorf("the account has %d bytes", s.DurableState().Bytes)
-	}
-	n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStreams: 1}, "B": {}})
-	checkFilled(t, h, "A", "READINGS", "$G", all)
-	if err := e.Close(); err != nil {
-		t.Error(err)
-	}
-	e = startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS", To: "SECOND"})
-	until(t, "the cause in the status", func() bool {
-		return strings.Contains(e.Status().Exports[0].LastError, "raise the account's max_streams")
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
+		const limit = 40_000
+		n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStore: limit, MaxStreams: 1}, "B": {}})
+		h := startTenantsHub(t, n, map[string]string{"plant": "A", "office": "B"})
+		const all = 5000
+		fill(t, edge, "$G", all)
+		e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
+		testwait.Until(t, "the cause in the status", func() bool {
+			return strings.Contains(e.Status().Exports[0].LastError, `"A/READINGS" of the hub accepts no messages, its account has reached its storage limit`)
+		})
+		if s, ok := n.engine.StreamOf("A", "READINGS"); ok && s.DurableState().Bytes > limit {
+			t.Errorf("the account has %d bytes", s.DurableState().Bytes)
+		}
+		n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStreams: 1}, "B": {}})
+		checkFilled(t, h, "A", "READINGS", "$G", all)
+		if err := e.Close(); err != nil {
+			t.Error(err)
+		}
+		e = startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS", To: "SECOND"})
+		testwait.Until(t, "the cause in the status", func() bool {
+			return strings.Contains(e.Status().Exports[0].LastError, "raise the account's max_streams")
+		})
 	})
 }
 
 // A stream that is as large as its account may be gives up old messages for new ones.
 func TestStreamAsLargeAsItsAccount(t *testing.T) {
-	dir := t.TempDir()
-	n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
-	const limit = 20_000
-	n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStore: limit}})
-	s, err := n.engine.EnsureStreamOf("A", api.StreamConfig{Name: "READINGS", MaxBytes: limit})
-	if err != nil {
-		t.Fatal(err)
-	}
-	h := startTenantsHub(t, n, map[string]string{"plant": "A"})
-	fill(t, edge, "$G", 5000)
-	e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5000 })
-	if st := readable(t, s).DurableState(); st.Last != 5000 || st.Bytes > limit {
-		t.Errorf("%+v", st)
-	}
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
+		const limit = 20_000
+		n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStore: limit}})
+		s, err := n.engine.EnsureStreamOf("A", api.StreamConfig{Name: "READINGS", MaxBytes: limit})
+		if err != nil {
+			t.Fatal(err)
+		}
+		h := startTenantsHub(t, n, map[string]string{"plant": "A"})
+		fill(t, edge, "$G", 5000)
+		e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5000 })
+		if st := readable(t, s).DurableState(); st.Last != 5000 || st.Bytes > limit {
+			t.Errorf("%+v", st)
+		}
+	})
 }

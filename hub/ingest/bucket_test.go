@@ -13,6 +13,7 @@ import (
 	"petiole/hub/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
@@ -21,9 +22,8 @@ import (
 // A bucket arrives as a bucket, under its own name or another, and is read with what
 // clients have for buckets.
 func TestBucketArrivesAsBucket(t *testing.T) {
-	t.Parallel()
 	for _, name := range []string{"cfg", "plant7"} {
-		t.Run(name, func(t *testing.T) {
+		subtest(t, name, func(t *testing.T) {
 			edge, h, js, hjs := pair(t, nil)
 			ctx := context.Background()
 			kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "cfg", History: 3})
@@ -39,7 +39,7 @@ func TestBucketArrivesAsBucket(t *testing.T) {
 				t.Fatal(err)
 			}
 			l := startEdge(t, edge, h, transfer.Export{Stream: "KV_cfg", To: "KV_" + name})
-			until(t, "acknowledged", through(l, 3))
+			testwait.Until(t, "acknowledged", through(l, 3))
 			at, err := hjs.KeyValue(ctx, name)
 			if err != nil {
 				t.Fatal(err)
@@ -53,7 +53,7 @@ func TestBucketArrivesAsBucket(t *testing.T) {
 			if err := kv.Purge(ctx, "gone"); err != nil {
 				t.Fatal(err)
 			}
-			until(t, "acknowledged", through(l, 4))
+			testwait.Until(t, "acknowledged", through(l, 4))
 			if _, err := at.Get(ctx, "gone"); !errors.Is(err, jetstream.ErrKeyNotFound) {
 				t.Errorf("a purged key: %v", err)
 			}
@@ -76,7 +76,7 @@ func TestBucketArrivesAsBucket(t *testing.T) {
 
 func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 	for _, name := range []string{"files", "plant7"} {
-		t.Run(name, func(t *testing.T) {
+		subtest(t, name, func(t *testing.T) {
 			edge, h, js, hjs := pair(t, nil)
 			ctx := context.Background()
 			store, err := js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
@@ -91,7 +91,7 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 				t.Fatal(err)
 			}
 			l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_" + name})
-			until(t, "acknowledged", func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last })
+			testwait.Until(t, "acknowledged", func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last })
 			at, err := hjs.ObjectStore(ctx, name)
 			if err != nil {
 				t.Fatal(err)
@@ -109,103 +109,107 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 // A hub that has kept a bucket as an ordinary stream makes it one that can be read, of
 // which nothing is gone. One with the keys of another name stays as it is.
 func TestBucketOfBeforeIsAdopted(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	ctx := context.Background()
-	const revisions = 100
-	for _, name := range []string{"KV_cfg", "KV_other"} {
-		if _, err := n.engine.EnsureStream(api.StreamConfig{Name: name, Replicas: 1, Metadata: map[string]string{engine.MetaIngest: "true"}}); err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		n := startNode(t, t.TempDir())
+		ctx := context.Background()
+		const revisions = 100
+		for _, name := range []string{"KV_cfg", "KV_other"} {
+			if _, err := n.engine.EnsureStream(api.StreamConfig{Name: name, Replicas: 1, Metadata: map[string]string{engine.MetaIngest: "true"}}); err != nil {
+				t.Fatal(err)
+			}
+			uid := frame.UID{9}
+			id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
+			target, err := ingest.New(ingest.Options{Engine: n.engine}).Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "KV_cfg", To: name, UID: uid})
+			if err != nil {
+				t.Fatal(err)
+			}
+			// What the sink has adopted while it was empty is made what it was.
+			st, _ := n.engine.Stream(name)
+			if err := st.Reconfigure(func(c *api.StreamConfig) { c.MaxMsgsPer, c.AllowRollup, c.AllowDirect = -1, false, false }); err != nil {
+				t.Fatal(err)
+			}
+			var b frame.Builder
+			b.Reset(1, 1, 1, 1, frame.Seed(uid, 1, 1))
+			for i := range revisions {
+				b.Msg(1, "$KV.cfg.k", nil, fmt.Append(nil, i))
+			}
+			take(t, target, &b)
 		}
-		uid := frame.UID{9}
-		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
-		target, err := ingest.New(ingest.Options{Engine: n.engine}).Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "KV_cfg", To: name, UID: uid})
+		ingest.New(ingest.Options{Engine: n.engine})
+		js := connect(t, n)
+		kv, err := js.KeyValue(ctx, "cfg")
 		if err != nil {
 			t.Fatal(err)
 		}
-		// What the sink has adopted while it was empty is made what it was.
-		st, _ := n.engine.Stream(name)
-		if err := st.Reconfigure(func(c *api.StreamConfig) { c.MaxMsgsPer, c.AllowRollup, c.AllowDirect = -1, false, false }); err != nil {
-			t.Fatal(err)
+		if e, err := kv.Get(ctx, "k"); err != nil || string(e.Value()) != "99" {
+			t.Errorf("get: %v, %v", e, err)
 		}
-		var b frame.Builder
-		b.Reset(1, 1, 1, 1, frame.Seed(uid, 1, 1))
-		for i := range revisions {
-			b.Msg(1, "$KV.cfg.k", nil, fmt.Append(nil, i))
+		if list, err := kv.History(ctx, "k"); err != nil || len(list) != revisions {
+			t.Errorf("%d revisions, %v", len(list), err)
 		}
-		take(t, target, &b)
-	}
-	ingest.New(ingest.Options{Engine: n.engine})
-	js := connect(t, n)
-	kv, err := js.KeyValue(ctx, "cfg")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if e, err := kv.Get(ctx, "k"); err != nil || string(e.Value()) != "99" {
-		t.Errorf("get: %v, %v", e, err)
-	}
-	if list, err := kv.History(ctx, "k"); err != nil || len(list) != revisions {
-		t.Errorf("%d revisions, %v", len(list), err)
-	}
-	if _, err := js.KeyValue(ctx, "other"); !errors.Is(err, jetstream.ErrBadBucket) {
-		t.Errorf("a bucket with another one's keys: %v", err)
-	}
+		if _, err := js.KeyValue(ctx, "other"); !errors.Is(err, jetstream.ErrBadBucket) {
+			t.Errorf("a bucket with another one's keys: %v", err)
+		}
+	})
 }
 
 // Two edges put an object of one name. Their prefixes keep both, also with links and deletions.
 func TestObjectsGetThePrefix(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
-	for _, shop := range []string{"north", "south"} {
-		edge := startNode(t, t.TempDir())
-		store, err := connect(t, edge).CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
-		must(t, err)
-		report, err := store.PutString(ctx, "report.txt", shop)
-		must(t, err)
-		_, err = store.AddLink(ctx, "latest", report)
-		must(t, err)
-		_, err = store.PutString(ctx, "draft", shop)
-		must(t, err)
-		l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", Prefix: shop})
-		delivered := func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last }
-		until(t, "acknowledged", delivered)
-		if shop == "south" {
-			must(t, store.Delete(ctx, "draft"))
-			_, err = store.PutString(ctx, "end", shop) // durable after the deletion
+	simulate(t, func(t *testing.T) {
+		ctx := t.Context()
+		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
+		for _, shop := range []string{"north", "south"} {
+			edge := startNode(t, t.TempDir())
+			store, err := connect(t, edge).CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
 			must(t, err)
-			until(t, "acknowledged", delivered)
+			report, err := store.PutString(ctx, "report.txt", shop)
+			must(t, err)
+			_, err = store.AddLink(ctx, "latest", report)
+			must(t, err)
+			_, err = store.PutString(ctx, "draft", shop)
+			must(t, err)
+			l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", Prefix: shop})
+			delivered := func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last }
+			testwait.Until(t, "acknowledged", delivered)
+			if shop == "south" {
+				must(t, store.Delete(ctx, "draft"))
+				_, err = store.PutString(ctx, "end", shop) // durable after the deletion
+				must(t, err)
+				testwait.Until(t, "acknowledged", delivered)
+			}
 		}
-	}
-	at, err := connect(t, h.node).ObjectStore(ctx, "files")
-	must(t, err)
-	for name, want := range map[string]string{
-		"north.report.txt": "north", "south.report.txt": "south", "north.latest": "north", "south.latest": "south", "north.draft": "north",
-		"south.draft": "", "report.txt": "",
-	} {
-		if got, err := at.GetString(ctx, name); got != want || (err == nil) != (want != "") {
-			t.Errorf("%s: %q, %v; want %q", name, got, err, want)
+		at, err := connect(t, h.node).ObjectStore(ctx, "files")
+		must(t, err)
+		for name, want := range map[string]string{
+			"north.report.txt": "north", "south.report.txt": "south", "north.latest": "north", "south.latest": "south", "north.draft": "north",
+			"south.draft": "", "report.txt": "",
+		} {
+			if got, err := at.GetString(ctx, name); got != want || (err == nil) != (want != "") {
+				t.Errorf("%s: %q, %v; want %q", name, got, err, want)
+			}
 		}
-	}
+	})
 }
 
 // In an object store that has another name at the hub, links lead to the hub's objects.
 func TestLinksFollowARenamedStore(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	edge, h, js, _ := pair(t, nil)
-	store, err := js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
-	must(t, err)
-	report, err := store.PutString(ctx, "report.txt", "text")
-	must(t, err)
-	_, err = store.AddLink(ctx, "latest", report)
-	must(t, err)
-	l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_plain"}, transfer.Export{Stream: "OBJ_files", To: "OBJ_all", Prefix: "north"})
-	until(t, "acknowledged", func() bool { x := l.Status().Exports; return x[0].Through == 3 && x[1].Through == 3 })
-	for bucket, name := range map[string]string{"plain": "latest", "all": "north.latest"} {
-		at, err := connect(t, h.node).ObjectStore(ctx, bucket)
+	simulate(t, func(t *testing.T) {
+		ctx := t.Context()
+		edge, h, js, _ := pair(t, nil)
+		store, err := js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
 		must(t, err)
-		if got, err := at.GetString(ctx, name); got != "text" {
-			t.Errorf("%s in %s: %q, %v", name, bucket, got, err)
+		report, err := store.PutString(ctx, "report.txt", "text")
+		must(t, err)
+		_, err = store.AddLink(ctx, "latest", report)
+		must(t, err)
+		l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_plain"}, transfer.Export{Stream: "OBJ_files", To: "OBJ_all", Prefix: "north"})
+		testwait.Until(t, "acknowledged", func() bool { x := l.Status().Exports; return x[0].Through == 3 && x[1].Through == 3 })
+		for bucket, name := range map[string]string{"plain": "latest", "all": "north.latest"} {
+			at, err := connect(t, h.node).ObjectStore(ctx, bucket)
+			must(t, err)
+			if got, err := at.GetString(ctx, name); got != "text" {
+				t.Errorf("%s in %s: %q, %v", name, bucket, got, err)
+			}
 		}
-	}
+	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/sync/export"
@@ -43,7 +44,7 @@ func send(t *testing.T, js jetstream.JetStream, subjects string) {
 // arrive waits until the hub's stream has as many messages as wanted, and compares their subjects.
 func arrive(t *testing.T, h *hub, to, want string) {
 	t.Helper()
-	until(t, fmt.Sprintf("%s to have %q", to, want), func() bool { return len(subjectsOf(h.node, to)) >= len(want) })
+	testwait.Until(t, fmt.Sprintf("%s to have %q", to, want), func() bool { return len(subjectsOf(h.node, to)) >= len(want) })
 	if got := subjectsOf(h.node, to); got != want {
 		t.Errorf("%s has %q, want %q", to, got, want)
 	}
@@ -53,7 +54,7 @@ func arrive(t *testing.T, h *hub, to, want string) {
 func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
 	t.Helper()
 	var sum fleet.Ledger
-	until(t, fmt.Sprint(stored, " messages to count as stored"), func() bool {
+	testwait.Until(t, fmt.Sprint(stored, " messages to count as stored"), func() bool {
 		sum = fleet.Ledger{}
 		for _, x := range l.Status().Exports {
 			sum.Add(&x.Ledger)
@@ -67,7 +68,6 @@ func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
 
 // After a change of to, the new stream gets the backlog and nothing that the old one has.
 func TestRenameSendsOnlyTheBacklog(t *testing.T) {
-	t.Parallel()
 	lazy := timing
 	lazy.RetryMin = time.Hour // the streams hear late of acknowledgements
 	for name, c := range map[string]struct {
@@ -80,8 +80,7 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 		"interest":        {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
 		"work queue":      {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		subtest(t, name, func(t *testing.T) {
 			edge, h, js, _ := pair(t, nil)
 			if c.own != nil {
 				c.own.Name, c.own.Subjects = "OWN", []string{"a.*"}
@@ -94,7 +93,7 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 			arrive(t, h, "PLANT_A", "a.1")
 			send(t, js, "a.2 a.3")
 			arrive(t, h, "PLANT_A", "a.1 a.2 a.3")
-			until(t, "acknowledged", through(l, 3))
+			testwait.Until(t, "acknowledged", through(l, 3))
 			must(t, l.Close())
 			send(t, js, "a.4")
 			c.export.To = "PLANT_B"
@@ -108,36 +107,35 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 
 // Captured messages that no export names stay and wait, until one does.
 func TestStrandedBacklogWaits(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	by := func(to string, subjects ...string) transfer.Export {
-		return transfer.Export{Subjects: subjects, To: to}
-	}
-	must(t, configured(t, edge, h, timing, by("PLANT_A", "a.>")).Close())
-	send(t, js, "a.b.1 a.c.1 a.b.2 a.d")
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		by := func(to string, subjects ...string) transfer.Export {
+			return transfer.Export{Subjects: subjects, To: to}
+		}
+		must(t, configured(t, edge, h, timing, by("PLANT_A", "a.>")).Close())
+		send(t, js, "a.b.1 a.c.1 a.b.2 a.d")
 
-	l := configured(t, edge, h, timing, by("PLANT_B", "a.b.*"))
-	send(t, js, "a.b.3")
-	arrive(t, h, "PLANT_B", "a.b.1 a.b.2 a.b.3")
-	counted(t, l, 3, 2, 0)
-	must(t, l.Close())
+		l := configured(t, edge, h, timing, by("PLANT_B", "a.b.*"))
+		send(t, js, "a.b.3")
+		arrive(t, h, "PLANT_B", "a.b.1 a.b.2 a.b.3")
+		counted(t, l, 3, 2, 0)
+		must(t, l.Close())
 
-	l = configured(t, edge, h, timing, by("PLANT_A", "a.>"))
-	send(t, js, "a.e")
-	arrive(t, h, "PLANT_A", "a.c.1 a.d a.e")
-	counted(t, l, 3, 0, 0)
-	until(t, "the old streams to go", func() bool {
-		return !slices.ContainsFunc(edge.engine.Streams(), func(s *engine.Stream) bool { return s.State().Msgs > 0 })
+		l = configured(t, edge, h, timing, by("PLANT_A", "a.>"))
+		send(t, js, "a.e")
+		arrive(t, h, "PLANT_A", "a.c.1 a.d a.e")
+		counted(t, l, 3, 0, 0)
+		testwait.Until(t, "the old streams to go", func() bool {
+			return !slices.ContainsFunc(edge.engine.Streams(), func(s *engine.Stream) bool { return s.State().Msgs > 0 })
+		})
 	})
 }
 
 // A client creates or widens its stream while others publish to the captured subject. The hub gets
 // each message once, and each publisher's in order.
 func TestClientTakesCapturedSubjects(t *testing.T) {
-	t.Parallel()
 	for name, before := range map[string][]string{"create": nil, "update": {"other"}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		subtest(t, name, func(t *testing.T) {
 			edge, h, js, _ := pair(t, nil)
 			cfg := jetstream.StreamConfig{Name: "POS", Subjects: before, Retention: jetstream.InterestPolicy}
 			if before != nil {
@@ -146,14 +144,14 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 			}
 			l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
 			send(t, js, "pos.first")
-			taken := make(chan struct{})
+			taking, taken := make(chan struct{}), make(chan struct{})
 			var sent [3]int
 			var publishers sync.WaitGroup
 			for i := range sent {
 				nc := connect(t, edge).Conn()
 				publishers.Go(func() {
 					for after := 0; after < 20 && sent[i] < 100_000; sent[i]++ { // plain publishes, which nobody would repeat
-						if err := errors.Join(nc.Publish(fmt.Sprint("pos.", i), []byte(strconv.Itoa(sent[i]))), nc.FlushTimeout(patience)); err != nil {
+						if err := errors.Join(nc.Publish(fmt.Sprint("pos.", i), []byte(strconv.Itoa(sent[i]))), nc.FlushTimeout(testwait.Patience)); err != nil {
 							t.Error(err)
 							return
 						}
@@ -162,11 +160,18 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 							after++
 						default:
 						}
+						// The clock stands still while a publisher runs. So the publishers pause until the
+						// stream begins to take the subjects, and then race with that.
+						select {
+						case <-taking:
+						case <-time.After(time.Millisecond):
+						}
 					}
 				})
 			}
-			until(t, "publishers to run", func() bool { return last(h, "PLANT") > 10 })
+			testwait.Until(t, "publishers to run", func() bool { return last(h, "PLANT") > 10 })
 			cfg.Subjects = append(before, "pos.>")
+			close(taking)
 			_, err := js.CreateOrUpdateStream(t.Context(), cfg)
 			close(taken)
 			publishers.Wait()
@@ -174,7 +179,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 			if ack, err := js.Publish(t.Context(), "pos.last", nil); err != nil || ack.Stream != "POS" {
 				t.Fatalf("%+v, %v", ack, err)
 			}
-			until(t, "the last message", func() bool { return strings.HasSuffix(subjectsOf(h.node, "PLANT"), "pos.last") })
+			testwait.Until(t, "the last message", func() bool { return strings.HasSuffix(subjectsOf(h.node, "PLANT"), "pos.last") })
 			var got [3]int
 			plant, _ := h.engine.Stream("PLANT")
 			must(t, plant.Range(2, func(m storage.Message) bool {
@@ -190,7 +195,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 				t.Errorf("the hub has %v of %v", got, sent)
 			}
 			counted(t, l, plant.State().Msgs, 0, 0)
-			until(t, "the capture stream to go", func() bool { _, ok := edge.engine.Stream("EXPORT_PLANT"); return !ok })
+			testwait.Until(t, "the capture stream to go", func() bool { _, ok := edge.engine.Stream("EXPORT_PLANT"); return !ok })
 		})
 	}
 }
@@ -198,147 +203,154 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 // A stream that cannot take a captured subject whole, or that is refused for another reason, leaves
 // the capture as it is.
 func TestRefusedStreamLeavesCapture(t *testing.T) {
-	t.Parallel()
-	edge, _, js, _ := pair(t, nil)
-	edge.engine.SetLimits(0, 1<<20)
-	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
-	must(t, err)
-	export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"pos.>"}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
-	for says, cfg := range map[string]jetstream.StreamConfig{
-		`captures "pos.>" for the hub`: {Subjects: []string{"pos.1"}},
-		"without a transform":          {Subjects: []string{"pos.>"}, SubjectTransform: &jetstream.SubjectTransformConfig{Source: "pos.>", Destination: "p.>"}},
-		"subjects overlap":             {Subjects: []string{"pos.>", "other"}},
-		"insufficient storage":         {Subjects: []string{"pos.>"}, MaxBytes: 2 << 20},
-	} {
-		cfg.Name = "POS"
-		if _, err := js.CreateStream(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%v, want %q", err, says)
+	simulate(t, func(t *testing.T) {
+		edge, _, js, _ := pair(t, nil)
+		edge.engine.SetLimits(0, 1<<20)
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
+		must(t, err)
+		export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"pos.>"}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+		for says, cfg := range map[string]jetstream.StreamConfig{
+			`captures "pos.>" for the hub`: {Subjects: []string{"pos.1"}},
+			"without a transform":          {Subjects: []string{"pos.>"}, SubjectTransform: &jetstream.SubjectTransformConfig{Source: "pos.>", Destination: "p.>"}},
+			"subjects overlap":             {Subjects: []string{"pos.>", "other"}},
+			"insufficient storage":         {Subjects: []string{"pos.>"}, MaxBytes: 2 << 20},
+		} {
+			cfg.Name = "POS"
+			if _, err := js.CreateStream(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), says) {
+				t.Errorf("%v, want %q", err, says)
+			}
+			if ack, err := js.Publish(t.Context(), "pos.1", nil); err != nil || ack.Stream != "EXPORT_PLANT" {
+				t.Errorf("after %q: %+v, %v", says, ack, err)
+			}
 		}
-		if ack, err := js.Publish(t.Context(), "pos.1", nil); err != nil || ack.Stream != "EXPORT_PLANT" {
-			t.Errorf("after %q: %+v, %v", says, ack, err)
-		}
-	}
+	})
 }
 
 // An export cannot go back in a client's stream. If it takes over subjects whose backlog it has
 // passed, those messages count as lost.
 func TestMergeBehindThePositionIsCounted(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
-	must(t, err)
-	l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT"}, transfer.Export{Subjects: []string{"b"}, To: "DENIED"})
-	send(t, js, "b b a")
-	counted(t, l, 1, 2, 0)
-	must(t, l.Close())
-	send(t, js, "b")
-	l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a", "b"}, To: "PLANT"})
-	counted(t, l, 2, 0, 2)
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
+		must(t, err)
+		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT"}, transfer.Export{Subjects: []string{"b"}, To: "DENIED"})
+		send(t, js, "b b a")
+		counted(t, l, 1, 2, 0)
+		must(t, l.Close())
+		send(t, js, "b")
+		l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a", "b"}, To: "PLANT"})
+		counted(t, l, 2, 0, 2)
+	})
 }
 
 // A hub that has lost its stream gets the copies of a capture stream that a client's stream has replaced.
 func TestFormerCaptureRefillsTheHub(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour})
-	send(t, js, "a.1 a.2")
-	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}})
-	must(t, err)
-	send(t, js, "a.3")
-	counted(t, l, 3, 0, 0)
-	addr := h.link.Addr().String()
-	outage(t, h, l)
-	empty := t.TempDir()
-	for _, name := range []string{"hub.crt", "hub.key"} {
-		must(t, os.Rename(filepath.Join(h.dir, name), filepath.Join(empty, name)))
-	}
-	h = startHub(t, empty, addr, nil)
-	arrive(t, h, "PLANT", "a.1 a.2 a.3")
-	until(t, "the loss to be made good", func() bool { x := l.Status().Exports[0].Ledger; return x.Stored == 3 && x.Lost.Total().Msgs == 0 })
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour})
+		send(t, js, "a.1 a.2")
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}})
+		must(t, err)
+		send(t, js, "a.3")
+		counted(t, l, 3, 0, 0)
+		addr := h.link.Addr().String()
+		outage(t, h, l)
+		empty := t.TempDir()
+		for _, name := range []string{"hub.crt", "hub.key"} {
+			must(t, os.Rename(filepath.Join(h.dir, name), filepath.Join(empty, name)))
+		}
+		h = startHub(t, empty, addr, nil)
+		arrive(t, h, "PLANT", "a.1 a.2 a.3")
+		testwait.Until(t, "the loss to be made good", func() bool { x := l.Status().Exports[0].Ledger; return x.Stored == 3 && x.Lost.Total().Msgs == 0 })
+	})
 }
 
 // An export that is split in two sends each message of a client's stream once, and loses none.
 func TestSplitSendsOnlyTheBacklog(t *testing.T) {
-	t.Parallel()
-	lazy := timing
-	lazy.RetryMin = time.Hour // the stream hears late of acknowledgements
-	edge, h, js, _ := pair(t, nil)
-	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*", "b.*"}})
-	must(t, err)
-	l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"a.*", "b.*"}, To: "PLANT_A"})
-	send(t, js, "a.1 b.1")
-	until(t, "acknowledged", through(l, 2))
-	send(t, js, "b.2")
-	until(t, "acknowledged", through(l, 3))
-	must(t, l.Close())
-	send(t, js, "a.3 b.3")
-	l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT_A"}, transfer.Export{Subjects: []string{"b.*"}, To: "PLANT_B"})
-	arrive(t, h, "PLANT_A", "a.1 b.1 b.2 a.3")
-	arrive(t, h, "PLANT_B", "b.3")
-	counted(t, l, 5, 0, 0)
+	simulate(t, func(t *testing.T) {
+		lazy := timing
+		lazy.RetryMin = time.Hour // the stream hears late of acknowledgements
+		edge, h, js, _ := pair(t, nil)
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*", "b.*"}})
+		must(t, err)
+		l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"a.*", "b.*"}, To: "PLANT_A"})
+		send(t, js, "a.1 b.1")
+		testwait.Until(t, "acknowledged", through(l, 2))
+		send(t, js, "b.2")
+		testwait.Until(t, "acknowledged", through(l, 3))
+		must(t, l.Close())
+		send(t, js, "a.3 b.3")
+		l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT_A"}, transfer.Export{Subjects: []string{"b.*"}, To: "PLANT_B"})
+		arrive(t, h, "PLANT_A", "a.1 b.1 b.2 a.3")
+		arrive(t, h, "PLANT_B", "b.3")
+		counted(t, l, 5, 0, 0)
+	})
 }
 
 // An older program keeps no ledger, and tells a capture stream late what the hub has. The messages
 // that the stream releases after the upgrade are no loss.
 func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	x := transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour}
-	l := configured(t, edge, h, timing, x)
-	send(t, js, "a.1 a.2 a.3")
-	until(t, "acknowledged", through(l, 3))
-	outage(t, h, l)
-	must(t, l.Close())
-	send(t, js, "a.4")
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		x := transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour}
+		l := configured(t, edge, h, timing, x)
+		send(t, js, "a.1 a.2 a.3")
+		testwait.Until(t, "acknowledged", through(l, 3))
+		outage(t, h, l)
+		must(t, l.Close())
+		send(t, js, "a.4")
 
-	x.Keep = 0
-	c, _ := x.BySubject()
-	late := c.Hold(&export.Location{})
-	late.Through = 1
-	capture, _ := edge.engine.Stream("EXPORT_PLANT")
-	must(t, capture.Hold(&late))
-	must(t, edge.engine.Meta().Put("export", metadb.KV{Key: "ledgers"}, metadb.KV{Key: "ledger/>PLANT"}))
-	l = configured(t, edge, h, timing, x)
-	until(t, "the export's state", through(l, 3))
-	must(t, l.Close()) // tells the stream
-	if n := capture.State().Msgs; n != 1 {
-		t.Fatalf("the capture stream has %d messages, want 1", n)
-	}
-	if got := l.Status().Exports[0].Ledger; got.Waiting != 1 || got.Lost.Total() != (fleet.Count{}) {
-		t.Errorf("%+v, want one waiting message and no loss", got)
-	}
+		x.Keep = 0
+		c, _ := x.BySubject()
+		late := c.Hold(&export.Location{})
+		late.Through = 1
+		capture, _ := edge.engine.Stream("EXPORT_PLANT")
+		must(t, capture.Hold(&late))
+		must(t, edge.engine.Meta().Put("export", metadb.KV{Key: "ledgers"}, metadb.KV{Key: "ledger/>PLANT"}))
+		l = configured(t, edge, h, timing, x)
+		testwait.Until(t, "the export's state", through(l, 3))
+		must(t, l.Close()) // tells the stream
+		if n := capture.State().Msgs; n != 1 {
+			t.Fatalf("the capture stream has %d messages, want 1", n)
+		}
+		if got := l.Status().Exports[0].Ledger; got.Waiting != 1 || got.Lost.Total() != (fleet.Count{}) {
+			t.Errorf("%+v, want one waiting message and no loss", got)
+		}
+	})
 }
 
 // A subject that moves between two exports of an interest stream keeps its backlog.
 func TestMovedSubjectKeepsItsBacklog(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b", "c"}, Retention: jetstream.InterestPolicy})
-	must(t, err)
-	by := func(to string, subjects ...string) transfer.Export {
-		return transfer.Export{Subjects: subjects, To: to}
-	}
-	must(t, configured(t, edge, h, timing, by("PLANT_A", "a", "b"), by("PLANT_B", "c")).Close())
-	send(t, js, "a b c")
-	l := configured(t, edge, h, timing, by("PLANT_A", "a"), by("PLANT_B", "b", "c"))
-	counted(t, l, 3, 0, 0)
-	arrive(t, h, "PLANT_B", "b c")
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b", "c"}, Retention: jetstream.InterestPolicy})
+		must(t, err)
+		by := func(to string, subjects ...string) transfer.Export {
+			return transfer.Export{Subjects: subjects, To: to}
+		}
+		must(t, configured(t, edge, h, timing, by("PLANT_A", "a", "b"), by("PLANT_B", "c")).Close())
+		send(t, js, "a b c")
+		l := configured(t, edge, h, timing, by("PLANT_A", "a"), by("PLANT_B", "b", "c"))
+		counted(t, l, 3, 0, 0)
+		arrive(t, h, "PLANT_B", "b c")
+	})
 }
 
 // The position of a quiet export lags in a busy stream. A merge under a new name resends nothing.
 func TestMergeWithAQuietExport(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
-	must(t, err)
-	l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT_A"}, transfer.Export{Subjects: []string{"b"}, To: "PLANT_B"})
-	send(t, js, "a")
-	counted(t, l, 1, 0, 0)
-	send(t, js, "b b")
-	counted(t, l, 3, 0, 0)
-	must(t, l.Close())
-	send(t, js, "a b")
-	l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a", "b"}, To: "PLANT_C"})
-	arrive(t, h, "PLANT_C", "a b")
-	counted(t, l, 2, 0, 0)
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
+		must(t, err)
+		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT_A"}, transfer.Export{Subjects: []string{"b"}, To: "PLANT_B"})
+		send(t, js, "a")
+		counted(t, l, 1, 0, 0)
+		send(t, js, "b b")
+		counted(t, l, 3, 0, 0)
+		must(t, l.Close())
+		send(t, js, "a b")
+		l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a", "b"}, To: "PLANT_C"})
+		arrive(t, h, "PLANT_C", "a b")
+		counted(t, l, 2, 0, 0)
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testwait"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
 )
@@ -20,9 +21,8 @@ import (
 // Where consumers decide what a stream keeps, a message goes when they and the hub have it:
 // over an outage of the hub and a restart of the edge, and nobody gets one twice.
 func TestHubIsOneMoreConsumer(t *testing.T) {
-	t.Parallel()
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
-		t.Run(retention.String(), func(t *testing.T) {
+		subtest(t, retention.String(), func(t *testing.T) {
 			ctx, dir := context.Background(), t.TempDir()
 			edge, h := startNode(t, filepath.Join(dir, "edge")), startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
 			addr := h.link.Addr().String()
@@ -39,7 +39,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 			// take has the consumer get n messages, and acknowledge them.
 			take := func(c jetstream.Consumer, n int) (got []uint64) {
 				t.Helper()
-				msgs, err := c.Fetch(n, jetstream.FetchMaxWait(patience))
+				msgs, err := c.Fetch(n, jetstream.FetchMaxWait(testwait.Patience))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -52,7 +52,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 				return got
 			}
 			l := startEdge(t, edge, h, to)
-			until(t, "the stream keeps messages for the hub", func() bool { return len(of(edge).Holds()) == 1 })
+			testwait.Until(t, "the stream keeps messages for the hub", func() bool { return len(of(edge).Holds()) == 1 })
 			h.stop()
 			publish(t, js, 1, 50)
 			if got := take(c, 30); len(got) != 30 {
@@ -66,7 +66,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 			edge = startNode(t, edge.dir)
 			h = startHub(t, filepath.Join(dir, "hub"), addr, nil)
 			l = startEdge(t, edge, h, to)
-			until(t, "what is consumed goes when the hub has it", func() bool { return of(edge).State().Msgs == 20 })
+			testwait.Until(t, "what is consumed goes when the hub has it", func() bool { return of(edge).State().Msgs == 20 })
 
 			js = connect(t, edge)
 			if retention == jetstream.WorkQueuePolicy { // another takes over
@@ -87,7 +87,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 					t.Errorf("the next consumer got %v", got)
 				}
 				h = startHub(t, filepath.Join(dir, "hub"), addr, nil)
-				until(t, "all is gone", func() bool { return of(edge).State().Msgs == 0 })
+				testwait.Until(t, "all is gone", func() bool { return of(edge).State().Msgs == 0 })
 				check(t, h, "PLANT", 60)
 				return
 			}
@@ -95,7 +95,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 				t.Fatal(err)
 			}
 			take(c, 20)
-			until(t, "all is gone", func() bool { return of(edge).State().Msgs == 0 })
+			testwait.Until(t, "all is gone", func() bool { return of(edge).State().Msgs == 0 })
 			check(t, h, "PLANT", 50)
 			if x := l.Status().Exports[0]; x.GapMsgs != 0 || x.DroppedMsgs != 0 {
 				t.Errorf("%+v", x)
@@ -106,113 +106,116 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 
 // A bucket that goes on while the hub is away loses nothing that anybody misses.
 func TestReplacedIsNotDropped(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	ctx := context.Background()
-	kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "a"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "RING", Subjects: []string{"ring"}, MaxMsgs: 1}); err != nil {
-		t.Fatal(err)
-	}
-	l := startEdge(t, edge, h, transfer.Export{Stream: "KV_a", To: "KV_a"}, transfer.Export{Stream: "RING", To: "PLANT"})
-	until(t, "both are exported", func() bool { st := l.Status().Exports; return st[0].Active && st[1].Active })
-	outage(t, h, l)
-	for range 3 {
-		if _, err := kv.PutString(ctx, "k", "v"); err != nil {
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		ctx := context.Background()
+		kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "a"})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	for range 3 {
-		if _, err := js.Publish(ctx, "ring", nil); err != nil {
+		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "RING", Subjects: []string{"ring"}, MaxMsgs: 1}); err != nil {
 			t.Fatal(err)
 		}
-	}
-	until(t, "what is dropped is told", func() bool { return l.Status().Exports[1].DroppedMsgs == 2 })
-	if n := l.Status().Exports[0].DroppedMsgs; n != 0 {
-		t.Errorf("%d revisions that were replaced count as dropped", n)
-	}
+		l := startEdge(t, edge, h, transfer.Export{Stream: "KV_a", To: "KV_a"}, transfer.Export{Stream: "RING", To: "PLANT"})
+		testwait.Until(t, "both are exported", func() bool { st := l.Status().Exports; return st[0].Active && st[1].Active })
+		outage(t, h, l)
+		for range 3 {
+			if _, err := kv.PutString(ctx, "k", "v"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for range 3 {
+			if _, err := js.Publish(ctx, "ring", nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		testwait.Until(t, "what is dropped is told", func() bool { return l.Status().Exports[1].DroppedMsgs == 2 })
+		if n := l.Status().Exports[0].DroppedMsgs; n != 0 {
+			t.Errorf("%d revisions that were replaced count as dropped", n)
+		}
+	})
 }
 
 // What a limit does to messages that the hub lacks is for the export to say.
 func TestFullEdge(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	ctx := context.Background()
-	var exports []transfer.Export
-	for name, full := range map[string]export.OnFull{"A": export.Reject, "B": export.DropOldest} {
-		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name}, MaxMsgs: 10}); err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		ctx := context.Background()
+		var exports []transfer.Export
+		for name, full := range map[string]export.OnFull{"A": export.Reject, "B": export.DropOldest} {
+			if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name}, MaxMsgs: 10}); err != nil {
+				t.Fatal(err)
+			}
+			exports = append(exports, transfer.Export{Stream: name, To: "PLANT_" + name, OnFull: full})
 		}
-		exports = append(exports, transfer.Export{Stream: name, To: "PLANT_" + name, OnFull: full})
-	}
-	slices.SortFunc(exports, func(a, b transfer.Export) int { return int(a.Stream[0]) - int(b.Stream[0]) })
-	addr := h.link.Addr().String()
-	l := startEdge(t, edge, h, exports...)
-	a, _ := edge.engine.Stream("A")
-	until(t, "both are exported", func() bool {
-		st := l.Status().Exports
-		return len(a.Holds()) == 1 && st[0].Active && st[1].Active
-	})
-	outage(t, h, l)
-	refused := map[string]int{}
-	for range 15 {
-		for _, name := range []string{"A", "B"} {
-			if _, err := js.Publish(ctx, name, []byte("x")); err != nil {
-				refused[name]++
+		slices.SortFunc(exports, func(a, b transfer.Export) int { return int(a.Stream[0]) - int(b.Stream[0]) })
+		addr := h.link.Addr().String()
+		l := startEdge(t, edge, h, exports...)
+		a, _ := edge.engine.Stream("A")
+		testwait.Until(t, "both are exported", func() bool {
+			st := l.Status().Exports
+			return len(a.Holds()) == 1 && st[0].Active && st[1].Active
+		})
+		outage(t, h, l)
+		refused := map[string]int{}
+		for range 15 {
+			for _, name := range []string{"A", "B"} {
+				if _, err := js.Publish(ctx, name, []byte("x")); err != nil {
+					refused[name]++
+				}
 			}
 		}
-	}
-	if refused["A"] != 5 || refused["B"] != 0 {
-		t.Errorf("refused: %v", refused)
-	}
-	until(t, "it is said what is dropped", func() bool { return l.Status().Exports[1].DroppedMsgs == 5 })
-	h = startHub(t, h.dir, addr, nil)
-	until(t, "there is room again", func() bool {
-		_, err := js.Publish(ctx, "A", []byte("x"))
-		return err == nil
-	})
-	until(t, "the hub has the rest", func() bool { return last(h, "PLANT_B") == 10 && last(h, "PLANT_A") == 11 })
-	until(t, "acknowledged", func() bool { st := l.Status().Exports; return st[0].Through == 11 && st[1].Through == 15 })
-	if st := l.Status().Exports; st[0].GapMsgs != 0 || st[0].DroppedMsgs != 0 || st[1].DroppedMsgs != 5 || st[1].GapMsgs != 5 {
-		t.Errorf("%+v", st)
-	}
-
-	// When the export is gone, the stream keeps nothing for it.
-	l.Close()
-	for range 10 {
-		if _, err := js.Publish(ctx, "A", []byte("x")); err != nil && len(a.Holds()) == 0 {
-			t.Fatal(err)
+		if refused["A"] != 5 || refused["B"] != 0 {
+			t.Errorf("refused: %v", refused)
 		}
-	}
-	log := new(bytes.Buffer)
-	export.Settle(edge.engine, nil, func(string, string, string) bool { return false }, slog.New(slog.NewTextHandler(log, nil)))
-	if _, err := js.Publish(ctx, "A", []byte("x")); err != nil || len(a.Holds()) != 0 {
-		t.Errorf("holds %+v, %v", a.Holds(), err)
-	}
-	if !strings.Contains(log.String(), "an export was removed before the hub had all its messages") || !strings.Contains(log.String(), "messages=10") {
-		t.Errorf("log: %s", log)
-	}
+		testwait.Until(t, "it is said what is dropped", func() bool { return l.Status().Exports[1].DroppedMsgs == 5 })
+		h = startHub(t, h.dir, addr, nil)
+		testwait.Until(t, "there is room again", func() bool {
+			_, err := js.Publish(ctx, "A", []byte("x"))
+			return err == nil
+		})
+		testwait.Until(t, "the hub has the rest", func() bool { return last(h, "PLANT_B") == 10 && last(h, "PLANT_A") == 11 })
+		testwait.Until(t, "acknowledged", func() bool { st := l.Status().Exports; return st[0].Through == 11 && st[1].Through == 15 })
+		if st := l.Status().Exports; st[0].GapMsgs != 0 || st[0].DroppedMsgs != 0 || st[1].DroppedMsgs != 5 || st[1].GapMsgs != 5 {
+			t.Errorf("%+v", st)
+		}
+
+		// When the export is gone, the stream keeps nothing for it.
+		l.Close()
+		for range 10 {
+			if _, err := js.Publish(ctx, "A", []byte("x")); err != nil && len(a.Holds()) == 0 {
+				t.Fatal(err)
+			}
+		}
+		log := new(bytes.Buffer)
+		export.Settle(edge.engine, nil, func(string, string, string) bool { return false }, slog.New(slog.NewTextHandler(log, nil)))
+		if _, err := js.Publish(ctx, "A", []byte("x")); err != nil || len(a.Holds()) != 0 {
+			t.Errorf("holds %+v, %v", a.Holds(), err)
+		}
+		if !strings.Contains(log.String(), "an export was removed before the hub had all its messages") || !strings.Contains(log.String(), "messages=10") {
+			t.Errorf("log: %s", log)
+		}
+	})
 }
 
 // A stream in memory loses its backlog with a restart of the edge.
 func TestBacklogInMemoryIsLost(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}, Storage: jetstream.MemoryStorage}); err != nil {
-		t.Fatal(err)
-	}
-	to := transfer.Export{Stream: "READINGS", To: "PLANT"}
-	l := startEdge(t, edge, h, to)
-	publish(t, js, 1, 5)
-	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 5 })
-	outage(t, h, l)
-	publish(t, js, 6, 3)
-	l.Close()
-	edge.stop()
-	got := startEdge(t, startNode(t, edge.dir), h, to).Status().Exports[0].Ledger
-	if lost := got.Lost.Total(); got.Stored != 5 || got.Waiting != 0 || lost.Msgs != 3 || lost.Unknown {
-		t.Errorf("%+v", got)
-	}
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}, Storage: jetstream.MemoryStorage}); err != nil {
+			t.Fatal(err)
+		}
+		to := transfer.Export{Stream: "READINGS", To: "PLANT"}
+		l := startEdge(t, edge, h, to)
+		publish(t, js, 1, 5)
+		testwait.Until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 5 })
+		outage(t, h, l)
+		publish(t, js, 6, 3)
+		l.Close()
+		edge.stop()
+		got := startEdge(t, startNode(t, edge.dir), h, to).Status().Exports[0].Ledger
+		if lost := got.Lost.Total(); got.Stored != 5 || got.Waiting != 0 || lost.Msgs != 3 || lost.Unknown {
+			t.Errorf("%+v", got)
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/export"
@@ -54,7 +55,8 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...tr
 		t.Fatal(err)
 	}
 	e, err := link.NewEdge(link.EdgeOptions{
-		Device: device, Sources: export.SubjectSources(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
+		Carrier: network,
+		Device:  device, Sources: export.SubjectSources(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: "edge", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: parts, Timing: timing,
@@ -80,7 +82,6 @@ func subjectsOf(n *node, name string) string {
 // What has been captured for an export goes to the hub, whatever its subjects have become and
 // wherever these are now, and nothing is captured that no export wants any more.
 func TestExportMoves(t *testing.T) {
-	t.Parallel()
 	by := func(to string, subjects ...string) transfer.Export {
 		return transfer.Export{Subjects: subjects, To: to}
 	}
@@ -116,7 +117,7 @@ func TestExportMoves(t *testing.T) {
 			publish: [2]string{"a.b a.c a.b", "a.c"}, want: map[string]string{"PLANT_B": "a.b a.b", "PLANT_C": "a.c a.c"}, ends: "a.d",
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		subtest(t, name, func(t *testing.T) {
 			edge, h, js, _ := pair(t, nil)
 			ctx, addr := context.Background(), h.link.Addr().String()
 			publish := func(subjects string) {
@@ -145,13 +146,13 @@ func TestExportMoves(t *testing.T) {
 			}
 			h = startHub(t, h.dir, addr, nil)
 			for to, want := range c.want {
-				until(t, fmt.Sprintf("%s to have %q", to, want), func() bool { return len(subjectsOf(h.node, to)) >= len(want) })
+				testwait.Until(t, fmt.Sprintf("%s to have %q", to, want), func() bool { return len(subjectsOf(h.node, to)) >= len(want) })
 				if got := subjectsOf(h.node, to); got != want {
 					t.Errorf("%s has %q, want %q", to, got, want)
 				}
 			}
 			counted(t, l, uint64(len(strings.Fields(c.publish[0]+" "+c.publish[1]))), 0, 0)
-			until(t, "the edge to be rid of it", func() bool {
+			testwait.Until(t, "the edge to be rid of it", func() bool {
 				return !slices.ContainsFunc(edge.engine.Streams(), func(s *engine.Stream) bool { return s.State().Msgs > 0 })
 			})
 		})
@@ -161,7 +162,6 @@ func TestExportMoves(t *testing.T) {
 // An interest stream keeps an export's messages from Settle on. No link runs here until the
 // end, so nothing can renew a hold that Settle has missed or ended.
 func TestSettleHolds(t *testing.T) {
-	t.Parallel()
 	type start struct{ subjects, publish string }
 	for name, c := range map[string]struct {
 		starts []start
@@ -171,7 +171,7 @@ func TestSettleHolds(t *testing.T) {
 		"with more subjects":             {[]start{{"b", "b"}, {"b c", "c"}}, "b c"},
 		"while the export waits":         {[]start{{"b", "b"}, {"b x", "b"}, {"b", "b"}}, "b b b"},
 	} {
-		t.Run(name, func(t *testing.T) {
+		subtest(t, name, func(t *testing.T) {
 			edge, h, js, _ := pair(t, nil)
 			own, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"b", "c"}, Retention: jetstream.InterestPolicy})
 			if err != nil {
@@ -194,7 +194,7 @@ func TestSettleHolds(t *testing.T) {
 				t.Fatalf("the stream keeps %d of %d messages for the hub", st.Msgs, st.LastSeq)
 			}
 			configured(t, edge, h, timing, x)
-			until(t, "the hub to have "+c.want, func() bool { return subjectsOf(h.node, "PLANT") == c.want })
+			testwait.Until(t, "the hub to have "+c.want, func() bool { return subjectsOf(h.node, "PLANT") == c.want })
 		})
 	}
 }
@@ -202,142 +202,148 @@ func TestSettleHolds(t *testing.T) {
 // A stream that loses the subjects of an export while the hub is away keeps what it has of them for
 // the hub, and no longer.
 func TestStreamLosesSubjects(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	ctx, addr := context.Background(), h.link.Addr().String()
-	cfg := jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}, Retention: jetstream.InterestPolicy}
-	if _, err := js.CreateStream(ctx, cfg); err != nil {
-		t.Fatal(err)
-	}
-	configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT"})
-	h.stop()
-	publish := func() {
-		t.Helper()
-		until(t, "a to be captured", func() bool { _, err := js.Publish(ctx, "a", nil); return err == nil })
-	}
-	publish()
-	cfg.Subjects = []string{"b"}
-	if _, err := js.UpdateStream(ctx, cfg); err != nil {
-		t.Fatal(err)
-	}
-	publish()
-	h = startHub(t, h.dir, addr, nil)
-	until(t, "the hub to have both", func() bool { return last(h, "PLANT") == 2 })
-	own, _ := edge.engine.Stream("OWN")
-	until(t, "the stream to be free", func() bool { return own.State().Msgs == 0 && len(own.Holds()) == 0 })
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		ctx, addr := context.Background(), h.link.Addr().String()
+		cfg := jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}, Retention: jetstream.InterestPolicy}
+		if _, err := js.CreateStream(ctx, cfg); err != nil {
+			t.Fatal(err)
+		}
+		configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT"})
+		h.stop()
+		publish := func() {
+			t.Helper()
+			testwait.Until(t, "a to be captured", func() bool { _, err := js.Publish(ctx, "a", nil); return err == nil })
+		}
+		publish()
+		cfg.Subjects = []string{"b"}
+		if _, err := js.UpdateStream(ctx, cfg); err != nil {
+			t.Fatal(err)
+		}
+		publish()
+		h = startHub(t, h.dir, addr, nil)
+		testwait.Until(t, "the hub to have both", func() bool { return last(h, "PLANT") == 2 })
+		own, _ := edge.engine.Stream("OWN")
+		testwait.Until(t, "the stream to be free", func() bool { return own.State().Msgs == 0 && len(own.Holds()) == 0 })
+	})
 }
 
 // Who creates a stream whose consumers decide what it keeps, or makes it one, has nothing vanish
 // before the hub has it.
 func TestHeldFromTheStart(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	ctx, addr := context.Background(), h.link.Addr().String()
-	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"}, transfer.Export{Stream: "LATER", To: "PLANT_LATER"})
-	const rounds = 20
-	for range rounds {
-		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"r"}, Retention: jetstream.InterestPolicy}); err != nil {
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		ctx, addr := context.Background(), h.link.Addr().String()
+		l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"}, transfer.Export{Stream: "LATER", To: "PLANT_LATER"})
+		const rounds = 20
+		for range rounds {
+			if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"r"}, Retention: jetstream.InterestPolicy}); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := js.Publish(ctx, "r", nil); err != nil {
+				t.Fatal(err)
+			}
+			if s, _ := edge.engine.Stream("READINGS"); len(s.Holds()) != 1 {
+				t.Fatal("a message has come before the stream keeps any for the hub")
+			}
+			if err := js.DeleteStream(ctx, "READINGS"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cfg := jetstream.StreamConfig{Name: "LATER", Subjects: []string{"l"}}
+		if _, err := js.CreateStream(ctx, cfg); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := js.Publish(ctx, "r", nil); err != nil {
-			t.Fatal(err)
-		}
-		if s, _ := edge.engine.Stream("READINGS"); len(s.Holds()) != 1 {
-			t.Fatal("a message has come before the stream keeps any for the hub")
-		}
-		if err := js.DeleteStream(ctx, "READINGS"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	cfg := jetstream.StreamConfig{Name: "LATER", Subjects: []string{"l"}}
-	if _, err := js.CreateStream(ctx, cfg); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.Publish(ctx, "l", nil); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "the hub to have it", func() bool { return last(h, "PLANT_LATER") == 1 })
-	h.stop()
-	for range 4 {
 		if _, err := js.Publish(ctx, "l", nil); err != nil {
 			t.Fatal(err)
 		}
-	}
-	cfg.Retention = jetstream.InterestPolicy
-	if _, err := js.UpdateStream(ctx, cfg); err != nil {
-		t.Fatal(err)
-	}
-	s, _ := edge.engine.Stream("LATER")
-	if n := s.State().Msgs; n < 4 {
-		t.Errorf("%d messages are left, the hub lacks 4", n)
-	}
-	h = startHub(t, h.dir, addr, nil)
-	until(t, "all to be there, and gone here", func() bool { return last(h, "PLANT_LATER") == 5 && s.State().Msgs == 0 })
-	if x := l.Status().Exports[1]; x.GapMsgs != 0 || x.DroppedMsgs != 0 {
-		t.Errorf("%+v", x)
-	}
+		testwait.Until(t, "the hub to have it", func() bool { return last(h, "PLANT_LATER") == 1 })
+		h.stop()
+		for range 4 {
+			if _, err := js.Publish(ctx, "l", nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cfg.Retention = jetstream.InterestPolicy
+		if _, err := js.UpdateStream(ctx, cfg); err != nil {
+			t.Fatal(err)
+		}
+		s, _ := edge.engine.Stream("LATER")
+		if n := s.State().Msgs; n < 4 {
+			t.Errorf("%d messages are left, the hub lacks 4", n)
+		}
+		h = startHub(t, h.dir, addr, nil)
+		testwait.Until(t, "all to be there, and gone here", func() bool { return last(h, "PLANT_LATER") == 5 && s.State().Msgs == 0 })
+		if x := l.Status().Exports[1]; x.GapMsgs != 0 || x.DroppedMsgs != 0 {
+			t.Errorf("%+v", x)
+		}
+	})
 }
 
 // A queue that refuses messages when it is full has room as soon as the hub has what it holds.
 func TestQueueHasRoomAtOnce(t *testing.T) {
-	edge, h, js, _ := pair(t, nil)
-	ctx, slow := context.Background(), timing
-	slow.RetryMin, slow.RetryMax = time.Hour, time.Hour // that long may others wait for one another
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{
-		Name: "WORK", Subjects: []string{"w"}, MaxMsgs: 2, Discard: jetstream.DiscardNew, Retention: jetstream.InterestPolicy,
-	}); err != nil {
-		t.Fatal(err)
-	}
-	configured(t, edge, h, slow, transfer.Export{Stream: "WORK", To: "PLANT"})
-	s, _ := edge.engine.Stream("WORK")
-	until(t, "the stream to keep messages for the hub", func() bool { return len(s.Holds()) == 1 })
-	for range 7 {
-		until(t, "room", func() bool { _, err := js.Publish(ctx, "w", nil); return err == nil })
-	}
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		ctx, slow := context.Background(), timing
+		slow.RetryMin, slow.RetryMax = time.Hour, time.Hour // that long may others wait for one another
+		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{
+			Name: "WORK", Subjects: []string{"w"}, MaxMsgs: 2, Discard: jetstream.DiscardNew, Retention: jetstream.InterestPolicy,
+		}); err != nil {
+			t.Fatal(err)
+		}
+		configured(t, edge, h, slow, transfer.Export{Stream: "WORK", To: "PLANT"})
+		s, _ := edge.engine.Stream("WORK")
+		testwait.Until(t, "the stream to keep messages for the hub", func() bool { return len(s.Holds()) == 1 })
+		for range 7 {
+			testwait.Until(t, "room", func() bool { _, err := js.Publish(ctx, "w", nil); return err == nil })
+		}
+	})
 }
 
 // The hold of an export by name follows its configuration, from the moment that the link has started.
 func TestNamedHoldFollowsExport(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a"}, MaxMsgs: 1}); err != nil {
-		t.Fatal(err)
-	}
-	own, _ := edge.engine.Stream("OWN")
-	l := configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.Reject})
-	if len(own.Holds()) != 1 {
-		t.Error("the link has started, and the stream holds nothing for it")
-	}
-	l.Close()
-	configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.DropOldest})
-	for i := range uint64(3) {
-		if _, err := js.Publish(t.Context(), "a", nil); err != nil {
-			t.Fatalf("the former on_full still counts: %v", err)
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a"}, MaxMsgs: 1}); err != nil {
+			t.Fatal(err)
 		}
-		until(t, "the hub to have it", func() bool { return last(h, "PLANT") == i+1 })
-	}
+		own, _ := edge.engine.Stream("OWN")
+		l := configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.Reject})
+		if len(own.Holds()) != 1 {
+			t.Error("the link has started, and the stream holds nothing for it")
+		}
+		l.Close()
+		configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.DropOldest})
+		for i := range uint64(3) {
+			if _, err := js.Publish(t.Context(), "a", nil); err != nil {
+				t.Fatalf("the former on_full still counts: %v", err)
+			}
+			testwait.Until(t, "the hub to have it", func() bool { return last(h, "PLANT") == i+1 })
+		}
+	})
 }
 
 // An export that gives up subjects of the user's stream says how many messages the hub will not get.
 func TestSettleReportsAbandoned(t *testing.T) {
-	t.Parallel()
-	for subjects, want := range map[string]string{"a.b": "messages=1", "elsewhere": "messages=2"} {
-		edge, _, js, _ := pair(t, nil)
-		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}, Retention: jetstream.InterestPolicy}); err != nil {
-			t.Fatal(err)
-		}
-		var log strings.Builder
-		settle := func(subject string) {
-			export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{subject}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.NewTextHandler(&log, nil)))
-		}
-		settle("a.*")
-		for _, s := range []string{"a.b", "a.c"} {
-			if _, err := js.Publish(t.Context(), s, nil); err != nil {
+	simulate(t, func(t *testing.T) {
+		for subjects, want := range map[string]string{"a.b": "messages=1", "elsewhere": "messages=2"} {
+			edge, _, js, _ := pair(t, nil)
+			if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}, Retention: jetstream.InterestPolicy}); err != nil {
 				t.Fatal(err)
 			}
+			var log strings.Builder
+			settle := func(subject string) {
+				export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{subject}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.NewTextHandler(&log, nil)))
+			}
+			settle("a.*")
+			for _, s := range []string{"a.b", "a.c"} {
+				if _, err := js.Publish(t.Context(), s, nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if settle(subjects); !strings.Contains(log.String(), want) {
+				t.Errorf("%s: the log has %q", subjects, log.String())
+			}
 		}
-		if settle(subjects); !strings.Contains(log.String(), want) {
-			t.Errorf("%s: the log has %q", subjects, log.String())
-		}
-	}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/storagetool"
+	"petiole/internal/testwait"
 	"petiole/sync/transfer"
 )
 
@@ -34,74 +35,78 @@ func restore(t *testing.T, from, dir string) {
 // An edge whose store is restored from a backup does not make the hub lose or
 // double what it has got since: a new incarnation begins where both agree.
 func TestRestoredEdge(t *testing.T) {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "backup.tar.zst")
-	to := transfer.Export{Stream: "READINGS", To: "PLANT"}
-	edge := startNode(t, filepath.Join(dir, "edge"))
-	h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
-	js := connect(t, edge)
-	if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	l := startEdge(t, edge, h, to)
-	publish(t, js, 1, 500)
-	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 500 })
-	l.Close()
-	edge.stop()
-	backup(t, edge.dir, file)
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		file := filepath.Join(dir, "backup.tar.zst")
+		to := transfer.Export{Stream: "READINGS", To: "PLANT"}
+		edge := startNode(t, filepath.Join(dir, "edge"))
+		h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
+		js := connect(t, edge)
+		if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
+			t.Fatal(err)
+		}
+		l := startEdge(t, edge, h, to)
+		publish(t, js, 1, 500)
+		testwait.Until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 500 })
+		l.Close()
+		edge.stop()
+		backup(t, edge.dir, file)
 
-	edge = startNode(t, edge.dir)
-	js = connect(t, edge)
-	l = startEdge(t, edge, h, to)
-	publish(t, js, 501, 200)
-	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 700 })
-	l.Close()
-	edge.stop()
+		edge = startNode(t, edge.dir)
+		js = connect(t, edge)
+		l = startEdge(t, edge, h, to)
+		publish(t, js, 501, 200)
+		testwait.Until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 700 })
+		l.Close()
+		edge.stop()
 
-	// The store is lost with its 700 messages; the copy has 500.
-	again := filepath.Join(dir, "restored")
-	restore(t, file, again)
-	edge = startNode(t, again)
-	js = connect(t, edge)
-	publish(t, js, 701, 300)
-	l = startEdge(t, edge, h, to)
-	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 800 })
-	check(t, h, "PLANT", 1000)
-	if x := l.Status().Exports[0]; x.Incarnation != 2 || x.Base != 501 || x.LagMsgs != 0 {
-		t.Errorf("after restoring: %+v", x)
-	}
+		// The store is lost with its 700 messages; the copy has 500.
+		again := filepath.Join(dir, "restored")
+		restore(t, file, again)
+		edge = startNode(t, again)
+		js = connect(t, edge)
+		publish(t, js, 701, 300)
+		l = startEdge(t, edge, h, to)
+		testwait.Until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 800 })
+		check(t, h, "PLANT", 1000)
+		if x := l.Status().Exports[0]; x.Incarnation != 2 || x.Base != 501 || x.LagMsgs != 0 {
+			t.Errorf("after restoring: %+v", x)
+		}
+	})
 }
 
 // A hub whose store is restored gets again what it had got since the backup.
 func TestRestoredHub(t *testing.T) {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "backup.tar.zst")
-	to := transfer.Export{Stream: "READINGS", To: "PLANT"}
-	edge := startNode(t, filepath.Join(dir, "edge"))
-	h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
-	js := connect(t, edge)
-	if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	l := startEdge(t, edge, h, to)
-	publish(t, js, 1, 500)
-	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 500 })
-	l.Close()
-	h.stop()
-	backup(t, h.dir, file)
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		file := filepath.Join(dir, "backup.tar.zst")
+		to := transfer.Export{Stream: "READINGS", To: "PLANT"}
+		edge := startNode(t, filepath.Join(dir, "edge"))
+		h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
+		js := connect(t, edge)
+		if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
+			t.Fatal(err)
+		}
+		l := startEdge(t, edge, h, to)
+		publish(t, js, 1, 500)
+		testwait.Until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 500 })
+		l.Close()
+		h.stop()
+		backup(t, h.dir, file)
 
-	h = startHub(t, h.dir, "127.0.0.1:0", nil)
-	l = startEdge(t, edge, h, to)
-	publish(t, js, 501, 200)
-	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 700 })
-	l.Close()
-	h.stop()
+		h = startHub(t, h.dir, "127.0.0.1:0", nil)
+		l = startEdge(t, edge, h, to)
+		publish(t, js, 501, 200)
+		testwait.Until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 700 })
+		l.Close()
+		h.stop()
 
-	again := filepath.Join(dir, "restored")
-	restore(t, file, again)
-	h = startHub(t, again, "127.0.0.1:0", nil)
-	publish(t, js, 701, 100)
-	startEdge(t, edge, h, to)
-	until(t, "replayed", func() bool { return last(h, "PLANT") == 800 })
-	check(t, h, "PLANT", 800)
+		again := filepath.Join(dir, "restored")
+		restore(t, file, again)
+		h = startHub(t, again, "127.0.0.1:0", nil)
+		publish(t, js, 701, 100)
+		startEdge(t, edge, h, to)
+		testwait.Until(t, "replayed", func() bool { return last(h, "PLANT") == 800 })
+		check(t, h, "PLANT", 800)
+	})
 }

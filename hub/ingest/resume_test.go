@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
@@ -69,7 +70,7 @@ func inStep(t *testing.T, l *link.Edge, n *node) {
 	if !ok {
 		t.Fatal("there is no stream KV")
 	}
-	until(t, "all to arrive", func() bool {
+	testwait.Until(t, "all to arrive", func() bool {
 		x := l.Status().Exports[0]
 		return x.Active && x.Through == s.State().Last
 	})
@@ -86,7 +87,7 @@ func TestRestoredAndGrownPast(t *testing.T) {
 		"the newest":          {MaxMsgs: 50},
 		"work queue":          {Retention: jetstream.WorkQueuePolicy},
 	} {
-		t.Run(name, func(t *testing.T) {
+		subtest(t, name, func(t *testing.T) {
 			dir := t.TempDir()
 			file := filepath.Join(dir, "backup.tar.zst")
 			edge := startNode(t, filepath.Join(dir, "edge"))
@@ -131,31 +132,33 @@ func TestRestoredAndGrownPast(t *testing.T) {
 
 // An edge moves to another hub and comes back.
 func TestAnotherHubAndBack(t *testing.T) {
-	dir := t.TempDir()
-	edge := startNode(t, filepath.Join(dir, "edge"))
-	hubs := []*hub{
-		startHub(t, filepath.Join(dir, "a"), "127.0.0.1:0", nil),
-		startHub(t, filepath.Join(dir, "b"), "127.0.0.1:0", nil),
-	}
-	js := connect(t, edge)
-	if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "KV", Subjects: []string{"kv.>"}, MaxMsgsPerSubject: 1}); err != nil {
-		t.Fatal(err)
-	}
-	for i := range 6 {
-		put(t, js, fmt.Sprint("round", i), 40)
-		l := startEdge(t, edge, hubs[i%2], kvToPlant)
-		inStep(t, l, edge)
-		l.Close()
-		arrived(t, hubs[i%2], edge)
-		if x := l.Status().Exports[0]; x.Regressions != 0 {
-			t.Errorf("round %d: %+v", i, x)
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		edge := startNode(t, filepath.Join(dir, "edge"))
+		hubs := []*hub{
+			startHub(t, filepath.Join(dir, "a"), "127.0.0.1:0", nil),
+			startHub(t, filepath.Join(dir, "b"), "127.0.0.1:0", nil),
 		}
-		if i == 3 {
-			edge.stop()
-			edge = startNode(t, edge.dir)
-			js = connect(t, edge)
+		js := connect(t, edge)
+		if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "KV", Subjects: []string{"kv.>"}, MaxMsgsPerSubject: 1}); err != nil {
+			t.Fatal(err)
 		}
-	}
+		for i := range 6 {
+			put(t, js, fmt.Sprint("round", i), 40)
+			l := startEdge(t, edge, hubs[i%2], kvToPlant)
+			inStep(t, l, edge)
+			l.Close()
+			arrived(t, hubs[i%2], edge)
+			if x := l.Status().Exports[0]; x.Regressions != 0 {
+				t.Errorf("round %d: %+v", i, x)
+			}
+			if i == 3 {
+				edge.stop()
+				edge = startNode(t, edge.dir)
+				js = connect(t, edge)
+			}
+		}
+	})
 }
 
 // warnings receives the lines of a hub's log that tell of an edge that runs twice.
@@ -174,54 +177,56 @@ func (w warnings) Write(p []byte) (int, error) {
 // A store is copied and both run, with one device key. The one that finds itself
 // overtaken keeps its messages and stops; the hub gets nothing twice.
 func TestCopiesThatBothRun(t *testing.T) {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "backup.tar.zst")
-	nodes := []*node{startNode(t, filepath.Join(dir, "edge"))}
-	warned := make(warnings, 100)
-	h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", func(o *ingest.Options) { o.Log = slog.New(slog.NewTextHandler(warned, nil)) })
-	js := connect(t, nodes[0])
-	if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "KV", Subjects: []string{"kv.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	l := startEdge(t, nodes[0], h, kvToPlant)
-	put(t, js, "both", 50)
-	inStep(t, l, nodes[0])
-	l.Close()
-	nodes[0].stop()
-	backup(t, nodes[0].dir, file)
-	restore(t, file, filepath.Join(dir, "copy"))
-
-	nodes = []*node{startNode(t, nodes[0].dir), startNode(t, filepath.Join(dir, "copy"))}
-	var links []*link.Edge
-	for i, n := range nodes {
-		put(t, connect(t, n), fmt.Sprint("edge", i), 30)
-		links = append(links, startEdge(t, n, h, kvToPlant))
-		if i == 0 {
-			inStep(t, links[0], n)
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		file := filepath.Join(dir, "backup.tar.zst")
+		nodes := []*node{startNode(t, filepath.Join(dir, "edge"))}
+		warned := make(warnings, 100)
+		h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", func(o *ingest.Options) { o.Log = slog.New(slog.NewTextHandler(warned, nil)) })
+		js := connect(t, nodes[0])
+		if _, err := js.CreateStream(context.Background(), jetstream.StreamConfig{Name: "KV", Subjects: []string{"kv.>"}}); err != nil {
+			t.Fatal(err)
 		}
-	}
-	stopped := func(l *link.Edge) bool {
-		const why = "a copy of this edge's store"
-		st := l.Status() // the link's error is set last, after the connection has ended
-		return st.Exports[0].Failing && strings.Contains(st.Exports[0].LastError, why) && strings.Contains(st.LastError, why)
-	}
-	until(t, "one of them to stop", func() bool { return stopped(links[0]) || stopped(links[1]) })
-	going := 0
-	if stopped(links[0]) {
-		going = 1
-	}
-	put(t, connect(t, nodes[going]), "afterwards", 30)
-	inStep(t, links[going], nodes[going])
-	arrived(t, h, nodes[going])
-	if st := links[1-going].Status(); st.Connected || st.Attempts > 0 {
-		t.Errorf("the edge that stopped comes back to throw the other out: %+v", st)
-	}
-	if n := len(contents(t, nodes[1-going], "KV")); n != 80 {
-		t.Errorf("the edge that stopped holds %d messages, want 80", n)
-	}
-	select {
-	case <-warned:
-	case <-time.After(patience):
-		t.Error("the hub says nothing")
-	}
+		l := startEdge(t, nodes[0], h, kvToPlant)
+		put(t, js, "both", 50)
+		inStep(t, l, nodes[0])
+		l.Close()
+		nodes[0].stop()
+		backup(t, nodes[0].dir, file)
+		restore(t, file, filepath.Join(dir, "copy"))
+
+		nodes = []*node{startNode(t, nodes[0].dir), startNode(t, filepath.Join(dir, "copy"))}
+		var links []*link.Edge
+		for i, n := range nodes {
+			put(t, connect(t, n), fmt.Sprint("edge", i), 30)
+			links = append(links, startEdge(t, n, h, kvToPlant))
+			if i == 0 {
+				inStep(t, links[0], n)
+			}
+		}
+		stopped := func(l *link.Edge) bool {
+			const why = "a copy of this edge's store"
+			st := l.Status() // the link's error is set last, after the connection has ended
+			return st.Exports[0].Failing && strings.Contains(st.Exports[0].LastError, why) && strings.Contains(st.LastError, why)
+		}
+		testwait.Until(t, "one of them to stop", func() bool { return stopped(links[0]) || stopped(links[1]) })
+		going := 0
+		if stopped(links[0]) {
+			going = 1
+		}
+		put(t, connect(t, nodes[going]), "afterwards", 30)
+		inStep(t, links[going], nodes[going])
+		arrived(t, h, nodes[going])
+		if st := links[1-going].Status(); st.Connected || st.Attempts > 0 {
+			t.Errorf("the edge that stopped comes back to throw the other out: %+v", st)
+		}
+		if n := len(contents(t, nodes[1-going], "KV")); n != 80 {
+			t.Errorf("the edge that stopped holds %d messages, want 80", n)
+		}
+		select {
+		case <-warned:
+		case <-time.After(testwait.Patience):
+			t.Error("the hub says nothing")
+		}
+	})
 }

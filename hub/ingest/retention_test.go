@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/accounts"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testwait"
 	"petiole/storage/vfs"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
@@ -57,12 +58,10 @@ var limited = map[string]struct {
 
 // Copies give way to the export's own messages, and to those of another stream.
 func TestKeptCopiesGiveWay(t *testing.T) {
-	t.Parallel()
 	lazy := timing
 	lazy.RetryMin = time.Hour // the streams hear late of acknowledgements
 	for name, c := range limited {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		subtest(t, name, func(t *testing.T) {
 			edge, h := c.start(t), startHub(t, t.TempDir(), "127.0.0.1:0", nil)
 			js := connect(t, edge)
 			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
@@ -72,7 +71,7 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 			for i := range uint64(c.msgs) {
 				_, err := js.Publish(t.Context(), "pos", data)
 				must(t, err)
-				until(t, "acknowledged", through(l, i+1))
+				testwait.Until(t, "acknowledged", through(l, i+1))
 			}
 			capture, _ := edge.engine.Stream("EXPORT_PLANT")
 			if n := capture.State().Msgs; n < 5 {
@@ -89,11 +88,9 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 // With drop_oldest a capture stream takes each new message and counts the old ones as lost. With
 // reject it loses none.
 func TestOnFullAtEachLimit(t *testing.T) {
-	t.Parallel()
 	for name, c := range limited {
 		for _, onFull := range []export.OnFull{export.DropOldest, export.Reject} {
-			t.Run(name+" "+string(onFull), func(t *testing.T) {
-				t.Parallel()
+			subtest(t, name+" "+string(onFull), func(t *testing.T) {
 				edge := c.start(t)
 				js := connect(t, edge)
 				export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: onFull, Keep: time.Hour}},
@@ -120,12 +117,10 @@ func TestOnFullAtEachLimit(t *testing.T) {
 
 // A keep holds delivered messages in a client's stream, too, and then lets them go.
 func TestKeepOnClientsStream(t *testing.T) {
-	t.Parallel()
 	for name, cfg := range map[string]jetstream.StreamConfig{
 		"maximum age": {MaxAge: 100 * time.Millisecond}, "interest": {Retention: jetstream.InterestPolicy}, "outbox": {Retention: jetstream.WorkQueuePolicy},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		subtest(t, name, func(t *testing.T) {
 			edge, h, js, _ := pair(t, nil)
 			cfg.Name, cfg.Subjects = "OWN", []string{"a"}
 			_, err := js.CreateStream(t.Context(), cfg)
@@ -135,7 +130,7 @@ func TestKeepOnClientsStream(t *testing.T) {
 			send(t, js, "a a")
 			arrive(t, h, "PLANT", "a a")
 			own, _ := edge.engine.Stream("OWN")
-			until(t, "the keep to end", func() bool { return own.State().Msgs == 0 })
+			testwait.Until(t, "the keep to end", func() bool { return own.State().Msgs == 0 })
 			if kept := time.Since(began); kept < time.Second {
 				t.Errorf("the copies have stayed for %v", kept)
 			}
@@ -146,44 +141,46 @@ func TestKeepOnClientsStream(t *testing.T) {
 // A work queue keeps delivered messages for a later consumer, and says so. An outbox keeps them
 // only for a consumer that exists.
 func TestOutbox(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	queue, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "WORK", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy})
-	must(t, err)
-	x := transfer.Export{Stream: "WORK", To: "PLANT"}
-	l := configured(t, edge, h, timing, x)
-	send(t, js, strings.Repeat("w.a ", 29)+"w.b")
-	work, _ := edge.engine.Stream("WORK")
-	until(t, "the queue to know of the delivery", func() bool { return work.Holds()[0].Through == 30 })
-	if advice := l.Status().Exports[0].Advice; work.State().Msgs != 30 || !strings.Contains(advice, "outbox: true") {
-		t.Errorf("%d messages, advice %q", work.State().Msgs, advice)
-	}
-	must(t, l.Close())
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		queue, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "WORK", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy})
+		must(t, err)
+		x := transfer.Export{Stream: "WORK", To: "PLANT"}
+		l := configured(t, edge, h, timing, x)
+		send(t, js, strings.Repeat("w.a ", 29)+"w.b")
+		work, _ := edge.engine.Stream("WORK")
+		testwait.Until(t, "the queue to know of the delivery", func() bool { return work.Holds()[0].Through == 30 })
+		if advice := l.Status().Exports[0].Advice; work.State().Msgs != 30 || !strings.Contains(advice, "outbox: true") {
+			t.Errorf("%d messages, advice %q", work.State().Msgs, advice)
+		}
+		must(t, l.Close())
 
-	_, err = queue.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "B", FilterSubject: "w.b"})
-	must(t, err)
-	x.Outbox = true
-	configured(t, edge, h, timing, x)
-	send(t, js, "w.a w.b")
-	until(t, "only the consumer's messages to stay", func() bool {
-		return work.Holds()[0].Through == 32 && subjectsOf(edge, "WORK") == "w.b w.b"
+		_, err = queue.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "B", FilterSubject: "w.b"})
+		must(t, err)
+		x.Outbox = true
+		configured(t, edge, h, timing, x)
+		send(t, js, "w.a w.b")
+		testwait.Until(t, "only the consumer's messages to stay", func() bool {
+			return work.Holds()[0].Through == 32 && subjectsOf(edge, "WORK") == "w.b w.b"
+		})
+		must(t, queue.DeleteConsumer(t.Context(), "B"))
+		testwait.Until(t, "the queue to be empty", func() bool { return work.State().Msgs == 0 })
 	})
-	must(t, queue.DeleteConsumer(t.Context(), "B"))
-	until(t, "the queue to be empty", func() bool { return work.State().Msgs == 0 })
 }
 
 // A disk that is short of room costs a small backlog nothing.
 func TestShortDiskSparesSmallBacklog(t *testing.T) {
-	t.Parallel()
-	edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })
-	export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: export.DropOldest}},
-		func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
-	js := connect(t, edge)
-	for range 20 {
-		_, err := js.Publish(t.Context(), "temp", make([]byte, 50_000))
-		must(t, err)
-	}
-	if capture, _ := edge.engine.Stream("EXPORT_PLANT"); capture.State().Msgs != 20 {
-		t.Errorf("%d of 20 messages are left", capture.State().Msgs)
-	}
+	simulate(t, func(t *testing.T) {
+		edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })
+		export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: export.DropOldest}},
+			func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+		js := connect(t, edge)
+		for range 20 {
+			_, err := js.Publish(t.Context(), "temp", make([]byte, 50_000))
+			must(t, err)
+		}
+		if capture, _ := edge.engine.Stream("EXPORT_PLANT"); capture.State().Msgs != 20 {
+			t.Errorf("%d of 20 messages are left", capture.State().Msgs)
+		}
+	})
 }

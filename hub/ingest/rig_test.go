@@ -11,13 +11,14 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/testwait"
 	"petiole/sync/transfer"
 )
 
 // How fast an outage of half a million messages drains, from one engine to
 // another, both on this machine's disk:
 //
-//	go test -tags rig -run Rig -v ./hub/ingest
+//	TMPDIR=/var/tmp go test -tags rig -run Rig -v ./hub/ingest
 func TestRigDrain(t *testing.T) {
 	dir := t.TempDir()
 	edge := startNode(t, filepath.Join(dir, "edge"))
@@ -38,10 +39,10 @@ func TestRigDrain(t *testing.T) {
 	}
 	js.Conn().Flush()
 	s, _ := edge.engine.Stream("READINGS")
-	until(t, "published", func() bool { return s.DurableState().Last == n })
+	testwait.Until(t, "published", func() bool { return s.DurableState().Last == n })
 	start := time.Now()
 	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
-	until(t, "drained", func() bool { return l.Status().Exports[0].Through == n })
+	testwait.Until(t, "drained", func() bool { return l.Status().Exports[0].Through == n })
 	took := time.Since(start)
 	t.Logf("%d messages of 128 B in %v: %.0f/s", n, took, n/took.Seconds())
 }

@@ -13,6 +13,7 @@ import (
 	"petiole/hub/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -36,16 +37,15 @@ func through(l *link.Edge, n uint64) func() bool {
 // A work queue that holds few messages at a time passes on any number of them, however
 // rarely the hub syncs its disk.
 func TestSmallQueue(t *testing.T) {
-	t.Parallel()
 	for name, limit := range map[string]jetstream.StreamConfig{
 		"messages": {MaxMsgs: 7},
 		"bytes":    {MaxBytes: 500},
 		"synced":   {MaxMsgs: 7},
 	} {
-		t.Run(name, func(t *testing.T) {
-			edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 10 * patience }, func(o *engine.Options) {
+		subtest(t, name, func(t *testing.T) {
+			edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 10 * testwait.Patience }, func(o *engine.Options) {
 				if name == "synced" {
-					o.SyncInterval = 10 * patience
+					o.SyncInterval = 10 * testwait.Patience
 				}
 			})
 			ctx := context.Background()
@@ -63,7 +63,7 @@ func TestSmallQueue(t *testing.T) {
 			}
 			l := startEdge(t, edge, h, transfer.Export{Stream: "JOBS", To: "PLANT"})
 			for i := range 100 {
-				m, err := cons.Next(jetstream.FetchMaxWait(patience))
+				m, err := cons.Next(jetstream.FetchMaxWait(testwait.Patience))
 				if err != nil {
 					t.Fatalf("message %d: %v", i+1, err)
 				}
@@ -74,7 +74,7 @@ func TestSmallQueue(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			until(t, "acknowledged", through(l, 100))
+			testwait.Until(t, "acknowledged", through(l, 100))
 			if x := l.Status().Exports[0]; x.LastError != "" || x.Regressions != 0 {
 				t.Errorf("%+v", x)
 			}
@@ -85,208 +85,218 @@ func TestSmallQueue(t *testing.T) {
 // Several exports of an edge into full streams: each is told, and goes on when there is
 // room, whichever of them may wait for it on the line.
 func TestFullStreamsBesideEachOther(t *testing.T) {
-	t.Parallel()
-	edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 50 * time.Millisecond })
-	ctx := context.Background()
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	publish(t, js, 1, 30)
-	var exports []transfer.Export
-	for i := range 3 {
-		name := fmt.Sprint("PLANT", i)
-		if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{"unused" + name}, MaxMsgs: 10, Discard: jetstream.DiscardNew}); err != nil {
+	simulate(t, func(t *testing.T) {
+		edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 50 * time.Millisecond })
+		ctx := context.Background()
+		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
 			t.Fatal(err)
 		}
-		exports = append(exports, transfer.Export{Stream: "READINGS", To: name})
-	}
-	l := startEdge(t, edge, h, exports...)
-	until(t, "all are told", func() bool {
-		for i, x := range l.Status().Exports {
-			if !x.Failing || !strings.Contains(x.LastError, "is full: raise its limits") || last(h, fmt.Sprint("PLANT", i)) != 10 {
-				return false
+		publish(t, js, 1, 30)
+		var exports []transfer.Export
+		for i := range 3 {
+			name := fmt.Sprint("PLANT", i)
+			if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{"unused" + name}, MaxMsgs: 10, Discard: jetstream.DiscardNew}); err != nil {
+				t.Fatal(err)
+			}
+			exports = append(exports, transfer.Export{Stream: "READINGS", To: name})
+		}
+		l := startEdge(t, edge, h, exports...)
+		testwait.Until(t, "all are told", func() bool {
+			for i, x := range l.Status().Exports {
+				if !x.Failing || !strings.Contains(x.LastError, "is full: raise its limits") || last(h, fmt.Sprint("PLANT", i)) != 10 {
+					return false
+				}
+			}
+			return true
+		})
+		for i := range 3 {
+			s, err := hjs.Stream(ctx, fmt.Sprint("PLANT", i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			cfg := s.CachedInfo().Config
+			cfg.MaxMsgs = 100
+			if _, err := hjs.UpdateStream(ctx, cfg); err != nil {
+				t.Fatal(err)
 			}
 		}
-		return true
-	})
-	for i := range 3 {
-		s, err := hjs.Stream(ctx, fmt.Sprint("PLANT", i))
-		if err != nil {
-			t.Fatal(err)
-		}
-		cfg := s.CachedInfo().Config
-		cfg.MaxMsgs = 100
-		if _, err := hjs.UpdateStream(ctx, cfg); err != nil {
-			t.Fatal(err)
-		}
-	}
-	until(t, "all go on", func() bool {
-		for _, x := range l.Status().Exports {
-			if x.Through != 30 {
-				return false
+		testwait.Until(t, "all go on", func() bool {
+			for _, x := range l.Status().Exports {
+				if x.Through != 30 {
+					return false
+				}
 			}
-		}
-		return true
+			return true
+		})
+		check(t, h, "PLANT0", 30)
+		check(t, h, "PLANT2", 30)
 	})
-	check(t, h, "PLANT0", 30)
-	check(t, h, "PLANT2", 30)
 }
 
 // The fleet shows messages that the hub's stream leaves out as lost. Deleted ones are not.
 func TestRejectedAreLost(t *testing.T) {
-	edge, h, js, hjs := pair(t, nil)
-	ctx := t.Context()
-	s, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"r"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{Name: "PLANT", MaxMsgSize: 100}); err != nil {
-		t.Fatal(err)
-	}
-	for _, size := range []int{1, 200, 1, 200, 1} {
-		if _, err := js.Publish(ctx, "r", make([]byte, size)); err != nil {
+	simulate(t, func(t *testing.T) {
+		edge, h, js, hjs := pair(t, nil)
+		ctx := t.Context()
+		s, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"r"}})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := s.DeleteMsg(ctx, 3); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "acknowledged", through(startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"}), 5))
-	if x := h.link.Fleet(time.Now())[0].Exports[0]; x.Lost != 2 || x.Rejected != 2 {
-		t.Errorf("%+v, want 2 lost and rejected", x)
-	}
+		if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{Name: "PLANT", MaxMsgSize: 100}); err != nil {
+			t.Fatal(err)
+		}
+		for _, size := range []int{1, 200, 1, 200, 1} {
+			if _, err := js.Publish(ctx, "r", make([]byte, size)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := s.DeleteMsg(ctx, 3); err != nil {
+			t.Fatal(err)
+		}
+		testwait.Until(t, "acknowledged", through(startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"}), 5))
+		if x := h.link.Fleet(time.Now())[0].Exports[0]; x.Lost != 2 || x.Rejected != 2 {
+			t.Errorf("%+v, want 2 lost and rejected", x)
+		}
+	})
 }
 
 // What edges send is republished as what the hub's clients publish.
 func TestRepublished(t *testing.T) {
-	edge, h, js, hjs := pair(t, nil)
-	ctx := context.Background()
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{
-		Name: "PLANT", Subjects: []string{"unused"}, RePublish: &jetstream.RePublish{Source: "readings.>", Destination: "live.>"},
-	}); err != nil {
-		t.Fatal(err)
-	}
-	sub, err := hjs.Conn().SubscribeSync("live.>")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := hjs.Conn().Flush(); err != nil {
-		t.Fatal(err)
-	}
-	startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
-	publish(t, js, 1, 9)
-	for i := range 9 {
-		m, err := sub.NextMsg(patience)
+	simulate(t, func(t *testing.T) {
+		edge, h, js, hjs := pair(t, nil)
+		ctx := context.Background()
+		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{
+			Name: "PLANT", Subjects: []string{"unused"}, RePublish: &jetstream.RePublish{Source: "readings.>", Destination: "live.>"},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		sub, err := hjs.Conn().SubscribeSync("live.>")
 		if err != nil {
 			t.Fatal(err)
 		}
-		before := fmt.Sprint(max(0, i+1-3)) // of the same of three lines
-		if m.Subject != fmt.Sprint("live.line", i%3) || m.Header.Get("Nats-Sequence") != fmt.Sprint(i+1) || m.Header.Get("Nats-Last-Sequence") != before || m.Header.Get("Unit") != "bar" {
-			t.Errorf("message %d: %s %v", i+1, m.Subject, m.Header)
+		if err := hjs.Conn().Flush(); err != nil {
+			t.Fatal(err)
 		}
-	}
+		startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
+		publish(t, js, 1, 9)
+		for i := range 9 {
+			m, err := sub.NextMsg(testwait.Patience)
+			if err != nil {
+				t.Fatal(err)
+			}
+			before := fmt.Sprint(max(0, i+1-3)) // of the same of three lines
+			if m.Subject != fmt.Sprint("live.line", i%3) || m.Header.Get("Nats-Sequence") != fmt.Sprint(i+1) || m.Header.Get("Nats-Last-Sequence") != before || m.Header.Get("Unit") != "bar" {
+				t.Errorf("message %d: %s %v", i+1, m.Subject, m.Header)
+			}
+		}
+	})
 }
 
 // That the hub's stream is deleted is noticed at once, not with the next message.
 func TestDeletedAtTheHubWhileIdle(t *testing.T) {
-	edge, h, js, hjs := pair(t, nil)
-	ctx := context.Background()
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	publish(t, js, 1, 50)
-	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
-	until(t, "replayed", through(l, 50))
-	if err := hjs.DeleteStream(ctx, "PLANT"); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "filled again", func() bool { return last(h, "PLANT") == 50 })
-	check(t, h, "PLANT", 50)
-	for who, text := range map[string]string{"edge": l.Status().Exports[0].LastError, "hub": h.link.Status().LastError} {
-		if !strings.Contains(text, `stream "PLANT" was removed at the hub`) {
-			t.Errorf("the %s says %q", who, text)
+	simulate(t, func(t *testing.T) {
+		edge, h, js, hjs := pair(t, nil)
+		ctx := context.Background()
+		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
+			t.Fatal(err)
 		}
-	}
+		publish(t, js, 1, 50)
+		l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
+		testwait.Until(t, "replayed", through(l, 50))
+		if err := hjs.DeleteStream(ctx, "PLANT"); err != nil {
+			t.Fatal(err)
+		}
+		testwait.Until(t, "filled again", func() bool { return last(h, "PLANT") == 50 })
+		check(t, h, "PLANT", 50)
+		for who, text := range map[string]string{"edge": l.Status().Exports[0].LastError, "hub": h.link.Status().LastError} {
+			if !strings.Contains(text, `stream "PLANT" was removed at the hub`) {
+				t.Errorf("the %s says %q", who, text)
+			}
+		}
+	})
 }
 
 // An export that has nothing to say for long keeps its position, however often another
 // stream of the edge is made anew beside it.
 func TestQuietExportBesideManyLives(t *testing.T) {
-	t.Parallel()
-	edge, h, js, _ := pair(t, nil)
-	ctx := context.Background()
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "QUIET", Subjects: []string{"readings.>"}}); err != nil {
-		t.Fatal(err)
-	}
-	publish(t, js, 1, 10)
-	l := startEdge(t, edge, h, transfer.Export{Stream: "QUIET", To: "PLANT"}, transfer.Export{Stream: "DAY", To: "PLANT"})
-	until(t, "quiet one", through(l, 10))
-	for i := range 257 {
-		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "DAY", Subjects: []string{"day"}, Storage: jetstream.MemoryStorage}); err != nil {
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		ctx := context.Background()
+		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "QUIET", Subjects: []string{"readings.>"}}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := js.Publish(ctx, "day", nil); err != nil {
+		publish(t, js, 1, 10)
+		l := startEdge(t, edge, h, transfer.Export{Stream: "QUIET", To: "PLANT"}, transfer.Export{Stream: "DAY", To: "PLANT"})
+		testwait.Until(t, "quiet one", through(l, 10))
+		for i := range 257 {
+			if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "DAY", Subjects: []string{"day"}, Storage: jetstream.MemoryStorage}); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := js.Publish(ctx, "day", nil); err != nil {
+				t.Fatal(err)
+			}
+			testwait.Until(t, "day", func() bool { return last(h, "PLANT") == uint64(11+i) })
+			if err := js.DeleteStream(ctx, "DAY"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		l.Close()
+		l = startEdge(t, edge, h, transfer.Export{Stream: "QUIET", To: "PLANT"})
+		publish(t, js, 11, 1)
+		testwait.Until(t, "acknowledged", through(l, 11))
+		st, _ := h.engine.Stream("PLANT")
+		seen := map[string]int{}
+		if err := readable(t, st).Range(1, func(m storage.Message) bool { seen[m.Subject+string(m.Data)]++; return true }); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "day", func() bool { return last(h, "PLANT") == uint64(11+i) })
-		if err := js.DeleteStream(ctx, "DAY"); err != nil {
-			t.Fatal(err)
+		delete(seen, "day")
+		for what, n := range seen {
+			if n != 1 {
+				t.Errorf("%q has arrived %d times", what, n)
+			}
 		}
-	}
-	l.Close()
-	l = startEdge(t, edge, h, transfer.Export{Stream: "QUIET", To: "PLANT"})
-	publish(t, js, 11, 1)
-	until(t, "acknowledged", through(l, 11))
-	st, _ := h.engine.Stream("PLANT")
-	seen := map[string]int{}
-	if err := readable(t, st).Range(1, func(m storage.Message) bool { seen[m.Subject+string(m.Data)]++; return true }); err != nil {
-		t.Fatal(err)
-	}
-	delete(seen, "day")
-	for what, n := range seen {
-		if n != 1 {
-			t.Errorf("%q has arrived %d times", what, n)
+		if len(seen) != 11 {
+			t.Errorf("%d messages of the quiet export", len(seen))
 		}
-	}
-	if len(seen) != 11 {
-		t.Errorf("%d messages of the quiet export", len(seen))
-	}
+	})
 }
 
 // A full stream that has been sealed refuses what follows, also if that is no message.
 func TestSealedWhileFull(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	if _, err := n.engine.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: 1, Discard: api.DiscardNew}); err != nil {
-		t.Fatal(err)
-	}
-	sink := ingest.New(ingest.Options{Engine: n.engine, Patience: time.Millisecond})
-	uid := frame.UID{9}
-	target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "S", UID: uid})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := connect(t, n).Publish(t.Context(), "s", nil); err != nil {
-		t.Fatal(err)
-	}
-	s, _ := n.engine.Stream("S")
-	if err := s.Reconfigure(func(c *api.StreamConfig) { c.Sealed = true }); err != nil {
-		t.Fatal(err)
-	}
-	seed := frame.Seed(uid, 1, 1)
-	for name, b := range map[string]*frame.Batch{
-		"a gap":     {Gaps: []frame.Gap{{First: 1, Last: 1, Reason: frame.GapRemoved}}},
-		"a message": {Msgs: []frame.Msg{{Seq: 1, Subject: "s"}}},
-	} {
-		b.Incarnation, b.Base, b.First, b.Through, b.Prev = 1, 1, 1, 1, seed
-		done := make(chan error, 1)
-		if err := target.Ingest(t.Context(), b, func(_ frame.Position, err error) { done <- err }); err != nil {
+	simulate(t, func(t *testing.T) {
+		n := startNode(t, t.TempDir())
+		if _, err := n.engine.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: 1, Discard: api.DiscardNew}); err != nil {
 			t.Fatal(err)
 		}
-		if err := <-done; err == nil {
-			t.Errorf("%s is taken", name)
+		sink := ingest.New(ingest.Options{Engine: n.engine, Patience: time.Millisecond})
+		uid := frame.UID{9}
+		target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "S", UID: uid})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		if _, err := connect(t, n).Publish(t.Context(), "s", nil); err != nil {
+			t.Fatal(err)
+		}
+		s, _ := n.engine.Stream("S")
+		if err := s.Reconfigure(func(c *api.StreamConfig) { c.Sealed = true }); err != nil {
+			t.Fatal(err)
+		}
+		seed := frame.Seed(uid, 1, 1)
+		for name, b := range map[string]*frame.Batch{
+			"a gap":     {Gaps: []frame.Gap{{First: 1, Last: 1, Reason: frame.GapRemoved}}},
+			"a message": {Msgs: []frame.Msg{{Seq: 1, Subject: "s"}}},
+		} {
+			b.Incarnation, b.Base, b.First, b.Through, b.Prev = 1, 1, 1, 1, seed
+			done := make(chan error, 1)
+			if err := target.Ingest(t.Context(), b, func(_ frame.Position, err error) { done <- err }); err != nil {
+				t.Fatal(err)
+			}
+			if err := <-done; err == nil {
+				t.Errorf("%s is taken", name)
+			}
+		}
+	})
 }
