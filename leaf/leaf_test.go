@@ -14,12 +14,10 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/invite"
+	"petiole/internal/testwait"
 )
 
 var _ nats.InProcessConnProvider = (*Leaf)(nil)
-
-// patience is the timeout for events that must happen. It is generous enough for a busy machine.
-const patience = time.Minute
 
 // start runs a leaf until the test ends.
 func start(t *testing.T, cfg Config) (l *Leaf, stop func() error) {
@@ -58,7 +56,7 @@ func connect(t *testing.T, l *Leaf, url string, opts ...nats.Option) *nats.Conn 
 	if url == "" {
 		opts = append(opts, nats.InProcessServer(l))
 	}
-	nc, err := nats.Connect(url, append(opts, nats.Timeout(patience))...)
+	nc, err := nats.Connect(url, append(opts, nats.Timeout(testwait.Patience))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +79,7 @@ func TestInMemoryWithoutNetwork(t *testing.T) {
 	if err := nc.Flush(); err != nil { // the subscription must be registered before the other client publishes
 		t.Fatal(err)
 	}
-	m, err := connect(t, l, "").Request("svc", []byte("x"), patience)
+	m, err := connect(t, l, "").Request("svc", []byte("x"), testwait.Patience)
 	if err != nil || string(m.Data) != "x" {
 		t.Fatal(m, err)
 	}
@@ -101,7 +99,7 @@ func TestInMemoryWithoutNetwork(t *testing.T) {
 func TestKeepsWhatItAcknowledged(t *testing.T) {
 	cfg := Config{StoreDir: t.TempDir(), Listen: "127.0.0.1:-1"}
 	l, stop := start(t, cfg)
-	js, err := jetstream.New(connect(t, l, ""), jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(connect(t, l, ""), jetstream.WithDefaultTimeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +123,7 @@ func TestKeepsWhatItAcknowledged(t *testing.T) {
 	if !strings.HasPrefix(l.ClientURL(), "nats://127.0.0.1:") {
 		t.Errorf("URL %q", l.ClientURL())
 	}
-	js, err = jetstream.New(connect(t, l, l.ClientURL()), jetstream.WithDefaultTimeout(patience))
+	js, err = jetstream.New(connect(t, l, l.ClientURL()), jetstream.WithDefaultTimeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +140,7 @@ func TestKeepsWhatItAcknowledged(t *testing.T) {
 func TestTellsThoseWhoWait(t *testing.T) {
 	l, stop := start(t, Config{StoreDir: t.TempDir()})
 	nc := connect(t, l, "", nats.NoReconnect())
-	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +177,7 @@ func TestTellsThoseWhoWait(t *testing.T) {
 		if h := m.Header; h.Get("Status") != "409" || h.Get("Description") != "Server Shutdown" || h.Get("Nats-Pending-Messages") != "3" {
 			t.Errorf("%v", h)
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Error("the leaf stopped without a word")
 	}
 }

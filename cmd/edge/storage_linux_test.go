@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"petiole/internal/app"
+	"petiole/internal/testwait"
 )
 
 // logBuffer collects a program's log, and lets a test wait for a pattern in it.
@@ -46,7 +47,7 @@ func (l *logBuffer) String() string {
 func (l *logBuffer) await(t *testing.T, pattern string) string {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
-	timeout := time.After(patience)
+	timeout := time.After(testwait.Patience)
 	for {
 		if m := re.FindStringSubmatch(l.String()); m != nil {
 			return m[len(m)-1]
@@ -58,9 +59,6 @@ func (l *logBuffer) await(t *testing.T, pattern string) string {
 		}
 	}
 }
-
-// patience is the timeout for events that must happen. It is generous enough for a busy machine.
-const patience = time.Minute
 
 // runs returns how long the program takes to start and exit without doing any work.
 func runs(t *testing.T) time.Duration {
@@ -101,12 +99,12 @@ func startEdge(t *testing.T, store string) (*exec.Cmd, *logBuffer, string) {
 func TestStorageFailure(t *testing.T) {
 	store := filepath.Join(t.TempDir(), "store")
 	cmd, log, url := startEdge(t, store)
-	nc, err := nats.Connect(url, nats.NoReconnect(), nats.Timeout(patience))
+	nc, err := nats.Connect(url, nats.NoReconnect(), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	js, err := nc.JetStream(nats.MaxWait(patience))
+	js, err := nc.JetStream(nats.MaxWait(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +120,7 @@ func TestStorageFailure(t *testing.T) {
 	}
 	idle := runs(t)
 	began := time.Now()
-	if ack, err := js.Publish("s.after", []byte("lost"), nats.AckWait(patience), nats.RetryAttempts(0)); err == nil {
+	if ack, err := js.Publish("s.after", []byte("lost"), nats.AckWait(testwait.Patience), nats.RetryAttempts(0)); err == nil {
 		t.Errorf("a publish that cannot be stored was acknowledged as %d", ack.Sequence)
 	}
 	err = cmd.Wait()
@@ -138,12 +136,12 @@ func TestStorageFailure(t *testing.T) {
 	}
 
 	cmd, _, url = startEdge(t, store)
-	nc, err = nats.Connect(url, nats.Timeout(patience))
+	nc, err = nats.Connect(url, nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	if js, err = nc.JetStream(nats.MaxWait(patience)); err != nil {
+	if js, err = nc.JetStream(nats.MaxWait(testwait.Patience)); err != nil {
 		t.Fatal(err)
 	}
 	m, err := js.GetMsg("S", 1)

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/operator/optest"
+	"petiole/internal/testwait"
 )
 
 // begin starts a program with the configuration.
@@ -62,7 +63,7 @@ func TestAccountsReachEdges(t *testing.T) {
 	edge, stopEdge := begin(t, app.Program{Program: config.Edge, Link: app.Uplink}, edgeConf)
 
 	login := func(n *app.Node, u *optest.User) (*nats.Conn, error) {
-		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.NoReconnect(), nats.Timeout(patience))
+		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.NoReconnect(), nats.Timeout(testwait.Patience))
 		if err == nil {
 			t.Cleanup(nc.Close)
 		} else if !errors.Is(err, nats.ErrAuthorization) {
@@ -76,7 +77,7 @@ func TestAccountsReachEdges(t *testing.T) {
 	}
 	push := func() {
 		t.Helper()
-		if m, err := admin.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(shop.JWT), patience); err != nil || !strings.Contains(string(m.Data), "jwt updated") {
+		if m, err := admin.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(shop.JWT), testwait.Patience); err != nil || !strings.Contains(string(m.Data), "jwt updated") {
 			t.Fatalf("%v, %v", m, err)
 		}
 	}
@@ -85,7 +86,7 @@ func TestAccountsReachEdges(t *testing.T) {
 	}
 	push()
 	var als *nats.Conn
-	until(t, "al to log in at the edge", func() bool {
+	testwait.Until(t, "al to log in at the edge", func() bool {
 		als, err = login(edge, al)
 		return err == nil
 	})
@@ -95,8 +96,8 @@ func TestAccountsReachEdges(t *testing.T) {
 	}
 	shop.Edit(func(c *jwt.AccountClaims) { c.Revoke(al.Key) })
 	push()
-	until(t, "al to leave the edge", als.IsClosed)
-	if err := beas.FlushTimeout(patience); err != nil {
+	testwait.Until(t, "al to leave the edge", als.IsClosed)
+	if err := beas.FlushTimeout(testwait.Patience); err != nil {
 		t.Errorf("bea, whom nobody has revoked: %v", err)
 	}
 

@@ -27,6 +27,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/operator/optest"
+	"petiole/internal/testwait"
 )
 
 const clientsConfig = `listen: "127.0.0.1:-1"
@@ -45,7 +46,7 @@ func startNodes(t *testing.T, n int) []*app.Node {
 		route = fmt.Sprintf("routes: [ %q ]", clusterOf(node).Addr)
 	}
 	for _, node := range nodes {
-		until(t, "a whole cluster", func() bool { return len(clusterOf(node).Nodes) == n-1 })
+		testwait.Until(t, "a whole cluster", func() bool { return len(clusterOf(node).Nodes) == n-1 })
 	}
 	return nodes
 }
@@ -90,7 +91,7 @@ func clusterOf(n *app.Node) *admin.Cluster { return n.Status().Cluster }
 
 func userOf(t *testing.T, n *app.Node, user string) *nats.Conn {
 	t.Helper()
-	nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(patience))
+	nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +103,7 @@ func userOf(t *testing.T, n *app.Node, user string) *nats.Conn {
 // replicas.
 func TestHubsOfACluster(t *testing.T) {
 	nodes := startNodes(t, 3)
-	until(t, "all nodes on the page", func() bool {
+	testwait.Until(t, "all nodes on the page", func() bool {
 		shown := nodes[1].Hub().Nodes
 		return len(shown) == 3 && shown[0].Name == "n1" && shown[1].Well && shown[2].Well
 	})
@@ -116,7 +117,7 @@ func TestHubsOfACluster(t *testing.T) {
 		if _, err := userOf(t, node, "sys").SubscribeSync(marker); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "a node's subscriptions", func() bool { return nodes[1].Broker.Account().Named("SYS").HasInterest(marker) })
+		testwait.Until(t, "a node's subscriptions", func() bool { return nodes[1].Broker.Account().Named("SYS").HasInterest(marker) })
 	}
 	inbox := sys.NewInbox()
 	sub, err := sys.SubscribeSync(inbox)
@@ -127,7 +128,7 @@ func TestHubsOfACluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range nodes {
-		if _, err := sub.NextMsg(patience); err != nil {
+		if _, err := sub.NextMsg(testwait.Patience); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -157,7 +158,7 @@ func document(t *testing.T, sys *nats.Conn, name, options, want string) (doc str
 }
 
 func patient(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testwait.Patience)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -246,7 +247,7 @@ func TestRenewNodeCertificates(t *testing.T) {
 	first := startNode(t, 0, files)
 	renew()
 	second := startNode(t, 1, fmt.Sprintf("%s, routes: [ %q ]", files, clusterOf(first).Addr))
-	until(t, "nodes with new certificates", func() bool { return len(clusterOf(second).Nodes) == 1 })
+	testwait.Until(t, "nodes with new certificates", func() bool { return len(clusterOf(second).Nodes) == 1 })
 	if _, err := first.Reload(load(t, first.Config().Path)); err != nil {
 		t.Errorf("reload: %v", err)
 	}
@@ -270,7 +271,7 @@ func TestImportAtOtherNodeOfOperator(t *testing.T) {
 			i, t.TempDir(), op.JWT, sys.Key, sys.Key, sys.JWT, line.Key, line.JWT, office.Key, office.JWT, route)
 		node := startFile(t, file, text)
 		route = fmt.Sprintf("routes: [ %q ]", clusterOf(node).Addr)
-		nc, err := nats.Connect(node.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.Timeout(patience))
+		nc, err := nats.Connect(node.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.Timeout(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -281,10 +282,10 @@ func TestImportAtOtherNodeOfOperator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := clients[1].FlushTimeout(patience); err != nil {
+	if err := clients[1].FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "a message from the other node", func() bool {
+	testwait.Until(t, "a message from the other node", func() bool {
 		if err := clients[0].Publish("line.state", nil); err != nil {
 			t.Fatal(err)
 		}
@@ -308,7 +309,7 @@ func TestHandOverOfOperatorsStream(t *testing.T) {
 	}
 	a := start("a", "")
 	b := start("b", fmt.Sprintf("%q", clusterOf(a).Addr))
-	nc, err := nats.Connect(b.Broker.ClientURL(), nats.UserCredentials(shop.User("till").Creds()), nats.Timeout(patience))
+	nc, err := nats.Connect(b.Broker.ClientURL(), nats.UserCredentials(shop.User("till").Creds()), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/operator/optest"
+	"petiole/internal/testwait"
 )
 
 // Edges appear as leaf nodes in nats-server's monitoring documents, and count as leaf nodes for the
@@ -24,7 +25,7 @@ func TestEdgesAreLeafNodes(t *testing.T) {
 	acc := op.Account("APP", func(c *jwt.AccountClaims) { c.Limits.DiskStorage, c.Limits.Streams, c.Limits.LeafNodeConn = -1, -1, 1 })
 	hub := startProgram(t, server(), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q }
 		resolver_preload { %s: %s, %s: %s }, http: "127.0.0.1:-1", edges { listen: "127.0.0.1:-1" }`, op.JWT, sys.Key, t.TempDir(), sys.Key, sys.JWT, acc.Key, acc.JWT))
-	nc, err := nats.Connect(hub.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(patience))
+	nc, err := nats.Connect(hub.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +37,7 @@ func TestEdgesAreLeafNodes(t *testing.T) {
 	expect := func(verb string) {
 		t.Helper()
 		var e struct{ Client struct{ Name, Kind string } }
-		m, err := events.NextMsg(patience)
+		m, err := events.NextMsg(testwait.Patience)
 		if err != nil || json.Unmarshal(m.Data, &e) != nil || !strings.HasSuffix(m.Subject, "."+verb) || e.Client.Name != "first" || e.Client.Kind != "Leafnode" {
 			t.Fatalf("want %s: %+v, %v", verb, m, err)
 		}
@@ -49,7 +50,7 @@ func TestEdgesAreLeafNodes(t *testing.T) {
 	edge("first")
 	expect("CONNECT")
 	second := edge("second")
-	until(t, "the limit", func() bool { return strings.Contains(second.Status().Hub.LastError, "allows 1 connected edges") })
+	testwait.Until(t, "the limit", func() bool { return strings.Contains(second.Status().Hub.LastError, "allows 1 connected edges") })
 
 	for path, want := range map[string]string{
 		"/leafz": `"name": "first"`, "/leafz?acc=" + acc.Key: `"leafnodes": 1`, "/leafz?acc=" + sys.Key: `"leafnodes": 0`,
@@ -64,7 +65,7 @@ func TestEdgesAreLeafNodes(t *testing.T) {
 			t.Errorf("%s lacks %s: %s, %v", path, want, body, err)
 		}
 	}
-	if _, err := nc.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(acc.Edit(func(c *jwt.AccountClaims) { c.Limits.LeafNodeConn = 0 })), patience); err != nil {
+	if _, err := nc.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(acc.Edit(func(c *jwt.AccountClaims) { c.Limits.LeafNodeConn = 0 })), testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
 	expect("DISCONNECT")

@@ -23,23 +23,12 @@ import (
 	"petiole/internal/operator"
 	"petiole/internal/operator/optest"
 	"petiole/internal/resolver"
+	"petiole/internal/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
 )
-
-// patience is the timeout for events that must happen.
-const patience = time.Minute
-
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %v", what, patience)
-		}
-	}
-}
 
 // pushed holds the accounts that an operator has pushed to a hub.
 type pushed struct {
@@ -132,7 +121,7 @@ func TestHubOfAnOperator(t *testing.T) {
 			t.Fatal(err)
 		}
 		edge.Broker.Account().Publish("s", "", nil, []byte(account))
-		until(t, "the message", func() bool {
+		testwait.Until(t, "the message", func() bool {
 			s, ok := hub.Engine.StreamOf(account, "S")
 			return ok && s.DurableState().Msgs == 1
 		})
@@ -219,8 +208,8 @@ func TestEdgeOfAnOperator(t *testing.T) {
 		s, ok := p.js.StreamOf(acc.Key, "PLANT")
 		return ok && s.DurableState().Last == sent
 	}
-	until(t, "the first message", arrived)
-	until(t, "what is not permitted to be told", func() bool {
+	testwait.Until(t, "the first message", arrived)
+	testwait.Until(t, "what is not permitted to be told", func() bool {
 		return strings.Contains(edge.Status().Exports[1].LastError, "let the user publish to $JS.API.STREAM.CREATE.SALES")
 	})
 	for _, c := range []struct {
@@ -252,7 +241,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			began := time.Now()
 			c.end()
-			until(t, "the link to end", func() bool {
+			testwait.Until(t, "the link to end", func() bool {
 				h := edge.Status()
 				return !h.Connected && strings.Contains(h.LastError, c.want)
 			})
@@ -265,7 +254,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 				t.Error("the hub's stream is not as it was")
 			}
 			c.back()
-			until(t, "what has waited", arrived)
+			testwait.Until(t, "what has waited", arrived)
 		})
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/simnet"
+	"petiole/internal/testwait"
 	"petiole/storage/vfs"
 )
 
@@ -110,7 +111,7 @@ func (r *rig) refused(err error, want *api.Error, text string) {
 // eventually waits until check returns nil.
 func (r *rig) eventually(check func() error) {
 	r.t.Helper()
-	for end := time.Now().Add(nodetest.Patience); ; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(testwait.Patience); ; time.Sleep(100 * time.Millisecond) {
 		if err := check(); err == nil {
 			return
 		} else if time.Now().After(end) {

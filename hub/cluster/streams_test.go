@@ -12,6 +12,7 @@ import (
 	"petiole/hub/node/nodetest"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 )
 
 func TestScale(t *testing.T) {
@@ -167,7 +168,7 @@ func TestLimits(t *testing.T) {
 func TestAdvisories(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		nc := r.Connect(0)
-		ctx, cancel := context.WithTimeout(r.ctx, nodetest.Patience)
+		ctx, cancel := context.WithTimeout(r.ctx, testwait.Patience)
 		defer cancel()
 		listen := func(subject string) func() api.LeaderEvent {
 			sub, err := nc.SubscribeSync(subject + ".A")

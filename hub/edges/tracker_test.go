@@ -18,14 +18,12 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
 )
-
-// patience bounds waits that are expected to succeed.
-const patience = time.Minute
 
 // hub is a broker with an engine and a tracker. Its edges are fake.
 type hub struct {
@@ -92,12 +90,12 @@ func (h *hub) pass(d, step time.Duration) {
 
 func (h *hub) bucket(t testing.TB) jetstream.KeyValue {
 	t.Helper()
-	nc, err := nats.Connect(h.broker.ClientURL(), nats.Timeout(patience))
+	nc, err := nats.Connect(h.broker.ClientURL(), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

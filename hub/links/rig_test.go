@@ -21,6 +21,7 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/fleet"
 	"petiole/internal/simnet"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/quic"
@@ -53,7 +54,7 @@ func simulate(t *testing.T, configure func(int, *nodetest.Config), test func(*te
 func simulateAs(t *testing.T, o nodetest.Options, test func(*testing.T, *rig)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(nodetest.Patience) }) // the clock stops when the test ends, so sleeping goroutines must finish first
+		t.Cleanup(func() { time.Sleep(testwait.Patience) }) // the clock stops when the test ends, so sleeping goroutines must finish first
 		o.Net = simnet.New()
 		o.Net.SetDelay(time.Millisecond)
 		test(t, start(t, o))
@@ -140,7 +141,7 @@ func (r *rig) restart(i int) {
 }
 
 func (r *rig) js(i int) jetstream.JetStream {
-	return must(jetstream.New(r.Connect(i), jetstream.WithDefaultTimeout(nodetest.Patience)))
+	return must(jetstream.New(r.Connect(i), jetstream.WithDefaultTimeout(testwait.Patience)))
 }
 
 // edge is a link with one stream. The subject of its messages is its name, their data the sequence.

@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
+	"petiole/internal/testwait"
 )
 
 // An account's exports reach its importers at all nodes. Each queue group gets one copy, and a
@@ -31,7 +32,7 @@ func TestImportsAtOtherNodes(t *testing.T) {
 	}
 	whole(t, all...)
 	line := all[0].client(nats.UserInfo("line", "p"))
-	if _, err := line.Request("line.state", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := line.Request("line.state", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("request that nobody hears: %v", err)
 	}
 	var group, plain atomic.Int32
@@ -64,7 +65,7 @@ func TestImportsAtOtherNodes(t *testing.T) {
 	flush(t, line)
 	eventually(t, "all messages", func() bool { return group.Load() >= messages && plain.Load() >= messages*3 })
 	for _, m := range all[1:] { // no message is in flight any more
-		if _, err := m.client(nats.UserInfo("line", "p")).Request("nobody", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+		if _, err := m.client(nats.UserInfo("line", "p")).Request("nobody", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 			t.Error(err)
 		}
 	}

@@ -16,9 +16,8 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
+	"petiole/internal/testwait"
 )
-
-const patience = time.Minute
 
 // member is a node with its broker.
 type member struct {
@@ -48,7 +47,7 @@ func startWith(t *testing.T, of broker.Options, edit func(*Options), routes ...s
 	o := Options{
 		Broker: srv, Interest: interest, Cluster: "C", Name: name, ID: srv.ID(), Listen: "127.0.0.1:0",
 		ClientURL: []string{srv.Addr().String()},
-		Timing:    Timing{Beat: 50 * time.Millisecond, Retry: 20 * time.Millisecond, Silence: 10 * patience},
+		Timing:    Timing{Beat: 50 * time.Millisecond, Retry: 20 * time.Millisecond, Silence: 10 * testwait.Patience},
 	}
 	for _, r := range routes {
 		o.Routes = append(o.Routes, Route{Addr: r})
@@ -65,7 +64,7 @@ func startWith(t *testing.T, of broker.Options, edit func(*Options), routes ...s
 }
 
 func (m *member) stop() {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
 	if err := errors.Join(m.Close(), m.srv.Shutdown(ctx)); err != nil && !errors.Is(err, net.ErrClosed) {
 		m.t.Error(err)
@@ -75,7 +74,7 @@ func (m *member) stop() {
 // client connects a client to the node.
 func (m *member) client(opts ...nats.Option) *nats.Conn {
 	m.t.Helper()
-	nc, err := nats.Connect(m.srv.ClientURL(), append([]nats.Option{nats.Timeout(patience)}, opts...)...)
+	nc, err := nats.Connect(m.srv.ClientURL(), append([]nats.Option{nats.Timeout(testwait.Patience)}, opts...)...)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -86,9 +85,9 @@ func (m *member) client(opts ...nats.Option) *nats.Conn {
 // eventually fails the test if a condition does not come true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testwait.Patience); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("not within %v: %s", testwait.Patience, what)
 		}
 	}
 }
@@ -117,7 +116,7 @@ func three(t *testing.T) []*member {
 
 func flush(t *testing.T, nc *nats.Conn) {
 	t.Helper()
-	if err := nc.FlushTimeout(patience); err != nil {
+	if err := nc.FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -164,7 +163,7 @@ func TestClientsOfAllNodes(t *testing.T) {
 		eventually(t, "300 messages", func() bool { return got[i].Load() >= 300 })
 	}
 	// A final request checks that no message arrives late or twice.
-	if _, err := all[0].client().Request("nobody", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := all[0].client().Request("nobody", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("request that nobody serves: %v", err)
 	}
 	for i := range got {
@@ -199,7 +198,7 @@ func TestRequestsAndQueueGroups(t *testing.T) {
 	nc := all[0].client()
 	const requests = 300
 	for range requests {
-		if m, err := nc.Request("price", nil, patience); err != nil || string(m.Data) != "7" {
+		if m, err := nc.Request("price", nil, testwait.Patience); err != nil || string(m.Data) != "7" {
 			t.Fatalf("%v, %v", m, err)
 		}
 	}
@@ -234,7 +233,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	all[0].heard("far", 1)
 	all[2].stop()
 	all[0].heard("far", 0)
-	if _, err := nc.Request("far", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := nc.Request("far", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("request to a node that has left: %v", err)
 	}
 	d := start(t, "d", nil, all[1].Addr().String())
@@ -248,7 +247,7 @@ func TestNodesComeAndGo(t *testing.T) {
 // urls returns the URLs that the node advertises to clients.
 func urls(m *member) *[]string {
 	list := []string{}
-	nc, err := nats.Connect(m.srv.ClientURL(), nats.Timeout(patience))
+	nc, err := nats.Connect(m.srv.ClientURL(), nats.Timeout(testwait.Patience))
 	if err == nil {
 		list = nc.DiscoveredServers()
 		nc.Close()
@@ -275,7 +274,7 @@ func TestBothConnect(t *testing.T) {
 		if err := nc.Publish("x", nil); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := sub.NextMsg(patience); err != nil {
+		if _, err := sub.NextMsg(testwait.Patience); err != nil {
 			t.Fatal(err)
 		}
 		a.stop()
@@ -325,7 +324,7 @@ func TestBadInput(t *testing.T) {
 		if _, err := io.WriteString(conn, text); err != nil {
 			t.Fatal(err)
 		}
-		if err := conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
+		if err := conn.SetReadDeadline(time.Now().Add(testwait.Patience)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/simnet"
+	"petiole/internal/testwait"
 )
 
 // Other faults may overlap this one, so TestSeeds checks only that the streams survive it.
@@ -78,7 +79,7 @@ func (w *world) dialPlain(m *machine) net.Conn {
 	if err != nil {
 		return nil
 	}
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(testwait.Patience))
 	io.WriteString(c, `CONNECT {"verbose":false}`+"\r\n")
 	return c
 }

@@ -21,6 +21,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/simnet"
+	"petiole/internal/testwait"
 	"petiole/storage/vfs/simfs"
 )
 
@@ -219,7 +220,7 @@ func (p *process) close() {
 		return
 	}
 	p.closed = true
-	defer time.AfterFunc(patience, func() { p.w.hang("closing node " + p.name) }).Stop()
+	defer time.AfterFunc(testwait.Patience, func() { p.w.hang("closing node " + p.name) }).Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	if p.listener != nil {

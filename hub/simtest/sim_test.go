@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"petiole/internal/testwait"
 )
 
 var (
@@ -95,7 +97,7 @@ func scenario(t *testing.T, trouble func(w *world, leader, second, third *machin
 func (w *world) progress() {
 	log := w.ledgers[0]
 	for began, last := time.Now(), log.last(); log.last() < last+20; time.Sleep(time.Millisecond) {
-		if time.Since(began) > patience {
+		if time.Since(began) > testwait.Patience {
 			w.violate("a healthy majority takes no messages")
 		}
 		w.stopIfViolated()

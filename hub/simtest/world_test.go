@@ -16,10 +16,8 @@ import (
 	"time"
 
 	"petiole/internal/simnet"
+	"petiole/internal/testwait"
 )
-
-// patience is the simulated time within which a healed cluster must complete any operation.
-const patience = time.Minute
 
 // plan describes a run.
 type plan struct {
@@ -132,7 +130,7 @@ func (w *world) await(what string, try func(*client) error) {
 			}
 			return
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > testwait.Patience {
 			for _, m := range w.machines {
 				m.describe()
 			}
@@ -141,7 +139,7 @@ func (w *world) await(what string, try func(*client) error) {
 				pprof.Lookup("goroutine").WriteTo(&stacks, 1)
 				w.logf("%s", &stacks)
 			}
-			w.violate("waited %v for %s: %v", patience, what, err)
+			w.violate("waited %v for %s: %v", testwait.Patience, what, err)
 		}
 	}
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testwait"
 )
 
 // Configured accounts are isolated, share only what they export and import, and change with a
@@ -27,7 +29,7 @@ authorization { users: [ { user: till, password: p } ] }
 	n, load, _ := startNode(t, before)
 	connect := func(user string) *nats.Conn {
 		t.Helper()
-		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(patience))
+		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +37,7 @@ authorization { users: [ { user: till, password: p } ] }
 		return nc
 	}
 	streams := func(nc *nats.Conn) jetstream.JetStream {
-		js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
+		js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +63,7 @@ accounts {
 	if _, err := streams(plc).AccountInfo(t.Context()); !errors.Is(err, jetstream.ErrJetStreamNotEnabledForAccount) {
 		t.Errorf("streams in an account: %v", err)
 	}
-	if _, err := plc.Request("sales.1", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := plc.Request("sales.1", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("the stream of others takes what the account publishes: %v", err)
 	}
 	if _, err := plc.Subscribe("stop", func(m *nats.Msg) { _ = m.Respond([]byte("stopped")) }); err != nil {
@@ -70,7 +72,7 @@ accounts {
 	if err := plc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if m, err := boss.Request("line.stop", nil, patience); err != nil || string(m.Data) != "stopped" {
+	if m, err := boss.Request("line.stop", nil, testwait.Patience); err != nil || string(m.Data) != "stopped" {
 		t.Errorf("%v, %v", m, err)
 	}
 	if ack, err := streams(till).Publish(t.Context(), "sales.1", nil); err != nil || ack.Sequence != 1 {
@@ -82,7 +84,7 @@ accounts {
 	if _, err := n.Reload(cfg); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("plc", "p"), nats.Timeout(patience)); !errors.Is(err, nats.ErrAuthorization) {
+	if _, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("plc", "p"), nats.Timeout(testwait.Patience)); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("a user of an account that is gone: %v", err)
 	}
 }
@@ -95,13 +97,13 @@ func TestAccountComesBack(t *testing.T) {
 	with := rest + "accounts { A { jetstream: true, users: [ { user: a, password: p } ] } }\n"
 	n, load, _ := startNode(t, with)
 	connect := func() (*nats.Conn, error) {
-		return nats.Connect(n.Broker.ClientURL(), nats.UserInfo("a", "p"), nats.NoReconnect(), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), nats.Timeout(patience))
+		return nats.Connect(n.Broker.ClientURL(), nats.UserInfo("a", "p"), nats.NoReconnect(), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), nats.Timeout(testwait.Patience))
 	}
 	nc, err := connect()
 	if err != nil {
 		t.Fatal(err)
 	}
-	js, err := nc.JetStream(nats.MaxWait(patience))
+	js, err := nc.JetStream(nats.MaxWait(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +139,7 @@ func TestAccountComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	if js, err = nc.JetStream(nats.MaxWait(patience)); err != nil {
+	if js, err = nc.JetStream(nats.MaxWait(testwait.Patience)); err != nil {
 		t.Fatal(err)
 	}
 	if ack, err := js.Publish("s", nil); err != nil || ack.Sequence != sent.Load()+1 {
@@ -187,7 +189,7 @@ accounts { $SYS { users: [ { user: admin, password: p } ] } }
 `
 	n, load, _ := startNode(t, file)
 	connect := func(opts ...nats.Option) (*nats.Conn, error) {
-		nc, err := nats.Connect(n.Broker.ClientURL(), append(opts, nats.Timeout(patience), nats.NoReconnect())...)
+		nc, err := nats.Connect(n.Broker.ClientURL(), append(opts, nats.Timeout(testwait.Patience), nats.NoReconnect())...)
 		if err == nil {
 			t.Cleanup(nc.Close)
 		}
@@ -197,7 +199,7 @@ accounts { $SYS { users: [ { user: admin, password: p } ] } }
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := nc.Request("$JS.API.STREAM.NAMES", nil, patience); err != nil {
+	if _, err := nc.Request("$JS.API.STREAM.NAMES", nil, testwait.Patience); err != nil {
 		t.Errorf("JetStream of a guest: %v", err)
 	}
 	if _, err := connect(nats.UserInfo("admin", "wrong")); !errors.Is(err, nats.ErrAuthorization) {
@@ -220,7 +222,7 @@ accounts { $SYS { users: [ { user: admin, password: p } ] } }
 func TestGuestsLeaveLoginsAlone(t *testing.T) {
 	connect := func(t *testing.T, listed string, opts ...nats.Option) (*nats.Conn, error) {
 		n, _, _ := startNode(t, `listen: "127.0.0.1:-1", accounts { $SYS { users: [ { `+listed+` } ] } }`)
-		nc, err := nats.Connect(n.Broker.ClientURL(), append(opts, nats.Timeout(patience), nats.NoReconnect())...)
+		nc, err := nats.Connect(n.Broker.ClientURL(), append(opts, nats.Timeout(testwait.Patience), nats.NoReconnect())...)
 		t.Cleanup(nc.Close)
 		return nc, err
 	}

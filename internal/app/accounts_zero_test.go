@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // A limit of 0 refuses new streams and messages, and a start with it keeps what is stored.
@@ -16,12 +18,12 @@ func TestZeroLimitKeepsStreams(t *testing.T) {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			n, _, _ := startNode(t, fmt.Sprintf(`listen: "127.0.0.1:-1", jetstream { store_dir: %q }
 				accounts { A { users: [{ user: a, password: p }], jetstream { max_file: %d } } }`, dir, limit))
-			nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("a", "p"), nats.Timeout(patience))
+			nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("a", "p"), nats.Timeout(testwait.Patience))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer nc.Close()
-			js, err := nc.JetStream(nats.MaxWait(patience))
+			js, err := nc.JetStream(nats.MaxWait(testwait.Patience))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/operator/optest"
+	"petiole/internal/testwait"
 )
 
 // An operator's account can delegate authentication to a callout service, which may place clients
@@ -93,7 +94,7 @@ func TestCalloutOfOperator(t *testing.T) {
 	}
 	defer nc.Close()
 	asked = d.asked.Load()
-	admin, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(patience))
+	admin, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

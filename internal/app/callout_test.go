@@ -14,6 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
 	"github.com/nats-io/nkeys"
+
+	"petiole/internal/testwait"
 )
 
 // authService is an auth callout service. It admits a client to the account named by the prefix of
@@ -49,7 +51,7 @@ func newAuthService(t *testing.T) *authService {
 // serve connects the service to the node and starts handling requests.
 func (d *authService) serve(n *Node, opts ...nats.Option) *nats.Conn {
 	d.t.Helper()
-	nc, err := nats.Connect(n.Broker.ClientURL(), append([]nats.Option{nats.UserInfo("doorman", "p"), nats.Timeout(patience)}, opts...)...)
+	nc, err := nats.Connect(n.Broker.ClientURL(), append([]nats.Option{nats.UserInfo("doorman", "p"), nats.Timeout(testwait.Patience)}, opts...)...)
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -275,7 +277,7 @@ func TestStreamsGetNoCallouts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer spy.Close()
-	js, err := spy.JetStream(nats.MaxWait(patience))
+	js, err := spy.JetStream(nats.MaxWait(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -317,7 +319,7 @@ func TestCalloutWithoutService(t *testing.T) {
 
 	_, plain := user.SubscribeSync("$SYS.REQ.>")
 	_, grouped := user.QueueSubscribeSync("$SYS.REQ.>", "q")
-	_, stream := user.Request("$JS.API.STREAM.CREATE.S", []byte(`{"name":"S","subjects":["$SYS.REQ.*.AUTH"],"no_ack":true}`), patience)
+	_, stream := user.Request("$JS.API.STREAM.CREATE.S", []byte(`{"name":"S","subjects":["$SYS.REQ.*.AUTH"],"no_ack":true}`), testwait.Patience)
 	if err := errors.Join(plain, grouped, stream); err != nil {
 		t.Fatal(err)
 	}

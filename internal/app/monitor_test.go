@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
+	"petiole/internal/testwait"
 )
 
 // A reload enables or disables the system account's services. The system account's users can also
@@ -20,7 +21,7 @@ listen: "127.0.0.1:-1"
 accounts { HEAD { users: [ { user: boss, password: p } ] } }
 `
 	n, load, _ := startNode(t, before)
-	boss, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("boss", "p"), nats.Timeout(patience))
+	boss, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("boss", "p"), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/operator/optest"
+	"petiole/internal/testwait"
 )
 
 // JetStream works for the accounts of an operator.
@@ -43,13 +44,13 @@ func TestOperatorMode(t *testing.T) {
 	for i, kind := range []string{"MEMORY", fmt.Sprintf("{ type: full, dir: %q, allow_delete: true }", dir)} {
 		t.Run(kind, func(t *testing.T) {
 			n, load, _ := startNode(t, conf(kind))
-			if _, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(patience)); !errors.Is(err, nats.ErrAuthorization) {
+			if _, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(testwait.Patience)); !errors.Is(err, nats.ErrAuthorization) {
 				t.Errorf("without a JWT: %v", err)
 			}
 			if i == 1 && len(n.Engine.Accounts()) != 2 { // includes $G, which always has JetStream
 				t.Errorf("accounts with JetStream before anybody logs in: %v", n.Engine.Accounts())
 			}
-			js, err := jetstream.New(login(t, n, a.User("al")), jetstream.WithDefaultTimeout(patience))
+			js, err := jetstream.New(login(t, n, a.User("al")), jetstream.WithDefaultTimeout(testwait.Patience))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -62,7 +63,7 @@ func TestOperatorMode(t *testing.T) {
 			if ack, err := js.Publish(ctx, "s.x", nil); err != nil || ack.Sequence != uint64(i+1) {
 				t.Errorf("%+v, %v", ack, err)
 			}
-			none, err := jetstream.New(login(t, n, b.User("bo")), jetstream.WithDefaultTimeout(patience))
+			none, err := jetstream.New(login(t, n, b.User("bo")), jetstream.WithDefaultTimeout(testwait.Patience))
 			if err != nil {
 				t.Fatal(err)
 			}

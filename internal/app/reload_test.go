@@ -24,6 +24,7 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/testwait"
 	"petiole/sync/link"
 )
 
@@ -92,9 +93,6 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 	walk("", func(c *config.Config) reflect.Value { return reflect.ValueOf(c).Elem() })
 }
 
-// patience is the timeout for events that must happen. It is generous enough for a busy machine.
-const patience = time.Minute
-
 // loadPatient loads a configuration. It replaces the default timeouts of handshake and login,
 // which a busy machine exceeds.
 func loadPatient(path string) (*config.Config, error) {
@@ -102,9 +100,9 @@ func loadPatient(path string) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Auth.Timeout = cmp.Or(cfg.Auth.Timeout, patience)
+	cfg.Auth.Timeout = cmp.Or(cfg.Auth.Timeout, testwait.Patience)
 	if cfg.TLS != nil && cfg.TLS.Timeout == config.DefaultTLSTimeout {
-		cfg.TLS.Timeout = patience
+		cfg.TLS.Timeout = testwait.Patience
 	}
 	return cfg, nil
 }
@@ -206,11 +204,11 @@ func TestReloadApplies(t *testing.T) {
 	if _, err := os.Stat(portsFile(dir)); err == nil {
 		t.Error("the ports file is still there")
 	}
-	if nc, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(patience)); err == nil {
+	if nc, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(testwait.Patience)); err == nil {
 		nc.Close()
 		t.Error("nobody needs to log in")
 	}
-	nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("u", "p"), nats.Timeout(patience))
+	nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("u", "p"), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +253,7 @@ func TestReloadRefuses(t *testing.T) {
 			t.Errorf("reloaded %q", text)
 		}
 	}
-	nc, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(patience))
+	nc, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -483,7 +481,7 @@ func TestLogTimes(t *testing.T) {
 // TestLameDuckSignals checks that SIGINT cuts lame duck mode short, and SIGTERM does not.
 func TestLameDuckSignals(t *testing.T) {
 	n, load, log := startNode(t, head+"lame_duck_duration: \"2h\"\nlame_duck_grace_period: \"1h\"\n")
-	nc, err := nats.Connect(n.Broker.ClientURL(), nats.NoReconnect(), nats.Timeout(patience))
+	nc, err := nats.Connect(n.Broker.ClientURL(), nats.NoReconnect(), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

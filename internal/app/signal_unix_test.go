@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"petiole/internal/testwait"
 )
 
 // TestManyReloadsDoNotHideAStop checks that a burst of one signal does not displace another while
@@ -22,7 +24,7 @@ func TestManyReloadsDoNotHideAStop(t *testing.T) {
 	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR2); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.After(patience)
+	deadline := time.After(testwait.Patience)
 	for {
 		select {
 		case sig := <-signals:

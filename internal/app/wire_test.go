@@ -23,6 +23,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/broker"
+	"petiole/internal/testwait"
 )
 
 // oracle makes [TestOnTheWire], [TestLines] and [TestRefusals] record the responses of a
@@ -369,7 +370,7 @@ func startBroker(t *testing.T, conf string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 		defer cancel()
 		_ = s.Shutdown(ctx)
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/subject/transform"
+	"petiole/internal/testwait"
 )
 
 // TestAccountsAreApart checks that clients of one account see nothing of another.
@@ -49,15 +50,15 @@ func TestAccountsAreApart(t *testing.T) {
 	}
 
 	ann, bob, gil := conns[0], conns[1], conns[2]
-	if _, err := ann.Request("svc", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := ann.Request("svc", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("a service of the global account answers A: %v", err)
 	}
 	_, err = bob.Subscribe("mapped", func(m *nats.Msg) { _ = m.Respond(nil) })
 	check(t, err)
-	if _, err := bob.Request("mapped", nil, patience); err != nil {
+	if _, err := bob.Request("mapped", nil, testwait.Patience); err != nil {
 		t.Errorf("a mapping of the global account concerns B: %v", err)
 	}
-	if _, err := gil.Request("mapped", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := gil.Request("mapped", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("the mapping does not concern its own account: %v", err)
 	}
 	for i, name := range []string{"A", "B", GlobalAccount} {

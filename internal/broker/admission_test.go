@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/secret"
+	"petiole/internal/testwait"
 )
 
 // meanwhile is a connection that runs a function while it is being accepted.
@@ -50,7 +51,7 @@ func TestReloadWhileAClientIsAccepted(t *testing.T) {
 			theirs, ours := net.Pipe()
 			defer theirs.Close()
 			go s.accept(&meanwhile{pipe: &pipe{ours}, do: func() { check(t, reload(s, c.after)) }}, ConnInProcess)
-			_ = theirs.SetDeadline(time.Now().Add(patience))
+			_ = theirs.SetDeadline(time.Now().Add(testwait.Patience))
 			r := &raw{tb: t, conn: theirs, r: bufio.NewReader(theirs)}
 			_, err := r.r.ReadString('\n')
 			check(t, err)
@@ -105,7 +106,7 @@ func TestReloadLeavesClientsKnownByCertificate(t *testing.T) {
 		conn, err := tls.Dial("tcp", s.Addr().String(), &tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{cert}})
 		check(t, err)
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(patience))
+		_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 		c := &raw{tb: t, conn: conn, r: bufio.NewReader(conn)}
 		_, err = c.r.ReadString('\n')
 		check(t, err)

@@ -12,6 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 	"golang.org/x/crypto/bcrypt"
+
+	"petiole/internal/testwait"
 )
 
 func TestAuth(t *testing.T) {
@@ -47,7 +49,7 @@ func TestAuth(t *testing.T) {
 		"wrong key":      {nats.Nkey(pub, sign(other)), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			nc, err := nats.Connect(s.ClientURL(), tc.opt, nats.Timeout(patience))
+			nc, err := nats.Connect(s.ClientURL(), tc.opt, nats.Timeout(testwait.Patience))
 			if tc.ok {
 				check(t, err)
 				check(t, nc.Flush())

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // TestBadInput throws garbage at the server while a healthy client works.
@@ -30,7 +32,7 @@ func TestBadInput(t *testing.T) {
 	go func() {
 		defer healthy.Done()
 		for ctx.Err() == nil {
-			m, err := nc.Request("svc", []byte("ping"), patience)
+			m, err := nc.Request("svc", []byte("ping"), testwait.Patience)
 			if err != nil || string(m.Data) != "ping" {
 				t.Errorf("healthy client: %v", err)
 				return
@@ -81,7 +83,7 @@ func TestBadInput(t *testing.T) {
 				return
 			}
 			defer func() { _ = conn.Close() }()
-			_ = conn.SetDeadline(time.Now().Add(patience))
+			_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 			_, _ = io.WriteString(conn, in) // the responses are not read before this returns
 			_ = conn.(*net.TCPConn).CloseWrite()
 			_, _ = io.Copy(io.Discard, conn)

@@ -16,17 +16,16 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 var noDeadline time.Time
 
-// patience is the timeout for events that must happen. It is long enough for a busy machine.
-const patience = time.Minute
-
 // patient replaces the default timeouts of handshake and login, which a busy machine exceeds.
 func patient(opts Options) Options {
-	opts.AuthTimeout = cmp.Or(opts.AuthTimeout, patience)
-	opts.TLSOptions.Timeout = cmp.Or(opts.TLSOptions.Timeout, patience)
+	opts.AuthTimeout = cmp.Or(opts.AuthTimeout, testwait.Patience)
+	opts.TLSOptions.Timeout = cmp.Or(opts.TLSOptions.Timeout, testwait.Patience)
 	return opts
 }
 
@@ -48,7 +47,7 @@ func run(tb testing.TB, opts Options, with ...func(*Server)) *Server {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 		defer cancel()
 		if err := s.Shutdown(ctx); err != nil {
 			tb.Errorf("shutdown: %v", err)
@@ -59,7 +58,7 @@ func run(tb testing.TB, opts Options, with ...func(*Server)) *Server {
 
 func dial(tb testing.TB, s *Server, opts ...nats.Option) *nats.Conn {
 	tb.Helper()
-	nc, err := nats.Connect(s.ClientURL(), append([]nats.Option{nats.Timeout(patience)}, opts...)...)
+	nc, err := nats.Connect(s.ClientURL(), append([]nats.Option{nats.Timeout(testwait.Patience)}, opts...)...)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -76,7 +75,7 @@ func check(tb testing.TB, err error) {
 
 func next(tb testing.TB, sub *nats.Subscription) *nats.Msg {
 	tb.Helper()
-	m, err := sub.NextMsg(patience)
+	m, err := sub.NextMsg(testwait.Patience)
 	check(tb, err)
 	return m
 }
@@ -102,7 +101,7 @@ func rawDial(tb testing.TB, s *Server) *raw {
 	conn, err := net.Dial("tcp", s.Addr().String())
 	check(tb, err)
 	tb.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 	r := &raw{tb: tb, conn: conn, r: bufio.NewReader(conn)}
 	r.info, err = r.r.ReadString('\n')
 	check(tb, err)
@@ -176,17 +175,17 @@ func TestRequestReply(t *testing.T) {
 	check(t, err)
 	check(t, a.Flush())
 	for i := range 100 {
-		m, err := b.Request("svc", []byte(strconv.Itoa(i)), patience)
+		m, err := b.Request("svc", []byte(strconv.Itoa(i)), testwait.Patience)
 		check(t, err)
 		if want := "re: " + strconv.Itoa(i); string(m.Data) != want {
 			t.Fatalf("got %q, want %q", m.Data, want)
 		}
 	}
-	if _, err := b.Request("nobody", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := b.Request("nobody", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("request without responder: %v", err)
 	}
 	old := dial(t, s, nats.UseOldRequestStyle())
-	m, err := old.Request("svc", []byte("x"), patience)
+	m, err := old.Request("svc", []byte("x"), testwait.Patience)
 	check(t, err)
 	if string(m.Data) != "re: x" {
 		t.Errorf("old style: %q", m.Data)
@@ -416,7 +415,7 @@ func TestHandlers(t *testing.T) {
 	req := nats.NewMsg("api.x")
 	req.Header.Set("A", "b")
 	req.Data = []byte("ping")
-	m, err := nc.RequestMsg(req, patience)
+	m, err := nc.RequestMsg(req, testwait.Patience)
 	check(t, err)
 	if string(m.Data) != "re: ping" || m.Header.Get("A") != "b" {
 		t.Errorf("got %q %v", m.Data, m.Header)
@@ -431,7 +430,7 @@ func TestHandlers(t *testing.T) {
 	until(t, "AfterRead is called", func() bool { return reads.Load() > 0 })
 	h.Close()
 	h.Close()
-	if _, err := nc.Request("api.x", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := nc.Request("api.x", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("after Close: %v", err)
 	}
 	if _, err := acc.Handle("a..b", nil); err == nil {
@@ -445,12 +444,12 @@ func TestDecline(t *testing.T) {
 	_, err := s.Account().Handle("api.*", func(m *Msg) { m.Decline() })
 	check(t, err)
 	nc := dial(t, s)
-	if _, err := nc.Request("api.x", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := nc.Request("api.x", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("nobody else: %v", err)
 	}
 	_, err = nc.Subscribe("api.x", func(m *nats.Msg) { _ = m.Respond([]byte("served")) })
 	check(t, err)
-	if m, err := nc.Request("api.x", nil, patience); err != nil || string(m.Data) != "served" {
+	if m, err := nc.Request("api.x", nil, testwait.Patience); err != nil || string(m.Data) != "served" {
 		t.Errorf("beside a subscriber: %v, %v", m, err)
 	}
 }
@@ -519,7 +518,7 @@ func TestInterestEndsWhileLocked(t *testing.T) {
 		if has {
 			t.Error("interest came")
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("watch was not called")
 	}
 }
@@ -543,7 +542,7 @@ func TestHandlersComeAndGoWhileLocked(t *testing.T) {
 			if has != want {
 				t.Fatalf("interest %v, want %v", has, want)
 			}
-		case <-time.After(patience):
+		case <-time.After(testwait.Patience):
 			t.Fatal("watch was not called")
 		}
 	}
@@ -558,7 +557,7 @@ func TestHandlersComeAndGoWhileLocked(t *testing.T) {
 		}()
 		select {
 		case <-done:
-		case <-time.After(patience):
+		case <-time.After(testwait.Patience):
 			t.Fatal("waits for a watch")
 		}
 	}
@@ -602,7 +601,7 @@ func TestWatchBeginsWhileLocked(t *testing.T) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("WatchListeners and a watch wait for each other")
 	}
 	close(stop)
@@ -636,7 +635,7 @@ func TestInterest(t *testing.T) {
 			if has != want || acc.Listens("deliver.me", queue) != want {
 				t.Errorf("queue group %q: %v", queue, has)
 			}
-		case <-time.After(patience):
+		case <-time.After(testwait.Patience):
 			t.Fatal("watch was not called")
 		}
 	}
@@ -670,7 +669,7 @@ func TestInterest(t *testing.T) {
 // until waits for cond to become true.
 func until(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
-	for end := time.Now().Add(patience); !cond(); {
+	for end := time.Now().Add(testwait.Patience); !cond(); {
 		if time.Now().After(end) {
 			tb.Fatalf("timed out: %s", what)
 		}

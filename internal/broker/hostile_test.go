@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petiole/internal/testwait"
 )
 
 // heap returns the bytes in use after a garbage collection.
@@ -124,7 +126,7 @@ func TestHalfOpenEnds(t *testing.T) {
 	}
 	until(t, "all to be taken", func() bool { return s.Stats().TotalConns == 200 })
 	until(t, "all to be gone", func() bool { return len(s.Conns()) == 0 })
-	opts.AuthTimeout, opts.TLSOptions.Timeout = patience, patience
+	opts.AuthTimeout, opts.TLSOptions.Timeout = testwait.Patience, testwait.Patience
 	check(t, s.Reload(opts))
 	tc := tls.Client(rawDial(t, s).conn, &tls.Config{RootCAs: ca.pool, ServerName: "127.0.0.1"})
 	check(t, tc.Handshake())
@@ -224,7 +226,7 @@ func TestHeaderBomb(t *testing.T) {
 		}
 		without.expect("MSG a 1 0\r\n\r\n")
 	}
-	if took := time.Since(began); took > patience/2 {
+	if took := time.Since(began); took > testwait.Patience/2 {
 		t.Errorf("%v for %d messages", took, n)
 	}
 }

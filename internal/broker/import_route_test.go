@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/subject/transform"
+	"petiole/internal/testwait"
 )
 
 // sharing returns options for a factory line, an office and a guest. LINE exports, and OFFICE
@@ -69,7 +70,7 @@ func TestImportedStream(t *testing.T) {
 	check(t, all.Unsubscribe())
 	check(t, state.Unsubscribe())
 	check(t, office.Flush())
-	if _, err := line.Request("line.7.state", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := line.Request("line.7.state", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("a request that nobody hears: %v", err)
 	}
 }
@@ -80,7 +81,7 @@ func TestImportedService(t *testing.T) {
 		[]accounts.Import{{Service: true, Account: "LINE", Subject: "stop.*", To: "line.$1.stop", Share: true}, {Service: true, Account: "LINE", Subject: "log"}},
 	))
 	line, office, guest := dial(t, s, nats.UserInfo("line", "p")), dial(t, s, nats.UserInfo("office", "p"), nats.Name("desk")), dial(t, s, nats.UserInfo("guest", "p"))
-	if _, err := office.Request("line.7.stop", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := office.Request("line.7.stop", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("nobody serves: %v", err)
 	}
 	var reply string
@@ -138,7 +139,7 @@ func TestImportedService(t *testing.T) {
 	if n, _, _ := inbox.Pending(); n != 0 {
 		t.Errorf("%d answers behind the last", n)
 	}
-	if _, err := guest.Request("stop.7", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := guest.Request("stop.7", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("a service that is not imported: %v", err)
 	}
 }
@@ -162,7 +163,7 @@ func TestServiceOverTwoAccounts(t *testing.T) {
 	check(t, err)
 	check(t, a.Flush())
 	heard := subscribe(t, c, "a.>") // a request is not part of the exported stream
-	m, err := c.Request("c", nil, patience)
+	m, err := c.Request("c", nil, testwait.Patience)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +193,7 @@ func TestFirstImportShares(t *testing.T) {
 			m.Respond(nil, fmt.Append(nil, string(m.Header), c.User, c.Name, c.IP))
 		})
 		check(t, err)
-		m, err := dial(t, s, nats.UserInfo("alice", "p"), nats.Name("till")).Request("q", nil, patience)
+		m, err := dial(t, s, nats.UserInfo("alice", "p"), nats.Name("till")).Request("q", nil, testwait.Patience)
 		check(t, err)
 		for _, detail := range []string{"alice", "till", "127.0.0.1"} {
 			if n := strings.Count(string(m.Data), detail); share[0] && n != 2 || !share[0] && n != 0 {
@@ -254,7 +255,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 	r.expectEOF()
 	_ = r.conn.Close()
 	for began := time.Now(); s.account("LINE").conns() != 0; time.Sleep(time.Millisecond) {
-		if time.Since(began) > patience {
+		if time.Since(began) > testwait.Patience {
 			t.Fatal("the client that left still counts")
 		}
 	}

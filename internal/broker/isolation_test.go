@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/subject/transform"
+	"petiole/internal/testwait"
 )
 
 // These tests check that the activity of one account does not affect another.
@@ -169,7 +170,7 @@ func TestReloadWhileAsked(t *testing.T) {
 		}
 	}()
 	for asked := 0; ; asked++ {
-		if _, err := office.Request("q", nil, patience); err != nil {
+		if _, err := office.Request("q", nil, testwait.Patience); err != nil {
 			t.Fatalf("request %d: %v", asked, err)
 		}
 		select {
@@ -244,7 +245,7 @@ func TestReloadsUnderLoad(t *testing.T) {
 				done <- err
 				return
 			}
-			nc, err := nats.Connect(s.ClientURL(), nats.UserInfo("new", "p"), nats.NoReconnect(), nats.Timeout(patience))
+			nc, err := nats.Connect(s.ClientURL(), nats.UserInfo("new", "p"), nats.NoReconnect(), nats.Timeout(testwait.Patience))
 			if (err == nil) != (i%2 == 1) {
 				done <- fmt.Errorf("after reload %d the new user is told %w", i, err)
 				return
@@ -260,7 +261,7 @@ func TestReloadsUnderLoad(t *testing.T) {
 		text := fmt.Sprint(sent)
 		check(t, line.Publish("stays", []byte(text)))
 		check(t, line.Publish("goes", nil))
-		if m, err := office.Request("q", []byte(text), patience); err != nil || string(m.Data) != text {
+		if m, err := office.Request("q", []byte(text), testwait.Patience); err != nil || string(m.Data) != text {
 			t.Fatalf("request %d: %v", sent, err)
 		}
 		if m := next(t, heard); string(m.Data) != text {

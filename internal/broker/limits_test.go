@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 func TestMaxConn(t *testing.T) {
@@ -45,7 +47,7 @@ func TestLargestMessage(t *testing.T) {
 		s.Account().Publish("large.before", "", nil, []byte("queued"))
 		s.Account().Publish(m.Subject, "", []byte("NATS/1.0\r\nAdded-By: JetStream\r\n\r\n"), make([]byte, 2*size))
 		for _, want := range []int{len("queued"), 2 * size} {
-			got, err := sub.NextMsg(patience)
+			got, err := sub.NextMsg(testwait.Patience)
 			if err != nil {
 				t.Fatalf("message %d: %v", i, err)
 			}
@@ -55,7 +57,7 @@ func TestLargestMessage(t *testing.T) {
 		}
 		until(t, "everything is taken", taken)
 		check(t, pub.PublishMsg(m))
-		if got, err := sub.NextMsg(patience); err != nil || len(got.Data) != size {
+		if got, err := sub.NextMsg(testwait.Patience); err != nil || len(got.Data) != size {
 			t.Fatalf("message %d: %v", i, err)
 		}
 	}

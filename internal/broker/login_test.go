@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nkeys"
+
+	"petiole/internal/testwait"
 )
 
 // gate is an Options.Admit whose decisions the test controls.
@@ -122,7 +124,7 @@ func TestAdmitOverTLS(t *testing.T) {
 	conn, err := tls.Dial("tcp", s.Addr().String(), &tls.Config{RootCAs: ca.pool})
 	check(t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 	r := &raw{tb: t, conn: conn, r: bufio.NewReader(conn)}
 	_, err = r.r.ReadString('\n')
 	check(t, err)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // v2 is a PROXY header of version 2.
@@ -158,7 +160,7 @@ type viaProxy struct{ header string }
 
 // Dial connects and sends the header.
 func (p viaProxy) Dial(network, addr string) (net.Conn, error) {
-	c, err := net.DialTimeout(network, addr, patience)
+	c, err := net.DialTimeout(network, addr, testwait.Patience)
 	if err == nil {
 		_, err = c.Write([]byte(p.header))
 	}
@@ -175,9 +177,9 @@ func TestProxiedTLS(t *testing.T) {
 		opts []nats.Option
 	}{
 		"after INFO":          {TLSOptions{}, []nats.Option{secure}},
-		"optional":            {TLSOptions{Optional: true, Timeout: patience}, []nats.Option{secure}},
+		"optional":            {TLSOptions{Optional: true, Timeout: testwait.Patience}, []nats.Option{secure}},
 		"first":               {TLSOptions{First: true}, []nats.Option{secure, nats.TLSHandshakeFirst()}},
-		"first with fallback": {TLSOptions{First: true, Fallback: patience}, []nats.Option{secure, nats.TLSHandshakeFirst()}},
+		"first with fallback": {TLSOptions{First: true, Fallback: testwait.Patience}, []nats.Option{secure, nats.TLSHandshakeFirst()}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := run(t, Options{ProxyProtocol: true, TLS: ca.server(t), TLSOptions: tt.how})
@@ -189,7 +191,7 @@ func TestProxiedTLS(t *testing.T) {
 			check(t, dial(t, s, tt.opts...).Flush())
 		})
 	}
-	optional := run(t, Options{ProxyProtocol: true, TLS: ca.server(t), TLSOptions: TLSOptions{Optional: true, Timeout: patience}})
+	optional := run(t, Options{ProxyProtocol: true, TLS: ca.server(t), TLSOptions: TLSOptions{Optional: true, Timeout: testwait.Patience}})
 	r := rawDial(t, optional)
 	r.send(v2(0x21, 0x11, four))
 	r.send("PING\r\n")
@@ -211,7 +213,7 @@ func TestNoStall(t *testing.T) {
 	for range most {
 		check(t, pub.Publish("a", data))
 	}
-	check(t, pub.FlushTimeout(patience))
+	check(t, pub.FlushTimeout(testwait.Patience))
 	c := s.Conns()
 	if st := s.Stats(); st.Stalls != 0 || st.SlowConsumers != 0 || len(c) != 2 || c[0].Pending > 2<<20 {
 		t.Errorf("%+v, %+v", st, c)

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"petiole/internal/subject/transform"
+	"petiole/internal/testwait"
 )
 
 func user(name, pass string, pub, sub []string) User {
@@ -239,7 +240,7 @@ func TestReloadTLS(t *testing.T) {
 	check(t, reload(s, Options{TLS: two.server(t)}))
 	check(t, old.Flush())
 	check(t, dial(t, s, secure(two)).Flush())
-	if nc, err := nats.Connect(s.ClientURL(), secure(one), nats.Timeout(patience)); err == nil {
+	if nc, err := nats.Connect(s.ClientURL(), secure(one), nats.Timeout(testwait.Patience)); err == nil {
 		nc.Close()
 		t.Error("the old certificate is still shown")
 	}
@@ -349,7 +350,7 @@ func TestLameDuck(t *testing.T) {
 	if !strings.HasPrefix(line, "INFO {") || !strings.Contains(line, `"ldm":true`) || strings.Contains(line, "connect_urls") {
 		t.Errorf("got %q", line)
 	}
-	if _, err := nats.Connect(s.ClientURL(), nats.Timeout(patience)); err == nil {
+	if _, err := nats.Connect(s.ClientURL(), nats.Timeout(testwait.Patience)); err == nil {
 		t.Error("a new client is served")
 	}
 	if _, err := s.InProcessConn(); !errors.Is(err, ErrServerClosed) {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 func TestShutdownSendsWhatIsQueued(t *testing.T) {
@@ -87,7 +89,7 @@ func TestChurn(t *testing.T) {
 		go func() {
 			defer workers.Done()
 			for i := range 25 {
-				nc, err := nats.Connect(s.ClientURL(), nats.Timeout(patience))
+				nc, err := nats.Connect(s.ClientURL(), nats.Timeout(testwait.Patience))
 				if err != nil {
 					t.Error(err)
 					return
@@ -102,7 +104,7 @@ func TestChurn(t *testing.T) {
 					s.Account().Publish(subj, "", nil, []byte("x"))
 				}
 				for k := range 10 {
-					if _, err := sub.NextMsg(patience); err != nil {
+					if _, err := sub.NextMsg(testwait.Patience); err != nil {
 						t.Errorf("message %d: %v", k, err)
 					}
 				}

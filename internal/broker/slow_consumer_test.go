@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // TestSlowConsumer floods two clients, of which one does not read.
@@ -28,7 +30,7 @@ func TestSlowConsumer(t *testing.T) {
 			check(t, good.Flush())
 			data := make([]byte, 16<<10)
 			var sent int64
-			for end := time.Now().Add(patience); s.Stats().SlowConsumers == 0; {
+			for end := time.Now().Add(testwait.Patience); s.Stats().SlowConsumers == 0; {
 				if time.Now().After(end) {
 					t.Fatal("slow consumer was not disconnected")
 				}
@@ -60,7 +62,7 @@ func TestBackPressure(t *testing.T) {
 	one := "MSG flood 1 8192\r\n" + strings.Repeat("x", 8192) + "\r\n"
 	done := make(chan error, 1)
 	go func() {
-		for end := time.Now().Add(patience); s.Stats().Stalls == 0 && time.Now().Before(end); {
+		for end := time.Now().Add(testwait.Patience); s.Stats().Stalls == 0 && time.Now().Before(end); {
 			time.Sleep(time.Millisecond)
 		}
 		buf := make([]byte, 256<<10)

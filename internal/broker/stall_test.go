@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petiole/internal/testwait"
 )
 
 // only returns the server's only client.
@@ -33,7 +35,7 @@ func pipeDial(t *testing.T, s *Server) *raw {
 	conn, err := s.InProcessConn()
 	check(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 	r := &raw{tb: t, conn: conn, r: bufio.NewReader(conn)}
 	r.info, err = r.r.ReadString('\n')
 	check(t, err)
@@ -169,7 +171,7 @@ func TestBehindLargest(t *testing.T) {
 func TestHalfClosed(t *testing.T) {
 	const count, size = 512, 64 << 10
 	ca := newAuthority(t)
-	for name, o := range map[string]Options{"TCP": {WriteDeadline: patience}, "TLS": {WriteDeadline: patience, TLS: ca.server(t)}} {
+	for name, o := range map[string]Options{"TCP": {WriteDeadline: testwait.Patience}, "TLS": {WriteDeadline: testwait.Patience, TLS: ca.server(t)}} {
 		t.Run(name, func(t *testing.T) {
 			s := run(t, o)
 			var conn interface {
@@ -179,7 +181,7 @@ func TestHalfClosed(t *testing.T) {
 			tcp, err := net.Dial("tcp", s.Addr().String())
 			check(t, err)
 			defer func() { _ = tcp.Close() }()
-			_ = tcp.SetDeadline(time.Now().Add(patience))
+			_ = tcp.SetDeadline(time.Now().Add(testwait.Patience))
 			_, err = bufio.NewReader(tcp).ReadString('\n')
 			check(t, err)
 			conn = tcp.(*net.TCPConn)

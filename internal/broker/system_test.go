@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // ask requests a document below $SYS.REQ, and returns it without the fields that vary between runs.
 func ask(t *testing.T, nc *nats.Conn, subj, opts string) map[string]any {
 	t.Helper()
-	m, err := nc.Request("$SYS.REQ."+subj, []byte(opts), patience)
+	m, err := nc.Request("$SYS.REQ."+subj, []byte(opts), testwait.Patience)
 	check(t, err)
 	var doc map[string]any
 	check(t, json.Unmarshal(m.Data, &doc))
@@ -143,7 +145,7 @@ func TestSystemRequests(t *testing.T) {
 
 	// Requests for the system account have no responders here, and a client without the permission
 	// gets an error.
-	if _, err := eve.Request("$SYS.REQ.SERVER.PING.VARZ", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := eve.Request("$SYS.REQ.SERVER.PING.VARZ", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("VARZ: %v", err)
 	}
 	r := rawDial(t, s)

@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // authority signs certificates for a test.
@@ -66,7 +68,7 @@ func (a *authority) server(tb testing.TB) *tls.Config {
 
 func TestTLSOptional(t *testing.T) {
 	ca := newAuthority(t)
-	s := run(t, Options{TLS: ca.server(t), TLSOptions: TLSOptions{Optional: true, Timeout: patience}})
+	s := run(t, Options{TLS: ca.server(t), TLSOptions: TLSOptions{Optional: true, Timeout: testwait.Patience}})
 	r := rawDial(t, s)
 	if strings.Contains(r.info, "tls_required") || !strings.Contains(r.info, `"tls_available":true`) {
 		t.Errorf("INFO %s", r.info)
@@ -95,7 +97,7 @@ func TestTLSFirst(t *testing.T) {
 	conn, err := net.Dial("tcp", s.Addr().String())
 	check(t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 	_, err = io.WriteString(conn, "PING\r\n")
 	check(t, err)
 	if got, _ := io.ReadAll(conn); strings.Contains(string(got), "INFO") || strings.Contains(string(got), "PONG") {
@@ -103,7 +105,7 @@ func TestTLSFirst(t *testing.T) {
 	}
 
 	// With a fallback both kinds of clients are served.
-	opts := Options{TLS: ca.server(t), TLSOptions: TLSOptions{First: true, Fallback: patience}}
+	opts := Options{TLS: ca.server(t), TLSOptions: TLSOptions{First: true, Fallback: testwait.Patience}}
 	s = run(t, opts)
 	check(t, dial(t, s, secure, nats.TLSHandshakeFirst()).Flush())
 	opts.TLSOptions.Fallback = 20 * time.Millisecond
@@ -127,7 +129,7 @@ func TestTLSPinned(t *testing.T) {
 		"other": {RootCAs: ca.pool, Certificates: []tls.Certificate{other}},
 		"none":  {RootCAs: ca.pool},
 	} {
-		if nc, err := nats.Connect(s.ClientURL(), nats.Secure(c), nats.Timeout(patience)); err == nil {
+		if nc, err := nats.Connect(s.ClientURL(), nats.Secure(c), nats.Timeout(testwait.Patience)); err == nil {
 			nc.Close()
 			t.Errorf("%s certificate is accepted", name)
 		}
@@ -146,10 +148,10 @@ func TestReloadUnpins(t *testing.T) {
 	pinned, unpinned := with(stays), with(goes)
 	sum := sha256.Sum256(stays.Leaf.RawSubjectPublicKeyInfo)
 	check(t, reload(s, Options{TLS: cfg, TLSOptions: TLSOptions{Pinned: map[string]bool{hex.EncodeToString(sum[:]): true}}}))
-	if err := unpinned.FlushTimeout(patience); err == nil {
+	if err := unpinned.FlushTimeout(testwait.Patience); err == nil {
 		t.Error("a client stays whose certificate is not pinned")
 	}
-	check(t, pinned.FlushTimeout(patience))
+	check(t, pinned.FlushTimeout(testwait.Patience))
 }
 
 func TestTLSHandshakeTimeoutAndRate(t *testing.T) {
@@ -162,7 +164,7 @@ func TestTLSHandshakeTimeoutAndRate(t *testing.T) {
 		}
 	}
 	s = run(t, Options{TLS: ca.server(t), TLSOptions: TLSOptions{RateLimit: 2}})
-	end := time.Now().Add(patience)
+	end := time.Now().Add(testwait.Patience)
 	for { // repeat until three handshakes fall within one second
 		rs := []*raw{rawDial(t, s), rawDial(t, s), rawDial(t, s), rawDial(t, s)}
 		_ = rs[3].conn.SetReadDeadline(time.Now().Add(time.Second))
@@ -215,7 +217,7 @@ func TestTLSMapUsers(t *testing.T) {
 		"password missing": {DNSNames: []string{"secret"}},
 		"nothing":          {},
 	} {
-		nc, err := nats.Connect(s.ClientURL(), nats.Secure(&tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{ca.issue(t, tmpl)}}), nats.Timeout(patience))
+		nc, err := nats.Connect(s.ClientURL(), nats.Secure(&tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{ca.issue(t, tmpl)}}), nats.Timeout(testwait.Patience))
 		if err == nil {
 			nc.Close()
 			t.Errorf("%s: accepted", name)
@@ -276,7 +278,7 @@ func TestInProcess(t *testing.T) {
 		TLS:   ca.server(t),
 		Users: []User{{Name: "net", Password: "n", ConnTypes: []string{ConnStandard}}, {Name: "in", Password: "i", ConnTypes: []string{ConnInProcess}}},
 	})
-	nc, err := nats.Connect("", nats.InProcessServer(s), nats.UserInfo("in", "i"), nats.Timeout(patience))
+	nc, err := nats.Connect("", nats.InProcessServer(s), nats.UserInfo("in", "i"), nats.Timeout(testwait.Patience))
 	check(t, err)
 	defer nc.Close()
 	sub := subscribe(t, nc, "a")
@@ -288,10 +290,10 @@ func TestInProcess(t *testing.T) {
 			t.Fatalf("%d bytes", len(m.Data))
 		}
 	}
-	if _, err := nats.Connect("", nats.InProcessServer(s), nats.UserInfo("net", "n"), nats.Timeout(patience)); err == nil || !strings.Contains(err.Error(), "Authorization Violation") {
+	if _, err := nats.Connect("", nats.InProcessServer(s), nats.UserInfo("net", "n"), nats.Timeout(testwait.Patience)); err == nil || !strings.Contains(err.Error(), "Authorization Violation") {
 		t.Errorf("user of the network in process: %v", err)
 	}
-	if _, err := nats.Connect(s.ClientURL(), nats.Secure(&tls.Config{RootCAs: ca.pool}), nats.UserInfo("in", "i"), nats.Timeout(patience)); err == nil || !strings.Contains(err.Error(), "Authorization Violation") {
+	if _, err := nats.Connect(s.ClientURL(), nats.Secure(&tls.Config{RootCAs: ca.pool}), nats.UserInfo("in", "i"), nats.Timeout(testwait.Patience)); err == nil || !strings.Contains(err.Error(), "Authorization Violation") {
 		t.Errorf("user in process from the network: %v", err)
 	}
 	conn, err := s.InProcessConn()

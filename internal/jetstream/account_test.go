@@ -16,6 +16,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 )
 
 // startTenants starts a node with the global account and the accounts A, B and C. A and B have
@@ -30,12 +31,12 @@ func startTenants(t *testing.T, dir string, limits AccountLimits) (n *node, clie
 	n.srv.EachAccount(n.e.RegisterAccount)
 	clients = map[string]jetstream.JetStream{}
 	for _, u := range bo.Users {
-		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(u.Name, "p"), nats.Timeout(patience))
+		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(u.Name, "p"), nats.Timeout(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(nc.Close)
-		clients[u.Name] = must(jetstream.New(nc, jetstream.WithDefaultTimeout(patience)))
+		clients[u.Name] = must(jetstream.New(nc, jetstream.WithDefaultTimeout(testwait.Patience)))
 	}
 	return n, clients
 }
@@ -225,12 +226,12 @@ func startSharing(t *testing.T, bo broker.Options) (connect func(user string) (*
 	n := startNodeOn(t, t.TempDir(), bo, func(o *Options) { o.Accounts = map[string]AccountLimits{"A": {}} })
 	n.srv.EachAccount(n.e.RegisterAccount)
 	return func(user string) (*nats.Conn, jetstream.JetStream) {
-		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(patience))
+		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(nc.Close)
-		return nc, must(jetstream.New(nc, jetstream.WithDefaultTimeout(patience)))
+		return nc, must(jetstream.New(nc, jetstream.WithDefaultTimeout(testwait.Patience)))
 	}
 }
 
@@ -246,7 +247,7 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 	}
 	c := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))
 	for i, want := range texts {
-		m, err := c.Next(jetstream.FetchMaxWait(patience))
+		m, err := c.Next(jetstream.FetchMaxWait(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -257,7 +258,7 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	batch := must(must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy})).Fetch(len(texts), jetstream.FetchMaxWait(patience)))
+	batch := must(must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy})).Fetch(len(texts), jetstream.FetchMaxWait(testwait.Patience)))
 	got := 0
 	for range batch.Messages() {
 		got++
@@ -274,7 +275,7 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 	}
 	left.Close()
 	must(js.Publish(ctx, "s.1", []byte("kept")))
-	if m, err := must(s.Consumer(ctx, "N")).Next(jetstream.FetchMaxWait(patience)); err != nil || string(m.Data()) != "kept" {
+	if m, err := must(s.Consumer(ctx, "N")).Next(jetstream.FetchMaxWait(testwait.Patience)); err != nil || string(m.Data()) != "kept" {
 		t.Errorf("after a client has left: %v", err)
 	}
 
@@ -285,7 +286,7 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 	for _, all := range [][]string{{"first", "", "last", "kept"}, {"more"}} {
 		sub := must(nc.SubscribeSync("line.1"))
 		for _, want := range all {
-			m, err := sub.NextMsg(patience)
+			m, err := sub.NextMsg(testwait.Patience)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -296,7 +297,7 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 		if err := sub.Unsubscribe(); err != nil {
 			t.Fatal(err)
 		}
-		for end := time.Now().Add(patience); must(legacy.ConsumerInfo("S", "P")).PushBound; {
+		for end := time.Now().Add(testwait.Patience); must(legacy.ConsumerInfo("S", "P")).PushBound; {
 			if time.Now().After(end) {
 				t.Fatal("a consumer delivers to nobody")
 			}
@@ -323,7 +324,7 @@ func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 	n := startNodeOn(t, t.TempDir(), bo, func(o *Options) { o.Accounts = map[string]AccountLimits{"A": {}, "B": {}} })
 	n.srv.EachAccount(n.e.RegisterAccount)
 	connect := func(user string) *nats.Conn {
-		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(patience))
+		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -345,7 +346,7 @@ func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 	msgs := map[string][]jetstream.Msg{}
 	for name, c := range seen {
 		for range 2 {
-			m := must(c.Next(jetstream.FetchMaxWait(patience)))
+			m := must(c.Next(jetstream.FetchMaxWait(testwait.Patience)))
 			if string(m.Data()) != name {
 				t.Errorf("%s delivers a message of %s", name, m.Data())
 			}
@@ -399,7 +400,7 @@ func TestMuchFromAnotherAccount(t *testing.T) {
 	<-js.PublishAsyncComplete()
 	must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckNonePolicy}))
 	nc, js := connect("C")
-	batch := must(must(js.Consumer(ctx, "S", "C")).Fetch(msgs, jetstream.FetchMaxWait(patience)))
+	batch := must(must(js.Consumer(ctx, "S", "C")).Fetch(msgs, jetstream.FetchMaxWait(testwait.Patience)))
 	got := 0
 	for range batch.Messages() {
 		got++
@@ -410,7 +411,7 @@ func TestMuchFromAnotherAccount(t *testing.T) {
 	sub := must(nc.SubscribeSync("push.1"))
 	must(must(nc.JetStream()).AddConsumer("S", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "push.1", AckPolicy: nats.AckNonePolicy}))
 	for got = range msgs {
-		if _, err := sub.NextMsg(patience); err != nil {
+		if _, err := sub.NextMsg(testwait.Patience); err != nil {
 			t.Fatalf("%d of %d messages pushed, %v", got, msgs, err)
 		}
 	}

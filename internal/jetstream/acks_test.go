@@ -17,6 +17,7 @@ import (
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -28,11 +29,11 @@ func TestAcknowledgementsWait(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "QUEUE", Subjects: []string{"queue"}, Retention: jetstream.WorkQueuePolicy})
 	const msgs = 4 * ackBacklog
 	for range msgs {
-		must(js.PublishAsync("queue", nil, jetstream.WithStallWait(patience))) // a busy machine may stall
+		must(js.PublishAsync("queue", nil, jetstream.WithStallWait(testwait.Patience))) // a busy machine may stall
 	}
 	<-js.PublishAsyncComplete()
 	c := must(js.CreateConsumer(context.Background(), "QUEUE", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1}))
-	batch := must(c.Fetch(msgs, jetstream.FetchMaxWait(patience)))
+	batch := must(c.Fetch(msgs, jetstream.FetchMaxWait(testwait.Patience)))
 	var got []jetstream.Msg
 	for m := range batch.Messages() {
 		got = append(got, m)
@@ -42,7 +43,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 	}
 	eventually(t, "deliveries applied", func() bool { return n.e.order.Backlog() == 0 })
 
-	if err := nc.FlushTimeout(patience); err != nil {
+	if err := nc.FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("QUEUE"))
@@ -64,7 +65,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 	if waiting > ackBacklog+64+1 {
 		t.Errorf("%d records wait to be applied, want %d and a few at most", waiting, ackBacklog)
 	}
-	if err := nc.FlushTimeout(patience); err != nil {
+	if err := nc.FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, fmt.Sprint("all acknowledged, of ", msgs), func() bool { return s.State().Msgs == 0 })
@@ -81,7 +82,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	publishN(t, js, "s", 3)
 	s := must2(n.e.Stream("S"))
 	eventually(t, "all applied", func() bool { return n.e.order.Backlog() == 0 })
-	if err := nc.FlushTimeout(patience); err != nil { // the read loop must not be the one that commits
+	if err := nc.FlushTimeout(testwait.Patience); err != nil { // the read loop must not be the one that commits
 		t.Fatal(err)
 	}
 	n.e.applier.mu.Lock()
@@ -91,7 +92,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 		removed <- err
 	}()
 	eventually(t, "the removal is on its way", func() bool { return n.e.order.Backlog() > 0 })
-	batch := must(c.Fetch(3, jetstream.FetchMaxWait(patience)))
+	batch := must(c.Fetch(3, jetstream.FetchMaxWait(testwait.Patience)))
 	var got []jetstream.Msg
 	for m := range batch.Messages() {
 		got = append(got, m)
@@ -105,7 +106,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if err := errors.Join(nc.FlushTimeout(patience), n.e.order.Commit()); err != nil {
+	if err := errors.Join(nc.FlushTimeout(testwait.Patience), n.e.order.Commit()); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "nothing awaits an acknowledgement", func() bool {
@@ -294,7 +295,7 @@ func TestAcknowledgeWithoutTaker(t *testing.T) {
 	publishN(t, js, "s", 2)
 	confirmed := func(subject, body string, want error) {
 		t.Helper()
-		if _, err := nc.Request(subject, []byte(body), patience); err != want {
+		if _, err := nc.Request(subject, []byte(body), testwait.Patience); err != want {
 			t.Errorf("%q to %s: %v, want %v", body, subject, err, want)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -103,12 +104,12 @@ func TestDirectGetWithoutHeaders(t *testing.T) {
 	m.Data = []byte("data")
 	must(js.PublishMsg(t.Context(), m))
 	for _, body := range []string{`{"seq":1,"no_hdr":true}`, `{"last_by_subj":"s","no_hdr":true}`, `{"seq":1,"batch":1,"no_hdr":true}`} {
-		got := must(nc.Request("$JS.API.DIRECT.GET.S", []byte(body), patience))
+		got := must(nc.Request("$JS.API.DIRECT.GET.S", []byte(body), testwait.Patience))
 		if len(got.Header) > 0 || string(got.Data) != "data" {
 			t.Errorf("%s: %q with %v", body, got.Data, got.Header)
 		}
 	}
-	if got := must(nc.Request("$JS.API.DIRECT.GET.S", []byte(`{"multi_last":["s"],"no_hdr":true}`), patience)); got.Header.Get("Nats-Subject") != "s" || got.Header.Get("X") != "y" {
+	if got := must(nc.Request("$JS.API.DIRECT.GET.S", []byte(`{"multi_last":["s"],"no_hdr":true}`), testwait.Patience)); got.Header.Get("Nats-Subject") != "s" || got.Header.Get("X") != "y" {
 		t.Errorf("of many subjects: %v", got.Header)
 	}
 }

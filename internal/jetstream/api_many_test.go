@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/testwait"
 )
 
 // A response of many messages arrives at the client's pace, even if it far exceeds the client's
@@ -27,7 +28,7 @@ func TestManyAsRead(t *testing.T) {
 	}
 	conn := must(n.srv.InProcessConn()) // an unbuffered connection: writes block until the client reads
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 	r := bufio.NewReader(conn)
 	must(r.ReadString('\n'))
 	must(io.WriteString(conn, `CONNECT {"verbose":false,"headers":true}`+"\r\nSUB in.* 1\r\n"))

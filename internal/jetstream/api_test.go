@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 )
 
 // answer holds the fields of a response that the API tests check.
@@ -155,12 +156,12 @@ func TestNobodyListens(t *testing.T) {
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	for _, subject := range []string{"$JS.API.CONSUMER.MSG.NEXT.S.C", "$JS.API.CONSUMER.MSG.NEXT.X.C", "$JS.API.DIRECT.GET.S.s", "$JS.API.DIRECT.GET.X.s"} {
-		if _, err := nc.Request(subject, nil, patience); err != nats.ErrNoResponders {
+		if _, err := nc.Request(subject, nil, testwait.Patience); err != nats.ErrNoResponders {
 			t.Errorf("%s: %v", subject, err)
 		}
 		// A client without header support would mistake the status for an empty response.
 		conn := must(net.Dial("tcp", strings.TrimPrefix(n.srv.ClientURL(), "nats://")))
-		_ = conn.SetDeadline(time.Now().Add(patience))
+		_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 		r := bufio.NewReader(conn)
 		must(fmt.Fprintf(conn, "CONNECT {\"verbose\":false}\r\nSUB in.1 1\r\nPUB %s in.1 0\r\n\r\nPING\r\n", subject))
 		for line := ""; line != "PONG\r\n"; {
@@ -192,7 +193,7 @@ func TestDirectGet(t *testing.T) {
 		}
 		var list []string
 		for {
-			m, err := sub.NextMsg(patience)
+			m, err := sub.NextMsg(testwait.Patience)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -328,7 +329,7 @@ func TestDeliveryIntoAStream(t *testing.T) {
 	a := createStream(t, js, jetstream.StreamConfig{Name: "A", Subjects: []string{"a"}})
 	b := createStream(t, js, jetstream.StreamConfig{Name: "B", Subjects: []string{"b.x"}})
 	publishN(t, js, "a", 20)
-	old := must(nc.JetStream(nats.MaxWait(patience)))
+	old := must(nc.JetStream(nats.MaxWait(testwait.Patience)))
 	if _, err := old.AddConsumer("A", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "b.x", AckPolicy: nats.AckNonePolicy}); err != nil {
 		t.Fatal(err)
 	}
@@ -343,7 +344,7 @@ func TestDeliveryIntoAStream(t *testing.T) {
 	for stored.DurableState().Msgs < 20 {
 		select {
 		case <-grown:
-		case <-time.After(patience):
+		case <-time.After(testwait.Patience):
 			t.Fatalf("B holds %+v", stored.DurableState())
 		}
 	}
@@ -370,7 +371,7 @@ func TestRepublish(t *testing.T) {
 			}
 			publishN(t, js, "s.a", 2)
 			for i := range 2 {
-				m, err := sub.NextMsg(patience)
+				m, err := sub.NextMsg(testwait.Patience)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -405,7 +406,7 @@ func TestAtomicBatch(t *testing.T) {
 				if commit != "" {
 					m.Header.Set("Nats-Batch-Commit", commit)
 				}
-				r, err := nc.RequestMsg(m, patience)
+				r, err := nc.RequestMsg(m, testwait.Patience)
 				if err != nil {
 					t.Fatal(err)
 				}

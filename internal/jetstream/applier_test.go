@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/sync/frame"
@@ -60,7 +61,7 @@ func TestIngestBeforeDamage(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Error("the batch is never answered")
 	}
 }

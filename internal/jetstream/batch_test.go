@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 )
 
 // Abandoned batches cause advisories, with the same reasons as in nats-server.
@@ -26,7 +27,7 @@ func TestBatchEvents(t *testing.T) {
 		for i := 0; i < len(more); i += 2 {
 			m.Header[more[i]] = []string{more[i+1]}
 		}
-		return string(must(nc.RequestMsg(m, patience)).Data)
+		return string(must(nc.RequestMsg(m, testwait.Patience)).Data)
 	}
 	for _, c := range []struct {
 		seq    int
@@ -42,7 +43,7 @@ func TestBatchEvents(t *testing.T) {
 			t.Errorf("%s: %s", c.reason, got)
 		}
 		var e api.BatchEvent
-		if err := json.Unmarshal(must(events.NextMsg(patience)).Data, &e); err != nil {
+		if err := json.Unmarshal(must(events.NextMsg(testwait.Patience)).Data, &e); err != nil {
 			t.Fatal(err)
 		}
 		if e.Type != api.BatchAbandonedType || e.Stream != "S" || e.Batch != c.reason || e.Reason != c.reason {
@@ -66,10 +67,10 @@ func TestBatchIsRepublished(t *testing.T) {
 			if seq == 2 {
 				m.Header["Nats-Batch-Commit"] = []string{"1"}
 			}
-			must(nc.RequestMsg(m, patience))
+			must(nc.RequestMsg(m, testwait.Patience))
 		}
 		for _, want := range []string{"r.a 1 0", "r.b 2 0", "r.a 3 1"} {
-			m := must(sub.NextMsg(patience))
+			m := must(sub.NextMsg(testwait.Patience))
 			if got := m.Subject + " " + m.Header.Get("Nats-Sequence") + " " + m.Header.Get("Nats-Last-Sequence"); got != want {
 				t.Errorf("%s: %s, want %s", kind, got, want)
 			}
@@ -92,7 +93,7 @@ func sendBatch(t *testing.T, nc *nats.Conn, subject string, sizes []int, last ..
 				m.Header.Set(last[k], last[k+1])
 			}
 		}
-		answer = must(nc.RequestMsg(m, patience))
+		answer = must(nc.RequestMsg(m, testwait.Patience))
 	}
 	return string(answer.Data)
 }
@@ -110,7 +111,7 @@ func TestBatchQuota(t *testing.T) {
 				if a, raw := ask(t, nc, "STREAM.CREATE."+name, `{"name":`+cfg+`,"storage":"`+kind+`"}`); a.Error != nil {
 					t.Fatalf("%s", raw)
 				}
-				must(nc.RequestMsg(&nats.Msg{Subject: name, Data: make([]byte, part), Header: nats.Header{"Nats-Msg-Id": {"known"}}}, patience))
+				must(nc.RequestMsg(&nats.Msg{Subject: name, Data: make([]byte, part), Header: nats.Header{"Nats-Msg-Id": {"known"}}}, testwait.Patience))
 			}
 			for _, c := range []struct {
 				name, subject string

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -71,7 +72,7 @@ func TestCapacity(t *testing.T) {
 		if err == nil {
 			break
 		}
-		if time.Since(begun) > patience {
+		if time.Since(begun) > testwait.Patience {
 			t.Fatalf("after a purge: %v", err)
 		}
 	}
@@ -122,7 +123,7 @@ func TestStreamWithoutAddresses(t *testing.T) {
 			}
 			break
 		}
-		if time.Since(begun) > patience {
+		if time.Since(begun) > testwait.Patience {
 			t.Fatal(err)
 		}
 	}

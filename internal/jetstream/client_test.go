@@ -12,6 +12,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testwait"
 )
 
 func createStream(t *testing.T, js jetstream.JetStream, cfg jetstream.StreamConfig) jetstream.Stream {
@@ -32,7 +34,7 @@ func publishN(t *testing.T, js jetstream.JetStream, subject string, n int) {
 	}
 	select {
 	case <-js.PublishAsyncComplete():
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("publishing takes too long")
 	}
 }
@@ -88,7 +90,7 @@ func TestPullConsumer(t *testing.T) {
 			publishN(t, js, "s.b", 10) // delivered as they come
 			select {
 			case <-done:
-			case <-time.After(patience):
+			case <-time.After(testwait.Patience):
 				t.Fatalf("%d of 40 messages", got.Load())
 			}
 		})
@@ -101,7 +103,7 @@ func TestPushAndOrderedConsumers(t *testing.T) {
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 300)
 
-	old, err := nc.JetStream(nats.MaxWait(patience))
+	old, err := nc.JetStream(nats.MaxWait(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +112,7 @@ func TestPushAndOrderedConsumers(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 300 {
-		m, err := sub.NextMsg(patience)
+		m, err := sub.NextMsg(testwait.Patience)
 		if err != nil {
 			t.Fatalf("message %d: %v", i, err)
 		}
@@ -313,7 +315,7 @@ func TestRetentionByConsumers(t *testing.T) {
 func TestMaxAge(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
-	ctx, cancel := context.WithTimeout(testContext(t), patience)
+	ctx, cancel := context.WithTimeout(testContext(t), testwait.Patience)
 	defer cancel()
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxAge: 150 * time.Millisecond})
 	publishN(t, js, "s", 20)

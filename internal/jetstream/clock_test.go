@@ -24,6 +24,7 @@ import (
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/memstore"
 	"petiole/storage/msgstore"
@@ -452,7 +453,7 @@ func TestReadBehindExpired(t *testing.T) {
 			must(s.propose(c.AppendTo(nil)))
 		}
 		for _, batch := range []string{"", `,"batch":3`} {
-			m := must(nc.Request("$JS.API.DIRECT.GET."+cfg.Name, []byte(`{"seq":1,"next_by_subj":"`+cfg.Subjects[0]+`"`+batch+`}`), patience))
+			m := must(nc.Request("$JS.API.DIRECT.GET."+cfg.Name, []byte(`{"seq":1,"next_by_subj":"`+cfg.Subjects[0]+`"`+batch+`}`), testwait.Patience))
 			if string(m.Data) != "new" || batch != "" && m.Header.Get("Nats-Num-Pending") != "0" {
 				t.Errorf("%s%s: %q %v, want the message that has not expired", cfg.Name, batch, m.Data, m.Header)
 			}
@@ -472,7 +473,7 @@ func TestExpiredIsNotDelivered(t *testing.T) {
 				nc := must(nats.Connect("", nats.InProcessServer(n.srv)))
 				defer nc.Close()
 				request := func(m *nats.Msg) *nats.Msg {
-					ctx, cancel := context.WithTimeout(context.Background(), patience)
+					ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 					defer cancel()
 					return must(nc.RequestMsgWithContext(ctx, m))
 				}
@@ -604,7 +605,7 @@ func TestTimersAndLeaps(t *testing.T) {
 			used := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, InactiveThreshold: time.Hour}))
 			take := func(c jetstream.Consumer) uint64 {
 				t.Helper()
-				m, err := c.Next(jetstream.FetchMaxWait(patience))
+				m, err := c.Next(jetstream.FetchMaxWait(testwait.Patience))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -612,7 +613,7 @@ func TestTimersAndLeaps(t *testing.T) {
 			}
 			take(later)
 			begun := time.Now()
-			for range must(again.Fetch(2, jetstream.FetchMaxWait(patience))).Messages() {
+			for range must(again.Fetch(2, jetstream.FetchMaxWait(testwait.Patience))).Messages() {
 			}
 			clock.by.Store(int64(tc.by))
 			if n, after := take(again), time.Since(begun); n != 2 || after < ackWait {

@@ -17,6 +17,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -128,7 +129,7 @@ func TestCompactionThatCannotBe(t *testing.T) {
 		if !errors.Is(got, syscall.EIO) {
 			t.Error(got)
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Error("the process goes on")
 	}
 	if err := n.srv.Shutdown(testContext(t)); err != nil {
@@ -178,7 +179,7 @@ func TestFilesShrinkWhileScrubbed(t *testing.T) {
 		t.Helper()
 		select {
 		case <-ch:
-		case <-time.After(patience):
+		case <-time.After(testwait.Patience):
 			t.Fatal(what)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/testwait"
 )
 
 // recordFrom makes TestConsumerTranscripts record the responses of the server at the URL, instead
@@ -37,7 +38,7 @@ type talk struct {
 // request sends a request. Like nextMsg, it avoids the timeouts of nats.go, which pools its timers:
 // a timer made in a synctest bubble must not be used outside it.
 func (c *talk) request(subject string, body []byte) (*nats.Msg, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
 	return c.nc.RequestWithContext(ctx, subject, body)
 }
@@ -168,7 +169,7 @@ func (c *talk) listen(label string) string {
 		if sub, err = c.nc.SubscribeSync(nats.NewInbox()); err != nil {
 			c.t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 		defer cancel()
 		if err := c.nc.FlushWithContext(ctx); err != nil {
 			c.t.Fatal(err)
@@ -194,7 +195,7 @@ func (c *talk) expect(label string, n int) {
 	c.t.Helper()
 	c.listen(label)
 	for range n {
-		m, err := c.nextMsg(label, patience)
+		m, err := c.nextMsg(label, testwait.Patience)
 		if err != nil {
 			c.note("%s: %v", label, err)
 			return
@@ -251,7 +252,7 @@ func (c *talk) advisory() {
 	select {
 	case m := <-c.adv:
 		c.note("advisory on %s: %s", m.Subject, plainJSON(m.Data))
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		c.note("no advisory")
 	}
 }
@@ -849,7 +850,7 @@ func TestClientsOfOldAPI(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}})
-	old, err := nc.JetStream(nats.MaxWait(patience))
+	old, err := nc.JetStream(nats.MaxWait(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -883,12 +884,12 @@ func TestClientsOfOldAPI(t *testing.T) {
 				t.Fatalf("%s came to both", m.Data)
 			}
 			seen[string(m.Data)] = true
-		case <-time.After(patience):
+		case <-time.After(testwait.Patience):
 			t.Fatalf("%d messages", len(seen))
 		}
 	}
 	for i := range total {
-		m, err := bound.NextMsg(patience)
+		m, err := bound.NextMsg(testwait.Patience)
 		if err != nil {
 			t.Fatalf("message %d: %v", i, err)
 		}
@@ -906,7 +907,7 @@ func TestClientsOfOldAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	msgs, err := pull.Fetch(50, nats.MaxWait(patience))
+	msgs, err := pull.Fetch(50, nats.MaxWait(testwait.Patience))
 	if err != nil || len(msgs) != 50 {
 		t.Fatalf("fetched %d: %v", len(msgs), err)
 	}

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/sync/frame"
@@ -112,7 +113,7 @@ func TestLogBudget(t *testing.T) {
 	}
 	<-js.PublishAsyncComplete()
 	// The checkpointer finishes some time after the last commit.
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(testwait.Patience)
 	for n.e.journal.Size() > 3<<20 { // the budget, plus later records and the current segment
 		if time.Now().After(deadline) {
 			t.Fatalf("the log has %d bytes", n.e.journal.Size())
@@ -234,7 +235,7 @@ func testStorageFailure(t *testing.T) {
 		if !strings.Contains(err.Error(), "input/output error") {
 			t.Errorf("reported %v", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("the failure is not reported")
 	}
 	if m, err := nextMsg(inbox, 50*time.Millisecond); err == nil {
@@ -278,7 +279,7 @@ func TestDeletionFails(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
 	n.e.catalog.Pause() // the failure must not happen before the response
-	m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience)
+	m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, testwait.Patience)
 	n.e.catalog.Resume()
 	if err != nil || !strings.Contains(string(m.Data), `"success":true`) {
 		t.Fatalf("delete: %v, %v", m, err)
@@ -289,7 +290,7 @@ func TestDeletionFails(t *testing.T) {
 		if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
 			t.Errorf("reported %v", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("the failure is not reported")
 	}
 	if err := n.srv.Shutdown(testContext(t)); err != nil {
@@ -327,7 +328,7 @@ func TestFailureWhileClosing(t *testing.T) {
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
-	if m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience); err != nil || !strings.Contains(string(m.Data), `"success":true`) {
+	if m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, testwait.Patience); err != nil || !strings.Contains(string(m.Data), `"success":true`) {
 		t.Fatalf("delete: %v, %v", m, err)
 	}
 	n.e.housekeeping.Wake()
@@ -409,7 +410,7 @@ func TestIngestAndWatch(t *testing.T) {
 			for s.DurableState().Last != 10 {
 				select {
 				case <-grown:
-				case <-time.After(patience):
+				case <-time.After(testwait.Patience):
 					t.Fatalf("durable: %+v", s.DurableState())
 				}
 			}

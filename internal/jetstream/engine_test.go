@@ -19,6 +19,7 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/storetest"
@@ -36,9 +37,6 @@ type node struct {
 
 	inProcess bool // the broker does not listen
 }
-
-// patience is the timeout for events that must happen. It is long enough for any busy machine.
-const patience = time.Minute
 
 func startNode(t *testing.T, dir string, tweak ...func(*Options)) *node {
 	t.Helper()
@@ -119,7 +117,7 @@ func (n *node) end(checkpoint bool) {
 	if n.srv == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
 	if err := n.srv.Shutdown(ctx); err != nil {
 		n.t.Error(err)
@@ -137,7 +135,7 @@ func (n *node) end(checkpoint bool) {
 
 func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 	n.t.Helper()
-	url, opts := "", []nats.Option{nats.NoReconnect(), nats.Timeout(patience)}
+	url, opts := "", []nats.Option{nats.NoReconnect(), nats.Timeout(testwait.Patience)}
 	if n.inProcess {
 		opts = append(opts, nats.InProcessServer(n.srv))
 	} else {
@@ -148,7 +146,7 @@ func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(testwait.Patience))
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -199,7 +197,7 @@ func copyLive(t *testing.T, dir string) string {
 }
 
 func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*testwait.Patience)
 	t.Cleanup(cancel)
 	return ctx
 }

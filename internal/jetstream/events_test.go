@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 )
 
 // TestEvents subscribes to all advisories while streams and consumers are created, used, changed
@@ -31,7 +32,7 @@ func TestEvents(t *testing.T) {
 	expect := func(what ...string) (last map[string]any) {
 		t.Helper()
 		for _, want := range what {
-			m, err := sub.NextMsg(patience)
+			m, err := sub.NextMsg(testwait.Patience)
 			if err != nil {
 				t.Fatalf("%s: %v", want, err)
 			}
@@ -115,7 +116,7 @@ func TestEvents(t *testing.T) {
 	for range 2 {
 		m := nats.NewMsg("s")
 		m.Header = nats.Header{"Nats-Batch-Id": {"b"}, "Nats-Batch-Sequence": {"1"}}
-		if _, err := nc.RequestMsg(m, patience); err != nil {
+		if _, err := nc.RequestMsg(m, testwait.Patience); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -138,7 +139,7 @@ func testEventAtEndOfPause(t *testing.T) {
 	until := time.Now().Add(time.Second)
 	must(s.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "P", PauseUntil: &until}))
 	for _, paused := range []bool{true, false} {
-		event := string(must(nextMsg(sub, patience)).Data)
+		event := string(must(nextMsg(sub, testwait.Patience)).Data)
 		if !strings.Contains(event, fmt.Sprintf(`"paused":%t`, paused)) || time.Now().Before(until) != paused {
 			t.Errorf("%v before the end: %s, want paused %t", time.Until(until), event, paused)
 		}

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/testwait"
 	"petiole/storage/msgstore"
 )
 
@@ -92,7 +93,7 @@ func publishToAll(t *testing.T, js jetstream.JetStream, streams int) {
 		case <-ack.Ok():
 		case err := <-ack.Err():
 			t.Fatalf("%s: %v", ack.Msg().Subject, err)
-		case <-time.After(patience):
+		case <-time.After(testwait.Patience):
 			t.Fatalf("%s: no answer", ack.Msg().Subject)
 		}
 	}
@@ -175,7 +176,7 @@ func TestAnswersBetweenOpenings(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := acks.NextMsg(patience); err != nil {
+	if _, err := acks.NextMsg(testwait.Patience); err != nil {
 		t.Fatalf("the first answer waits for the next file: %v", err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
+	"petiole/internal/testwait"
 )
 
 // batchesAt makes TestFastBatchDialogues use another server. The responses in its table are those
@@ -606,7 +607,7 @@ func TestFastBatchDialogues(t *testing.T) {
 			defer func() { _ = sub.Unsubscribe() }()
 			var got []string
 			hear := func() (subject string) {
-				m, err := sub.NextMsg(patience)
+				m, err := sub.NextMsg(testwait.Patience)
 				if err != nil {
 					t.Fatalf("%v after\n%s", err, strings.Join(got, "\n"))
 				}
@@ -636,7 +637,7 @@ func TestFastBatchDialogues(t *testing.T) {
 				hear()
 			}
 			state := fmt.Sprintf(`"messages":%d,`, d.stored)
-			for end := time.Now().Add(patience); ; { // the last stored message may get no response, so poll
+			for end := time.Now().Add(testwait.Patience); ; { // the last stored message may get no response, so poll
 				_, raw := ask(t, nc, "STREAM.INFO."+name, "")
 				if strings.Contains(string(raw), state) {
 					break
@@ -675,7 +676,7 @@ func TestFastBatchWithoutGaps(t *testing.T) {
 		}
 		return sub
 	}
-	answer := func(sub *nats.Subscription) string { return brief(t, must(sub.NextMsg(patience)).Data, "S") }
+	answer := func(sub *nats.Subscription) string { return brief(t, must(sub.NextMsg(testwait.Patience)).Data, "S") }
 	publish(nc, "goes-on", 1, batch.Start, nil)
 	publish(nc, "b", 1, batch.Start, nil)
 	var wrong *nats.Subscription

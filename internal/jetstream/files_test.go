@@ -14,6 +14,7 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/testwait"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
 )
@@ -79,7 +80,7 @@ func TestRequestsNeedTheFile(t *testing.T) {
 		} {
 			closeFile(t, s)
 			scarce.Store(true)
-			m, err := nc.Request(req[0], []byte(req[1]), patience)
+			m, err := nc.Request(req[0], []byte(req[1]), testwait.Patience)
 			scarce.Store(false)
 			if err != nil || n.e.life.Failed() {
 				t.Fatalf("%s: %v; the engine: %v", req[0], err, n.e.life.Err())

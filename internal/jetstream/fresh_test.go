@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/bubble"
+	"petiole/internal/testwait"
 )
 
 // A store without messages uses little disk space, including its ballast.
@@ -26,7 +27,7 @@ func testFreshStoreIsSmall(t *testing.T) {
 	}
 	n.e.housekeeping.Wake()
 	for begun := time.Now(); n.e.space.Ballast() == 0 || n.e.journal.Stats().Spares < 2; time.Sleep(time.Millisecond) {
-		if time.Since(begun) > patience {
+		if time.Since(begun) > testwait.Patience {
 			t.Fatal("there is no ballast, or no reserve")
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -33,7 +34,7 @@ import (
 // within fails the test if fn takes so long that it must be deadlocked.
 func within(t *testing.T, what string, fn func()) {
 	t.Helper()
-	stuck := time.AfterFunc(patience, func() { panic(what + " does not end") }) // a panic prints the stacks
+	stuck := time.AfterFunc(testwait.Patience, func() { panic(what + " does not end") }) // a panic prints the stacks
 	defer stuck.Stop()
 	fn()
 }
@@ -78,7 +79,7 @@ func TestCaptureOwnDeliveries(t *testing.T) {
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: 100})
 	publishN(t, js, "s", 3)
-	old := must(nc.JetStream(nats.MaxWait(patience)))
+	old := must(nc.JetStream(nats.MaxWait(testwait.Patience)))
 	if _, err := old.AddConsumer("S", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "out.x", AckPolicy: nats.AckNonePolicy}); err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +120,7 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	publishN(t, js, "a", 10)
 	stuck := make(chan struct{})
 	n.e.async.Add(lifecycle.QueueLimit+1, func() { <-stuck }) // blocks the queue like a publish that waits for the disk
-	old := must(nc.JetStream(nats.MaxWait(patience)))
+	old := must(nc.JetStream(nats.MaxWait(testwait.Patience)))
 	if _, err := old.AddConsumer("A", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "b", AckPolicy: nats.AckNonePolicy}); err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testwait"
 )
 
 // records returns how many records the log was given while fn ran.
@@ -37,7 +39,7 @@ func TestFarTimes(t *testing.T) {
 		if ttl != "" {
 			m.Header.Set("Nats-TTL", ttl)
 		}
-		if r, err := nc.RequestMsg(m, patience); err != nil || bytes.Contains(r.Data, []byte(`"error"`)) {
+		if r, err := nc.RequestMsg(m, testwait.Patience); err != nil || bytes.Contains(r.Data, []byte(`"error"`)) {
 			t.Fatalf("publish: %v %s", err, r.Data)
 		}
 	}
@@ -120,7 +122,7 @@ func TestFarSequences(t *testing.T) {
 					fmt.Sscanf(req, "%s", &subj)
 					body = req[len(subj)+1:]
 					ask(t, nc, subj, body)
-					if _, err := nc.Request(fmt.Sprintf("s%d", i), []byte("x"), patience); err != nil && create == "" {
+					if _, err := nc.Request(fmt.Sprintf("s%d", i), []byte("x"), testwait.Patience); err != nil && create == "" {
 						t.Fatalf("publishing after %s: %v", req, err)
 					}
 				}
@@ -132,7 +134,7 @@ func TestFarSequences(t *testing.T) {
 					}
 				}
 			}
-			if err := nc.FlushTimeout(patience); err != nil {
+			if err := nc.FlushTimeout(testwait.Patience); err != nil {
 				t.Fatal(err)
 			}
 			if err := n.e.Checkpoint(); err != nil {

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -22,9 +23,9 @@ import (
 // eventually fails the test if a condition does not come true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); {
+	for end := time.Now().Add(testwait.Patience); !ok(); {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("not within %v: %s", testwait.Patience, what)
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
@@ -101,7 +102,7 @@ func testIdleStreams(t *testing.T) {
 		t.Fatalf("sequence %d, want 74", ack.Sequence)
 	}
 	for want := uint64(71); want <= 74; want++ {
-		m := must(c.Next(jetstream.FetchMaxWait(patience)))
+		m := must(c.Next(jetstream.FetchMaxWait(testwait.Patience)))
 		if meta := must(m.Metadata()); meta.Sequence.Stream != want {
 			t.Fatalf("message %d, want %d", meta.Sequence.Stream, want)
 		}
@@ -131,7 +132,7 @@ func testIdleMemory(t *testing.T) {
 	must(js.Publish(ctx, "little", nil))
 	const subjects = worthClosing/subjectMemory + 1
 	for i := range subjects {
-		must(js.PublishAsync(fmt.Sprintf("much.%d", i), nil, jetstream.WithStallWait(patience)))
+		must(js.PublishAsync(fmt.Sprintf("much.%d", i), nil, jetstream.WithStallWait(testwait.Patience)))
 	}
 	<-js.PublishAsyncComplete()
 	open := func(name string) bool {
@@ -156,7 +157,7 @@ func testIdleSubjects(t *testing.T) {
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "KEYS", Subjects: []string{"key.*"}, MaxMsgsPerSubject: 1})
 	for i := range worthClosing/subjectMemory + 1 {
-		must(js.PublishAsync(fmt.Sprintf("key.%d", i), nil, jetstream.WithStallWait(patience)))
+		must(js.PublishAsync(fmt.Sprintf("key.%d", i), nil, jetstream.WithStallWait(testwait.Patience)))
 	}
 	<-js.PublishAsyncComplete()
 	if err := n.e.Checkpoint(); err != nil {
@@ -193,7 +194,7 @@ func TestLogBudgetWithIdleStreams(t *testing.T) {
 	data := make([]byte, 4<<10)
 	most := int64(0)
 	for i := range 6000 {
-		if _, err := js.PublishAsync(fmt.Sprintf("s.%d", idle+i%busy), data, jetstream.WithStallWait(patience)); err != nil {
+		if _, err := js.PublishAsync(fmt.Sprintf("s.%d", idle+i%busy), data, jetstream.WithStallWait(testwait.Patience)); err != nil {
 			t.Fatal(err)
 		}
 		if i%64 == 0 {
@@ -202,7 +203,7 @@ func TestLogBudgetWithIdleStreams(t *testing.T) {
 	}
 	select {
 	case <-js.PublishAsyncComplete():
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("publishing takes too long")
 	}
 	// Proposals that are pending when the log is full add to the budget.

@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/bubble"
 	"petiole/internal/subject"
+	"petiole/internal/testwait"
 )
 
 // A push consumer delivers only while a subscription matches its subject literally. So two
@@ -41,7 +42,7 @@ func TestPushNeedsListener(t *testing.T) {
 	sub := must(nc.QueueSubscribeSync("t.x", "g"))
 	for i := range 20 {
 		for _, sub := range []*nats.Subscription{sub, wild, other} {
-			if m, err := sub.NextMsg(patience); err != nil || string(m.Data) != fmt.Sprint(i) {
+			if m, err := sub.NextMsg(testwait.Patience); err != nil || string(m.Data) != fmt.Sprint(i) {
 				t.Fatalf("message %d on %q: %v, %v", i, sub.Subject, m, err)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -263,7 +264,7 @@ func TestLossOfOneStreamMovesNoOther(t *testing.T) {
 			for _, s := range []string{"A", "B", "C"} {
 				must(js.Publish(ctx, s+".x", fmt.Appendf(nil, "message %d of %s", i, s)))
 			}
-			if err := must(c.Next(jetstream.FetchMaxWait(patience))).DoubleAck(ctx); err != nil {
+			if err := must(c.Next(jetstream.FetchMaxWait(testwait.Patience))).DoubleAck(ctx); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -21,6 +21,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -215,10 +216,10 @@ func TestDamageAtRunTime(t *testing.T) {
 	if ack := must(js.Publish(ctx, "a", []byte("next"))); ack.Sequence != 2006 {
 		t.Fatalf("sequence %d", ack.Sequence)
 	}
-	if m := must(c.Next(jetstream.FetchMaxWait(patience))); must(m.Metadata()).Sequence.Stream != 1906 && must(m.Metadata()).Sequence.Stream != 1907 {
+	if m := must(c.Next(jetstream.FetchMaxWait(testwait.Patience))); must(m.Metadata()).Sequence.Stream != 1906 && must(m.Metadata()).Sequence.Stream != 1907 {
 		t.Fatalf("delivered %d", must(m.Metadata()).Sequence.Stream)
 	}
-	ev := must(events.NextMsg(patience))
+	ev := must(events.NextMsg(testwait.Patience))
 	var adv api.StreamDamagedAdvisory
 	if err := json.Unmarshal(ev.Data, &adv); err != nil {
 		t.Fatal(err)
@@ -285,7 +286,7 @@ func TestPublishThatMeetsDamage(t *testing.T) {
 		}
 		got := ""
 		for queued, _, _ := answers.Pending(); queued > 0; queued-- {
-			got += string(must(answers.NextMsg(patience)).Data)
+			got += string(must(answers.NextMsg(testwait.Patience)).Data)
 		}
 		if got != c.want {
 			t.Errorf("%s is answered %q, want %q", c.reply, got, c.want)
@@ -418,13 +419,13 @@ func TestRefusedOnceAfterStart(t *testing.T) {
 
 	// The same holds for a service's response that goes to the stream's subject, although it is not
 	// a request.
-	worker := must(nats.Connect(n.srv.ClientURL(), nats.UserInfo("worker", "p"), nats.Timeout(patience)))
+	worker := must(nats.Connect(n.srv.ClientURL(), nats.UserInfo("worker", "p"), nats.Timeout(testwait.Patience)))
 	defer worker.Close()
 	work := must(worker.SubscribeSync("work"))
 	if err := errors.Join(worker.Flush(), nc.PublishRequest("work", "s", nil)); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(worker.PublishRequest(must(nextMsg(work, patience)).Reply, "answers", nil), worker.Flush(), nc.Flush()); err != nil {
+	if err := errors.Join(worker.PublishRequest(must(nextMsg(work, testwait.Patience)).Reply, "answers", nil), worker.Flush(), nc.Flush()); err != nil {
 		t.Fatal(err)
 	}
 	if got, _, err := answers.Pending(); got != 2 || err != nil {

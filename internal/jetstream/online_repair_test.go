@@ -18,6 +18,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -110,7 +111,7 @@ func TestRemovalOverDestroyedPages(t *testing.T) {
 				t.Errorf("%+v, %+v", st, n.e.Damage())
 			}
 			for seen := uint64(0); seen < st.Msgs; seen++ {
-				m, err := c.Next(jetstream.FetchMaxWait(patience))
+				m, err := c.Next(jetstream.FetchMaxWait(testwait.Patience))
 				if err != nil {
 					t.Fatalf("after %d of %d: %v", seen, st.Msgs, err)
 				}
@@ -334,7 +335,7 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 	c := must(str.CreateConsumer(ctx, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy}))
 	next := uint64(1)
 	for next <= msgs {
-		batch, err := c.Fetch(500, jetstream.FetchMaxWait(patience))
+		batch, err := c.Fetch(500, jetstream.FetchMaxWait(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -400,7 +401,7 @@ func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 	spoil(t, n.e.dir.StoreFile(s.replica.Group), "SPOILED")
 	sub := must(must(nc.JetStream()).SubscribeSync("s", nats.AckNone(), nats.BindStream("S")))
 	for last := uint64(0); last < msgs; {
-		m, err := sub.NextMsg(patience)
+		m, err := sub.NextMsg(testwait.Patience)
 		if err != nil {
 			t.Fatalf("behind %d of %d: %v; %+v", last, msgs, err, n.e.Damage())
 		}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testwait"
 )
 
 // TestOwnMessagesAreNoRequests makes the server publish to its own API and acknowledgement
@@ -22,7 +24,7 @@ func TestOwnMessagesAreNoRequests(t *testing.T) {
 				return err
 			}
 			_, err := nc.Request("$JS.API.CONSUMER.DURABLE.CREATE.S.P",
-				[]byte(`{"stream_name":"S","config":{"durable_name":"P","ack_policy":"none","deliver_subject":"`+remove+`"}}`), patience)
+				[]byte(`{"stream_name":"S","config":{"durable_name":"P","ack_policy":"none","deliver_subject":"`+remove+`"}}`), testwait.Patience)
 			return err
 		}},
 		{"republished", remove, func(_ *nats.Conn, js jetstream.JetStream) error {
@@ -76,7 +78,7 @@ func TestOwnMessagesAreNoRequests(t *testing.T) {
 			if err := c.cause(nc, js); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := sub.NextMsg(patience); err != nil {
+			if _, err := sub.NextMsg(testwait.Patience); err != nil {
 				t.Fatalf("clients do not hear it: %v", err)
 			}
 			check := func(when string) {

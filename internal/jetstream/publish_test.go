@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/batch"
+	"petiole/internal/testwait"
 )
 
 // An unknown field is refused, because ignoring it would change the request. For example, a purge
@@ -87,7 +88,7 @@ func TestBatchOfTooMany(t *testing.T) {
 				continue
 			}
 			m.Header.Set("Nats-Batch-Commit", "eob")
-			if r := must(nc.RequestMsg(m, patience)); !strings.Contains(string(r.Data), c.want) {
+			if r := must(nc.RequestMsg(m, testwait.Patience)); !strings.Contains(string(r.Data), c.want) {
 				t.Errorf("%d messages: %s, want %s", c.msgs, r.Data, c.want)
 			}
 		}
@@ -110,7 +111,7 @@ func TestBatchToSealed(t *testing.T) {
 	}
 	m := nats.NewMsg("s")
 	m.Header = nats.Header{"Nats-Batch-Id": {"b"}, "Nats-Batch-Sequence": {"1"}}
-	if r := must(nc.RequestMsg(m, patience)); !strings.Contains(string(r.Data), `"err_code":10109`) {
+	if r := must(nc.RequestMsg(m, testwait.Patience)); !strings.Contains(string(r.Data), `"err_code":10109`) {
 		t.Errorf("%q, want error 10109", r.Data)
 	}
 }
@@ -135,8 +136,8 @@ func TestRepublishAsTransformed(t *testing.T) {
 		}
 	}
 	sub := must(nc.SubscribeSync("c.d.>"))
-	must(nc.Request("a.b.x", []byte("more than the stream holds"), patience))
-	if m := must(sub.NextMsg(patience)); m.Subject != "c.d.x" || m.Header.Get("Nats-Subject") != "c.d.x" {
+	must(nc.Request("a.b.x", []byte("more than the stream holds"), testwait.Patience))
+	if m := must(sub.NextMsg(testwait.Patience)); m.Subject != "c.d.x" || m.Header.Get("Nats-Subject") != "c.d.x" {
 		t.Errorf("%+v", m)
 	}
 }

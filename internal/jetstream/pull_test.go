@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/testwait"
 )
 
 // A client that sends a pull request and unsubscribes in the same write gets no messages, which
@@ -24,7 +25,7 @@ func TestPullTakenBack(t *testing.T) {
 	cons := must(s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))
 	conn := must(net.Dial("tcp", strings.TrimPrefix(n.srv.ClientURL(), "nats://")))
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 	r := bufio.NewReader(conn)
 	must(r.ReadString('\n'))
 	must(io.WriteString(conn, `CONNECT {"verbose":false,"headers":true}`+"\r\n"))
@@ -89,7 +90,7 @@ func TestPullsOfOneReadGoByPriority(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 {
-		must(high.NextMsg(patience))
+		must(high.NextMsg(testwait.Patience))
 	}
 	if info := must(cons.Info(testContext(t))); info.NumWaiting != 1 {
 		t.Errorf("%d requests wait, want that of %s", info.NumWaiting, low.Subject)

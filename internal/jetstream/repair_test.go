@@ -19,6 +19,7 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -311,7 +312,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("closing does not come to its end")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/clock"
+	"petiole/internal/testwait"
 	"petiole/storage/replication"
 )
 
@@ -103,11 +104,11 @@ func TestAcknowledgementOfLostDelivery(t *testing.T) {
 			a.put("one", "two", "three")
 			g.isolateLeader()
 			lost := a.send(nextPrefix+"S.C", `{"batch":2}`)
-			must(nextMsg(lost, patience))
-			second := must(nextMsg(lost, patience))
+			must(nextMsg(lost, testwait.Patience))
+			second := must(nextMsg(lost, testwait.Patience))
 			g.elect(b)
 			if c.reset {
-				must(nextMsg(b.send(apiPrefix+"CONSUMER.RESET.S.C", ""), patience))
+				must(nextMsg(b.send(apiPrefix+"CONSUMER.RESET.S.C", ""), testwait.Patience))
 			}
 			if _, err := nextMsg(b.send(second.Reply, c.answer), time.Second); (err != nil) != c.reset {
 				t.Errorf("the answer: %v", err)
@@ -134,7 +135,7 @@ func TestPausedLeader(t *testing.T) {
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: time.Second})
 		a.put("one")
 		pull := a.send(nextPrefix+"S.C", `{"batch":3}`)
-		must(nextMsg(pull, patience))
+		must(nextMsg(pull, testwait.Patience))
 		a.r.Pause()
 		a.put("two")
 		time.Sleep(2 * time.Second)
@@ -178,7 +179,7 @@ func TestDurableConsumerInMemoryIsReplicated(t *testing.T) {
 func TestWaitsSurviveRestarts(t *testing.T) {
 	const wait, late = time.Minute, max(time.Minute/8, clock.MinReadingGap) + time.Second
 	pulled := func(p *peer) bool {
-		return len(must(nextMsg(p.send(nextPrefix+"S.C", `{"no_wait":true}`), patience)).Data) > 0
+		return len(must(nextMsg(p.send(nextPrefix+"S.C", `{"no_wait":true}`), testwait.Patience)).Data) > 0
 	}
 	waits := map[string]struct {
 		window time.Duration
@@ -192,7 +193,7 @@ func TestWaitsSurviveRestarts(t *testing.T) {
 		}, pulled},
 		"nak": {time.Second, func(p *peer) {
 			p.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: time.Hour})
-			p.send(must(nextMsg(p.send(nextPrefix+"S.C", ""), patience)).Reply, "-NAK "+wait.String())
+			p.send(must(nextMsg(p.send(nextPrefix+"S.C", ""), testwait.Patience)).Reply, "-NAK "+wait.String())
 		}, pulled},
 		"pause": {time.Second, func(p *peer) {
 			p.addConsumer(jetstream.ConsumerConfig{Durable: "C", PauseUntil: new(time.Now().Add(wait))})

@@ -19,6 +19,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/replication"
@@ -78,13 +79,13 @@ func TestReplicatedDamage(t *testing.T) {
 		},
 		"batch get": func(p *peer) {
 			p.g.elect(p)
-			if m := must(nextMsg(p.send(directPrefix+"S", `{"seq":1,"batch":5}`), patience)); m.Header.Get("Status") != "500" {
+			if m := must(nextMsg(p.send(directPrefix+"S", `{"seq":1,"batch":5}`), testwait.Patience)); m.Header.Get("Status") != "500" {
 				p.t.Errorf("the reader got %q, %v", m.Data, m.Header)
 			}
 		},
 		"consumer": func(p *peer) {
 			p.g.elect(p)
-			if m := must(nextMsg(p.send(nextPrefix+"S.C", `{"batch":5}`), patience)); len(m.Data) > 0 {
+			if m := must(nextMsg(p.send(nextPrefix+"S.C", `{"batch":5}`), testwait.Patience)); len(m.Data) > 0 {
 				p.t.Errorf("the consumer skipped to %q", m.Data)
 			}
 		},
@@ -361,7 +362,7 @@ func TestReplicateUnderLoad(t *testing.T) {
 		publish()
 		stored := uint64(0)
 		for range n {
-			if m := must(nextMsg(answers, patience)); !bytes.Contains(m.Data, []byte("10008")) {
+			if m := must(nextMsg(answers, testwait.Patience)); !bytes.Contains(m.Data, []byte("10008")) {
 				stored++
 			}
 		}
@@ -398,7 +399,7 @@ func TestReplicatedFollowerRoom(t *testing.T) {
 		if err := b.r.Save(); !space.IsFull(err) || !b.e.Full() || b.r.Busy() {
 			t.Fatalf("on a full disk: Save %v, full %v, busy %v", err, b.e.Full(), b.r.Busy())
 		}
-		must(nextMsg(a.send(apiPrefix+"STREAM.PURGE.S", ""), patience))
+		must(nextMsg(a.send(apiPrefix+"STREAM.PURGE.S", ""), testwait.Patience))
 		g.expectEqual(0)
 		disk.full.Store(false)
 		if time.Sleep(time.Minute); b.e.Full() || b.e.checkpointer.TableBytes() > 16<<10 {

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/replication"
 )
@@ -307,12 +308,12 @@ func (p *peer) send(subject, body string) *nats.Subscription {
 // expectNext pulls from the consumer C. An empty text stands for no message.
 func (p *peer) expectNext(text string, ack bool) {
 	p.t.Helper()
-	m := must(nextMsg(p.send(nextPrefix+"S.C", `{"batch":1,"no_wait":true}`), patience))
+	m := must(nextMsg(p.send(nextPrefix+"S.C", `{"batch":1,"no_wait":true}`), testwait.Patience))
 	if string(m.Data) != text {
 		p.t.Fatalf("pulled %q (%v), want %q", m.Data, m.Header, text)
 	}
 	if ack {
-		must(nextMsg(p.send(m.Reply, ""), patience))
+		must(nextMsg(p.send(m.Reply, ""), testwait.Patience))
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/replication"
@@ -176,7 +177,7 @@ func TestReplicatedSnapshotErasesTheLog(t *testing.T) {
 			t.Error("the log was erased without a reason")
 		}
 		b.attach(nil)
-		must(nextMsg(a.send(apiPrefix+"STREAM.MSG.DELETE.S", `{"seq":2}`), patience))
+		must(nextMsg(a.send(apiPrefix+"STREAM.MSG.DELETE.S", `{"seq":2}`), testwait.Patience))
 		time.Sleep(time.Minute)
 		b.join()
 		b.restart(false)

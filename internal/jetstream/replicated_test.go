@@ -13,6 +13,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testwait"
 	"petiole/storage/replication"
 )
 
@@ -25,7 +26,7 @@ func TestReplicatedFailOver(t *testing.T) {
 		a.put("one", "two", "three")
 		a.expectNext("one", true)
 		g.expectEqual(2)
-		must(nextMsg(republished, patience))
+		must(nextMsg(republished, testwait.Patience))
 		if m, err := nextMsg(onFollower, time.Second); err == nil {
 			t.Fatalf("a follower published on %s", m.Subject)
 		}
@@ -69,12 +70,12 @@ func TestReplicatedDeposedLeader(t *testing.T) {
 
 		g.isolateLeader()
 		pull := a.send(nextPrefix+"S.C", `{"batch":2}`)
-		acked, published := a.send(must(nextMsg(pull, patience)).Reply, ""), a.send("s.a", "lost")
+		acked, published := a.send(must(nextMsg(pull, testwait.Patience)).Reply, ""), a.send("s.a", "lost")
 		configured := make(chan error)
 		go func() { configured <- s.Configure(&g.spec.Config) }()
 		tags := g.elect(b)
 
-		if m := must(nextMsg(pull, patience)); m.Header.Get("Description") != "Leadership Change" || !told {
+		if m := must(nextMsg(pull, testwait.Patience)); m.Header.Get("Description") != "Leadership Change" || !told {
 			t.Errorf("the waiting pull got %v; watcher told: %v", m.Header, told)
 		}
 		if err := <-configured; !errors.Is(err, ErrUnknown) {
@@ -88,7 +89,7 @@ func TestReplicatedDeposedLeader(t *testing.T) {
 		for _, tag := range tags {
 			a.r.Lose(tag, replication.NotTaken)
 		}
-		if m := must(nextMsg(published, patience)); !bytes.Contains(m.Data, []byte("10008")) {
+		if m := must(nextMsg(published, testwait.Patience)); !bytes.Contains(m.Data, []byte("10008")) {
 			t.Errorf("the lost publish got %s", m.Data)
 		}
 		if _, err := nextMsg(acked, time.Second); err == nil {
@@ -231,7 +232,7 @@ func TestReplicatedErasure(t *testing.T) {
 		for _, p := range g.peers {
 			p.check(p.r.Save())
 		}
-		must(nextMsg(a.send(apiPrefix+"STREAM.MSG.DELETE.S", `{"seq":2}`), patience))
+		must(nextMsg(a.send(apiPrefix+"STREAM.MSG.DELETE.S", `{"seq":2}`), testwait.Patience))
 		time.Sleep(time.Minute)
 		g.expectEqual(2)
 		for i, p := range g.peers {
@@ -248,7 +249,7 @@ func TestReplicatedHandOverTellsClients(t *testing.T) {
 		a, b, _ := g.found()
 		ordered := must(a.nc.SubscribeSync("ordered"))
 		must(nextMsg(a.send(apiPrefix+"CONSUMER.CREATE.S.O", `{"stream_name":"S","config":{"name":"O","deliver_subject":"ordered",
-			"ack_policy":"none","mem_storage":true,"flow_control":true,"idle_heartbeat":5000000000}}`), patience))
+			"ack_policy":"none","mem_storage":true,"flow_control":true,"idle_heartbeat":5000000000}}`), testwait.Patience))
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
 		svc := a.r.Stream().serving()
 		must(a.srv.Account().Handle("racing", func(m *broker.Msg) {
@@ -258,7 +259,7 @@ func TestReplicatedHandOverTellsClients(t *testing.T) {
 				t.Error("the resigned service takes a pull request")
 			}
 		}))
-		if m := must(nextMsg(a.send("racing", ""), patience)); m.Header.Get("Description") != "Leadership Change" {
+		if m := must(nextMsg(a.send("racing", ""), testwait.Patience)); m.Header.Get("Description") != "Leadership Change" {
 			t.Errorf("the pull request got %v", m.Header)
 		}
 		if m := must(nextMsg(ordered, time.Second)); m.Header.Get("Nats-Last-Consumer") != "1" {

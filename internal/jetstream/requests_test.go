@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/broker"
+	"petiole/internal/testwait"
 )
 
 var (
@@ -244,7 +245,7 @@ func TestRandomRequests(t *testing.T) {
 		if i%round < round-1 && i < *manyRequests-1 {
 			continue
 		}
-		if _, err := nc.Request("$JS.API.INFO", nil, patience); err != nil {
+		if _, err := nc.Request("$JS.API.INFO", nil, testwait.Patience); err != nil {
 			t.Errorf("no answer: %v", err)
 		}
 		select {

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/testwait"
 	"petiole/storage"
 )
 
@@ -43,10 +44,10 @@ func TestRole(t *testing.T) {
 		}
 		eventually(t, "the request waits", func() bool { return s.consumerInfo("C").NumWaiting == 1 })
 		s.Follow()
-		if m := must(waiting.NextMsg(patience)); m.Header.Get("Status") != "409" {
+		if m := must(waiting.NextMsg(testwait.Patience)); m.Header.Get("Status") != "409" {
 			t.Errorf("who waits is told %v", m.Header)
 		}
-		if _, err := nc.Request("s", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
+		if _, err := nc.Request("s", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 			t.Errorf("published: %v, want nobody to answer", err)
 		}
 		if _, err := js.Stream(ctx, "S"); err == nil || !strings.Contains(err.Error(), "10008") {
@@ -86,7 +87,7 @@ func TestStateOfEarlierTerm(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(s.propose(rec))
-	if _, err := c.Next(jetstream.FetchMaxWait(patience)); err != nil {
+	if _, err := c.Next(jetstream.FetchMaxWait(testwait.Patience)); err != nil {
 		t.Error(err)
 	}
 }
@@ -181,7 +182,7 @@ func TestDeleteEndsPulls(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if m := must(waiting.NextMsg(patience)); m.Header.Get("Description") != "Consumer Deleted" {
+		if m := must(waiting.NextMsg(testwait.Patience)); m.Header.Get("Description") != "Consumer Deleted" {
 			t.Errorf("%s gets %v", m.Subject, m.Header)
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/testwait"
 )
 
 // A removal that takes many records is complete when the response arrives, for file and memory
@@ -39,7 +40,7 @@ func TestRemovals(t *testing.T) {
 			fillSubjects(t, js, 600)
 			c := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", FilterSubject: "s.*.1", AckPolicy: jetstream.AckExplicitPolicy}))
 			for range 3 {
-				must(c.Next(jetstream.FetchMaxWait(patience)))
+				must(c.Next(jetstream.FetchMaxWait(testwait.Patience)))
 			}
 			left := func(what string, msgs, first uint64) {
 				t.Helper()
@@ -157,7 +158,7 @@ func testRemovalOfStreamTakenOffline(t *testing.T) {
 		if err == nil {
 			t.Error("done, says the answer")
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatal("nobody answers")
 	}
 }
@@ -171,7 +172,7 @@ func TestConsumersDuringRemoval(t *testing.T) {
 		defer nc.Close()
 		call := func(subject, body string) {
 			// nc.Request uses pooled timers, which may belong to another test's bubble.
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testwait.Patience)
 			defer cancel()
 			if m, err := nc.RequestWithContext(ctx, "$JS.API."+subject, []byte(body)); err != nil || strings.Contains(string(m.Data), `"error"`) {
 				t.Errorf("%s: %v %v", subject, m, err)

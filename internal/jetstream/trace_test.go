@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/testwait"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -74,7 +75,7 @@ func testMessageTrace(t *testing.T, kind jetstream.StorageType) {
 		var doc struct {
 			Events []map[string]any `json:"events"`
 		}
-		check(json.Unmarshal(must(trace.NextMsg(patience)).Data, &doc))
+		check(json.Unmarshal(must(trace.NextMsg(testwait.Patience)).Data, &doc))
 		if len(doc.Events) != 2 {
 			t.Fatalf("%s %s: %v", c.subj, c.hdr, doc.Events)
 		}
@@ -86,7 +87,7 @@ func testMessageTrace(t *testing.T, kind jetstream.StorageType) {
 		pending, _, _ := inbox.Pending()
 		var answer string
 		if pending > 0 {
-			answer = string(must(inbox.NextMsg(patience)).Data)
+			answer = string(must(inbox.NextMsg(testwait.Patience)).Data)
 			var refused struct {
 				Error *struct {
 					Code int `json:"err_code"`

@@ -9,6 +9,8 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
+
+	"petiole/internal/testwait"
 )
 
 // TestCalloutEvents checks the events for clients that an authorization service admits or refuses.
@@ -84,7 +86,7 @@ authorization { timeout: 30, auth_callout { issuer: `+issuer+`, account: AUTH, a
 					r.expect(why+": "+subj, string(m.Data), without...)
 					return
 				}
-			case <-time.After(patience):
+			case <-time.After(testwait.Patience):
 				t.Errorf("%s: nothing on %s", why, subj)
 				return
 			}
@@ -102,7 +104,7 @@ authorization { timeout: 30, auth_callout { issuer: `+issuer+`, account: AUTH, a
 		nc.Close()
 		next(name, told, "ACCOUNT.APP.DISCONNECT")
 	}
-	if _, err := nats.Connect(s.url, nats.UserInfo("no", "p"), nats.Name("no's"), nats.Timeout(patience)); !errors.Is(err, nats.ErrAuthorization) {
+	if _, err := nats.Connect(s.url, nats.UserInfo("no", "p"), nats.Name("no's"), nats.Timeout(testwait.Patience)); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("a client that is refused: %v", err)
 	}
 	next("no", told, "SERVER.ID.CLIENT.AUTH.ERR")

@@ -21,6 +21,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/monitor"
 	"petiole/internal/resolver"
+	"petiole/internal/testwait"
 )
 
 // actor is a key pair that signs JWTs.
@@ -115,7 +116,7 @@ func TestClaimsRequests(t *testing.T) {
 			r := record(t, "claims-"+kind)
 			ask := func(what, subj, data string) {
 				t.Helper()
-				m, err := nc.Request("$SYS."+subj, []byte(data), patience)
+				m, err := nc.Request("$SYS."+subj, []byte(data), testwait.Patience)
 				text := "no responders"
 				if err == nil {
 					text = named.Replace(string(m.Data))
@@ -180,7 +181,7 @@ func pack(t *testing.T, nc *nats.Conn, named *strings.Replacer) (all []string) {
 		t.Fatal(err)
 	}
 	for {
-		m, err := sub.NextMsg(patience)
+		m, err := sub.NextMsg(testwait.Patience)
 		if errors.Is(err, nats.ErrNoResponders) {
 			return []string{"no responders"}
 		}
@@ -199,7 +200,7 @@ func pack(t *testing.T, nc *nats.Conn, named *strings.Replacer) (all []string) {
 func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT string) *nats.Conn {
 	log := slog.New(slog.DiscardHandler)
 	b, err := broker.New(broker.Options{
-		Host: "127.0.0.1", Port: -1, AuthTimeout: patience, Log: log, SystemAccount: sys, ServerName: "main",
+		Host: "127.0.0.1", Port: -1, AuthTimeout: testwait.Patience, Log: log, SystemAccount: sys, ServerName: "main",
 		Accounts: []broker.AccountOptions{{Account: accounts.Account{Name: sys}}},
 		Users:    []broker.User{{Name: "sys", Password: "p", Account: sys}},
 	})
@@ -227,7 +228,7 @@ func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT st
 	if err := b.Start(); err != nil {
 		t.Fatal(err)
 	}
-	nc, err := nats.Connect(b.ClientURL(), nats.UserInfo("sys", "p"), nats.Timeout(patience))
+	nc, err := nats.Connect(b.ClientURL(), nats.UserInfo("sys", "p"), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // TestEnds checks the events for every way in which a connection can end.
@@ -65,7 +67,7 @@ authorization { timeout: 1 }
 					slices.Sort(list)
 					return strings.Join(list, "; ")
 				}
-			case <-time.After(patience):
+			case <-time.After(testwait.Patience):
 				t.Fatal("nothing is told")
 			}
 		}
@@ -97,12 +99,12 @@ authorization { timeout: 1 }
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetDeadline(time.Now().Add(patience))
+		_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 		_, _ = io.WriteString(conn, tc.says)
 		_, _ = io.Copy(io.Discard, conn)
 		_ = conn.Close()
 		if tc.says == "" {
-			s.setAuthTimeout(patience)
+			s.setAuthTimeout(testwait.Patience)
 		}
 		r.expect(tc.name, events())
 		// The connection count is announced for every client that leaves, even for another account.
@@ -115,7 +117,7 @@ authorization { timeout: 1 }
 		}
 	}
 	first := s.connect("plc")
-	if _, err := nats.Connect(s.url, nats.UserInfo("plc", "p"), nats.Name("second"), nats.Timeout(patience)); err == nil {
+	if _, err := nats.Connect(s.url, nats.UserInfo("plc", "p"), nats.Name("second"), nats.Timeout(testwait.Patience)); err == nil {
 		t.Error("the account takes more than it may")
 	}
 	r.expect("account full", events())

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 // The system account gets events for connects, disconnects, refusals, kicks and the server's
@@ -34,7 +36,7 @@ func TestEvents(t *testing.T) {
 					r.expect(why+": "+subj, string(m.Data))
 					return
 				}
-			case <-time.After(patience):
+			case <-time.After(testwait.Patience):
 				t.Fatalf("%s: nothing on %s", why, subj)
 			}
 		}
@@ -47,7 +49,7 @@ func TestEvents(t *testing.T) {
 	plc.Close()
 	next("end", "ACCOUNT.LINE.SERVER.CONNS")
 	next("end", "ACCOUNT.LINE.DISCONNECT")
-	if _, err := nats.Connect(s.url, nats.UserInfo("plc", "wrong"), nats.Timeout(patience)); !errors.Is(err, nats.ErrAuthorization) {
+	if _, err := nats.Connect(s.url, nats.UserInfo("plc", "wrong"), nats.Timeout(testwait.Patience)); !errors.Is(err, nats.ErrAuthorization) {
 		t.Fatal(err)
 	}
 	next("wrong password", "SERVER.ID.CLIENT.AUTH.ERR")

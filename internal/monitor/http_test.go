@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testwait"
 )
 
 // monitoring returns the URL of the HTTP listener, as the ports file has it.
@@ -63,7 +65,7 @@ accounts { $SYS { users: [ { user: sys, password: p } ] } }
 authorization { users: [ { user: till, password: p } ] }
 `), record(t, "http")
 	till := s.connect("till")
-	js, err := jetstream.New(till, jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(till, jetstream.WithDefaultTimeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testwait"
 )
 
 // The documents about JetStream and its health match nats-server's.
@@ -13,7 +15,7 @@ func TestJetStreamRequests(t *testing.T) {
 accounts { $SYS { users: [ { user: sys, password: p } ] } }
 authorization { users: [ { user: till, password: p } ] }
 `), record(t, "jetstream")
-	js, err := jetstream.New(s.connect("till"), jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(s.connect("till"), jetstream.WithDefaultTimeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +64,7 @@ accounts {
 }
 `), record(t, "purge")
 	for _, user := range []string{"plc", "boss"} {
-		js, err := jetstream.New(s.connect(user), jetstream.WithDefaultTimeout(patience))
+		js, err := jetstream.New(s.connect(user), jetstream.WithDefaultTimeout(testwait.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +76,7 @@ accounts {
 	}
 	// Petiole sends other users an error, whereas nats-server does not respond.
 	if *oracle == "" {
-		m, err := s.connect("plc").Request("$JS.API.ACCOUNT.PURGE.OFFICE", nil, patience)
+		m, err := s.connect("plc").Request("$JS.API.ACCOUNT.PURGE.OFFICE", nil, testwait.Patience)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +85,7 @@ accounts {
 		}
 	}
 	for _, name := range []string{"LINE", "LINE", "NONE", `A\B`} {
-		m, err := s.sys.Request("$JS.API.ACCOUNT.PURGE."+name, nil, patience)
+		m, err := s.sys.Request("$JS.API.ACCOUNT.PURGE."+name, nil, testwait.Patience)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,14 +21,12 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/testwait"
 )
 
 // oracle makes the tests run against nats-server and record its responses, which they then expect
 // of Petiole.
 var oracle = flag.String("oracle", "", "nats-server `program` to record testdata/*.txt from")
-
-// patience is the timeout for events that must happen.
-const patience = time.Minute
 
 // server is a running server, Petiole's or nats-server.
 type server struct {
@@ -58,7 +56,7 @@ func start(t *testing.T, conf string) *server {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cfg.Auth.Timeout = patience
+		cfg.Auth.Timeout = testwait.Patience
 		n, err := app.Start(app.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
@@ -109,7 +107,7 @@ func (s *server) startOracle(path string) {
 		cancel()
 		_ = cmd.Wait()
 	}
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(testwait.Patience); ; time.Sleep(10 * time.Millisecond) {
 		files, _ := filepath.Glob(filepath.Join(s.dir, "*.ports"))
 		if len(files) == 1 {
 			var ports struct{ Nats []string }
@@ -126,7 +124,7 @@ func (s *server) startOracle(path string) {
 
 func (s *server) connect(user string, opts ...nats.Option) *nats.Conn {
 	s.t.Helper()
-	nc, err := nats.Connect(s.url, append([]nats.Option{nats.UserInfo(user, "p"), nats.Name(user + "'s"), nats.Timeout(patience), nats.NoReconnect()}, opts...)...)
+	nc, err := nats.Connect(s.url, append([]nats.Option{nats.UserInfo(user, "p"), nats.Name(user + "'s"), nats.Timeout(testwait.Patience), nats.NoReconnect()}, opts...)...)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -144,7 +142,7 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 	}
 	defer func() {
 		// Read the second response too: unread input turns a close into a reset.
-		if err := errors.Join(sub.Unsubscribe(), nc.FlushTimeout(patience)); err != nil {
+		if err := errors.Join(sub.Unsubscribe(), nc.FlushTimeout(testwait.Patience)); err != nil {
 			s.t.Error(err)
 		}
 	}()
@@ -159,7 +157,7 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 	if err := nc.PublishRequest("$SYS.REQ.USER.INFO", inbox+".end", nil); err != nil {
 		s.t.Fatal(err)
 	}
-	m, err := sub.NextMsg(patience)
+	m, err := sub.NextMsg(testwait.Patience)
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):
 		return "no responders"
@@ -175,7 +173,7 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 // after its answer.
 func (s *server) awaitIdleAPI() {
 	s.t.Helper()
-	for end := time.Now().Add(patience); strings.Contains(s.ask(s.sys, "$SYS.REQ.SERVER.PING.JSZ", ""), `"inflight"`); {
+	for end := time.Now().Add(testwait.Patience); strings.Contains(s.ask(s.sys, "$SYS.REQ.SERVER.PING.JSZ", ""), `"inflight"`); {
 		if time.Now().After(end) {
 			s.t.Fatal("a JetStream request stays in flight")
 		}

@@ -1,6 +1,10 @@
 package monitor_test
 
-import "testing"
+import (
+	"testing"
+
+	"petiole/internal/testwait"
+)
 
 const factory = `
 system_account: SYS
@@ -46,7 +50,7 @@ func TestServerRequests(t *testing.T) {
 		SERVER.ID.LDM x`
 	s.setAuthTimeout(0) // VARZ shows it
 	r.questions(s, s.sys, "sys", lines)
-	s.setAuthTimeout(patience)
+	s.setAuthTimeout(testwait.Patience)
 	r.questions(s, s.connect("plc"), "plc", lines+`
 		SERVER.ID.RELOAD
 		SERVER.PING.HEALTHZ

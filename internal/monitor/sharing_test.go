@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/testwait"
 )
 
 const sharing = `
@@ -85,14 +87,14 @@ func TestTracesAcrossAccounts(t *testing.T) {
 		if err := errors.Join(c.by.PublishMsg(m), c.by.Flush(), c.by.PublishMsg(end)); err != nil {
 			t.Fatal(err)
 		}
-		got, err := traces[c.by].NextMsg(patience)
+		got, err := traces[c.by].NextMsg(testwait.Patience)
 		if err != nil {
 			t.Fatal(err)
 		}
 		doc := "silence"
 		if len(got.Data) > 0 {
 			doc = string(got.Data)
-			if _, err := traces[c.by].NextMsg(patience); err != nil {
+			if _, err := traces[c.by].NextMsg(testwait.Patience); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -124,7 +126,7 @@ func TestLatencyOfServices(t *testing.T) {
 		if err := errors.Join(boss.PublishMsg(m), boss.Flush()); err != nil {
 			t.Fatal(err)
 		}
-		got, err := slow.NextMsg(patience)
+		got, err := slow.NextMsg(testwait.Patience)
 		if err != nil {
 			t.Fatal(what, err)
 		}

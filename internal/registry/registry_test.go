@@ -17,9 +17,8 @@ import (
 	"petiole/internal/operator"
 	"petiole/internal/operator/optest"
 	"petiole/internal/resolver"
+	"petiole/internal/testwait"
 )
-
-const patience = time.Minute
 
 // store is a resolver that the test fills. Fetch of an account with a gate blocks until the gate is
 // closed.
@@ -75,7 +74,7 @@ func newWorld(t *testing.T) *world {
 	}
 	w.reg = New(Options{Trust: operator.NewTrust(nil, []string{w.op.Key}), Resolver: w.store, Log: slog.New(slog.DiscardHandler)})
 	var err error
-	if w.srv, err = broker.New(broker.Options{Host: "127.0.0.1", Port: -1, Admit: w.reg.Admit, AuthTimeout: patience}); err != nil {
+	if w.srv, err = broker.New(broker.Options{Host: "127.0.0.1", Port: -1, Admit: w.reg.Admit, AuthTimeout: testwait.Patience}); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.reg.Serve(w.srv, nil, ""); err != nil {
@@ -86,7 +85,7 @@ func newWorld(t *testing.T) *world {
 	}
 	t.Cleanup(func() {
 		w.reg.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 		defer cancel()
 		if err := w.srv.Shutdown(ctx); err != nil {
 			t.Error(err)
@@ -125,7 +124,7 @@ func (w *world) login(u *optest.User, opts ...nats.Option) (nc *nats.Conn, errs 
 		return nil, nil, err
 	}
 	nc, err = nats.Connect(w.srv.ClientURL(), append([]nats.Option{
-		nats.UserJWTAndSeed(u.JWT, string(seed)), nats.Timeout(patience), nats.NoReconnect(),
+		nats.UserJWTAndSeed(u.JWT, string(seed)), nats.Timeout(testwait.Patience), nats.NoReconnect(),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { errs <- err }),
 		nats.ClosedHandler(func(nc *nats.Conn) { errs <- nc.LastError() }),
 	}, opts...)...)
@@ -158,7 +157,7 @@ func expect(t *testing.T, errs chan error, text string) {
 		if err == nil || !strings.Contains(strings.ToLower(err.Error()), text) {
 			t.Errorf("%v, want %q", err, text)
 		}
-	case <-time.After(patience):
+	case <-time.After(testwait.Patience):
 		t.Fatalf("nothing is said of %q", text)
 	}
 }
@@ -182,7 +181,7 @@ func TestAccountsComeAndGo(t *testing.T) {
 	w.push(a, func(c *jwt.AccountClaims) { c.RevokeAt(eve.Key, time.Now().Add(time.Minute)) })
 	expect(t, errs, "authentication revoked")
 	w.out(eve)
-	if err := nc.FlushTimeout(patience); err != nil {
+	if err := nc.FlushTimeout(testwait.Patience); err != nil {
 		t.Errorf("another user of the account: %v", err)
 	}
 	_, errs = w.in(al)
@@ -191,7 +190,7 @@ func TestAccountsComeAndGo(t *testing.T) {
 	w.out(al)
 	w.push(a)
 	w.in(al)
-	if err := bystander.FlushTimeout(patience); err != nil || len(bystanding) > 0 {
+	if err := bystander.FlushTimeout(testwait.Patience); err != nil || len(bystanding) > 0 {
 		t.Errorf("a user of another account: %v", err)
 	}
 	w.mu.Lock()
@@ -218,7 +217,7 @@ func TestAccountExpiresAndIsRenewed(t *testing.T) {
 	w.push(a, func(c *jwt.AccountClaims) { c.Expires = time.Now().Unix() + 1 })
 	expect(t, errs, "account authentication expired")
 	w.push(a, func(c *jwt.AccountClaims) { c.Expires = 0 })
-	for timeout := time.After(patience); ; {
+	for timeout := time.After(testwait.Patience); ; {
 		select {
 		case <-back:
 			return
@@ -282,7 +281,7 @@ func TestPushLowersSubscriptions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := nc.FlushTimeout(patience); err != nil {
+	if err := nc.FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
 	w.push(a, func(c *jwt.AccountClaims) { c.Limits.Subs = 1 })
@@ -408,13 +407,13 @@ func TestExportBecomesPrivate(t *testing.T) {
 	if _, err := serves.Subscribe("price", func(m *nats.Msg) { _ = m.Respond([]byte("7")) }); err != nil {
 		t.Fatal(err)
 	}
-	if err := serves.FlushTimeout(patience); err != nil {
+	if err := serves.FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
 	asks, _ := w.in(till.User("till"))
 	for _, private := range []bool{false, true, false} {
 		w.push(shop, func(c *jwt.AccountClaims) { c.Exports[0].TokenReq = private })
-		if _, err := asks.Request("price", nil, patience); errors.Is(err, nats.ErrNoResponders) != private || err != nil && !private {
+		if _, err := asks.Request("price", nil, testwait.Patience); errors.Is(err, nats.ErrNoResponders) != private || err != nil && !private {
 			t.Errorf("private %v: %v", private, err)
 		}
 	}
@@ -495,13 +494,13 @@ func TestImportsOfAccounts(t *testing.T) {
 		if _, err := nc.Subscribe("price", func(m *nats.Msg) { _ = m.Respond([]byte("7")) }); err != nil {
 			t.Fatal(err)
 		}
-		if err := nc.FlushTimeout(patience); err != nil {
+		if err := nc.FlushTimeout(testwait.Patience); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ask := func(want error) {
 		t.Helper()
-		if _, err := asks.Request("price", nil, patience); !errors.Is(err, want) {
+		if _, err := asks.Request("price", nil, testwait.Patience); !errors.Is(err, want) {
 			t.Errorf("%v, want %v", err, want)
 		}
 	}

@@ -4,10 +4,9 @@ import (
 	"net"
 	"testing"
 	"time"
-)
 
-// patience is how long the test waits for what is to happen anyway.
-const patience = time.Minute
+	"petiole/internal/testwait"
+)
 
 // echo answers every datagram with itself.
 func echo(t *testing.T) *net.UDPConn {
@@ -52,16 +51,16 @@ func TestRelay(t *testing.T) {
 		n, _ := c.Read(buf)
 		return string(buf[:n]), time.Since(start)
 	}
-	if s, _ := ask(patience); s != "hello" || <-passed != 5 {
+	if s, _ := ask(testwait.Patience); s != "hello" || <-passed != 5 {
 		t.Fatalf("answer %q", s)
 	}
 	r.SetDelay(50 * time.Millisecond)
-	if s, d := ask(patience); s != "hello" || d < 100*time.Millisecond {
+	if s, d := ask(testwait.Patience); s != "hello" || d < 100*time.Millisecond {
 		t.Errorf("answer %q after %v with 50 ms each way", s, d)
 	}
 	// dropped waits until so many have been.
 	dropped := func(want int64) {
-		for end := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(testwait.Patience); ; time.Sleep(time.Millisecond) {
 			if _, _, n := r.Counts(); n == want {
 				return
 			} else if time.Now().After(end) {
@@ -92,7 +91,7 @@ func TestRelay(t *testing.T) {
 	if err := r.SetTarget(two.LocalAddr().String()); err != nil {
 		t.Fatal(err)
 	}
-	if s, _ := ask(patience); s != "hello" {
+	if s, _ := ask(testwait.Patience); s != "hello" {
 		t.Errorf("answer %q of another target", s)
 	}
 	if up, down, dropped := r.Counts(); up != 3 || down != 3 || dropped != 3 {

@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub/mesh"
 	"petiole/internal/broker"
+	"petiole/internal/testwait"
 )
 
 // host is a node's network during one run. Kill closes its listeners and connections.
@@ -91,7 +92,7 @@ func (c conn) Write(b []byte) (int, error) {
 type dialer struct{ host }
 
 func (d dialer) Dial(_, addr string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
 	return d.host.Dial(ctx, addr)
 }

@@ -24,10 +24,8 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/simnet"
+	"petiole/internal/testwait"
 )
-
-// Patience bounds every wait of this package.
-const Patience = time.Minute
 
 const clientPort, meshPort, gatewayPort = ":4222", ":6222", ":7222"
 
@@ -191,7 +189,7 @@ func (c *Cluster) Kill(i int) {
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
 	m := c.Nodes[i]
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
 	_ = m.Node.Leave(ctx) // there may be no successor
 	if m.Engine != nil {
@@ -203,7 +201,7 @@ func (c *Cluster) Stop(i int) {
 }
 
 func (m *Member) close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
 	errs := []error{m.Broker.Shutdown(ctx)}
 	if m.Node != nil {
@@ -221,7 +219,7 @@ func (m *Member) close() error {
 // Connect connects a client to a node, until the test ends. It reconnects to that node only.
 func (c *Cluster) Connect(i int, opts ...nats.Option) *nats.Conn {
 	c.t.Helper()
-	opts = append([]nats.Option{nats.SetCustomDialer(dialer{c.clients}), nats.SkipHostLookup(), nats.Timeout(Patience)}, opts...)
+	opts = append([]nats.Option{nats.SetCustomDialer(dialer{c.clients}), nats.SkipHostLookup(), nats.Timeout(testwait.Patience)}, opts...)
 	nc, err := nats.Connect(c.name(i)+clientPort, opts...)
 	if err != nil {
 		c.t.Fatalf("connecting to %s: %v", c.name(i), err)
@@ -230,10 +228,10 @@ func (c *Cluster) Connect(i int, opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// Await polls until ok holds, and fails the test after [Patience].
+// Await polls until ok holds, and fails the test after [testwait.Patience].
 func (c *Cluster) Await(what string, ok func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(Patience); !ok(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(testwait.Patience); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			c.t.Fatalf("timed out waiting until %s", what)
 		}
@@ -250,7 +248,7 @@ func (c *Cluster) Ready() {
 }
 
 func (m *Member) synced() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
 	select {
 	case <-m.Node.Cluster.Ready():
