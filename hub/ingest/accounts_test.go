@@ -18,10 +18,10 @@ import (
 	"petiole/sync/transfer"
 )
 
-// tenants has a node's accounts A and B have JetStream.
+// tenants enables JetStream for a node's accounts A and B.
 func tenants(o *engine.Options) { o.Accounts = map[string]engine.AccountLimits{"A": {}, "B": {}} }
 
-// startTenantsHub starts a hub at which the user named fills the streams of the account.
+// startTenantsHub starts a hub. users maps each edge user to the account that it writes to.
 func startTenantsHub(t *testing.T, n *node, users map[string]string) *hub {
 	t.Helper()
 	c := link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: n.dir}, Timing: timing}
@@ -70,8 +70,8 @@ func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.E
 	return e
 }
 
-// fill has the account's stream READINGS hold n messages more, each with the account's name
-// and its number.
+// fill adds messages to the account's stream READINGS. Each holds the account's name and its
+// number.
 func fill(t *testing.T, n *node, account string, more int) {
 	t.Helper()
 	s, err := n.engine.EnsureStreamOf(account, api.StreamConfig{Name: "READINGS", Subjects: []string{"readings"}})
@@ -85,8 +85,8 @@ func fill(t *testing.T, n *node, account string, more int) {
 	testwait.Until(t, "published", func() bool { return s.DurableState().Last == before+uint64(more) })
 }
 
-// checkFilled verifies that the hub's stream of an account has what fill has put into the
-// edge's of another, from 1 to n.
+// checkFilled verifies that the hub's stream holds the messages 1 to n that fill published in the
+// edge's account from.
 func checkFilled(t *testing.T, h *hub, account, name, from string, n int) {
 	t.Helper()
 	testwait.Until(t, account+"/"+name+" to have all", func() bool {
@@ -106,8 +106,7 @@ func checkFilled(t *testing.T, h *hub, account, name, from string, n int) {
 	}
 }
 
-// Streams of one name in several accounts, at edges and hub, have nothing to do with each
-// other.
+// Streams with the same name in different accounts are independent, at edges and at the hub.
 func TestStreamsOfOneName(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -129,8 +128,8 @@ func TestStreamsOfOneName(t *testing.T) {
 	})
 }
 
-// A login that comes to fill another account's streams begins there from the start, and
-// goes on where it was when it comes back.
+// A login that moves to another account exports from the start there. When it moves back, it
+// resumes at its old position.
 func TestLoginMovesToAnotherAccount(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -153,8 +152,8 @@ func TestLoginMovesToAnotherAccount(t *testing.T) {
 	})
 }
 
-// An account that is removed while an edge replays ends the link; the edge says why, keeps
-// its messages, and goes on when the account is back.
+// Removing an account during a replay ends the link. The edge reports why, keeps its messages, and
+// resumes when the account is back.
 func TestAccountRemovedMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -179,8 +178,8 @@ func TestAccountRemovedMeanwhile(t *testing.T) {
 	})
 }
 
-// An account that is full takes what fits. The edge says so, and sends the rest when there
-// is room.
+// A full account accepts the messages that fit. The edge reports the limit, and sends the rest when
+// there is space.
 func TestAccountIsFull(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -209,7 +208,7 @@ func TestAccountIsFull(t *testing.T) {
 	})
 }
 
-// A stream that is as large as its account may be gives up old messages for new ones.
+// A stream whose limit equals its account's limit discards old messages for new ones.
 func TestStreamAsLargeAsItsAccount(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -16,8 +16,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// An export that waits for room in a full stream of the hub holds up no other, however
-// much of it is on the line.
+// An export that waits for space in a full stream blocks no other export, however much of its data
+// is in flight.
 func TestFullStreamHoldsUpNoOther(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 10 * testwait.Patience })
@@ -27,7 +27,7 @@ func TestFullStreamHoldsUpNoOther(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		noise := rand.NewChaCha8([32]byte{}) // it is not to shrink on the line
+		noise := rand.NewChaCha8([32]byte{}) // random data, so that compression does not shrink it
 		for range 32 {
 			job := make([]byte, 60_000)
 			noise.Read(job)
@@ -53,7 +53,7 @@ func TestFullStreamHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-// An export into a stream of the hub that was repaired is told that it is full, as before.
+// After the hub's stream is repaired, the export is still told that the stream is full.
 func TestFullAfterRepair(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 10 * time.Millisecond })
@@ -72,7 +72,7 @@ func TestFullAfterRepair(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// All but the first pages of its file are lost, which the next request meets.
+		// Destroy all but the first pages of the stream's file. The next request finds the damage.
 		files, err := filepath.Glob(filepath.Join(h.dir, "streams", "*", "msgs.db"))
 		if err != nil || len(files) != 1 {
 			t.Fatal(files, err)

@@ -19,8 +19,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// A bucket arrives as a bucket, under its own name or another, and is read with what
-// clients have for buckets.
+// An exported bucket is a bucket at the hub, under its own name or another, and works with the
+// clients' key-value API.
 func TestBucketArrivesAsBucket(t *testing.T) {
 	for _, name := range []string{"cfg", "plant7"} {
 		subtest(t, name, func(t *testing.T) {
@@ -106,8 +106,8 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 	}
 }
 
-// A hub that has kept a bucket as an ordinary stream makes it one that can be read, of
-// which nothing is gone. One with the keys of another name stays as it is.
+// The hub converts a bucket that an older version stored as an ordinary stream, and loses nothing.
+// A bucket whose keys have another bucket's name stays unchanged.
 func TestBucketOfBeforeIsAdopted(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := startNode(t, t.TempDir())
@@ -123,7 +123,7 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// What the sink has adopted while it was empty is made what it was.
+			// Undo the conversion that the sink made while the stream was empty.
 			st, _ := n.engine.Stream(name)
 			if err := st.Reconfigure(func(c *api.StreamConfig) { c.MaxMsgsPer, c.AllowRollup, c.AllowDirect = -1, false, false }); err != nil {
 				t.Fatal(err)
@@ -191,7 +191,7 @@ func TestObjectsGetThePrefix(t *testing.T) {
 	})
 }
 
-// In an object store that has another name at the hub, links lead to the hub's objects.
+// If an object store has another name at the hub, its links point to the hub's objects.
 func TestLinksFollowARenamedStore(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -69,7 +69,7 @@ func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
 // After a change of to, the new stream gets the backlog and nothing that the old one has.
 func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	lazy := timing
-	lazy.RetryMin = time.Hour // the streams hear late of acknowledgements
+	lazy.RetryMin = time.Hour // delays the acknowledgements to the streams
 	for name, c := range map[string]struct {
 		export transfer.Export
 		own    *jetstream.StreamConfig
@@ -105,7 +105,7 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	}
 }
 
-// Captured messages that no export names stay and wait, until one does.
+// Captured messages that no export matches are kept until an export does.
 func TestStrandedBacklogWaits(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -150,7 +150,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 			for i := range sent {
 				nc := connect(t, edge).Conn()
 				publishers.Go(func() {
-					for after := 0; after < 20 && sent[i] < 100_000; sent[i]++ { // plain publishes, which nobody would repeat
+					for after := 0; after < 20 && sent[i] < 100_000; sent[i]++ { // core publishes, which are never retried
 						if err := errors.Join(nc.Publish(fmt.Sprint("pos.", i), []byte(strconv.Itoa(sent[i]))), nc.FlushTimeout(testwait.Patience)); err != nil {
 							t.Error(err)
 							return
@@ -200,8 +200,8 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 	}
 }
 
-// A stream that cannot take a captured subject whole, or that is refused for another reason, leaves
-// the capture as it is.
+// The capture stream stays unchanged if a new stream covers only part of a captured subject, or is
+// refused for another reason.
 func TestRefusedStreamLeavesCapture(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, _, js, _ := pair(t, nil)
@@ -226,8 +226,8 @@ func TestRefusedStreamLeavesCapture(t *testing.T) {
 	})
 }
 
-// An export cannot go back in a client's stream. If it takes over subjects whose backlog it has
-// passed, those messages count as lost.
+// An export cannot rewind in a client's stream. If it takes over subjects whose backlog lies before
+// its position, those messages count as lost.
 func TestMergeBehindThePositionIsCounted(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -243,7 +243,8 @@ func TestMergeBehindThePositionIsCounted(t *testing.T) {
 	})
 }
 
-// A hub that has lost its stream gets the copies of a capture stream that a client's stream has replaced.
+// A hub that has lost its stream is refilled from a former capture stream, which a client's stream
+// has replaced.
 func TestFormerCaptureRefillsTheHub(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -269,7 +270,7 @@ func TestFormerCaptureRefillsTheHub(t *testing.T) {
 func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		lazy := timing
-		lazy.RetryMin = time.Hour // the stream hears late of acknowledgements
+		lazy.RetryMin = time.Hour // delays the acknowledgements to the stream
 		edge, h, js, _ := pair(t, nil)
 		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*", "b.*"}})
 		must(t, err)
@@ -287,8 +288,8 @@ func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 	})
 }
 
-// An older program keeps no ledger, and tells a capture stream late what the hub has. The messages
-// that the stream releases after the upgrade are no loss.
+// An older version has no ledger, and passes the hub's acknowledgements to a capture stream late.
+// Messages that the stream releases after the upgrade do not count as lost.
 func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -309,7 +310,7 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 		must(t, edge.engine.Meta().Put("export", metadb.KV{Key: "ledgers"}, metadb.KV{Key: "ledger/>PLANT"}))
 		l = configured(t, edge, h, timing, x)
 		testwait.Until(t, "the export's state", through(l, 3))
-		must(t, l.Close()) // tells the stream
+		must(t, l.Close()) // passes the acknowledgements to the stream
 		if n := capture.State().Msgs; n != 1 {
 			t.Fatalf("the capture stream has %d messages, want 1", n)
 		}

@@ -18,8 +18,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// Where consumers decide what a stream keeps, a message goes when they and the hub have it:
-// over an outage of the hub and a restart of the edge, and nobody gets one twice.
+// In interest and work-queue streams, a message is removed once the consumers and the hub have it.
+// That holds across a hub outage and an edge restart, and no message is delivered twice.
 func TestHubIsOneMoreConsumer(t *testing.T) {
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
 		subtest(t, retention.String(), func(t *testing.T) {
@@ -36,7 +36,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 				t.Fatal(err)
 			}
 			of := func(n *node) *engine.Stream { s, _ := n.engine.Stream("READINGS"); return s }
-			// take has the consumer get n messages, and acknowledge them.
+			// take fetches and acknowledges n messages.
 			take := func(c jetstream.Consumer, n int) (got []uint64) {
 				t.Helper()
 				msgs, err := c.Fetch(n, jetstream.FetchMaxWait(testwait.Patience))
@@ -69,7 +69,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 			testwait.Until(t, "what is consumed goes when the hub has it", func() bool { return of(edge).State().Msgs == 20 })
 
 			js = connect(t, edge)
-			if retention == jetstream.WorkQueuePolicy { // another takes over
+			if retention == jetstream.WorkQueuePolicy { // another consumer takes over
 				h.stop()
 				publish(t, js, 51, 10)
 				if c, err = js.Consumer(ctx, "READINGS", "C"); err != nil {
@@ -104,7 +104,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 	}
 }
 
-// A bucket that goes on while the hub is away loses nothing that anybody misses.
+// Revisions that a bucket overwrites during a hub outage do not count as lost.
 func TestReplacedIsNotDropped(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -136,7 +136,7 @@ func TestReplacedIsNotDropped(t *testing.T) {
 	})
 }
 
-// What a limit does to messages that the hub lacks is for the export to say.
+// The export's configuration decides what a limit does to messages that the hub lacks.
 func TestFullEdge(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -180,7 +180,7 @@ func TestFullEdge(t *testing.T) {
 			t.Errorf("%+v", st)
 		}
 
-		// When the export is gone, the stream keeps nothing for it.
+		// Once the export is removed, the stream retains no messages for it.
 		l.Close()
 		for range 10 {
 			if _, err := js.Publish(ctx, "A", []byte("x")); err != nil && len(a.Holds()) == 0 {

@@ -63,7 +63,7 @@ var timing = link.Timing{
 	Idle: 6 * time.Second, RetryMin: 200 * time.Millisecond, RetryMax: time.Second,
 }
 
-// node is a broker with an engine, as both programs have it.
+// node is a broker with an engine, as in both programs.
 type node struct {
 	dir    string
 	broker *broker.Server
@@ -179,7 +179,7 @@ func check(t *testing.T, h *hub, name string, n int) {
 	if !ok {
 		t.Fatalf("no stream %s at the hub", name)
 	}
-	testwait.Until(t, "what is acknowledged to be read", func() bool { return last(h, name) >= uint64(n) }) // it may be a moment later
+	testwait.Until(t, "what is acknowledged to be read", func() bool { return last(h, name) >= uint64(n) }) // acknowledged messages may become readable a moment later
 	next := uint64(1)
 	err := s.Range(1, func(m storage.Message) bool {
 		if got := binary.BigEndian.Uint64(m.Data); got != next || !strings.HasPrefix(m.Subject, "readings.line") || !strings.Contains(string(m.Header), "Unit: bar") {
@@ -202,8 +202,8 @@ func readable(t *testing.T, s *engine.Stream) *engine.Stream {
 	return s
 }
 
-// outage stops the hub and waits until the edge has noticed. Before that, the edge counts
-// new messages as under way.
+// outage stops the hub and waits until the edge has noticed. Before that, the edge counts new
+// messages as in flight.
 func outage(t *testing.T, h *hub, l *link.Edge) {
 	t.Helper()
 	h.stop()
@@ -246,7 +246,7 @@ func TestEdgeToHub(t *testing.T) {
 			t.Fatalf("first message at the hub: %v, %v", m, err)
 		}
 
-		// An outage of the hub, with publishing going on; twice.
+		// Two outages of the hub while publishing continues.
 		for round := range 2 {
 			h.stop()
 			publish(t, js, 3001+1000*round, 1000)
@@ -255,7 +255,7 @@ func TestEdgeToHub(t *testing.T) {
 		}
 		check(t, h, "PLANT", 5000)
 
-		// The edge restarts: it goes on where the hub is.
+		// The edge restarts, and resumes at the hub's position.
 		l.Close()
 		edge.stop()
 		edge = startNode(t, edge.dir)
@@ -288,7 +288,7 @@ func TestGapsReachTheHub(t *testing.T) {
 		l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 		testwait.Until(t, "replayed", through(l, 50))
 		l.Close()
-		publish(t, js, 51, 150) // 200 in all, the last hundred are held
+		publish(t, js, 51, 150) // 200 in all; the stream keeps the last hundred
 		if err := s.DeleteMsg(ctx, 150); err != nil {
 			t.Fatal(err)
 		}
@@ -378,7 +378,7 @@ func TestFullStreamIsToldAndDrainsLater(t *testing.T) {
 	})
 }
 
-// A stream deleted at the hub comes back with all that the edge still holds.
+// A stream that is deleted at the hub is recreated with all messages that the edge still holds.
 func TestStreamDeletedAtTheHub(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -405,8 +405,7 @@ func TestStreamDeletedAtTheHub(t *testing.T) {
 	})
 }
 
-// The budget keeps a fast edge from filling the hub's memory, and never blocks
-// for good.
+// The budget keeps a fast edge from filling the hub's memory, and never deadlocks.
 func TestBudget(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -424,8 +423,7 @@ func TestBudget(t *testing.T) {
 	})
 }
 
-// A stream of the hub that keeps what consumers want keeps nothing of an export
-// that none wants.
+// An interest stream at the hub keeps no exported messages that no consumer wants.
 func TestExportToInterestStream(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -458,7 +456,7 @@ func TestExportToInterestStream(t *testing.T) {
 	})
 }
 
-// take has a target take a batch, and returns what the batch aliased.
+// take passes a batch to a target, and returns a weak pointer to the batch's buffer.
 func take(t *testing.T, target transfer.Target, b *frame.Builder) weak.Pointer[byte] {
 	t.Helper()
 	var batch frame.Batch
@@ -476,8 +474,8 @@ func take(t *testing.T, target transfer.Target, b *frame.Builder) weak.Pointer[b
 	return weak.Make(&content[0])
 }
 
-// An export that waits for more keeps nothing of what has come: of large messages
-// to thousands of exports that would be all the memory there is.
+// An idle export retains no batch. With thousands of exports and large messages, that would exhaust
+// the memory.
 func TestIdleExportKeepsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
@@ -499,7 +497,7 @@ func TestIdleExportKeepsNothing(t *testing.T) {
 	})
 }
 
-// An edge whose clock is ahead does not push the times of all others there.
+// An edge whose clock is ahead does not advance the timestamps of other edges' messages.
 func TestClockAhead(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
@@ -530,8 +528,7 @@ func TestClockAhead(t *testing.T) {
 	})
 }
 
-// Where an export stands is told only once a power cut cannot take it, also if
-// the log is synced at intervals.
+// An export's position is reported only once it is durable, even if the log is synced at intervals.
 func TestPositionIsDurable(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		srv, err := broker.New(broker.Options{NoListen: true})
@@ -556,7 +553,7 @@ func TestPositionIsDurable(t *testing.T) {
 			t.Fatal("known before it began")
 		}
 		seed := frame.Seed(uid, 1, 1)
-		done := make(chan uint64, 1) // how far the stream was durable when the position was told
+		done := make(chan uint64, 1) // the stream's durable sequence when the position was reported
 		err = target.Ingest(t.Context(), &frame.Batch{
 			Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: seed, Chain: frame.Chain{1},
 			Msgs: []frame.Msg{{Seq: 1, Time: 1, Subject: "s"}},
@@ -568,8 +565,8 @@ func TestPositionIsDurable(t *testing.T) {
 			t.Fatal(err)
 		}
 		st, _ := e.Stream("PLANT")
-		// The log may be synced for another reason meanwhile, to save the list of
-		// streams: what counts is what is durable at the time.
+		// The log may be synced meanwhile to save the list of streams. So compare with what is
+		// durable at the time.
 		testwait.Until(t, "applied", func() bool { return st.State().Last == 1 })
 		if target, err = sink.Open(t.Context(), id, offer); err != nil {
 			t.Fatal(err)

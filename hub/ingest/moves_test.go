@@ -20,7 +20,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// configured starts an edge's link as a configuration file with these exports does.
+// configured starts an edge's link as if a configuration file listed these exports.
 func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...transfer.Export) *link.Edge {
 	t.Helper()
 	var choices []export.SubjectExport
@@ -70,7 +70,7 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...tr
 	return e
 }
 
-// subjectsOf returns those of a stream's messages, in order.
+// subjectsOf returns the subjects of a stream's messages, in order.
 func subjectsOf(n *node, name string) string {
 	var got []string
 	if s, ok := n.engine.Stream(name); ok {
@@ -79,18 +79,18 @@ func subjectsOf(n *node, name string) string {
 	return strings.Join(got, " ")
 }
 
-// What has been captured for an export goes to the hub, whatever its subjects have become and
-// wherever these are now, and nothing is captured that no export wants any more.
+// Messages captured for an export reach the hub, however its subjects change or move. Subjects that
+// no export wants any more are no longer captured.
 func TestExportMoves(t *testing.T) {
 	by := func(to string, subjects ...string) transfer.Export {
 		return transfer.Export{Subjects: subjects, To: to}
 	}
 	for name, c := range map[string]struct {
 		before, after []transfer.Export
-		own           []string // subjects of a stream of the user's own, made between
+		own           []string // subjects of a user's stream that is created between the two configurations
 		publish       [2]string
-		want          map[string]string // by the hub's stream
-		ends          string            // no stream takes that any more
+		want          map[string]string // the expected subjects, by the hub's stream
+		ends          string            // a subject that no stream captures afterwards
 	}{
 		"to a stream of one's own": {
 			before: []transfer.Export{by("PLANT_A", "a.>")}, after: []transfer.Export{by("PLANT_A", "b.>")}, own: []string{"b.>"},
@@ -199,8 +199,8 @@ func TestSettleHolds(t *testing.T) {
 	}
 }
 
-// A stream that loses the subjects of an export while the hub is away keeps what it has of them for
-// the hub, and no longer.
+// A stream that loses an export's subjects during a hub outage keeps their messages until the hub
+// has them, and no longer.
 func TestStreamLosesSubjects(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -228,8 +228,8 @@ func TestStreamLosesSubjects(t *testing.T) {
 	})
 }
 
-// Who creates a stream whose consumers decide what it keeps, or makes it one, has nothing vanish
-// before the hub has it.
+// A stream that is created with interest or work-queue retention, or changed to it, drops no
+// message before the hub has it.
 func TestHeldFromTheStart(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -280,12 +280,12 @@ func TestHeldFromTheStart(t *testing.T) {
 	})
 }
 
-// A queue that refuses messages when it is full has room as soon as the hub has what it holds.
+// A full work queue accepts messages again as soon as the hub has acknowledged its contents.
 func TestQueueHasRoomAtOnce(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
 		ctx, slow := context.Background(), timing
-		slow.RetryMin, slow.RetryMax = time.Hour, time.Hour // that long may others wait for one another
+		slow.RetryMin, slow.RetryMax = time.Hour, time.Hour // other streams may get their acknowledgements this late
 		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{
 			Name: "WORK", Subjects: []string{"w"}, MaxMsgs: 2, Discard: jetstream.DiscardNew, Retention: jetstream.InterestPolicy,
 		}); err != nil {
@@ -300,7 +300,8 @@ func TestQueueHasRoomAtOnce(t *testing.T) {
 	})
 }
 
-// The hold of an export by name follows its configuration, from the moment that the link has started.
+// The hold of an export that names its stream follows the export's configuration, from the moment
+// that the link has started.
 func TestNamedHoldFollowsExport(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -323,7 +324,7 @@ func TestNamedHoldFollowsExport(t *testing.T) {
 	})
 }
 
-// An export that gives up subjects of the user's stream says how many messages the hub will not get.
+// An export that drops subjects of a user's stream reports how many messages the hub will not get.
 func TestSettleReportsAbandoned(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		for subjects, want := range map[string]string{"a.b": "messages=1", "elsewhere": "messages=2"} {

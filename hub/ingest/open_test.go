@@ -16,8 +16,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// A wildcard lets an edge into streams that edges fill, and into new ones. What the
-// hub's own clients have stored it reaches by name only.
+// A wildcard permission covers new streams and streams that only edges write. A stream with
+// messages of the hub's own clients must be named explicitly.
 func TestWildcardSparesTheHubsOwn(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := startNode(t, t.TempDir())
@@ -73,7 +73,7 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 			}
 		}
 
-		// What one edge has written opens a stream to others only if edges wrote all of it.
+		// One edge's writes open a stream to other edges only if edges wrote all its messages.
 		for _, stream := range []string{"KV_own", "FRESH"} {
 			if target, err = open(stream, stream); err != nil {
 				t.Fatal(err)
@@ -91,7 +91,7 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 	})
 }
 
-// Both sides say why an export stands still, and the hub's stream stays as it is.
+// Both sides report why the export is refused, and the hub's stream stays unchanged.
 func TestWildcardRefusalIsSaid(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -32,8 +32,8 @@ func restore(t *testing.T, from, dir string) {
 	}
 }
 
-// An edge whose store is restored from a backup does not make the hub lose or
-// double what it has got since: a new incarnation begins where both agree.
+// An edge that is restored from a backup causes no lost or duplicate messages at the hub. A new
+// incarnation begins at the last point that both have in common.
 func TestRestoredEdge(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -75,7 +75,7 @@ func TestRestoredEdge(t *testing.T) {
 	})
 }
 
-// A hub whose store is restored gets again what it had got since the backup.
+// A hub that is restored from a backup receives the later messages again.
 func TestRestoredHub(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

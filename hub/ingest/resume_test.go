@@ -47,8 +47,7 @@ func contents(t *testing.T, n *node, name string) map[string]int {
 	return held
 }
 
-// arrived checks that the hub has all that an edge's stream holds, and nothing
-// twice.
+// arrived checks that the hub has every message of an edge's stream exactly once.
 func arrived(t *testing.T, h *hub, edge *node) {
 	t.Helper()
 	have := contents(t, h.node, "PLANT")
@@ -78,9 +77,8 @@ func inStep(t *testing.T, l *link.Edge, n *node) {
 
 var kvToPlant = transfer.Export{Stream: "KV", To: "PLANT"}
 
-// An edge is restored, and has taken more messages than the hub had got since the
-// copy was made before it meets the hub again. Whatever removes messages from its
-// stream meanwhile, those that it holds arrive, and none twice.
+// An edge is restored. Before it reconnects, its sequence grows past the hub's position. All
+// messages that it still holds arrive exactly once, whichever limit removes messages meanwhile.
 func TestRestoredAndGrownPast(t *testing.T) {
 	for name, cfg := range map[string]jetstream.StreamConfig{
 		"one of each subject": {MaxMsgsPerSubject: 1},
@@ -113,7 +111,7 @@ func TestRestoredAndGrownPast(t *testing.T) {
 
 			again := filepath.Join(dir, "restored")
 			restore(t, file, again)
-			for i := range 2 { // without the hub, also over a restart
+			for i := range 2 { // offline, and across a restart
 				edge = startNode(t, again)
 				put(t, connect(t, edge), fmt.Sprint("restored", i), 30)
 				if i == 0 {
@@ -161,7 +159,7 @@ func TestAnotherHubAndBack(t *testing.T) {
 	})
 }
 
-// warnings receives the lines of a hub's log that tell of an edge that runs twice.
+// warnings receives the hub's log lines about an edge that runs twice.
 type warnings chan string
 
 func (w warnings) Write(p []byte) (int, error) {
@@ -174,8 +172,8 @@ func (w warnings) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A store is copied and both run, with one device key. The one that finds itself
-// overtaken keeps its messages and stops; the hub gets nothing twice.
+// A store is cloned, and both copies run with one device key. The copy that is superseded keeps its
+// messages and stops exporting. The hub gets no duplicates.
 func TestCopiesThatBothRun(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -18,7 +18,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// smallDisk reports the room of a disk that holds only a store.
+// smallDisk reports the free space of a disk that holds only a store.
 type smallDisk struct {
 	vfs.FS
 	dir  string
@@ -27,7 +27,7 @@ type smallDisk struct {
 
 func (d smallDisk) Free(string) (int64, error) {
 	free := d.size
-	_ = filepath.WalkDir(d.dir, func(_ string, e fs.DirEntry, err error) error { // files come and go
+	_ = filepath.WalkDir(d.dir, func(_ string, e fs.DirEntry, err error) error { // files may vanish during the walk
 		if err == nil {
 			if info, err := e.Info(); err == nil {
 				free -= info.Size()
@@ -38,7 +38,7 @@ func (d smallDisk) Free(string) (int64, error) {
 	return max(free, 0), nil
 }
 
-// limited are edges with one limit each, and how much to publish to exceed that by far.
+// limited lists edges with one limit each, and how much to publish to far exceed that limit.
 var limited = map[string]struct {
 	start      func(t *testing.T) *node
 	size, msgs int
@@ -56,10 +56,11 @@ var limited = map[string]struct {
 	}, 500_000, 80},
 }
 
-// Copies give way to the export's own messages, and to those of another stream.
+// Retained copies of delivered messages are evicted for the export's new messages, and for those of
+// another stream.
 func TestKeptCopiesGiveWay(t *testing.T) {
 	lazy := timing
-	lazy.RetryMin = time.Hour // the streams hear late of acknowledgements
+	lazy.RetryMin = time.Hour // delays the acknowledgements to the streams
 	for name, c := range limited {
 		subtest(t, name, func(t *testing.T) {
 			edge, h := c.start(t), startHub(t, t.TempDir(), "127.0.0.1:0", nil)
@@ -115,7 +116,8 @@ func TestOnFullAtEachLimit(t *testing.T) {
 	}
 }
 
-// A keep holds delivered messages in a client's stream, too, and then lets them go.
+// The keep option also retains delivered messages in a client's stream, and releases them
+// afterwards.
 func TestKeepOnClientsStream(t *testing.T) {
 	for name, cfg := range map[string]jetstream.StreamConfig{
 		"maximum age": {MaxAge: 100 * time.Millisecond}, "interest": {Retention: jetstream.InterestPolicy}, "outbox": {Retention: jetstream.WorkQueuePolicy},
@@ -138,8 +140,8 @@ func TestKeepOnClientsStream(t *testing.T) {
 	}
 }
 
-// A work queue keeps delivered messages for a later consumer, and says so. An outbox keeps them
-// only for a consumer that exists.
+// A work queue keeps delivered messages for a future consumer, and reports that. An outbox keeps
+// them only for an existing consumer.
 func TestOutbox(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -168,7 +170,7 @@ func TestOutbox(t *testing.T) {
 	})
 }
 
-// A disk that is short of room costs a small backlog nothing.
+// A nearly full disk causes no loss in a small backlog.
 func TestShortDiskSparesSmallBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })

@@ -15,7 +15,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// How fast an outage of half a million messages drains, from one engine to
+// TestRigDrain measures how fast a backlog of half a million messages drains from one engine to
 // another, both on this machine's disk:
 //
 //	TMPDIR=/var/tmp go test -tags rig -run Rig -v ./hub/ingest

@@ -21,7 +21,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// pair is an edge and a hub with a client of each.
+// pair starts an edge and a hub, and connects a client to each.
 func pair(t *testing.T, mod func(*ingest.Options), mods ...func(*engine.Options)) (edge *node, h *hub, js, hjs jetstream.JetStream) {
 	t.Helper()
 	dir := t.TempDir()
@@ -34,8 +34,8 @@ func through(l *link.Edge, n uint64) func() bool {
 	return func() bool { return l.Status().Exports[0].Through == n }
 }
 
-// A work queue that holds few messages at a time passes on any number of them, however
-// rarely the hub syncs its disk.
+// A work queue with a small limit forwards any number of messages, however rarely the hub syncs its
+// disk.
 func TestSmallQueue(t *testing.T) {
 	for name, limit := range map[string]jetstream.StreamConfig{
 		"messages": {MaxMsgs: 7},
@@ -82,8 +82,8 @@ func TestSmallQueue(t *testing.T) {
 	}
 }
 
-// Several exports of an edge into full streams: each is told, and goes on when there is
-// room, whichever of them may wait for it on the line.
+// Several exports of one edge hit full streams. Each gets an error and resumes when there is space,
+// whichever of them is allowed to wait at the hub.
 func TestFullStreamsBesideEachOther(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 50 * time.Millisecond })
@@ -133,7 +133,7 @@ func TestFullStreamsBesideEachOther(t *testing.T) {
 	})
 }
 
-// The fleet shows messages that the hub's stream leaves out as lost. Deleted ones are not.
+// The fleet report counts messages that the hub's stream rejects as lost, but not deleted ones.
 func TestRejectedAreLost(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, nil)
@@ -160,7 +160,7 @@ func TestRejectedAreLost(t *testing.T) {
 	})
 }
 
-// What edges send is republished as what the hub's clients publish.
+// Exported messages are republished like messages of the hub's own clients.
 func TestRepublished(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, nil)
@@ -187,7 +187,7 @@ func TestRepublished(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			before := fmt.Sprint(max(0, i+1-3)) // of the same of three lines
+			before := fmt.Sprint(max(0, i+1-3)) // the previous sequence on the same one of the three subjects
 			if m.Subject != fmt.Sprint("live.line", i%3) || m.Header.Get("Nats-Sequence") != fmt.Sprint(i+1) || m.Header.Get("Nats-Last-Sequence") != before || m.Header.Get("Unit") != "bar" {
 				t.Errorf("message %d: %s %v", i+1, m.Subject, m.Header)
 			}
@@ -195,7 +195,7 @@ func TestRepublished(t *testing.T) {
 	})
 }
 
-// That the hub's stream is deleted is noticed at once, not with the next message.
+// The edge notices at once that the hub's stream is deleted, not only with the next message.
 func TestDeletedAtTheHubWhileIdle(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, nil)
@@ -219,8 +219,7 @@ func TestDeletedAtTheHubWhileIdle(t *testing.T) {
 	})
 }
 
-// An export that has nothing to say for long keeps its position, however often another
-// stream of the edge is made anew beside it.
+// An idle export keeps its position, however often another stream of the edge is recreated.
 func TestQuietExportBesideManyLives(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -264,7 +263,7 @@ func TestQuietExportBesideManyLives(t *testing.T) {
 	})
 }
 
-// A full stream that has been sealed refuses what follows, also if that is no message.
+// A full stream that is then sealed refuses later batches, even those without messages.
 func TestSealedWhileFull(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := startNode(t, t.TempDir())

@@ -13,8 +13,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// Messages whose subjects look like patterns are stored and reach the hub like others,
-// and do not count as messages of the subjects that they would match.
+// Messages whose subjects contain wildcard characters are stored and exported like others. They do
+// not count as messages of the subjects that they would match.
 func TestSubjectsWithWildcards(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
