@@ -47,6 +47,7 @@ var layers = [][]string{
 		"internal/jetstream/lifecycle",
 		"internal/jetstream/loss",
 		"internal/jetstream/ordering",
+		"internal/jetstream/origin",
 		"internal/jetstream/spill",
 		"internal/jetstream/repair",
 		"internal/jetstream/requests",

@@ -40,6 +40,11 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 	if n.host == nil {
 		return meta.Limits{}, api.ErrClusterNotAvail
 	}
+	if cfg.IsCopy() { // an older node would accept the configuration and copy nothing
+		if err := n.State().Require(copyVersion); err != nil {
+			return meta.Limits{}, err
+		}
+	}
 	tenant := n.o.Engine.Tenant(account)
 	limits := tenant.Limits()
 	if limits == nil {

@@ -10,6 +10,9 @@ import (
 // oldestVersion is the lowest [meta.Version] that this program interoperates with.
 const oldestVersion = 1
 
+// copyVersion is the version that introduced mirrors and sources.
+const copyVersion = 2
+
 // protocol holds the highest version that a program supports, and a function that returns the
 // version that a stream command needs.
 type protocol struct {
@@ -24,7 +27,7 @@ func commandVersion(head []byte) int {
 	case k >= command.KindPublish && k <= command.KindAnnotated,
 		k >= command.KindConsumerCreate && k <= command.KindConsumerState:
 		return 1
-	case k == command.KindRules:
+	case k == command.KindRules, k == command.KindCopy:
 		return 2
 	default:
 		return meta.Version + 1

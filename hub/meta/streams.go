@@ -29,7 +29,20 @@ func PlannedReplicas(cfg *api.StreamConfig) int {
 	return cfg.Replicas
 }
 
+// Configs returns a lookup of the configurations of an account's streams.
+func (s *State) Configs(account string) requests.Lookup {
+	return func(name string) *api.StreamConfig {
+		if other := s.Stream(account, name); other != nil {
+			return &other.Config
+		}
+		return nil
+	}
+}
+
 func (t *step) create(c *Create) Result {
+	if err := requests.CheckOrigins(&c.Config, t.Configs(c.Account)); err != nil {
+		return Result{Err: err}
+	}
 	if old := t.Stream(c.Account, c.Config.Name); old != nil {
 		if old.Grows && grows(&c.Config) {
 			c.Config.Replicas = old.Config.Replicas
@@ -103,7 +116,7 @@ func (t *step) update(c *Update) *api.Error {
 	if old == nil {
 		return api.ErrStreamNotFound
 	}
-	if err := requests.CheckUpdate(&old.Config, cfg); err != nil {
+	if err := cmp.Or(requests.CheckOrigins(cfg, t.Configs(c.Account)), requests.CheckUpdate(&old.Config, cfg)); err != nil {
 		return err
 	}
 	cfg.FirstSeq, cfg.Replicas = old.Config.FirstSeq, cmp.Or(cfg.Replicas, old.Config.Replicas)

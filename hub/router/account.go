@@ -91,6 +91,9 @@ func (a *account) isSystem(m *broker.Msg) bool {
 // route sends a message towards its stream's leader, or queues it.
 func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	leader, exists := a.r.o.Cluster.Leader(a.Name(), t.Stream)
+	if t.Kind == jetstream.DirectGet && leader == "" && a.toMirror(t, m) {
+		return
+	}
 	if t.Kind != jetstream.Request && a.shared(m) {
 		if !exists && a.r.home(a.Name(), t.Stream, m) == "" && (t.Kind == jetstream.Ack || m.Client.Account == a.Name()) {
 			m.Decline() // the stream belongs to the other account

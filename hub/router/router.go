@@ -54,6 +54,7 @@ type Options struct {
 
 // Router routes the JetStream messages of one node.
 type Router struct {
+	mirrors  mirrorIndex
 	o        Options
 	self     string // this node's name
 	life     *lifecycle.Group

@@ -8,7 +8,7 @@ import (
 )
 
 func (r *request) streamCreate(ctx context.Context) (any, error) {
-	asked, err := requests.CreateStream(r.Stream, r.msg.Data)
+	asked, err := requests.CreateStream(r.Stream, r.msg.Data, r.o.Cluster.State().Configs(r.acc.Name()))
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if refused := requests.CheckPedantic(&req.StreamConfig); req.Pedantic && refused != nil {
+	if refused := requests.CheckPedantic(&req.StreamConfig, r.o.Cluster.State().Configs(r.acc.Name())); req.Pedantic && refused != nil {
 		return nil, refused
 	}
 	cfg, refused := requests.NormalizeClustered(&req.StreamConfig)

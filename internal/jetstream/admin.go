@@ -66,6 +66,9 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 	if err := requests.CheckCreate(cfg); err != nil {
 		return nil, false, err
 	}
+	if refused := requests.CheckOrigins(cfg, a.streams.configOf(acc.Name())); refused != nil {
+		return nil, false, refused
+	}
 	id := catalog.ID{Account: acc.Name(), Name: cfg.Name}
 	if s, refused = a.streams.lookup(id); refused != nil {
 		return nil, false, refused
@@ -194,7 +197,7 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	s.consumersMu.Lock()
 	defer s.consumersMu.Unlock()
 	if pedantic {
-		if refused := requests.CheckPedantic(in); refused != nil {
+		if refused := requests.CheckPedantic(in, a.streams.configOf(acc.Name())); refused != nil {
 			return nil, res, refused
 		}
 	}
@@ -203,7 +206,7 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 		return nil, res, refused
 	}
 	old := s.Config()
-	if refused := requests.CheckUpdate(&old, cfg); refused != nil {
+	if refused := cmp.Or(requests.CheckOrigins(cfg, a.streams.configOf(acc.Name())), requests.CheckUpdate(&old, cfg)); refused != nil {
 		return nil, res, refused
 	}
 	cfg.FirstSeq = old.FirstSeq

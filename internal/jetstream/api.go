@@ -101,6 +101,10 @@ func unsupportedOp(what string) handler {
 
 func clusterOp(*request) (any, error) { return nil, api.ErrClusterRequired }
 
+func (f *frontend) newRequest(acc *tenant.Account, subject string, m *broker.Msg) *request {
+	return &request{front: f, acc: acc, reply: m.Reply, header: m.Header, data: m.Data, msg: m, client: m.Client, subject: subject, hops: m.Hops}
+}
+
 // onAPI handles every request on $JS.API.>.
 func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	name := string(m.Subject)
@@ -110,7 +114,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 		}
 		return
 	}
-	r := &request{front: f, acc: acc, reply: m.Reply, header: m.Header, data: m.Data, msg: m, client: m.Client, subject: name, hops: m.Hops}
+	r := f.newRequest(acc, name, m)
 	if strings.HasPrefix(name, directPrefix) {
 		r.directGet(name[len(directPrefix):])
 		return

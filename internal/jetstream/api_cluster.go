@@ -20,6 +20,8 @@ import (
 type Cluster interface {
 	// Info describes a stream's replicas. It does not wait for other nodes.
 	Info(account, stream string) *api.ClusterInfo
+	// Alternates returns the names of a stream and its mirrors, or nil if it has no mirror.
+	Alternates(account, stream string) []string
 	// Reroute routes a message again that had no effect because this node has just lost the
 	// leadership of its stream. It reports whether it has taken the message.
 	Reroute(acc *tenant.Account, m *broker.Msg) bool

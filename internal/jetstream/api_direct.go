@@ -14,20 +14,32 @@ import (
 func (r *request) status(code int, text string) { r.send(wire.AppendStatus(nil, code, text), nil) }
 
 // directGet serves $JS.API.DIRECT.GET.<stream>[.<subject>]. If the stream does not allow direct
-// gets, the client gets "no responders", as it expects.
+// gets, the client gets "no responders", as it expects. A mirror may answer for a stream that is
+// absent or offline.
 func (r *request) directGet(rest string) {
 	if len(r.reply) == 0 {
 		return
 	}
-	name, last, bySubject := strings.Cut(rest, ".")
+	name, _, _ := strings.Cut(rest, ".")
 	s, ok := r.front.streams.find(r.acc.Name(), name)
-	if !ok && r.front.reroute(r.acc, r.msg) {
+	switch {
+	case !ok && r.front.reroute(r.acc, r.msg):
 		return
+	case !ok:
+		s = r.front.directMirror(r.acc.Name(), name)
+	case !s.replica.Config().AllowDirect:
+		s = nil
 	}
-	if !ok || !s.replica.Config().AllowDirect {
+	if s == nil {
 		r.msg.Decline()
 		return
 	}
+	r.directFrom(s)
+}
+
+// directFrom answers a direct get with the messages of s.
+func (r *request) directFrom(s *Stream) {
+	_, last, bySubject := strings.Cut(r.subject[len(directPrefix):], ".")
 	req, refused := requests.DirectGet(last, bySubject, r.header, r.data)
 	if refused != nil {
 		r.status(refused.Code, refused.Text)

@@ -12,7 +12,7 @@ import (
 )
 
 func (r *request) streamCreate() (any, error) {
-	cfg, err := requests.CreateStream(r.args[0], r.data)
+	cfg, err := requests.CreateStream(r.args[0], r.data, r.front.streams.configOf(r.acc.Name()))
 	if err != nil {
 		return nil, err
 	}
@@ -53,6 +53,11 @@ func (r *request) streamInfo() (any, error) {
 	res := &api.StreamInfoResponse{StreamInfo: s.Info(), Paged: &api.Paged{}}
 	if res.Cluster = r.clusterInfo(s); res.Cluster == nil { // some clients read this field even without a cluster
 		res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName()}
+	}
+	if c := r.front.admin.cluster(); c != nil {
+		for _, name := range c.Alternates(s.Account(), s.Name()) {
+			res.Alternates = append(res.Alternates, api.StreamAlternate{Name: name, Domain: res.Domain, Cluster: res.Cluster.Name})
+		}
 	}
 	gaps := req.DeletedDetails && res.State.NumDeleted > 0
 	if gaps || req.SubjectsFilter != "" {

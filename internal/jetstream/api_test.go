@@ -68,7 +68,7 @@ func TestAPIErrors(t *testing.T) {
 		{"STREAM.CREATE.X", stream(`,"discard_new_per_subject":true`), 10052, "discard new per subject requires discard new policy to be set"},
 		{"STREAM.CREATE.X", stream(`,"deny_purge":true,"allow_rollup_hdrs":true`), 10052, "roll-ups require the purge permission"},
 		{"STREAM.CREATE.X", stream(`,"max_bytes":1000000`), 10047, "insufficient storage resources available"},
-		{"STREAM.CREATE.X", stream(`,"mirror":{"name":"S"}`), 10003, "a mirror is not supported"},
+		{"STREAM.CREATE.X", stream(`,"allow_msg_counter":true`), 10003, "a counter stream is not supported"},
 		{"STREAM.CREATE.X", stream(`,"mirror_direct":true`), 10052, "stream has no mirror but does have mirror direct"},
 		{"STREAM.CREATE.T", `{"name":"T","subjects":["u"]}`, 10058, "stream name already in use with a different configuration"},
 		{"STREAM.CREATE.T", `{"name":"T","subjects":["t"],"max_bytes":524288,"consumer_limits":{"max_ack_pending":3000}}`, 0, ""},

@@ -133,7 +133,7 @@ func (a *applier) applyStream(s *Stream, run []wal.Record) (n int, err error) {
 		if err := applyRecord(r, svc, rec, &a.answers, &res); err != nil {
 			return i, fmt.Errorf("applying record %d: %w", rec.LSN, err)
 		}
-		if a.live && uint32(res.Seq) != rec.Last && (command.Messages(rec.Data) > 0 || res.Kind == command.KindPurge) {
+		if a.live && uint32(res.Seq) != rec.Last && (command.Messages(rec.Data) > 0 || res.Kind == command.KindPurge || res.Kind == command.KindCopy) {
 			a.order.CorrectLast(rec, r.Store.State().Last)
 		}
 		answerRecord(s, svc, a.tag(rec), &a.answers, &res)

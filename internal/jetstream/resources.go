@@ -13,8 +13,10 @@ import (
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
@@ -38,6 +40,8 @@ type resources struct {
 	repairs      *repair.Repairs
 	checkpointer *checkpointer.Checkpointer
 	watchers     *watchers
+	feeds        origin.Feeds
+	mirrors      service.Mirrors
 	refusals     replica.Refusals
 	kicks        ordering.Kicks // replicated logs with new proposals
 

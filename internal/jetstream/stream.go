@@ -101,7 +101,9 @@ func (s *Stream) Info() *api.StreamInfo {
 	st := s.replica.Store.State()
 	cfg := s.Config()
 	cfg.Metadata = api.WithVersions(cfg.Metadata, broker.DefaultVersion, APILevel, cfg.Level())
-	return &api.StreamInfo{Config: cfg, Domain: s.acc.Domain(), Created: s.replica.Created, TimeStamp: time.Now().UTC(), State: requests.State(&st, s.NumConsumers())}
+	info := &api.StreamInfo{Config: cfg, Domain: s.acc.Domain(), Created: s.replica.Created, TimeStamp: time.Now().UTC(), State: requests.State(&st, s.NumConsumers())}
+	s.describeCopies(info)
+	return info
 }
 
 // NumConsumers returns how many consumers the stream has.

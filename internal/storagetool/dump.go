@@ -161,6 +161,10 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 		var c command.Ingest
 		err = c.Decode(b)
 		return "ingest", fmt.Sprintf("edge %s incarnation %d seq %d to %d messages %d gaps %d", c.Edge, c.Incarnation, c.First, c.Through, len(c.Msgs), len(c.Gaps)), err
+	case command.KindCopy:
+		var c command.Copy
+		err = c.Decode(b)
+		return "copy", fmt.Sprintf("origin %s identity %q after seq %d through %d messages %d", c.Key, c.To.Origin, c.From.Through, c.To.Through, len(c.Msgs)), err
 	case command.KindStreamCreate, command.KindStreamOf:
 		var c command.StreamCreate
 		err = c.Decode(b)

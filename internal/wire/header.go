@@ -129,6 +129,11 @@ func ReplaceHeader(dst, hdr []byte, key, value string) []byte {
 // WithoutHeader appends to dst the header block hdr without the lines of key. It appends nothing if
 // no other line and no status remains.
 func WithoutHeader(dst, hdr []byte, key string) []byte {
+	return WithoutHeaders(dst, hdr, func(name []byte) bool { return string(name) == key })
+}
+
+// WithoutHeaders is [WithoutHeader] for all keys for which drop returns true.
+func WithoutHeaders(dst, hdr []byte, drop func(key []byte) bool) []byte {
 	start := len(dst)
 	line, rest, ok := cutLine(hdr)
 	dst = append(append(dst, line...), "\r\n"...)
@@ -138,7 +143,7 @@ func WithoutHeader(dst, hdr []byte, key string) []byte {
 		if len(line) == 0 {
 			break
 		}
-		if i := bytes.IndexByte(line, ':'); i > 0 && string(line[:i]) == key {
+		if i := bytes.IndexByte(line, ':'); i > 0 && drop(line[:i]) {
 			continue
 		}
 		dst = append(append(dst, line...), "\r\n"...)

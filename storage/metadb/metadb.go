@@ -34,7 +34,7 @@ import (
 
 const (
 	version  = 1
-	newest   = 2 // version of values that older programs would misread
+	newest   = 3 // the highest version of a value; see KV.Version
 	overhead = 5
 )
 
@@ -44,9 +44,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type KV struct {
 	Key   string
 	Value []byte
-	// Newer writes the value with the newest version. The program of commit 7a37432, which would
-	// misread it, then refuses to open the database.
-	Newer bool
+	// Version, if it is 2 or 3, locks out the programs that would misread the value: they refuse to
+	// open the database. The program of commit 7a37432 knows version 1, and that of b1a2fc5 version 2.
+	Version byte
 }
 
 // DB is an open file. All methods may be called from any goroutine.
@@ -123,7 +123,7 @@ func (d *DB) Put(bucket string, kvs ...KV) error {
 			if kv.Value == nil {
 				err = b.Delete([]byte(kv.Key))
 			} else {
-				err = b.Put([]byte(kv.Key), seal(kv.version(), bucket, kv.Key, kv.Value))
+				err = b.Put([]byte(kv.Key), seal(max(kv.Version, version), bucket, kv.Key, kv.Value))
 			}
 			if err != nil {
 				return fmt.Errorf("key %q: %w", kv.Key, err)
@@ -232,13 +232,6 @@ func sum(version byte, bucket, key string, content []byte) uint32 {
 	c = crc32.Update(c, castagnoli, []byte(key))
 	c = crc32.Update(c, castagnoli, []byte{0})
 	return crc32.Update(c, castagnoli, content)
-}
-
-func (kv *KV) version() byte {
-	if kv.Newer {
-		return newest
-	}
-	return version
 }
 
 func seal(version byte, bucket, key string, content []byte) []byte {

@@ -28,7 +28,7 @@ func (d *DB) scan(entry func(bucket string, kv KV), bad func(error)) (structure,
 			if content, err := d.open(bucket, key, value); err != nil {
 				bad(err)
 			} else {
-				entry(bucket, KV{Key: key, Value: content, Newer: value[0] == newest})
+				entry(bucket, KV{Key: key, Value: content, Version: value[0]})
 			}
 		},
 		Tree: func(bucket string, err error) {

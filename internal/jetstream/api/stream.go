@@ -1,7 +1,6 @@
 package api
 
 import (
-	"encoding/json"
 	"fmt"
 	"time"
 )
@@ -211,24 +210,6 @@ type RePublish struct {
 	HeadersOnly bool   `json:"headers_only,omitempty"`
 }
 
-// StreamSource names a stream to copy from.
-type StreamSource struct {
-	Name              string             `json:"name"`
-	OptStartSeq       uint64             `json:"opt_start_seq,omitempty"`
-	OptStartTime      *time.Time         `json:"opt_start_time,omitempty"`
-	FilterSubject     string             `json:"filter_subject,omitempty"`
-	SubjectTransforms []SubjectTransform `json:"subject_transforms,omitempty"`
-	External          *ExternalStream    `json:"external,omitempty"`
-	Domain            string             `json:"domain,omitempty"`
-	Consumer          json.RawMessage    `json:"consumer,omitempty"`
-}
-
-// ExternalStream says how the API of another account or domain is reached.
-type ExternalStream struct {
-	APIPrefix     string `json:"api"`
-	DeliverPrefix string `json:"deliver"`
-}
-
 // StreamState is the summary of a stream's contents.
 type StreamState struct {
 	Msgs        uint64            `json:"messages"`
@@ -246,12 +227,16 @@ type StreamState struct {
 
 // StreamInfo describes a stream.
 type StreamInfo struct {
-	Config    StreamConfig `json:"config"`
-	Created   time.Time    `json:"created"`
-	State     StreamState  `json:"state"`
-	Domain    string       `json:"domain,omitempty"`
-	Cluster   *ClusterInfo `json:"cluster,omitempty"`
-	TimeStamp time.Time    `json:"ts"`
+	Config  StreamConfig        `json:"config"`
+	Created time.Time           `json:"created"`
+	State   StreamState         `json:"state"`
+	Domain  string              `json:"domain,omitempty"`
+	Cluster *ClusterInfo        `json:"cluster,omitempty"`
+	Mirror  *StreamSourceInfo   `json:"mirror,omitempty"`
+	Sources []*StreamSourceInfo `json:"sources,omitempty"`
+	// Alternates lists the stream and its mirrors, in a cluster and if it has any.
+	Alternates []StreamAlternate `json:"alternates,omitempty"`
+	TimeStamp  time.Time         `json:"ts"`
 }
 
 // StreamCreateResponse is the response to STREAM.CREATE and STREAM.UPDATE.

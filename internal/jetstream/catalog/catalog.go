@@ -247,9 +247,7 @@ func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]File
 		}
 		v, err := json.Marshal(r) // cannot fail: only strings and numbers
 		if err == nil {
-			// Newer locks out older versions. A version without accounts would show the stream to
-			// all clients, and a version without replicas would serve it alone.
-			kvs = append(kvs, metadb.KV{Key: Key(g), Value: v, Newer: r.Account != "" || r.Replicated})
+			kvs = append(kvs, metadb.KV{Key: Key(g), Value: v, Version: r.version()})
 		}
 	}
 	for k := range changed {

@@ -73,7 +73,7 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 		if err != nil {
 			return nil, nil, err
 		}
-		records = append(records, metadb.KV{Key: Key(r.Group), Value: value, Newer: r.Account != ""})
+		records = append(records, metadb.KV{Key: Key(r.Group), Value: value, Version: r.version()})
 		if r.Config.Storage == api.MemoryStorage {
 			continue
 		}

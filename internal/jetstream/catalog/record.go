@@ -43,6 +43,19 @@ type Record struct {
 	LastAt uint64 `json:"last_at,omitempty"`
 }
 
+// version returns the record's version in the meta database, which locks out older programs. One
+// without copies would neither fill the stream nor keep an import from expiring. One without accounts
+// would show the stream to all clients, and one without replicas would serve it alone.
+func (r *Record) version() byte {
+	switch {
+	case r.Config.IsCopy():
+		return 3
+	case r.Account != "" || r.Replicated:
+		return 2
+	}
+	return 1
+}
+
 // Consumer is the catalog's entry for a consumer whose state is in its stream's store. If that
 // state is lost, the consumer is recreated from this entry.
 type Consumer struct {

@@ -36,7 +36,8 @@ const (
 	KindHold      Kind = 13 // stream: update or end an export's hold
 	KindAnnotated Kind = 14 // stream: like KindIngest, with an Annotation
 	KindRules     Kind = 15 // stream: newer rules apply from here on
-	kindStreamEnd Kind = 16
+	KindCopy      Kind = 16 // stream: append messages of the stream that it copies
+	kindStreamEnd Kind = 17
 
 	KindStreamCreate Kind = 32 // meta: create a stream
 	KindStreamDelete Kind = 33 // meta: delete a stream
@@ -64,8 +65,8 @@ func Messages(b []byte) int {
 	switch KindOf(b) {
 	case KindPublish, KindFast:
 		return 1
-	case KindBatch:
-		r := newReader(b, KindBatch)
+	case KindBatch, KindCopy:
+		r := newReader(b, KindOf(b))
 		return int(r.Uint())
 	case KindIngest, KindAnnotated:
 		return ingested(b)
@@ -81,7 +82,7 @@ func Time(b []byte) (int64, bool) {
 	r := newReader(b, KindOf(b))
 	switch KindOf(b) {
 	case KindPublish:
-	case KindFast, KindExpire:
+	case KindFast, KindExpire, KindCopy:
 		r.Uint()
 	case KindBatch:
 		r.Uint()

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"reflect"
 	"testing"
+
+	"petiole/storage"
 )
 
 // decoder is a command of any kind.
@@ -31,6 +33,12 @@ var samples = []decoder{
 	&Sweep{Removal: 3, Remove: 500, Subjects: []string{"a", "b.c"}, Last: true},
 	&StreamCreate{Group: 2, UID: [16]byte{1, 2}, Created: 5, Name: "S", Config: []byte("{}")},
 	&StreamDelete{Group: 2},
+	&Copy{
+		Key: "k", Time: 9, Steady: 8, From: CopyPosition{Origin: "o", Through: 1, Step: 1, Skipped: 2},
+		To:    CopyPosition{Origin: "o", Through: 5, Epoch: 3, Version: 4, Stop: StopRestored},
+		Msgs:  []CopyMsg{{Seq: 2, Time: 1, Subject: "a", Data: []byte("x")}, {Seq: 5, Floor: 2, Time: 12, Subject: "a", Header: []byte("h"), Data: []byte{}}},
+		First: 2, Drop: []storage.Span{{First: 3, Last: 4}}, Epochs: []Epoch{{ID: 3, Version: 2, Last: 1}},
+	},
 	&Ingest{
 		Edge: "E", UID: [16]byte{3}, Incarnation: 1, Base: 1, First: 2, Through: 5, PrevChain: [16]byte{4}, Chain: [16]byte{5},
 		Gaps: []Gap{{First: 3, Last: 4, Reason: GapDeleted}},

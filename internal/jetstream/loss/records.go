@@ -58,7 +58,11 @@ const (
 
 // StoresMessages reports whether a record may store messages.
 func StoresMessages(k command.Kind) bool {
-	return k == command.KindPublish || k == command.KindFast || k == command.KindBatch || k == command.KindIngest || k == command.KindAnnotated
+	switch k {
+	case command.KindPublish, command.KindFast, command.KindBatch, command.KindIngest, command.KindAnnotated, command.KindCopy:
+		return true
+	}
+	return false
 }
 
 // MaxMessages returns the most sequences that lost records can have used in a stream with the given
@@ -68,6 +72,8 @@ func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 	switch {
 	case cfg.Metadata[api.MetaIngest] == "true":
 		each = maxIngest
+	case cfg.IsCopy():
+		each = command.MaxCopyMsgs
 	case cfg.AllowAtomicPublish:
 		each = batch.MaxMessages
 	}
@@ -86,6 +92,8 @@ func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 		return n * batch.MaxMessages
 	case kind == command.KindIngest, kind == command.KindAnnotated:
 		return n * maxIngest
+	case kind == command.KindCopy:
+		return n * command.MaxCopyMsgs
 	case kind != command.KindInvalid:
 		return 0
 	case room > 0:

@@ -80,6 +80,10 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 		if res.Seq != 0 && r.Consumers.dropsAfterStore() {
 			return r.Consumers.dropUnwanted(res.Seq, r.Store.State().Last)
 		}
+	case command.KindCopy:
+		if at, _ := command.Time(cmd); res.Skipped.First != 0 && res.Skipped.First <= res.Skipped.Last {
+			r.noteSkipped(res.Skipped, time.Unix(0, at))
+		}
 	case command.KindDeleteMsg:
 		var c command.DeleteMsg
 		if res.Removed > 0 && !r.Memory && c.Decode(cmd) == nil && c.Erase {

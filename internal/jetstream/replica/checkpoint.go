@@ -41,6 +41,14 @@ func (r *Replica) markAllDirty() {
 	r.Consumers.touch()
 }
 
+// Sync waits until all applied records are durable.
+func (r *Replica) Sync() error {
+	if r.Memory || r.Replicated { // a replicated log applies only synced entries
+		return nil
+	}
+	return r.env.SyncLog()
+}
+
 // Checkpoint writes all applied changes to the store. It does not block the applying of new
 // records.
 func (r *Replica) Checkpoint() error {
@@ -133,10 +141,10 @@ func (r *Replica) endCheckpoint() (covered *spillFile) {
 	return covered
 }
 
-// positionsOf selects the positions of exports from keyed state.
+// positionsOf selects the positions of exports and in origins from keyed state.
 func positionsOf(kvs []storage.KV) (list []storage.KV) {
 	for _, kv := range kvs {
-		if strings.HasPrefix(kv.Key, stream.PrefixPos) {
+		if strings.HasPrefix(kv.Key, stream.PrefixPos) || strings.HasPrefix(kv.Key, stream.PrefixOrigin) {
 			list = append(list, kv)
 		}
 	}

@@ -86,6 +86,9 @@ func newDigest(r *Replica) *digest {
 		b := p.AppendTo(append([]byte(edge), uid[:]...))
 		positions = append(positions, command.AppendIncarnationEnds(b, r.Machine.Past(edge, uid)))
 	})
+	for key, p := range r.Machine.CopyPositions() {
+		positions = append(positions, p.AppendTo([]byte(key)))
+	}
 	slices.SortFunc(positions, bytes.Compare)
 	d.fields(positions...)
 	return d

@@ -152,6 +152,9 @@ func (r *Replica) restorePositions() error {
 		return nil
 	}
 	err := exports.EachPosition(r.env.Meta, r.Group, r.Store.Applied(), func(name string, value []byte) {
+		if key, ok := strings.CutPrefix(name, stream.PrefixOrigin); ok && r.restoreCopyPosition(key, value) {
+			return
+		}
 		p := new(command.Position)
 		if p.Decode(value) != nil || !r.Machine.RestorePosition(name, p) {
 			return
@@ -170,12 +173,31 @@ func (r *Replica) restorePositions() error {
 	return err
 }
 
+// restoreCopyPosition is restorePositions for the position in an origin. It reports whether value is
+// such a position.
+func (r *Replica) restoreCopyPosition(key string, value []byte) bool {
+	var p command.CopyPosition
+	if p.Decode(value) != nil {
+		return false
+	}
+	if r.Machine.RestoreCopyPosition(key, p) {
+		r.markDirty()
+		r.env.Damage.Positions.Add(1)
+		r.env.Log.Error("the position of a mirror or source was damaged in the stream's files and has been restored from the meta database",
+			"stream", r.ID.String(), "through", p.Through)
+	}
+	return true
+}
+
 // TouchPositions makes the next checkpoint copy all export positions to a new meta database.
 func (r *Replica) TouchPositions() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	found := false
 	r.Machine.Positions(func(string, [16]byte, *command.Position) { found = true })
+	for range r.Machine.CopyPositions() {
+		found = true
+	}
 	if found && !r.Memory {
 		r.Machine.Touch()
 		r.markDirty()

@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/loss"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 	"petiole/storage/wal"
@@ -30,7 +31,7 @@ func (r *Replica) Replay(rec *wal.Record) error {
 func (r *Replica) replay(rec *wal.Record) error { return r.replayInto(rec, new(stream.Result)) }
 
 func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
-	if r.missing.Open() {
+	if r.missing.Open() && !r.keepsSequences(command.KindOf(rec.Data)) {
 		last := r.Store.State().Last
 		if n := r.missing.Before(rec, last); n > 0 {
 			if err := r.Store.Skip(last + n); err != nil {
@@ -41,6 +42,13 @@ func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
 	}
 	r.Machine.SetRules(r.env.Rules(rec.LSN))
 	return r.ApplyLocked(rec, res)
+}
+
+// keepsSequences reports whether lost records before one of this kind need no skipped sequences. A
+// mirror's sequences are its origin's, so they are never given to other messages, and the mirror
+// fetches the lost ones again. A publish shows that the mirror's promotion was lost.
+func (r *Replica) keepsSequences(next command.Kind) bool {
+	return r.Machine.Config().Mirror != nil && (next == command.KindCopy || !loss.StoresMessages(next))
 }
 
 // LoseRecordsLocked registers lost log records that may have belonged to this stream.
@@ -75,7 +83,11 @@ func (r *Replica) Settlement() []byte {
 	if !r.unsettled.Load() {
 		return nil
 	}
-	return (&command.Skip{To: r.Store.State().Last + r.missing.Missing(), Time: time.Now().UnixNano()}).AppendTo(nil)
+	skip := command.Skip{To: r.Store.State().Last, Time: time.Now().UnixNano()}
+	if !r.keepsSequences(command.KindSkip) {
+		skip.To += r.missing.Missing()
+	}
+	return skip.AppendTo(nil)
 }
 
 // Lost returns the known sequences lost to damage, ascending, starting at from.

@@ -2,6 +2,7 @@ package requests
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -109,10 +110,10 @@ func normalize(in *api.StreamConfig, replicas int) (*api.StreamConfig, *api.Erro
 			return nil, Invalid("discard new per subject requires max msgs per subject > 0")
 		}
 	}
-	if e := unsupported(&cfg); e != nil {
+	if e := cmp.Or(checkCopy(&cfg), unsupported(&cfg)); e != nil {
 		return nil, e
 	}
-	if len(cfg.Subjects) == 0 && cfg.Metadata[api.MetaIngest] != "true" {
+	if len(cfg.Subjects) == 0 && !cfg.IsCopy() && cfg.Metadata[api.MetaIngest] != "true" {
 		cfg.Subjects = []string{cfg.Name}
 	}
 	if e := checkSubjects(&cfg); e != nil {
@@ -126,7 +127,7 @@ func normalize(in *api.StreamConfig, replicas int) (*api.StreamConfig, *api.Erro
 
 // CheckPedantic rejects values that Normalize would silently correct. It applies only to requests
 // in pedantic mode.
-func CheckPedantic(cfg *api.StreamConfig) *api.Error {
+func CheckPedantic(cfg *api.StreamConfig, find Lookup) *api.Error {
 	for _, limit := range []struct {
 		value int64
 		key   string
@@ -143,7 +144,7 @@ func CheckPedantic(cfg *api.StreamConfig) *api.Error {
 	}
 	r := cfg.RePublish
 	switch {
-	case cfg.Duplicates == 0 && cfg.MaxAge > 0 && cfg.MaxAge < defaultDuplicates:
+	case cfg.Duplicates == 0 && !cfg.IsCopy() && cfg.MaxAge > 0 && cfg.MaxAge < defaultDuplicates:
 		return api.ErrPedantic.With("err", "duplicate window cannot be bigger than max age")
 	case cfg.SubjectDeleteMarkerTTL > 0 && !cfg.AllowMsgTTL:
 		return Invalid("subject delete marker cannot be set if message TTLs are disabled")
@@ -154,7 +155,7 @@ func CheckPedantic(cfg *api.StreamConfig) *api.Error {
 	case r != nil && republishesMapped(cfg, r):
 		return api.ErrPedantic.With("err", "implicit republish based on subject transform")
 	}
-	return nil
+	return checkPedanticMirror(cfg, find)
 }
 
 // republishesMapped reports whether r implicitly follows the subject transform. That is the case if
@@ -171,7 +172,7 @@ func normalizeTimes(cfg *api.StreamConfig) *api.Error {
 	case cfg.MaxAge != 0 && cfg.MaxAge < minAge:
 		return Invalid("max age needs to be >= 100ms")
 	}
-	if cfg.Duplicates == 0 {
+	if cfg.Duplicates == 0 && !cfg.IsCopy() {
 		cfg.Duplicates = defaultDuplicates
 		if cfg.MaxAge != 0 && cfg.MaxAge < cfg.Duplicates {
 			cfg.Duplicates = cfg.MaxAge
@@ -182,7 +183,7 @@ func normalizeTimes(cfg *api.StreamConfig) *api.Error {
 		return Invalid("duplicates window can not be negative")
 	case cfg.MaxAge != 0 && cfg.Duplicates > cfg.MaxAge:
 		return Invalid("duplicates window can not be larger then max age")
-	case cfg.Duplicates < minAge:
+	case cfg.Duplicates > 0 && cfg.Duplicates < minAge:
 		return Invalid("duplicates window needs to be >= 100ms")
 	}
 	if cfg.PersistMode == api.PersistAsync {
@@ -215,8 +216,6 @@ func unsupported(cfg *api.StreamConfig) *api.Error {
 		asked bool
 		what  string
 	}{
-		{cfg.Mirror != nil, "a mirror"},
-		{len(cfg.Sources) > 0, "sourcing from other streams"},
 		{cfg.AllowMsgCounter, "a counter stream"},
 		{cfg.AllowMsgSchedules, "message scheduling"},
 	} {
@@ -304,6 +303,8 @@ func CheckUpdate(old, cfg *api.StreamConfig) *api.Error {
 		return Invalid("stream configuration update can not cancel deny message deletes")
 	case !cfg.DenyPurge && old.DenyPurge:
 		return Invalid("stream configuration update can not cancel deny purge")
+	case cfg.Mirror != nil && !sameMirror(cfg.Mirror, old.Mirror): // removing it promotes the mirror
+		return api.ErrStreamMirrorNotUpdatable
 	case old.AllowMsgTTL && !cfg.AllowMsgTTL:
 		return Invalid("message TTL status can not be disabled")
 	case old.PersistMode != cfg.PersistMode:

@@ -31,7 +31,6 @@ func TestNormalizeRefuses(t *testing.T) {
 		`{"subjects":[">"]}`:                                    "capturing all subjects requires no-ack",
 		`{"subjects":["$JS.API.>"]}`:                            "overlap with jetstream api",
 		`{"deny_purge":true,"allow_rollup_hdrs":true}`:          "roll-ups require the purge permission",
-		`{"mirror":{"name":"T"}}`:                               "mirror",
 		`{"subjects":["a"],"republish":{"src":"a","dest":"a"}}`: "forms a cycle",
 	} {
 		if _, err := Normalize(config(t, body)); err == nil || !strings.Contains(err.Error(), want) {

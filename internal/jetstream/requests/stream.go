@@ -3,7 +3,7 @@ package requests
 import "petiole/internal/jetstream/api"
 
 // CreateStream reads the body of STREAM.CREATE.<name>. The result is not normalized.
-func CreateStream(name string, body []byte) (*api.StreamConfig, error) {
+func CreateStream(name string, body []byte, find Lookup) (*api.StreamConfig, error) {
 	var req api.StreamConfigRequest
 	if err := DecodeRequired(body, &req); err != nil {
 		return nil, err
@@ -16,7 +16,7 @@ func CreateStream(name string, body []byte) (*api.StreamConfig, error) {
 		return nil, Invalid("stream has no mirror but does have mirror direct")
 	}
 	if req.Pedantic {
-		if refused := CheckPedantic(cfg); refused != nil {
+		if refused := CheckPedantic(cfg, find); refused != nil {
 			return nil, refused
 		}
 	}

@@ -19,7 +19,7 @@ var ingestPool = sync.Pool{New: func() any { return new([]byte) }}
 func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) {
 	edge := b.Edge
 	finish := func(r proposal.Result) {
-		in.logLeftOut(edge, r.LeftOut)
+		in.logLeftOut("edge", edge, r.LeftOut)
 		var pos command.Position
 		if r.Position != nil {
 			pos = *r.Position
@@ -71,8 +71,9 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 // leftOutEvery is the minimum interval between logLeftOut's warnings for one stream.
 const leftOutEvery = time.Minute
 
-// logLeftOut counts and logs the messages from an edge that the stream's settings reject.
-func (in *Intake) logLeftOut(edge string, n uint64) {
+// logLeftOut counts and logs the messages that the stream's settings reject. sender is "edge" or
+// "origin".
+func (in *Intake) logLeftOut(sender, name string, n uint64) {
 	if n == 0 {
 		return
 	}
@@ -82,7 +83,7 @@ func (in *Intake) logLeftOut(edge string, n uint64) {
 		return
 	}
 	in.env.Life.Go(func() { // a slow logger must not delay Apply
-		in.env.Log.Warn("the stream's settings reject messages from an edge; see max_msg_size and discard_new_per_subject",
-			"stream", in.r.ID.String(), "edge", edge, "messages", in.leftOut.Swap(0))
+		in.env.Log.Warn("the stream's settings reject messages from an "+sender+"; see max_msg_size and discard_new_per_subject",
+			"stream", in.r.ID.String(), sender, name, "messages", in.leftOut.Swap(0))
 	})
 }

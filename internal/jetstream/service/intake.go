@@ -25,7 +25,7 @@ type Intake struct {
 	fast   *batch.Fast
 	atomic *batch.Atomic
 
-	leftOut   atomic.Uint64 // messages from edges that were rejected since leftOutAt
+	leftOut   atomic.Uint64 // messages from edges and origins that were rejected since leftOutAt
 	leftOutAt atomic.Int64  // time of the last warning about them, Unix nanoseconds
 
 	handover handover

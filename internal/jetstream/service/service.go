@@ -3,6 +3,7 @@
 //
 //	Intake     checks and proposes messages from clients and edges
 //	Delivery   runs live consumers, acknowledgements and the pump
+//	Copier     copies the origins of a mirror or of sources
 //	Sweeper    proposes long removals in pieces
 //	Expiry     proposes the removal of expired messages
 //
@@ -25,6 +26,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/space"
@@ -54,6 +56,8 @@ type Env struct {
 	StreamsChanged func()
 	SweepSlice     int
 	Batches        *Batches
+	Feeds          *origin.Feeds
+	Mirrors        *Mirrors
 	// Reclaimer frees space before a message is refused. It may be nil.
 	Reclaimer Reclaimer
 	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It
@@ -72,6 +76,7 @@ type Service struct {
 	*term
 	Intake   *Intake
 	Delivery *Delivery
+	Copier   *Copier
 	Sweeper  *Sweeper
 	Expiry   *Expiry
 
@@ -93,6 +98,7 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	s.Delivery = newDelivery(t, s.Expiry)
 	s.Sweeper = newSweeper(t)
 	s.Intake = newIntake(t, ages)
+	s.Copier = &Copier{term: t, intake: s.Intake}
 	r.Consumers.Attach(s.Delivery)
 	s.Delivery.inherit()
 	if err := s.Intake.subscribe(); err != nil {
@@ -102,6 +108,7 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	s.Delivery.planReading()
 	s.Expiry.schedule()
 	s.Sweeper.start()
+	s.Copier.configure()
 	if r.ErasuresLocked().Len() > 0 {
 		env.WakeEraser()
 	}
@@ -130,6 +137,7 @@ func (s *Service) DeleteLocked() {
 		c.m.Deleted()
 	}
 	s.pub.Flush()
+	s.Copier.stop(errRemoved)
 	s.CloseLocked()
 	clear(s.Delivery.consumers)
 }
@@ -140,6 +148,7 @@ func (s *Service) close(refusal *api.Error) {
 		s.timer.Stop()
 	}
 	s.removals.abandon()
+	s.Copier.stop(nil)
 	s.Intake.close()
 	s.Delivery.close()
 	s.r.Consumers.Detach()
@@ -214,6 +223,7 @@ func (s *Service) reconfigure() error {
 	old, cfg := s.cfg, s.r.Config()
 	s.cfg, s.republisher = cfg, newRepublisher(s.r, s.env.Log)
 	s.Delivery.reconfigure()
+	s.Copier.configure()
 	if err := s.Intake.subscribe(); err != nil {
 		return err
 	}

@@ -41,7 +41,8 @@ type Result struct {
 	Begun     []uint64   // IDs of the removals that this record started
 	Ended     []Ended    // Sweep: removals that finished
 	Through   int        // Sweep: number of subjects completed, or of messages checked for a TTL
-	// Skipped is the range that a Skip skipped. It is empty if Last is below First.
+	// Skipped is the range that a Skip skipped, or that a Copy found lost in a mirror. It is empty if
+	// First is 0 or Last is below First.
 	Skipped storage.Span
 
 	// Released is the range in which exports released messages. The caller must remove the ones
@@ -56,7 +57,9 @@ type Result struct {
 	// ErrDiverged or ErrFull.
 	Position *command.Position
 	Err      error
-	LeftOut  uint64 // Ingest: number of messages that the stream's settings rejected
+	// Copied is the position after a Copy, or nil if Err refused the whole record.
+	Copied  *command.CopyPosition
+	LeftOut uint64 // Ingest, Copy: number of messages that the stream's settings rejected
 
 	// Fatal is set if the store failed. The machine's state is then undefined, and must be
 	// recovered from disk.
@@ -97,6 +100,7 @@ type Machine struct {
 	positions map[string]*command.Position
 	past      map[string][]command.IncarnationEnd // same keys as positions; the slices are immutable
 
+	origins  origins
 	ids      dedup
 	ages     ages
 	ttls     ttls
@@ -191,6 +195,10 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 				break
 			}
 			m.positions[strings.Clone(key[len(PrefixPos):])] = p
+		case strings.HasPrefix(key, PrefixOrigin):
+			if m.origins.restore(key, value) != nil {
+				m.unreadable = append(m.unreadable, key)
+			}
 		case strings.HasPrefix(key, PrefixPast):
 			past, err := command.DecodeIncarnationEnds(value)
 			if err != nil {
@@ -211,6 +219,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 		m.unreadable = append(m.unreadable, KeyCopies)
 	}
 	m.ids.load(saved)
+	m.origins.configure(&m.cfg)
 	st := store.State()
 	m.lastTime = st.LastTime
 	m.ages.adopt(st.Last)
@@ -336,6 +345,14 @@ func (m *Machine) Apply(record []byte) (r Result) {
 			}
 			err = m.ingest(&c, &r)
 		}
+	case command.KindCopy:
+		var c command.Copy
+		if err = c.Decode(record); err == nil {
+			for i := range c.Msgs {
+				m.detach(&c.Msgs[i].Header, &c.Msgs[i].Data)
+			}
+			err = m.copyFrom(&c, &r)
+		}
 	default:
 		err = command.Unknown(r.Kind, "a stream's")
 	}
@@ -361,11 +378,12 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	}
 	old := m.cfg
 	m.cfg, m.dirtyConfig = cfg, true
+	m.origins.configure(&m.cfg)
 	if err := m.setTransform(); err != nil {
 		return err
 	}
-	// Until now the stream refused messages with a TTL, except from edges.
-	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.HasPositions() {
+	// Until now the stream refused messages with a TTL, except from edges and origins.
+	if cfg.AllowMsgTTL && !old.AllowMsgTTL && (m.HasPositions() || len(m.origins.positions) > 0) {
 		if st := m.store.State(); st.Msgs > m.removalBatch() {
 			m.ttls = ttls{}
 			m.index.reset()
@@ -442,7 +460,7 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
-	return m.ids.changes(m.index.changes(kvs, m.ttlHead()))
+	return m.ids.changes(m.index.changes(m.origins.changes(kvs), m.ttlHead()))
 }
 
 // Touch makes the next Changes return all keyed state.
@@ -456,6 +474,7 @@ func (m *Machine) Touch() {
 	for key := range m.past {
 		m.dirtyPast[key] = struct{}{}
 	}
+	m.origins.touch()
 	m.index.touch()
 	m.ids.fresh = m.ids.head
 	m.ids.ticked = m.ids.at != 0
@@ -472,6 +491,7 @@ func (m *Machine) Saved() {
 	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
+	clear(m.origins.dirty)
 	m.index.saved(m.ttlHead())
 	m.ids.saved()
 }

@@ -370,7 +370,7 @@ func (m *Machine) put(p *prepared, r *Result) error {
 		return err
 	}
 	r.Seq = p.msg.Seq
-	if p.h.msgID != "" {
+	if p.h.msgID != "" && m.cfg.Duplicates > 0 { // a stream with sources may have no window
 		m.ids.add(dedupID(p.h.msgID), p.msg.Seq, m.ids.at)
 	}
 	if m.lastID != p.h.msgID {

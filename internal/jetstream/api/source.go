@@ -1,0 +1,116 @@
+package api
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+	"time"
+)
+
+// StreamSource names a stream to copy from, the origin of a mirror or a source.
+type StreamSource struct {
+	Name              string             `json:"name"`
+	OptStartSeq       uint64             `json:"opt_start_seq,omitempty"`
+	OptStartTime      *time.Time         `json:"opt_start_time,omitempty"`
+	FilterSubject     string             `json:"filter_subject,omitempty"`
+	SubjectTransforms []SubjectTransform `json:"subject_transforms,omitempty"`
+	External          *ExternalStream    `json:"external,omitempty"`
+	Consumer          *SourceConsumer    `json:"consumer,omitempty"`
+}
+
+// ExternalStream says how the API of another account or domain is reached.
+type ExternalStream struct {
+	APIPrefix     string `json:"api"`
+	DeliverPrefix string `json:"deliver"`
+}
+
+// SourceConsumer names an existing durable consumer of the origin, through which the copy reads.
+type SourceConsumer struct {
+	Name           string `json:"name,omitempty"`
+	DeliverSubject string `json:"deliver_subject,omitempty"`
+}
+
+// StreamSourceInfo describes the progress of a mirror or a source.
+type StreamSourceInfo struct {
+	Name     string          `json:"name"`
+	External *ExternalStream `json:"external,omitempty"`
+	Lag      uint64          `json:"lag"`
+	Seq      uint64          `json:"seq,omitempty"`
+	// Active is the time since the origin was last heard, or -1 if it never was.
+	Active            time.Duration      `json:"active"`
+	Error             *Error             `json:"error,omitempty"`
+	FilterSubject     string             `json:"filter_subject,omitempty"`
+	SubjectTransforms []SubjectTransform `json:"subject_transforms,omitempty"`
+}
+
+// StreamAlternate names a stream or one of its mirrors.
+type StreamAlternate struct {
+	Name    string `json:"name"`
+	Domain  string `json:"domain,omitempty"`
+	Cluster string `json:"cluster"`
+}
+
+// Origins returns the stream's mirror or its sources. The caller must not modify the result.
+func (c *StreamConfig) Origins() []*StreamSource {
+	if c.Mirror != nil {
+		return []*StreamSource{c.Mirror}
+	}
+	return c.Sources
+}
+
+// IsCopy reports whether the stream has a mirror or sources.
+func (c *StreamConfig) IsCopy() bool { return c.Mirror != nil || len(c.Sources) > 0 }
+
+// Filters returns the subjects that the copy selects at the origin, or nil for all.
+func (s *StreamSource) Filters() []string {
+	if s.FilterSubject != "" {
+		return []string{s.FilterSubject}
+	}
+	var list []string
+	for _, t := range s.SubjectTransforms {
+		if t.Source == "" || t.Source == ">" {
+			return nil
+		}
+		list = append(list, t.Source)
+	}
+	return list
+}
+
+// Identity returns the parts that distinguish a stream's sources, as the header Nats-Stream-Source
+// has them: the origin, the filters and the destinations of the transforms.
+func (s *StreamSource) Identity() (name, filters, destinations string) {
+	name = s.Name
+	if s.External != nil {
+		name += ":" + ShortHash(s.External.APIPrefix)
+	}
+	if s.Consumer != nil {
+		name += ":C=" + ShortHash(s.Consumer.Name)
+	}
+	if len(s.SubjectTransforms) == 0 {
+		return name, cmp.Or(s.FilterSubject, ">"), ">"
+	}
+	var from, to []string
+	for _, t := range s.SubjectTransforms {
+		from, to = append(from, cmp.Or(t.Source, ">")), append(to, cmp.Or(t.Destination, ">"))
+	}
+	return name, strings.Join(from, "\f"), strings.Join(to, "\f")
+}
+
+// Key returns a hash of the Identity. A stream stores its position in the origin under this key, so
+// the key of a configuration must never change.
+func (s *StreamSource) Key() string {
+	name, filters, destinations := s.Identity()
+	sum := sha256.Sum256([]byte(name + " " + filters + " " + destinations))
+	return hex.EncodeToString(sum[:16])
+}
+
+// ShortHash returns the eight characters by which the NATS protocols abbreviate a name.
+func ShortHash(name string) string {
+	const alphabet = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
+	sum, short := sha256.Sum256([]byte(name)), make([]byte, 8)
+	for i := range short {
+		short[i] = alphabet[int(sum[i])%len(alphabet)]
+	}
+	return string(short)
+}

@@ -1,0 +1,165 @@
+package command
+
+import (
+	"encoding/binary"
+
+	"petiole/internal/varint"
+	"petiole/storage"
+)
+
+// MaxCopyMsgs is the highest number of messages in a [Copy].
+const MaxCopyMsgs = 1 << 16
+
+// Copy stores messages of another stream, the origin, and moves the copy's position atomically.
+type Copy struct {
+	Key      string       // the origin's key in the stream's configuration; see api.StreamSource.Key
+	From, To CopyPosition // the position before and after
+	// Time is the proposer's wall clock, and Steady its steady clock; see [Publish].
+	Time, Steady int64
+	Msgs         []CopyMsg
+
+	// The following fields are only for imports.
+
+	First  uint64         // remove all messages below this sequence; 0: none
+	Drop   []storage.Span // remove these sequences; ascending
+	Epochs []Epoch        // the origin's epochs that the copy lacks, oldest first
+}
+
+// CopyMsg is a message of the origin.
+type CopyMsg struct {
+	Seq  uint64 // sequence in the origin
+	Time int64  // when the origin stored the message, Unix nanoseconds
+	// Floor is the first sequence that the subject has in the origin, at most Seq. It is 0 except
+	// for imports.
+	Floor   uint64
+	Subject string
+	Header  []byte // aliases the record after Decode
+	Data    []byte // aliases the record after Decode
+}
+
+// Epoch is one run of an origin's service. Version and Last are the origin's at its start.
+type Epoch struct {
+	ID, Version, Last uint64
+}
+
+// CopyStop says why a mirror has stopped for good.
+type CopyStop uint8
+
+// The reasons for a stop. The zero value means that the copy runs.
+const (
+	StopRecreated CopyStop = 1 // the origin was deleted and created again
+	StopRestored  CopyStop = 2 // the origin was restored to an older state
+)
+
+// CopyPosition records how far a stream has copied an origin.
+type CopyPosition struct {
+	Origin  string // the origin's identity; empty if the origin does not reveal one
+	Through uint64 // the origin's last sequence that is covered
+	// Epoch and Version describe the origin's state. Only the link feed sets them.
+	Epoch, Version uint64
+
+	// Feeds leave the following fields alone.
+
+	Stop    CopyStop
+	Step    uint64 // number of records applied
+	Skipped uint64 // number of messages that the copy's settings rejected
+}
+
+// Started reports whether any record has set the position.
+func (p *CopyPosition) Started() bool { return p.Step > 0 }
+
+// copyPositionVersion is the first byte of a stored CopyPosition. It differs from that of a
+// [Position], because the meta database keeps both in one bucket.
+const copyPositionVersion = 2
+
+// AppendTo appends the position's binary form to dst.
+func (p *CopyPosition) AppendTo(dst []byte) []byte {
+	dst = appendBytes(append(dst, copyPositionVersion, byte(p.Stop)), p.Origin)
+	return appendUints(dst, p.Through, p.Epoch, p.Version, p.Step, p.Skipped)
+}
+
+// Decode reads what AppendTo wrote.
+func (p *CopyPosition) Decode(b []byte) error {
+	r := varint.NewReader(b)
+	if p.read(&r); r.Failed() || r.Len() != 0 {
+		return ErrMalformed
+	}
+	return nil
+}
+
+func (p *CopyPosition) read(r *varint.Reader) {
+	if r.Byte() != copyPositionVersion {
+		r.Fail()
+	}
+	*p = CopyPosition{
+		Stop: CopyStop(r.Byte()), Origin: r.Text(),
+		Through: r.Uint(), Epoch: r.Uint(), Version: r.Uint(), Step: r.Uint(), Skipped: r.Uint(),
+	}
+}
+
+func appendUints(dst []byte, values ...uint64) []byte {
+	for _, v := range values {
+		dst = binary.AppendUvarint(dst, v)
+	}
+	return dst
+}
+
+// AppendTo appends the record to dst.
+func (c *Copy) AppendTo(dst []byte) []byte {
+	dst = appendUints(append(dst, byte(KindCopy)), uint64(len(c.Msgs)))
+	dst = binary.AppendVarint(binary.AppendVarint(dst, c.Time), c.Steady-c.Time)
+	dst = c.To.AppendTo(c.From.AppendTo(appendBytes(dst, c.Key)))
+	for i := range c.Msgs {
+		m := &c.Msgs[i]
+		dst = binary.AppendVarint(appendUints(dst, m.Seq, m.Floor), c.Time-m.Time)
+		dst = appendBytes(appendBytes(appendBytes(dst, m.Subject), m.Header), m.Data)
+	}
+	dst = appendUints(dst, c.First, uint64(len(c.Drop)))
+	for _, s := range c.Drop {
+		dst = appendUints(dst, s.First, s.Last)
+	}
+	for _, e := range c.Epochs {
+		dst = appendUints(dst, e.ID, e.Version, e.Last)
+	}
+	return dst
+}
+
+// Decode reads a record; headers and data alias b.
+func (c *Copy) Decode(b []byte) error {
+	r := newReader(b, KindCopy)
+	n := r.Uint()
+	*c = Copy{Time: r.Int()}
+	c.Steady = c.Time + r.Int()
+	c.Key = r.Text()
+	c.From.read(&r)
+	c.To.read(&r)
+	if r.Failed() || n > uint64(r.Len())/6 {
+		return malformed(KindCopy)
+	}
+	if n > 0 {
+		c.Msgs = make([]CopyMsg, n)
+	}
+	subject := ""
+	for i := range c.Msgs {
+		m := &c.Msgs[i]
+		m.Seq, m.Floor, m.Time = r.Uint(), r.Uint(), c.Time-r.Int()
+		if s := r.Bytes(); string(s) != subject { // reuse the string if the subject repeats
+			subject = string(s)
+		}
+		if m.Subject, m.Header = subject, r.Bytes(); len(m.Header) == 0 {
+			m.Header = nil
+		}
+		m.Data = r.Bytes()
+	}
+	c.First = r.Uint()
+	for n = r.Uint(); n > 0 && !r.Failed(); n-- {
+		c.Drop = append(c.Drop, storage.Span{First: r.Uint(), Last: r.Uint()})
+	}
+	for r.Len() > 0 && !r.Failed() {
+		c.Epochs = append(c.Epochs, Epoch{ID: r.Uint(), Version: r.Uint(), Last: r.Uint()})
+	}
+	if r.Failed() {
+		return malformed(KindCopy)
+	}
+	return nil
+}

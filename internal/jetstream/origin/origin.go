@@ -1,0 +1,145 @@
+// Package origin defines how a copy reads the stream that it copies, its origin. Mirrors, sources
+// and imports are copies. The driver in package service runs one goroutine for each origin of a
+// stream:
+//
+//	Open ──► Next ──► propose, wait until durable ──► Confirm ─┐
+//	  ▲       ▲────────────────────────────────────────────────┘
+//	  └─ pause ◄── Close ◄── any error
+package origin
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+)
+
+// Request describes a copy that wants to read its origin. Feeds must not modify it.
+type Request struct {
+	Account *broker.Account   // the copy's account
+	Config  *api.StreamConfig // the copy's configuration when the feed is opened
+	UID     [16]byte          // the copy's UID
+	Source  *api.StreamSource // Config.Mirror, or one of Config.Sources
+	Mirror  bool              // Source is a mirror; in Release, Config may no longer have it
+	// Position is where the copy stands. The start options of Source count only if the position is
+	// not [command.CopyPosition.Started].
+	Position command.CopyPosition
+	// Report sets the error that STREAM.INFO and the status show until the next batch. A feed calls
+	// it if it has a problem and keeps waiting. It may be called from any goroutine.
+	Report func(error)
+}
+
+// Provider opens feeds.
+type Provider interface {
+	// Open starts reading after the request's position. It may block until the origin is
+	// reachable, but must return when ctx ends. ctx lasts as long as the feed. After an error the
+	// driver calls Open again within a second, so a provider that must not ask so often waits in
+	// Open.
+	Open(ctx context.Context, req *Request) (Feed, error)
+	// Release frees what the origin keeps for the copy, such as a durable consumer. The driver calls
+	// it after Close if the stream was deleted or no longer has this origin.
+	Release(ctx context.Context, req *Request)
+}
+
+// Feed is an open connection to an origin. One goroutine calls all methods.
+type Feed interface {
+	// Next waits for the next batch, which continues the previous one. A batch without changes
+	// shows that the origin is alive, and writes nothing. A feed should return one as soon as it is
+	// open, because the first batch clears the copy's error.
+	Next(ctx context.Context) (*Batch, error)
+	// Confirm reports that the copy has stored the last batch and all earlier ones. They are
+	// durable, unless the batch is Repeatable. The feed may then reuse the batch's memory.
+	Confirm(command.CopyPosition)
+	// Close ends the feed.
+	Close()
+}
+
+// Batch is a run of the origin's changes. The driver may modify it.
+type Batch struct {
+	// Copy holds To and the changes. The messages are as the origin stores them, in ascending order.
+	// The driver applies the transforms and headers, and sets the other fields. A batch has at most
+	// [command.MaxCopyMsgs] messages, and should have at most a few MiB. Any To but the zero value
+	// starts the position, after which the start options no longer count.
+	command.Copy
+	// Pending is the number of messages that the origin has for the copy after this batch.
+	Pending uint64
+	// Repeatable is set if the origin keeps the messages after Confirm. On a server with a
+	// sync_interval, the driver then does not force a sync.
+	Repeatable bool
+}
+
+// ErrNotServed is returned by the link's provider for a copy that the consumer feed must serve.
+var ErrNotServed = errors.New("the link does not serve this origin")
+
+// Diverged is the error of Open or Next for an origin that no longer has the history which the copy
+// has read. A mirror then stops for good, and a source continues at Resume. The feed of an import
+// must not return it.
+type Diverged struct {
+	// Resume has the origin's current identity, and the last sequence that both histories share.
+	// An identity other than the position's means that the origin was recreated. The same identity
+	// means that it was restored to an older state.
+	Resume command.CopyPosition
+}
+
+func (d *Diverged) Error() string { return "the origin was recreated or restored to an older state" }
+
+// Feeds chooses the provider for each copy: the link if it serves the origin, else Consumer.
+type Feeds struct {
+	Consumer Provider
+
+	mu      sync.Mutex
+	link    Provider
+	replace context.Context // ends when link is replaced
+	cancel  context.CancelFunc
+}
+
+// SetLink sets the link's provider, which may be nil. All feeds are opened again.
+func (f *Feeds) SetLink(p Provider) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.cancel != nil {
+		f.cancel()
+	}
+	f.link, f.replace, f.cancel = p, nil, nil
+}
+
+// Watch calls fn on a goroutine of its own at the next SetLink, unless stop is called first.
+func (f *Feeds) Watch(fn func()) (stop func() bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.replace == nil {
+		f.replace, f.cancel = context.WithCancel(context.Background())
+	}
+	return context.AfterFunc(f.replace, fn)
+}
+
+func (f *Feeds) currentLink() Provider {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.link
+}
+
+// Open implements [Provider].
+func (f *Feeds) Open(ctx context.Context, req *Request) (Feed, error) {
+	if link := f.currentLink(); link != nil {
+		if feed, err := link.Open(ctx, req); !errors.Is(err, ErrNotServed) {
+			return feed, err
+		}
+	}
+	if f.Consumer == nil {
+		return nil, api.Unsupported("reading an origin through a consumer")
+	}
+	return f.Consumer.Open(ctx, req)
+}
+
+// Release implements [Provider]. It calls both providers, because either may have served the copy.
+func (f *Feeds) Release(ctx context.Context, req *Request) {
+	for _, p := range []Provider{f.currentLink(), f.Consumer} {
+		if p != nil {
+			p.Release(ctx, req)
+		}
+	}
+}

@@ -1,0 +1,268 @@
+package requests
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/subject"
+)
+
+// originErrors are the errors that differ between a mirror and a source.
+type originErrors struct {
+	consumer, filters, source, destination, overlap *api.Error
+}
+
+var (
+	mirrorErrors = originErrors{
+		api.ErrMirrorDurableConsumerCfgInvalid, api.ErrMirrorMultipleFiltersNotAllowed, api.ErrMirrorInvalidSubjectFilter,
+		api.ErrMirrorInvalidTransformDestination, api.ErrMirrorOverlappingSubjectFilters,
+	}
+	sourceErrors = originErrors{
+		api.ErrSourceDurableConsumerCfgInvalid, api.ErrSourceMultipleFiltersNotAllowed, api.ErrSourceInvalidSubjectFilter,
+		api.ErrSourceInvalidTransformDestination, api.ErrSourceOverlappingSubjectFilters,
+	}
+)
+
+// checkCopy checks a stream's mirror or sources, without looking at other streams.
+func checkCopy(cfg *api.StreamConfig) *api.Error {
+	check := checkSources
+	if cfg.Mirror != nil {
+		check = checkMirror
+	}
+	if refused := check(cfg); refused != nil {
+		return refused
+	}
+	for _, src := range cfg.Origins() {
+		switch ext := src.External; {
+		case ext == nil:
+		case ext.DeliverPrefix != "" && !subject.ValidLiteral(ext.DeliverPrefix):
+			return api.ErrStreamInvalidExternalDeliverySubj.With("prefix", ext.DeliverPrefix)
+		case ext.APIPrefix != "" && !subject.ValidLiteral(ext.APIPrefix):
+			return Invalid("stream external api prefix %q must be a valid subject without wildcards", ext.APIPrefix)
+		case ext.APIPrefix == "$JS.API":
+			return api.ErrStreamExternalApiOverlap.With("prefix", ext.APIPrefix, "subject", "$JS.API")
+		}
+	}
+	return nil
+}
+
+func checkMirror(cfg *api.StreamConfig) *api.Error {
+	switch {
+	case cfg.FirstSeq > 0:
+		return api.ErrMirrorWithFirstSeq
+	case len(cfg.Subjects) > 0:
+		return api.ErrMirrorWithSubjects
+	case len(cfg.Sources) > 0:
+		return api.ErrMirrorWithSources
+	case cfg.AllowMsgCounter:
+		return api.ErrMirrorWithCounters
+	case cfg.AllowAtomicPublish:
+		return api.ErrMirrorWithAtomicPublish
+	case cfg.AllowBatchPublish:
+		return api.ErrMirrorWithBatchPublish
+	case cfg.AllowMsgSchedules:
+		return api.ErrMirrorWithMsgSchedules
+	}
+	if refused := cmp.Or(mirrorErrors.checkConsumer(cfg.Mirror), mirrorErrors.checkSelection(cfg.Mirror)); refused != nil {
+		return refused
+	}
+	switch {
+	case cfg.SubjectDeleteMarkerTTL > 0: // a marker would take one of the origin's sequences
+		return Invalid("subject delete markers forbidden on mirrors")
+	case overlapping(cfg.Mirror, subject.Overlaps):
+		return mirrorErrors.overlap
+	case !ValidName(cfg.Mirror.Name):
+		return api.ErrMirrorInvalidStreamName
+	}
+	return nil
+}
+
+func checkSources(cfg *api.StreamConfig) *api.Error {
+	if len(cfg.Sources) > 0 && cfg.AllowMsgSchedules {
+		return api.ErrSourceWithMsgSchedules
+	}
+	keys, consumers := map[string]bool{}, map[string]bool{}
+	for _, src := range cfg.Sources {
+		if src == nil || !ValidName(src.Name) {
+			return api.ErrSourceInvalidStreamName
+		}
+		key := src.Key()
+		if keys[key] {
+			return api.ErrSourceDuplicateDetected
+		}
+		keys[key] = true
+		if refused := sourceErrors.checkSelection(src); refused != nil {
+			return refused
+		}
+		if overlapping(src, subject.Subset) {
+			return sourceErrors.overlap
+		}
+		if refused := sourceErrors.checkConsumer(src); refused != nil {
+			return refused
+		}
+		if name, _, _ := src.Identity(); src.Consumer != nil {
+			if consumers[name] {
+				return api.ErrSourceDurableConsumerDuplicateDetected
+			}
+			consumers[name] = true
+		}
+	}
+	return nil
+}
+
+// checkConsumer checks an origin that is read through an existing consumer. That consumer has its
+// own start and filter.
+func (e *originErrors) checkConsumer(src *api.StreamSource) *api.Error {
+	c := src.Consumer
+	if c != nil && (!ValidName(c.Name) || !subject.ValidLiteral(c.DeliverSubject) || src.OptStartSeq != 0 || src.OptStartTime != nil || src.FilterSubject != "") {
+		return e.consumer
+	}
+	return nil
+}
+
+// checkSelection checks an origin's filter and transforms.
+func (e *originErrors) checkSelection(src *api.StreamSource) *api.Error {
+	switch {
+	case src.FilterSubject == "":
+	case len(src.SubjectTransforms) > 0:
+		return e.filters
+	case !subject.Valid(src.FilterSubject):
+		return e.source.With("err", "invalid subject "+src.FilterSubject)
+	}
+	for _, t := range src.SubjectTransforms {
+		if t.Source != "" && !subject.Valid(t.Source) {
+			return e.source.With("err", "invalid subject "+t.Source)
+		}
+		if _, err := stream.NewTransform(t.Source, t.Destination); t.Destination != "" && err != nil {
+			return e.destination.With("err", err)
+		}
+	}
+	return nil
+}
+
+// overlapping reports whether the filters of any two transforms are in the given relation.
+func overlapping(src *api.StreamSource, related func(a, b string) bool) bool {
+	for i, a := range src.SubjectTransforms {
+		for k, b := range src.SubjectTransforms {
+			if i != k && related(cmp.Or(a.Source, ">"), cmp.Or(b.Source, ">")) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// sameMirror reports whether two mirror settings are equal.
+func sameMirror(a, b *api.StreamSource) bool {
+	x, errX := json.Marshal(a)
+	y, errY := json.Marshal(b)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
+}
+
+// Lookup returns the configuration of another stream of the account, or nil.
+type Lookup func(name string) *api.StreamConfig
+
+// checkPedanticMirror rejects a mirror whose mirror_direct CheckOrigins would change.
+func checkPedanticMirror(cfg *api.StreamConfig, find Lookup) *api.Error {
+	if m := cfg.Mirror; m != nil && m.External == nil {
+		if other := find(m.Name); other != nil && other.AllowDirect != cfg.MirrorDirect {
+			return api.ErrPedantic.With("err", "origin stream has direct get set, mirror has it disabled")
+		}
+	}
+	return nil
+}
+
+// CheckOrigins checks a normalized configuration against the streams that it copies within its
+// account. An origin need not exist. A mirror takes mirror_direct from its origin's allow_direct.
+func CheckOrigins(cfg *api.StreamConfig, find Lookup) *api.Error {
+	var subjects []string
+	for _, src := range cfg.Origins() {
+		other := find(src.Name)
+		if src.External != nil || other == nil {
+			continue
+		}
+		if cfg.MaxMsgSize > 0 && cfg.MaxMsgSize < other.MaxMsgSize {
+			if cfg.Mirror != nil {
+				return api.ErrMirrorMaxMessageSizeTooBig
+			}
+			return api.ErrSourceMaxMessageSizeTooBig
+		}
+		if subjects = append(subjects, other.Subjects...); cfg.Mirror != nil {
+			cfg.MirrorDirect = other.AllowDirect
+		}
+	}
+	for _, src := range cfg.Sources {
+		if src.External == nil || src.External.DeliverPrefix == "" {
+			continue
+		}
+		for _, s := range subjects {
+			if prefix := src.External.DeliverPrefix; subject.Overlaps(s, prefix+"."+s) {
+				return api.ErrStreamExternalDelPrefixOverlaps.With("prefix", prefix, "subject", s)
+			}
+		}
+	}
+	if cfg.IsCopy() && cycles(cfg, find) {
+		return Invalid("detected cycle")
+	}
+	return nil
+}
+
+// cycles reports whether a message of the stream could come back to it through its origins. Two
+// streams may source each other if their filters keep their messages apart.
+func cycles(cfg *api.StreamConfig, find Lookup) bool {
+	// A path says that the messages of a stream which match filter can reach cfg.
+	type path struct{ stream, filter string }
+	seen := map[path]bool{}
+	for paths := []path{{cfg.Name, ">"}}; len(paths) > 0; paths = paths[1:] {
+		from := cfg
+		if name := paths[0].stream; name != cfg.Name {
+			if from = find(name); from == nil {
+				continue
+			}
+		}
+		wanted := paths[0].filter
+		if from.SubjectTransform != nil {
+			wanted = ">"
+		}
+		for _, src := range from.Origins() {
+			for _, filter := range passing(src, wanted) {
+				if src.Name == cfg.Name {
+					return true
+				}
+				if p := (path{src.Name, filter}); !seen[p] {
+					seen[p], paths = true, append(paths, p)
+				}
+			}
+		}
+	}
+	return false
+}
+
+// passing returns filters for the messages of a local origin that may match wanted once they are
+// copied. It may select too many, never too few.
+func passing(src *api.StreamSource, wanted string) (filters []string) {
+	selections := src.SubjectTransforms
+	switch {
+	case src.External != nil:
+		return nil
+	case len(selections) == 0:
+		selections = []api.SubjectTransform{{Source: src.FilterSubject}}
+	}
+	for _, t := range selections {
+		filter := cmp.Or(t.Source, ">")
+		switch mapping, err := stream.NewTransform(filter, t.Destination); {
+		case t.Destination != "" && err == nil:
+			if mapping.Overlaps(wanted) {
+				filters = append(filters, filter)
+			}
+		case subject.Subset(wanted, filter):
+			filters = append(filters, wanted)
+		case subject.Overlaps(wanted, filter):
+			filters = append(filters, filter)
+		}
+	}
+	return filters
+}

@@ -1,0 +1,322 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"sync"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/origin"
+)
+
+const (
+	// A driver pauses before it opens its feed again. The pause doubles from minPause to maxPause,
+	// so a copy resumes within a second of its origin's return.
+	minPause = 25 * time.Millisecond
+	maxPause = 800 * time.Millisecond
+	// releaseWait bounds the attempt to free what an origin keeps for a removed copy.
+	releaseWait = 10 * time.Second
+	// directLag is the lag below which a mirror starts to answer direct gets for its origin.
+	directLag = 10
+	// warnEvery is the minimum interval between a driver's warnings about failures.
+	warnEvery = time.Minute
+)
+
+// Copier runs a driver for the stream's mirror or for each of its sources.
+type Copier struct {
+	*term
+	intake *Intake
+	// drivers holds the latest driver of each origin, by key, until its goroutine ends. The lock
+	// guards it.
+	drivers map[string]*driver
+}
+
+// driver copies one origin. It has one record in flight at most, and the feed collects the next
+// batch meanwhile.
+type driver struct {
+	*Copier
+	key    string
+	source *api.StreamSource
+	mirror bool
+	rename renamer
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	done   chan struct{} // closed when the goroutine has ended
+
+	// Owned by the goroutine.
+	pos      command.CopyPosition
+	unsynced bool // applied records may not be durable yet
+	direct   bool // the mirror is listed in Env.Mirrors
+
+	mu       sync.Mutex // guards the fields below
+	lag      uint64
+	heard    time.Time // when the last batch arrived
+	err      error     // why the copy makes no progress; nil if it does
+	warnedAt time.Time
+	warned   bool // the current failure has been logged
+}
+
+// errRemoved is the cause with which a driver is cancelled when its copy is gone for good.
+var errRemoved = errors.New("the copy has been removed")
+
+// configure starts and stops drivers to match the stream's configuration. The caller holds the lock.
+func (c *Copier) configure() {
+	cfg := c.r.Config()
+	wanted := map[string]*api.StreamSource{}
+	for _, src := range cfg.Origins() {
+		wanted[src.Key()] = src
+	}
+	for key, d := range c.drivers {
+		switch src := wanted[key]; {
+		case src == nil:
+			d.cancel(errRemoved)
+		case cfg.Sealed, d.mirror != (cfg.Mirror != nil), !reflect.DeepEqual(src, d.source):
+			d.cancel(nil)
+		}
+	}
+	for key, src := range wanted {
+		if d := c.drivers[key]; !cfg.Sealed && (d == nil || d.ctx.Err() != nil) {
+			c.start(key, src, d)
+		}
+	}
+}
+
+// start starts a driver, which first waits for its predecessor, if any. The caller holds the lock.
+func (c *Copier) start(key string, src *api.StreamSource, previous *driver) {
+	d := &driver{Copier: c, key: key, source: src, mirror: c.r.Config().Mirror != nil, done: make(chan struct{})}
+	d.rename = newRenamer(src, d.mirror)
+	d.ctx, d.cancel = context.WithCancelCause(c.env.Life.Context())
+	if !c.env.Life.Go(func() {
+		if previous != nil {
+			<-previous.done
+		}
+		d.run()
+		d.finish()
+	}) {
+		d.cancel(nil)
+		return
+	}
+	if c.drivers == nil {
+		c.drivers = map[string]*driver{}
+	}
+	c.drivers[key] = d
+}
+
+// stop cancels all drivers and does not wait for them. The caller holds the lock.
+func (c *Copier) stop(cause error) {
+	for _, d := range c.drivers {
+		d.cancel(cause)
+	}
+}
+
+// run opens the feed again after each error, until the driver is cancelled or a mirror has stopped.
+func (d *driver) run() {
+	for pause := minPause; d.ctx.Err() == nil; pause = min(2*pause, maxPause) {
+		d.r.Lock()
+		d.pos = d.r.Machine.CopyPosition(d.key)
+		d.r.Unlock()
+		if d.pos.Stop != 0 {
+			d.answerDirect(false)
+			d.report(stopError(d.source.Name, d.pos.Stop))
+			<-d.ctx.Done()
+			return
+		}
+		d.unsynced = true // a predecessor may have written the position
+		step := d.pos.Step
+		err := d.follow()
+		if diverged, ok := errors.AsType[*origin.Diverged](err); ok {
+			err = d.diverge(diverged.Resume)
+		}
+		if d.pos.Step != step {
+			pause = minPause
+		}
+		if err != nil && !errors.Is(err, context.Canceled) {
+			d.report(err)
+		}
+		_ = sleep(d.ctx, pause, nil) // the loop's condition sees a cancellation
+	}
+}
+
+// finish releases what the driver holds.
+func (d *driver) finish() {
+	d.answerDirect(false)
+	if errors.Is(context.Cause(d.ctx), errRemoved) {
+		ctx, cancel := context.WithTimeout(d.env.Life.Context(), releaseWait)
+		d.env.Feeds.Release(ctx, d.request())
+		cancel()
+	}
+	d.r.Lock()
+	defer d.r.Unlock()
+	if d.drivers[d.key] == d {
+		delete(d.drivers, d.key)
+	}
+	close(d.done)
+}
+
+// sleep waits for the duration or for wake, which may be nil. It returns an error if ctx has ended.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-wake:
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+func (d *driver) request() *origin.Request {
+	return &origin.Request{
+		Account: d.acc.Account, Config: d.r.Config(), UID: d.r.UID,
+		Source: d.source, Mirror: d.mirror, Position: d.pos, Report: d.report,
+	}
+}
+
+// follow opens the feed and stores its batches until an error occurs.
+func (d *driver) follow() error {
+	ctx, cancel := context.WithCancel(d.ctx)
+	defer cancel()
+	defer d.env.Feeds.Watch(cancel)()
+	feed, err := d.env.Feeds.Open(ctx, d.request())
+	if err != nil {
+		return err
+	}
+	defer feed.Close()
+	for {
+		b, err := feed.Next(ctx)
+		if err != nil {
+			return err
+		}
+		pending := b.Pending
+		d.progress(pending + uint64(len(b.Msgs)))
+		d.rename.apply(b.Msgs, b.To.Origin)
+		if err := d.store(ctx, &b.Copy); err != nil {
+			return err
+		}
+		if !b.Repeatable && d.unsynced {
+			if err := d.r.Sync(); err != nil {
+				return err
+			}
+			d.unsynced = false
+		}
+		if pending < directLag {
+			d.answerDirect(d.mirror)
+		}
+		d.progress(pending)
+		feed.Confirm(d.pos)
+	}
+}
+
+// diverge handles an origin that no longer has the history which the copy has read. A mirror stops,
+// because the origin has given its sequences to other messages. A source continues at resume.
+func (d *driver) diverge(resume command.CopyPosition) error {
+	reason := command.StopRecreated
+	if resume.Origin == d.pos.Origin {
+		reason = command.StopRestored
+	}
+	read, stops := d.pos.Through, d.mirror && d.pos.Through > 0
+	if stops {
+		resume = d.pos
+		resume.Stop = reason
+	}
+	if err := d.store(d.ctx, &command.Copy{To: resume}); err != nil {
+		return err
+	}
+	if !stops && read > 0 {
+		d.env.Log.Warn("a source's origin was "+stopReason(reason)+"; the stream keeps its messages and continues with the origin's new ones",
+			"stream", d.r.ID.String(), "origin", d.source.Name, "had_read_through", read, "continues_after", resume.Through)
+	}
+	return nil
+}
+
+func stopReason(stop command.CopyStop) string {
+	if stop == command.StopRecreated {
+		return "deleted and created again"
+	}
+	return "restored to an older state"
+}
+
+func stopError(name string, stop command.CopyStop) *api.Error {
+	return api.ErrMirrorConsumerSetupFailed.With("err", fmt.Sprintf(
+		"the mirror has stopped because stream %q was %s; it keeps its messages: delete the mirror and create it again, or remove its mirror setting",
+		name, stopReason(stop)))
+}
+
+// answerDirect sets whether the mirror may answer direct gets for its origin.
+func (d *driver) answerDirect(on bool) {
+	if on != d.direct {
+		d.direct = on
+		d.env.Mirrors.set(d, on)
+	}
+}
+
+// progress records that the origin has been heard, and clears the error.
+func (d *driver) progress(lag uint64) {
+	d.mu.Lock()
+	recovered := d.warned
+	d.lag, d.heard, d.err, d.warned = lag, time.Now(), nil, false
+	d.mu.Unlock()
+	if recovered {
+		d.env.Log.Info("a stream copies its origin again", "stream", d.r.ID.String(), "origin", d.source.Name)
+	}
+}
+
+// report records why the copy makes no progress, and logs it unless it has just warned.
+func (d *driver) report(err error) {
+	d.mu.Lock()
+	changed := d.err == nil || err == nil || d.err.Error() != err.Error()
+	warn := err != nil && (changed || !d.warned) && (d.warnedAt.IsZero() || time.Since(d.warnedAt) >= warnEvery)
+	if d.err = err; warn {
+		d.warned, d.warnedAt = true, time.Now()
+	}
+	d.mu.Unlock()
+	if warn {
+		d.env.Log.Warn("a stream cannot copy its origin", "stream", d.r.ID.String(), "origin", d.source.Name, "err", err)
+	}
+}
+
+// CopyStatus describes the progress of a mirror or a source.
+type CopyStatus struct {
+	api.StreamSourceInfo
+	Position command.CopyPosition
+}
+
+// StatusLocked describes the copy of one of the stream's origins.
+func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
+	key := src.Key()
+	st := IdleStatus(src, c.r.Machine.CopyPosition(key))
+	d := c.drivers[key]
+	if d == nil || d.ctx.Err() != nil {
+		return st
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if st.Lag = d.lag; !d.heard.IsZero() {
+		st.Active = time.Since(d.heard)
+	}
+	if d.err != nil {
+		failed := api.ErrSourceConsumerSetupFailed
+		if d.mirror {
+			failed = api.ErrMirrorConsumerSetupFailed
+		}
+		refused, _ := errors.AsType[*api.Error](d.err)
+		st.Error = cmp.Or(st.Error, refused, failed.With("err", d.err))
+	}
+	return st
+}
+
+// IdleStatus describes a copy whose driver does not run on this node.
+func IdleStatus(src *api.StreamSource, pos command.CopyPosition) CopyStatus {
+	st := CopyStatus{Position: pos, StreamSourceInfo: api.StreamSourceInfo{
+		Name: src.Name, External: src.External, Active: -1, FilterSubject: src.FilterSubject, SubjectTransforms: src.SubjectTransforms,
+	}}
+	if pos.Stop != 0 {
+		st.Error = stopError(src.Name, pos.Stop)
+	}
+	return st
+}

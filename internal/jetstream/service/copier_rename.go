@@ -1,0 +1,84 @@
+package service
+
+import (
+	"bytes"
+	"cmp"
+	"strconv"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/wire"
+)
+
+// renamer gives an origin's messages the subjects and headers that they have in the copy. It runs
+// before the log, so a replay does not depend on it.
+type renamer struct {
+	transforms []*stream.Transform
+	// name and selection are the constant parts of Nats-Stream-Source. They are empty for a mirror.
+	name, selection string
+
+	// Reused for each batch.
+	headers, value []byte
+}
+
+func newRenamer(src *api.StreamSource, mirror bool) (r renamer) {
+	for _, t := range src.SubjectTransforms {
+		// A transform without a destination only selects. The others were validated with the
+		// configuration.
+		if mapping, err := stream.NewTransform(cmp.Or(t.Source, ">"), t.Destination); t.Destination != "" && err == nil {
+			r.transforms = append(r.transforms, mapping)
+		}
+	}
+	if !mirror {
+		name, filters, destinations := src.Identity()
+		r.name, r.selection = name+" ", " "+filters+" "+destinations+" "
+	}
+	return r
+}
+
+// apply changes the messages in place. The new headers are valid until the next call. identity is
+// the origin's.
+func (r *renamer) apply(msgs []command.CopyMsg, identity string) {
+	if r.headers = r.headers[:0]; len(msgs) == 0 { // an idle copy keeps no buffer
+		r.headers = nil
+	}
+	for i := range msgs {
+		m := &msgs[i]
+		m.Header = r.header(m, identity)
+		for _, t := range r.transforms {
+			if to, ok := t.Apply(m.Subject); ok {
+				m.Subject = to
+				break
+			}
+		}
+	}
+}
+
+// header returns a message's header block without the conditions that its origin has checked. For
+// a source it adds Nats-Stream-Source, in place of any that an earlier source has added.
+func (r *renamer) header(m *command.CopyMsg, identity string) []byte {
+	block := m.Header
+	for key := range wire.Headers(m.Header) {
+		if r.drops(key) {
+			block = wire.WithoutHeaders(nil, block, r.drops)
+			break
+		}
+	}
+	if r.name == "" {
+		return block
+	}
+	r.value = strconv.AppendUint(append(r.value[:0], r.name...), m.Seq, 10)
+	r.value = append(append(r.value, r.selection...), m.Subject...)
+	if identity != "" {
+		r.value = append(append(r.value, ' '), identity...)
+	}
+	start := len(r.headers)
+	r.headers = wire.WithHeader(r.headers, block, stream.HeaderStreamSource, string(r.value))
+	return r.headers[start:len(r.headers):len(r.headers)]
+}
+
+func (r *renamer) drops(key []byte) bool {
+	return bytes.HasPrefix(key, []byte("Nats-Expected-")) || bytes.HasPrefix(key, []byte("Nats-Batch-")) ||
+		r.name != "" && string(key) == stream.HeaderStreamSource
+}

@@ -1,0 +1,145 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+)
+
+// store proposes a batch and waits until all of it is applied. If the stream, its account or the
+// disk is full, store waits for room, so that the feed need not fetch the batch again.
+func (d *driver) store(ctx context.Context, b *command.Copy) error {
+	b.To.Step, b.To.Skipped = d.pos.Step, d.pos.Skipped
+	if b.To == d.pos && len(b.Msgs) == 0 && b.First == 0 && len(b.Drop) == 0 && len(b.Epochs) == 0 {
+		return nil
+	}
+	for rest := *b; ; {
+		part, refused := d.fitting(&rest)
+		if refused != nil {
+			d.report(refused)
+			if err := sleep(ctx, space.Retry, nil); err != nil {
+				return err
+			}
+			continue
+		}
+		err := d.proposeCopy(ctx, part)
+		if err != nil && !errors.Is(err, stream.ErrFull) || err == nil && part == &rest {
+			return err
+		}
+		for len(rest.Msgs) > 0 && rest.Msgs[0].Seq <= d.pos.Through {
+			rest.Msgs = rest.Msgs[1:]
+		}
+		if rest.Epochs = nil; err != nil {
+			if err := d.awaitRoom(ctx, &rest.Msgs[0], err); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// fitting returns b, or a first part of it for which the server and the account have space.
+func (d *driver) fitting(b *command.Copy) (*command.Copy, *api.Error) {
+	d.intake.awaitRepublished()
+	for n := min(len(b.Msgs), command.MaxCopyMsgs); ; n /= 2 {
+		size := 0
+		for i := range b.Msgs[:n] {
+			size += len(b.Msgs[i].Subject) + len(b.Msgs[i].Header) + len(b.Msgs[i].Data)
+		}
+		switch refused := d.intake.checkSpace(size); {
+		case refused != nil && n <= 1:
+			return nil, refused
+		case refused != nil:
+		case n == len(b.Msgs):
+			return b, d.intake.admit()
+		default: // removals describe the state after the whole batch, so they wait for its last part
+			part := &command.Copy{To: b.To, Msgs: b.Msgs[:n], Epochs: b.Epochs}
+			part.To.Through = b.Msgs[n-1].Seq
+			return part, d.intake.admit()
+		}
+	}
+}
+
+// fullGrace is how long a stream may be full before its copy counts as failing. A work queue with
+// discard new is often full for a moment.
+const fullGrace = time.Second
+
+// awaitRoom waits until the stream's limits admit a message. full is the error to report meanwhile.
+func (d *driver) awaitRoom(ctx context.Context, m *command.CopyMsg, full error) error {
+	changed := lifecycle.NewSignal()
+	defer d.r.Durable.WatchApplied(changed.Wake)()
+	for since := time.Now(); ; {
+		d.r.Lock()
+		fits := d.closed || d.r.Machine.FitsCopy(m)
+		d.r.Unlock()
+		if fits {
+			return ctx.Err()
+		}
+		if time.Since(since) >= fullGrace {
+			d.report(api.ErrStreamStoreFailed.With("err", full))
+		}
+		if err := sleep(ctx, fullGrace, changed); err != nil {
+			return err
+		}
+	}
+}
+
+// proposeCopy proposes one record from the driver's position, waits until it is applied, and moves
+// the position.
+func (d *driver) proposeCopy(ctx context.Context, c *command.Copy) error {
+	if err := splitCopy(ctx, d, c); err != nil {
+		return err
+	}
+	now := d.env.Clock.Now()
+	d.intake.ages.logClocks(now, false)
+	c.Key, c.From, c.Time, c.Steady = d.key, d.pos, now.UnixNano(), d.intake.ages.steady(now)
+	buf := ingestPool.Get().(*[]byte)
+	defer ingestPool.Put(buf)
+	*buf = c.AppendTo((*buf)[:0])
+	res, err := d.await(ctx, *buf)
+	if err := proposal.Err(res, err); err != nil {
+		return err
+	}
+	if res.Copied != nil {
+		d.pos, d.unsynced = *res.Copied, true
+	}
+	d.intake.logLeftOut("origin", d.source.Name, res.LeftOut)
+	return res.Err
+}
+
+// await is term.propose for a record that must not use the log's reserved space. It returns when
+// ctx ends, and does not retain the record.
+func (d *driver) await(ctx context.Context, record []byte) (proposal.Result, error) {
+	if err := ctx.Err(); err != nil {
+		return proposal.Result{}, err
+	}
+	if d.r.Memory {
+		return d.propose(slices.Clone(record))
+	}
+	applied := make(chan proposal.Result, 1)
+	err := d.env.Order.Propose(d.r.Group, &proposal.Call{Done: func(r proposal.Result) { applied <- r }}, record)
+	if space.IsFull(err) {
+		err = api.ErrInsufficientResources
+	}
+	if err != nil {
+		return proposal.Result{}, err
+	}
+	d.env.Order.Kick()
+	select {
+	case r := <-applied:
+		return r, r.Unknown
+	case <-d.env.Life.Broken():
+		return proposal.Result{}, cmp.Or(d.env.Life.Err(), storage.ErrFailed)
+	case <-ctx.Done():
+		return proposal.Result{}, ctx.Err()
+	}
+}

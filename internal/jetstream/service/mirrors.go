@@ -1,0 +1,43 @@
+package service
+
+import (
+	"slices"
+	"sync"
+
+	"petiole/internal/jetstream/catalog"
+)
+
+// Mirrors lists the mirrors that this node leads and that have caught up with their origins. The
+// zero value is ready for use.
+type Mirrors struct {
+	mu       sync.RWMutex
+	byOrigin map[catalog.ID][]*driver
+}
+
+func (m *Mirrors) set(d *driver, listed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	id := catalog.ID{Account: d.r.ID.Account, Name: d.source.Name}
+	list := slices.DeleteFunc(m.byOrigin[id], func(other *driver) bool { return other == d })
+	if listed {
+		list = append(list, d)
+	}
+	if m.byOrigin == nil {
+		m.byOrigin = map[catalog.ID][]*driver{}
+	}
+	if m.byOrigin[id] = list; len(list) == 0 {
+		delete(m.byOrigin, id)
+	}
+}
+
+// Direct returns the name of a mirror that answers direct gets for an origin, or "".
+func (m *Mirrors) Direct(origin catalog.ID) string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, d := range m.byOrigin[origin] {
+		if d.r.Config().MirrorDirect && d.ctx.Err() == nil {
+			return d.r.ID.Name
+		}
+	}
+	return ""
+}

@@ -1,0 +1,239 @@
+package stream
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"strings"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/subject"
+	"petiole/internal/wire"
+	"petiole/storage"
+)
+
+// PrefixOrigin, followed by an origin's key, is the key of a [command.CopyPosition] in the keyed
+// state.
+const PrefixOrigin = "origin:"
+
+// ErrNoOrigin reports that the stream's configuration does not have the origin of a Copy.
+var ErrNoOrigin = errors.New("the stream no longer copies this origin")
+
+// origins holds the stream's positions in the streams that it copies. A position outlives its
+// source, so a source that is added again continues where it was.
+type origins struct {
+	positions  map[string]command.CopyPosition
+	dirty      map[string]struct{}
+	configured map[string]bool // keys of the configuration's origins
+}
+
+func (o *origins) configure(cfg *api.StreamConfig) {
+	o.configured = nil
+	for _, src := range cfg.Origins() {
+		if o.configured == nil {
+			o.configured = map[string]bool{}
+		}
+		o.configured[src.Key()] = true
+	}
+}
+
+func (o *origins) set(key string, p command.CopyPosition) {
+	if o.positions == nil {
+		o.positions, o.dirty = map[string]command.CopyPosition{}, map[string]struct{}{}
+	}
+	o.positions[key], o.dirty[key] = p, struct{}{}
+}
+
+// restore loads one key of the keyed state.
+func (o *origins) restore(key string, value []byte) error {
+	var p command.CopyPosition
+	if err := p.Decode(value); err != nil {
+		return err
+	}
+	key = strings.Clone(key[len(PrefixOrigin):])
+	o.set(key, p)
+	delete(o.dirty, key)
+	return nil
+}
+
+func (o *origins) changes(kvs []storage.KV) []storage.KV {
+	for key := range o.dirty {
+		p := o.positions[key]
+		kvs = append(kvs, storage.KV{Key: PrefixOrigin + key, Value: p.AppendTo(nil)})
+	}
+	return kvs
+}
+
+func (o *origins) touch() {
+	for key := range o.positions {
+		o.dirty[key] = struct{}{}
+	}
+}
+
+// CopyPosition returns how far the stream has copied an origin. It is the zero value before the
+// first record.
+func (m *Machine) CopyPosition(key string) command.CopyPosition { return m.origins.positions[key] }
+
+// CopyPositions yields the positions in all origins by key, in no particular order.
+func (m *Machine) CopyPositions() iter.Seq2[string, command.CopyPosition] {
+	return maps.All(m.origins.positions)
+}
+
+// RestoreCopyPosition is [Machine.RestorePosition] for the position in an origin.
+func (m *Machine) RestoreCopyPosition(key string, p command.CopyPosition) bool {
+	if m.CopyPosition(key).Step >= p.Step {
+		return false
+	}
+	m.origins.set(strings.Clone(key), p)
+	return true
+}
+
+// copyFrom applies a Copy: it stores the messages and moves the position in one step.
+func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
+	pos := m.CopyPosition(c.Key)
+	if r.Err = m.checkCopy(c, &pos); r.Err != nil {
+		return nil
+	}
+	if m.cfg.Mirror != nil && c.From != pos { // the lost records had these sequences
+		r.Skipped = storage.Span{First: m.store.State().Last + 1, Last: c.From.Through}
+	}
+	next := c.To
+	next.Step, next.Skipped = c.From.Step+1, c.From.Skipped
+	for i := range c.Msgs {
+		if err := m.copyMsg(c, &c.Msgs[i], r); err != nil {
+			return err
+		}
+		if r.Err != nil { // the stream is full: keep the messages before this one
+			next.Through = c.Msgs[i].Seq - 1
+			break
+		}
+	}
+	next.Skipped += r.LeftOut
+	m.origins.set(c.Key, next)
+	r.Copied = &next
+	if m.cfg.Mirror != nil {
+		return m.skipThrough(next.Through)
+	}
+	return nil
+}
+
+// checkCopy returns why a record cannot be applied at the position pos, or nil.
+func (m *Machine) checkCopy(c *command.Copy, pos *command.CopyPosition) error {
+	switch {
+	case !m.origins.configured[c.Key]:
+		return ErrNoOrigin
+	case m.cfg.Sealed:
+		return api.ErrStreamSealed
+	case c.From != *pos && c.From.Step <= pos.Step:
+		// A driver starts each record from an applied position. So a later step means that damage
+		// has destroyed the records in between. Refusing this one would lose all later ones too.
+		return command.ErrOutOfOrder
+	case c.From.Stop != 0, c.To.Through > MaxFirstSeq:
+		return command.ErrOutOfOrder
+	}
+	seq := c.From.Through
+	for i := range c.Msgs {
+		if c.Msgs[i].Seq <= seq || c.Msgs[i].Seq > c.To.Through {
+			return command.ErrOutOfOrder
+		}
+		seq = c.Msgs[i].Seq
+	}
+	return nil
+}
+
+// skipThrough makes a mirror's unused sequences up to seq a gap.
+func (m *Machine) skipThrough(seq uint64) error {
+	if seq <= m.store.State().Last {
+		return nil
+	}
+	return m.store.Skip(seq)
+}
+
+// copyMsg stores one message of an origin, subject to the stream's settings. It counts a rejected
+// message in r.LeftOut, and sets r.Err if the stream is full.
+func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error {
+	mirror := m.cfg.Mirror != nil
+	if mirror && in.Seq <= m.store.State().Last { // a purge or a repair has moved the mirror past it
+		return nil
+	}
+	p := prepared{
+		msg: storage.Message{Time: c.Time, Subject: m.mapped(in.Subject, in.Time, 1), Header: in.Header, Data: in.Data},
+		cmd: command.Publish{Time: c.Time, Steady: c.Steady},
+	}
+	if mirror {
+		p.msg.Time = in.Time
+	}
+	p.msg.Time = max(p.msg.Time, m.lastTime)
+	if !m.takes(&p.msg) {
+		r.LeftOut++
+		return nil
+	}
+	m.copiedHeaders(&p)
+	if p.h.msgID != "" {
+		if _, known := m.original(&p); known && !mirror {
+			return nil
+		}
+	}
+	if len(m.holds.list) > 0 {
+		if err := m.yieldCopies(&p, nil); err != nil {
+			return err
+		}
+	}
+	switch exceeded, err := m.admit(p.msg.Subject, p.msg.Size(), p.h.rollup != "", nil); {
+	case err != nil:
+		return err
+	case exceeded == maxMsgsPer:
+		r.LeftOut++
+		return nil
+	case exceeded != "":
+		r.Err = fmt.Errorf("%w: %s", ErrFull, exceeded)
+		return nil
+	}
+	if mirror {
+		if err := m.skipThrough(in.Seq - 1); err != nil {
+			return err
+		}
+	}
+	return m.put(&p, r) // the message's age counts from p.cmd.Time, its arrival
+}
+
+// takes reports whether a copied message has a valid subject and is within the size limits. The
+// header Nats-Stream-Source does not count, or a source could reject what its origin has accepted
+// under the same limit.
+func (m *Machine) takes(msg *storage.Message) bool {
+	if len(msg.Subject) > storage.MaxSubject || !subject.ValidPublished(msg.Subject) {
+		return false
+	}
+	most := int(m.cfg.MaxMsgSize)
+	return most < 0 || len(msg.Header)+len(msg.Data) <= most ||
+		len(wire.WithoutHeader(nil, msg.Header, HeaderStreamSource))+len(msg.Data) <= most
+}
+
+// copiedHeaders reads the headers of a copied message that the stream's settings honour.
+func (m *Machine) copiedHeaders(p *prepared) {
+	if !bytes.Contains(p.msg.Header, natsPrefix) {
+		return
+	}
+	h := parseHeaders(p.msg.Header)
+	if m.cfg.Duplicates > 0 {
+		p.h.msgID = h.msgID
+	}
+	if rollup := strings.ToLower(h.rollup); m.rollsUp() && (rollup == "sub" || rollup == "all") {
+		p.h.rollup = rollup
+	}
+	if m.cfg.AllowMsgTTL && h.ttl != "" {
+		p.ttl, _ = parseTTL(h.ttl) // an invalid value yields 0, which means none
+	}
+}
+
+// FitsCopy reports whether the stream would store or skip a copied message now, rather than return
+// ErrFull.
+func (m *Machine) FitsCopy(in *command.CopyMsg) bool {
+	p := prepared{msg: storage.Message{Subject: m.mapped(in.Subject, in.Time, 1), Header: in.Header, Data: in.Data}}
+	m.copiedHeaders(&p)
+	exceeded, err := m.admit(p.msg.Subject, p.msg.Size(), p.h.rollup != "", nil)
+	return err != nil || exceeded == "" || exceeded == maxMsgsPer // leave any error for Apply to handle
+}

@@ -1,0 +1,94 @@
+package jetstream
+
+import (
+	"cmp"
+	"slices"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/origin"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/tenant"
+)
+
+// This file has the engine's part of mirrors and sources. Package service runs them.
+
+// SetLinkFeed makes copies ask p for their feeds first. It returns [origin.ErrNotServed] for those
+// that the consumer feed serves. All feeds are opened again. p may be nil.
+func (e *Engine) SetLinkFeed(p origin.Provider) { e.feeds.SetLink(p) }
+
+// CopyStatus describes the progress of a mirror or a source.
+type CopyStatus = service.CopyStatus
+
+// Copies describes the stream's mirror, or its sources in the order of its configuration. Only the
+// leader knows their lag and errors.
+func (s *Stream) Copies() []CopyStatus { return s.copies(s.replica.Config()) }
+
+func (s *Stream) copies(cfg *api.StreamConfig) (list []CopyStatus) {
+	if !cfg.IsCopy() {
+		return nil
+	}
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	for _, src := range cfg.Origins() {
+		if svc := s.activeLocked(); svc != nil {
+			list = append(list, svc.Copier.StatusLocked(src))
+		} else {
+			list = append(list, service.IdleStatus(src, s.replica.Machine.CopyPosition(src.Key())))
+		}
+	}
+	return list
+}
+
+// CopyPosition returns how far the stream has copied one of its origins.
+func (s *Stream) CopyPosition(src *api.StreamSource) command.CopyPosition {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.CopyPosition(src.Key())
+}
+
+// describeCopies adds the mirror or the sources of info's configuration to info.
+func (s *Stream) describeCopies(info *api.StreamInfo) {
+	for _, c := range s.copies(&info.Config) {
+		if info.Config.Mirror != nil {
+			info.Mirror = &c.StreamSourceInfo
+		} else {
+			c.Seq = c.Position.Through
+			info.Sources = append(info.Sources, &c.StreamSourceInfo)
+		}
+	}
+	slices.SortStableFunc(info.Sources, func(a, b *api.StreamSourceInfo) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// configOf returns a lookup of the configurations of an account's streams, online and offline.
+func (set *streamSet) configOf(account string) requests.Lookup {
+	return func(name string) *api.StreamConfig {
+		id := catalog.ID{Account: account, Name: name}
+		if s := set.get(id); s != nil {
+			return s.replica.Config()
+		}
+		if d := set.offline.Find(id); d != nil {
+			return &d.Record.Config
+		}
+		return nil
+	}
+}
+
+// directMirror returns a mirror on this node that answers direct gets for an origin, or nil.
+func (f *frontend) directMirror(account, name string) *Stream {
+	s, _ := f.streams.find(account, f.mirrors.Direct(catalog.ID{Account: account, Name: name}))
+	return s
+}
+
+// ServeFromMirror answers a DirectGet from a mirror of its stream, and reports whether this node
+// leads one that has mirror_direct and has caught up. It must be called from a broker handler.
+func (e *Engine) ServeFromMirror(acc *tenant.Account, t *Target, m *broker.Msg) bool {
+	s := e.frontend.directMirror(acc.Name(), t.Stream)
+	if s != nil && len(m.Reply) > 0 {
+		e.frontend.newRequest(acc, string(m.Subject), m).directFrom(s)
+	}
+	return s != nil
+}
