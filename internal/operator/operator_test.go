@@ -237,11 +237,11 @@ func TestScopes(t *testing.T) {
 		{pub: []string{"{{name()}}.{{ account-name() }}.{{account-tag(town)}}.{{Account-Subject()}}"}, want: broker.SubjectPermission{Allow: []string{"al.SHOP.bonn." + made.Key}}},
 		{pub: []string{"{{tag(a)}}.{{tag(b)}}.{{tag(a)}}"}, tags: []string{"a:1", "a:2", "b:3"}, want: broker.SubjectPermission{Allow: []string{"1.3.1", "2.3.2"}}},
 		{pub: []string{"{{tag(bucket)}}.>"}, want: broker.SubjectPermission{Deny: []string{">"}}},
-		{pub: []string{"x"}, deny: []string{"{{tag(bucket)}}.>"}, err: "makes no subject"},
+		{pub: []string{"x"}, deny: []string{"{{tag(bucket)}}.>"}, err: "expands to no subject"},
 		{pub: []string{"x"}, deny: []string{"{{tag(a)}}.x"}, tags: []string{"a:1", "a:>"}, err: "is malformed"},
 		{pub: []string{"x"}, deny: []string{"x q"}, err: "is malformed"},
 		{pub: []string{"x.{{tag(a)}}"}, tags: []string{"a:b c", "a:d"}, want: broker.SubjectPermission{Allow: []string{"x.d"}}},
-		{pub: []string{"x"}, deny: []string{"x.{{tag(a)}}"}, tags: []string{"a:b c", "a:d"}, err: "has a blank"},
+		{pub: []string{"x"}, deny: []string{"x.{{tag(a)}}"}, tags: []string{"a:b c", "a:d"}, err: "contains a space"},
 		{pub: []string{"x.{{tag(a)}}"}, tags: []string{"a:b.>"}, want: broker.SubjectPermission{Allow: []string{"x.b.>"}}},
 		{pub: []string{"{{tags(bucket)}}"}, err: "is not known"},
 		{pub: []string{"{{tag(a)}}.{{tag(b)}}"}, tags: many("a:", 70), err: ""},
@@ -440,7 +440,7 @@ func TestView(t *testing.T) {
 		"token that has expired":   {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(exporter.Pair, 1)}, err: "has expired"},
 		"no account's key":         {im: jwt.Import{Account: "../other?x=1", Subject: "x", Type: jwt.Stream}, err: "not the public key"},
 		"mapping function":         {im: jwt.Import{Subject: "a.{{split(1,-)}}.*", LocalSubject: "b.*", Type: jwt.Service}, err: "no mapping functions"},
-		"account not there":        {im: jwt.Import{Account: op.Account("GONE").Key, Subject: "x", Type: jwt.Stream}, err: "not there"},
+		"account not there":        {im: jwt.Import{Account: op.Account("GONE").Key, Subject: "x", Type: jwt.Stream}, err: "not loaded"},
 	} {
 		if c.im.Account == "" {
 			c.im.Account = exporter.Key
