@@ -85,7 +85,7 @@ func (r *release) zip(w io.Writer, entries []entry) error {
 	return z.Close()
 }
 
-// write makes a file of what fill writes; none is left if it fails.
+// write creates a file with the output of fill. It removes the file if that fails.
 func write(path string, fill func(io.Writer) error) error {
 	f, err := os.Create(path)
 	if err != nil {
@@ -98,7 +98,7 @@ func write(path string, fill func(io.Writer) error) error {
 	return nil
 }
 
-// sums writes the file by which downloads are checked: sha256sum -c SHA256SUMS.
+// sums writes the checksum file for downloads: sha256sum -c SHA256SUMS.
 func (r *release) sums() error {
 	entries, err := os.ReadDir(r.out)
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// target is a kind of machine.
+// target is a platform to build for.
 type target struct {
-	name     string // in names of files
+	name     string // used in file names
 	os, arch string // as Go calls them
 	packaged string // the architecture as nfpm calls it
 }
@@ -31,13 +31,13 @@ var targets = []target{
 // roles are the programs of the repository.
 var roles = []string{"edge", "hub"}
 
-// program is one that was built, with what belongs to it.
+// program is a built binary with its accompanying files.
 type program struct {
 	role      string // edge or hub
 	name      string // petiole-edge or petiole-hub: Debian has another hub
 	path      string
-	sbom      string // path of its list of parts
-	copyright string // path of its licence and those of its parts
+	sbom      string // path of its software bill of materials
+	copyright string // path of its own and its dependencies' licences
 }
 
 func names(all []target) []string {
@@ -64,7 +64,7 @@ func choose(list string) ([]target, error) {
 	return chosen, nil
 }
 
-// build makes a program for a kind of machine, and describes it.
+// build compiles a program for a target, and writes its SBOM and licences.
 func (r *release) build(ctx context.Context, t target, role string) (*program, error) {
 	p := &program{role: role, name: "petiole-" + role}
 	dir := filepath.Join(r.work, t.name)
@@ -75,11 +75,11 @@ func (r *release) build(ctx context.Context, t target, role string) (*program, e
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags", "-s -w -X petiole/internal/app.Version="+r.version.String(), "-o", p.path, "./cmd/"+role)
 	cmd.Dir = r.source
 	cmd.Stderr = os.Stderr
-	vcs := "auto" // the program knows its commit
+	vcs := "auto" // embed the commit
 	if exec.CommandContext(ctx, "git", "-C", r.source, "rev-parse", "HEAD").Run() != nil {
-		vcs = "false" // an unpacked archive, or somebody else's checkout
+		vcs = "false" // an unpacked archive, or another user's checkout
 	}
-	// What the builder has set for itself must not show in the program.
+	// The builder's own Go settings must not affect the binary.
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+t.os, "GOARCH="+t.arch, "GOARM=7", "GOAMD64=v1", "GOARM64=v8.0",
 		"GOFLAGS=-buildvcs="+vcs, "GOEXPERIMENT=", "GOWORK=off", "GOFIPS140=off")
 	if err := cmd.Run(); err != nil {
@@ -101,8 +101,8 @@ func (r *release) build(ctx context.Context, t target, role string) (*program, e
 	return p, nil
 }
 
-// date is that of all files in the packages: SOURCE_DATE_EPOCH, as other tools take it,
-// or when the commit was made. Without either it is the first that a zip archive knows.
+// date returns the timestamp for all packaged files: SOURCE_DATE_EPOCH, or else the commit time.
+// Without either it returns the earliest date that zip supports.
 func date(info *buildinfo.BuildInfo) (time.Time, error) {
 	if s := os.Getenv("SOURCE_DATE_EPOCH"); s != "" {
 		sec, err := strconv.ParseInt(s, 10, 64)
@@ -115,7 +115,7 @@ func date(info *buildinfo.BuildInfo) (time.Time, error) {
 	return when.UTC(), err
 }
 
-// setting returns what a program was built with.
+// setting returns one of a program's build settings.
 func setting(info *buildinfo.BuildInfo, key string) string {
 	for _, s := range info.Settings {
 		if s.Key == key {

@@ -28,9 +28,9 @@ const (
 	patience = 2 * time.Minute
 )
 
-// The packages are installed, run, upgraded and removed on a copy of this machine: its files
-// seen through an overlay, with processes and a network of its own. It has to be Debian's
-// kind, and ours.
+// The packages are installed, run, upgraded and removed on a copy of this machine: an overlay of
+// its files, with separate process and network namespaces. The machine must be Debian-based, and
+// the test needs root.
 func TestInstallation(t *testing.T) {
 	if dir := os.Getenv(packagesHere); dir != "" {
 		enter(t, dir)
@@ -68,7 +68,7 @@ func enter(t *testing.T, packages string) {
 		}
 	}
 	must("keep mounts to this process", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
-	at := t.TempDir() // it goes with the other process's view of it
+	at := t.TempDir() // the mounts on it end with this process's namespace
 	must("mount memory", unix.Mount("none", at, "tmpfs", 0, ""))
 	root := filepath.Join(at, "root")
 	for _, name := range []string{"root", "changes", "work"} {
@@ -99,7 +99,7 @@ func enter(t *testing.T, packages string) {
 // replaceFile writes a file in place of whatever is at path.
 func replaceFile(t *testing.T, path, text string, mode os.FileMode) {
 	t.Helper()
-	_ = os.Remove(path) // a link, perhaps
+	_ = os.Remove(path) // it may be a symbolic link
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), mode), os.Chmod(path, mode)); err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,8 @@ func mockSystemd(t *testing.T) {
 
 func install(t *testing.T) {
 	mockSystemd(t)
-	// dpkg runs it and returns what it prints; systemd must be asked for this, and not for that.
+	// dpkg runs dpkg and returns its output. The calls of systemctl must match want, and must not
+	// match not.
 	dpkg := func(args, want, not string) string {
 		t.Helper()
 		replaceFile(t, asked, "", 0o666)
@@ -160,8 +161,8 @@ func install(t *testing.T) {
 	dpkg("-i "+deb("edge"), ` start .*petiole-edge\.service`, `restart`)
 }
 
-// contain runs an image of the Containerfile as far as that goes without a container tool: its
-// files are put into a directory, which its program sees as the root.
+// contain runs an image of the Containerfile without a container tool. It copies the image's files
+// into a directory, which becomes the program's root.
 func contain(t *testing.T, role string) {
 	t.Helper()
 	text, err := os.ReadFile("/src/packaging/Containerfile")
@@ -263,7 +264,7 @@ func start(t *testing.T, role string) *service {
 func launch(t *testing.T, cmd *exec.Cmd, root string) *service {
 	t.Helper()
 	socket := "/notify-" + filepath.Base(cmd.Path)
-	_ = os.Remove(filepath.Join(root, socket)) // of the program before
+	_ = os.Remove(filepath.Join(root, socket)) // left by the previous program
 	notify, err1 := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(root, socket), Net: "unixgram"})
 	log, err2 := os.CreateTemp("", "log")
 	if err := errors.Join(err1, err2, os.Chmod(filepath.Join(root, socket), 0o777)); err != nil {
@@ -280,7 +281,7 @@ func launch(t *testing.T, cmd *exec.Cmd, root string) *service {
 	return s
 }
 
-// hear waits for a state that the program tells its service manager.
+// hear waits until the program notifies its service manager of a state.
 func (s *service) hear(t *testing.T, want string) {
 	t.Helper()
 	b := make([]byte, 200)

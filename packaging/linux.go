@@ -23,7 +23,7 @@ Each message arrives once, in the edge's order, across outages of either side.`,
 // linuxPackages makes the packages of a program for Debian's and RPM's package managers.
 func (r *release) linuxPackages(t target, p *program) error {
 	for kind, format := range map[string]nfpm.Packager{"deb": deb.Default, "rpm": rpm.DefaultRPM} {
-		info, err := r.describe(t, p) // anew, for the packagers change it
+		info, err := r.describe(t, p) // each time, because the packagers modify it
 		if err != nil {
 			return err
 		}
@@ -45,7 +45,7 @@ func (r *release) linuxPackages(t target, p *program) error {
 
 // describe says what is in a package.
 func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
-	own := make(map[string]string) // paths of what is in linux/, as it is for this program
+	own := make(map[string]string) // paths of the files from linux/, filled in for this program
 	for _, name := range []string{"unit.service", "preinst", "postinst", "prerm", "postrm"} {
 		text, err := os.ReadFile(filepath.Join(r.source, "packaging", "linux", name))
 		if err != nil {
@@ -72,7 +72,7 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 		Description: descriptions[p.role], MTime: r.when, DisableGlobbing: true,
 		Overridables: nfpm.Overridables{
 			Recommends: []string{"ca-certificates"},
-			RPM:        nfpm.RPM{BuildHost: "localhost"}, // the builder's would be another one each time
+			RPM:        nfpm.RPM{BuildHost: "localhost"}, // the real host name would make the build unreproducible
 			Scripts: nfpm.Scripts{
 				PreInstall: own["preinst"], PostInstall: own["postinst"], PreRemove: own["prerm"], PostRemove: own["postrm"],
 			},
@@ -81,7 +81,7 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 				file(own["unit.service"], "/usr/lib/systemd/system/"+p.name+".service", 0o644),
 				file(p.copyright, doc+"/copyright", 0o644),
 				file(p.sbom, doc+"/"+p.name+".cdx.json", 0o644),
-				// Passwords may be in there.
+				// The configuration may contain passwords.
 				content(files.TypeDir, "", "/etc/petiole", "root", "petiole", 0o750),
 				content(files.TypeConfigNoReplace, filepath.Join(r.source, "packaging", "linux", p.role+".conf"), "/etc/petiole/"+p.role+".conf", "root", "petiole", 0o640),
 				content(files.TypeDir, "", store, "petiole", "petiole", 0o750),
@@ -91,7 +91,7 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 	}), nil
 }
 
-// pages are the manual's, below the directory doc.
+// pages returns the manual's pages, to be installed below doc.
 func (r *release) pages(file func(from, to string, mode os.FileMode) *files.Content, doc string) files.Contents {
 	var list files.Contents
 	for _, page := range r.manual() {

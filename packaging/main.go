@@ -1,9 +1,9 @@
-// Command packaging builds what people install: Debian and RPM packages and an
-// archive for each kind of Linux machine, and an archive for Windows.
+// Command packaging builds the release files: Debian and RPM packages and an archive for each Linux
+// architecture, and an archive for Windows.
 //
 //	cd packaging && go run . -version 1.2.3 -out /tmp/petiole
 //
-// The same commit, built by the same Go, makes the same octets everywhere.
+// The same commit and Go version give the same bytes on every machine.
 package main
 
 import (
@@ -36,7 +36,7 @@ type release struct {
 	version *semver.Version
 	source  string    // the repository's root
 	out     string    // where packages go
-	work    string    // for what they are made of
+	work    string    // directory for intermediate files
 	when    time.Time // the date of all files: the commit's
 }
 
@@ -82,7 +82,7 @@ func run(ctx context.Context, args []string) error {
 	return r.sums()
 }
 
-// pack makes all packages for one kind of machine.
+// pack makes all packages for one target.
 func (r *release) pack(ctx context.Context, t target) error {
 	var all []*program
 	for _, role := range roles {
@@ -106,7 +106,7 @@ func (r *release) pack(ctx context.Context, t target) error {
 	return nil
 }
 
-// manual names the pages that packages have, below the source.
+// manual returns the packaged pages, relative to the source directory.
 func (r *release) manual() []string {
 	list := []string{"README.md"}
 	pages, _ := filepath.Glob(filepath.Join(r.source, "docs", "*.md")) // the pattern is well-formed

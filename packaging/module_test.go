@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// A program elsewhere has the module from a git server, as docs/operating.md says, and an edge inside
-// it. The server is a bare repository here, to which git's settings lead.
+// Another program fetches the module from a git server, as docs/operating.md describes, and embeds
+// an edge. Git's settings redirect the server's URL to a local bare repository.
 func TestModuleFromGit(t *testing.T) {
 	dir := t.TempDir()
 	source, err := filepath.Abs("..")
@@ -22,9 +22,9 @@ func TestModuleFromGit(t *testing.T) {
 	env := append(
 		os.Environ(),
 		"GIT_CONFIG_GLOBAL="+gitconfig, "GIT_CONFIG_NOSYSTEM=1",
-		"GOPRIVATE=git.example.com", // as for a server of one's own
+		"GOPRIVATE=git.example.com", // as for a private server
 		"GONOSUMDB=*",
-		// What is fetched from the server stays out of the machine's cache, and all else comes from there.
+		// The module goes into a temporary cache. Its dependencies come from the machine's cache.
 		"GOMODCACHE="+filepath.Join(dir, "cache"), "GOPROXY=file://"+filepath.Join(cache, "cache", "download")+","+goEnv(t, "GOPROXY"),
 		"GOFLAGS=-modcacherw", "GOWORK=off", "CGO_ENABLED=0",
 	)

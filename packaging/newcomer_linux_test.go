@@ -54,7 +54,7 @@ func TestNewcomer(t *testing.T) {
 	t.Logf("shop# %.30s… (pasted)", join)
 	shop.must(t, join)
 	typed(shop, "nats pub pos.1.sale 'one coffee'")
-	// The test is at the other terminal sooner than a person, and may be before the sale.
+	// The test is faster than a person, so the sale may not have arrived yet.
 	const read = "nats -s 127.0.0.1:4223 stream get SALES 1"
 	for hub.run(t, read).Error != "" && time.Since(began) < patience {
 		time.Sleep(100 * time.Millisecond)

@@ -21,8 +21,7 @@ import (
 
 const version = "1.2.3-rc.1"
 
-// released is what the whole command makes, once for all tests; with -short for one kind of
-// machine.
+// released builds the packages once for all tests; with -short for one target only.
 var released = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "petiole-packages-")
 	if err != nil {
@@ -88,7 +87,7 @@ func made(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// Whoever builds the same commit has the same octets.
+// Two builds of the same commit have the same bytes.
 func TestPackagesAreReproducible(t *testing.T) {
 	targets := "linux-amd64"
 	if !testing.Short() {
@@ -104,13 +103,13 @@ func TestPackagesAreReproducible(t *testing.T) {
 		if err := errors.Join(err1, err2); err != nil {
 			t.Fatal(err)
 		}
-		if name != "SHA256SUMS" && !bytes.Equal(a, b) { // which has those of all others, too
+		if name != "SHA256SUMS" && !bytes.Equal(a, b) { // it also lists the other targets' files
 			t.Errorf("%s is another one the second time", name)
 		}
 	}
 }
 
-// What is in an archive runs without anything else, knows its version, and lists its parts.
+// The archive's programs run standalone, report their version, and come with an SBOM.
 func TestArchiveHoldsPrograms(t *testing.T) {
 	root := unpack(t, filepath.Join(packages(t), "petiole-"+version+"-linux-amd64.tar.gz"))
 	for _, name := range []string{"petiole-edge", "petiole-hub"} {
@@ -146,7 +145,7 @@ func TestArchiveHoldsPrograms(t *testing.T) {
 	}
 }
 
-// unpack returns the directory that an archive has made.
+// unpack extracts an archive and returns its directory.
 func unpack(t *testing.T, archive string) string {
 	t.Helper()
 	f, err := os.Open(archive)

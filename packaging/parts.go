@@ -21,7 +21,7 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// module returns the one that a program really has: a replacement counts.
+// module returns m's replacement if it has one, or else m.
 func module(m *debug.Module) *debug.Module {
 	if m.Replace != nil {
 		return m.Replace
@@ -29,7 +29,7 @@ func module(m *debug.Module) *debug.Module {
 	return m
 }
 
-// writeSBOM lists what a program consists of, as it says itself, in CycloneDX.
+// writeSBOM writes the modules from a program's build information as a CycloneDX document.
 func (r *release) writeSBOM(p *program, info *buildinfo.BuildInfo) (string, error) {
 	octets, err := os.ReadFile(p.path)
 	if err != nil {
@@ -66,8 +66,7 @@ func (r *release) writeSBOM(p *program, info *buildinfo.BuildInfo) (string, erro
 	return path, os.WriteFile(path, text.Bytes(), 0o644)
 }
 
-// writeCopyright puts together the licences of a program and of its parts, which have to
-// go with it.
+// writeCopyright collects the licences of a program and its dependencies, which must ship with it.
 func (r *release) writeCopyright(ctx context.Context, p *program, info *buildinfo.BuildInfo) (string, error) {
 	root, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 	if err != nil {
@@ -115,7 +114,7 @@ func (r *release) writeCopyright(ctx context.Context, p *program, info *buildinf
 	return path, os.WriteFile(path, text.Bytes(), 0o644)
 }
 
-// licences returns the texts of a module that speak of rights.
+// licences returns a module's licence and notice files.
 func licences(dir string) ([]byte, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 )
 
 // Test is [synctest.Test] for a test that is not parallel. nats.go pools its timers, and the
-// process dies if one crosses a bubble's border. So the pool is emptied before and after.
+// process dies if a timer moves into or out of a bubble. So Test empties the pools before and
+// after.
 func Test(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	emptyPools()

@@ -28,38 +28,37 @@ import (
 	"petiole/sync/auth"
 )
 
-// A backup is all files of a store directory, with a manifest of their lengths
-// and hashes at the end, in one of two forms:
+// A backup holds all files of a store directory, followed by a manifest of their lengths and
+// hashes. It has one of two forms:
 //
 //	file       tar, compressed by zstd:  backup.json  store/meta.db  store/wal/…  …  manifest.json
 //	directory  DIR/                      backup.json  store/meta.db  store/wal/…  …  manifest.json
 //
-// backup.json says the version of the format, with a checksum over it, so that a
-// program that does not know it says so at once, and takes no damage for another.
-// A backup without manifest.json is not complete.
+// backup.json holds the format version and a checksum of it. So a program detects an unknown
+// version at once, and does not mistake damage for one. A backup without manifest.json is
+// incomplete.
 const (
 	backupFormat = 1
 	headName     = "backup.json"
 	manifestName = "manifest.json"
 	storePrefix  = "store/"
-	// maxDocument bounds the two documents, and maxFiles what the manifest lists.
+	// maxDocument bounds the size of the two JSON files. maxFiles bounds the manifest's entries.
 	maxDocument = 256 << 20
 	maxFiles    = 1 << 20
-	// maxWindow is the most that a compressed backup may want a reader to
-	// remember; ours want 8 MiB.
+	// maxWindow bounds the zstd window that a backup may require. Backup uses 8 MiB.
 	maxWindow = 64 << 20
 )
 
-// Errors of backups; they are wrapped with what was being done to what.
+// Errors of backup and restore. They are wrapped with the operation and its paths.
 var (
-	// ErrExists says that where something is to go there is something already.
+	// ErrExists says that the destination already exists or is not empty.
 	ErrExists = errors.New("there is something already")
 	// ErrNotBackup says that a file or directory is no backup that this
 	// program version can read.
 	ErrNotBackup = errors.New("not a backup made by `storage backup`")
-	// ErrNoBackup says that there is nothing under the name of a backup.
+	// ErrNoBackup says that the backup's path does not exist.
 	ErrNoBackup = errors.New("there is no backup")
-	// ErrOtherProgram says that a backup is of a store of the other program.
+	// ErrOtherProgram says that the backup is from a hub and the target is an edge, or the reverse.
 	ErrOtherProgram = errors.New("the backup is of another program's store")
 	// ErrBadBackup says that a backup is not what was written: damaged, cut
 	// short, or changed.
@@ -71,7 +70,7 @@ var (
 type backupHead struct {
 	Petiole string `json:"petiole"` // "store backup"
 	Format  int    `json:"format"`
-	CRC32C  string `json:"crc32c"` // see sum; these three stay the same in all formats
+	CRC32C  string `json:"crc32c"` // see sum; these three fields are the same in all formats
 }
 
 const headText = "store backup"
@@ -86,10 +85,10 @@ func (h *backupHead) sum() string {
 type Manifest struct {
 	Format   int          `json:"format"`
 	Created  time.Time    `json:"created"`
-	Program  string       `json:"program"`   // version that made it
+	Program  string       `json:"program"`   // version of the program that made it
 	Owner    string       `json:"owner"`     // program whose store it is: "edge" or "hub"
 	StoreDir string       `json:"store_dir"` // where the store was
-	Damaged  bool         `json:"damaged"`   // the store was, and was copied all the same
+	Damaged  bool         `json:"damaged"`   // the store was damaged, and was copied anyway
 	Files    []BackupFile `json:"files"`
 }
 
@@ -101,7 +100,7 @@ type BackupFile struct {
 	SHA256 string `json:"sha256"`
 }
 
-// Bytes sums up the files.
+// Bytes returns the total size of the files.
 func (m *Manifest) Bytes() (n int64) {
 	for _, f := range m.Files {
 		n += f.Size
@@ -113,20 +112,21 @@ func (m *Manifest) Bytes() (n int64) {
 type BackupOptions struct {
 	// Directory makes the backup a directory instead of one file.
 	Directory bool
-	// Damaged copies a damaged store too, as it is; it is refused otherwise.
+	// Damaged allows copying a damaged store as it is.
 	Damaged bool
 	// Program is the version of the program, for the manifest.
 	Program string
-	// Owner is the program whose store it is, edge or hub, as far as the store
-	// does not tell by itself.
+	// Owner is the store's program, "edge" or "hub". It is used if the store's files do not show
+	// that.
 	Owner string
 }
 
-// Backup copies the store to the path to, where nothing may be yet. It appears
-// there only when it is complete and on disk. All of the store is verified
-// first: a damaged one is refused with ErrDamaged, unless o says otherwise.
-// What belongs to no one (spare segments of the log, files parked by repairs)
-// is not part of it. The device key is: whoever has the backup can be the edge.
+// Backup copies the store to the path to, which must not exist. The backup appears there only when
+// it is complete and durable. Backup first verifies the whole store, and refuses a damaged one with
+// ErrDamaged unless o.Damaged is set.
+//
+// Spare log segments and quarantined files are left out. The device key is included, so the backup
+// allows impersonating the edge.
 func (s *Store) Backup(ctx context.Context, to string, o BackupOptions) (*Manifest, error) {
 	fail := func(err error) (*Manifest, error) { return nil, fmt.Errorf("back up %s to %s: %w", s.dir, to, err) }
 	if _, err := os.Lstat(to); err == nil {
@@ -160,7 +160,7 @@ func (s *Store) Backup(ctx context.Context, to string, o BackupOptions) (*Manife
 		StoreDir: abs(s.dir), Damaged: len(r.Damage) > 0, Files: []BackupFile{},
 	}
 	if m.Owner = o.Owner; slices.Contains(files, deviceKey) {
-		m.Owner = "edge" // no other program makes one
+		m.Owner = "edge" // only an edge creates a device key
 	}
 	tmp := to + partialMark + random()
 	var w backupWriter
@@ -198,8 +198,8 @@ func (e *noDirError) Error() string {
 
 func (e *noDirError) Unwrap() error { return fs.ErrNotExist }
 
-// isDir reports whether dir is a directory, or may be one: only what is known
-// not to exist is none.
+// isDir reports whether dir may be a directory. An error other than "does not exist" counts as
+// true.
 func isDir(dir string) bool {
 	_, err := os.Stat(dir)
 	return !errors.Is(err, fs.ErrNotExist)
@@ -228,7 +228,7 @@ func (s *Store) backup(ctx context.Context, w backupWriter, m *Manifest, files [
 	return addDocument(w, manifestName, m, m.Created)
 }
 
-// addFile adds a file; with damaged also one that the disk does not give whole.
+// addFile adds a file to the backup. If damaged is set, it tolerates read errors.
 func addFile(w backupWriter, name string, f *os.File, damaged bool) (BackupFile, error) {
 	fi, err := f.Stat()
 	if err != nil {
@@ -244,7 +244,7 @@ func addFile(w backupWriter, name string, f *os.File, damaged bool) (BackupFile,
 	return BackupFile{Name: name, Size: fi.Size(), Mode: uint32(fi.Mode().Perm()), SHA256: hex.EncodeToString(h.Sum(nil))}, err
 }
 
-// patchedReader reads a file and has zeros in place of what the disk does not give.
+// patchedReader reads a file, and returns zeros for unreadable blocks.
 type patchedReader struct {
 	r         io.ReaderAt
 	size, off int64
@@ -257,7 +257,7 @@ func (p *patchedReader) Read(b []byte) (int, error) {
 	}
 	n, err := p.r.ReadAt(b, p.off)
 	if n == 0 && vfs.IsMediaError(err) {
-		// The smallest part of which another may be intact.
+		// The unit in which a disk fails.
 		const block = 4096
 		b = b[:min(int64(len(b)), block-p.off%block)]
 		clear(b)
@@ -265,7 +265,7 @@ func (p *patchedReader) Read(b []byte) (int, error) {
 	}
 	p.off += int64(n)
 	if n > 0 {
-		err = nil // it comes again, if it stays
+		err = nil // a lasting error recurs at the next read
 	}
 	return n, err
 }
@@ -287,7 +287,7 @@ func (s *Store) backupFiles() ([]string, error) {
 		case (name == "parked" || name == "streams/parked") && fi.IsDir():
 			return fs.SkipDir
 		case !fi.Mode().IsRegular():
-			// Sockets come back with the program.
+			// The program recreates its sockets.
 		case leftOut(name):
 		default:
 			files = append(files, name)
@@ -298,7 +298,7 @@ func (s *Store) backupFiles() ([]string, error) {
 	return files, err
 }
 
-// leftOut reports whether a file holds nothing that a store is made of.
+// leftOut reports whether a backup omits the file.
 func leftOut(name string) bool {
 	base := path.Base(name)
 	switch path.Ext(base) {
@@ -321,8 +321,7 @@ func abs(p string) string {
 	return p
 }
 
-// backupWriter is one form of a backup being written. close makes what has
-// been added durable.
+// backupWriter writes one form of backup. close makes the added files durable.
 type backupWriter interface {
 	add(name string, size int64, mode fs.FileMode, at time.Time, r io.Reader) error
 	close() error
@@ -365,8 +364,8 @@ func (w *tarWriter) close() error {
 
 type dirWriter struct {
 	root    string
-	dirs    map[string]bool // that files have been made in
-	inherit bool            // files belong to whom the directory belongs
+	dirs    map[string]bool // directories in which files were created
+	inherit bool            // new files get the directory's owner
 }
 
 func newDirWriter(root string) (*dirWriter, error) {
@@ -414,24 +413,22 @@ func (w *dirWriter) close() error {
 
 // RestoreOptions tune Restore.
 type RestoreOptions struct {
-	// Program is the program whose store it is to be, edge or hub: a backup of
-	// the other's is refused with ErrOtherProgram. Empty: either.
+	// Program is the program that will use the store, "edge" or "hub". The other program's backup
+	// is refused with ErrOtherProgram. Empty: accept both.
 	Program string
 }
 
-// Restore puts the store in a backup at the path from, of either form, into the
-// directory dir, which must be empty or not exist. Everything is unpacked beside
-// it, compared with the manifest, and verified as Verify does, and only then put
-// in place: after an error dir is as it was.
+// Restore unpacks the backup at from, in either form, into the directory dir, which must be empty
+// or not exist. It unpacks beside dir, compares the files with the manifest and verifies the store.
+// Only then does it move the store into place, so an error leaves dir unchanged.
 //
-// An edge whose store is older than what its hub has got from it finds that out
-// by itself when it connects, and goes on from the last point that both agree
-// on (see sync/export).
+// A restored edge may be older than the data at its hub. It detects that when it connects, and
+// continues from the last point on which both agree (see sync/export).
 func Restore(ctx context.Context, from, dir string, o RestoreOptions) (*Manifest, error) {
 	fail := func(err error) (*Manifest, error) { return nil, fmt.Errorf("restore %s to %s: %w", from, dir, err) }
 	dir = abs(dir)
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = real // a link stays, and what it leads to is filled
+		dir = real // keep a symbolic link, and fill its target
 	} else if fi, lerr := os.Lstat(dir); lerr == nil && fi.Mode()&fs.ModeSymlink != 0 {
 		return fail(fmt.Errorf("the link leads nowhere, make the directory first: %w", err))
 	}
@@ -449,10 +446,10 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (*Manifest
 		return fail(err)
 	}
 	tmp := dir + restoringMark + random()
-	if own { // there is no room for it beside
+	if own { // dir is a mount point, so unpack inside it
 		tmp = filepath.Join(dir, filepath.Base(tmp))
 	}
-	owner := dir // a store belongs to whom its directory belongs
+	owner := dir // the store gets the owner of its directory
 	if !exists {
 		owner = filepath.Dir(dir)
 	}
@@ -480,8 +477,8 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (*Manifest
 	return m, nil
 }
 
-// moveUp moves what is in tmp into the directory dir, which tmp is in and which cannot
-// be replaced, as a file system is mounted there. What makes it a store comes last.
+// moveUp moves the contents of tmp into its parent dir, which is a mount point and cannot be
+// replaced. The files that identify a store move last.
 func moveUp(tmp, dir string) error {
 	entries, err := os.ReadDir(tmp)
 	if err != nil {
@@ -501,10 +498,10 @@ func moveUp(tmp, dir string) error {
 	return errors.Join(os.Remove(tmp), vfs.OS.SyncDir(dir))
 }
 
-// storeOrder is higher for what Open knows a store by.
+// storeOrder ranks the files by which Open recognizes a store after all others.
 func storeOrder(name string) int { return slices.Index([]string{"wal", "meta.db"}, name) }
 
-// makeFor makes a directory for the owner of another one.
+// makeFor creates dir with the same owner as the directory owner.
 func makeFor(dir, owner string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
@@ -542,8 +539,8 @@ func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The manifest is at the end. It is read first, so that nothing is written that is
-	// not in it: a small file may unpack to any size.
+	// Read the manifest first, although it is at the end, and write only the files that it lists. A
+	// small archive can unpack to any size.
 	m, err := readBackup(ctx, from, fi.IsDir(), func(string, int64, io.Reader) (string, error) { return "", nil })
 	if err != nil {
 		return nil, err
@@ -554,7 +551,7 @@ func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
 	w := &dirWriter{root: tmp, dirs: map[string]bool{tmp: true}, inherit: true}
 	m, err = readBackup(ctx, from, fi.IsDir(), func(name string, size int64, data io.Reader) (string, error) {
 		h := sha256.New()
-		// As in a new store, whatever the backup says: nobody else may read it.
+		// Ignore the backup's modes: as in a new store, only the owner may read.
 		err := w.add(name, size, 0o600, time.Time{}, io.TeeReader(data, h))
 		return hex.EncodeToString(h.Sum(nil)), err
 	})
@@ -584,8 +581,7 @@ func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
 	return m, nil
 }
 
-// roomError says that there is no room for what is in a backup; errors.Is(err,
-// syscall.ENOSPC) holds.
+// roomError says that the disk has no room for the backup's files. It matches syscall.ENOSPC.
 type roomError struct {
 	dir        string
 	need, free int64
@@ -618,7 +614,7 @@ func readBackup(ctx context.Context, from string, isDir bool, put func(name stri
 	return m, err
 }
 
-// unpack is readBackup for an open one.
+// unpack is readBackup for a backup that is already open.
 func unpack(ctx context.Context, r backupReader, put func(name string, size int64, data io.Reader) (string, error)) (*Manifest, error) {
 	found := map[string]BackupFile{}
 	var m *Manifest
@@ -629,7 +625,7 @@ func unpack(ctx context.Context, r backupReader, put func(name string, size int6
 		name, size, data, err := r.next()
 		if first {
 			if err := isHead(name, size, data, err); err != nil {
-				// Damage may make it look like something else.
+				// Damage can make a backup look like another kind of file.
 				if bad := r.rest(); damaged(bad) {
 					if early(bad) {
 						return nil, fmt.Errorf("%w: %w", ErrBadBackup, errEarly)
@@ -693,8 +689,8 @@ func unpack(ctx context.Context, r backupReader, put func(name string, size int6
 	}
 }
 
-// isHead says why the first entry of what should be a backup, or the error in
-// its place, is not that of one.
+// isHead returns an error unless the first entry is a valid backup.json. err is the error from
+// reading that entry.
 func isHead(name string, size int64, data io.Reader, err error) error {
 	if err != nil || name != headName || size > maxDocument {
 		return fmt.Errorf("it does not begin with %s: %w", headName, errOr(err))
@@ -722,12 +718,10 @@ func (e *versionError) Error() string {
 
 var errEarly = errors.New("the file ends early")
 
-// early reports whether err, of reading a compressed file, says that it has been
-// cut short.
+// early reports whether err says that a compressed file is truncated.
 func early(err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) }
 
-// noting keeps the error that a reader returns, to be told from one of whoever
-// writes elsewhere what it reads.
+// noting records a reader's error, so that a failed copy can be blamed on the read or the write.
 type noting struct {
 	r   io.Reader
 	err error
@@ -764,10 +758,9 @@ func compare(m *Manifest, found map[string]BackupFile) error {
 	return nil
 }
 
-// backupReader is one form of a backup being read; next returns io.EOF at the
-// end. data ends after size octets, or with an error. rest reads to the end,
-// whatever is there, and returns an error if it is damaged as far as it can be
-// told without understanding it; there is no next after that.
+// backupReader reads one form of backup. next returns io.EOF at the end. data yields size bytes or
+// an error. rest reads all remaining bytes without parsing them, and returns any damage that it
+// detects. next must not be called after rest.
 type backupReader interface {
 	next() (name string, size int64, data io.Reader, err error)
 	rest() error
@@ -795,7 +788,7 @@ func newTarReader(name string) (*tarReader, error) {
 func (r *tarReader) next() (string, int64, io.Reader, error) {
 	h, err := r.tr.Next()
 	if errors.Is(err, io.EOF) {
-		// To the end, for the checksum there.
+		// Read to the end, which verifies the checksum.
 		if n, zerr := io.Copy(io.Discard, r.z); zerr != nil || n > 1<<20 {
 			err = errors.Join(errors.New("behind its end"), zerr)
 		}
@@ -819,15 +812,14 @@ func (r *tarReader) close() error {
 	return r.f.Close()
 }
 
-// dirReader reads the form of a directory in the order of that of a file.
+// dirReader reads a backup directory in the same order as a backup file.
 type dirReader struct {
 	root  string
 	names []string
 	cur   *os.File
 }
 
-// damaged reports whether err, of reading a compressed file to its end, is of
-// one that began as such.
+// damaged reports whether err comes from a file that does begin as a zstd stream.
 func damaged(err error) bool { return err != nil && !errors.Is(err, zstd.ErrMagicMismatch) }
 
 func newDirReader(root string) (*dirReader, error) {

@@ -22,7 +22,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// kept is contents without what a backup leaves out, by names within the store.
+// kept returns contents without the files that a backup omits, by relative name.
 func kept(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}
@@ -35,7 +35,7 @@ func kept(t *testing.T, dir string) map[string][]byte {
 	return files
 }
 
-// TestBackupAndRestore takes a store there and back, in both forms.
+// TestBackupAndRestore backs up and restores a store, in both forms.
 func TestBackupAndRestore(t *testing.T) {
 	dir := fill(t, nil)
 	for name, text := range map[string]string{
@@ -123,8 +123,7 @@ func repack(t *testing.T, from string, change func(h *tar.Header, b []byte) []by
 	return to
 }
 
-// TestBadBackups puts nothing in place of a backup that is not what was
-// written.
+// TestBadBackups checks that a damaged or altered backup restores nothing.
 func TestBadBackups(t *testing.T) {
 	s := open(t, fill(t, nil))
 	good := filepath.Join(t.TempDir(), "good")
@@ -173,8 +172,8 @@ func TestBadBackups(t *testing.T) {
 		want       error
 	}
 	var cases []test
-	// Of a small one not even the head may be readable, or it reads as something
-	// else. The first octets say that it is compressed.
+	// In a small backup even the head may become unreadable or look like another format. The first
+	// bytes are zstd's magic number.
 	const magic = 4
 	for i := range 16 {
 		flipped := bytes.Clone(b)
@@ -222,7 +221,7 @@ func TestBadBackups(t *testing.T) {
 		to := filepath.Join(parent, "store")
 		_, err := Restore(t.Context(), c.path, to, RestoreOptions{})
 		if err == nil && strings.HasPrefix(c.name, "a flipped bit") && maps.EqualFunc(kept(t, to), kept(t, s.dir), bytes.Equal) {
-			continue // one that says nothing: there are such
+			continue // some bytes do not affect the content
 		}
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: %v", c.name, err)
@@ -233,7 +232,7 @@ func TestBadBackups(t *testing.T) {
 	}
 }
 
-// TestBackupOfDamage copies a damaged store only when told to, and says so.
+// TestBackupOfDamage checks that a damaged store is copied only on request, and marked as damaged.
 func TestBackupOfDamage(t *testing.T) {
 	dir := fill(t, nil)
 	meta := filepath.Join(dir, "meta.db")
@@ -274,8 +273,8 @@ func TestBackupInterrupted(t *testing.T) {
 	}
 }
 
-// TestBackupOfLinks backs up a store of which parts lie elsewhere, behind
-// symbolic links, as its directory does: all of it is in the backup.
+// TestBackupOfLinks checks that a backup is complete if the store directory and parts of it are
+// symbolic links.
 func TestBackupOfLinks(t *testing.T) {
 	dir := fill(t, nil)
 	want := kept(t, dir)
@@ -298,7 +297,7 @@ func TestBackupOfLinks(t *testing.T) {
 		if _, err := s.Backup(t.Context(), to, BackupOptions{Directory: directory}); err != nil {
 			t.Fatal(err)
 		}
-		// What is restored through a link is where it leads.
+		// A restore through a symbolic link fills the link's target.
 		target := t.TempDir()
 		through := filepath.Join(t.TempDir(), "store")
 		if err := os.Symlink(target, through); err != nil {
@@ -335,8 +334,7 @@ func TestRestoreToDanglingLink(t *testing.T) {
 	}
 }
 
-// TestChangeLocksCopy changes a store without a lock file: nobody may open it
-// meanwhile.
+// TestChangeLocksCopy checks that changing a store without a lock file locks it.
 func TestChangeLocksCopy(t *testing.T) {
 	for name, change := range map[string]func(*Store) error{
 		"compact": func(s *Store) error { _, err := s.Compact(t.Context(), CompactOptions{}); return err },
@@ -357,7 +355,7 @@ func TestChangeLocksCopy(t *testing.T) {
 	}
 }
 
-// badSector is a file of which the disk does not give the block at 8192.
+// badSector is a file whose block at offset 8192 is unreadable.
 type badSector struct{ *bytes.Reader }
 
 func (b badSector) ReadAt(p []byte, off int64) (int, error) {
@@ -372,14 +370,14 @@ func (b badSector) ReadAt(p []byte, off int64) (int, error) {
 	return n, &fs.PathError{Op: "read", Path: "msgs.db", Err: syscall.EIO}
 }
 
-// A copy of a damaged file has everything that the disk gives.
+// A copy of a damaged file has all its readable bytes.
 func TestCopyAroundBadSector(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456"), 5000)
 	got, err := io.ReadAll(&patchedReader{r: badSector{bytes.NewReader(want)}, size: int64(len(want))})
 	if err != nil || len(got) != len(want) {
 		t.Fatalf("%d octets of %d, %v", len(got), len(want), err)
 	}
-	for _, b := range [][]byte{got, want} { // of its block as much as comes along
+	for _, b := range [][]byte{got, want} { // ignore the bad block, which may be partly copied
 		clear(b[8192 : 8192+4096])
 	}
 	if !bytes.Equal(got, want) {
@@ -387,8 +385,8 @@ func TestCopyAroundBadSector(t *testing.T) {
 	}
 }
 
-// A backup writes no more than its manifest names and there is room for, and what it
-// writes is as private as a new store, whatever it says.
+// A restore writes only what the manifest lists and the disk has room for. Its files are as private
+// as a new store's, whatever modes the backup has.
 func TestRestoreIsBoundedAndPrivate(t *testing.T) {
 	s := open(t, fill(t, nil))
 	base := t.TempDir()
@@ -414,7 +412,7 @@ func TestRestoreIsBoundedAndPrivate(t *testing.T) {
 		t.Errorf("a file that is longer than its manifest says: %v", err)
 	}
 
-	const most = 1 << 43 // of a file of ext4
+	const most = 1 << 43 // within ext4's file size limit
 	name, size := filepath.Join(dir, "store", "meta.db"), must(os.Stat(filepath.Join(s.dir, "meta.db"))).Size()
 	manifest := filepath.Join(dir, manifestName)
 	b := bytes.Replace(must(os.ReadFile(manifest)), fmt.Appendf(nil, `"size": %d`, size), fmt.Appendf(nil, `"size": %d`, int64(most)), 1)

@@ -14,15 +14,15 @@ const (
 	clusterDir = "cluster"
 	// stateFile appears once the node has founded or joined a cluster.
 	stateFile = "state"
-	// restoredMark has the next start declare all replicas lost.
+	// restoredMark makes the next start declare all replicas lost.
 	restoredMark = clusterDir + "/restored"
 )
 
 // ClusterDir returns the directory of a node's identity and of its replicas' log.
 func ClusterDir(store string) string { return filepath.Join(store, clusterDir) }
 
-// IsNodeStore reports whether a store belongs to a node that has joined a cluster. A hub that
-// has only tried to may go on alone.
+// IsNodeStore reports whether a store belongs to a node that has joined a cluster. A hub that only
+// tried to join may still run alone.
 func IsNodeStore(store string) bool {
 	_, err := os.Stat(filepath.Join(ClusterDir(store), stateFile))
 	return err == nil

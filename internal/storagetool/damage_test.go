@@ -11,8 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// A file whose pages make no sense is told of once, in plain words, with the
-// command that repairs it; stat does not take its stream for an empty one.
+// A file with corrupt pages is reported once, with the command that repairs it. Stat does not show
+// its stream as empty.
 func TestDamagedStructure(t *testing.T) {
 	dir := fill(t, nil)
 	file := filepath.Join(dir, "streams", "0000000000000002", msgstore.FileName)
@@ -63,7 +63,7 @@ func TestStructureIsSaidOnce(t *testing.T) {
 	}
 }
 
-// A backup is put in place as what it is of.
+// A backup is restored only for the program that it came from.
 func TestBackupOfTheOtherProgram(t *testing.T) {
 	s := open(t, fill(t, nil))
 	for _, c := range []struct{ owner, program string }{{"edge", "hub"}, {"hub", "edge"}, {"edge", "edge"}} {
@@ -79,7 +79,7 @@ func TestBackupOfTheOtherProgram(t *testing.T) {
 	}
 }
 
-// A backup with its end cut off says that, and what to do.
+// The error for a truncated backup names the cause and the remedy.
 func TestCutBackup(t *testing.T) {
 	s := open(t, fill(t, nil))
 	from := filepath.Join(t.TempDir(), "copy")

@@ -11,39 +11,38 @@ import (
 	"petiole/storage/wal"
 )
 
-// Line is a record of the log as Dump tells it, or a segment's note.
+// Line describes one log record, or a segment's summary (a "note").
 type Line struct {
-	LSN    storage.LSN     // of a note: which follows the records that it tells of
+	LSN    storage.LSN     // for a note: the LSN after the records that it covers
 	Group  storage.GroupID // 0: a note
-	Stream string          // its name; "(meta)" for the meta group, "" if not known any more
-	Kind   string          // of the command; "malformed" or "kind N" if it cannot be read; "note"
-	Size   int             // of the record, octets
-	Fields string          // the command's key fields, what is noted
+	Stream string          // stream name; "(meta)" for the meta group, "" if no longer known
+	Kind   string          // the command's kind; "malformed" or "kind N" if unreadable; or "note"
+	Size   int             // record size in bytes
+	Fields string          // the command's key fields, or the note's contents
 }
 
-// DumpOptions choose records.
+// DumpOptions select the records to dump.
 type DumpOptions struct {
-	From  storage.LSN     // the first; 0: the oldest
-	Limit int             // how many at most; 0: all
-	Group storage.GroupID // only its records; 0: of all groups
+	From  storage.LSN     // first record; 0: the oldest
+	Limit int             // maximum number of records; 0: all
+	Group storage.GroupID // only this group's records; 0: all groups
 }
 
 var errEnough = errors.New("enough records")
 
-// Dump calls fn for the log's records in order, and for the notes of its segments
-// between them unless those of one group are asked for, until it returns an error,
-// which Dump returns. Damage is passed over and returned in the end, wrapping
-// storage.ErrCorrupt.
+// Dump calls fn for the log's records in order. Unless one group is selected, it includes the
+// segments' notes. It stops at fn's first error and returns it. It skips damage, and reports that
+// at the end with an error that wraps storage.ErrCorrupt.
 func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 	known := map[storage.GroupID]string{}
 	if records, err := s.streams(); err == nil {
-		known = names(records) // else groups have to do: Verify tells why
+		known = names(records) // on an error show only group IDs; Verify reports the cause
 	}
 	n := 0
 	info, err := wal.ScanSummaries(s.path("wal"), func(r wal.Record) error {
 		var c command.StreamCreate
 		if r.Group == storage.MetaGroup && c.Decode(r.Data) == nil {
-			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // of streams deleted since, too
+			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // this also names streams that were deleted later
 				known[storage.GroupID(c.Group)] = c.Account + "/" + c.Name
 			}
 		}
@@ -72,7 +71,7 @@ func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 	return errors.Join(info.Damage...)
 }
 
-// describe renders a command for people.
+// describe formats a command as text.
 func describe(b []byte) (kind, fields string) {
 	kind, fields, err := fieldsOf(b)
 	if err != nil {
@@ -85,7 +84,7 @@ func stamp(ns int64) string { return time.Unix(0, ns).UTC().Format("2006-01-02T1
 
 func publish(c *command.Publish) string {
 	s := fmt.Sprintf("subject %q header %d data %d time %s", c.Subject, len(c.Header), len(c.Data), stamp(c.Time))
-	if len(c.Header) > 0 && time.Duration(c.Steady-c.Time).Abs() > time.Second { // the clock has leapt
+	if len(c.Header) > 0 && time.Duration(c.Steady-c.Time).Abs() > time.Second { // the wall clock has jumped
 		s += " steady " + stamp(c.Steady)
 	}
 	return s

@@ -12,14 +12,12 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// ErrNotFile says that something else stands where a file of the store, or a
-// directory of it, should be.
+// ErrNotFile says that a path in the store has the wrong file type.
 var ErrNotFile = errors.New("nothing has been changed; move it away, and put back from a backup what it has replaced if that is missed")
 
-// CheckEntries reports what stands in place of a file in the store directory
-// dir and is none, before anybody opens it: to open a FIFO may wait for ever,
-// and a device may never end. The error wraps ErrNotFile. What cannot be looked
-// at is left to those who open it.
+// CheckEntries checks the file types in the store directory dir before anything opens them. Opening
+// a FIFO may block forever, and a device may never end. The error wraps ErrNotFile. Entries that
+// cannot be inspected are left to the code that opens them.
 func CheckEntries(dir string) error {
 	for _, name := range []string{"LOCK", "meta.db", "ballast", "device.nk", "exports"} {
 		if err := checkFile(filepath.Join(dir, name), true); err != nil {
@@ -37,7 +35,7 @@ func CheckEntries(dir string) error {
 	}); err != nil {
 		return err
 	}
-	groups, _ := os.ReadDir(streams) // if that fails, others say why
+	groups, _ := os.ReadDir(streams) // opening the store reports this error
 	for _, g := range groups {
 		if g.Type().IsRegular() || g.Name() == "parked" {
 			continue
@@ -51,8 +49,8 @@ func CheckEntries(dir string) error {
 	return nil
 }
 
-// checkFiles checks all that is in a directory of files; those whose names ours
-// knows may not be directories either.
+// checkFiles checks all entries of a directory. Those that ours matches must not be directories
+// either.
 func checkFiles(dir string, ours func(name string) bool) error {
 	if fi, err := os.Stat(dir); err != nil || !fi.IsDir() {
 		return nil
@@ -69,8 +67,8 @@ func checkFiles(dir string, ours func(name string) bool) error {
 	return nil
 }
 
-// checkFile reports what is neither a file nor leads to one. With strict it may
-// not be a directory.
+// checkFile returns an error unless path is a regular file or links to one. Without strict, a
+// directory is accepted too.
 func checkFile(path string, strict bool) error {
 	fi, err := os.Stat(path)
 	if err != nil || fi.Mode().IsRegular() || fi.IsDir() && !strict {

@@ -14,8 +14,7 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// What is no file is refused before anybody opens it: the opening of a FIFO
-// would not come back.
+// Special files are refused before they are opened, because opening a FIFO would block.
 func TestNoFile(t *testing.T) {
 	dir := fill(t, nil)
 	stream := filepath.Join("streams", "0000000000000002")
@@ -26,12 +25,12 @@ func TestNoFile(t *testing.T) {
 			"a directory": func(path string) error { return os.Mkdir(path, 0o700) },
 			"a device":    func(path string) error { return os.Symlink("/dev/zero", path) },
 			"a socket": func(path string) error {
-				t.Chdir(filepath.Dir(path)) // their paths are short
+				t.Chdir(filepath.Dir(path)) // socket paths must be short
 				l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Base(path), Net: "unix"})
 				if err != nil {
 					return err
 				}
-				l.SetUnlinkOnClose(false) // it stays where it is
+				l.SetUnlinkOnClose(false) // keep the socket file
 				return l.Close()
 			},
 		} {
@@ -54,7 +53,7 @@ func TestNoFile(t *testing.T) {
 			}
 		}
 	}
-	// A file that is a link to one stays one, and so do directories of others.
+	// A symbolic link to a file is accepted, and so are unrelated directories.
 	path, aside := filepath.Join(dir, "meta.db"), filepath.Join(t.TempDir(), "aside")
 	if err := errors.Join(os.Rename(path, aside), os.Symlink(aside, path), os.Mkdir(filepath.Join(dir, "wal", "lost+found"), 0o700)); err != nil {
 		t.Fatal(err)
@@ -73,8 +72,7 @@ func TestNoFile(t *testing.T) {
 	}
 }
 
-// A store directory may be the root of a file system, with the directory that those
-// have for what they find, which nobody else may read.
+// A store directory may be the root of a file system, with an unreadable lost+found.
 func TestLostAndFound(t *testing.T) {
 	dir := fill(t, nil)
 	put := func(dir string) {

@@ -11,7 +11,7 @@ import (
 	"petiole/sync/export"
 )
 
-// markLedgers tells the ledgers of an edge's unpacked backup that they are restored.
+// markLedgers marks the export ledgers in an edge's unpacked backup as restored.
 func markLedgers(store string) error {
 	path := filepath.Join(store, "meta.db")
 	for _, needed := range []string{path, filepath.Join(store, auth.DeviceFile)} {

@@ -2,5 +2,5 @@
 
 package storagetool
 
-// ownFileSystem reports nothing: a directory can be replaced here.
+// ownFileSystem returns false: on this system a directory can always be replaced.
 func ownFileSystem(string) bool { return false }

@@ -8,8 +8,7 @@ import (
 	"syscall"
 )
 
-// ownFileSystem reports whether another file system than that of its parent is mounted
-// at dir.
+// ownFileSystem reports whether dir is on a different file system than its parent.
 func ownFileSystem(dir string) bool {
 	a, aerr := os.Stat(dir)
 	b, berr := os.Stat(filepath.Dir(dir))

@@ -7,12 +7,12 @@ import (
 	"petiole/internal/jetstream/catalog"
 )
 
-// ErrUnsettled says that the next start has something to do with a store before it can be
-// changed.
+// ErrUnsettled says that the store's log must be replayed, by starting the program, before the
+// store can be changed.
 var ErrUnsettled = errors.New("the log holds what the files of streams do not: start the program, stop it, and try again")
 
-// Move hands the streams of one account over to another, or only the one of that name, and
-// returns their names. It moves all or none.
+// Move transfers an account's streams to another account, or only the named stream, and returns
+// their names. It moves all or none.
 func (s *Store) Move(from, to, stream string) ([]string, error) {
 	if err := s.forChange(); err != nil {
 		return nil, err

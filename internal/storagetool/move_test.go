@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Streams go to another account and back, and the store stays whole.
+// Streams move to another account and back, and the store stays intact.
 func TestMove(t *testing.T) {
 	s := open(t, fillAndClose(t, nil))
 	if _, err := s.Move("$G", "A", "NONE"); !errors.Is(err, ErrNoStream) {
@@ -26,7 +26,7 @@ func TestMove(t *testing.T) {
 	}
 }
 
-// What is in the log only may create streams, or delete them, after the move.
+// Move refuses a store with an unreplayed log, which could create or delete streams after the move.
 func TestMoveAfterCrash(t *testing.T) {
 	if _, err := open(t, fill(t, nil)).Move("$G", "A", ""); !errors.Is(err, ErrUnsettled) {
 		t.Error(err)

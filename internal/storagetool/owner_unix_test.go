@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// What root does to the store of a service leaves everything to that.
+// Files that root writes into a service's store belong to the service's user.
 func TestOwnerStays(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can give files away")

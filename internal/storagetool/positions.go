@@ -13,44 +13,41 @@ import (
 	"petiole/storage/wal"
 )
 
-// Positions is how far the records of a store have come, in the states that a
-// position in the log has, one after another:
+// Positions says how far a store's records have advanced through these states:
 //
 //	appended ─► written ─► durable ─► applied
 //
-// Of what was appended only and not written, files know nothing: nobody has been
-// told that it is safe.
+// Records that were appended but not written are not in the files, and were never acknowledged.
 type Positions struct {
-	Oldest  storage.LSN `json:"oldest_lsn"`  // of the log's records; 0 without any
+	Oldest  storage.LSN `json:"oldest_lsn"`  // first record in the log; 0 if it is empty
 	Written storage.LSN `json:"written_lsn"` // the last record in the log's files
-	// Durable is up to where the files say that all had been synced: batches name
-	// what was synced when they were written, a footer and the mark of a clean stop
-	// all before them. Records up to Written may have been synced, too.
+	// Durable is the last record that the files prove to be synced. Each batch names the last
+	// record synced before it. A footer or a clean-stop mark covers all earlier records. Records up
+	// to Written may be synced too.
 	Durable storage.LSN `json:"durable_lsn"`
-	// End says how the log ends: "clean" is the mark of a clean stop, "torn" a batch
-	// that is not complete, which nobody was told to be safe, "open" neither.
+	// End says how the log ends: "clean" with a clean-stop mark, "torn" with an incomplete batch
+	// that was never acknowledged, or else "open".
 	End    string          `json:"end"`
 	Groups []GroupPosition `json:"groups"`
-	Damage []string        `json:"damage,omitempty"` // met on the way; Verify looks for it
+	Damage []string        `json:"damage,omitempty"` // damage found by chance; Verify searches for it
 }
 
-// GroupPosition is how far one group has come: the streams' list, or a stream.
+// GroupPosition holds the positions of one group: the list of streams, or a stream.
 type GroupPosition struct {
 	Group   storage.GroupID `json:"group"`
-	Stream  string          `json:"stream"`      // "(meta)" for the list; "" if not known any more
+	Stream  string          `json:"stream"`      // "(meta)" for the list; "" if no longer known
 	Written storage.LSN     `json:"written_lsn"` // its last record in the log; 0 without any
-	Durable storage.LSN     `json:"durable_lsn"` // the last known to be synced
-	// Applied is up to where its file reflects the log: that is the last
-	// checkpoint. What a process had applied beyond it in memory, the next start
-	// applies again. Floor is what the floor file says of it: a file that is older
-	// has been put in the place of a newer one. 0 for the list of streams.
+	Durable storage.LSN     `json:"durable_lsn"` // its last record known to be synced
+	// Applied is the group's last checkpoint. The next start replays later records. Floor is the
+	// high-water mark of that checkpoint, or 0 for the list of streams. A file below its mark is an
+	// older copy that replaced a newer one.
 	Applied storage.LSN `json:"applied_lsn"`
 	Floor   storage.LSN `json:"floor_lsn"`
-	// Pending counts its records behind Applied.
+	// Pending counts the group's records after Applied.
 	Pending uint64 `json:"pending_records"`
 }
 
-// Positions reads how far everything has come.
+// Positions reads the positions of the log and of all groups.
 func (s *Store) Positions() (*Positions, error) {
 	p := &Positions{Groups: []GroupPosition{}}
 	met := func(err error) error {
@@ -70,7 +67,7 @@ func (s *Store) Positions() (*Positions, error) {
 			return nil, err
 		}
 	}
-	missing := map[storage.GroupID]error{} // no damage if the log has the creation
+	missing := map[storage.GroupID]error{} // not damage if the log still has the stream's creation
 	for _, r := range records {
 		g := &GroupPosition{Group: r.Group, Stream: r.Name}
 		at[r.Group] = g
@@ -93,7 +90,7 @@ func (s *Store) Positions() (*Positions, error) {
 		}
 		g.Floor = floor.Applied
 	}
-	// How far the log is durable is known only when it has been read.
+	// The durable position is known only after the whole log has been read.
 	lsns := map[storage.GroupID][]storage.LSN{}
 	created := map[storage.GroupID]bool{}
 	info, err := wal.Scan(s.path("wal"), func(r wal.Record) error {
@@ -111,7 +108,7 @@ func (s *Store) Positions() (*Positions, error) {
 		if r.LSN > g.Applied {
 			g.Pending++
 		}
-		// Those that may turn out not to be known to be durable: the last few.
+		// Keep only the latest LSNs. Earlier ones are certainly durable.
 		if l := append(lsns[r.Group], r.LSN); len(l) > maxUnsure {
 			lsns[r.Group] = append(l[:0], l[len(l)-maxUnsure/2:]...)
 		} else {
@@ -155,8 +152,8 @@ func (s *Store) Positions() (*Positions, error) {
 	return p, nil
 }
 
-// maxUnsure is how many of a group's last records are looked at for the last one
-// that is durable: there are not so many in what a process has in hand at once.
+// maxUnsure bounds the LSNs that are kept per group to find its last durable record. A process
+// never has that many unsynced records.
 const maxUnsure = 1 << 17
 
 func (s *Store) metaApplied() (storage.LSN, error) {

@@ -13,8 +13,8 @@ import (
 	"petiole/storage"
 )
 
-// What only looks at a store works where nothing can be written, as on a snapshot,
-// and still finds that a program uses it. What changes it says why it cannot.
+// Read-only commands work on a read-only store, such as a snapshot, and still detect a running
+// program. Other commands say why they cannot run.
 func TestReadOnlyStore(t *testing.T) {
 	dir := fill(t, nil)
 	makeReadOnly(t, dir)
@@ -50,8 +50,7 @@ func TestReadOnlyStore(t *testing.T) {
 	}
 }
 
-// makeReadOnly makes a directory one that nothing can be written to: by its
-// permissions, and for root, who heeds none, by a mount.
+// makeReadOnly makes a directory read-only: by its permissions or, for root, by a mount.
 func makeReadOnly(t *testing.T, dir string) {
 	t.Helper()
 	if os.Getuid() == 0 {

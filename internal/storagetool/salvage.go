@@ -20,17 +20,17 @@ import (
 // ErrNoStream says that a store has no stream of that name.
 var ErrNoStream = errors.New("no such stream in the store")
 
-// directory is that of one stream's messages.
+// directory is the directory of one stream's messages.
 type directory struct {
 	path  string
 	group storage.GroupID
-	name  string // of the stream; empty if the list of streams does not have it
+	name  string // stream name; empty if the list of streams lacks it
 
-	replica bool // or it may be one
+	replica bool // it is or may be a replica
 }
 
-// directories returns those of all streams with files, or of the one named.
-// They are looked up on the disk, for the list of streams may be damaged.
+// directories returns the directories of all file streams, or of the named one. It scans the disk,
+// because the list of streams may be damaged.
 func (s *Store) directories(stream string) ([]directory, error) {
 	records, err := s.streams()
 	if err != nil && !errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
@@ -66,24 +66,23 @@ func (s *Store) directories(stream string) ([]directory, error) {
 
 // SalvageOptions tune Salvage.
 type SalvageOptions struct {
-	Stream string // only this one
-	All    bool   // also what is not damaged
+	Stream string // only this stream
+	All    bool   // include undamaged streams
 	Log    *slog.Logger
 }
 
-// Salvaged is what has become of one stream's file.
+// Salvaged is the result of salvaging one stream's file.
 type Salvaged struct {
 	Stream string                 `json:"stream,omitempty"`
 	Group  uint64                 `json:"group"`
-	Found  int                    `json:"found"` // findings of Verify
+	Found  int                    `json:"found"` // number of Verify's findings
 	Report *msgstore.RepairReport `json:"report,omitempty"`
-	// Problem says why nothing could be done; the file is as it was.
+	// Problem says why the file could not be salvaged. It is unchanged then.
 	Problem string `json:"problem,omitempty"`
 	Remedy  string `json:"remedy,omitempty"`
 }
 
-// Salvage repairs the files of streams that are damaged (see msgstore.Salvage).
-// Those that are not are left alone.
+// Salvage repairs damaged stream files (see msgstore.Salvage), and leaves the others unchanged.
 func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, error) {
 	if err := s.forChange(); err != nil {
 		return nil, err
@@ -111,7 +110,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 		case err == nil:
 		case errors.Is(err, fs.ErrNotExist):
 			if created[d.group] {
-				continue // the log gives it back
+				continue // the next start rebuilds it from the log
 			}
 			if d.name == "" && layout.OnlyDraft(d.path) {
 				continue // an interrupted creation; the next start removes it
@@ -125,7 +124,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 		if v.Found == 0 && (!o.All || d.replica) {
 			continue
 		}
-		if d.replica { // with gaps in place of the damage it would pass for whole
+		if d.replica { // a salvaged replica would have gaps, but look complete
 			v.Problem, v.Remedy = "a repaired replica would differ from the others", remedyReplica
 			out = append(out, v)
 			continue
@@ -162,29 +161,29 @@ func (s *Store) logReach() (oldest storage.LSN, created map[storage.GroupID]bool
 		oldest = info.Segments[0].First
 	}
 	if err == nil && len(info.Damage) > 0 {
-		oldest = 0 // it does not reach anywhere for sure
+		oldest = 0 // a damaged log cannot be relied on
 	}
 	return oldest, created, err
 }
 
 // CompactOptions tune Compact.
 type CompactOptions struct {
-	Stream string // only this one
-	All    bool   // also where it is not worth it
+	Stream string // only this stream
+	All    bool   // include files that would gain little
 }
 
-// Compacted is what has become of one stream's file.
+// Compacted is the result of compacting one stream's file.
 type Compacted struct {
 	Stream  string                  `json:"stream,omitempty"`
 	Group   uint64                  `json:"group"`
-	Waste   msgstore.Waste          `json:"waste"` // before
+	Waste   msgstore.Waste          `json:"waste"` // before compaction
 	Report  *msgstore.CompactReport `json:"report,omitempty"`
-	Problem string                  `json:"problem,omitempty"` // why nothing has been done
+	Problem string                  `json:"problem,omitempty"` // why the file was not compacted
 	Remedy  string                  `json:"remedy,omitempty"`
 }
 
-// Compact makes the files of streams smaller where it is worth it. It is as
-// good while the program runs, which does it by itself.
+// Compact shrinks the stream files where that is worthwhile. A running program does the same by
+// itself.
 func (s *Store) Compact(ctx context.Context, o CompactOptions) ([]Compacted, error) {
 	if err := s.forChange(); err != nil {
 		return nil, err
@@ -241,7 +240,7 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 	return c, err
 }
 
-// reason says which file is damaged and why, of an error about that.
+// reason returns the file and the cause from a corruption error.
 func reason(err error) string {
 	var ce *storage.CorruptError
 	if !errors.As(err, &ce) || ce.Seq != 0 {

@@ -15,51 +15,50 @@ import (
 	"petiole/storage/wal"
 )
 
-// Stat is how much is where in a store. Sizes are in octets.
+// Stat describes a store's disk usage. Sizes are in bytes.
 type Stat struct {
 	StoreDir  string       `json:"store_dir"`
 	Streams   []StreamStat `json:"streams"`
 	Log       LogStat      `json:"log"`
-	MetaBytes int64        `json:"meta_bytes"` // of meta.db
-	// BallastBytes are set aside to be given up when the disk is full,
-	// ParkedBytes those of the ParkedFiles damaged files that repairs have put
-	// aside.
+	MetaBytes int64        `json:"meta_bytes"` // size of meta.db
+	// BallastBytes is the disk reserve, which is released when the disk is full. ParkedBytes is the
+	// size of the ParkedFiles damaged files that repairs have quarantined.
 	BallastBytes int64    `json:"ballast_bytes"`
 	ParkedBytes  int64    `json:"parked_bytes"`
 	ParkedFiles  int      `json:"parked_files"`
 	Total        Total    `json:"total"`
-	Damage       []string `json:"damage,omitempty"` // met on the way; Verify looks for it
-	// Written is what the store has written in its life, as of when it was last
-	// saved; Amplification how many octets that is for one of messages.
+	Damage       []string `json:"damage,omitempty"` // damage found by chance; Verify searches for it
+	// Written is the store's lifetime write volume, as last saved. Amplification is the bytes
+	// written per byte of messages.
 	Written       jetstream.Written `json:"written"`
 	Amplification float64           `json:"write_amplification"`
 }
 
-// StreamStat is what the file of a stream holds. Messages that are in the log
-// only, as after a stop without a checkpoint, are not counted but in LogRecords.
+// StreamStat describes a stream's file. Messages that are only in the log, as after a stop without
+// a checkpoint, count only in LogRecords.
 type StreamStat struct {
 	Name   string `json:"name"`
 	Group  uint64 `json:"group"`
 	Memory bool   `json:"memory,omitempty"` // kept in memory: no file
-	// Damaged says that the file cannot be read, Pending that there is none yet
-	// and the log gives it back; what follows is 0 then, but File and LogRecords.
+	// Damaged says that the file cannot be read. Pending says that the file does not exist yet and
+	// will be built from the log. In both cases the following fields are 0, except File and
+	// LogRecords.
 	Damaged  bool    `json:"damaged,omitempty"`
 	Pending  bool    `json:"pending,omitempty"`
 	Messages uint64  `json:"messages"`
 	First    uint64  `json:"first"`
 	Last     uint64  `json:"last"`
-	Bytes    uint64  `json:"bytes"`         // of the messages, as limits count them
+	Bytes    uint64  `json:"bytes"`         // size of the messages, as limits count it
 	File     int64   `json:"file_bytes"`    // length of msgs.db
 	Free     int64   `json:"free_bytes"`    // pages inside it that are free for reuse
-	Reserved int64   `json:"ahead_bytes"`   // at its end, not used yet
+	Reserved int64   `json:"ahead_bytes"`   // allocated at the file's end, but not used yet
 	PerMsg   float64 `json:"bytes_per_msg"` // used pages, divided by messages; 0 without messages
-	// Space is the length of the file divided by Bytes, and Wasted what is in it
-	// beyond them; 0 without messages.
+	// Space is File divided by Bytes, and Wasted is their difference. Both are 0 without messages.
 	Space   float64 `json:"space_amplification"`
 	Wasted  int64   `json:"wasted_bytes"`
 	Applied uint64  `json:"applied_lsn"`
-	// Compact says that the file is worth compacting, which needs as much room
-	// beside it as CompactNeeds says; the file system has DiskFree.
+	// Compact says that the file is worth compacting. That needs CompactNeeds bytes of free space,
+	// and the file system has DiskFree.
 	Compact      bool  `json:"compaction_due"`
 	CompactNeeds int64 `json:"compaction_needs_bytes,omitempty"`
 	DiskFree     int64 `json:"disk_free_bytes,omitempty"`
@@ -67,10 +66,10 @@ type StreamStat struct {
 	LogRecords uint64 `json:"log_records"`
 }
 
-// LogStat is what the write-ahead log takes.
+// LogStat describes the disk usage of the write-ahead log.
 type LogStat struct {
-	Segments      int    `json:"segments"` // live ones
-	Bytes         int64  `json:"bytes"`    // headers and batches in them
+	Segments      int    `json:"segments"` // number of live segments
+	Bytes         int64  `json:"bytes"`    // size of their headers and batches
 	Preallocated  int64  `json:"preallocated_bytes"`
 	Spares        int    `json:"spare_segments"`
 	SpareBytes    int64  `json:"spare_bytes"`
@@ -80,15 +79,14 @@ type LogStat struct {
 	CleanShutdown bool   `json:"clean_shutdown"`
 }
 
-// Total sums the store up.
+// Total holds the sums over the whole store.
 type Total struct {
 	Messages uint64 `json:"messages"`
-	Content  uint64 `json:"content_bytes"` // of messages, as limits count them
-	Used     int64  `json:"used_bytes"`    // by data, in all files
+	Content  uint64 `json:"content_bytes"` // size of the messages, as limits count it
+	Used     int64  `json:"used_bytes"`    // bytes in use, in all files
 	Reserved int64  `json:"reserved_bytes"`
 	Disk     int64  `json:"file_bytes"` // length of all files: used and reserved
-	// PerContent is Used divided by Content: how many octets of files are in use
-	// for one of messages; 0 without messages.
+	// PerContent is Used divided by Content, or 0 without messages.
 	PerContent float64 `json:"used_per_content"`
 }
 
@@ -156,7 +154,7 @@ func (s *Store) Stat() (*Stat, error) {
 			st.Damage = append(st.Damage, err.Error())
 		}
 	}
-	if w, err := s.written(); err == nil { // if not, that has been told
+	if w, err := s.written(); err == nil { // a damaged meta.db has been reported above
 		st.Written, st.Amplification = w, w.Amplification()
 	}
 	t := &st.Total
@@ -176,10 +174,10 @@ func (s *Store) Stat() (*Stat, error) {
 	return st, nil
 }
 
-// parked sums up the files that repairs have put aside.
+// parked returns the number and size of the files that repairs have quarantined.
 func (s *Store) parked() (files int, n int64, err error) {
 	err = s.walk(func(name string, fi fs.FileInfo) error {
-		name = strings.TrimPrefix(name, "streams/") // parked there if that is another file system
+		name = strings.TrimPrefix(name, "streams/") // they are quarantined there if that is another file system
 		if fi.Mode().IsRegular() && (strings.HasPrefix(name, "parked/") || strings.Contains(path.Base(name), ".damaged-")) {
 			files++
 			n += fi.Size()
@@ -189,8 +187,8 @@ func (s *Store) parked() (files int, n int64, err error) {
 	return files, n, err
 }
 
-// statCompaction looks whether a stream's file is to be compacted, and whether
-// there is room for that.
+// statCompaction determines whether a stream's file is worth compacting, and whether there is room
+// for that.
 func (s *Store) statCompaction(ss *StreamStat, r catalog.Stream, info msgstore.Info) error {
 	w := info.Waste()
 	if ss.Compact = w.Worth; !w.Worth {

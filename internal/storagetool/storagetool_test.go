@@ -36,9 +36,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// fill makes a store with a stream S in group 2 and stops it; with then, that
-// runs while the program does. All is checkpointed, and the log is as if the
-// program had died before it gave up what is.
+// fill makes a store with a stream S in group 2, and stops it. It calls then, if set, while the
+// engine runs. Everything is checkpointed, but the log is not trimmed, as after a crash.
 func fill(t *testing.T, then func(dir string)) string {
 	t.Helper()
 	var log map[string][]byte
@@ -123,7 +122,7 @@ func contents(t *testing.T, dir string) map[string][]byte {
 	files := map[string][]byte{}
 	for _, pattern := range []string{"*", "wal/*", "streams/*/*"} {
 		for _, name := range must(filepath.Glob(filepath.Join(dir, pattern))) {
-			// Beside a program that runs a file may get another name.
+			// A running engine may rename the file meanwhile.
 			fi, err := os.Stat(name)
 			if errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
 				continue
@@ -142,14 +141,13 @@ func TestCleanShutdown(t *testing.T) {
 	if l := st.Log; !l.CleanShutdown || l.Records != 0 || l.Segments != 1 || len(st.Damage) != 0 {
 		t.Errorf("log: %+v, damage: %v", l, st.Damage)
 	}
-	// One message was deleted: it has been written all the same.
+	// The deleted message still counts as written.
 	if w := st.Written; w.Messages < st.Total.Content || w.Log <= w.Messages || w.Files <= 0 || st.Amplification != w.Amplification() || st.Amplification < 1 {
 		t.Errorf("written: %+v, %.2f times", w, st.Amplification)
 	}
 }
 
-// TestIntact looks at a store that nothing is wrong with, and leaves every
-// octet of it as it was.
+// TestIntact inspects an undamaged store, and checks that no byte changes.
 func TestIntact(t *testing.T) {
 	dir := fill(t, nil)
 	before := contents(t, dir)
@@ -186,7 +184,7 @@ func TestIntact(t *testing.T) {
 	}
 }
 
-// TestLocked refuses the store of a running program, and what is no store.
+// TestLocked checks that Open refuses a running program's store, and a directory that is no store.
 func TestLocked(t *testing.T) {
 	fill(t, func(dir string) {
 		if _, err := Open(dir); !errors.Is(err, storage.ErrLocked) {
@@ -198,9 +196,8 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// within returns the offsets in the file of the content of the value under the
-// first key of a bucket at or after from: pages that are free now may still hold
-// what it was copied from.
+// within returns the file offsets of the first value in a bucket at or after the key from. There
+// may be several, because free pages can hold old copies.
 func within(t *testing.T, path, bucket string, from []byte) (offs []int64) {
 	t.Helper()
 	db := must(bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true}))
@@ -226,7 +223,7 @@ func within(t *testing.T, path, bucket string, from []byte) (offs []int64) {
 	}
 }
 
-// places returns the offsets of what in the file.
+// places returns the offsets of the string what in the file.
 func places(t *testing.T, path, what string) (offs []int64) {
 	t.Helper()
 	b := must(os.ReadFile(path))
@@ -406,7 +403,7 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
-// A log that was closed has noted what its groups had come to.
+// A closed log has a note with its groups' positions.
 func TestDumpNote(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "wal")
 	l, err := wal.Open(wal.Options{FS: vfs.OS, Dir: dir, SegmentSize: 64 << 10, Messages: func([]byte) int { return 1 }})
@@ -434,8 +431,8 @@ func TestDumpNote(t *testing.T) {
 	}
 }
 
-// TestPositionsBeforeCheckpoint: of a stream whose first checkpoint is still to
-// come there is no floor, and that is no damage.
+// TestPositionsBeforeCheckpoint: a stream has no high-water mark before its first checkpoint, and
+// that is no damage.
 func TestPositionsBeforeCheckpoint(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "copy")
 	fillAndClose(t, func(live string) {

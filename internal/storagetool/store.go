@@ -1,9 +1,7 @@
-// Package storagetool looks after the store directory of a program that is not
-// running. It says how much is where ([Store.Stat]), whether all of it can be
-// read back ([Store.Verify]) and what the log says ([Store.Dump]), joining what
-// the storage packages find out about their own files; it repairs
-// ([Store.Salvage]) and compacts ([Store.Compact]) the files of streams, copies
-// the store ([Store.Backup]) and puts a copy in place ([Restore]).
+// Package storagetool inspects and maintains the store directory of a stopped program. It reports
+// disk usage ([Store.Stat]), checks all data ([Store.Verify]) and lists the log ([Store.Dump]),
+// using the storage packages' own checks. It also repairs ([Store.Salvage]) and compacts
+// ([Store.Compact]) stream files, and makes and restores backups ([Store.Backup], [Restore]).
 package storagetool
 
 import (
@@ -28,17 +26,16 @@ import (
 // ErrNoStore says that a directory is not a store directory.
 var ErrNoStore = errors.New("not a store directory")
 
-// Store is a store directory that no program uses while it is open.
+// Store is an open store directory. No program can use it meanwhile.
 type Store struct {
-	// Program is the name of the program that remedies tell to run; "edge" if
-	// empty.
+	// Program is the program name that remedies show; "edge" if empty.
 	Program string
 
 	dir  string
 	lock io.Closer // nil if there is no lock file, as in a copy
-	// readOnly says why the store can be read only, nil if it can be changed.
+	// readOnly says why the store is read-only. It is nil if the store is writable.
 	readOnly error
-	free     func(dir string) (int64, error) // room of the file system
+	free     func(dir string) (int64, error) // returns the file system's free space
 }
 
 // Open takes the lock of the store in dir. It fails with storage.ErrLocked if a
@@ -55,11 +52,11 @@ func Open(dir string) (*Store, error) {
 	}
 	lock := s.path("LOCK")
 	if _, err := os.Stat(lock); errors.Is(err, fs.ErrNotExist) {
-		return s, nil // to create it would be a change
+		return s, nil // do not create a lock file just to read
 	}
 	var err error
 	s.lock, err = vfs.OS.Lock(lock)
-	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) { // a snapshot, or another's store
+	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) { // a snapshot, or another user's store
 		s.readOnly = err
 		s.lock, err = vfs.LockRead(lock)
 	}
@@ -69,8 +66,8 @@ func Open(dir string) (*Store, error) {
 	return s, nil
 }
 
-// forChange takes the lock of a store that has no lock file, as a copy: what
-// changes it must not meet a program that starts meanwhile.
+// forChange prepares the store for a change. It locks a store that has no lock file yet, such as a
+// copy, so that no program can start on it meanwhile.
 func (s *Store) forChange() error {
 	if s.readOnly != nil {
 		return fmt.Errorf("change store %s: %w", s.dir, s.readOnly)
@@ -101,16 +98,14 @@ func (s *Store) command(name string) string {
 
 func (s *Store) path(name string) string { return filepath.Join(s.dir, name) }
 
-// walk calls fn for every file and directory in the store, with its name within
-// it, with slashes. Symbolic links stand for what they lead to, as they do for
-// the program: who moves the log to another disk leaves one in its place. fn
-// may return fs.SkipDir for a directory.
+// walk calls fn for every file and directory in the store, with its relative name in slash form. It
+// follows symbolic links, as the program does: an operator may have moved the log to another disk.
+// fn may return fs.SkipDir for a directory.
 func (s *Store) walk(fn func(name string, fi fs.FileInfo) error) error {
 	return s.walkDir("", nil, fn)
 }
 
-// walkDir is walk below the directory of that name; above are those that it lies
-// in.
+// walkDir walks one directory. above holds its ancestors.
 func (s *Store) walkDir(dir string, above []fs.FileInfo, fn func(name string, fi fs.FileInfo) error) error {
 	entries, err := os.ReadDir(s.path(filepath.FromSlash(dir)))
 	if err != nil {
@@ -159,7 +154,7 @@ func (s *Store) streams() ([]catalog.Stream, error) {
 	return records, errors.Join(err, meta.Close())
 }
 
-// written returns what the store has written, as far as that was saved.
+// written returns the store's saved write counters.
 func (s *Store) written() (jetstream.Written, error) {
 	meta, err := metadb.OpenReadOnly(s.path("meta.db"))
 	if err != nil {

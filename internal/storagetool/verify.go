@@ -20,28 +20,28 @@ import (
 // Report is what Verify found.
 type Report struct {
 	StoreDir   string   `json:"store_dir"`
-	Segments   int      `json:"segments"` // of the log, all read
-	Records    uint64   `json:"records"`  // of the log, intact
-	Streams    int      `json:"streams"`  // whose files have been read
-	Messages   uint64   `json:"messages"` // in those, by their summaries
+	Segments   int      `json:"segments"` // log segments read
+	Records    uint64   `json:"records"`  // intact log records
+	Streams    int      `json:"streams"`  // streams whose files were read
+	Messages   uint64   `json:"messages"` // messages in those files, according to their summaries
 	MetaValues int      `json:"meta_entries"`
 	Damage     []Damage `json:"damage"`
-	Notes      []string `json:"notes,omitempty"` // what is no damage and worth knowing
+	Notes      []string `json:"notes,omitempty"` // findings that are not damage
 
 	salvage string // remedy for streams' files
 }
 
-// Damage is one place that cannot be trusted.
+// Damage describes one damaged place.
 type Damage struct {
 	File    string `json:"file"`
 	Stream  string `json:"stream,omitempty"`
-	Offset  *int64 `json:"offset,omitempty"` // in the file, if known: always in the log
-	Seq     uint64 `json:"seq,omitempty"`    // of the message, if it is one
+	Offset  *int64 `json:"offset,omitempty"` // offset in the file, if known; always set for the log
+	Seq     uint64 `json:"seq,omitempty"`    // sequence of the damaged message, if any
 	Problem string `json:"problem"`
 	Remedy  string `json:"remedy"`
 }
 
-// What can be done about damage.
+// Remedies for damage.
 const (
 	remedyRestore = "check the disk, then restore the whole store directory from a backup, or move it away to start empty"
 	remedyLog     = "check the disk, then start the program: it goes on with all that is intact, and tells which messages are lost; or restore the whole store directory from a backup"
@@ -52,16 +52,14 @@ const (
 	remedyMeta    = "check the disk, then start the program: it keeps what is intact of the file and takes the streams from their directories; or restore the whole store directory from a backup"
 )
 
-// remedySalvage is what can be done about a stream's file.
+// remedySalvage returns the remedy for a damaged stream file.
 func (s *Store) remedySalvage() string {
 	return "check the disk, then run " + s.command("salvage") + ": it keeps everything whose checksum is right; or restore a backup"
 }
 
-// Verify reads everything that the store holds and checks it: the log's
-// structure, the checksums of all its batches;
-// every value of meta.db and of the streams' files; that summaries and indexes
-// agree with the messages, and the files with each other. Octets that nothing
-// depends on (padding, free pages, reserved space) are not checked.
+// Verify reads and checks the whole store: the log's structure and checksums, and every value in
+// meta.db and the stream files. It checks that summaries and indexes agree with the messages, and
+// the files with each other. It skips unused bytes (padding, free pages, reserved space).
 func (s *Store) Verify() (*Report, error) {
 	r := &Report{StoreDir: s.dir, Damage: []Damage{}, salvage: s.remedySalvage()}
 	records, err := s.verifyMeta(r)
@@ -97,7 +95,7 @@ func (s *Store) Verify() (*Report, error) {
 		case errors.Is(err, storage.ErrCorrupt):
 			r.add(rec.Name, s.file(rec), err)
 		case errors.Is(err, fs.ErrNotExist):
-			if !created[rec.Group] { // else the log gives it back
+			if !created[rec.Group] { // otherwise the next start rebuilds it from the log
 				r.Damage = append(r.Damage, Damage{
 					File: s.file(rec), Stream: rec.Name,
 					Problem: "the file is gone, and the log does not reach back to the stream's creation", Remedy: remedyMissing,
@@ -116,7 +114,7 @@ func (s *Store) Verify() (*Report, error) {
 	return r, s.verifyClusterLog(r)
 }
 
-// BeyondSalvage returns what is damaged and no repair of a stream's file mends.
+// BeyondSalvage returns the damage that salvaging stream files cannot repair.
 func (s *Store) BeyondSalvage() ([]Damage, error) {
 	r := &Report{salvage: s.remedySalvage()}
 	if _, err := s.verifyMeta(r); err != nil {
@@ -132,8 +130,8 @@ func (s *Store) file(rec catalog.Stream) string {
 	return filepath.Join(s.path(rec.Dir), msgstore.FileName)
 }
 
-// add notes an error of a storage package about file. What is wrong with the
-// structure of a file is said once for each: one bad page leads to another.
+// add records a storage package's error about file. It records only one structural error per file,
+// because one bad page causes many.
 func (r *Report) add(stream, file string, err error) {
 	d := Damage{File: file, Stream: stream, Problem: err.Error(), Remedy: remedyRestore}
 	var ce *storage.CorruptError
@@ -198,7 +196,7 @@ func (s *Store) verifyMeta(r *Report) ([]catalog.Stream, error) {
 	return records, meta.Close()
 }
 
-// noteCreated notes the group that a record creates, if it does.
+// noteCreated adds the group to created if the record creates one.
 func noteCreated(created map[storage.GroupID]bool, rec wal.Record) {
 	var c command.StreamCreate
 	if rec.Group == storage.MetaGroup && c.Decode(rec.Data) == nil {
@@ -220,7 +218,7 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 	})
 	if errors.Is(err, os.ErrNotExist) {
 		r.Damage = append(r.Damage, Damage{File: dir, Problem: "the log is gone", Remedy: remedyLog})
-		return 0, ^storage.LSN(0), created, nil // said once
+		return 0, ^storage.LSN(0), created, nil // already reported; avoid follow-up errors
 	}
 	if err != nil {
 		return 0, 0, nil, err
@@ -236,7 +234,7 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 		}
 	}
 	if len(info.Damage) > 0 {
-		newest = ^storage.LSN(0) // the end cannot be told for sure
+		newest = ^storage.LSN(0) // the log's end is uncertain
 	}
 	if err := s.verifyBegin(r, info); err != nil {
 		return 0, 0, nil, err
@@ -244,11 +242,11 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 	return oldest, newest, created, nil
 }
 
-// verifyBegin looks whether the log begins where it should.
+// verifyBegin checks that the log starts where meta.db says.
 func (s *Store) verifyBegin(r *Report, info *wal.Info) error {
 	meta, err := metadb.OpenReadOnly(s.path("meta.db"))
 	if errors.Is(err, storage.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) {
-		return nil // said before
+		return nil // already reported
 	} else if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (s *Store) verifyClusterLog(r *Report) error {
 	return nil
 }
 
-// replaceRemedies gives the damage from an index on the remedy for replicas.
+// replaceRemedies sets the remedy for replicas on r.Damage[from:].
 func (r *Report) replaceRemedies(from int) {
 	for i := from; i < len(r.Damage); i++ {
 		if d := &r.Damage[i]; d.Remedy != remedyFloor {

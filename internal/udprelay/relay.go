@@ -1,6 +1,5 @@
-// Package udprelay puts a bad network between two programs that talk over UDP:
-// a relay on a loopback port that delays, drops or swallows datagrams, and
-// counts them. It is for tests and measuring rigs.
+// Package udprelay simulates a bad network between two programs that use UDP. Its relay on a
+// loopback port delays, drops and counts datagrams. It is for tests and benchmarks.
 package udprelay
 
 import (
@@ -23,7 +22,7 @@ type Relay struct {
 	delay  atomic.Int64 // ns, each way
 	loss   atomic.Int64 // parts per million, each way
 	black  atomic.Bool
-	mtu    atomic.Int64 // octets of payload, 0: any
+	mtu    atomic.Int64 // largest payload in bytes; 0: no limit
 	closed chan struct{}
 
 	onUp, onDown atomic.Pointer[func(size int)]
@@ -42,7 +41,7 @@ func New(target string) (*Relay, error) {
 	if err != nil {
 		return nil, fmt.Errorf("relay: %w", err)
 	}
-	_ = conn.SetReadBuffer(4 << 20) // a smaller one only loses more
+	_ = conn.SetReadBuffer(4 << 20) // a smaller buffer only drops more
 	r := &Relay{conn: conn, closed: make(chan struct{}), clients: map[netip.AddrPort]*net.UDPConn{}}
 	if err := r.SetTarget(target); err != nil {
 		conn.Close()
@@ -74,14 +73,14 @@ func (r *Relay) SetDelay(d time.Duration) { r.delay.Store(int64(d)) }
 // SetLoss drops datagrams at random with that probability, either direction.
 func (r *Relay) SetLoss(p float64) { r.loss.Store(int64(p * 1e6)) }
 
-// SetBlackhole swallows every datagram, also those held back, while on.
+// SetBlackhole drops all datagrams while on, including delayed ones.
 func (r *Relay) SetBlackhole(on bool) { r.black.Store(on) }
 
-// SetMTU drops datagrams with more than so many octets of payload; 0: none.
+// SetMTU drops datagrams with more than payload bytes; 0: no limit.
 func (r *Relay) SetMTU(payload int) { r.mtu.Store(int64(payload)) }
 
-// OnUp has fn called for each datagram that is forwarded to the target, right
-// before it is. fn must not block.
+// OnUp registers fn to be called just before each datagram is forwarded to the target. fn must not
+// block.
 func (r *Relay) OnUp(fn func(size int)) { r.onUp.Store(&fn) }
 
 // OnDown is the same for datagrams forwarded back to a client.
@@ -110,7 +109,7 @@ type held struct {
 	data []byte
 }
 
-// pipe sends what comes through the channel on when it is due.
+// pipe sends each datagram from the channel when it is due.
 func (r *Relay) pipe(in <-chan held, count *atomic.Int64, hook *atomic.Pointer[func(int)], send func([]byte)) {
 	defer r.wg.Done()
 	for {

@@ -58,7 +58,7 @@ func TestRelay(t *testing.T) {
 	if s, d := ask(testwait.Patience); s != "hello" || d < 100*time.Millisecond {
 		t.Errorf("answer %q after %v with 50 ms each way", s, d)
 	}
-	// dropped waits until so many have been.
+	// dropped waits until want datagrams have been dropped.
 	dropped := func(want int64) {
 		for end := time.Now().Add(testwait.Patience); ; time.Sleep(time.Millisecond) {
 			if _, _, n := r.Counts(); n == want {

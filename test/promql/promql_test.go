@@ -1,5 +1,5 @@
-// Package promql holds the queries of the dashboard and the alert rules against Prometheus'
-// own parser. It is a module of its own, as that brings half of Prometheus along.
+// Package promql checks the dashboard's queries and the alert rules with Prometheus' own parser. It
+// is a separate module because that parser has many dependencies.
 package promql
 
 import (

@@ -1,5 +1,5 @@
-// Command serve shows the page with invented fleets, each below a path of its own, to those who
-// work on it and to its tests. It listens on loopback and prints its address.
+// Command serve shows the fleet page with sample fleets, each under its own path, for development
+// and browser tests. It listens on loopback and prints its address.
 //
 //	go run ./test/browser/serve
 package main
@@ -42,7 +42,7 @@ func run() error {
 
 func handler() http.Handler {
 	mux := http.NewServeMux()
-	var skipped atomic.Int64 // time that POST /skip?for=5m has let pass
+	var skipped atomic.Int64 // time skipped by POST /skip?for=5m
 	began := time.Now()
 	now := func() time.Time { return sample.Start.Add(time.Since(began) + time.Duration(skipped.Load())) }
 	mux.HandleFunc("POST /skip", func(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +69,7 @@ func handler() http.Handler {
 	return mux
 }
 
-// keeper lets in who knows one password, or has signed with any key.
+// keeper accepts one fixed password, or a signature by any key.
 type keeper struct{}
 
 func (keeper) Ways() page.Ways { return page.Ways{Password: true, File: true} }

@@ -1,13 +1,10 @@
-// Package sandbox runs a program that nobody trusts with the machine: the
-// clean-up of test suites removes directories, and has been known to remove
-// too many.
+// Package sandbox runs an untrusted program. The clean-up code of test suites removes directories,
+// and has been known to remove too many.
 //
-// Whoever starts it, the program is never root, and it runs in namespaces of
-// its own: all file systems are read-only but for one directory, the only
-// network is a loopback interface that nobody else sees, and no process outside
-// can be signalled. Everything in there ends when the program does. Where the
-// system does not allow that (it takes Linux and root, or user namespaces),
-// nothing is run at all.
+// The program never runs as root, and it has its own namespaces. All file systems are read-only
+// except one directory. The only network is a private loopback interface. No process outside can be
+// signalled. Everything inside ends with the program. This needs Linux, and root or user
+// namespaces; without them nothing is run.
 package sandbox
 
 import (
@@ -25,12 +22,12 @@ const Nobody = 65534
 // ErrUnsafe is the error of a machine on which a program cannot be confined.
 var ErrUnsafe = errors.New("programs cannot be confined here: start as root, or allow user namespaces")
 
-// Spec is what is to run.
+// Spec describes the program to run.
 type Spec struct {
 	// Self is a copy of the executable that calls Main, readable by everybody.
 	Self string
-	// Dir is the directory that may be written, working directory and home at
-	// once. It is given to the user that the program runs as.
+	// Dir is the only writable directory. It is the working and the home directory, and its owner
+	// becomes the program's user.
 	Dir string
 	// Args are handed to the function that Main was given.
 	Args []string
@@ -40,7 +37,7 @@ type Spec struct {
 	Stdout, Stderr io.Writer
 }
 
-// stageVar tells a new process of this executable what it is for.
+// stageVar is the environment variable that selects a child process's stage.
 const stageVar = "PETIOLE_SANDBOX_STAGE"
 
 const (
@@ -48,7 +45,7 @@ const (
 	stageProgram = "program" // the program itself
 )
 
-// order is what the stages tell each other, as JSON in an environment variable.
+// order holds the parameters that one stage passes to the next, as JSON in an environment variable.
 type order struct {
 	Dir  string   `json:"dir"`
 	Args []string `json:"args"`
@@ -69,9 +66,8 @@ func (o *order) environ(stage string) ([]string, error) {
 	}, o.Env...), nil
 }
 
-// Main has to be the first thing that a program does whose executable is a
-// Spec's Self. In the sandbox it calls program with the Spec's Args and exits
-// with what that returns; elsewhere it does nothing.
+// Main must be the first call in an executable that is used as Spec.Self. In the sandbox it calls
+// program with Spec.Args and exits with its result. Elsewhere it does nothing.
 func Main(program func(args []string) int) {
 	stage := os.Getenv(stageVar)
 	if stage == "" {
@@ -102,7 +98,7 @@ func Main(program func(args []string) int) {
 	os.Exit(code)
 }
 
-// check makes sure that the program's process is as harmless as it should be.
+// check verifies that the process is confined.
 func check(o *order) error {
 	if os.Getuid() == 0 || os.Geteuid() == 0 {
 		return errors.New("still root: refusing to go on")

@@ -45,7 +45,7 @@ func Run(ctx context.Context, s Spec) error {
 	if err != nil {
 		return err
 	}
-	// The process dies with the thread that made it.
+	// The child is killed when the thread that started it exits.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.CommandContext(ctx, s.Self)
@@ -57,7 +57,7 @@ func Run(ctx context.Context, s Spec) error {
 	return cmd.Wait()
 }
 
-// give hands a directory with all that is in it to nobody.
+// give changes the owner of a directory tree to Nobody.
 func give(dir string) error {
 	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
@@ -67,10 +67,10 @@ func give(dir string) error {
 	})
 }
 
-// initStage is the first process in the new namespaces: it takes the machine
-// away from itself, and then starts the program without any rights.
+// initStage is the first process in the new namespaces. It makes the file systems read-only, and
+// then starts the program without privileges.
 func initStage(o *order) (int, error) {
-	// Rights belong to threads: everything has to happen on this one.
+	// Privileges are per thread, so stay on this one.
 	runtime.LockOSThread()
 	if err := confine(o.Dir); err != nil {
 		return 1, err
@@ -103,7 +103,7 @@ func initStage(o *order) (int, error) {
 	} else if err != nil {
 		return 1, err
 	}
-	// What is left in here ends with this process.
+	// All other processes in the namespace end with this one.
 	return 0, nil
 }
 
@@ -134,7 +134,7 @@ func loopback() error {
 		return fmt.Errorf("bring lo up: %w", err)
 	}
 	defer unix.Close(fd)
-	// struct ifreq: the name, then flags in the union behind it.
+	// struct ifreq: the name, then the flags in the union after it.
 	var req struct {
 		name  [unix.IFNAMSIZ]byte
 		flags uint16

@@ -21,9 +21,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// hostile tries to harm what belongs to others: victims that the test made for
-// it, in places where nobody may write as far as permissions go. It says what
-// it could do.
+// hostile tries to harm targets that the test created outside the sandbox. It prints what
+// succeeded.
 func hostile(args []string) int {
 	victim, addr, pid, own := args[0], args[1], args[2], args[3]
 	done := func(what string, err error) {
@@ -49,7 +48,7 @@ func hostile(args []string) int {
 }
 
 func TestConfined(t *testing.T) {
-	// Everybody may write the victim: only the sandbox stands in the way.
+	// The target is world-writable, so only the sandbox protects it.
 	dir, err := os.MkdirTemp("", "sandbox")
 	if err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ const (
 	resultFile = "results.json"
 )
 
-// Outcome is what became of a test.
+// Outcome is the result of a test.
 type Outcome string
 
 // The outcomes.
@@ -88,8 +88,7 @@ func inside(dir string) (err error) {
 	}
 	close(next)
 	wg.Wait()
-	// The suites measure times. What failed beside others may have failed
-	// because of them.
+	// Some tests depend on timing and may fail because others ran in parallel. Retry them alone.
 	for i := range results {
 		if results[i].Outcome == Fail && j.Parallel > 1 {
 			fmt.Printf("again, alone: %s\n", results[i].Name)

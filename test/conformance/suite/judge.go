@@ -14,7 +14,7 @@ import (
 	"petiole/test/conformance/tester"
 )
 
-// Baseline is what nats-server makes of a suite, by the names of its tests.
+// Baseline holds nats-server's outcomes in a suite, by test name.
 type Baseline map[string]Outcome
 
 // ReadBaseline reads baseline/SUITE.txt: an outcome and a test on each line.
@@ -57,7 +57,7 @@ func (b Baseline) Merge(suite string, r Results) {
 	}
 }
 
-// Later are the tests that need what is not there yet, with what that is.
+// Later lists the tests that need a missing feature, with the reason for each.
 type Later map[string]string
 
 // ReadLater reads later.txt: a test and its reason on each line.
@@ -101,16 +101,16 @@ func readLines(path string, each func(word, rest string) error) error {
 // Verdict is how a server did in a suite.
 type Verdict struct {
 	Suite  string
-	Passed int // of what counts
-	Counts int // what passes on nats-server and is not listed
-	Listed int // what passes on nats-server and is listed
-	// Failed are the results that should have been passes; Leave are tests
-	// that pass and have to leave the list.
+	Passed int // counted tests that passed
+	Counts int // tests that pass on nats-server and are not in later.txt
+	Listed int // tests that pass on nats-server and are in later.txt
+	// Failed lists the counted tests that failed. Leave lists the tests that pass and must be
+	// removed from later.txt.
 	Failed Results
 	Leave  []string
 }
 
-// Percent is the part of what counts that passed.
+// Percent returns the share of counted tests that passed.
 func (v *Verdict) Percent() float64 {
 	if v.Counts == 0 {
 		return 0
@@ -118,7 +118,7 @@ func (v *Verdict) Percent() float64 {
 	return 100 * float64(v.Passed) / float64(v.Counts)
 }
 
-// Judge holds the results of a suite against baseline and list.
+// Judge compares a suite's results with the baseline and later.txt.
 func Judge(suite string, r Results, b Baseline, l Later) (*Verdict, error) {
 	v := &Verdict{Suite: suite}
 	for _, res := range r {
@@ -147,7 +147,7 @@ func Judge(suite string, r Results, b Baseline, l Later) (*Verdict, error) {
 	return v, nil
 }
 
-// Check is the verdict in one error, nil if it is good.
+// Check returns the verdict as an error, or nil if it is good.
 func (v *Verdict) Check(least float64) error {
 	var errs []error
 	if p := v.Percent(); p < least {
@@ -214,7 +214,7 @@ func RunAndJudge(ctx context.Context, o Options) ([]*Verdict, error) {
 	return out, nil
 }
 
-// WriteBaseline runs suites several times and keeps what they come to.
+// WriteBaseline runs suites several times and stores the merged outcomes.
 func WriteBaseline(ctx context.Context, o Options, times int) error {
 	dir, err := root(ctx)
 	if err != nil {

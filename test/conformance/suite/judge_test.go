@@ -10,7 +10,7 @@ import (
 // mostLater is how many tests of each suite later.txt lists. It may only be lowered.
 var mostLater = map[string]int{"core": 19, "micro": 0, "jetstream": 43}
 
-// TestLists holds the kept files against each other.
+// TestLists checks the baselines and later.txt against each other.
 func TestLists(t *testing.T) {
 	later, err := ReadLater("..")
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package suite runs the test suites of nats.go against a server of ours and
-// holds the outcome against what nats-server passes.
+// Package suite runs the test suites of nats.go against edge or hub, and compares the outcomes with
+// nats-server's.
 package suite
 
 import (
@@ -20,14 +20,13 @@ import (
 	"petiole/test/conformance/tester"
 )
 
-// Module is where the suites come from. What its tests need stands in its own
-// go_test.mod.
+// Module is the module that contains the suites. Its go_test.mod lists their dependencies.
 const Module = "github.com/nats-io/nats.go"
 
 // part is the tests of one package that belong to a suite.
 type part struct {
 	dir   string         // in the module
-	files *regexp.Regexp // of the package
+	files *regexp.Regexp // selects the package's files
 }
 
 // suites are the suites by name. The package test holds core and, for the older
@@ -48,7 +47,7 @@ type Options struct {
 	Suites   []string
 	Run      *regexp.Regexp // tests, "test/TestName"; nil for all
 	Parallel int            // tests at a time; those that fail are tried again alone
-	Bin      string         // built suites and nats-server are kept and found here; empty: built each time
+	Bin      string         // cache directory for built suites and nats-server; empty: build each time
 	Verbose  bool           // print what failing tests print
 	Keep     bool           // leave the working directory
 	Out      io.Writer      // progress
@@ -74,7 +73,7 @@ type test struct {
 
 // Run prepares the suites and runs them in a sandbox.
 func Run(ctx context.Context, o Options) (_ Results, err error) {
-	// Not below TMPDIR: others have to be able to pass.
+	// Not below TMPDIR: the sandbox's user must be able to reach it.
 	work, err := os.MkdirTemp("", "petiole-conformance-")
 	if err != nil {
 		return nil, err
@@ -148,7 +147,7 @@ func Run(ctx context.Context, o Options) (_ Results, err error) {
 	return readResults(filepath.Join(own, resultFile))
 }
 
-// there says whether an earlier run has left the file in the directory for it.
+// there reports whether an earlier run has cached the file in bin.
 func there(bin, path string) bool {
 	_, err := os.Stat(path)
 	return bin != "" && err == nil
@@ -157,7 +156,7 @@ func there(bin, path string) bool {
 // testFunc finds tests in a source file.
 var testFunc = regexp.MustCompile(`(?m)^func (Test\w*)\(\w+ \*testing\.T\)`)
 
-// compat marks files that are left out: they want a server of somebody's own.
+// compat matches files that are skipped because they need an external server.
 var compat = regexp.MustCompile(`(?m)^//go:build .*\bcompat\b`)
 
 // tests lists the part's tests, in the order of their files.
@@ -240,9 +239,8 @@ func fetch(ctx context.Context, to string) error {
 // standalone names the module file that the suites are built with.
 const standalone = "go_standalone"
 
-// fallback stands for the module that the suites' TestMain would start a tester
-// of its own from if it were told of none. That has all of nats-server in it,
-// which takes longest to build, and starts with every test.
+// fallback is a stub for the module from which the suites' TestMain starts its own tester if none
+// is given. The real module contains all of nats-server, which is slow to build and to start.
 const fallback = `package ntf
 
 import (
@@ -259,7 +257,7 @@ func (*Service) Port() int                           { return 0 }
 func (*Service) Close() error                        { return nil }
 `
 
-// standAlone makes the module file: that of the tests, with fallback.
+// standAlone writes a copy of the tests' module file that uses fallback.
 func standAlone(src string) error {
 	const module = "github.com/synadia-io/orbit.go/ntf"
 	mod, err := os.ReadFile(filepath.Join(src, "go_test.mod"))
@@ -331,7 +329,7 @@ func command(ctx context.Context, dir, name string, args ...string) error {
 	return nil
 }
 
-// removeAll also removes what was left without permission to write.
+// removeAll is os.RemoveAll that also removes read-only directories.
 func removeAll(dir string) error {
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() {

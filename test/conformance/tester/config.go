@@ -12,8 +12,8 @@ import (
 	"github.com/synadia-io/orbit.go/ntf-client/api"
 )
 
-// slots are the places of a configuration that a request may fill; those with
-// true get a port of their own.
+// slots lists the parts of a configuration that a request may fill. Those with true get their own
+// port.
 var slots = map[string]bool{
 	"accounts": false, "system_account": false, "authorization": false, "tls": false,
 	"websocket": true, "mqtt": true, "leafnode": true, "jetstream": false, "top": false,
@@ -48,8 +48,8 @@ type scope struct {
 
 type tlsFiles struct{ CAFile, CertFile, KeyFile string }
 
-// main is the configuration of a server for which the request brings none, with the
-// accounts that the protocol promises. A slot that is filled is included.
+// main is the default configuration template, with the accounts that the protocol specifies. It
+// includes each slot that is filled.
 var main = `{{define "slot"}}{{if .}}include "{{.}}"{{end}}{{end -}}
 {{template "slot" .Snippets.top}}
 server_name: "{{.ServerName}}"
@@ -144,7 +144,7 @@ func (s *server) write(snippets map[string]string, text string) error {
 	return os.WriteFile(s.conf, out, 0o600)
 }
 
-// update makes the configuration file anew. Which ports there are stays.
+// update rewrites the configuration file. The ports stay the same.
 func (s *server) update(req api.UpdateServerRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

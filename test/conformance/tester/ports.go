@@ -9,9 +9,8 @@ import (
 	"sync"
 )
 
-// ports hands out ports for servers. A server that is stopped and started again
-// has to find its port free, so the ports lie below those that the system gives
-// to whoever does not care.
+// ports assigns ports to servers. A restarted server must find its port free, so they lie below the
+// system's ephemeral range.
 type ports struct {
 	mu        sync.Mutex
 	low, high int
@@ -34,7 +33,7 @@ func newPorts() (*ports, error) {
 	return &ports{low: low, high: high, next: low, taken: map[int]bool{}}, nil
 }
 
-// take returns a port of 127.0.0.1 that nobody has.
+// take returns an unused port of 127.0.0.1.
 func (p *ports) take() (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 // patience is how long a server may take to start, stop or reload.
 const patience = 20 * time.Second
 
-// server is one process, or the place for one.
+// server is one server, running or stopped.
 type server struct {
 	inst          *instance
 	binary        string
@@ -117,7 +117,7 @@ func (s *server) start() error {
 	}
 	s.cmd, s.gone = cmd, make(chan struct{})
 	go func(gone chan struct{}) {
-		// How it ended is told by its text.
+		// Its log says how it ended.
 		_ = cmd.Wait()
 		close(gone)
 	}(s.gone)
@@ -129,7 +129,7 @@ func (s *server) start() error {
 			return fmt.Errorf("server %s ended at its start: %s", s.name, s.said())
 		case <-time.After(5 * time.Millisecond):
 		}
-		// No connection is made to see it: it might be one too many.
+		// Read the log instead of connecting: a probe could exceed the test's connection limit.
 		if log, err := s.logged(); err != nil {
 			return errors.Join(err, s.end())
 		} else if strings.Contains(log[min(len(before), len(log)):], s.ready) {
@@ -167,7 +167,7 @@ func (s *server) logged() (string, error) {
 	return all.String(), nil
 }
 
-// said is the end of that.
+// said returns the end of that output.
 func (s *server) said() string {
 	text, err := s.logged()
 	if err != nil {
@@ -202,13 +202,13 @@ func (s *server) end() error {
 	return errors.Join(fmt.Errorf("server %s had to be killed: it did not stop within %v", s.name, patience), err)
 }
 
-// The lines of the logs that tell what became of a reload: nats-server's, ours.
+// The log lines that report the result of a reload, for nats-server and for Petiole.
 var (
 	reloadDone   = []string{"Reloaded server configuration", "configuration reloaded"}
 	reloadFailed = []string{"Failed to reload server configuration", "configuration not reloaded"}
 )
 
-// reload has the configuration file read again, and returns when that is done.
+// reload makes the server reread its configuration, and waits for the result.
 func (s *server) reload(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -42,7 +42,7 @@ const (
 type Options struct {
 	Kind   Kind
 	Binary string // the program's path
-	Dir    string // exists; what is made in it goes with Close
+	Dir    string // must exist; Close removes what is created in it
 	Log    *slog.Logger
 	// Nodes, above 1, makes a single server the only visible node of a cluster of that size,
 	// unless its test brings a whole configuration.
@@ -163,7 +163,7 @@ func failed(code, format string, args ...any) error {
 	return &failure{code, fmt.Errorf(format, args...)}
 }
 
-// serve answers one request beside the others: starting a server takes long.
+// serve handles one request concurrently with others, because starting a server is slow.
 func (t *Tester) serve(req micro.Request, handle func([]byte) (any, error)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -235,7 +235,7 @@ func (t *Tester) create(kind string, req api.CreateServerRequest, size int) (*ap
 	if req.TLS != nil && req.Snippets["tls"] != "" {
 		return nil, failed("007", "generated TLS and a tls snippet exclude each other")
 	}
-	// One case, for ids and their ends become names of servers and directories.
+	// Lower case, because IDs and their suffixes become names of servers and directories.
 	id := strings.ToLower(rand.Text())
 	inst := &instance{
 		id: id, kind: kind, description: req.Description, created: time.Now(),
@@ -369,7 +369,7 @@ func (t *Tester) startServer(data []byte) (any, error) {
 	return api.StartServerResponse{Started: true}, nil
 }
 
-// each does something to all servers of an instance.
+// each calls do for all servers of an instance.
 func (t *Tester) each(id string, do func(*server) error) ([]api.ServerStateResult, error) {
 	inst, err := t.byID(id)
 	if err != nil {

@@ -18,15 +18,14 @@ import (
 	"github.com/synadia-io/orbit.go/ntf-client/api"
 )
 
-// certificates are what an instance's servers and clients prove themselves with.
+// certificates holds the TLS certificates of an instance's servers and clients.
 type certificates struct {
 	options               api.TLSOptions
 	material              api.TLSMaterial
 	caFile, cert, keyFile string
 }
 
-// newCertificates makes an authority and what it signs, and writes the server's
-// side to dir.
+// newCertificates creates a CA and its certificates, and writes the server's files to dir.
 func newCertificates(dir string, o api.TLSOptions) (*certificates, error) {
 	if len(o.SANs) == 0 {
 		o.SANs = []string{"localhost", "127.0.0.1", "::1"}

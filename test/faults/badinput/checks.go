@@ -74,7 +74,7 @@ func clientNoise(ctx context.Context, b *bench) error {
 		for i := range noise {
 			noise[i] = byte(r.Uint32())
 		}
-		if n%3 == 0 { // noise behind a good beginning
+		if n%3 == 0 { // noise after a valid start
 			noise = append([]byte("CONNECT {\"verbose\":false}\r\nSUB x 1\r\nPUB x "), noise...)
 		}
 		_ = c.SetDeadline(time.Now().Add(time.Second))
@@ -151,7 +151,7 @@ func expectRefusal(addr, lines string) error {
 	}
 }
 
-// clientHangsUp leaves connections in the middle of something and hangs up.
+// clientHangsUp closes connections in the middle of a protocol operation.
 func clientHangsUp(_ context.Context, b *bench) error {
 	var conns []net.Conn
 	defer func() {
@@ -173,8 +173,8 @@ func clientHangsUp(_ context.Context, b *bench) error {
 	return nil
 }
 
-// quicNoise sends random datagrams, and such that look like the beginning of a
-// QUIC connection, to the hub's port for edges.
+// quicNoise sends random datagrams to the hub's port for edges. Some look like the start of a QUIC
+// connection.
 func quicNoise(ctx context.Context, b *bench) error {
 	c, err := net.Dial("udp", b.site.LinkAddr)
 	if err != nil {
@@ -202,14 +202,13 @@ func quicNoise(ctx context.Context, b *bench) error {
 			return err
 		}
 		if n%64 == 0 {
-			time.Sleep(time.Millisecond) // not a flood: each one shall be read
+			time.Sleep(time.Millisecond) // pace the datagrams, so that the hub reads each one
 		}
 	}
 	return nil
 }
 
-// edgeAlone starts another edge with a configuration that is wrong in one way
-// that does not keep it from starting, and ends it after use.
+// edgeAlone starts another edge with the given configuration, calls use, and stops the edge.
 func edgeAlone(b *bench, name, config string, use func(p *rig.Process, addr string) error) error {
 	dir := filepath.Join(b.dir, name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -278,8 +277,8 @@ func (b *bench) uplink(user, password, pin, to string) string {
 		b.site.LinkAddr, user, password, pin, to)
 }
 
-// refusedUplink starts an edge whose hub must not take it: the log says why,
-// and clients are served all the same.
+// refusedUplink starts an edge whose link must fail. Its log must say why, and it must still serve
+// clients.
 func refusedUplink(b *bench, name, config string, want ...string) error {
 	return edgeAlone(b, name, config, func(p *rig.Process, addr string) error {
 		if err := rig.WaitReady(p, addr, rig.StartTimeout); err != nil {
@@ -393,7 +392,7 @@ func storeUnwritable(ctx context.Context, b *bench) error {
 	if os.Geteuid() == 0 { // root may write everywhere
 		const nobody = 65534
 		as = &syscall.Credential{Uid: nobody, Gid: nobody}
-		// Another user may not enter the directory that the binary lies in.
+		// The other user may lack access to the binary's directory.
 		program, err := os.ReadFile(b.site.Programs.Edge)
 		if err != nil {
 			return err

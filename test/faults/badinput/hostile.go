@@ -23,9 +23,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// latency is the 99th percentile of a client's round trips in each of several
-// rounds, sorted. The best round is what the edge takes; the others also
-// have in them what else the machine did.
+// latency holds the 99th percentile of a client's round trips for each of several rounds, sorted.
+// The best round measures the edge. The others include noise from the machine.
 type latency []time.Duration
 
 func (l latency) best() time.Duration { return l[0] }
@@ -55,11 +54,11 @@ func measure(nc *nats.Conn, subject string, enough, patience time.Duration) (lat
 	}
 }
 
-// slowly is how a connection begins that never gets far: with first at once,
-// then with one octet of then after the other, over and over.
+// slowly describes a connection that never finishes its login. It sends first at once, and then
+// repeats the string then byte by byte.
 type slowly struct {
 	first, then string
-	tls         bool // the handshake is done before that
+	tls         bool // complete the TLS handshake first
 }
 
 // hold keeps a connection to addr open and unfinished until ctx ends. If the
@@ -86,7 +85,7 @@ func holdOne(ctx context.Context, addr string, how slowly, open *atomic.Int64) {
 		if _, err := c.Read(info[:]); err != nil {
 			return
 		}
-		tc := tls.Client(c, &tls.Config{InsecureSkipVerify: true}) // it is not the one to be protected
+		tc := tls.Client(c, &tls.Config{InsecureSkipVerify: true}) // a test client of the rig's own server
 		if err := tc.HandshakeContext(ctx); err != nil {
 			return
 		}
@@ -99,7 +98,7 @@ func holdOne(ctx context.Context, addr string, how slowly, open *atomic.Int64) {
 	}
 	var got [512]byte
 	for i := 0; ; i++ {
-		// A second on the average, so that the octets do not come all at once.
+		// One second on average, randomized so that the connections do not send in step.
 		until := time.Now().Add(time.Second/2 + time.Duration(rand.Int64N(int64(time.Second))))
 		for {
 			_ = c.SetReadDeadline(until)
@@ -117,7 +116,7 @@ func holdOne(ctx context.Context, addr string, how slowly, open *atomic.Int64) {
 	}
 }
 
-// recorder keeps what is written to it, and is no connection otherwise.
+// recorder is a fake connection that records writes.
 type recorder struct {
 	net.Conn
 	bytes.Buffer
@@ -152,7 +151,7 @@ func halfOpenTLS(ctx context.Context, b *bench) error {
 		return err
 	}
 	hello := clientHello()
-	// As long as the check lasts: the point is what many cost that are there.
+	// The timeouts outlast the check, which measures the cost of many open connections.
 	config := fmt.Sprintf("tls { cert_file: %q, key_file: %q, timeout: 60 }\nauthorization { token: right, timeout: 60 }\n", cert, key)
 	return halfOpen(ctx, b, "half-open-tls", config, []slowly{
 		{},
@@ -162,8 +161,8 @@ func halfOpenTLS(ctx context.Context, b *bench) error {
 	})
 }
 
-// halfOpen has b.conns connections that never get to be clients beside a client
-// whose 99th percentile must not double, at an edge of their own.
+// halfOpen holds b.conns unfinished connections to a separate edge. A healthy client's 99th
+// percentile must not double meanwhile.
 func halfOpen(ctx context.Context, b *bench, name, config string, ways []slowly) error {
 	return edgeAlone(b, name, config, func(p *rig.Process, addr string) error {
 		opts := []nats.Option{nats.Token("right"), nats.MaxReconnects(0), nats.Timeout(rig.StartTimeout)}
@@ -220,8 +219,7 @@ func halfOpen(ctx context.Context, b *bench, name, config string, ways []slowly)
 			return err
 		}
 		release()
-		// What else the machine does may have changed meanwhile, so that the
-		// time after the attack tells as much as that before it.
+		// The machine's load may have changed, so measure the baseline again afterwards.
 		after, err := measure(conns[1], "healthy.p99", 0, b.load)
 		if err != nil {
 			return err
@@ -249,8 +247,8 @@ func connect(p *rig.Process, addr string, opts ...nats.Option) (nc *nats.Conn, e
 	return nil, fmt.Errorf("connect to the edge: %w\n%s", err, p.Log(2000))
 }
 
-// watchAnon notes the largest anonymous memory of p until stop is called, which
-// returns by how much it exceeded what there was at first.
+// watchAnon tracks the peak anonymous memory of p. stop returns how far it rose above the initial
+// value.
 func watchAnon(p *rig.Process) (stop func() (int64, error), err error) {
 	u, err := p.Usage()
 	if err != nil {
@@ -274,9 +272,9 @@ func watchAnon(p *rig.Process) (stop func() (int64, error), err error) {
 	}, nil
 }
 
-// clientFloods sends, on many connections at once, what never ends, lengths
-// that are lies, and headers of a thousand times a thousand fields. Each has to
-// be refused and closed, and the edge's memory must not grow with what is sent.
+// clientFloods sends endless lines, false lengths and headers with a million fields, on many
+// connections at once. The edge must refuse and close each, and its memory must not grow with the
+// data sent.
 func clientFloods(ctx context.Context, b *bench) error {
 	const atOnce = 8
 	const mostAnon = 64 << 20

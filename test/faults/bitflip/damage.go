@@ -22,20 +22,19 @@ import (
 const (
 	sector = 512
 	page   = 4096
-	// Where a segment of the log has its note, and how much of it is in use here.
+	// The offset of a log segment's summary, and how many of its bytes are in use here.
 	note     = 512
 	noteHead = 128
 )
 
-// extent is where a file holds a message: its data, with what may stand around
-// it of subject, header and checksums.
+// extent is the byte range of a message in a file, including its subject, header and checksums.
 type extent struct {
 	from, to int64
 	msg      *expected // nil for one that was removed
 }
 
-// unit is a part of a file that a program reads as one: a batch of the log, or
-// the pages of a database that belong together.
+// unit is a byte range that is read as a whole: a batch of the log, or a database page with its
+// overflow pages.
 type unit struct {
 	from, to int64
 }
@@ -44,8 +43,8 @@ type unit struct {
 type file struct {
 	name    string // relative to the store
 	size    int64
-	extents []extent // by from
-	units   []unit   // by from
+	extents []extent // sorted by from
+	units   []unit   // sorted by from
 }
 
 // place is a part of a file that has a class.
@@ -54,7 +53,7 @@ type place struct {
 	from, to int64
 }
 
-// survey finds out what is where in the template.
+// survey classifies the byte ranges of the template's files.
 func (t *template) survey() error {
 	t.files, t.places = map[string]*file{}, map[string][]place{}
 	err := filepath.WalkDir(t.dir, func(path string, d fs.DirEntry, err error) error {
@@ -94,7 +93,7 @@ func (t *template) survey() error {
 		}
 		return nil
 	})
-	if t.name == "stopped" { // else the log tells of the streams
+	if t.name == "stopped" { // otherwise the log can recreate the streams
 		t.add(older, t.files["meta.db"], 0, 1)
 	}
 	return err
@@ -109,7 +108,7 @@ func (t *template) add(class string, f *file, from, to int64) {
 	}
 }
 
-// next is the name of the segment of the log that follows the one with a name.
+// next returns the name of the log segment that follows the named one.
 func next(name string) string {
 	n, err := strconv.ParseUint(strings.TrimSuffix(name, ".wal"), 16, 64)
 	if err != nil {
@@ -128,7 +127,7 @@ func (t *template) surveyLog(f *file, b []byte, newest bool) {
 	t.add("wal header padding", f, 128, min(note, f.size))
 	t.add("wal note", f, note, min(note+noteHead, f.size))
 	t.add("wal header padding", f, note+noteHead, min(page, f.size))
-	end := int64(page) // of what was written
+	end := int64(page) // end of the written data
 	for at := int64(page); at+sector <= f.size; at += sector {
 		if !bytes.Equal(b[at:at+3], []byte("PWB")) {
 			continue
@@ -164,7 +163,7 @@ func (t *template) surveyLog(f *file, b []byte, newest bool) {
 	}
 }
 
-// surveyDB asks bbolt what its pages are for.
+// surveyDB classifies a database's pages with bbolt.
 func (t *template) surveyDB(f *file, path string) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true})
 	if err != nil {
@@ -204,17 +203,17 @@ func (t *template) surveyDB(f *file, path string) error {
 	})
 }
 
-// damage is one thing done to one file.
+// damage is one modification of one file.
 type damage struct {
 	class string
 	op    string
 	file  *file
 	off   int64
-	n     int64 // octets changed; truncate: cut off
+	n     int64 // bytes changed or truncated
 	bit   uint8
 	noise uint64
-	older string             // file that takes the place
-	hit   map[*expected]bool // what may be lost because of it
+	older string             // the replacement file
+	hit   map[*expected]bool // messages that the damage may destroy
 }
 
 func (d *damage) String() string {
@@ -229,14 +228,13 @@ func (d *damage) String() string {
 	return fmt.Sprintf("%d octets of %s from %d on overwritten with %s", d.n, d.file.name, d.off, d.op)
 }
 
-// older is the class of the one damage that is another file: what a restored
-// part of a backup leaves. All streams but one are then unknown; nothing of
-// them may go.
+// older is the damage class that replaces meta.db with an old copy, as a partial restore does. That
+// copy lists only one stream. The others must lose no data.
 const older = "meta.db older"
 
-// choose draws a damage of one of the classes: first the class, so that rare ones
-// get their share, then the place in it. With a turn of 0 and up the classes take
-// turns. It returns nil if the store has no place of the class.
+// choose draws a damage: first its class, so that rare classes get their share, then a place. If
+// turn is not negative, it selects the classes in rotation. choose returns nil if the store has no
+// place of that class.
 func (t *template) choose(r *rand.Rand, classes []string, turn int) *damage {
 	class := classes[r.IntN(len(classes))]
 	if turn >= 0 {
@@ -285,8 +283,8 @@ func (t *template) choose(r *rand.Rand, classes []string, turn int) *damage {
 	return d
 }
 
-// findHit notes the messages that the damage may cost: those it touches; and if
-// it touches what a unit needs to be read at all, all that the unit holds.
+// findHit records the messages that the damage may destroy: those that it touches, and all messages
+// of a unit whose structure it touches.
 func (d *damage) findHit() {
 	d.hit = map[*expected]bool{}
 	from, to := d.off, d.off+d.n
@@ -311,7 +309,7 @@ func (d *damage) findHit() {
 		if u.to <= from || u.from >= to {
 			continue
 		}
-		// The bounds of what the unit holds, without noting it.
+		// Find the range of the unit's messages, without recording them yet.
 		first, last := int64(-1), int64(-1)
 		for _, e := range d.file.extents {
 			if e.to > u.from && e.from < u.to {
@@ -363,8 +361,7 @@ func (d *damage) do(dir string) error {
 	return err
 }
 
-// classes returns those that some of the stores have, and that begin with one of
-// the prefixes, which commas part.
+// classes returns the stores' damage classes that begin with one of the comma-separated prefixes.
 func classes(ts []*template, prefixes string) []string {
 	found := map[string]bool{}
 	for _, t := range ts {

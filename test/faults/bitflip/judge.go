@@ -25,8 +25,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// judge starts the programs on a damaged store and compares what they do with
-// what is demanded.
+// judge starts the programs on a damaged store and checks their behavior.
 type judge struct {
 	site     *rig.Site
 	template *template
@@ -55,15 +54,15 @@ func (j *judge) fail(format string, args ...any) {
 
 const maxExamples = 12
 
-// Bounds for a machine that does much else; none of them is waited for.
+// Timeouts for a busy machine. A passing run never waits for them.
 const (
-	checkTimeout  = 3 * time.Minute  // of a check of all streams
-	settleTimeout = 30 * time.Second // until a stream counts what it delivers
+	checkTimeout  = 3 * time.Minute  // for checking all streams
+	settleTimeout = 30 * time.Second // until a stream's counts match its messages
 	hubTimeout    = time.Minute      // until the hub has everything
 )
 
-// run does everything. The error is the rig's own trouble; what the programs
-// did wrong is in failures.
+// run performs all checks. It returns only errors of the rig itself. The programs' faults go into
+// failures.
 func (j *judge) run(ctx context.Context) error {
 	j.held, j.published = map[string]map[uint64]bool{}, map[string]map[uint64]rig.Sum{}
 	for _, name := range []string{"edge.log", "hub.log"} {
@@ -103,8 +102,7 @@ func (j *judge) run(ctx context.Context) error {
 	return nil
 }
 
-// start starts the edge. A program that ends may be started once more, as a
-// supervisor does; no more than that.
+// start starts the edge. If the edge exits, start restarts it once, as a supervisor would.
 func (j *judge) start(again string) bool {
 	err := j.site.StartEdge()
 	if err != nil {
@@ -139,8 +137,8 @@ func (j *judge) status(ctx context.Context) (map[string]any, error) {
 	return doc, json.NewDecoder(resp.Body).Decode(&doc)
 }
 
-// lostByStatus is how many messages of a stream the status calls lost or
-// damaged; -1 if it says nothing of the kind.
+// lostByStatus returns how many of a stream's messages the status reports as lost or damaged, or -1
+// if it reports none.
 func lostByStatus(doc map[string]any, stream string) int {
 	js, _ := doc["jetstream"].(map[string]any)
 	list, _ := js["streams"].([]any)
@@ -267,8 +265,8 @@ func (j *judge) checkStream(ctx context.Context, js jetstream.JetStream, t *stre
 			j.fail("%s: sequence %d, published after the damage, has other bytes", name, seq)
 		}
 	}
-	// Whoever meets damage first finds it before the program does, which then
-	// gives up what is lost, or repairs the stream. Soon the two have to agree.
+	// A reader may hit the damage before the edge has found it. The edge then drops the lost
+	// messages or repairs the stream, and its counts must soon match.
 	for wait, cancel := context.WithTimeout(ctx, settleTimeout); ; {
 		found = map[uint64]rig.Sum{}
 		err := readAll(wait, js.Conn(), s, take)
@@ -363,8 +361,8 @@ func (j *judge) checkStream(ctx context.Context, js jetstream.JetStream, t *stre
 	return lost
 }
 
-// checkKept demands that the messages of a stream that is not served are still
-// in some file of the store, and that the log says so.
+// checkKept checks that an offline stream's messages are still in some file of the store, and that
+// the log says so.
 func (j *judge) checkKept(t *streamTemplate) {
 	kept := map[uint64]bool{}
 	err := filepath.WalkDir(j.site.EdgeStore, func(path string, d fs.DirEntry, err error) error {
@@ -390,7 +388,7 @@ func (j *judge) checkKept(t *streamTemplate) {
 	}
 }
 
-// checkConsumer demands that a consumer goes on where it was.
+// checkConsumer checks that a consumer continues at its previous position.
 func (j *judge) checkConsumer(ctx context.Context, s jetstream.Stream, stream, name string, acked uint64, found map[uint64]rig.Sum) {
 	c, err := s.Consumer(ctx, name)
 	if err != nil {
@@ -413,8 +411,7 @@ func (j *judge) checkConsumer(ctx context.Context, s jetstream.Stream, stream, n
 	}
 }
 
-// sumOf digests a message got by its sequence. Direct gets say in the header
-// what the message is.
+// sumOf digests a message fetched by sequence. It ignores the headers that a direct get adds.
 func sumOf(m *jetstream.RawStreamMsg) rig.Sum {
 	h := maps.Clone(m.Header)
 	for _, k := range []string{jetstream.StreamHeader, jetstream.SubjectHeader, jetstream.SequenceHeader, jetstream.TimeStampHeaer} {
@@ -423,11 +420,11 @@ func sumOf(m *jetstream.RawStreamMsg) rig.Sum {
 	return rig.SumOf(m.Subject, h, m.Data)
 }
 
-// checkHub demands that the hub has what it had, and what was published since.
+// checkHub checks that the hub has its earlier messages and the new ones.
 func (j *judge) checkHub(ctx context.Context) {
 	t := j.template.streams[exported]
 	if len(j.published[exported]) == 0 {
-		return // said already
+		return // already reported
 	}
 	wait, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()

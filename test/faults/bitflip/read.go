@@ -22,11 +22,10 @@ const answerTimeout = 15 * time.Second
 // errGone says that a consumer is not there any more.
 var errGone = errors.New("the consumer is gone")
 
-// readAll reads a stream to its end. A consumer that goes, because the stream is
-// repaired meanwhile, is followed by another one.
+// readAll reads a stream to its end. If a repair deletes its consumer, it creates another.
 //
-// Requests are made here: those of the client library that do not wait are given
-// up after a second, and what is sent afterwards is lost.
+// It sends its own pull requests. The client library abandons a no-wait request after a second, and
+// loses later deliveries.
 func readAll(ctx context.Context, nc *nats.Conn, s jetstream.Stream, fn func(seq uint64, sum rig.Sum, subject string)) error {
 	next := uint64(1)
 	for {
@@ -53,7 +52,7 @@ func readAll(ctx context.Context, nc *nats.Conn, s jetstream.Stream, fn func(seq
 	}
 }
 
-// pullAll hands on what a consumer delivers, until it says that there is no more.
+// pullAll passes a consumer's messages to fn until none is left.
 func pullAll(ctx context.Context, nc *nats.Conn, stream, consumer string, fn func(m *nats.Msg, seq uint64)) error {
 	const batch = 5000
 	request, err := json.Marshal(map[string]any{"batch": batch, "no_wait": true})

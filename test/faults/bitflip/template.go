@@ -28,7 +28,7 @@ const (
 	large    = "LARGE"    // messages of 5 to 150 KiB
 	values   = "VALUES"   // a few keys, written over and over
 	work     = "WORK"     // with consumers that have acknowledged half
-	exported = "EXPORTED" // known to a hub
+	exported = "EXPORTED" // exported to a hub
 )
 
 var streamNames = []string{packed, large, values, work, exported}
@@ -39,7 +39,7 @@ type expected struct {
 	seq     uint64
 	subject string
 	sum     rig.Sum
-	size    int // of the data
+	size    int // length of the data
 }
 
 // streamTemplate is what a stream holds.
@@ -49,7 +49,7 @@ type streamTemplate struct {
 	messages map[uint64]*expected
 	removed  map[uint64]bool
 	last     uint64
-	// Consumers by name: up to which stream sequence everything is acknowledged.
+	// Each consumer's acknowledgement floor, as a stream sequence, by name.
 	consumers map[string]uint64
 }
 
@@ -57,7 +57,7 @@ type streamTemplate struct {
 type template struct {
 	name    string // "stopped" or "killed"
 	dir     string
-	older   string // a copy of meta.db from before there were streams but one
+	older   string // a copy of meta.db from when only one stream existed
 	streams map[string]*streamTemplate
 	files   map[string]*file
 	places  map[string][]place // by class
@@ -112,8 +112,8 @@ func makeTemplates(ctx context.Context, dir string, programs rig.Programs) (ts [
 	if err := site.WaitHub(ctx, exported, uint64(len(streams[exported].messages))); err != nil {
 		return nil, "", err
 	}
-	// The log notes that its end is safe, and positions are saved, after a
-	// second without work. Damage before that cannot be told from a torn write.
+	// After an idle second the log marks its end as synced, and positions are saved. Before that,
+	// damage looks like a torn write.
 	if err := idle(ctx, 2500*time.Millisecond); err != nil {
 		return nil, "", err
 	}
@@ -205,7 +205,7 @@ func fill(ctx context.Context, url string) (map[string]*streamTemplate, error) {
 	}
 	r := rand.New(rand.NewPCG(1, 2))
 	counts := map[string]int{packed: 4000, large: 24, values: 1500, work: 1200, exported: 2500}
-	// Taking turns, so that the log holds records of all streams everywhere.
+	// Interleave the streams, so that every part of the log has records of all.
 	for n := 1; len(counts) > 0; n++ {
 		for _, name := range streamNames {
 			times := 1
@@ -300,7 +300,7 @@ func fill(ctx context.Context, url string) (map[string]*streamTemplate, error) {
 	return streams, nil
 }
 
-// copyTree makes to a copy of the directory from. Sockets are left out.
+// copyTree copies the directory from to the path to, without sockets.
 func copyTree(from, to string) error {
 	if err := os.RemoveAll(to); err != nil {
 		return err
@@ -324,7 +324,7 @@ func copyTree(from, to string) error {
 	})
 }
 
-// copyFile keeps holes: preallocated space that nobody wrote to stays unwritten.
+// copyFile preserves holes: preallocated space that was never written stays unwritten.
 func copyFile(from, to string) error {
 	in, err := os.Open(from)
 	if err != nil {

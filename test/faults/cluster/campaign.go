@@ -20,7 +20,7 @@ import (
 // counts of its last round.
 const faultsPerRound = 25
 
-// nemesis is a kind of fault. strike also ends the fault.
+// nemesis is a kind of fault. strike causes the fault and then ends it.
 type nemesis struct {
 	disks, network bool // each node needs its own
 	strike         func(*round, context.Context) error
@@ -41,10 +41,10 @@ type round struct {
 	disks   map[*rig.Node]*rig.Disk
 	network network
 	load    *load
-	story   []string // of the faults so far
+	story   []string // descriptions of the faults so far
 }
 
-// counts is what rounds have checked.
+// counts sums up the checks of all rounds.
 type counts struct {
 	Faults, Acknowledged, Found, Operations int
 	Time                                    time.Duration

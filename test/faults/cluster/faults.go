@@ -31,8 +31,8 @@ func (r *round) kill(ctx context.Context) error {
 	return r.Start(n)
 }
 
-// powercut takes from all nodes what they have not synced. Two of them come back first, so an
-// acknowledgement that only one disk backed is found.
+// powercut drops the unsynced data of all nodes. Two of them restart first, which exposes an
+// acknowledgement that only one disk backed.
 func (r *round) powercut(ctx context.Context) (err error) {
 	r.note("power cut")
 	for _, n := range r.Nodes {

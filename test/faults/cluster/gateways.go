@@ -77,7 +77,7 @@ func (s *side) start(ctx context.Context) error {
 	}
 	for _, subject := range []string{"ask.any", "ask." + s.Name} {
 		_, err := s.clients[2].Conn().QueueSubscribe(subject, "members", func(m *nats.Msg) {
-			_ = m.Respond([]byte(s.Name)) // the asker notices a failure
+			_ = m.Respond([]byte(s.Name)) // the requester detects a failure
 		})
 		if err != nil {
 			return err
@@ -139,7 +139,7 @@ func (s *side) outward() (ways []way) {
 	return ways
 }
 
-// workAlone creates a stream and uses the own cluster.
+// workAlone creates a stream and uses only the local cluster.
 func (s *side) workAlone(ctx context.Context, round int) error {
 	name := fmt.Sprint(s.Name, round)
 	if err := s.CreateStream(ctx, name, name); err != nil {
@@ -148,7 +148,8 @@ func (s *side) workAlone(ctx context.Context, round int) error {
 	return s.use(ctx, s, round)
 }
 
-// reachFar uses the other cluster, and checks that the own one still serves the shared group.
+// reachFar uses the other cluster, and checks that the local one still serves the shared queue
+// group.
 func (s *side) reachFar(ctx context.Context, round int) error {
 	if err := s.use(ctx, s.far, round); err != nil {
 		return err
@@ -165,7 +166,8 @@ func (s *side) reachFar(ctx context.Context, round int) error {
 	return nil
 }
 
-// use has each node ask a cluster's member, publish to its stream, and look at its newest one.
+// use makes each node send a request to a cluster's responder, publish to its stream, and look up
+// its newest stream.
 func (s *side) use(ctx context.Context, to *side, round int) error {
 	for i, js := range s.clients {
 		err := rig.Retry(ctx, func(ctx context.Context) error {
@@ -193,7 +195,7 @@ func (s *side) publishUnwanted(ctx context.Context) error {
 	data, published := make([]byte, 64<<10), 0
 	for range 10 {
 		for _, js := range s.clients {
-			for _, subject := range []string{"nobody", "ask.any", s.Name + "0"} { // a stream that nobody has read
+			for _, subject := range []string{"nobody", "ask.any", s.Name + "0"} { // a stream without remote readers
 				if err := js.Conn().Publish(subject, data); err != nil {
 					return err
 				}
@@ -214,7 +216,8 @@ func (s *side) publishUnwanted(ctx context.Context) error {
 	return nil
 }
 
-// gatewayOctets asks the kernel how much the cluster's inbound gateway connections have received.
+// gatewayBytes asks the kernel how many bytes the cluster's inbound gateway connections have
+// received.
 func (s *side) gatewayOctets() (sum int64, err error) {
 	for _, n := range s.Nodes {
 		args := append(slices.Clone(n.Wrapper), "ss", "-tin", "state", "established", "sport", "=", gatewayPort)

@@ -69,7 +69,7 @@ func hostOf(n *rig.Node) string {
 	return host
 }
 
-// cut drops packets silently, by sending them to a hardware address that nobody has.
+// cut drops packets silently, by sending them to an unused hardware address.
 func (w *network) cut(ways []way) (err error) {
 	w.cuts = ways
 	for _, c := range ways {

@@ -20,8 +20,8 @@ type reader struct {
 	mu        sync.Mutex
 	seen      map[uint64]string    // the publish at each sequence
 	confirmed map[uint64]time.Time // when the cluster confirmed an acknowledgement
-	repeated  []uint64             // delivered for a request that began after that
-	changed   []uint64             // delivered with different messages
+	repeated  []uint64             // sequences redelivered to a request that began after the confirmation
+	changed   []uint64             // sequences delivered with different contents
 }
 
 func (r *reader) create(ctx context.Context, c *rig.Cluster) error {
@@ -32,7 +32,8 @@ func (r *reader) create(ctx context.Context, c *rig.Cluster) error {
 	})
 }
 
-// step fetches messages and acknowledges them. It has the last acknowledgement confirmed.
+// step fetches messages and acknowledges them. It waits for confirmation of the last
+// acknowledgement.
 func (r *reader) step(ctx context.Context, js jetstream.JetStream) error {
 	c, err := js.Consumer(ctx, ledgerStream, readerName)
 	if err != nil {

@@ -16,18 +16,18 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// state is what a stream beside the publishers' may look like.
+// state is the expected state of a side stream.
 type state struct {
 	exists bool
 	msgs   uint64
 	last   uint64
 }
 
-// beside are streams that are created, filled, purged and deleted, one request
-// at a time, each of which is answered before the next.
+// beside holds the side streams. They are created, filled, purged and deleted, one request at a
+// time.
 type beside struct {
 	streams map[string]state // as the last answered request left them
-	// The request that is under way, if any, and what it may have done.
+	// The request in flight, if any, and the state if it took effect.
 	busy string
 	then state
 	done int // requests answered
@@ -46,7 +46,7 @@ func (b *beside) shake(ctx context.Context, url string) (stop func() error) {
 	wg.Go(func() {
 		nc, err := nats.Connect(url, nats.NoReconnect(), nats.Timeout(30*time.Second))
 		if err != nil {
-			return // killed by then
+			return // the edge was already killed
 		}
 		defer nc.Close()
 		js, err := jetstream.New(nc)
@@ -71,7 +71,7 @@ func (b *beside) shake(ctx context.Context, url string) (stop func() error) {
 	}
 }
 
-// request does the next thing to one of the streams.
+// request performs the next operation on one of the streams.
 func (b *beside) request(ctx context.Context, js jetstream.JetStream) (err error) {
 	name := fmt.Sprintf("BESIDE%d", rand.IntN(besides))
 	now := b.streams[name]
@@ -102,8 +102,8 @@ func (b *beside) request(ctx context.Context, js jetstream.JetStream) (err error
 	return nil
 }
 
-// check compares the streams with what they may look like, and takes over what
-// the request that was not answered has done.
+// check compares the streams with their possible states, and adopts the outcome of the unanswered
+// request.
 func (b *beside) check(ctx context.Context, url string) error {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {

@@ -1,15 +1,14 @@
 //go:build linux
 
-// Crash kills the edge with SIGKILL again and again while one publisher waits
-// for every acknowledgement, others have many publishes in flight, and streams
-// beside theirs are created, filled, purged and deleted. It restarts the edge on
-// the same store, every third time after killing it once more or twice while it
-// starts, and checks that every acknowledged message is there exactly once, with
-// its bytes, under the sequence that was acknowledged, and that the streams
-// beside are as the last acknowledged request left them.
+// Crash kills the edge with SIGKILL again and again under load. One publisher waits for each
+// acknowledgement, others have many publishes in flight, and side streams are created, filled,
+// purged and deleted. Every third time it also kills the edge once or twice during its start.
 //
-// The edge that it builds has small budgets, so that checkpoints, new segments
-// of the log and recycled ones happen all the time.
+// After each restart every acknowledged message must be stored exactly once, unchanged, under its
+// acknowledged sequence. The side streams must be as the last acknowledged request left them.
+//
+// The edge is built with small budgets, so it constantly checkpoints and creates and recycles log
+// segments.
 //
 //	go run ./test/faults/crash -kills 1000
 package main
@@ -50,8 +49,8 @@ func run(ctx context.Context, args []string) error {
 	})
 }
 
-// round is how many kills a stream lives through: what has been read has to be
-// compared with all of the ledger after each.
+// round is the number of kills per stream. It bounds the ledger, which is compared in full after
+// each kill.
 const round = 25
 
 // minAcked is how many acknowledged publishes make a kill count.
@@ -95,7 +94,7 @@ func killAll(ctx context.Context, o options, site *rig.Site) error {
 	return nil
 }
 
-// roundOf is what one stream lives through.
+// roundOf holds the state of one round.
 type roundOf struct {
 	stream string
 	ledger *rig.Ledger
@@ -111,7 +110,7 @@ func (r *roundOf) kill(ctx context.Context, o options, site *rig.Site, n int, la
 	stop := r.crew.Go(ctx)
 	stopBeside := r.beside.shake(ctx, site.EdgeURL())
 	err := r.ledger.WaitAcknowledged(ctx, before+o.acks)
-	if err == nil { // somewhere in the middle of what is being written
+	if err == nil { // kill at a random point during the writes
 		time.Sleep(time.Duration(rand.IntN(30_000)) * time.Microsecond)
 	}
 	site.Edge.Kill()

@@ -48,7 +48,7 @@ func directories(ctx context.Context, site *rig.Site, disk *rig.Disk) error {
 	if err := disk.Remount("rw"); err != nil {
 		return err
 	}
-	// And a directory that was refused works once its trouble is over.
+	// A refused directory works once its problem is fixed.
 	if err := site.StartEdge(); err != nil {
 		failed = append(failed, fmt.Errorf("after the file system can be written again: %w", err))
 	} else {
@@ -63,7 +63,7 @@ func refused(ctx context.Context, site *rig.Site, store string, user uint32, say
 	defer cancel()
 	cmd := exec.CommandContext(ctx, site.Programs.Edge, "-a", "127.0.0.1", "-p", "-1", "-js", "-sd", store)
 	if user != 0 {
-		// Its own copy, which that user may run wherever the original lies.
+		// Copy the binary to a place where that user can run it.
 		bin := filepath.Join(site.Dir, "edge-for-all")
 		b, err := os.ReadFile(site.Programs.Edge)
 		if err == nil {

@@ -23,7 +23,7 @@ type run struct {
 	trace []string
 	next  int // the next message's number
 
-	removal fleet.Cause // why the current action removes messages
+	removal fleet.Cause // the cause of removals by the current action
 
 	hubBackup, edgeBackup string
 	deletions             int
@@ -33,12 +33,12 @@ type run struct {
 	restored, replaced bool
 }
 
-// action does something, and reports whether it could.
+// action is one random operation. It reports whether it was possible.
 type action struct {
 	name   string
 	weight int
 	do     func(*run) bool
-	sudden bool // the edge may be killed before it has looked
+	sudden bool // the edge may be killed before its next ledger update
 }
 
 var actions = []action{
@@ -114,7 +114,7 @@ func (r *run) atHub() *fleet.Edge {
 	return &list[0]
 }
 
-// request sends a message, and returns the answer of the edge's engine.
+// request sends a message, and returns the response of the edge's engine.
 func (r *run) request(subject string, data []byte) (answer struct {
 	Stream string
 	Seq    uint64
@@ -161,7 +161,7 @@ func (r *run) toggleNetwork() bool {
 	return true
 }
 
-// loseAcks has the hub store messages without the edge's knowledge.
+// loseAcks makes the hub store messages while its acknowledgements are dropped.
 func (r *run) loseAcks() bool {
 	if !r.flowing() {
 		return false
@@ -240,7 +240,7 @@ func (r *run) deleteMessage() bool {
 }
 
 func (r *run) deleteStream() bool {
-	if r.deletions++; r.deletions > 3 { // a ledger lists only the latest lives
+	if r.deletions++; r.deletions > 3 { // a ledger lists only the latest streams
 		return false
 	}
 	r.request("$JS.API.STREAM.DELETE."+r.anyStream(), nil)

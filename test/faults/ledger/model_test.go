@@ -10,7 +10,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// fate is what has become of a message, as far as the edge can know.
+// fate is a message's state, as far as the edge can know it.
 type fate uint8
 
 const (
@@ -23,7 +23,7 @@ const (
 // message is one that the edge has acknowledged.
 type message struct {
 	subject string
-	stream  string // the edge's, and its sequence there
+	stream  string // the edge's stream, and the sequence there
 	seq     uint64
 	large   bool // the hub's streams reject it
 	fate    fate
@@ -45,12 +45,13 @@ func idOf(data []byte) int { return must(strconv.Atoi(string(bytes.TrimSpace(dat
 type model struct {
 	messages map[int]*message
 	refused  uint64
-	// stored is what each of the hub's streams had when the edge last heard from it, less uncounted.
+	// stored is the message count of each hub stream when the edge last heard from it, minus
+	// uncounted.
 	stored, uncounted map[string]uint64
 	// base has the losses and refusals from before the model began.
 	base fleet.Ledger
-	// blurred says that only the sum of the losses has to be right. When a lost message comes back,
-	// for one, the ledger may take it from another cause.
+	// blurred says that only the sum of the losses has to be right. For example, when a lost
+	// message reappears, the ledger may subtract it from another cause.
 	blurred bool
 }
 

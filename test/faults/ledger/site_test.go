@@ -333,7 +333,7 @@ func (s *site) flowing() bool { return s.connected() && !s.blocked.Load() }
 func (s *site) settle() {
 	const (
 		tries = 60
-		// The edge calls a backlog one after 2 s, and reports a small change with its next ping.
+		// The edge detects a backlog after 2 s, and reports a small change with its next ping.
 		reported = 7 * time.Second
 	)
 	settled := func() bool {

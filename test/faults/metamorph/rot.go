@@ -18,8 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// flip overwrites a place in the file of one of the streams behind its meta
-// pages, while the program has it open.
+// flip overwrites a place after the meta pages in a stream's file, while the program has it open.
 func (w *work) flip(store string) error {
 	files, err := filepath.Glob(filepath.Join(store, "streams", "*", "msgs.db"))
 	if err != nil || len(files) == 0 {
@@ -60,12 +59,11 @@ func (w *work) flip(store string) error {
 	return nil
 }
 
-// damaged is what is answered to who asks for a damaged message, until it is given
-// up or found again, or for one that damage hides.
+// damaged matches the errors for reading a damaged message, or a message that damage hides. They
+// last until the repair ends.
 var damaged = regexp.MustCompile(`message [0-9]+ is damaged on disk$|the stream's files are damaged and are being repaired; try again$`)
 
-// passing reports whether an error is an answer that the program gives while it
-// deals with damage, and no longer.
+// passing reports whether err is a temporary error of a stream under repair.
 func (w *work) passing(err error) bool {
 	if w.flips == 0 || err == nil {
 		return false
@@ -78,7 +76,7 @@ func (w *work) passing(err error) bool {
 	return damaged.MatchString(err.Error())
 }
 
-// persist asks again while the answer is one that has to pass.
+// persist retries ask while it fails with such a temporary error.
 func (w *work) persist(ask func() error) error {
 	for begun := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		err := ask()
@@ -97,7 +95,7 @@ type span struct {
 	Last  uint64 `json:"last"`
 }
 
-// heed takes note of what is told to be lost.
+// heed subscribes to the advisories about lost messages, and records them.
 func (w *work) heed() error {
 	const advisories = "$JS.EVENT.ADVISORY.STREAM.DAMAGED."
 	_, err := w.nc.Subscribe(advisories+"*", func(m *nats.Msg) {
@@ -105,7 +103,7 @@ func (w *work) heed() error {
 			Lost []span `json:"lost"`
 		}
 		if json.Unmarshal(m.Data, &a) != nil {
-			return // it will be missed
+			return // the loss then shows as unreported
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -118,16 +116,16 @@ func (w *work) heed() error {
 	return err
 }
 
-// told reports whether a message was told to be lost.
+// told reports whether an advisory has reported the message as lost.
 func (w *work) told(stream string, seq uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.ContainsFunc(w.lost[stream], func(s span) bool { return s.First <= seq && seq <= s.Last })
 }
 
-// rot overwrites places while nothing else is done, and returns what can be seen
-// then. Messages may be missing that are told to be lost, and their stream's sums
-// have to be those of the rest; everything else is as it was.
+// rot damages files while the program is idle, and returns the resulting view. Messages reported as
+// lost may be missing, and their stream's totals must match the rest. Everything else must be
+// unchanged.
 func (w *work) rot(ctx context.Context, store string, places int, before *view) (*view, error) {
 	for range places {
 		if err := w.flip(store); err != nil {
@@ -138,7 +136,7 @@ func (w *work) rot(ctx context.Context, store string, places int, before *view) 
 	if err != nil {
 		return nil, err
 	}
-	if err := w.barrier(ctx); err != nil { // behind it the advisories are here
+	if err := w.barrier(ctx); err != nil { // after the barrier the advisories have arrived
 		return nil, err
 	}
 	lost := map[string]int{}
@@ -155,7 +153,7 @@ func (w *work) rot(ctx context.Context, store string, places int, before *view) 
 	}
 	for what := range before.things {
 		stream, rest, _ := strings.Cut(what, " ")
-		// What it says is checked against the messages that there are.
+		// These values are checked against the remaining messages instead.
 		if lost[stream] > 0 && (rest == "state" || strings.HasPrefix(rest, "consumer ")) && after.things[what] != "" {
 			before.things[what] = after.things[what]
 		}

@@ -21,10 +21,10 @@ import (
 type view struct {
 	things   map[string]string
 	messages int
-	wrong    []string // sums that are not those of the messages
+	wrong    []string // totals that do not match the messages
 }
 
-// look takes everything down. It fails if a message is not what was published.
+// look records a view. It fails if a message differs from what was published.
 func (w *work) look(ctx context.Context) (*view, error) {
 	v := &view{things: map[string]string{}}
 	list := w.js.ListStreams(ctx)
@@ -102,9 +102,9 @@ func (w *work) lookAt(ctx context.Context, name string) (*view, error) {
 	}
 	consumers := s.ListConsumers(ctx)
 	for c := range consumers.Info() {
-		c.Delivered.Last, c.AckFloor.Last = nil, nil // when they were last active is not kept
+		c.Delivered.Last, c.AckFloor.Last = nil, nil // the times of last activity are not stored
 		if w.flips > 0 && st.FirstSeq > 0 {
-			// A repair moves positions up to what there is.
+			// A repair advances positions to the stream's first message.
 			c.Delivered.Stream = max(c.Delivered.Stream, st.FirstSeq-1)
 			c.AckFloor.Stream = max(c.AckFloor.Stream, st.FirstSeq-1)
 		}
@@ -117,8 +117,8 @@ func messageOf(stream string, seq uint64) string { return fmt.Sprintf("%s messag
 
 func consumerOf(stream, name string) string { return stream + " consumer " + name }
 
-// size is what a message counts towards its stream's limits, without the headers
-// that say where it was.
+// size returns a message's size as stream limits count it, without the headers that a direct get
+// adds.
 func size(m *jetstream.RawStreamMsg) uint64 {
 	n := len(m.Subject) + len(m.Data) + 30
 	header := len("NATS/1.0\r\n\r\n")
@@ -134,16 +134,16 @@ func size(m *jetstream.RawStreamMsg) uint64 {
 	return uint64(n + header + 4)
 }
 
-// note takes a thing down as JSON, in which maps are sorted.
+// note records an item as JSON, with sorted map keys.
 func (v *view) note(what string, parts ...any) {
 	text, err := json.Marshal(parts)
 	if err != nil {
-		text = []byte(err.Error()) // of what comes from JSON; it would be seen as a difference
+		text = []byte(err.Error()) // cannot happen for decoded JSON; it would show as a difference
 	}
 	v.things[what] = string(text)
 }
 
-// differences says what is in one of the views only, or not the same in both.
+// differences lists the items in which two views differ.
 func (v *view) differences(after *view) []string {
 	var d []string
 	for what, was := range v.things {
@@ -166,10 +166,9 @@ func (v *view) differences(after *view) []string {
 // some is the first n of lines.
 func some(lines []string, n int) string { return strings.Join(lines[:min(n, len(lines))], "\n") }
 
-// settled returns what can be seen when nothing changes any more: what clients
-// did not wait for has been done, repairs and the removal of what nobody needs
-// have ended. All of it is safe by then: records that nobody waits for go to the
-// log with the next that somebody does.
+// settled returns the view once it stops changing: asynchronous requests, repairs and retention
+// have finished. All of it is then durable, because asynchronous records are synced with the next
+// synchronous one.
 func (w *work) settled(ctx context.Context) (*view, error) {
 	last := &view{}
 	for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {

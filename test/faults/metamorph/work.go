@@ -17,7 +17,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// work is what is done to the program, and what is known of it.
+// work holds the operations' state, and what the rig knows of the program's data.
 type work struct {
 	r  *rand.Rand
 	nc *nats.Conn
@@ -28,7 +28,7 @@ type work struct {
 	history                     []string
 
 	mu   sync.Mutex
-	lost map[string][]span // sequences that were told to be lost, by stream
+	lost map[string][]span // sequences reported as lost, by stream
 }
 
 // streams is how many there are.
@@ -36,7 +36,7 @@ const streams = 5
 
 func streamName(i int) string { return fmt.Sprintf("S%d", i) }
 
-// barrierStream is for what makes all before it safe; it is not looked at.
+// barrierStream takes the publishes of barrier. It is not part of the view.
 const barrierStream = "BARRIER"
 
 // start starts the program and connects to it.
@@ -63,8 +63,8 @@ func (w *work) start(ctx context.Context, t *target) error {
 // patience is how long an answer may take.
 const patience = 30 * time.Second
 
-// barrier returns when everything that was sent before it has been read, and is
-// safe with what it led to, as far as that has been done.
+// barrier returns when the program has read everything sent before, and its effects so far are
+// durable.
 func (w *work) barrier(ctx context.Context) error {
 	if err := w.nc.FlushTimeout(patience); err != nil {
 		return err
@@ -93,8 +93,8 @@ func (w *work) message(subject string, size int) *nats.Msg {
 	return m
 }
 
-// operate does one thing to one of the streams, or creates it. That it is
-// refused is no error, that it is not answered is.
+// operate performs one operation on a stream, or creates the stream. A refusal is acceptable, but a
+// missing response is an error.
 func (w *work) operate(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -130,7 +130,7 @@ func (w *work) operate(ctx context.Context) error {
 	return w.consume(ctx, s)
 }
 
-// answered notes an operation and passes on an error that is no answer.
+// answered records an operation. It returns err unless that is a response from the server.
 func (w *work) answered(what string, err error) error {
 	w.done++
 	var refused *jetstream.APIError
@@ -145,7 +145,7 @@ func (w *work) answered(what string, err error) error {
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-// recent is the newest n of what has been done.
+// recent returns the last n operations.
 func (w *work) recent(n int) string {
 	return strings.Join(w.history[max(0, len(w.history)-n):], "\n")
 }
@@ -198,7 +198,7 @@ func (w *work) create(ctx context.Context, name string) error {
 func (w *work) publish(ctx context.Context, name string) error {
 	n, each, acked := 1+w.r.IntN(30), w.often(4), 0
 	var futures []jetstream.PubAckFuture
-	var first error // that is an answer
+	var first error // the first refusal
 	count := func(err error) error {
 		var refused *jetstream.APIError
 		switch {
@@ -242,7 +242,7 @@ func (w *work) publish(ctx context.Context, name string) error {
 	return w.answered(fmt.Sprintf("publish %d to %s, %d acknowledged, the first refused: %v", n, name, acked, first), nil)
 }
 
-// any is some message for a stream, with headers that the server heeds.
+// any returns a random message for a stream, with headers that the server acts on.
 func (w *work) any(name string) *nats.Msg {
 	size := w.r.IntN(3000)
 	if w.often(40) {
@@ -273,7 +273,7 @@ func (w *work) remove(ctx context.Context, s jetstream.Stream) error {
 	seq := st.FirstSeq + w.r.Uint64N(st.LastSeq-st.FirstSeq+1)
 	err := s.DeleteMsg(ctx, seq)
 	if errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) {
-		err = &jetstream.APIError{Description: err.Error()} // the client makes text of it
+		err = &jetstream.APIError{Description: err.Error()} // the client library keeps only the error's text
 	}
 	return w.answered(fmt.Sprintf("delete message %d of %s", seq, s.CachedInfo().Config.Name), err)
 }
@@ -327,7 +327,7 @@ func (w *work) update(ctx context.Context, s jetstream.Stream) error {
 
 func (w *work) consumer(ctx context.Context, s jetstream.Stream) error {
 	name := s.CachedInfo().Config.Name
-	// Nothing becomes due by itself while a round lasts.
+	// No redelivery timer fires during a round.
 	c := jetstream.ConsumerConfig{Durable: w.durable(), AckPolicy: jetstream.AckExplicitPolicy, AckWait: time.Hour, MaxDeliver: -1}
 	if w.often(3) {
 		c.AckPolicy = jetstream.AckAllPolicy
@@ -363,7 +363,7 @@ func (w *work) consume(ctx context.Context, s jetstream.Stream) error {
 		got++
 		var err error
 		switch w.r.IntN(6) {
-		case 0: // left
+		case 0: // leave it unacknowledged
 		case 1:
 			err = m.Nak()
 		case 2:

@@ -1,15 +1,14 @@
 //go:build linux
 
-// Mutants checks the fault rigs: it builds the programs with one build tag after
-// the other, each of which breaks a promise in one place, and runs the rig that
-// has to notice.
+// Mutants checks the fault rigs. It builds the programs with one mutant tag at a time, each of
+// which breaks one guarantee, and runs the rig that must detect it.
 //
 //	go run ./test/faults/mutants              # all of them
 //	go run ./test/faults/mutants nofsync      # some
 //	go run ./test/faults/mutants -runs 10     # each ten times
 //
-// A mutant survives if the rig finds nothing wrong with it; then this program
-// fails. The table is in test/faults/README.md.
+// If the rig finds nothing wrong, the mutant survives and this program fails. The table is in
+// test/faults/README.md.
 package main
 
 import (
@@ -31,7 +30,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// mutant is a broken program and the rig that has to find out.
+// mutant is a deliberately broken program, and the rig that must detect it.
 type mutant struct {
 	tag     string // without "mutant_"
 	program string // edge or hub
@@ -45,8 +44,8 @@ type mutant struct {
 	module string
 }
 
-// goTest in place of a rig is a test with the mutant's tag, of which args are the
-// arguments: for what a real file system seldom shows.
+// goTest in place of a rig runs `go test` with the mutant's tag and args. It is for faults that a
+// real file system seldom shows.
 const goTest = "go test"
 
 var mutants = []mutant{
@@ -59,8 +58,8 @@ var mutants = []mutant{
 		evidence: `missing [1-9]`,
 	},
 	{
-		// The names of new segments mostly get to the disk with something else
-		// that is synced later; the simulated one takes its liberties.
+		// On a real disk a later sync usually persists a new segment's name too. The simulated disk
+		// does not.
 		tag: "nodirsync", rig: goTest, args: []string{"-run", "TestSimulation", "./internal/simtest", "-seeds", "200"},
 		evidence: `what was acknowledged is not what is there`,
 	},
@@ -69,7 +68,7 @@ var mutants = []mutant{
 		evidence: `records are left of \d+ that were synced`,
 	},
 	{
-		// Which damage shows it depends on where a real log happens to be cut.
+		// With a real log, detection depends on where the damage happens to fall.
 		tag: "truncatebad", rig: goTest, args: []string{"-run", "TestDamagedFiles", "./storage/wal"},
 		evidence: `nothing is said to be lost of what was damaged`,
 	},
@@ -259,7 +258,7 @@ func (o options) catch(ctx context.Context, m mutant, binary string) (string, er
 	cmd.WaitDelay = 10 * time.Second
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	// What the rig says counts: some succeed when they find a loss, some fail.
+	// Only the output counts: on finding a loss, some rigs exit with success and others fail.
 	runErr := cmd.Run()
 	evidence := regexp.MustCompile(m.evidence)
 	for line := range strings.Lines(out.String()) {

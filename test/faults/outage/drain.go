@@ -28,7 +28,7 @@ type traffic struct {
 	total    int // rows on each of the two streams
 	ledger   *rig.Ledger
 	plain    *rig.Ledger
-	gate     *rig.Gate // of the acknowledged publishes
+	gate     *rig.Gate // paces the acknowledged publishes
 	plainTap *rig.Gate
 	done     chan error
 }
@@ -60,8 +60,8 @@ func begin(ctx context.Context, s *rig.Site, rows []rig.Row) (*traffic, error) {
 	return t, nil
 }
 
-// alongside paces the plain publishes, which nothing holds up otherwise, so that
-// they keep step with the acknowledged ones and every kill meets both.
+// alongside paces the plain publishes to keep step with the acknowledged ones, so that every kill
+// hits both.
 func (t *traffic) alongside(ctx context.Context) error {
 	if err := t.plainTap.Pass(ctx); err != nil {
 		return err
@@ -69,12 +69,12 @@ func (t *traffic) alongside(ctx context.Context) error {
 	return t.ledger.WaitAcknowledged(ctx, min(t.plain.Sent()-500, t.total*9/10))
 }
 
-// until lets the publishers go on to part of the rows and waits until that many
-// are acknowledged.
+// until lets the publishers send the fraction part of the rows, and waits for their
+// acknowledgements.
 func (t *traffic) until(ctx context.Context, part float64) error {
 	n := int(part * float64(t.total))
 	t.open(n)
-	return t.acknowledged(ctx, part-0.01) // some of what was let through may have to be published again
+	return t.acknowledged(ctx, part-0.01) // retries use up some of the gate's allowance
 }
 
 func (t *traffic) open(n int) {
@@ -88,8 +88,8 @@ func (t *traffic) acknowledged(ctx context.Context, part float64) error {
 	return t.ledger.WaitAcknowledged(ctx, int(part*float64(t.total)))
 }
 
-// killMidDrain starts the hub, waits until it has caught up with part of what
-// the edge holds, kills it, and fails if it had caught up entirely by then.
+// killMidDrain starts the hub, and kills it when it has the fraction part of the edge's messages.
+// It fails if the hub already had all of them.
 func (t *traffic) killMidDrain(ctx context.Context, part float64) error {
 	s := t.site
 	if err := s.StartHub(); err != nil {
@@ -208,8 +208,8 @@ func (t *traffic) hubHolds(ctx context.Context) (n uint64, err error) {
 	return n, err
 }
 
-// cutAfter returns a channel that is closed when the relay has passed so many octets to the
-// hub and turned into a black hole. Polling the hub instead could miss a fast drain.
+// cutAfter turns the relay into a black hole after it has passed n bytes to the hub, and then
+// closes the returned channel. Polling the hub instead could miss a fast drain.
 func cutAfter(relay *udprelay.Relay, octets int) <-chan struct{} {
 	done := make(chan struct{})
 	cut := sync.OnceFunc(func() {
@@ -225,7 +225,7 @@ func cutAfter(relay *udprelay.Relay, octets int) <-chan struct{} {
 	return done
 }
 
-// rowOctets is a fraction of what a row takes on the link: about 190 octets for the samples.
+// rowBytes is well below a row's size on the link, which is about 190 bytes for the samples.
 const rowOctets = 30
 
 // blackHole is the variant of the same name.

@@ -129,7 +129,7 @@ func (o options) all(ctx context.Context, dir string, programs rig.Programs) err
 	return errors.Join(err, cases("reconnect"), <-rtt)
 }
 
-// logs is the end of what the programs said, for the report of a failure.
+// logs returns the ends of the programs' logs, for a failure report.
 func logs(s *rig.Site) error {
 	var b strings.Builder
 	for _, p := range []*rig.Process{s.Edge, s.Hub} {

@@ -25,12 +25,11 @@ import (
 // Limits of the two variants that measure.
 const reconnectP95 = 2500 * time.Millisecond
 
-// relayDelays are how long a datagram takes each way. What a busy machine takes
-// for itself counts for less where the way is longer: the second is for that.
+// relayDelays are one-way delays. The longer one is a fallback for a busy machine, whose own
+// latency then matters less.
 var relayDelays = []time.Duration{75 * time.Millisecond, 300 * time.Millisecond}
 
-// trickle is a stream of publishes that goes on all the time but for the
-// moments in which it is halted.
+// trickle is a slow, continuous flow of publishes that can be paused.
 type trickle struct {
 	site   *rig.Site
 	ledger *rig.Ledger
@@ -84,9 +83,8 @@ func (t *trickle) settle(ctx context.Context) (uint64, error) {
 	return n, t.site.WaitHub(ctx, hubRowsStream, n)
 }
 
-// restart takes the hub away for outage, calls starting, and brings the hub
-// back. It returns when the hub's UDP port for edges was there again, and when
-// the first message that it did not hold before was stored.
+// restart stops the hub for the duration outage, calls starting, and restarts the hub. It returns
+// the times when the hub listened for edges again and when it stored its first new message.
 func (t *trickle) restart(ctx context.Context, outage time.Duration, starting func()) (listening, stored time.Time, err error) {
 	s := t.site
 	held, err := t.settle(ctx)
@@ -174,7 +172,7 @@ func (o options) reconnect(ctx context.Context, s *rig.Site) error {
 	}
 	var took []time.Duration
 	for i := range o.restarts {
-		// Outages of all lengths, so that every phase of the edge's retries is met.
+		// Vary the outage's length, to hit every phase of the edge's retries.
 		listening, stored, err := t.restart(ctx, 200*time.Millisecond+time.Duration(rand.IntN(3000))*time.Millisecond, func() {})
 		if err != nil {
 			return fmt.Errorf("restart %d: %w", i+1, err)
@@ -227,13 +225,13 @@ func (o options) roundTrips(ctx context.Context, s *rig.Site) error {
 // errFar says that a replay took too many round trips to begin.
 var errFar = errors.New("too many round trips")
 
-// roundTripsAt measures with so much delay each way. answered is when the relay
-// first passed something on from the hub.
+// roundTripsAt measures with the given one-way delay. answered is the time when the relay first
+// forwarded a packet from the hub.
 func (o options) roundTripsAt(ctx context.Context, t *trickle, delay time.Duration, answered *atomic.Int64) error {
 	var took []time.Duration
 	for i := range o.rttRuns {
-		// The outage is longer than an edge waits for an answer, so that the first
-		// is one to a new connection.
+		// The outage exceeds the edge's idle timeout, so the hub's first packet belongs to a new
+		// connection.
 		listening, stored, err := t.restart(ctx, 12*time.Second+time.Duration(rand.IntN(1000))*time.Millisecond, func() { answered.Store(0) })
 		if err != nil {
 			return fmt.Errorf("restart %d: %w", i+1, err)

@@ -16,7 +16,7 @@ import (
 // image is an ext4 or XFS file system in a file.
 type image struct {
 	fs, file, mountPoint string
-	root                 *os.File // the mount point, to cut it off without delay
+	root                 *os.File // the open mount point, so that shutdown needs no lookup
 }
 
 // newImage makes a file system of sizeMiB in dir. XFS needs 300 MiB.

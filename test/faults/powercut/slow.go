@@ -16,9 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// slowIOPS is how many writes a second a slow disk takes. The kernel gives them
-// out in slices of 100 ms, so that with most fdatasync calls the disk is the one
-// that everybody waits for, as with an SD card.
+// slowIOPS is the number of writes per second on a slow disk. The kernel grants them in slices of
+// 100 ms, so most fdatasync calls wait for the disk, as on an SD card.
 const slowIOPS = 20
 
 // slowDisk is a control group whose processes may write to one disk at
@@ -83,7 +82,7 @@ func (s *slowDisk) put(file, text string) error {
 	return nil
 }
 
-// probes is how many writes tell whether the disk is slow.
+// probes is the number of writes that check measures.
 const probes = 3 * slowIOPS / 10
 
 // check measures a few synchronous writes on the throttled disk, and fails if

@@ -17,28 +17,28 @@ import (
 )
 
 const (
-	// A minute with a reading a second goes by in cardMinute: the readings, and when
-	// cardInterval is over since the first of them the sync.
+	// The rig compresses a minute with one reading per second into cardMinute. The sync comes
+	// cardInterval after the first reading.
 	cardMessages = 60
 	cardPause    = 20 * time.Millisecond
 	cardInterval = 3 * time.Second
 	cardMinute   = cardInterval + time.Second/2
-	// cardBefore is how many minutes are left out: in them the log's pages are made ready.
+	// cardBefore is the number of warm-up minutes, in which the log prepares its pages.
 	cardBefore = 3
-	// cardLimit is in octets: 35 MB a day.
+	// cardLimit is in bytes per message: 35 MB a day.
 	cardLimit = 405
 )
 
-// card is the case of the same name: what an SD card has to take if sync_interval is long.
-// Beside the messages that is what the file system writes of its own.
+// card measures the writes to an SD card with a long sync_interval, including the file system's
+// own.
 func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 	disk, err := rig.NewDisk(s.Dir, 1<<30)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
-	defer s.Close() // before that
-	// The journal's five seconds go by as fast.
+	defer s.Close() // before the unmount
+	// Speed up the journal's five-second commit interval too.
 	if err := disk.Remount("commit=1"); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 	if err != nil {
 		return err
 	}
-	var minutes []int64 // what the device was given in each
+	var minutes []int64 // bytes written to the device in each minute
 	for i := range cardBefore + max(o.count/4, 5) {
 		before, err := taken(device)
 		if err != nil {
@@ -81,8 +81,8 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 			minutes = append(minutes, after-before)
 		}
 	}
-	// On a busy machine a sync may come in the midst of the readings, which costs more and
-	// never less: the quieter minutes count.
+	// On a busy machine a sync may fall among the readings, which only adds writes. So the quieter
+	// minutes count.
 	slices.Sort(minutes)
 	fmt.Printf("  octets on the device in a minute: %d\n", minutes)
 	return limit("on the device for a message, synced once in sixty", float64(minutes[len(minutes)/4])/cardMessages, cardLimit, "octets")
@@ -97,7 +97,7 @@ func wait(ctx context.Context, c <-chan time.Time) error {
 	}
 }
 
-// taken is how many octets a device, "major:minor", has been given to write.
+// taken returns the bytes written to a device, given as "major:minor".
 func taken(device string) (int64, error) {
 	b, err := os.ReadFile("/sys/dev/block/" + device + "/stat")
 	if err != nil {

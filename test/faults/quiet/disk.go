@@ -13,8 +13,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// disk is the case of the same name: the same messages at an edge with a hub, and at the
-// edge alone. What the hub acknowledges leaves the meta database as it is.
+// disk compares the edge's disk writes for the same messages with and without a hub. The hub's
+// acknowledgements must not cause writes to the meta database.
 func (o options) disk(ctx context.Context, s *rig.Site) error {
 	_, nc, stop, err := linked(ctx, s)
 	defer stop()
@@ -68,11 +68,11 @@ func (o options) disk(ctx context.Context, s *rig.Site) error {
 	return limit("written for a message, one a second, with a hub", with, diskLimit, "KiB")
 }
 
-// diskLimit is in KiB: one page of the log for a message. The system may count all that
-// it has in one piece in memory with it, up to 64 KiB.
+// diskLimit is in KiB per message. A message dirties one page of the log, but the kernel may count
+// its whole folio of up to 64 KiB.
 const diskLimit = 72
 
-// written is how much the process has had written to disk, in octets (proc_pid_io(5)).
+// written returns the bytes that the process has written to disk (proc_pid_io(5)).
 func written(p *rig.Process) (int64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", p.PID()))
 	if err != nil {

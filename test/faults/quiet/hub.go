@@ -19,7 +19,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// empty is a stream without messages, of an edge that has nothing else.
+// empty is a stream without messages, and the Sources that hold only it.
 type empty struct {
 	uid  [16]byte
 	runs []export.Run
@@ -39,7 +39,7 @@ func (e *empty) NoteRuns(list ...export.Run) error {
 	return nil
 }
 
-// states forgets nothing as long as the edge lives.
+// states is an in-memory state store.
 type states struct{ m sync.Map }
 
 func (s *states) Get(key string) ([]byte, error) {
@@ -59,7 +59,7 @@ type crowd struct {
 	edges []*link.Edge
 	// overlap is how many edges may still be linking when grow starts the next.
 	overlap int
-	// held is what each edge has, of which the hub takes nothing (nil: the edges have nothing).
+	// held returns each edge's backlog, which the hub refuses (nil: the edges have no messages).
 	held func(i int) export.Sources
 }
 
@@ -111,7 +111,7 @@ func (c *crowd) grow(ctx context.Context, n int) error {
 	return nil
 }
 
-// linked returns when edge i exports, or is connected if the hub takes nothing of it.
+// linked waits until edge i exports, or only until it is connected if the hub refuses its export.
 func (c *crowd) linked(ctx context.Context, i int) error {
 	e := c.edges[i]
 	for st := e.Status(); !st.Exports[0].Active && (c.held == nil || !st.Connected); st = e.Status() {
@@ -139,8 +139,8 @@ func (c *crowd) hubCores(ctx context.Context, period time.Duration) (float64, er
 // idleEdgeKB is the most that an idle edge may take of the hub's resident memory.
 const idleEdgeKB = 95
 
-// memory is the case of the same name. The first edges are left out: with them the hub
-// makes what it needs for any. It takes many, as garbage comes and goes by megabytes.
+// memory measures the hub's memory per idle edge. It excludes the first edges, which cause one-time
+// allocations. It needs many edges, because the garbage varies by megabytes.
 func (o options) memory(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err

@@ -39,14 +39,14 @@ import (
 
 type options struct {
 	cases  []string
-	count  int // of messages
+	count  int // number of messages
 	edges  int
 	pings  int
 	short  bool
-	sample time.Duration // over which an idle hub is measured
+	sample time.Duration // duration of an idle hub's measurement
 }
 
-// measured are the cases by their names, in their order.
+// measured lists the cases in order.
 var measured = []struct {
 	name string
 	run  func(options, context.Context, *rig.Site) error
@@ -113,7 +113,7 @@ func (o options) measure(ctx context.Context, dir string, p rig.Programs) error 
 	return errors.Join(errs...)
 }
 
-// limit prints a figure beside its limit, and returns an error if it is beyond.
+// limit prints a figure with its limit, and returns an error if it exceeds that.
 func limit(what string, got, most float64, unit string) error {
 	fmt.Printf("  %-58s %8.1f %s, at most %g\n", what, got, unit, most)
 	if got > most {

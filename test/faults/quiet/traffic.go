@@ -29,7 +29,7 @@ const (
 	headers6 = 40 + 8
 )
 
-// month is that of a contract.
+// month is the billing period of a data contract.
 const month = 30 * 24 * time.Hour
 
 // meter counts what passes a relay, both ways.
@@ -38,7 +38,7 @@ type meter struct {
 	packets int
 	octets  int
 	times   []time.Time
-	passed  chan struct{} // holds a token when something has passed
+	passed  chan struct{} // signals that a packet has passed
 }
 
 func newMeter(r *udprelay.Relay) *meter {
@@ -133,15 +133,14 @@ func publishTo(ctx context.Context, nc *nats.Conn, subject string, i int) error 
 	return err
 }
 
-// idle is the case of the same name. A ping is measured from where nothing has passed for
-// a while to the same place after the next one.
+// idle measures one ping cycle, from one quiet period to the next.
 func (o options) idle(ctx context.Context, s *rig.Site) error {
 	m, _, stop, err := linked(ctx, s)
 	defer stop()
 	if err != nil {
 		return err
 	}
-	const pause = 2 * time.Second // longer than anything takes that belongs together
+	const pause = 2 * time.Second // longer than any one exchange of packets
 	// The edge's first report may be late. This wait is free: the first ping comes after 25 s.
 	if err := m.quiet(ctx, 5*pause); err != nil {
 		return err
@@ -182,8 +181,8 @@ func (o options) linger(ctx context.Context, s *rig.Site) error {
 	return o.oneASecond(ctx, s, fmt.Sprintf("90 B once a second, linger %v, UDP payload", s.Linger), 60)
 }
 
-// oneASecond publishes and counts what passes from quiet to quiet, after a few messages to
-// begin with.
+// oneASecond publishes one message per second after a warm-up, and counts the traffic between two
+// quiet periods.
 func (o options) oneASecond(ctx context.Context, s *rig.Site, what string, most float64) error {
 	m, nc, stop, err := linked(ctx, s)
 	defer stop()

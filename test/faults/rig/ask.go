@@ -16,8 +16,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Asker is a publisher that waits for each answer and tells how long it took
-// and what it was. Its methods are for one goroutine.
+// Asker is a synchronous publisher that reports each response and its latency. It is not safe for
+// concurrent use.
 type Asker struct {
 	NC        *nats.Conn
 	Ledger    *Ledger
@@ -27,7 +27,7 @@ type Asker struct {
 	number    int
 }
 
-// Answer is what became of a publish.
+// Answer is the result of a publish.
 type Answer struct {
 	ID      string // the attempt
 	Seq     uint64
@@ -65,7 +65,7 @@ func (a *Asker) Publish(ctx context.Context) (Answer, error) {
 	return ans, nil
 }
 
-// Askers are several of them on one connection.
+// Askers is a group of Askers on one connection.
 type Askers struct {
 	Each []*Asker
 
@@ -85,8 +85,8 @@ func NewAskers(nc *nats.Conn, l *Ledger, prefix string, rows Rows, first, n int)
 	return as
 }
 
-// Run publishes from all of them until enough says so of an answer, or ctx ends.
-// It fails if an answer does not come within patience.
+// Run publishes from all askers until enough returns true for an answer, or ctx ends. It fails if
+// an answer takes longer than patience.
 func (as *Askers) Run(ctx context.Context, patience time.Duration, enough func(Answer) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -120,15 +120,14 @@ func (as *Askers) Run(ctx context.Context, patience time.Duration, enough func(A
 	return errors.Join(errs...)
 }
 
-// Refused returns how many publishes were refused, and Slowest the longest that
-// an answer took.
+// Refused returns how many publishes were refused.
 func (as *Askers) Refused() int {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	return len(as.refused)
 }
 
-// Slowest returns the longest that an answer took since the last call.
+// Slowest returns the highest latency since the last call.
 func (as *Askers) Slowest() time.Duration {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -137,7 +136,7 @@ func (as *Askers) Slowest() time.Duration {
 	return d
 }
 
-// Stored returns an error if a publish that was refused is held nevertheless.
+// Stored returns an error if a refused publish was stored anyway.
 func (as *Askers) Stored(held []Held) error {
 	as.mu.Lock()
 	defer as.mu.Unlock()

@@ -148,7 +148,7 @@ func (c *Cluster) CreateStream(ctx context.Context, name string, subjects ...str
 	})
 }
 
-// Leader waits until a stream has a leader and at least so many current followers.
+// Leader waits until a stream has a leader and at least the given number of current followers.
 func (c *Cluster) Leader(ctx context.Context, stream string, followers int) (leader *Node, err error) {
 	err = c.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
 		s, err := js.Stream(ctx, stream)

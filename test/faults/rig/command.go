@@ -31,7 +31,7 @@ func Main(name string, run func(ctx context.Context, args []string) error) {
 // -dir and -timeout. The rig adds its own, calls Parse and then Work.
 type Command struct {
 	*flag.FlagSet
-	Programs // given with -edge and -hub; Work builds the others
+	Programs // set by -edge and -hub; Work builds the missing ones
 	// NeedsHub says that the rig needs a hub, Tags are the build tags of its edge. Both
 	// may change until Work.
 	NeedsHub bool
@@ -53,8 +53,7 @@ func NewCommand(name string) *Command {
 	return c
 }
 
-// Choice adds a flag that takes some of the names in all, with commas; without
-// it all are taken.
+// Choice adds a flag that selects a comma-separated subset of all. The default is all.
 func (c *Command) Choice(p *[]string, name string, all []string, usage string) {
 	*p = all
 	c.Func(name, fmt.Sprintf("%s: `names` with commas (default: %s)", usage, strings.Join(all, ",")), func(s string) error {

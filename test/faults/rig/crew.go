@@ -19,9 +19,8 @@ type Crew struct {
 	Loads []*Load
 }
 
-// Go starts every publisher. The returned function ends them, waits, and
-// returns what went wrong beyond a lost connection, which a rig that kills
-// servers expects.
+// Go starts every publisher. The returned function stops them and returns their errors. It ignores
+// lost connections, which a rig that kills servers expects.
 func (c *Crew) Go(ctx context.Context) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -40,9 +39,8 @@ func (c *Crew) Go(ctx context.Context) (stop func() error) {
 	}
 }
 
-// Through runs every publisher to the end of its rows, over lost connections:
-// each connects again as soon as the server is back. It returns when all are
-// done or ctx ends.
+// Through runs every publisher to the end of its rows, reconnecting as needed. It returns when all
+// are done or ctx ends.
 func (c *Crew) Through(ctx context.Context) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.Loads))
@@ -73,7 +71,7 @@ type Gate struct {
 	raised      chan struct{}
 }
 
-// Open raises or lowers the number of publishes that may have passed in all.
+// Open sets the total number of publishes that may pass.
 func (g *Gate) Open(limit int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -84,7 +82,7 @@ func (g *Gate) Open(limit int) {
 	}
 }
 
-// Close lets nobody through until the next Open.
+// Close blocks all publishers until the next Open.
 func (g *Gate) Close() { g.Open(0) }
 
 // Pass waits until one more publish may pass, or until ctx ends.
@@ -115,9 +113,8 @@ type Copy struct {
 	Held []Held
 }
 
-// Update reads what the stream at url holds beyond the copy, or all of it again
-// if afresh is set or if the stream is shorter than the copy. A stream that
-// does not exist holds nothing.
+// Update appends the stream's new messages to the copy. It rereads the whole stream if afresh is
+// set or the stream is shorter than the copy. A missing stream counts as empty.
 func (c *Copy) Update(ctx context.Context, url, stream string, afresh bool) error {
 	return on(url, func(nc *nats.Conn) error {
 		msgs, last, err := StreamLast(ctx, nc, stream)

@@ -26,11 +26,11 @@ type Disk struct {
 // NewDisk makes an ext4 file system of size bytes in dir and mounts it.
 func NewDisk(dir string, size int64) (*Disk, error) { return NewDiskOf("ext4", dir, size) }
 
-// NewDiskOf is NewDisk of a kind: ext4 or btrfs.
+// NewDiskOf is NewDisk for a given file system: ext4 or btrfs.
 func NewDiskOf(kind, dir string, size int64) (*Disk, error) {
 	mkfs := map[string][]string{
-		// No reserve for root, who is the one to fill it; no lazy initialisation,
-		// whose writes in the background would be taken for the edge's.
+		// No reserve for root, because the rig fills the disk as root. No lazy initialisation,
+		// whose background writes would be counted as the edge's.
 		"ext4":  {"-q", "-F", "-m", "0", "-E", "lazy_itable_init=0,lazy_journal_init=0"},
 		"btrfs": {"-q", "-f", "--mixed", "-m", "single", "-d", "single"},
 	}[kind]
@@ -89,8 +89,7 @@ const (
 	ioctlThaw   = 0xc0045878
 )
 
-// Freeze makes every write to the file system hang until Thaw, as a disk does
-// that does not answer.
+// Freeze makes every write to the file system hang until Thaw, like an unresponsive disk.
 func (d *Disk) Freeze() error {
 	if err := d.ioctl("FIFREEZE", ioctlFreeze); err != nil {
 		return err
@@ -160,10 +159,10 @@ func Tool(name string, args ...string) error {
 // namespaceEnv marks the process that runs in the mount namespace.
 const namespaceEnv = "PETIOLE_RIG_NAMESPACE"
 
-// InNamespace runs this program again, with the same arguments, in a mount
-// namespace of its own, so that nothing stays mounted however it ends. In that
-// process it returns inside true at once, otherwise when that process has ended.
-// With network it also gets a network namespace, whose loopback is up.
+// InNamespace runs this program again, with the same arguments, in a new mount namespace, so that
+// nothing stays mounted after it ends. In the child it returns true at once. In the parent it
+// returns when the child has ended. With network the child also gets a network namespace with a
+// working loopback.
 func InNamespace(ctx context.Context, network bool) (inside bool, err error) {
 	if os.Getenv(namespaceEnv) != "" {
 		if network {

@@ -14,10 +14,9 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// AttemptHeader names each publish: "PUBLISHER-NUMBER", numbered from 1. A row
-// that is published again because its acknowledgement never came is a new
-// attempt, so that every attempt may be stored once at most, and every
-// acknowledged one has to be.
+// AttemptHeader identifies each publish as "PUBLISHER-NUMBER", numbered from 1. A retry of a row is
+// a new attempt. So each attempt may be stored at most once, and each acknowledged one must be
+// stored.
 const AttemptHeader = "Rig-Attempt"
 
 // Held is one message that a stream holds, with a digest instead of its bytes.
@@ -50,15 +49,15 @@ func SumOf(subject string, header nats.Header, data []byte) Sum {
 	return Sum(h.Sum(nil))
 }
 
-// attempt is what became of one publish.
+// attempt records one publish and its outcome.
 type attempt struct {
 	publisher, number int
 	row               int
 	sum               Sum
 	acked             bool
 	seq               uint64
-	// earlier, if set, are the attempts with the same row, one of which the
-	// server holds in place of this one, as its acknowledgement said.
+	// earlier is set if the acknowledgement said duplicate. It lists the earlier attempts with the
+	// same row, one of which must be stored.
 	earlier []*attempt
 	at      uint64 // during a check: where it was found
 }
@@ -80,7 +79,7 @@ func NewLedger() *Ledger {
 	return &Ledger{attempts: map[string]*attempt{}, byRow: map[int][]*attempt{}, grew: make(chan struct{})}
 }
 
-// Sending enters a publish before it is handed to the client.
+// Sending records a publish before it is handed to the client.
 func (l *Ledger) Sending(publisher, number, row int, m *nats.Msg) {
 	id := fmt.Sprintf("%d-%d", publisher, number)
 	m.Header.Set(AttemptHeader, id)
@@ -91,9 +90,9 @@ func (l *Ledger) Sending(publisher, number, row int, m *nats.Msg) {
 	l.byRow[row] = append(l.byRow[row], a)
 }
 
-// Acked enters an acknowledgement with the stream sequence that it names. If it
-// says duplicate, the server had stored an earlier attempt with the same row,
-// whose acknowledgement got lost, and that one has to be there.
+// Acked records an acknowledgement and its stream sequence. duplicate says that the server stored
+// an earlier attempt of the same row, whose acknowledgement was lost. That attempt must then be in
+// the stream.
 func (l *Ledger) Acked(id string, seq uint64, duplicate bool) {
 	now := time.Now()
 	l.mu.Lock()
@@ -112,8 +111,8 @@ func (l *Ledger) Acked(id string, seq uint64, duplicate bool) {
 	l.grew = make(chan struct{})
 }
 
-// Freeze makes the ledger ignore acknowledgements from now on, until Thaw: what
-// is acknowledged meanwhile may be there or not.
+// Freeze makes the ledger ignore acknowledgements until Thaw. Messages acknowledged meanwhile may
+// or may not be stored.
 func (l *Ledger) Freeze() { l.setFrozen(true) }
 
 // Thaw ends Freeze.
@@ -160,14 +159,14 @@ func (l *Ledger) WaitAcknowledged(ctx context.Context, n int) error {
 // Verdict is the outcome of comparing what a stream holds with what it should.
 type Verdict struct {
 	What         string // what was compared, for the report
-	Demand       string // what has to be there; default "acknowledged"
-	Acknowledged int    // messages that have to be there
-	Found        int    // of these, how many are there
-	Missing      int    // of these, how many are not
-	Duplicated   int    // messages there more than once, counted for each extra one
-	Altered      int    // there, but with another subject, header, data or sequence
-	OutOfOrder   int    // there, but after one that should come later
-	Foreign      int    // there, but never published
+	Demand       string // label for the expected messages; default "acknowledged"
+	Acknowledged int    // expected messages
+	Found        int    // expected and stored
+	Missing      int    // expected, but not stored
+	Duplicated   int    // extra copies of messages
+	Altered      int    // stored with another subject, header, data or sequence
+	OutOfOrder   int    // stored after a message that should come later
+	Foreign      int    // stored, but never published
 	Examples     []string
 }
 
@@ -203,7 +202,7 @@ func (v *Verdict) wrong(counter *int, format string, args ...any) {
 // publisher in the order of publishing.
 func (l *Ledger) Check(what string, held []Held) Verdict { return l.check(what, held, true) }
 
-// CheckCopy is Check for a copy of the stream, which numbers for itself.
+// CheckCopy is Check for a copy of the stream, which has its own sequences.
 func (l *Ledger) CheckCopy(what string, held []Held) Verdict { return l.check(what, held, false) }
 
 func (l *Ledger) check(what string, held []Held, sequences bool) Verdict {

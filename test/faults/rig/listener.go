@@ -14,9 +14,8 @@ import (
 	"strings"
 )
 
-// listensOn reports whether one of the process's own sockets accepts TCP
-// connections on addr's port. Programs come back on ports that nobody held for a
-// while: who answers there may be the program of another rig.
+// listensOn reports whether the process itself listens on addr's TCP port. While a program is down,
+// another rig's program may take its port.
 func (p *Process) listensOn(addr string) (bool, error) {
 	_, text, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -55,7 +54,7 @@ func (p *Process) listensOn(addr string) (bool, error) {
 		return false, err
 	}
 	for _, fd := range fds {
-		// A descriptor that is closed meanwhile is none that listens.
+		// A descriptor that was closed meanwhile is not listening.
 		if to, err := os.Readlink(fd); err == nil && listeners[to] {
 			return true, nil
 		}

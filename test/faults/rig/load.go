@@ -26,13 +26,13 @@ type Rows interface {
 // Load is one publisher with a connection of its own.
 type Load struct {
 	URL       string
-	Prefix    string // of the rows' subjects
+	Prefix    string // prefix of the rows' subjects
 	Publisher int    // its number in the ledger; one Load per number
 	Window    int    // publishes that may wait for an acknowledgement; 1: a lone synchronous publisher
-	Plain     bool   // plain publishes that nobody acknowledges
+	Plain     bool   // core NATS publishes without acknowledgements
 	Ledger    *Ledger
 	Rows      Rows
-	// Pace, if set, is waited for before each publish.
+	// Pace, if set, is called before each publish and may block.
 	Pace func(context.Context) error
 
 	number int
@@ -155,8 +155,8 @@ func (l *Load) Run(ctx context.Context) error {
 	return nil
 }
 
-// quiet keeps the client from printing what the rig brings about on purpose;
-// Run's own errors tell.
+// quiet suppresses the client's output for errors that the rig causes on purpose. Run returns the
+// relevant ones.
 func quiet(*nats.Conn, *nats.Subscription, error) {}
 
 // ReadStream returns what a stream holds from sequence from on, in stream order.

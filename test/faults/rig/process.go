@@ -123,9 +123,8 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// Freeze stops the process with SIGSTOP and returns when none of its threads
-// can do anything any more: each is stopped, or waits in the kernel and stops
-// before it returns from there. What remains to be done with it is Kill.
+// Freeze stops the process with SIGSTOP. It returns when each thread is stopped, or is blocked in
+// the kernel and will stop on its return. Afterwards the caller may only call Kill.
 func (p *Process) Freeze() error { return p.freeze("TD") }
 
 // Halt is Freeze that also waits until no thread is in the kernel any more. The
@@ -190,13 +189,11 @@ func (p *Process) Stop(grace time.Duration) error {
 	return nil
 }
 
-// busy is how many times what a program takes to do nothing it may take longer
-// to do something, see Allow.
+// busy is the factor that Allow applies to the duration of a trivial run of the program.
 const busy = 20
 
-// Allow returns how long the program may take for what it has d for: d, and what
-// a busy machine takes beside that, which is measured by how long the program takes
-// now to do nothing.
+// Allow extends the time limit d for a busy machine. It measures the load by timing a trivial run
+// of the program.
 func Allow(d time.Duration, program string) time.Duration {
 	began := time.Now()
 	if err := exec.Command(program, "--version").Run(); err != nil {
@@ -225,7 +222,7 @@ func (p *Process) tailHint() string {
 type Usage struct {
 	CPU  time.Duration // user and system time, in steps of 10 ms
 	RSS  int64         // resident set, bytes
-	Anon int64         // the part of it that is no mapped file, bytes
+	Anon int64         // the part that is not file-backed, bytes
 }
 
 // Usage reads the process's CPU time and resident set from /proc.

@@ -44,7 +44,7 @@ func Build(ctx context.Context, moduleDir, pkg, out string, tags ...string) erro
 	}
 	cmd := exec.CommandContext(ctx, "go", append(args, pkg)...)
 	cmd.Dir = moduleDir
-	cmd.Env = append(os.Environ(), "GOGC=400") // of the compiler
+	cmd.Env = append(os.Environ(), "GOGC=400") // for the compiler
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w\n%s", pkg, err, text)
 	}
@@ -80,10 +80,9 @@ func (p *Programs) Missing(ctx context.Context, dir string, hub bool, edgeTags .
 	return nil
 }
 
-// FreePort returns a TCP port of the loopback interface that was free a moment
-// ago. Programs that must come back on the same port after a restart are given
-// one of these. It lies below those that the system gives to whoever asks for any:
-// a client that connects meanwhile does not take it.
+// FreePort returns a loopback TCP port that was free a moment ago, for a program that must keep its
+// port across restarts. The port is below the ephemeral range, so no outgoing connection takes it
+// meanwhile.
 func FreePort() (int, error) {
 	return freePort(func(port int) (io.Closer, error) { return net.Listen("tcp", Addr(port)) })
 }
@@ -93,11 +92,11 @@ func FreeUDPPort() (int, error) {
 	return freePort(func(port int) (io.Closer, error) { return net.ListenPacket("udp", Addr(port)) })
 }
 
-// lowestPort is the first of those that FreePort chooses from.
+// lowestPort is the lowest port that FreePort returns.
 const lowestPort = 10_000
 
-// A process tries ports in one random order. It thus never gets a port twice whose program
-// has yet to start.
+// A process tries the ports in one random order. So it never returns a port twice, even if that
+// port's program has not started yet.
 var (
 	portOrder  = sync.OnceValue(func() []int { return rand.Perm(1 << 16) })
 	portsTried atomic.Uint32
@@ -167,7 +166,7 @@ func WaitReady(p *Process, addr string, timeout time.Duration) error {
 	return fmt.Errorf("%s does not answer on %s after %v: %w; %s", p.name, addr, timeout, last, p.tailHint())
 }
 
-// ping does the smallest NATS conversation that proves that a server serves.
+// ping connects and checks that the server answers a PING.
 func ping(addr string, deadline time.Time) error {
 	c, err := net.DialTimeout("tcp", addr, time.Until(deadline))
 	if err != nil {
@@ -190,7 +189,7 @@ func ping(addr string, deadline time.Time) error {
 			return err
 		}
 		switch {
-		case strings.HasPrefix(line, "PONG"), strings.Contains(line, "Authorization Violation"): // it serves those with a login
+		case strings.HasPrefix(line, "PONG"), strings.Contains(line, "Authorization Violation"): // the server is up, but requires a login
 			return nil
 		case strings.HasPrefix(line, "-ERR"):
 			return fmt.Errorf("%s refused: %s", addr, strings.TrimSpace(line))
@@ -207,9 +206,9 @@ func WriteFile(dir, name, text string) (string, error) {
 	return path, nil
 }
 
-// WorkDir returns the directory a rig works in: given, which is kept, or a new
-// temporary one. The returned function, deferred with the rig's error, removes
-// the latter unless the rig failed; then it says where the evidence is.
+// WorkDir returns the rig's working directory: given, or else a new temporary one. Defer the
+// returned function with the rig's error. It removes a temporary directory after success, and
+// prints its path after a failure.
 func WorkDir(given, pattern string) (dir string, remove func(*error), err error) {
 	if given != "" {
 		if dir, err = filepath.Abs(given); err != nil {

@@ -37,8 +37,8 @@ func TestVerdicts(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func([]Held) []Held
-		want   Verdict // of Check
-		hub    Verdict // of Compare with the unchanged stream
+		want   Verdict // expected from Check
+		hub    Verdict // expected from Compare with the unchanged stream
 	}{
 		{"clean", func(h []Held) []Held { return h }, Verdict{Found: 5}, Verdict{Found: 5}},
 		{"missing", func(h []Held) []Held { return append(h[:2:2], h[3:]...) }, Verdict{Found: 4, Missing: 1}, Verdict{Found: 4, Missing: 1}},
@@ -66,8 +66,7 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-// TestReadyIsOnesOwn: a server that another process runs on the port is none
-// that is ready.
+// TestReadyIsOnesOwn: another process's server on the same port does not count as ready.
 func TestReadyIsOnesOwn(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -97,7 +96,7 @@ func TestReadyIsOnesOwn(t *testing.T) {
 	}
 	go func() {
 		<-answered
-		<-answered // it asks again
+		<-answered // WaitReady retries
 		other.Kill()
 	}()
 	if err := WaitReady(other, addr, time.Minute); !errors.Is(err, ErrEnded) {

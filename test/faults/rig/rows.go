@@ -96,9 +96,8 @@ func (f *Finite) Left() int {
 // limit is 1 MiB by default.
 const maxRow = 1<<20 - 4<<10
 
-// ReadRows returns every line of every regular file under dir, in the order of
-// the file names, without the line ends; empty lines are left out. The subject
-// of a row is "rows." and the file's name with what cannot be in a subject
+// ReadRows returns the non-empty lines of all regular files under dir, in file name order and
+// without line ends. A row's subject is "rows." plus the file's name, with invalid characters
 // replaced.
 func ReadRows(dir string) ([]Row, error) {
 	var rows []Row
@@ -152,8 +151,8 @@ func Samples() ([]Row, error) {
 	return rows, nil
 }
 
-// Repeat returns rows over and over until there are n. A message id is made
-// another one in each round, so that repeated rows are no duplicates.
+// Repeat repeats rows until there are n. Each round gets new message IDs, so that repeated rows are
+// not duplicates.
 func Repeat(rows []Row, n int) []Row {
 	out := rows
 	for round := 2; len(out) < n; round++ {

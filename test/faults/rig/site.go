@@ -50,15 +50,15 @@ type Site struct {
 	// Uplink is the UDP address that the edge is given for its hub; default
 	// the hub's own. A relay puts itself in between here.
 	Uplink string
-	// Linger is that of the edge's hub block; default none.
+	// Linger sets linger in the edge's hub block; default none.
 	Linger time.Duration
-	// SyncInterval is the edge's; default always.
+	// SyncInterval sets the edge's sync_interval; default always.
 	SyncInterval time.Duration
 
 	EdgeAddr, HubAddr string // client ports
 	LinkAddr          string // the hub's UDP port for edges
 	Pin               string // fingerprint of the hub's certificate
-	cert, key         string // its files
+	cert, key         string // the certificate's files
 
 	Edge, Hub *Process
 }

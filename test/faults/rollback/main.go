@@ -1,23 +1,20 @@
 //go:build linux
 
-// Rollback restores older copies of stores, as a restored backup or a machine's
-// snapshot does: the edge's, the hub's, both, again and again. Edge and hub are
-// processes of their own, linked by QUIC.
+// Rollback restores older copies of the edge's store, the hub's, or both, as a backup or a machine
+// snapshot would. Edge and hub are separate processes, linked by QUIC.
 //
 // Cases:
 //
-//	edge     the edge's copy was made while nothing was under way
+//	edge     the edge's copy was made while idle
 //	load     it was made in the middle of publishing
 //	hub      the hub's copy
 //	both     edge and hub go back, to different moments
 //	gap      the hub goes back further than the edge's stream reaches
 //
-// The hub has to end up with everything that was ever acknowledged and that the
-// copies left anywhere: nothing that it held is lost because the edge's store
-// went back, and what the restored edge takes under sequences that the hub has
-// seen before arrives too. An edge that has gone back begins a new incarnation,
-// logs and counts it. Nothing comes twice, but, if the copy was made under load,
-// what was acknowledged in the second before it.
+// The hub must end up with every acknowledged message that survives in any store. It must lose
+// nothing when the edge goes back, and must receive new messages that reuse old sequences. A
+// restored edge must begin a new incarnation, and log and count it. Duplicates are allowed only for
+// a copy made under load, and only from the second before it.
 //
 //	go run ./test/faults/rollback
 package main
@@ -43,8 +40,8 @@ import (
 const (
 	stream    = "READINGS"
 	hubStream = "PLANT"
-	// twice is how old what comes twice may be at the time of a copy made
-	// under load: a second, of which README.md warns, and a bit for the rig.
+	// twice is the period before a copy under load whose messages may be duplicated: the documented
+	// second, plus a margin for the rig.
 	twice = 1500 * time.Millisecond
 )
 
@@ -139,7 +136,7 @@ func (t *test) purge(ctx context.Context, below uint64) error {
 	return s.Purge(ctx, jetstream.WithPurgeSequence(below))
 }
 
-// atHub returns once the hub holds so many messages.
+// atHub waits until the hub holds msgs messages.
 func (t *test) atHub(ctx context.Context, msgs int) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -159,8 +156,8 @@ func (t *test) begin(ctx context.Context, pace func(context.Context) error) func
 	return crew.Go(ctx)
 }
 
-// publish has o.rows publishes acknowledged. It leaves none in flight, which could arrive after
-// the hub was counted.
+// publish publishes o.rows messages and waits for all acknowledgements. A message left in flight
+// could arrive after the hub was counted.
 func (t *test) publish(ctx context.Context) error {
 	before, _ := t.ledger.Acknowledged()
 	var gate rig.Gate
@@ -235,7 +232,7 @@ func (t *test) compare(ctx context.Context, when string) error {
 		fine.Duplicated = 0
 	}
 	if fine.OK() {
-		v.Examples = nil // of what may be
+		v.Examples = nil // they would list permitted duplicates
 	}
 	fmt.Println("rollback:", v)
 	if t.allowed > 0 {
@@ -307,7 +304,7 @@ func (t *test) goBack(ctx context.Context, copied string, st status, before func
 		if err := t.site.StartEdge(); err != nil {
 			return err
 		}
-		if round%2 == 0 { // before or after it has met the hub again
+		if round%2 == 0 { // before or after the edge reconnects
 			if _, err := t.arrived(ctx); err != nil {
 				return err
 			}
@@ -388,7 +385,7 @@ func (t *test) hub(ctx context.Context) error {
 		if err := t.publish(ctx); err != nil {
 			return err
 		}
-		// The edge may not have noticed yet that its hub is another one.
+		// The edge may not have noticed yet that the hub was restored.
 		acked, _ := t.ledger.Acknowledged()
 		if err := t.atHub(ctx, acked); err != nil {
 			return err
@@ -434,8 +431,8 @@ func (t *test) both(ctx context.Context) error {
 			return err
 		}
 	}
-	// What is published from here on is in no copy: it is lost with both
-	// stores, and neither demanded nor foreign if it is there.
+	// Later publishes are in no copy, so restoring both stores loses them. They may or may not be
+	// found.
 	kept := t.ledger
 	for _, back := range []struct {
 		what       string

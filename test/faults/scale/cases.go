@@ -23,7 +23,7 @@ const (
 	backlogReady  = 5 * time.Second
 	backlogAnon   = 150 * mib
 	backlogMemory = 300 * 1000 * 1000
-	// While it is published to at full speed.
+	// Memory while publishing at full speed.
 	backlogPublish = 200 * mib
 
 	storedReady = time.Second
@@ -33,17 +33,15 @@ const (
 	drainWithin = time.Minute
 	drainP99    = 100 * time.Millisecond
 
-	// 128 stores are open at a time, with two files each at most; the log, the
-	// meta store and connections come on top, and stores of streams just created
-	// that still have to be closed.
+	// 128 stores are open at a time, with at most two files each. The rest is for the log, the meta
+	// store, connections, and new streams whose stores are not closed yet.
 	streamsFiles = 320
 	// Streams used within the last 30 s borrow up to this many descriptors more.
 	borrowedFiles = 2400
-	// What is not checkpointed yet is in memory and in the log; the collector
-	// lets garbage grow to the same size.
+	// Messages that are not checkpointed yet are held in memory. The garbage collector may double
+	// that.
 	streamsAnon = 256 * mib
-	// The log's budget is 128 MiB; the segment that is being written and the
-	// spares that are kept for a full disk come on top.
+	// The log's budget is 128 MiB, plus the active segment and the spares for a full disk.
 	streamsLog = 320 * mib
 	// All stores are opened, and the log is replayed.
 	streamsReady = 5 * time.Second
@@ -71,7 +69,7 @@ func (b *bench) with(fn func(jetstream.JetStream) error) error {
 	return fn(js)
 }
 
-// fill publishes and tells how fast.
+// fill publishes and prints the rate.
 func (b *bench) fill(ctx context.Context, what string, f *flood, more func() bool) error {
 	f.url = b.site.EdgeURL()
 	begun := time.Now()
@@ -355,7 +353,7 @@ func (b *bench) drained(ctx context.Context, probing *prober, expire jetstream.S
 		}
 	}
 	within(b, "time until the files had shrunk", time.Since(drained), drainWithin, duration)
-	// What is done in the background goes on for a while.
+	// Let background work continue for a while.
 	if err := sleep(ctx, 10*time.Second); err != nil {
 		return err
 	}
@@ -374,7 +372,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// consume acknowledges so many messages of the work queue.
+// consume acknowledges n messages of the work queue.
 func (b *bench) consume(ctx context.Context, n int) error {
 	const workers = 4
 	var left atomic.Int64
@@ -510,7 +508,7 @@ func (b *bench) streams(ctx context.Context) error {
 	m.close()
 	mostFiles := streamsFiles + min(b.o.streams, borrowedFiles)
 	within(b, "open files", p.fds, mostFiles, number)
-	if b.o.minutes >= 1 { // the idle streams have returned theirs
+	if b.o.minutes >= 1 { // the idle streams have released their descriptors
 		within(b, "open files at the end", last.fds, streamsFiles, number)
 	}
 	within(b, "anonymous memory", p.anon, streamsAnon, inMB)
@@ -559,7 +557,7 @@ func (b *bench) idle(ctx context.Context) error {
 	if err := b.site.WaitHub(wait, "EXPORTED", 20_000); err != nil {
 		return err
 	}
-	// What follows on the last message (positions, checkpoints) has its time.
+	// Wait for the writes that follow the last message (positions, checkpoints).
 	if err := sleep(ctx, 15*time.Second); err != nil {
 		return err
 	}

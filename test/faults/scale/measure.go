@@ -23,7 +23,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// monitor looks at a process again and again.
+// monitor samples a process's resource use.
 type monitor struct {
 	p    *rig.Process
 	stop chan struct{}
@@ -69,7 +69,7 @@ func (m *monitor) look() {
 	m.anon, m.rss, m.fds = max(m.anon, u.Anon), max(m.rss, u.RSS), max(m.fds, len(fds))
 }
 
-// peak is the most that was seen of each since the last call.
+// peak holds the highest values since the last reading.
 type peak struct {
 	anon, rss int64
 	fds       int
@@ -120,7 +120,7 @@ func onDisk(dir string) (n int64, err error) {
 	return n, err
 }
 
-// skipGone forgets that a file was removed while it was looked at.
+// skipGone ignores the error for a file that was removed during the walk.
 func skipGone(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -143,7 +143,7 @@ const (
 	floodWindow = 256
 )
 
-// run publishes until more says no, and waits for all answers.
+// run publishes until more returns false, and waits for all responses.
 func (f *flood) run(ctx context.Context, more func() bool) error {
 	var wg sync.WaitGroup
 	errs := make([]error, floodConns)
@@ -224,8 +224,7 @@ func count(n int) func() bool {
 	return func() bool { return used.Add(1) <= int64(n) }
 }
 
-// prober publishes one message after the other, at rest for a while in between,
-// and remembers how long each took to be acknowledged.
+// prober publishes one message at a time, with pauses, and records each latency.
 type prober struct {
 	mu   sync.Mutex
 	took []time.Duration
@@ -270,7 +269,7 @@ func probe(ctx context.Context, url, subject string) (*prober, error) {
 	return p, nil
 }
 
-// take returns what the publishes since the last call took, sorted.
+// take returns the latencies since the last call, sorted.
 func (p *prober) take() []time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -45,15 +45,13 @@ const (
 	stream      = "STALL"
 	exitStorage = 74
 	exitWithin  = time.Second
-	// coreWithin and coreFactor say how long messages between clients may take
-	// (99th percentile): the one, or so many times what they take at an edge
-	// that has no store and runs beside this one. How busy the machine is both
-	// see alike.
+	// The 99th percentile of core NATS latency may be coreWithin, or coreFactor times that of a
+	// control edge without a store. Both edges see the same machine load.
 	coreWithin = 50 * time.Millisecond
 	coreFactor = 4
-	// publishers wait for an answer each, at the same time.
+	// publishers is the number of concurrent synchronous publishers.
 	publishers = 16
-	// leastAcks have to come before each failure.
+	// leastAcks is the number of acknowledgements required before each failure.
 	leastAcks = 100
 )
 
@@ -136,7 +134,7 @@ func (o options) one(ctx context.Context, name, dir string, programs rig.Program
 	return err
 }
 
-// load is publishers that wait for each answer, for as long as it takes.
+// load is a group of synchronous publishers with a long timeout.
 type load struct {
 	askers *rig.Askers
 	nc     *nats.Conn
@@ -164,7 +162,7 @@ func (b *bench) load(ctx context.Context, patience time.Duration) (*load, error)
 	return l, nil
 }
 
-// core is messages between clients, measured all the time.
+// core continuously measures the latency of core NATS messages.
 type core struct {
 	mu    sync.Mutex
 	times []time.Duration
@@ -224,7 +222,7 @@ func newCore(ctx context.Context, url string) (*core, error) {
 	return c, nil
 }
 
-// delays is what messages between clients took for a while.
+// delays summarizes the latencies of one period.
 type delays struct {
 	n            int
 	p99, slowest time.Duration
@@ -248,8 +246,7 @@ func (c *core) take() (d delays) {
 	return d
 }
 
-// cores is messages between clients of the edge, and beside them of one that has
-// no store.
+// cores measures the edge under test, and a control edge without a store.
 type cores struct {
 	edge, control *core
 	program       *rig.Process
@@ -295,8 +292,8 @@ func (c *cores) stop() (err error) {
 	return err
 }
 
-// undisturbed judges messages between clients in a time in which the disk was
-// slow, or hung for as long as hung.
+// undisturbed checks the core NATS latencies of a period in which the disk was slow, or hung for
+// the duration hung.
 func undisturbed(edge, control delays, hung time.Duration) error {
 	switch {
 	case hung > 0 && edge.slowest > hung/2:
@@ -364,8 +361,8 @@ func (b *bench) frozen(ctx context.Context, c *cores) error {
 	log := b.site.Edge.Log(1 << 20)
 	err := undisturbed(edge, control, b.o.freeze)
 	switch {
-	// What was synced before had yet to reach the clients: one answer for each
-	// of the publishers that wait. What they publish then cannot be synced.
+	// Each publisher may still receive one acknowledgement that was synced before the freeze. Its
+	// next publish cannot be synced.
 	case during-before > publishers:
 		return fmt.Errorf("%d publishes were acknowledged while the disk hung, by %d publishers of which each waits for its answer", during-before, publishers)
 	case err != nil:
@@ -382,8 +379,7 @@ func (b *bench) frozen(ctx context.Context, c *cores) error {
 
 // status asks the running edge.
 func (b *bench) status(ctx context.Context) (string, error) {
-	// It is asked while the disk hangs: if the edge waited for that, it would for
-	// as long as this does.
+	// The disk hangs during this request. If the status waited for the disk, it would time out.
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, b.site.Programs.Edge, "status", "--json", "-c", filepath.Join(b.site.Dir, "edge.conf")).Output()
@@ -477,7 +473,7 @@ func (b *bench) rounds(ctx context.Context, fail func(context.Context) (time.Dur
 	return nil
 }
 
-// failure is the moment of one.
+// failure records the moment of an injected failure.
 type failure struct {
 	mu    sync.Mutex
 	armed bool
@@ -500,8 +496,8 @@ func (b *bench) failSync(ctx context.Context) (time.Duration, error) {
 			return trap.Answer{}
 		}
 		return trap.Answer{Errno: unix.EIO, Before: func() {
-			// The sync has not happened, so that nothing new can be
-			// acknowledged; what was synced before it arrives meanwhile.
+			// The sync is blocked, so nothing new can be acknowledged. Wait for earlier
+			// acknowledgements to arrive.
 			acked := b.settled()
 			f.mu.Lock()
 			f.acked = acked
@@ -544,8 +540,7 @@ func (b *bench) failSync(ctx context.Context) (time.Duration, error) {
 	return ended, errors.Join(err, e, tr.Wait())
 }
 
-// settled returns how many publishes have been acknowledged when no further has
-// been for a while.
+// settled waits until acknowledgements stop arriving, and returns their number.
 func (b *bench) settled() int {
 	const quiet, patience = 300 * time.Millisecond, 10 * time.Second
 	last, _ := b.ledger.Acknowledged()
@@ -575,9 +570,8 @@ func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, errors.Join(err, l.stop())
 	}
-	// The edge holds still, outside of the kernel, while it fails: ext4 lets an
-	// fdatasync that is under way at the shutdown succeed although the extents
-	// it wrote to are not recorded, which no disk does that fails.
+	// Halt the edge outside the kernel during the shutdown. Unlike a failing disk, ext4 lets an
+	// fdatasync in progress succeed although its extents are not recorded.
 	err = b.site.Edge.Halt()
 	if err == nil {
 		err = rig.Shutdown(dir)
@@ -585,8 +579,7 @@ func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	f := &failure{at: time.Now()}
 	f.acked, _ = b.ledger.Acknowledged()
 	err = errors.Join(err, dir.Close(), b.site.Edge.Signal(syscall.SIGCONT))
-	// What was synced before is acknowledged after: one answer for each of
-	// the publishers that wait, at most.
+	// Each publisher may still receive one acknowledgement that was synced before.
 	ended, e := b.ends(f, publishers)
 	_ = l.stop() // the connection is lost, as it should be
 	if err := errors.Join(err, e); err != nil {
@@ -598,8 +591,8 @@ func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	return ended, b.disk.Mount()
 }
 
-// ends waits for the edge's end after a failure and judges it. On their way
-// to the clients may have been that many acknowledgements.
+// ends waits for the edge to exit after a failure, and checks the exit. onTheWay is the number of
+// acknowledgements that may still have been in flight.
 func (b *bench) ends(f *failure, onTheWay int) (time.Duration, error) {
 	select {
 	case <-b.site.Edge.Done():

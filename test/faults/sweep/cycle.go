@@ -22,16 +22,15 @@ import (
 const (
 	// exitWithin is how soon the edge has to end after a failed write or sync.
 	exitWithin = time.Second
-	// leastAcks have to be acknowledged in a cycle that begins with a store.
+	// leastAcks is the minimum of acknowledgements in a cycle that begins with a store.
 	leastAcks = 100
-	// readyWithin bounds each start, patience whatever else has no limit of its
-	// own: the machine may be busy.
+	// readyWithin bounds each start, and patience all other waits. Both allow for a busy machine.
 	readyWithin = time.Minute
 	patience    = time.Minute
 )
 
-// The exit codes that README.md documents for a store that fails, and for
-// anything else: the socket in the store directory holds nothing.
+// The documented exit codes for a failed store and for other failures. The socket in the store
+// directory holds no data, so its failure is of the second kind.
 const (
 	exitFailure     = 1
 	exitCannotStore = 73
@@ -41,11 +40,11 @@ const (
 	deviceKey = "device.nk"
 )
 
-// errLate says that the edge took too long to end. A machine that was busy with
-// something else at that moment is not the edge's fault: such a cycle is run again.
+// errLate says that the edge took too long to exit. The machine may have been busy, so such a cycle
+// is repeated.
 var errLate = errors.New("the edge ended so long after the failure")
 
-// tries is how often at most.
+// tries bounds the attempts for such a cycle.
 const tries = 3
 
 // cycle is one run of the script, disturbed at one point.
@@ -59,8 +58,8 @@ type cycle struct {
 	counts  map[string]int
 	reached bool
 	at      time.Time     // when the call failed
-	code    int           // how the edge ended at the point, or running
-	ended   time.Duration // how long after the point, if it failed
+	code    int           // the edge's exit code at the point, or running
+	ended   time.Duration // time from a failed call to the exit
 	life    int           // which start of the edge it was
 }
 
@@ -115,7 +114,7 @@ func (c *cycle) log() string {
 	return string(b[max(0, len(b)-1500):])
 }
 
-// decide counts a call, and disturbs it if it is the one.
+// decide counts a call, and injects the fault if it is the cycle's point.
 func (c *cycle) decide(call trap.Call) trap.Answer {
 	k := kind(c.site.EdgeStore, call)
 	c.mu.Lock()
@@ -161,9 +160,8 @@ func (c *cycle) fatal() bool {
 // syncs reports whether the point is a sync. Its failure may end the edge, whatever the cause.
 func (c *cycle) syncs() bool { return strings.Contains(c.point.kind, "sync ") }
 
-// setAside reports whether the point is a write into a segment of the log, whose
-// room is reserved before. A full disk does not refuse it; what does is a disk
-// that does not keep its promise, and then ending is right.
+// setAside reports whether the point is a write into a preallocated log segment. A full disk cannot
+// refuse such a write, so the edge is right to exit if it fails.
 func (c *cycle) setAside() bool { return strings.HasPrefix(c.point.kind, "pwrite64 wal/") }
 
 // lives runs the script over two starts of the edge, until the point ends it.
@@ -250,7 +248,7 @@ func (c *cycle) live(ctx context.Context, p *rig.Process) error {
 		case <-time.After(patience):
 			return fmt.Errorf("the edge did not end within %v of SIGTERM", patience)
 		}
-	default: // in the middle of whatever it does behind the clients' backs
+	default: // kill it during its background work
 		c.mu.Lock()
 		waits := c.reached && c.fatal()
 		c.mu.Unlock()
@@ -269,13 +267,13 @@ func (c *cycle) live(ctx context.Context, p *rig.Process) error {
 	reached := c.reached
 	c.mu.Unlock()
 	if stop && p.ExitCode() == 0 && !(reached && c.fatal()) {
-		return nil // on to the next life
+		return nil // continue with the next start
 	}
 	return c.judge(p, false)
 }
 
-// ends is how long it is waited for an edge that should be ending: longer than it
-// may take, which is judged afterwards, but not for one that does not end at all.
+// ends returns how long to wait for the edge to exit. It exceeds the allowed time, which judge
+// checks afterwards.
 func (c *cycle) ends() time.Duration {
 	return rig.Allow(exitWithin, c.site.Programs.Edge) + 5*time.Second
 }
@@ -297,12 +295,12 @@ func (c *cycle) judge(p *rig.Process, starting bool) error {
 		}
 		return nil
 	}
-	c.ended = time.Since(c.at) // at most: the rig may have been looking elsewhere
+	c.ended = time.Since(c.at) // an upper bound: the rig may have noticed the exit late
 	if !c.at.IsZero() && !p.Ended().IsZero() {
 		c.ended = p.Ended().Sub(c.at)
 	}
 	allowed := []int{exitStorage}
-	// The key for the hub is made when clients are served already.
+	// The device key is created after the edge has begun to serve clients.
 	if starting || strings.Contains(c.point.kind, deviceKey) {
 		allowed = append(allowed, exitCannotStore)
 	}
@@ -325,7 +323,7 @@ func (c *cycle) judge(p *rig.Process, starting bool) error {
 	return nil
 }
 
-// verify starts the edge undisturbed, compares, works on, and does it again.
+// verify starts the edge without faults, compares its data, does more work, and checks again.
 func (c *cycle) verify(ctx context.Context) error {
 	conf := filepath.Join(c.site.Dir, "edge.conf")
 	for round := 1; round <= 2; round++ {

@@ -7,8 +7,8 @@ import (
 	"hash/fnv"
 )
 
-// part is one of several runs that share the points, so that none takes long:
-// the nth, counted from 1, of so many. As text: 2/10.
+// part selects one of several runs that share the points, to keep each run short. Its text form is
+// like 2/10, counted from 1.
 type part struct{ n, of int }
 
 func (p part) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%d/%d", p.n, p.of), nil }
@@ -20,8 +20,8 @@ func (p *part) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// take returns the points of this part. Each is in one of the parts, whatever
-// other points a run has: it may count a call more or less than another.
+// take returns the points of this part. A point's part does not depend on the other points, because
+// runs may count slightly different numbers of calls.
 func (p part) take(points []point) (out []point) {
 	for _, at := range points {
 		h := fnv.New64a()

@@ -45,13 +45,13 @@ func newStream() *stream {
 type truth struct {
 	mu       sync.Mutex
 	streams  map[string]*stream
-	consumer fate            // of the durable consumer of keepStream
+	consumer fate            // state of the creation of keepStream's durable consumer
 	taken    map[uint64]fate // messages that this consumer acknowledged
 	next     int             // number of the next attempt
-	acks     int             // everything that was acknowledged
+	acks     int             // number of acknowledgements
 	lastAck  time.Time       // when the latest acknowledgement came
 	failedAt time.Time       // from here on nothing may be acknowledged; zero: no such moment
-	late     []string        // what was acknowledged nevertheless
+	late     []string        // requests acknowledged after failedAt
 	refused  map[string]int  // error answers
 }
 
@@ -63,7 +63,7 @@ func newTruth() *truth {
 	return t
 }
 
-// clone is a copy that goes its own way, without counts of acknowledgements.
+// clone returns an independent copy, without the acknowledgement counts.
 func (t *truth) clone() *truth {
 	c := newTruth()
 	for name, s := range t.streams {
@@ -81,7 +81,7 @@ func (t *truth) clone() *truth {
 	return c
 }
 
-// acknowledged notes that an answer to what has come; set enters it.
+// acknowledged records a response to the request named what. set updates the truth.
 func (t *truth) acknowledged(what string, set func()) {
 	now := time.Now()
 	t.mu.Lock()
@@ -108,9 +108,7 @@ func (t *truth) try(f *fate) {
 	}
 }
 
-// whenQuiet returns once no acknowledgement has come for a while, so that what
-// was under way to the clients has arrived, and sets the moment from which on
-// nothing may be acknowledged any more.
+// whenQuiet waits until acknowledgements in flight have arrived, and then sets failedAt.
 func (t *truth) whenQuiet() {
 	const quiet, patience = 300 * time.Millisecond, 2 * time.Second
 	start := time.Now()
@@ -127,7 +125,7 @@ func (t *truth) whenQuiet() {
 	}
 }
 
-// tally is how what a store holds compares with what its clients know.
+// tally is the result of comparing a store with what its clients know.
 type tally struct {
 	acknowledged, found int
 	wrong               []string
@@ -147,9 +145,8 @@ func (y *tally) err() error {
 	return fmt.Errorf("acknowledged %d, found %d:\n  %s", y.acknowledged, y.found, strings.Join(y.wrong, "\n  "))
 }
 
-// settle compares the streams that exist and what they hold with what is known,
-// and enters what has turned out into the truth: what was perhaps done is done
-// or was never asked for, from now on.
+// settle compares the existing streams and their messages with the truth. It then resolves each
+// uncertain request as done or never sent.
 func (t *truth) settle(y *tally, held map[string][]rig.Held) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -209,7 +206,7 @@ func (s *stream) settle(y *tally, name string, msgs []rig.Held) {
 			if at[id] == 0 {
 				delete(s.publishes, id)
 			} else {
-				p.seq = at[id] // it is kept from now on
+				p.seq = at[id] // from now on it must be stored
 			}
 			continue
 		}
@@ -222,7 +219,7 @@ func (s *stream) settle(y *tally, name string, msgs []rig.Held) {
 		case at[id] != 0:
 			y.found++
 		case s.removed[p.seq] != never:
-			y.found++ // as it should: it is gone
+			y.found++ // gone, as expected
 			delete(s.publishes, id)
 		default:
 			y.badf("%s: publish %s was acknowledged with %d and is not there", name, id, p.seq)

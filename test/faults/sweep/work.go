@@ -51,8 +51,8 @@ func connect(url string, t *truth) (*client, error) {
 	return &client{nc: nc, js: js, t: t, gone: nc.StatusChanged(nats.CLOSED)}, nil
 }
 
-// answered notes an answer: done, refused with an error of JetStream's, or none
-// because the edge is gone, which is the error returned.
+// answered records a request's result: done, or refused with a JetStream error. It returns an error
+// if the edge is gone.
 func (c *client) answered(what string, f *fate, err error) error {
 	if err == nil {
 		c.t.acknowledged(what, func() { *f = done })
@@ -63,7 +63,7 @@ func (c *client) answered(what string, f *fate, err error) error {
 		c.t.refuse(fmt.Sprintf("%s: %d, %d %s", what, api.APIError().Code, api.APIError().ErrorCode, api.APIError().Description))
 		return nil
 	}
-	if errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) { // which has but the answer's text
+	if errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) { // this error has only the response's text
 		c.t.refuse(fmt.Sprintf("%s: %v", what, err))
 		return nil
 	}
@@ -231,7 +231,7 @@ func fill(ctx context.Context, url string, t *truth) error {
 	return nil
 }
 
-// work is the first life's part of the script.
+// work is the part of the script for the edge's first start.
 func work(ctx context.Context, url string, t *truth) error {
 	c, err := connect(url, t)
 	if err != nil {
@@ -243,7 +243,7 @@ func work(ctx context.Context, url string, t *truth) error {
 		func() error { return c.publish(ctx, newStreamName, 60) },
 		func() error { return c.publish(ctx, keepStream, 30) },
 		func() error { return c.consume(ctx, 8) },
-		func() error { return c.publish(ctx, keepStream, 1) }, // a lone one
+		func() error { return c.publish(ctx, keepStream, 1) }, // a single publish
 		func() error { return c.deleteMessage(ctx, 7) },
 		func() error { return c.purge(ctx) },
 		func() error { return c.publish(ctx, oldStream, 15) },
@@ -258,7 +258,7 @@ func work(ctx context.Context, url string, t *truth) error {
 	return nil
 }
 
-// again is the second life's part.
+// again is the part of the script for the second start.
 func again(ctx context.Context, url string, t *truth) error {
 	c, err := connect(url, t)
 	if err != nil {
@@ -302,8 +302,8 @@ func check(ctx context.Context, url string, t *truth) (*tally, error) {
 	return y, t.checkConsumer(ctx, js, y)
 }
 
-// checkConsumer counts what the consumer still has to deliver: confirmed
-// acknowledgements hold, and nothing else was taken for acknowledged.
+// checkConsumer checks the consumer's remaining messages: confirmed acknowledgements must persist,
+// and no other message may count as acknowledged.
 func (t *truth) checkConsumer(ctx context.Context, js jetstream.JetStream, y *tally) error {
 	if t.streams[keepStream].created != done {
 		return nil
@@ -333,8 +333,7 @@ func (t *truth) checkConsumer(ctx context.Context, js jetstream.JetStream, y *ta
 		}
 		return n
 	}
-	// Of what is held: at most everything that was not confirmed, at least
-	// everything that was not even tried.
+	// At most all unconfirmed messages remain, and at least those never acknowledged.
 	left, most, fewest := int(info.NumPending)+info.NumAckPending, s2(done), s2(perhaps)
 	if left > most || left < fewest {
 		y.badf("the consumer has %d messages left to deliver or to be acknowledged, want %d to %d", left, fewest, most)

@@ -17,8 +17,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// furnish makes streams of the other kinds, with consumers in the middle of their
-// work, and a bucket.
+// furnish creates streams of the other kinds, consumers with work in progress, and a bucket.
 func furnish(ctx context.Context, url string) error {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
@@ -96,7 +95,7 @@ func look(ctx context.Context, url string) (view, error) {
 			return nil, fmt.Errorf("stream %s: %w", name, err)
 		}
 		info := s.CachedInfo()
-		info.State.Consumers = 0 // readers of the rig, which end by themselves
+		info.State.Consumers = 0 // the rig's own readers, which expire
 		cfg := info.Config
 		cfg.Metadata = nil
 		if err := v.add(name, struct {

@@ -1,13 +1,12 @@
 //go:build linux
 
-// Upgrade runs the released programs, fills their stores, and puts the programs of
-// this checkout in their place, one after the other, as people upgrade: the hub
-// first or the edge first, stopped or killed. In between an old program is linked
-// to a new one. In the end both are stopped, and the released ones start on what
-// the new ones have left. Last, the hub's store becomes the first node of a cluster.
+// Upgrade runs the released programs, fills their stores, and replaces them one at a time with this
+// checkout's: hub first or edge first, stopped or killed. In between, an old program is linked to a
+// new one. Then it stops both and starts the released programs on the new stores. Finally the hub's
+// store becomes the first node of a cluster.
 //
-// Nothing that was acknowledged may be missing, doubled or changed at either side
-// after any step, and streams, consumers and buckets have to be as they were.
+// After each step no acknowledged message may be missing, duplicated or changed at either end.
+// Streams, consumers and buckets must be unchanged.
 //
 //	go run ./test/faults/upgrade
 //	go run ./test/faults/upgrade -from COMMIT

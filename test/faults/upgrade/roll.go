@@ -12,7 +12,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// way is an order in which people upgrade.
+// way is one order of upgrading the two programs.
 type way struct {
 	name string
 	// first and second are put in place of the old programs, in this order.
@@ -78,7 +78,7 @@ func (r *roll) steps(ctx context.Context, w way) error {
 			return fmt.Errorf("new %s: %w", program, err)
 		}
 	}
-	// What the new programs have stored and stopped with is the old ones' again.
+	// Downgrade: the old programs must run on the cleanly stopped stores.
 	for _, program := range []string{w.second, w.first} {
 		if err := r.replace(ctx, program, false, r.old); err != nil {
 			return fmt.Errorf("old %s again: %w", program, err)
@@ -226,8 +226,8 @@ func (r *roll) settle(ctx context.Context, when string) error {
 	return nil
 }
 
-// both reads what the edge holds and what the hub does, as soon as they are equally
-// many: publishers that have ended may have left messages on their way.
+// both reads the messages at the edge and at the hub, once their numbers are equal. Stopped
+// publishers may have left messages in flight.
 func (r *roll) both(ctx context.Context) (edge, hub []rig.Held, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.o.linking)
 	defer cancel()

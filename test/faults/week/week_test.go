@@ -20,7 +20,7 @@ var full = flag.Bool("full", false, "run days of 24 hours with the engine's defa
 
 const (
 	perMinute = 60   // sales
-	saleSize  = 1000 // octets
+	saleSize  = 1000 // bytes
 	warmDays  = 2    // the log reaches its working size within these
 	outageDay = 4
 )
@@ -94,8 +94,8 @@ func openShop(t *testing.T, o engine.Options) *shop {
 	return s
 }
 
-// trade sells for so many minutes. It returns the largest size of the store and the most
-// messages in the queue at the end of a minute.
+// trade sells for the given number of minutes. It returns the peak size of the store and the peak
+// queue length, sampled each minute.
 func (s *shop) trade(t *testing.T, minutes int) (disk int64, kept uint64) {
 	t.Helper()
 	for range minutes {

@@ -1,14 +1,13 @@
 //go:build linux
 
-// Wine runs the edge that is built for Windows: it creates streams, publishes, is
-// killed, and has to have everything that it acknowledged when it is started again. Then
-// it is installed as a service, and removed.
+// Wine runs the Windows build of the edge. It creates streams, publishes, kills the edge, and
+// checks after a restart that every acknowledged message is there. Then it installs the edge as a
+// service, and removes it.
 //
 //	go run ./test/faults/wine
 //
-// It needs Debian's packages wine64 and gcc-mingw-w64-x86-64. What runs there runs on
-// Windows as far as wine refuses what Windows does: to sync a directory, to rename an
-// open file.
+// It needs Debian's packages wine64 and gcc-mingw-w64-x86-64. The result holds for Windows only as
+// far as wine has the same restrictions, such as on syncing a directory or renaming an open file.
 package main
 
 import (
@@ -33,9 +32,9 @@ func main() { rig.Main("wine", run) }
 const (
 	lives   = 3
 	streams = 3
-	// most is how long the files of a stream with few messages may be.
+	// most bounds the file size of a stream with few messages.
 	most = 4 << 20
-	// startTimeout allows for wine, which makes a drive for itself at first.
+	// startTimeout allows for wine, which creates its drive at the first start.
 	startTimeout = 3 * time.Minute
 )
 
@@ -124,7 +123,7 @@ func (t *test) env() []string {
 	return append(os.Environ(), "WINEPREFIX="+filepath.Join(t.dir, "prefix"), "WINEDEBUG=-all", "WINEDLLOVERRIDES=mscoree,mshtml=")
 }
 
-// settle waits until wine has let go of what the killed process had.
+// settle waits until wine has released the killed process's files.
 func (t *test) settle() error {
 	cmd := exec.CommandContext(t.ctx, filepath.Join(filepath.Dir(t.wine), "wineserver"), "-w")
 	cmd.Env = t.env()
@@ -134,7 +133,7 @@ func (t *test) settle() error {
 	return nil
 }
 
-// live starts the edge, looks for what there was before, publishes more, and kills it.
+// live starts the edge, checks the earlier messages, publishes more, and kills it.
 func (t *test) live(msgs int) error {
 	cmd := exec.Command(t.wine, t.exe, "-c", "edge.conf")
 	cmd.Dir = t.dir

@@ -14,8 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// service has wine's service manager run the edge, which has to serve then, and to be gone
-// when it is removed.
+// service runs the edge under wine's service manager. The edge must serve clients, and stop when
+// the service is removed.
 func (t *test) service() error {
 	do := func(what ...string) error {
 		cmd := exec.CommandContext(t.ctx, t.wine, append([]string{t.exe, "service"}, what...)...)

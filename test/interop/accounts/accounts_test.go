@@ -1,6 +1,6 @@
-// Package accounts holds what accounts share against nats-server: for random exports,
-// imports and mappings both programs accept the same configurations, and random
-// histories of subscribing, publishing and asking deliver the same to the same clients.
+// Package accounts compares sharing between accounts with nats-server. For random exports, imports
+// and mappings, both must accept the same configurations. Random histories of subscriptions,
+// publishes and requests must deliver the same messages to the same clients.
 package accounts
 
 import (
@@ -57,7 +57,7 @@ func (g generator) one(of ...string) string { return of[g.IntN(len(of))] }
 
 var names = []string{"A", "B", "C"}
 
-// config makes accounts that share something, mostly what fits.
+// config generates accounts with exports and imports, most of them valid.
 func (g generator) config() string {
 	type export struct{ account, kind, subject string }
 	var exports []export
@@ -105,7 +105,7 @@ func (g generator) config() string {
 			case 1:
 				to = fmt.Sprintf(", to: %q", g.one("m", "m.*", "m.$1", "m.$2.$1", "m.>", "s.1", "q.*"))
 				if !strings.ContainsAny(subj, "*>") {
-					to = ", to: m.1" // what refers to wildcards that are not there is refused here only
+					to = ", to: m.1" // only Petiole refuses a reference to a missing wildcard
 				}
 			case 2:
 				if e.kind == "stream" {
@@ -163,11 +163,11 @@ func newWorlds(t *testing.T, seed uint64, text string) (*worlds, bool) {
 	return w, true
 }
 
-// acceptedHereOnly is what nats-server refuses and Petiole does not: a stream under two
-// subjects, and imports in a circle that no message can go round in.
+// acceptedHereOnly matches errors that only nats-server gives: a stream imported under two
+// subjects, and an import cycle that no message can follow.
 var acceptedHereOnly = regexp.MustCompile("stream import already exists|import forms a cycle")
 
-// load has both read the configuration; they have to agree on whether it is one.
+// load parses the configuration with both programs. They must agree on whether it is valid.
 func load(t *testing.T, seed uint64, text string) (*server.Options, *config.Config, bool) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "x.conf")
@@ -199,7 +199,7 @@ func (w *worlds) close() {
 	_ = w.node.Stop()
 }
 
-// live does the same to both and compares what is delivered.
+// live runs the same operations on both servers and compares the deliveries.
 func (w *worlds) live(t *testing.T, g generator, seed uint64, texts []string) {
 	var past []string
 	for step := range 40 {
@@ -299,11 +299,11 @@ func (w *world) publish(client int, subj, reply string) []string {
 	return w.settle()
 }
 
-// settle lets what serves answer, until nothing more comes, and returns what everybody got.
+// settle runs the responders until no more messages arrive, and returns what each client received.
 func (w *world) settle() (got []string) {
 	for again := true; again; {
 		again = false
-		for range 2 { // the second time for what came from clients behind in the list
+		for range 2 { // twice, to catch messages from clients later in the list
 			for _, nc := range w.conns {
 				if err := nc.Flush(); err != nil {
 					w.t.Fatal(err)

@@ -47,9 +47,9 @@ system_account: SYS
 // private is in all that the account OWN has and others are not to see.
 const private = "private"
 
-// setting is a configuration with the accounts of matrixConfig, and who logs in there.
+// setting is a configuration with the accounts of matrixConfig, and their logins.
 type setting struct {
-	// mark follows the names of askers in the table where this setting makes a difference.
+	// mark is appended to a user's name in the table where this setting gives a different result.
 	mark string
 	// conf is the configuration; %q stands for the store's directory.
 	conf string
@@ -58,7 +58,7 @@ type setting struct {
 	// secrets are the JWTs of all accounts.
 	secrets []string
 	logins  map[string]nats.Option
-	// refused are those who are not let in.
+	// refused holds the users whose login must fail.
 	refused map[string]*optest.User
 }
 
@@ -132,11 +132,11 @@ $SYS.REQ.CLAIMS.PACK
 $SYS.REQ.CLAIMS.DELETE JWT
 `
 
-// askers are the users of all settings: one of each account, and users of the account OWN who
-// may do what a scope says, or nothing any more.
+// askers lists the users of all settings: one for each account, and scoped, expired and revoked
+// users of the account OWN.
 var askers = []string{"own", "other", "importing", "system", "scoped", "expired", "revoked"}
 
-// cell is what one of them gets: from nats-server, and here if that differs, with the reason.
+// cell holds one user's result: nats-server's, and Petiole's with a reason if it differs.
 type cell struct{ theirs, ours, reason string }
 
 const matrixFile = "testdata/matrix.txt"
@@ -164,10 +164,9 @@ func readMatrix(t *testing.T) map[string]*cell {
 	return cells
 }
 
-// Everybody may do what nats-server lets them do, or less or more for a reason that the table
-// names; and nothing is seen or changed in an account by others that import nothing of it.
-// Accounts are alike whether the configuration has them or an operator, but for what the table
-// says of the latter.
+// Each user may do what nats-server allows, unless the table gives a reason for a difference. No
+// account can see or change another from which it imports nothing. Configured accounts and an
+// operator's behave alike, except as the table says.
 func TestAuthorisation(t *testing.T) {
 	cells := readMatrix(t)
 	outcomes := make(map[string]string)
@@ -179,7 +178,7 @@ func TestAuthorisation(t *testing.T) {
 	}
 }
 
-// ask has everybody ask everything, and compares what they get with the table, or notes it.
+// ask sends every request as every user, and compares the results with the table or records them.
 func (s *setting) ask(t *testing.T, cells map[string]*cell, outcomes map[string]string) {
 	start := startPetiole
 	if *record {
@@ -236,8 +235,8 @@ func (s *setting) ask(t *testing.T, cells map[string]*cell, outcomes map[string]
 	}
 }
 
-// writeMatrix writes the table, with the remarks that it has. Users of an operator are in it where
-// they get something else than those of the configuration, or where those are not there.
+// writeMatrix rewrites the table and keeps its comments. It lists an operator's users only where
+// they differ from the configured ones, or have no counterpart.
 func writeMatrix(t *testing.T, cells map[string]*cell, outcomes map[string]string) {
 	t.Helper()
 	var table strings.Builder
@@ -309,7 +308,7 @@ func startNATS(t *testing.T, conf string) (url, id string) {
 	return s.ClientURL(), s.ID()
 }
 
-// prepareMatrix gives the account its stream anew, and returns what there is then.
+// prepareMatrix recreates the account's stream, and returns the account's state.
 func prepareMatrix(t *testing.T, own *nats.Conn) string {
 	t.Helper()
 	for _, request := range []string{
@@ -357,8 +356,8 @@ func stateOfMatrix(t *testing.T, own *nats.Conn) string {
 	return all.String()
 }
 
-// outcome asks and says in a few words what comes of it. Only who does not expect an answer
-// waits no longer than one takes. Secrets are private, too.
+// outcome sends a request and summarizes the response. It uses a short timeout only if no response
+// is expected. Secrets in a response count as private data.
 func outcome(t *testing.T, nc *nats.Conn, subj, body string, secrets []string, answered bool) string {
 	t.Helper()
 	patience := 300 * time.Millisecond

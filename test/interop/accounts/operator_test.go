@@ -22,8 +22,8 @@ import (
 // ofOperator marks users of an operator in the table.
 const ofOperator = " of an operator"
 
-// operated has the accounts of matrixConfig, and what they share, from an operator. What is
-// exported there to one account is private here, and that account has a token for it.
+// operated returns the setting of matrixConfig in operator mode. An export that matrixConfig limits
+// to one account is private here, and that account has an activation token.
 func operated(t *testing.T) *setting {
 	t.Helper()
 	op := optest.NewOperator(t)
@@ -48,7 +48,7 @@ func operated(t *testing.T) *setting {
 	share(own, "$JS.API.>")
 	share(sys, "$SYS.REQ.ACCOUNT.*.INFO")
 
-	// Who is scoped reads one stream.
+	// The scoped user may read one stream.
 	reader, key := optest.Pair(t, nkeys.CreateAccount)
 	scope := jwt.NewUserScope()
 	scope.Key, scope.Role = key, "reader"
@@ -86,7 +86,7 @@ resolver_preload {
 	return s
 }
 
-// intrude logs in and asks at once, as a client may that does not wait until it has been let in.
+// intrude sends a request right after CONNECT, without waiting for the login's result.
 func intrude(t *testing.T, url string, u *optest.User, subj, body string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(url, "nats://"))
@@ -121,13 +121,13 @@ func intrude(t *testing.T, url string, u *optest.User, subj, body string) string
 	return fmt.Sprintf("%q (%v)", text, err)
 }
 
-// ACCOUNTZ tells of an operator's account what nats-server tells.
+// ACCOUNTZ describes an operator's account as nats-server does.
 func TestAccountOfOperator(t *testing.T) {
 	s := operated(t)
 	detail := func(start func(*testing.T, string) (url, id string)) map[string]any {
 		url, _ := start(t, s.conf)
 		var nc *nats.Conn
-		for _, who := range []string{"own", "system"} { // accounts are there once somebody logs in
+		for _, who := range []string{"own", "system"} { // an account is loaded at its first login
 			var err error
 			if nc, err = nats.Connect(url, s.logins[who], nats.Timeout(time.Minute)); err != nil {
 				t.Fatal(err)

@@ -63,7 +63,7 @@ func (o *operated) awaitRefusal(u *optest.User) {
 	}
 }
 
-// push sends an account to the first node, until so many nodes answer.
+// push sends an account to the first node, until the given number of nodes answer.
 func (o *operated) push(a *optest.Account, nodes int) {
 	o.t.Helper()
 	nc := o.login(o.Nodes[0], o.admin)

@@ -122,7 +122,7 @@ func TestCLI(t *testing.T) {
 	}
 }
 
-// users are anybody, and one of the system account.
+// users configures an ordinary user and a system user.
 const users = `
 authorization { users: [ { user: cli, password: p } ] }
 no_auth_user: cli
@@ -133,7 +133,7 @@ accounts { SYS { users: [ { user: sys, password: p } ] } }
 type outcome struct {
 	name string
 	err  error
-	// anyway: only prepares the ground, does not count.
+	// anyway marks a setup step, which is not counted.
 	anyway bool
 }
 

@@ -93,9 +93,9 @@ func (r *runner) start(c command) (*process, error) {
 	return p, nil
 }
 
-// onTerminal makes a new pseudo terminal the command's controlling terminal and
-// copies what it prints there to p. The returned function closes the rig's copy
-// of the terminal's inner side once the command holds its own.
+// onTerminal gives the command a new pseudo terminal as its controlling terminal, and copies the
+// output to p. Call the returned function after the command has started: it closes the rig's copy
+// of the command's end.
 func (p *process) onTerminal() (func(), error) {
 	outer, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	if err != nil {
@@ -173,8 +173,8 @@ func (r *runner) ready(p *process, b *background) error {
 	return fmt.Errorf("nobody listens on %s after %v", b.on, stepTimeout)
 }
 
-// probe reports whether anybody listens on a subject. A listener need not answer, but the
-// server's "no responders" precedes its answer to the flush.
+// probe reports whether a subject has a subscriber. The subscriber need not reply: the server sends
+// "no responders" before it answers the flush.
 func (r *runner) probe(subject string) (bool, error) {
 	sub, err := r.nc.SubscribeSync(nats.NewInbox())
 	if err != nil {

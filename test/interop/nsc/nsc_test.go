@@ -29,8 +29,8 @@ var (
 // patience is how long the test waits for what is to happen anyway.
 const patience = time.Minute
 
-// TestOperator manages accounts with nsc while their users are connected: the same on
-// nats-server and on edge, but for what is said to be different.
+// TestOperator manages accounts with nsc while their users are connected. nats-server and the edge
+// must behave alike, except for the noted differences.
 func TestOperator(t *testing.T) {
 	bin := t.TempDir()
 	tool := *nscFlag
@@ -60,8 +60,8 @@ func TestOperator(t *testing.T) {
 	}
 }
 
-// manage has an operator's day. With better the server takes an account back that was
-// deleted and is pushed again unchanged.
+// manage runs typical operator tasks. better says that the server accepts a deleted account again
+// when it is pushed unchanged.
 func manage(t *testing.T, tool, program string, better bool) {
 	s := newSite(t, tool, program)
 	s.nsc("add", "operator", "--generate-signing-key", "--sys", "--name", "OP")
@@ -129,7 +129,7 @@ func manage(t *testing.T, tool, program string, better bool) {
 	cid.ends("the pruning of his account")
 }
 
-// site is a server with its operator's tool. Both have no files but in dir.
+// site is a server with its nsc setup. All their files are in dir.
 type site struct {
 	t             *testing.T
 	dir           string
@@ -166,8 +166,8 @@ func (s *site) nsc(args ...string) string {
 	return out
 }
 
-// start runs the server with the configuration that nsc generates, but for the directory
-// and that accounts may be deleted.
+// start runs the server with nsc's generated configuration, changed to use the test's directory and
+// to allow deleting accounts.
 func (s *site) start() {
 	s.t.Helper()
 	file := filepath.Join(s.dir, "resolver.conf")
@@ -226,8 +226,7 @@ func (s *site) signingKey() string {
 	return doc.Nats.Keys[0]
 }
 
-// expiring makes a user of APP whose JWT is valid for so long; with nsc that would be a
-// minute at least.
+// expiring creates a user of APP whose JWT is valid for d. nsc cannot issue less than a minute.
 func (s *site) expiring(d time.Duration) nats.Option {
 	s.t.Helper()
 	key := s.signingKey()
@@ -258,7 +257,7 @@ func (s *site) expiring(d time.Duration) nats.Option {
 	return nats.UserJWT(func() (string, error) { return text, nil }, user.Sign)
 }
 
-// client is a connection that is not made again when it has ended.
+// client is a connection that does not reconnect.
 type client struct {
 	*nats.Conn
 	t     *testing.T
@@ -305,7 +304,7 @@ func (c *client) ends(after string) {
 	}
 }
 
-// lives fails unless the connection is of use.
+// lives fails the test unless the connection works.
 func (c *client) lives(after string) {
 	c.t.Helper()
 	if err := c.FlushTimeout(patience); err != nil {

@@ -1,5 +1,4 @@
-// Package nsc has the operator's tool of NATS, nsc, manage the accounts of a server in
-// operator mode.
+// Package nsc tests a server in operator mode with nsc, the NATS tool for managing accounts.
 package nsc
 
 import (
@@ -11,9 +10,8 @@ import (
 	"strings"
 )
 
-// runTool runs nsc, which keeps all that it knows below dir, and returns what it prints.
-// It asks no server but the one named in the operator's JWT: only its command "update"
-// would.
+// runTool runs nsc with its data below dir, and returns its output. nsc contacts only the server in
+// the operator's JWT, except in its command "update".
 func runTool(ctx context.Context, tool, dir string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, tool, args...)
 	cmd.Dir = dir

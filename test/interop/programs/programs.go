@@ -1,4 +1,4 @@
-// Package programs builds the servers that are held against each other.
+// Package programs builds the servers that the tests compare.
 package programs
 
 import (
@@ -33,8 +33,8 @@ func (p *Programs) Missing(ctx context.Context, dir string) error {
 	return err
 }
 
-// NatsServer returns the path of nats-server, which the go command keeps once it has
-// linked it. Tests of several packages begin at the same time: one of them links.
+// NatsServer returns the path of nats-server, which the go command caches after linking. Tests of
+// several packages start at the same time, so a lock lets only one of them link.
 func NatsServer(ctx context.Context) (path string, err error) {
 	root, err := rig.ModuleRoot()
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package transforms holds subject mappings against nats-server's own: for
-// random sources, destinations and subjects both accept the same, refuse with
-// the same words, and map to the same.
+// Package transforms compares subject mappings with nats-server's. For random sources, destinations
+// and subjects, both must accept the same mappings, give the same errors, and produce the same
+// subjects.
 package transforms
 
 import (
@@ -120,11 +120,11 @@ func (g generator) subject(source string) string {
 	return strings.Join(tokens, ".")
 }
 
-// refusedHereOnly are arguments that nats-server takes for something: numbers
-// below zero, and nothing to split at.
+// refusedHereOnly matches arguments that only nats-server accepts: negative numbers, and an empty
+// delimiter.
 var refusedHereOnly = regexp.MustCompile(`\$-|[(,]\s*-\d|(?i:split)\s*\([^)]*,\s*\)`)
 
-// theirs has nats-server map; what panics there is not judged.
+// theirs maps a subject with nats-server's code. Cases that panic there are skipped.
 func theirs(source, destination, subj string) (to string, matches bool, err error, panics bool) {
 	defer func() { panics = recover() != nil }()
 	if err := server.ValidateMapping(source, destination); err != nil {
@@ -158,7 +158,7 @@ func TestSameMappings(t *testing.T) {
 			if refusedHereOnly.MatchString(destination) && err != nil {
 				continue
 			}
-			// Of several mistakes either may be the one that is named.
+			// With several mistakes, each side may report a different one.
 			one := subject.Valid(source) && strings.Count(strings.TrimSuffix(destination, ".>"), ".") == 0
 			if err == nil || wantErr == nil || one && err.Error() != wantErr.Error() {
 				t.Errorf("%q to %q: %v, nats-server: %v", source, destination, err, wantErr)
@@ -169,7 +169,7 @@ func TestSameMappings(t *testing.T) {
 			continue
 		}
 		got, ok := tr.Apply(subj)
-		if !subject.Valid(want) { // of a token that is nothing but separators nothing is left
+		if !subject.Valid(want) { // a token of only separators becomes empty
 			continue
 		}
 		if got != want || ok != matches {

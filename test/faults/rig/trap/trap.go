@@ -1,14 +1,11 @@
 //go:build linux && (amd64 || arm64)
 
-// Package trap runs a program so that its file-changing system calls stop
-// before they are made and ask the rig what shall become of them: made, refused
-// with an error, or the end of the whole program.
+// Package trap runs a program and intercepts its file-changing system calls. For each call the rig
+// decides whether to let it run, fail it with an error, or kill the program.
 //
-// It does so with seccomp's user notification (seccomp_unotify(2)) rather than
-// with strace(1), which injects by the same rules: strace counts calls for each
-// thread alone, and a Go program's goroutines move between threads, so that its
-// "the 7th fdatasync" is another one each time. Here there is one count for the
-// program.
+// It uses seccomp's user notification (seccomp_unotify(2)) rather than strace(1). strace counts
+// calls per thread, and goroutines move between threads, so its "7th fdatasync" differs from run to
+// run. Here one count covers the whole program.
 package trap
 
 import (
@@ -49,22 +46,22 @@ func Names() []string {
 // Call is a system call that a program is about to make.
 type Call struct {
 	Name string
-	// Path is the file that the call would change: the one behind the file
-	// descriptor, or the one that is named (for renames, the old name).
+	// Path is the file that the call would change, given by descriptor or by name. For a rename it
+	// is the old name.
 	Path string
 	Args [6]uint64
 }
 
-// Answer is what becomes of a call.
+// Answer is the rig's decision about a call.
 type Answer struct {
 	// Errno, if not zero, is returned to the program instead of making the call.
 	Errno syscall.Errno
 	// Kill ends the program with SIGKILL before the call is made.
 	Kill bool
-	// Torn, with Kill, makes the first half of a pwrite64 before that.
+	// Torn, with Kill, first performs half of a pwrite64.
 	Torn bool
-	// Before, if set, is waited for before the call goes on. Other threads of
-	// the program run meanwhile.
+	// Before, if set, runs before the call continues. The program's other threads keep running
+	// meanwhile.
 	Before func()
 }
 
@@ -125,7 +122,7 @@ func filter() []unix.SockFilter {
 	)
 	prog := []unix.SockFilter{
 		{Code: load, K: 0},
-		// Memory without a file is the runtime's business, and it asks often.
+		// Let anonymous mappings pass: the runtime makes many.
 		{Code: equal, Jf: 4, K: unix.SYS_MMAP},
 		{Code: load, K: fdArg},
 		{Code: equal, Jf: 1, K: 0xffffffff},
@@ -300,7 +297,7 @@ func (t *Trap) answer(fd int, n *notification, a Answer) error {
 	return nil
 }
 
-// half makes the first half of a pwrite64 in the program's stead.
+// half writes the first half of a pwrite64 on the program's behalf.
 func half(n *notification) error {
 	if n.nr != unix.SYS_PWRITE64 {
 		return fmt.Errorf("trap: %s cannot be torn", trapped[n.nr])
@@ -326,7 +323,7 @@ func half(n *notification) error {
 	return nil
 }
 
-// decide asks the handler if the call is one for it.
+// decide calls the handler if the call concerns the watched directory.
 func (t *Trap) decide(n *notification) Answer {
 	c := Call{Name: trapped[n.nr], Args: n.args}
 	pid := int(n.pid)
@@ -341,7 +338,7 @@ func (t *Trap) decide(n *notification) Answer {
 	case unix.SYS_MMAP:
 		c.Path = opened(pid, n.args[4])
 	case unix.SYS_MSYNC:
-		c.Path = t.dir // which file it is would have to be looked up by address
+		c.Path = t.dir // finding the exact file would need a lookup by address
 	default:
 		c.Path = opened(pid, n.args[0])
 	}
@@ -351,7 +348,7 @@ func (t *Trap) decide(n *notification) Answer {
 	return t.handler(c)
 }
 
-// opened is the file behind a file descriptor.
+// opened returns the path of a file descriptor.
 func opened(pid int, fd uint64) string {
 	path, err := os.Readlink("/proc/" + strconv.Itoa(pid) + "/fd/" + strconv.Itoa(int(int32(fd))))
 	if err != nil {
@@ -360,7 +357,7 @@ func opened(pid int, fd uint64) string {
 	return path
 }
 
-// named is the file that a directory and a name in the program's memory mean.
+// named resolves a directory descriptor and a name in the program's memory to a path.
 func named(pid int, dirfd, ptr uint64) string {
 	buf := make([]byte, unix.PathMax)
 	// A read may not cross into a page that is not mapped: up to the end of

@@ -26,8 +26,8 @@ func servers(t *testing.T) programs.Programs {
 	return p
 }
 
-// TestCompare runs all cases, then a few seeds. Each difference has to be in the table
-// of those that are meant, and a case has to show each of these.
+// TestCompare runs all cases, then a few seeds. Each difference must be in the table of intended
+// ones, and each entry of that table needs a case.
 func TestCompare(t *testing.T) {
 	servers := servers(t)
 	t.Run("cases", func(t *testing.T) {
@@ -99,7 +99,8 @@ func TestMeantAreNamed(t *testing.T) {
 	}
 }
 
-// TestDraw has the same seed draw the same, and every theme draw what can be read.
+// TestDraw checks that a seed always gives the same history, and that every theme's steps can be
+// parsed.
 func TestDraw(t *testing.T) {
 	for _, theme := range themes {
 		for seed := range uint64(5) {

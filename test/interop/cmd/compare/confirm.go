@@ -7,8 +7,8 @@ const repetitions = 3
 
 // pace says how much time the servers get.
 type pace struct {
-	patience time.Duration // until both have to show the same
-	rest     time.Duration // for which consumers must not change before the next step
+	patience time.Duration // time for both servers to reach the same state
+	rest     time.Duration // time that consumers must stay unchanged before the next step
 	stretch  int           // factor for the expiry of short pull requests
 }
 

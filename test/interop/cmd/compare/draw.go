@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// traits are what a history may be about. A theme is a few of them joined by "+".
+// themes lists the topics of histories. Each is a few traits joined by "+".
 var themes = []string{
-	// What is published, and what becomes of it.
+	// Publishing and storage.
 	"publish", "publish+edit", "publish+restart", "publish+edit+restart", "publish+get", "publish+values", "publish+twice",
 	"batch", "batch+restart", "batch+mixed", "batch+edit", "transform+edit", "transform+get+restart", "republish+edit", "publish+interest",
 	"publish+interest+restart", "lifetime", "lifetime+edit+restart",
-	// What is consumed.
+	// Consuming.
 	"consume", "consume+restart", "consume+filter", "consume+push", "consume+push+restart", "consume+push+filter", "consume+pause+reset",
 	"consume+interest", "consume+interest+push+filter", "consume+interest+restart", "consume+work", "consume+work+restart+push", "consume+priority", "consume+limits",
 	// Whole features, and requests that may be wrong.
@@ -21,13 +21,13 @@ var themes = []string{
 
 var subjects = []string{"s.a.1", "s.a.2", "s.b.1", "s.b.2", "s.c"}
 
-// author draws a history.
+// author generates a random history.
 type author struct {
 	*rand.Rand
 	traits    []string
 	steps     []step
 	stream    object            // configuration of S
-	consumers map[string]object // those that should be there, by name
+	consumers map[string]object // the consumers that should exist, by name
 	published int
 	extra     int // steps that do not count towards the length: a feed counts once
 	batches   int
@@ -62,12 +62,12 @@ func (a *author) about(traits ...string) bool {
 	return slices.ContainsFunc(traits, func(t string) bool { return slices.Contains(a.traits, t) })
 }
 
-// chance is true in so many of a hundred cases.
+// chance returns true with the given probability in percent.
 func (a *author) chance(percent int) bool { return a.IntN(100) < percent }
 
 func one[T any](a *author, of ...T) T { return of[a.IntN(len(of))] }
 
-// maybe sets a key to one of some values, in so many of a hundred cases.
+// maybe sets a key to one of the values, with the given probability in percent.
 func (a *author) maybe(o object, percent int, key string, values ...any) {
 	if a.chance(percent) {
 		o[key] = one(a, values...)
@@ -76,8 +76,7 @@ func (a *author) maybe(o object, percent int, key string, values ...any) {
 
 func (a *author) add(verb string, args object) { a.steps = append(a.steps, step{verb, args}) }
 
-// move is something that may come next: the weights of those that are possible are
-// their shares.
+// move is a possible next step. One is chosen at random by weight.
 type move struct {
 	weight int
 	about  []string // one of these traits; none: always
@@ -133,5 +132,5 @@ func (a *author) move() {
 
 func (a *author) restart() { a.add("restart", object{"kill": a.chance(60)}) }
 
-// wait lets what lives for a second or two expire.
+// wait adds a pause in which short-lived messages and consumers expire.
 func (a *author) wait() { a.add("wait", object{"for": one(a, "1250ms", "2300ms")}) }

@@ -28,7 +28,7 @@ func (a *author) some() (name string, ok bool) {
 
 func pushes(c object) bool { return c["deliver_subject"] != nil }
 
-// consumer draws a new one, unless there are three.
+// consumer adds a new consumer, unless there are three.
 func (a *author) consumer() {
 	name := fmt.Sprint("c", a.IntN(3))
 	if a.consumers[name] != nil {
@@ -82,7 +82,7 @@ func (a *author) start(c object) {
 	case 1:
 		c["deliver_policy"] = "new"
 	case 2, 3:
-		// What is pending nats-server counts in one way now, in another after removals and restarts.
+		// nats-server's pending count for this policy changes after removals and restarts.
 		if a.published > 0 && !a.about("interest", "restart", "limits", "priority", "reset") && a.stream["max_msgs"] == nil && a.stream["max_msgs_per_subject"] == nil {
 			c["deliver_policy"], c["filter_subject"] = "last_per_subject", one(a, "s.>", "s.a.*")
 		}
@@ -96,7 +96,7 @@ func (a *author) start(c object) {
 	}
 }
 
-// fetch asks a consumer for messages, or takes or leaves what it pushes.
+// fetch pulls messages from a consumer, or subscribes to or unsubscribes from a push consumer.
 func (a *author) fetch() {
 	name, ok := a.some()
 	if !ok {
@@ -119,7 +119,7 @@ func (a *author) fetch() {
 		q["no_wait"], q["expires"] = true, 60*second/1000
 	}
 	if c["max_ack_pending"] != nil && q["expires"] == nil {
-		delete(q, "no_wait") // waits for good once it has something and is held up
+		delete(q, "no_wait") // such a request never ends once it has a message and is blocked
 	}
 	a.maybe(q, 16, "max_bytes", 50, 150, 300, 1000)
 	if a.about("priority") && a.chance(88) {
@@ -177,7 +177,7 @@ func (a *author) editConsumer() {
 	a.add("consumer", c)
 }
 
-// thin removes messages below the consumers.
+// thin removes messages from the consumers' stream.
 func (a *author) thin() {
 	for _, c := range a.consumers {
 		if c["ack_policy"] == "all" || c["deliver_policy"] == "last_per_subject" {

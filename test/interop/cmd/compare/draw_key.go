@@ -4,14 +4,14 @@ package main
 func (a *author) bucket() {
 	b := object{"history": 1 + a.IntN(4), "memory": a.chance(50) && !a.about("restart")}
 	if b["memory"] == false {
-		a.maybe(b, 30, "max_bytes", 600) // octets in memory nats-server counts in another way
+		a.maybe(b, 30, "max_bytes", 600) // nats-server counts the bytes of memory streams differently
 	}
 	a.maybe(b, 33, "max_value_size", 20)
 	a.maybe(b, 50, "marker_ttl", 3600*second)
 	a.add("bucket", b)
 }
 
-// key does something to a key or to many.
+// key adds an operation on one key or many.
 func (a *author) key() {
 	a.published++
 	k := object{

@@ -64,7 +64,7 @@ func (a *author) create() {
 	}
 }
 
-// limits draws those on what the stream holds.
+// limits draws the stream's limits.
 func (a *author) limits(c object) {
 	for _, k := range []string{"max_msgs", "max_msgs_per_subject", "max_bytes", "max_msg_size", "discard", "discard_new_per_subject"} {
 		delete(c, k)
@@ -232,7 +232,7 @@ func (a *author) header() []string {
 	return lines
 }
 
-// oddHeaders are such as programs write by mistake, or by another version's manual.
+// oddHeaders lists headers that clients may send by mistake, or for another server version.
 var oddHeaders = []string{
 	"Nats-Msg-Id: ", "Nats-Msg-Id: a b", "Nats-Msg-Id:  a", "nats-msg-id: a",
 	"Nats-Expected-Last-Sequence: -1", "Nats-Expected-Last-Sequence: ", "Nats-Expected-Last-Sequence: 01",
@@ -269,7 +269,7 @@ func (a *author) batch() {
 	messages := make([]object, n)
 	for i := range messages {
 		messages[i] = object{"to": one(a, subjects...), "size": a.size()}
-		// Most have none, or hardly a batch would succeed.
+		// Most messages get no header. Otherwise few batches would succeed.
 		if h := a.header(); len(h) > 0 && a.chance(33) {
 			messages[i]["header"] = h
 		}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// choice is a key of a configuration with values of which some are wrong.
+// choice is a configuration key with its valid and invalid values.
 type choice struct {
 	key    string
 	values []any
@@ -85,7 +85,7 @@ func (a *author) streamValues() {
 		c[x.key] = one(a, x.values...)
 	}
 	if subjects, _ := c["subjects"].([]string); slices.Contains(subjects, ">") {
-		delete(c, "no_ack") // or the stream would take what the comparison asks
+		delete(c, "no_ack") // otherwise the stream could capture the comparison's own requests
 	}
 	verb := "edit"
 	if len(a.steps) == 0 || a.chance(16) {

@@ -100,7 +100,7 @@ func neverExpires(m stored) bool { return strings.Contains(m.line, "Nats-TTL: ne
 
 func isMarker(m stored) bool { return strings.Contains(m.line, "Nats-Marker-Reason") }
 
-// behind reports whether an earlier step matches.
+// behind reports whether an earlier step matches r.
 func (d *difference) behind(r *regexp.Regexp) bool {
 	return slices.ContainsFunc(d.before, func(s step) bool { return r.MatchString(s.String()) })
 }
@@ -191,7 +191,7 @@ func (d *difference) filters() (had []string) {
 	return slices.Compact(had)
 }
 
-// noFilter is what filters has for a consumer without one.
+// noFilter is the entry of filters for a consumer without a filter.
 const noFilter = "nullnull"
 
 // count returns a number in the state of a consumer.
@@ -296,7 +296,7 @@ func (d *difference) deletedBeforeFirst() bool {
 	return slices.Equal(edge.Deleted, inside) && edge.Count == len(inside)
 }
 
-// heeded reports whether the edge acted on a client's answer where nats-server did not.
+// heeded reports whether the edge acted on a client's acknowledgement where nats-server did not.
 func (d *difference) heeded() bool {
 	return d.released() || d.lead("num_redelivered") > 0 || len(d.ofEdge.view["notices"]) > len(d.ofNats.view["notices"])
 }

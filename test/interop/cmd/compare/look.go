@@ -17,8 +17,8 @@ func (v view) delivers() bool {
 	return slices.ContainsFunc(sortedKeys(v), func(part string) bool { return strings.HasPrefix(part, "what came to") })
 }
 
-// memory is what a server has shown: references in steps are to it (refs.go), and
-// no message is read twice.
+// memory caches a server's state. References in steps resolve against it (refs.go), and no message
+// is read twice.
 type memory struct {
 	last   uint64            // sequence of stream S
 	of     map[string]uint64 // last sequences of its subjects
@@ -44,8 +44,8 @@ func (p *peer) snapshot() (snapshot, error) {
 	return snapshot{v, p.seen.stream, time.Now()}, err
 }
 
-// look returns all streams with their messages and consumers, and what has come to
-// the client.
+// look returns all streams with their messages and consumers, and the messages that the client has
+// received.
 func (p *peer) look() (view, error) {
 	v := view{}
 	var names struct{ Streams []string }
@@ -70,7 +70,7 @@ func (p *peer) look() (view, error) {
 	return v, nil
 }
 
-// ask puts the answer of the JetStream API into v.
+// ask decodes the JetStream API's response into v.
 func (p *peer) ask(subject string, body, v any) error {
 	a := p.request(subject, body)
 	if err := a.err(); err != nil {
@@ -129,13 +129,13 @@ func (p *peer) lookAtStream(v view, name string) error {
 		p.seen.stream = held
 	}
 	v["messages of "+name] = strings.Join(lines, "\n")
-	// Of an empty stream nats-server says now this, now that.
+	// nats-server reports varying values for an empty stream.
 	gone := []string{"first_ts", "last_ts"}
 	if state.Messages == 0 {
 		gone = append(gone, "first_seq", "deleted", "num_deleted")
 	}
-	// The edge counts octets in memory as it does in files.
-	if info.Config.Storage == "memory" || name == "T" { // T holds times, which have more digits or fewer
+	// Unlike nats-server, the edge counts the bytes of memory streams as it does for files.
+	if info.Config.Storage == "memory" || name == "T" { // T holds timestamps, whose length varies
 		gone = append(gone, "bytes")
 	}
 	v["state of "+name] = text(without(info.State, gone...))
@@ -167,7 +167,8 @@ func (p *peer) message(stream string, seq uint64) (stored, error) {
 	return p.seen.stored[key], nil
 }
 
-// rawHeaderText is a stored header in a certain order, which nats.go does not keep.
+// rawHeaderText returns a stored header in sorted order, because nats.go does not preserve the
+// order.
 func rawHeaderText(header []byte) string {
 	var lines []string
 	for line := range strings.Lines(string(header)) {
@@ -195,7 +196,7 @@ func (p *peer) lookAtConsumers(v view, stream string) error {
 			return err
 		}
 		p.seen.timers.add(life.Created, life.Config.Inactive, inactiveLag)
-		// Those without a durable name belong to the client library.
+		// Consumers without a durable name belong to the client library.
 		if name, _ := c.part("config")["durable_name"].(string); name != "" {
 			v["consumer "+name] = consumerState(c)
 			v["configuration of "+name] = plain(c)

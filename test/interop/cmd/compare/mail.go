@@ -13,18 +13,18 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// mail is what a server has sent to the client, by the subject it came to.
+// mail holds the messages that a server has sent to the client, by subject.
 type mail struct {
 	mu      sync.Mutex
 	boxes   map[string]*box
 	got     map[string][]delivery // by consumer
 	pins    map[string]string     // by consumer
-	notices []string              // what is republished, advisories
+	notices []string              // republished messages and advisories
 	named   []string              // consumers whose names the server made
 	changed chan struct{}         // closed at the next change
 }
 
-// box is one subject with what came to it.
+// box holds one subscription and its messages.
 type box struct {
 	sub      *nats.Subscription
 	lines    []string
@@ -59,7 +59,7 @@ func (m *mail) nameless(s string) string {
 	return s
 }
 
-// listen takes what servers tell everybody: republished messages and advisories.
+// listen subscribes to republished messages and advisories.
 func (p *peer) listen() error {
 	p.mail.changed = make(chan struct{})
 	p.mail.clear()
@@ -67,7 +67,7 @@ func (p *peer) listen() error {
 		return func(m *nats.Msg) {
 			p.mail.mu.Lock()
 			defer p.mail.mu.Unlock()
-			// After a restart nats-server may say again that there is a stream.
+			// After a restart nats-server may repeat the advisory of a stream's creation.
 			if line := what(m); line != "" && !(strings.Contains(line, ".STREAM.CREATED.") && slices.Contains(p.mail.notices, line)) {
 				p.mail.notices = append(p.mail.notices, line)
 			}
@@ -89,9 +89,8 @@ func republished(m *nats.Msg) string {
 	return fmt.Sprintf("%s %s, %d octets", m.Subject, headerText(m.Header), len(m.Data))
 }
 
-// advisory is what an advisory says of the event, without whom and when. Those of
-// deletions may come when the next history has begun; the consumers of buckets belong to
-// the client library.
+// advisory returns an advisory without its client and time. It ignores deletions, which may arrive
+// during the next history, and the client library's bucket consumers.
 func advisory(m *nats.Msg) string {
 	if strings.Contains(m.Subject, ".DELETED.") || strings.Contains(m.Subject, ".KV_B.") {
 		return ""
@@ -101,13 +100,13 @@ func advisory(m *nats.Msg) string {
 		return m.Subject + " " + string(m.Data)
 	}
 	if a["reason"] == "Unacknowledged message was deleted" {
-		return "" // nats-server says so of some removals, not of others
+		return "" // nats-server sends this advisory for only some removals
 	}
 	return m.Subject + " " + text(common(without(a, "id", "pinned_id", "account")))
 }
 
-// headerText is a header without the time and in a certain order, which nats.go
-// does not keep.
+// headerText returns a header without its time and in sorted order, because nats.go does not
+// preserve the order.
 func headerText(h nats.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
@@ -135,7 +134,7 @@ func (p *peer) open(subject, queue string) (*box, error) {
 	return b, err
 }
 
-// shut unsubscribes from the subjects that begin with a prefix; what came stays.
+// shut unsubscribes from the subjects with a prefix. It keeps the messages received.
 func (p *peer) shut(prefix string) error {
 	p.mail.mu.Lock()
 	for subject, b := range p.mail.boxes {
@@ -147,8 +146,8 @@ func (p *peer) shut(prefix string) error {
 	return p.nc.Flush()
 }
 
-// receive notes what came to a box. Heartbeats and flow control are answered; how
-// many there are is a matter of time.
+// receive records a message in its box. It answers heartbeats and flow control without recording
+// them, because their number depends on timing.
 func (p *peer) receive(b *box, m *nats.Msg) {
 	p.mail.mu.Lock()
 	defer p.mail.mu.Unlock()
@@ -169,7 +168,7 @@ func (p *peer) receive(b *box, m *nats.Msg) {
 	p.mail.change()
 }
 
-// change wakes who waits. The caller holds mu.
+// change wakes the waiting goroutines. The caller holds mu.
 func (m *mail) change() {
 	close(m.changed)
 	m.changed = make(chan struct{})
@@ -184,7 +183,7 @@ func (m *mail) note(msg *nats.Msg) (line string, status bool) {
 	if !ok {
 		return fmt.Sprintf("%s %q, reply %q", msg.Subject, msg.Data, msg.Reply), false
 	}
-	// What comes to several subjects the client library hands over in any order.
+	// The client library does not order messages across subscriptions.
 	m.got[ack.consumer] = append(m.got[ack.consumer], delivery{msg.Reply, ack.seq})
 	slices.SortFunc(m.got[ack.consumer], func(a, b delivery) int { return a.seq - b.seq })
 	line = fmt.Sprintf("%s #%d, delivery %d, as %d, %d octets", msg.Subject, ack.stream, ack.times, ack.seq, len(msg.Data))
@@ -217,8 +216,8 @@ func parseAck(reply string) (ack, bool) {
 	return ack{consumer: t[3], times: number(4), stream: number(5), seq: number(6)}, true
 }
 
-// await returns when done, called under mu, says so after a change, and reports
-// whether that was in time.
+// await waits until done returns true, and reports whether that happened within timeout. It calls
+// done under mu after each change.
 func (m *mail) await(timeout time.Duration, done func() bool) bool {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()

@@ -1,6 +1,6 @@
-// Compare does the same to petiole's edge and to nats-server, drawn from a seed, and
-// compares what a client sees: answers, stored messages, deliveries, states. What
-// differs it makes as short as it can and prints as a case that can be run again.
+// Compare runs the same random steps against Petiole's edge and nats-server, and compares what a
+// client sees: responses, stored messages, deliveries and states. It shrinks each difference and
+// prints it as a case that can be run again.
 //
 //	go run ./cmd/compare -for 1h               # any themes, one seed after the other
 //	go run ./cmd/compare -theme batch+restart  # one theme

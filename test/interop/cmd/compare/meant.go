@@ -12,8 +12,8 @@ import (
 // direction of its difference, so that it hides no fault nearby.
 type meantDifference struct {
 	name string
-	// Each that is set has to match: the step as a line of a case, an earlier step, the
-	// part in which the servers differ, and what each shows there.
+	// Each pattern that is set must match. They apply to the step as a line of a case, an earlier
+	// step, the part that differs, and each server's value of it.
 	step, behind, part, edge, nats *regexp.Regexp
 	// life has to match the steps of the consumer that differs, one a line.
 	life *regexp.Regexp
@@ -288,7 +288,7 @@ var meantOfConsumers = []meantDifference{
 	},
 }
 
-// meant reports whether a difference is meant, and counts it.
+// meant reports whether a difference is intended, and counts it.
 func (p *pair) meant(d *difference) bool {
 	for i := range meantDifferences {
 		if m := &meantDifferences[i]; m.covers(d) {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// TestRulesHideNoFaults shows the rules faults that resemble intended differences.
+// TestRulesHideNoFaults checks that the rules reject faults that resemble intended differences.
 func TestRulesHideNoFaults(t *testing.T) {
 	holding := func(c streamConfig, seqs ...uint64) snapshot {
 		s := snapshot{view: view{"messages of S": fmt.Sprint(seqs)}, stream: contents{config: c}}

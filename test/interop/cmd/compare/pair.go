@@ -12,16 +12,16 @@ import (
 	"petiole/test/interop/programs"
 )
 
-// pollInterval is how often something is looked at that nobody announces.
+// pollInterval is the interval for polling state that has no notification.
 const pollInterval = 3 * time.Millisecond
 
-// pair is an edge and a nats-server to which the same is done.
+// pair is an edge and a nats-server that get the same steps.
 type pair struct {
 	edge, nats *peer
 	pace       pace
 	// oracle collects what nats-server shows while a difference is confirmed.
 	oracle map[sighting]bool
-	// passed counts the meant differences that were met, by name.
+	// passed counts the intended differences found, by name.
 	passed map[string]int
 	trace  func(format string, args ...any)
 }
@@ -77,12 +77,12 @@ func ask[T any](p *pair, f func(*peer) (T, error)) (edge, nats T, err error) {
 	return edge, nats, err
 }
 
-// difference is where the two servers part.
+// difference describes the first point at which the two servers differ.
 type difference struct {
 	step       int
 	before     []step
 	after      step
-	part       string // of what they show, "answer" or a name of view
+	part       string // "answer", or the name of a part of view
 	edge, nats string
 	// was is the edge before the step, when both agreed. ofEdge and ofNats are the servers
 	// after it, unless the answers differ.
@@ -98,14 +98,13 @@ func (d *difference) String() string {
 
 var errorCode = regexp.MustCompile(`error \d+|"err_code":\d+|err_code=\d+`)
 
-// kind tells differences apart while one is made shorter.
+// kind classifies a difference, so that shrinking preserves it.
 func (d *difference) kind() string {
 	part, _, _ := strings.Cut(d.part, " ")
 	return fmt.Sprint(d.after.verb, part, errorCode.FindString(d.edge), errorCode.FindString(d.nats))
 }
 
-// run does the steps to both servers, which are empty before, and returns the first
-// difference that is not meant; nil if there is none.
+// run clears both servers and runs the steps. It returns the first unintended difference, or nil.
 func (p *pair) run(steps []step) (*difference, error) {
 	if err := p.clear(); err != nil {
 		return nil, err
@@ -136,7 +135,7 @@ type verdict int
 
 const (
 	alike     verdict = iota // the history goes on
-	parted                   // a meant difference has left the servers in different states
+	parted                   // an intended difference has left the servers in different states
 	different                // no rule covers the difference
 )
 
@@ -193,16 +192,15 @@ func (p *pair) compareViews(d *difference) (verdict, error) {
 
 func refused(answer string) bool { return errorCode.MatchString(answer) }
 
-// changed reports whether what was asked for was done.
+// changed reports whether a response says that the request took effect.
 func changed(answer string) bool {
 	return !refused(answer) && !strings.Contains(answer, `"duplicate":true`)
 }
 
-// settle waits until both servers show the same and have stopped changing: one may be
-// slower than the other. It leaves in d what they show, and the part that still differs
-// when patience ends.
+// settle waits until both servers show the same and have stopped changing, because one may be
+// slower. It stores their views in d, with the part that still differs at the timeout.
 func (p *pair) settle(d *difference) (err error) {
-	var since time.Time // of the last change
+	var since time.Time // time of the last change
 	for end := time.Now().Add(p.pace.patience); ; time.Sleep(max(pollInterval, time.Since(since)/4)) {
 		edge, nats, start := d.ofEdge.view, d.ofNats.view, time.Now()
 		if d.ofEdge, d.ofNats, err = ask(p, (*peer).snapshot); err != nil {
@@ -211,7 +209,7 @@ func (p *pair) settle(d *difference) (err error) {
 		part, differ := unlike(d.ofEdge.view, d.ofNats.view)
 		d.part, d.edge, d.nats = part, d.ofEdge.view[part], d.ofNats.view[part]
 		switch {
-		case start.After(end.Add(p.pace.patience)): // they never rest
+		case start.After(end.Add(p.pace.patience)): // they keep changing
 			return nil
 		case since.IsZero() || !maps.Equal(edge, d.ofEdge.view) || !maps.Equal(nats, d.ofNats.view):
 			since = time.Now()

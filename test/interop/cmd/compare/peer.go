@@ -19,8 +19,7 @@ const (
 	natsName = "nats-server"
 )
 
-// answerTimeout is for what has to be answered at once, by a server on a machine
-// that may be busy.
+// answerTimeout bounds the wait for an immediate response. It allows for a busy machine.
 const answerTimeout = 10 * time.Second
 
 // peer is one of the two servers, and the client that does the steps to it.
@@ -33,7 +32,7 @@ type peer struct {
 	nc     *nats.Conn
 	mail   mail
 	seen   memory
-	// stretch is that of the pair's pace.
+	// stretch is copied from the pair's pace.
 	stretch int
 }
 
@@ -139,14 +138,14 @@ func (p *peer) request(subject string, body any) answer {
 	return a
 }
 
-// err is the error that the answer tells, with code and description.
+// err returns the response's error, with its code and description.
 func (a answer) err() error {
 	if f, ok := a["failed"]; ok {
 		return fmt.Errorf("failed: %v", f)
 	}
 	if e, ok := a["error"].(object); ok {
 		if s, _ := e["description"].(string); strings.HasPrefix(s, "invalid JSON: ") {
-			e["description"] = "invalid JSON" // the rest is the decoder's
+			e["description"] = "invalid JSON" // the rest of the text depends on the JSON decoder
 		}
 		return fmt.Errorf("error %v: %v", e["err_code"], e["description"])
 	}

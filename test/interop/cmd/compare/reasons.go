@@ -1,9 +1,8 @@
 package main
 
-// severalReasons reports whether a step that both servers refuse has several mistakes,
-// of which each names another. That is proven, not assumed: mistakes are corrected one
-// after the other until one server says what the other has said at first. If a corrected
-// step was taken the servers have changed, and the history cannot go on.
+// severalReasons reports whether both servers refuse a step for different mistakes in it. To prove
+// that, it corrects one mistake at a time until one server gives the other's first error. If a
+// corrected step is accepted, the servers have changed and the history cannot continue.
 func (p *pair) severalReasons(d *difference) (proven, changed bool, err error) {
 	if !refused(d.edge) || !refused(d.nats) {
 		return false, false, nil
@@ -31,8 +30,8 @@ func (p *pair) severalReasons(d *difference) (proven, changed bool, err error) {
 	return false, changed, nil
 }
 
-// corrections returns args, each time less one part, or with one part as it was when the
-// same thing was last made.
+// corrections returns variants of args. Each omits one part, or resets it to its value in the
+// object's last creation.
 func corrections(args object, d *difference) []object {
 	var out []object
 	for _, v := range smaller(args) {

@@ -33,11 +33,11 @@ type search struct {
 	done     int
 	stepped  int
 	unsteady int
-	kinds    map[string]int // differences by kind
-	passed   map[string]int // meant ones by name
+	kinds    map[string]int // number of differences by kind
+	passed   map[string]int // number of intended differences by name
 }
 
-// run returns how many kinds of differences it found that are not meant.
+// run returns the number of kinds of unintended difference that it found.
 func (s *search) run(ctx context.Context) (int, error) {
 	s.kinds, s.passed = map[string]int{}, map[string]int{}
 	end := time.Now().Add(s.limit)
@@ -105,8 +105,8 @@ func (s *search) again(seed uint64, why error) (*pair, error) {
 	return p, nil
 }
 
-// try runs one seed. A difference counts if it is there again while nothing else runs;
-// of each kind the first is made shorter and reported.
+// try runs one seed. A difference counts only if it recurs while nothing else runs. The first of
+// each kind is shrunk and reported.
 func (s *search) try(p *pair, seed uint64) error {
 	theme, steps := draw(seed, s.theme, s.steps)
 	clear(p.passed)

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// shrink returns the shortest steps it finds in time that end in the same kind of
-// difference: it leaves out steps, then parts of what is left.
+// shrink returns the shortest history that it finds within the budget with the same kind of
+// difference. It omits steps, and then parts of the remaining steps.
 func (p *pair) shrink(steps []step, found *difference, budget time.Duration) ([]step, *difference, error) {
 	steps = steps[:found.step+1]
 	kind, end := found.kind(), time.Now().Add(budget)
@@ -43,7 +43,7 @@ func (p *pair) shrink(steps []step, found *difference, budget time.Duration) ([]
 				}
 				if ok {
 					shorter = true
-					i-- // what it became may become smaller
+					i-- // try to shrink the result further
 					break
 				}
 			}

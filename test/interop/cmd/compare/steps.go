@@ -11,8 +11,7 @@ import (
 	"strings"
 )
 
-// step is one thing that is done to both servers: a verb (verbs.go) and what it
-// is done with.
+// step is one operation on both servers: a verb (verbs.go) and its arguments.
 type step struct {
 	verb string
 	args object
@@ -90,12 +89,12 @@ func without(o object, keys ...string) object {
 
 func sortedKeys[V any](o map[string]V) []string { return slices.Sorted(maps.Keys(o)) }
 
-// inJSON returns the steps as they are when read from a case, so that one that is
-// drawn and one that is read are the same.
+// inJSON round-trips the steps through their text form, so that generated and parsed steps are
+// identical.
 func inJSON(steps []step) []step {
 	out, err := parseCase("drawn", strings.NewReader(printCase(steps)))
 	if err != nil {
-		panic(err) // a mistake in what is drawn
+		panic(err) // a bug in the generator
 	}
 	return out
 }

@@ -9,14 +9,13 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// verb does a step to a server and returns what it answers, in words that are the
-// same for both. An error is one of the comparison, not of the step. Steps have
-// numbers, so that each has subjects of its own.
+// verb runs a step on a server and returns the normalized response. An error means that the
+// comparison itself failed. The step's number gives it unique subjects.
 type verb func(p *peer, args object, number int) (string, error)
 
 var verbs map[string]verb
 
-func init() { // the table is used by what it holds
+func init() { // avoids an initialization cycle
 	verbs = map[string]verb{
 		"stream":      makeStream,
 		"edit":        editStream,
@@ -45,7 +44,7 @@ func init() { // the table is used by what it holds
 	}
 }
 
-// told is the answer in words, less what each server says of its own.
+// told returns a response as text, without its server-specific fields.
 func told(a answer, unsaid ...string) string {
 	if err := a.err(); err != nil {
 		return err.Error()
@@ -53,10 +52,10 @@ func told(a answer, unsaid ...string) string {
 	return text(common(without(object(a), unsaid...)))
 }
 
-// own are the keys of what no two servers have in common: times, names, versions.
+// own lists the keys of server-specific fields: times, names, versions.
 var own = []string{"type", "created", "ts", "cluster", "opt_start_time", "pause_until", "pause_remaining", "timestamp", "last_active", "time", "first_ts", "last_ts"}
 
-// common returns v without what each server says of its own, at any depth.
+// common returns v without server-specific fields, at any depth.
 func common(v any) any {
 	switch v := v.(type) {
 	case object:
@@ -81,7 +80,7 @@ func common(v any) any {
 	return v
 }
 
-// tags are those of clients; nil if there are none.
+// tags returns the metadata that clients set, or nil if there is none.
 func tags(v any) any {
 	all, _ := v.(object)
 	for k := range all {
@@ -130,8 +129,8 @@ func request(p *peer, args object, _ int) (string, error) {
 	return p.mail.nameless(said), nil
 }
 
-// uncounted returns a list of streams without what lookAtStream leaves out, too: octets in
-// memory, and the first sequence of an empty stream.
+// uncounted removes from a list of streams the fields that lookAtStream also ignores: the bytes of
+// memory streams, and the first sequence of an empty stream.
 func uncounted(a answer) answer {
 	streams, _ := a["streams"].([]any)
 	for _, s := range streams {
@@ -148,8 +147,8 @@ func uncounted(a answer) answer {
 	return a
 }
 
-// restart ends the server and starts it again; open pulls end before. With kill the
-// edge is killed, and nats-server, which may lose what it acknowledged, is not.
+// restart ends open pulls and restarts the server. With kill only the edge is killed, because
+// nats-server may lose acknowledged messages.
 func restart(p *peer, args object, _ int) (string, error) {
 	if err := p.shut("pull."); err != nil {
 		return "", err
@@ -159,7 +158,7 @@ func restart(p *peer, args object, _ int) (string, error) {
 	return "", p.restart(kill && p.name == edgeName)
 }
 
-// wait lets time pass that the servers are to measure: {"for": "2s"}.
+// wait sleeps so that the servers' timers can fire: {"for": "2s"}.
 func wait(_ *peer, args object, _ int) (string, error) {
 	d, err := time.ParseDuration(fmt.Sprint(args["for"]))
 	if err != nil {
@@ -169,7 +168,7 @@ func wait(_ *peer, args object, _ int) (string, error) {
 	return "", nil
 }
 
-// reply is the answer to a message in words.
+// reply formats the response to a message.
 func reply(m *nats.Msg, err error) string {
 	if err != nil {
 		return err.Error()

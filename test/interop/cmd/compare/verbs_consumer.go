@@ -17,8 +17,8 @@ func makeConsumer(p *peer, args object, _ int) (string, error) {
 	return plain(a), nil
 }
 
-// removeConsumer removes a consumer, and forgets what it delivered: with nats-server
-// acknowledgements of that would count for the next consumer of the name.
+// removeConsumer removes a consumer and forgets its deliveries. nats-server would apply their
+// acknowledgements to the next consumer with that name.
 func removeConsumer(p *peer, args object, _ int) (string, error) {
 	p.mail.mu.Lock()
 	delete(p.mail.got, fmt.Sprint(args["name"]))
@@ -48,7 +48,7 @@ func resetConsumer(p *peer, args object, _ int) (string, error) {
 	return fmt.Sprint("next is ", a["reset_seq"]), nil
 }
 
-// subscribe takes what a push consumer delivers.
+// subscribe subscribes to a push consumer's deliveries.
 func subscribe(p *peer, args object, _ int) (string, error) {
 	queue, _ := args["queue"].(string)
 	if _, err := p.open(fmt.Sprint("push.", args["name"]), queue); err != nil {
@@ -99,13 +99,13 @@ func (p *peer) outcome(b *box, request object) (string, error) {
 	return "", nil
 }
 
-// leavePulls unsubscribes from what a consumer's pull requests wait for.
+// leavePulls unsubscribes from the inboxes of a consumer's pull requests.
 func leavePulls(p *peer, args object, _ int) (string, error) {
 	return "", p.shut(fmt.Sprintf("pull.%v.", args["name"]))
 }
 
-// acknowledge answers a delivery of consumer "name", the one with number "delivery"
-// modulo how many there are, with "say". An answer is awaited unless "quiet".
+// acknowledge sends "say" for a delivery of consumer "name". The index "delivery" is taken modulo
+// the number of deliveries. It waits for a response unless "quiet" is set.
 func acknowledge(p *peer, args object, number int) (string, error) {
 	a, err := decode[struct {
 		Name     string

@@ -50,7 +50,7 @@ type keyArgs struct {
 	Size     int
 	Revision uint64
 	TTL      time.Duration
-	// Of watches.
+	// Options for watches.
 	IgnoreDeletes bool `json:"ignore_deletes"`
 	MetaOnly      bool `json:"meta_only"`
 	History       bool
@@ -125,7 +125,7 @@ func (a keyArgs) use(ctx context.Context, kv jetstream.KeyValue) (string, error)
 	return fmt.Sprintf("nothing is known of doing %q to a key", a.Do), nil
 }
 
-// watch returns what a watcher gets until it has all that there is.
+// watch returns a watcher's initial entries.
 func (a keyArgs) watch(ctx context.Context, kv jetstream.KeyValue) (string, error) {
 	var opts []jetstream.WatchOpt
 	if a.IgnoreDeletes {

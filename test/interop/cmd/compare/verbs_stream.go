@@ -72,8 +72,8 @@ func getMessage(p *peer, args object, _ int) (string, error) {
 	return told(a), nil
 }
 
-// directGet asks for one or many messages. "of" is a subject to put behind the
-// stream's name, "body" the request.
+// directGet asks for one or many messages. "of" is a subject to append to the stream's name, and
+// "body" is the request.
 func directGet(p *peer, args object, number int) (string, error) {
 	a, err := decode[struct {
 		Of   string
@@ -159,9 +159,9 @@ func publish(p *peer, args object, _ int) (string, error) {
 	return strings.Join(lines, "\n"), p.nc.Flush()
 }
 
-// publishBatch sends the messages of an atomic batch, numbered from "from" (1), and
-// commits it with the last if "commit" has a value. The answer is the last one, or why
-// the batch was refused, which either server may say earlier than the other.
+// publishBatch sends the messages of an atomic batch, numbered from "from" (default 1). The last
+// one commits it if "commit" has a value. It returns the last response, or the batch's refusal,
+// which one server may send earlier than the other.
 func publishBatch(p *peer, args object, _ int) (string, error) {
 	a, err := decode[struct {
 		ID       string

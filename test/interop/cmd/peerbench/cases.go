@@ -24,13 +24,11 @@ type benchCase struct {
 	// syncAlways asks nats-server to fsync before it acknowledges, which
 	// petiole always does here.
 	syncAlways bool
-	// extra is how long the case may take beyond what follows from -duration, for
-	// each million of -messages.
+	// extra is additional time that the case may take per million of -messages, beyond -duration.
 	extra time.Duration
-	// most is how often the case is repeated at most, if its figures hardly
-	// differ; 0: as often as asked for.
+	// most bounds the repetitions of a case whose figures hardly vary; 0: no bound.
 	most int
-	// accounts is among how many the clients are; 0: there are none.
+	// accounts is the number of accounts with clients; 0: no accounts.
 	accounts int
 	// replicated runs the case on the leader of three nodes; Petiole's are hubs.
 	replicated bool
@@ -73,7 +71,7 @@ func cases() []benchCase {
 // benchStart reports how long the server takes to answer its first PING with
 // JetStream enabled on an empty store, and what it holds in memory when idle.
 func benchStart(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
-	select { // the resident set of an idle server is looked at a second later
+	select { // measure the idle server's memory one second later
 	case <-ctx.Done():
 		return nil, 0, 0, ctx.Err()
 	case <-time.After(time.Second):
@@ -81,8 +79,8 @@ func benchStart(ctx context.Context, e *env) ([]metric, int, time.Duration, erro
 	return []metric{millis("ready after", e.ready)}, 0, 0, nil
 }
 
-// meter measures wall-clock and CPU time of a stretch of load: the server's, and
-// in e.clients that of this process, which is all of its clients.
+// meter measures the wall-clock and CPU time of a period of load. The clients run in this process,
+// and their CPU time goes into e.clients.
 type meter struct {
 	e       *env
 	start   time.Time
@@ -210,8 +208,8 @@ func benchCore(sh shape) func(context.Context, *env) ([]metric, int, time.Durati
 	}
 }
 
-// benchSubs reports what a subscription costs the server in memory: those of a
-// few clients, each to a subject of its own.
+// benchSubs reports the server's memory per subscription. A few clients subscribe to many distinct
+// subjects.
 func benchSubs(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	const clients, each = 4, 50_000
 	conns, err := e.connectN(clients)
@@ -273,7 +271,7 @@ func benchRequest(_ context.Context, e *env) ([]metric, int, time.Duration, erro
 
 // roundTrips calls one for the load time and reports its latency.
 func (e *env) roundTrips(one func() error) ([]metric, int, time.Duration, error) {
-	for range 50 { // connections, caches and the stream's first file exist from here on
+	for range 50 { // warm up connections, caches and the stream's first file
 		if err := one(); err != nil {
 			return nil, 0, 0, err
 		}
@@ -343,10 +341,8 @@ func benchSyncPublish(ctx context.Context, e *env) ([]metric, int, time.Duration
 // asyncWindow is how many publishes may wait for their acknowledgement.
 const asyncWindow = 4000
 
-// benchDisk stores a million messages, stops the server in order (which is a
-// checkpoint), and does so once more. What the second million added to the
-// store is what a message takes on disk, without what any store has to begin
-// with.
+// benchDisk stores a million messages and stops the server cleanly, twice. The growth by the second
+// million gives the disk space per message, without the store's fixed overhead.
 func benchDisk(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	const million = 1_000_000
 	var size, reserved [2]int64
@@ -370,7 +366,7 @@ func benchDisk(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 			return nil, 0, 0, err
 		}
 	}
-	// As every case does, this one ends with a server that runs.
+	// Every case must leave a running server.
 	if err := e.start(); err != nil {
 		return nil, 0, 0, err
 	}
@@ -381,8 +377,8 @@ func benchDisk(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 	}, 0, 0, nil
 }
 
-// allocated returns the octets of disk under dir: what holds messages, and what
-// petiole sets aside (its log, which is preallocated, and its ballast).
+// allocated returns the disk space under dir, in bytes: that for messages, and Petiole's reserve
+// (its preallocated log and its ballast).
 func allocated(dir string) (size, reserved int64, err error) {
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// disk writes 512 octets of a file and syncs them, one after the other, as a
-// log does that has one record at a time to make durable. The file has all its
-// blocks, so that only data is written: it is what the disk can do at best.
+// disk measures sequential writes of 512 bytes, each followed by a sync, like a log with one record
+// at a time. The file is fully allocated, so only data is written. This is the disk's best case.
 type disk struct {
 	f   *os.File
 	buf []byte
@@ -54,7 +53,7 @@ func (d *disk) sync() (time.Duration, error) {
 	return time.Since(start), nil
 }
 
-// bareSyncs returns how many of them a second there are, one at a time.
+// bareSyncs returns the number of such syncs per second.
 func bareSyncs(dir string, during time.Duration) (float64, error) {
 	d, err := newDisk(dir)
 	if err != nil {
@@ -70,7 +69,7 @@ func bareSyncs(dir string, during time.Duration) (float64, error) {
 	return float64(n) / time.Since(start).Seconds(), nil
 }
 
-// probeDisk returns the median time in microseconds of one of them.
+// probeDisk returns the median duration of such a sync, in microseconds.
 func probeDisk(dir string) (float64, error) {
 	d, err := newDisk(dir)
 	if err != nil {

@@ -16,11 +16,10 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// The cases here have much of something: a large message, many subjects, a long log.
-// Their figures have goals of their own. Where nats-server takes longer in the same run,
-// petiole may, too.
+// These cases test scale: a large message, many subjects, a long log. Their figures have absolute
+// goals. Petiole may miss one if nats-server takes at least as long in the same run.
 
-// goal is what a figure should be at most.
+// goal is the upper limit for a figure.
 type goal struct {
 	name, metric string
 	most         float64
@@ -182,8 +181,8 @@ type step struct {
 // steps reaches n by way of a tenth of it.
 func steps(n int) []step { return []step{{metricTenth, 0, n / 10}, {metricAll, n / 10, n}} }
 
-// inSteps runs one with a tenth of the messages, and with all; cpu is what the server
-// needs for the latter.
+// inSteps runs one with a tenth of the messages, and then with all. cpu is the server's CPU time
+// for the second run.
 func inSteps(e *env, grow func(from, to int) error, one func(n int) (time.Duration, error)) (ms []metric, cpu time.Duration, err error) {
 	for _, step := range steps(e.messages) {
 		if err := grow(step.from, step.to); err != nil {
@@ -311,7 +310,7 @@ func benchKilled(ctx context.Context, e *env) ([]metric, int, time.Duration, err
 	return []metric{millis("ready after", time.Since(again))}, 0, 0, nil
 }
 
-// memory watches what a process holds in memory, mapped files not counted, in MiB.
+// memory samples a process's anonymous memory, in MiB.
 type memory struct {
 	end, ended chan struct{}
 	low, high  int64

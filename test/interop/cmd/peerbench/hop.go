@@ -13,7 +13,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// What lies between the publisher's node and the subscriber's, by the name of its block.
+// The kinds of hop between the publisher's and the subscriber's node, named by configuration block.
 const (
 	hopRoute   = "cluster"
 	hopGateway = "gateway"
@@ -24,7 +24,7 @@ func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *optio
 	if peer == peerPetiole {
 		binary = o.hub
 	}
-	var addrs [4]string // of the two nodes' clients, then of the hop's ends
+	var addrs [4]string // the two client addresses, then the two ends of the hop
 	for i := range addrs {
 		port, err := rig.FreePort()
 		if err != nil {

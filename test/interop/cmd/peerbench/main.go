@@ -56,7 +56,7 @@ type options struct {
 	steal      float64
 }
 
-// errMissed says that -check is not content.
+// errMissed says that -check failed.
 var errMissed = errors.New("targets were missed")
 
 func main() {
@@ -196,7 +196,7 @@ func mainErr(ctx context.Context, args []string) error {
 	return nil
 }
 
-// measure runs the repetitions of one case. What fails is noted.
+// measure runs the repetitions of one case, and records failures.
 func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries map[string]string, work string) {
 	count := o.count
 	if c.most > 0 {
@@ -228,7 +228,7 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 			fmt.Fprintln(os.Stderr, summary(m))
 			r.Samples = append(r.Samples, sample{Case: name, Peer: peer, Metrics: m})
 		}
-		if stolen := readTicks().stolenSince(before); stolen > o.steal { // for both servers, whatever they achieved
+		if stolen := readTicks().stolenSince(before); stolen > o.steal { // discard both servers' results, good or bad
 			fmt.Fprintf(os.Stderr, "%s %d/%d is repeated: the host took %.1f %% of the processors\n", name, i+1, count, stolen)
 			r.Samples = r.Samples[:kept]
 			continue

@@ -48,7 +48,7 @@ func TestParseRejects(t *testing.T) {
 	}
 }
 
-// With accounts a target counts that is met without them.
+// With accounts, a target counts only if it is met without them.
 func TestJudgeAccounts(t *testing.T) {
 	one := func(rate, p99 float64) []metric {
 		return []metric{{Name: "rate", Value: rate}, {Name: "p99", Value: p99}, {Name: metricCPU, Value: 1}}
@@ -75,7 +75,7 @@ func TestJudgeAccounts(t *testing.T) {
 	}
 }
 
-// A target that names no case or figure would never be held against anything.
+// A target with an unknown case or figure would never be checked.
 func TestTargetsNameCases(t *testing.T) {
 	for _, tt := range targets() {
 		if !slices.Contains(names(), tt.name) {
@@ -87,7 +87,7 @@ func TestTargetsNameCases(t *testing.T) {
 	}
 }
 
-// squeezed makes one space of what stands between columns.
+// squeezed collapses whitespace.
 func squeezed(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 func TestJudge(t *testing.T) {
@@ -135,7 +135,7 @@ func TestPublishersTable(t *testing.T) {
 	}
 }
 
-// A wait is held against that beside an idle stream, or nats-server's if that is longer.
+// A wait is compared with the wait beside an idle stream, or with nats-server's if that is longer.
 func TestJudgeWaits(t *testing.T) {
 	waits := func(idle, other, own float64) []metric {
 		return []metric{{Name: metricIdle, Value: idle}, {Name: metricOther, Value: other}, {Name: metricOwn, Value: own}}

@@ -28,18 +28,18 @@ type env struct {
 	addr     string
 	mu       sync.Mutex
 	proc     *rig.Process // under mu; nil before the first start
-	expired  bool         // under mu: out of time, nothing is to be started any more
+	expired  bool         // under mu: the time limit has passed, so start nothing more
 	url      string
 	ready    time.Duration // process creation to first PONG
 	duration time.Duration
-	messages int  // of a busy stream
+	messages int  // number of messages in a busy stream
 	accounts int  // 0: there are none
-	replicas int  // of the stream; 0: the default
+	replicas int  // replicas of the stream; 0: the default
 	window   int  // publishes in flight; 0: asyncWindow
 	far      *env // the subscribers' node; nil: this one
 	conns    []*nats.Conn
 	raws     []*rawConn
-	clients  time.Duration // CPU time of the clients within what was measured
+	clients  time.Duration // the clients' CPU time during the measurement
 }
 
 // start starts the server and returns when it answers.
@@ -64,7 +64,8 @@ func (e *env) start() (err error) {
 	return e.neighbours()
 }
 
-// users is the part of the configuration about accounts. Who says no name is in the first.
+// users returns the accounts part of the configuration. Anonymous clients belong to the first
+// account.
 func (e *env) users() string {
 	if e.accounts == 0 {
 		return ""
@@ -78,8 +79,8 @@ func (e *env) users() string {
 	return b.String()
 }
 
-// neighbours connects a client in each account but the first, which would hear all that is
-// published there.
+// neighbours connects a client in each account but the first. Each subscribes to all subjects of
+// its account.
 func (e *env) neighbours() error {
 	for i := 1; i < e.accounts; i++ {
 		nc, err := e.connect(nats.UserInfo(fmt.Sprint("user", i), "p"))
@@ -96,7 +97,7 @@ func (e *env) neighbours() error {
 	return nil
 }
 
-// kill ends the server at once, and with it whatever waits for it.
+// kill kills the server, which also unblocks its clients.
 func (e *env) kill() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -172,7 +173,7 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 		return nil, err
 	}
 	defer e.kill()
-	// Not everything in a client can be told to give up. Without a server it does.
+	// Some client calls cannot be canceled. Killing the server ends them.
 	ctx, cancel := context.WithTimeout(ctx, 4*o.duration+30*time.Second+c.extra*time.Duration(max(1, o.messages/1_000_000)))
 	defer cancel()
 	defer context.AfterFunc(ctx, e.kill)()

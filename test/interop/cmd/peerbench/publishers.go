@@ -15,9 +15,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// js-publishers shows group commit: ever more clients, each of which waits for
-// every acknowledgement. With one of them a message costs one sync; with many
-// the rate grows, and the number of syncs a second does not.
+// js-publishers shows group commit with a growing number of synchronous publishers. With one
+// publisher each message costs a sync. With many, the message rate grows while the sync rate does
+// not.
 const casePublishers = "js-publishers"
 
 // publisherCounts are the lines of its table.

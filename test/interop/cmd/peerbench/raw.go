@@ -14,11 +14,9 @@ import (
 	"time"
 )
 
-// Clients that cost next to nothing. A client library needs more of a processor
-// for a message than either server: on a machine that both share, what is
-// measured with one is the library. A rawConn writes messages that were made
-// before, many with one system call, and of what it reads it looks at the line
-// before each message only.
+// Raw clients use almost no CPU. A client library needs more CPU per message than either server, so
+// on a shared machine it would dominate the measurement. A rawConn writes prebuilt messages, many
+// per system call, and parses only the control line of each message that it reads.
 
 const rawSubject = "bench.core"
 
@@ -45,8 +43,8 @@ func (e *env) raw(ctx context.Context) (*rawConn, error) {
 	return r, r.roundTrip(20 * time.Second)
 }
 
-// roundTrip returns when the server has processed all that was written. Nothing
-// but protocol text may be on its way here.
+// roundTrip returns when the server has processed all writes so far. No messages may be in flight
+// to this connection.
 func (r *rawConn) roundTrip(within time.Duration) error {
 	if err := r.SetReadDeadline(time.Now().Add(within)); err != nil {
 		return err
@@ -55,7 +53,7 @@ func (r *rawConn) roundTrip(within time.Duration) error {
 		return err
 	}
 	var text []byte
-	for !bytes.Contains(text, []byte("PONG\r\n")) { // nats-server says INFO behind the first
+	for !bytes.Contains(text, []byte("PONG\r\n")) { // nats-server sends an INFO after the first PONG
 		n, err := r.Read(r.buf)
 		if err != nil {
 			return fmt.Errorf("wait for PONG: %w", err)
@@ -83,7 +81,7 @@ func (r *rawConn) publish(size int, end time.Time) (n int, err error) {
 	return n, r.roundTrip(30 * time.Second)
 }
 
-// subscribe subscribes.
+// subscribe subscribes to rawSubject.
 func (r *rawConn) subscribe() error {
 	if _, err := fmt.Fprintf(r, "SUB %s 1\r\n", rawSubject); err != nil {
 		return err
@@ -93,8 +91,8 @@ func (r *rawConn) subscribe() error {
 
 var errNotAMessage = errors.New("what arrived is not a message that was published")
 
-// receive counts messages of size octets until there are as many as want says,
-// which it asks whenever it has looked through a read; below 0 it is not known yet.
+// receive counts messages of size bytes until it has as many as want returns. It calls want after
+// each read. A negative result means that the total is not known yet.
 func (r *rawConn) receive(size int, want func() int64) (n int64, err error) {
 	line := fmt.Appendf(nil, "MSG %s 1 %d\r\n", rawSubject, size)
 	frame := len(line) + size + 2
@@ -104,7 +102,7 @@ func (r *rawConn) receive(size int, want func() int64) (n int64, err error) {
 		if w := want(); w >= 0 && n >= w {
 			return n, nil
 		}
-		_ = r.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // to ask again
+		_ = r.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // so that want is called again
 		k, err := r.Read(buf[have:])
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
@@ -208,7 +206,7 @@ func benchRaw(sh shape) func(context.Context, *env) ([]metric, int, time.Duratio
 	}
 }
 
-// counter is a number that is known in the end.
+// counter is a total that becomes known when publishing ends.
 type counter struct {
 	mu   sync.Mutex
 	n    int64

@@ -40,14 +40,14 @@ type report struct {
 	Samples         []sample `json:"samples"`
 	Failures        []string `json:"failures,omitempty"`
 
-	// Figures that are not as they should be, and those of which that is known already.
+	// The figures that miss their target, and those whose miss does not count.
 	missed, excused map[key]bool
 }
 
-// inAccounts is behind the name of a case that was measured with accounts.
+// inAccounts is appended to the name of a case that was measured with accounts.
 const inAccounts = " (accounts)"
 
-// in returns the report on the cases whose names have that at their end, which it leaves out.
+// in returns the report for the cases with that name suffix, and strips the suffix.
 func (r *report) in(suffix string) *report {
 	part := &report{}
 	for _, s := range r.Samples {
@@ -59,8 +59,7 @@ func (r *report) in(suffix string) *report {
 	return part
 }
 
-// miss notes that a figure is not as it should be, and returns the verdict and whether it
-// counts.
+// miss records that a figure misses its target. It returns the verdict, and 1 if the miss counts.
 func (r *report) miss(k key) (verdict string, counts int) {
 	if r.excused[k] {
 		return "missed without accounts, too", 0

@@ -5,7 +5,7 @@ import (
 	"os"
 )
 
-// ticks is the processor time of the machine, and the part of it that its host gave to others.
+// ticks holds the machine's CPU time, and the part that its hypervisor stole.
 type ticks struct{ all, stolen uint64 }
 
 // readTicks returns zero where there is no /proc/stat.

@@ -6,19 +6,18 @@ import (
 	"text/tabwriter"
 )
 
-// slack is what a figure that should be no worse than nats-server's may be
-// worse: medians of the same program differ by as much from run to run.
+// slack is the tolerance for a figure that should match nats-server's. Medians of the same program
+// vary that much between runs.
 const slack = 1.05
 
-// target is what the ratio of petiole's median to nats-server's has to be.
+// target bounds the ratio of Petiole's median to nats-server's.
 type target struct {
 	name, metric string  // of the case
 	min, max     float64 // one of them is set
 }
 
-// targets are what -check holds petiole to. Everything that petiole
-// acknowledges here has been synced; in the cases that end in "always"
-// nats-server is told to do so, too, in the others it is not.
+// targets returns the targets that -check enforces. Petiole always syncs before it acknowledges
+// here. nats-server does so only in the cases that end in "always".
 func targets() []target {
 	ts := []target{
 		{name: "js-async-always", metric: "rate", min: 60},
@@ -69,7 +68,7 @@ func (t target) want() string {
 	return fmt.Sprintf("at most %.3g", t.max)
 }
 
-// met says whether a ratio is as it should be.
+// met reports whether a ratio meets the target.
 func (t target) met(ratio float64) bool {
 	if t.min > 0 {
 		return ratio >= t.min

@@ -13,10 +13,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// The cases "wait-*" show whether one stream holds up another: while a stream with
-// -messages messages has much to remove, or to look through, one client publishes to it
-// and one to another stream, both waiting for each acknowledgement. What counts is the
-// longest that either waited.
+// The cases "wait-*" show whether one stream delays another. A stream with -messages messages does
+// a large removal or scan. Meanwhile one synchronous client publishes to it, and one to another
+// stream. The result is each client's longest wait.
 const prefixWait = "wait-"
 
 // Figures of these cases.
@@ -27,8 +26,8 @@ const (
 	metricDone  = "done after"
 )
 
-// What the publishers of another stream, and those of the busy one, may wait longer
-// than beside an idle stream; or as long as with nats-server, if that is longer.
+// The extra wait allowed for the publishers of another stream and of the busy one, compared with an
+// idle stream. nats-server's wait is allowed if that is longer.
 const (
 	otherMayWait = 50 * time.Millisecond
 	ownMayWait   = 200 * time.Millisecond
@@ -37,15 +36,15 @@ const (
 // waitCase is one way to keep a stream busy.
 type waitCase struct {
 	name string
-	cfg  jetstream.StreamConfig // beside name and subjects
-	// subjects is how many there are for n messages.
+	cfg  jetstream.StreamConfig // without name and subjects
+	// subjects returns the number of subjects for n messages.
 	subjects func(n int) int
-	header   func(i, n int) nats.Header // of message i; nil: none has one
+	header   func(i, n int) nats.Header // returns the header of message i; nil: no headers
 	// prepare runs before the stream is filled. It may be nil.
 	prepare func(ctx context.Context, e *env, js jetstream.JetStream, s jetstream.Stream) error
-	// begin has the work begin and returns when the request is answered.
+	// begin starts the work, and returns when the request is answered.
 	begin func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error
-	// left is how many messages there are when all is done.
+	// left returns the number of messages that remain when the work is done.
 	left    func(n int) int
 	crowded bool // the stream has many consumers
 }
@@ -56,7 +55,7 @@ const newMessages = 5000
 func few(int) int          { return 1000 }
 func halfAsMany(n int) int { return n / 2 }
 
-// fillTime is what storing the messages may take where they have to end together.
+// fillTime is the time allowed for storing messages that must expire together.
 const fillTime = 20 * time.Second
 
 // change returns how a case changes the stream's configuration.
@@ -134,7 +133,7 @@ func waitCases() []waitCase {
 	}, searchCases()...)
 }
 
-// waitBenches makes benchCases of them.
+// waitBenches converts the wait cases to benchCases.
 func waitBenches() (out []benchCase) {
 	for _, c := range waitCases() {
 		out = append(out, benchCase{name: prefixWait + c.name, extra: 3 * time.Minute, most: 2, run: c.run})
@@ -216,7 +215,7 @@ func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duratio
 		if err != nil {
 			return nil, 0, 0, err
 		}
-		if info.State.Msgs <= uint64(c.left(n))+own.count.Load()+1 { // what is new may stay
+		if info.State.Msgs <= uint64(c.left(n))+own.count.Load()+1 { // new messages may remain
 			break
 		}
 		select {
@@ -283,7 +282,7 @@ type probe struct {
 	end     chan struct{}
 	ended   chan struct{}
 	count   atomic.Uint64
-	longest time.Duration // that one took
+	longest time.Duration // highest latency
 	err     error
 }
 
@@ -338,14 +337,14 @@ func benchNever(ctx context.Context, e *env) ([]metric, int, time.Duration, erro
 // benchLarge publishes while a large message is the next to expire.
 func benchLarge(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	return e.beside(ctx, jetstream.StreamConfig{}, e.messages/10, func(i int) *nats.Msg {
-		if i > 0 { // behind these the large one is on disk only
+		if i > 0 { // these push the large message out of memory
 			return &nats.Msg{Subject: busySubject(i, 1000), Data: make([]byte, 100)}
 		}
 		return &nats.Msg{Subject: "busy.large", Data: make([]byte, 1_000_000), Header: nats.Header{jetstream.MsgTTLHeader: {"1h"}}}
 	})
 }
 
-// beside measures how fast a stream takes messages that holds n others.
+// beside measures the publish rate of a stream that already holds n messages.
 func (e *env) beside(ctx context.Context, cfg jetstream.StreamConfig, n int, message func(i int) *nats.Msg) ([]metric, int, time.Duration, error) {
 	js, err := e.publisher()
 	if err != nil {
@@ -374,8 +373,8 @@ func (e *env) beside(ctx context.Context, cfg jetstream.StreamConfig, n int, mes
 	return []metric{rate("rate", count, wall)}, count, cpu, err
 }
 
-// judgeWaits prints what the cases "wait-*" have measured beside what they may, and
-// returns how many exceed it.
+// judgeWaits prints the results of the cases "wait-*" with their limits, and returns how many
+// exceed them.
 func (r *report) judgeWaits(w io.Writer, ran func(name string) bool) (missed int, err error) {
 	medians := r.medians()
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
