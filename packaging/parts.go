@@ -31,11 +31,11 @@ func module(m *debug.Module) *debug.Module {
 
 // writeSBOM writes the modules from a program's build information as a CycloneDX document.
 func (r *release) writeSBOM(p *program, info *buildinfo.BuildInfo) (string, error) {
-	octets, err := os.ReadFile(p.path)
+	data, err := os.ReadFile(p.path)
 	if err != nil {
 		return "", err
 	}
-	sum := sha256.Sum256(octets)
+	sum := sha256.Sum256(data)
 	purl := func(path, version string) string { return "pkg:golang/" + path + "@" + version }
 	library := func(path, version string) cdx.Component {
 		url := purl(path, version)

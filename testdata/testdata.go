@@ -1,7 +1,7 @@
 // Package testdata holds sample messages of a factory and of a shop, for the
 // demonstration and for tests: readings.jsonl and sales.csv, embedded so that
 // a program carries them along. They are invented; `go run ./testdata/gen`
-// writes them anew, always the same (see its documentation for the shapes).
+// regenerates them, always the same (see its documentation for the shapes).
 package testdata
 
 import (
@@ -28,7 +28,7 @@ type Record struct {
 }
 
 // Readings returns the messages of the factory: subjects plant.>, JSON, text
-// and binary contents from none to some ten thousand octets.
+// and binary contents from none to some ten thousand bytes.
 func Readings() ([]Record, error) {
 	var out []Record
 	dec := json.NewDecoder(bytes.NewReader(readings))
@@ -38,7 +38,7 @@ func Readings() ([]Record, error) {
 			Header  map[string][]string
 			Data    json.RawMessage // a JSON document, sent as it stands
 			Text    *string         // or text
-			Base64  *string         // or octets
+			Base64  *string         // or bytes
 		}
 		if err := dec.Decode(&row); err == io.EOF {
 			return out, nil

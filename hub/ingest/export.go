@@ -71,7 +71,7 @@ func newOpened(ctx context.Context, req *request) opened {
 // Position implements transfer.Target.
 func (o *opened) Position() (frame.Position, bool) { return o.pos, o.known }
 
-// OnEnd implements transfer.Ender.
+// OnEnd implements transfer.CloseNotifier.
 func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
 	context.AfterFunc(o.ctx, func() {
 		if ctx.Err() == nil {

@@ -588,7 +588,7 @@ type roomError struct {
 }
 
 func (e *roomError) Error() string {
-	return fmt.Sprintf("it needs %d octets, the file system of %s has %d: make room", e.need, e.dir, e.free)
+	return fmt.Sprintf("it needs %d bytes, the file system of %s has %d: make room", e.need, e.dir, e.free)
 }
 
 func (e *roomError) Unwrap() error { return syscall.ENOSPC }
@@ -653,7 +653,7 @@ func unpack(ctx context.Context, r backupReader, put func(name string, size int6
 		case err != nil:
 			return nil, fmt.Errorf("%w: %w", ErrBadBackup, err)
 		case m != nil:
-			return nil, fmt.Errorf("%w: there is something behind its manifest", ErrBadBackup)
+			return nil, fmt.Errorf("%w: it has data after its manifest", ErrBadBackup)
 		case name == manifestName:
 			m = &Manifest{}
 			if size > maxDocument {

@@ -148,7 +148,7 @@ func TestBadBackups(t *testing.T) {
 		})
 	}
 	if _, err := Restore(t.Context(), repack(t, good, same), filepath.Join(t.TempDir(), "s"), RestoreOptions{}); err != nil {
-		t.Fatalf("packed anew: %v", err)
+		t.Fatalf("repacked: %v", err)
 	}
 	cut := func(dir, name string) string {
 		p := filepath.Join(t.TempDir(), "copy")
@@ -180,7 +180,7 @@ func TestBadBackups(t *testing.T) {
 		at := magic + i*(len(b)-magic)/16
 		flipped[at] ^= 1 << (i % 8)
 		end := max(at, magic+2)
-		cases = append(cases, test{fmt.Sprint("a flipped bit in octet ", at), write(flipped), ErrBadBackup},
+		cases = append(cases, test{fmt.Sprint("a flipped bit in byte ", at), write(flipped), ErrBadBackup},
 			test{fmt.Sprint("cut short to ", end), write(b[:end]), ErrBadBackup})
 	}
 	for _, c := range append(cases, []test{
@@ -375,7 +375,7 @@ func TestCopyAroundBadSector(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456"), 5000)
 	got, err := io.ReadAll(&patchedReader{r: badSector{bytes.NewReader(want)}, size: int64(len(want))})
 	if err != nil || len(got) != len(want) {
-		t.Fatalf("%d octets of %d, %v", len(got), len(want), err)
+		t.Fatalf("%d bytes of %d, %v", len(got), len(want), err)
 	}
 	for _, b := range [][]byte{got, want} { // ignore the bad block, which may be partly copied
 		clear(b[8192 : 8192+4096])
@@ -401,7 +401,7 @@ func TestRestoreIsBoundedAndPrivate(t *testing.T) {
 		return b
 	})
 	if fi := must(os.Stat(large)); fi.Size() > 1<<20 {
-		t.Fatalf("the backup has %d octets", fi.Size())
+		t.Fatalf("the backup has %d bytes", fi.Size())
 	}
 	store := filepath.Join(base, "store")
 	nothing := func(string, int64, io.Reader) (string, error) { return "", nil }

@@ -91,7 +91,7 @@ func TestCutBackup(t *testing.T) {
 		}
 		_, err := Restore(t.Context(), from, filepath.Join(t.TempDir(), "store"), RestoreOptions{})
 		if err == nil || !strings.HasSuffix(err.Error(), "the file ends early; take another copy; nothing has been put in place") {
-			t.Errorf("cut to %d of %d octets: %v", n, size, err)
+			t.Errorf("cut to %d of %d bytes: %v", n, size, err)
 		}
 	}
 }

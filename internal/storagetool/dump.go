@@ -203,7 +203,7 @@ func consumerFields(k command.Kind, b []byte) (kind, fields string, err error) {
 	case command.KindConsumerState:
 		var c command.ConsumerState
 		err = c.Decode(b)
-		return "consumer-state", fmt.Sprintf("consumer %q %d octets", c.Name, len(c.State)), err
+		return "consumer-state", fmt.Sprintf("consumer %q %d bytes", c.Name, len(c.State)), err
 	case command.KindConsumerDelivered:
 		var c command.ConsumerDelivered
 		err = c.Decode(b)

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrNotFile says that a path in the store has the wrong file type.
-var ErrNotFile = errors.New("nothing has been changed; move it away, and put back from a backup what it has replaced if that is missed")
+var ErrNotFile = errors.New("nothing has been changed; move it away, and restore the file that it replaced from a backup if needed")
 
 // CheckEntries checks the file types in the store directory dir before anything opens them. Opening
 // a FIFO may block forever, and a device may never end. The error wraps ErrNotFile. Entries that

@@ -9,7 +9,7 @@ import (
 
 // ErrUnsettled says that the store's log must be replayed, by starting the program, before the
 // store can be changed.
-var ErrUnsettled = errors.New("the log holds what the files of streams do not: start the program, stop it, and try again")
+var ErrUnsettled = errors.New("the log has records that are not in the stream files yet: start the program, stop it, and try again")
 
 // Move transfers an account's streams to another account, or only the named stream, and returns
 // their names. It moves all or none.

@@ -196,7 +196,7 @@ func (s *Store) statCompaction(ss *StreamStat, r catalog.Stream, info msgstore.I
 	}
 	free, err := s.free(s.path(r.Dir))
 	if err != nil {
-		return fmt.Errorf("stream %q: ask how much room there is: %w", r.Name, err)
+		return fmt.Errorf("stream %q: get the free disk space: %w", r.Name, err)
 	}
 	ss.CompactNeeds, ss.DiskFree = w.Need(), free
 	return nil

@@ -237,9 +237,9 @@ func places(t *testing.T, path, what string) (offs []int64) {
 	}
 }
 
-// TestFlippedOctets finds one flipped octet in every class of file and value,
+// TestFlippedBytes finds one flipped byte in every class of file and value,
 // in the right place.
-func TestFlippedOctets(t *testing.T) {
+func TestFlippedBytes(t *testing.T) {
 	dir := fill(t, nil)
 	msgs := filepath.Join(dir, "streams", "0000000000000002", "msgs.db")
 	floor := filepath.Join(filepath.Dir(msgs), "floor")

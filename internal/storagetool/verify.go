@@ -44,11 +44,11 @@ type Damage struct {
 // Remedies for damage.
 const (
 	remedyRestore = "check the disk, then restore the whole store directory from a backup, or move it away to start empty"
-	remedyLog     = "check the disk, then start the program: it goes on with all that is intact, and tells which messages are lost; or restore the whole store directory from a backup"
-	remedyMessage = "the message is lost and readers pass over it: publish it again if it is to be had elsewhere; check the disk"
-	remedyRebuilt = "nothing to do: it is made anew from the messages when the program starts or next checkpoints; check the disk"
+	remedyLog     = "check the disk, then start the program: it keeps all intact data, and reports which messages are lost; or restore the whole store directory from a backup"
+	remedyMessage = "the message is lost and readers skip it: publish it again if you have a copy; check the disk"
+	remedyRebuilt = "nothing to do: it is rebuilt from the messages when the program starts or next checkpoints; check the disk"
 	remedyMissing = "restore it from a backup, with the rest of the store directory that belongs to it"
-	remedyFloor   = "nothing to do: the next checkpoint of the stream writes it anew; check the disk"
+	remedyFloor   = "nothing to do: the next checkpoint of the stream rewrites it; check the disk"
 	remedyMeta    = "check the disk, then start the program: it keeps what is intact of the file and takes the streams from their directories; or restore the whole store directory from a backup"
 )
 
@@ -179,7 +179,7 @@ func (s *Store) verifyMeta(r *Report) ([]catalog.Stream, error) {
 		r.add("", path, err)
 		return nil, nil
 	case errors.Is(err, fs.ErrNotExist):
-		r.Damage = append(r.Damage, Damage{File: path, Problem: "the file is gone: nothing tells which streams there are", Remedy: remedyMeta})
+		r.Damage = append(r.Damage, Damage{File: path, Problem: "the file is gone, and with it the list of streams", Remedy: remedyMeta})
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -191,7 +191,7 @@ func (s *Store) verifyMeta(r *Report) ([]catalog.Stream, error) {
 		r.Damage = append(r.Damage, Damage{File: path, Problem: err.Error(), Remedy: remedyMeta})
 	}
 	if err != nil {
-		r.Notes = append(r.Notes, "The streams' files have not been read, because meta.db does not tell which there are.")
+		r.Notes = append(r.Notes, "The streams' files have not been read, because meta.db does not list them.")
 	}
 	return records, meta.Close()
 }
@@ -230,7 +230,7 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 	for _, g := range info.Segments {
 		newest = max(newest, g.Next-1)
 		if g.Torn {
-			r.Notes = append(r.Notes, fmt.Sprintf("%s ends in a batch that a stop tore at offset %d; no one was told that it is safe, the next start cuts it off.", g.File, g.Used))
+			r.Notes = append(r.Notes, fmt.Sprintf("%s ends in a batch that a stop tore at offset %d; it was never acknowledged, and the next start cuts it off.", g.File, g.Used))
 		}
 	}
 	if len(info.Damage) > 0 {

@@ -608,7 +608,7 @@ func TestStateRoundTrip(t *testing.T) {
 			RunsRecorded: rapid.Bool().Draw(t, "noted"), MultiHub: rapid.Bool().Draw(t, "moved"),
 		}
 		through := uint64(0)
-		for range rapid.IntRange(0, 2*MaxHistory).Draw(t, "rungs") {
+		for range rapid.IntRange(0, 2*MaxHistory).Draw(t, "points") {
 			through += rapid.Uint64Range(1, 1<<50).Draw(t, "step")
 			s.Acknowledge(frame.ChainPoint{Through: through, Chain: frame.Chain{rapid.Byte().Draw(t, "c")}})
 		}

@@ -277,19 +277,19 @@ type comparison struct {
 }
 
 // compare checks the batches that end after from and not after bound.
-func compare(rungs []frame.ChainPoint, from, bound uint64, re Recompute) (c comparison, err error) {
+func compare(points []frame.ChainPoint, from, bound uint64, re Recompute) (c comparison, err error) {
 	c.joined = from
-	for i := 1; i < len(rungs) && !c.refuted; i++ {
-		if rungs[i].Through <= from || rungs[i].Through > bound {
+	for i := 1; i < len(points) && !c.refuted; i++ {
+		if points[i].Through <= from || points[i].Through > bound {
 			continue
 		}
-		yes, no, err := same(rungs[i-1], rungs[i], re)
+		yes, no, err := same(points[i-1], points[i], re)
 		if err != nil {
 			return c, err
 		}
 		if yes {
-			c.proven = rungs[i].Through
-			if rungs[i-1].Through <= c.joined {
+			c.proven = points[i].Through
+			if points[i-1].Through <= c.joined {
 				c.joined = c.proven
 			}
 		}
@@ -302,9 +302,9 @@ func compare(rungs []frame.ChainPoint, from, bound uint64, re Recompute) (c comp
 // it comes first. Unless certain is set, an incarnation is assumed to start right after the
 // previous one.
 func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
-	rungs := hub.History
-	if n := len(rungs); n == 0 || rungs[n-1].Through != hub.Through {
-		rungs = append(append([]frame.ChainPoint(nil), rungs...), frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
+	points := hub.History
+	if n := len(points); n == 0 || points[n-1].Through != hub.Through {
+		points = append(append([]frame.ChainPoint(nil), points...), frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
 	}
 	base := uint64(0)
 	if st.Incarnation == hub.Incarnation && !st.Adopted {
@@ -314,10 +314,10 @@ func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 	} else if hub.Past != nil && !certain {
 		base = st.Origin // this is the first incarnation
 	}
-	if base == 0 || base > rungs[0].Through {
-		return rungs
+	if base == 0 || base > points[0].Through {
+		return points
 	}
-	return append([]frame.ChainPoint{{Through: base - 1, Chain: frame.Seed(st.UID, hub.Incarnation, base)}}, rungs...)
+	return append([]frame.ChainPoint{{Through: base - 1, Chain: frame.Seed(st.UID, hub.Incarnation, base)}}, points...)
 }
 
 // Recompute computes the chain of the stored messages after from, up to through. It returns false

@@ -15,8 +15,8 @@ var errState = errors.New("export state cannot be read")
 
 // Acknowledge appends ascending chain points that the hub has acknowledged, and keeps the latest
 // MaxHistory.
-func (s *State) Acknowledge(rungs ...frame.ChainPoint) {
-	for _, r := range rungs {
+func (s *State) Acknowledge(points ...frame.ChainPoint) {
+	for _, r := range points {
 		// A hub that went back to an older position gets messages again: drop the points after it.
 		for n := len(s.History); n > 0 && s.History[n-1].Through >= r.Through; n-- {
 			s.History = s.History[:n-1]
@@ -86,7 +86,7 @@ func DecodeState(b []byte) (State, error) {
 		b = b[n:]
 		return v
 	}
-	rung := func() frame.ChainPoint {
+	point := func() frame.ChainPoint {
 		r := frame.ChainPoint{Through: next()}
 		if len(b) < len(r.Chain) {
 			bad, b = true, nil
@@ -99,16 +99,16 @@ func DecodeState(b []byte) (State, error) {
 	s.Incarnation, s.Base, s.Origin, s.Regressions = next(), next(), next(), next()
 	flags := next()
 	s.Adopted, s.RunsRecorded, s.MultiHub = flags&1 != 0, flags&2 != 0, flags&4 != 0
-	s.Prior = Prior{Incarnation: next(), End: rung()}
-	rung()
-	rung()
+	s.Prior = Prior{Incarnation: next(), End: point()}
+	point()
+	point()
 	n := next()
 	if n > MaxHistory {
 		return State{}, fmt.Errorf("%d chain points: %w", n, errState)
 	}
 	var last uint64
 	for ; n > 0 && !bad; n-- {
-		r := rung()
+		r := point()
 		if r.Through <= last {
 			bad = true
 		}

@@ -249,9 +249,9 @@ func appendPosition(c []byte, p *Position) []byte {
 	c = append(c, p.Chain[:]...)
 	c = binary.AppendUvarint(c, p.Gaps)
 	c = binary.AppendUvarint(c, p.Msgs)
-	ladder := p.History[max(0, len(p.History)-MaxHistory):]
-	c = binary.AppendUvarint(c, uint64(len(ladder)))
-	for _, r := range ladder {
+	history := p.History[max(0, len(p.History)-MaxHistory):]
+	c = binary.AppendUvarint(c, uint64(len(history)))
+	for _, r := range history {
 		c = binary.AppendUvarint(c, r.Through)
 		c = append(c, r.Chain[:]...)
 	}

@@ -238,8 +238,8 @@ func genPosition(t *rapid.T) Position {
 		Gaps: rapid.Uint64().Draw(t, "gaps"), Msgs: rapid.Uint64().Draw(t, "msgs"),
 	}
 	copy(p.Chain[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "chain"))
-	for range rapid.IntRange(0, MaxHistory).Draw(t, "rungs") {
-		r := ChainPoint{Through: rapid.Uint64().Draw(t, "rung")}
+	for range rapid.IntRange(0, MaxHistory).Draw(t, "points") {
+		r := ChainPoint{Through: rapid.Uint64().Draw(t, "point")}
 		r.Chain[rapid.IntRange(0, 15).Draw(t, "i")] = rapid.Byte().Draw(t, "c")
 		p.History = append(p.History, r)
 	}

@@ -12,7 +12,7 @@ import (
 	"petiole/sync/frame"
 )
 
-func rung(n uint64) frame.ChainPoint {
+func point(n uint64) frame.ChainPoint {
 	return frame.ChainPoint{Through: n, Chain: frame.Chain{byte(n)}}
 }
 
@@ -31,7 +31,7 @@ func TestWindowModel(t *testing.T) {
 					return
 				}
 				last += rapid.Uint64Range(1, 5).Draw(t, "n")
-				it := Item{End: rung(last), Wire: rapid.Int64Range(1, 3000).Draw(t, "wire"), Sent: now}
+				it := Item{End: point(last), Wire: rapid.Int64Range(1, 3000).Draw(t, "wire"), Sent: now}
 				w.Sent(it)
 				model = append(model, it)
 			},
@@ -56,7 +56,7 @@ func TestWindowModel(t *testing.T) {
 			},
 			"wrong": func(t *rapid.T) {
 				before := w.Through()
-				c := rung(last).Chain
+				c := point(last).Chain
 				c[15] = 1
 				if err := w.Ack(last+1, c, now, nil); !errors.Is(err, ErrAck) {
 					t.Fatal("beyond what was sent: ", err)

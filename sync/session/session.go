@@ -19,7 +19,7 @@ const HelloTimeout = 10 * time.Second
 const (
 	// ControlLimit applies to a hello and to every other frame, except as MaxResponse says.
 	ControlLimit = 64 << 10
-	// MaxResponse applies to frames from a hub that has [frame.FeatureAsk].
+	// MaxResponse applies to frames from a hub that has [frame.FeatureRequests].
 	MaxResponse = 2 << 20
 )
 

@@ -233,18 +233,18 @@ func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*exp
 func (r *run) brief(a frame.Ack) {
 	x := r.x
 	x.mu.Lock()
-	var rung frame.ChainPoint
+	var point frame.ChainPoint
 	known := true
 	if x.win != nil && a.Through > x.win.Through() {
-		rung, known = x.win.BatchEnd(a.Through)
-		known = known && [len(a.Tag)]byte(rung.Chain[:]) == a.Tag
+		point, known = x.win.BatchEnd(a.Through)
+		known = known && [len(a.Tag)]byte(point.Chain[:]) == a.Tag
 	}
 	x.mu.Unlock()
 	if !known {
 		r.cancel(fmt.Errorf("position %d: %w", a.Through, replay.ErrAck))
 		return
 	}
-	r.ack(frame.Position{Through: rung.Through, Chain: rung.Chain}, nil)
+	r.ack(frame.Position{Through: point.Through, Chain: point.Chain}, nil)
 }
 
 // ack applies the hub's position. stored is the hub's message count, or nil for a brief position.

@@ -551,7 +551,7 @@ func TestIngest(t *testing.T) {
 				if p, ok := m.Position("E", [16]byte{9}); ok {
 					through = p.Through
 					if n := len(p.History); p.History[n-1] != (command.ChainPoint{Through: p.Through, Chain: p.Chain}) {
-						t.Errorf("step %d: the ladder does not end at the position", i)
+						t.Errorf("step %d: the chain history does not end at the position", i)
 					}
 				}
 				if held := m.store.State().Msgs; through != s.through || held != s.held {

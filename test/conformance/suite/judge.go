@@ -127,7 +127,7 @@ func Judge(suite string, r Results, b Baseline, l Later) (*Verdict, error) {
 		}
 		want, known := b[res.Name]
 		if !known {
-			return nil, fmt.Errorf("%s is not in the baseline: measure it anew with -server nats-server -write", res.Name)
+			return nil, fmt.Errorf("%s is not in the baseline: measure it again with -server nats-server -write", res.Name)
 		}
 		_, listed := l[res.Name]
 		switch {

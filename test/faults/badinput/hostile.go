@@ -225,13 +225,13 @@ func halfOpen(ctx context.Context, b *bench, name, config string, ways []slowly)
 			return err
 		}
 		each := (full.Anon - idle.Anon) / int64(b.conns)
-		fmt.Printf("     %s: p99 of a client's requests %v, with %d connections half open %v, without them again %v; %d octets of memory for each of them\n",
+		fmt.Printf("     %s: p99 of a client's requests %v, with %d connections half open %v, without them again %v; %d bytes of memory for each of them\n",
 			name, before, held, attacked, after, each)
 		if alone := max(before.best(), after.best()); attacked.best() > 2*alone {
 			return fmt.Errorf("the healthy client's p99 is %v, more than twice the %v that it is without the attack", attacked.best(), alone)
 		}
 		if each > 64<<10 {
-			return fmt.Errorf("%d octets of memory for a connection that does nothing", each)
+			return fmt.Errorf("%d bytes of memory for a connection that does nothing", each)
 		}
 		return nil
 	})
@@ -325,7 +325,7 @@ func clientFloods(ctx context.Context, b *bench) error {
 	grown, usageErr := stop()
 	fmt.Printf("     client-floods: memory grew by %d KiB\n", grown>>10)
 	if grown > mostAnon {
-		err = errors.Join(err, fmt.Errorf("the edge's memory grew by %d octets", grown))
+		err = errors.Join(err, fmt.Errorf("the edge's memory grew by %d bytes", grown))
 	}
 	return errors.Join(err, usageErr)
 }
@@ -402,7 +402,7 @@ func slowReaders(ctx context.Context, b *bench) error {
 		case cut != slow:
 			return fmt.Errorf("%d of %d that read nothing were cut off", cut, slow)
 		case grown > mostAnon:
-			return fmt.Errorf("the edge's memory grew by %d octets", grown)
+			return fmt.Errorf("the edge's memory grew by %d bytes", grown)
 		}
 		return nil
 	})

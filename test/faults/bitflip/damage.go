@@ -219,13 +219,13 @@ type damage struct {
 func (d *damage) String() string {
 	switch d.op {
 	case "bit":
-		return fmt.Sprintf("bit %d of octet %d of %s flipped", d.bit, d.off, d.file.name)
+		return fmt.Sprintf("bit %d of byte %d of %s flipped", d.bit, d.off, d.file.name)
 	case "older":
 		return fmt.Sprintf("%s replaced by its copy of when there was one stream", d.file.name)
 	case "truncate":
-		return fmt.Sprintf("%s cut from %d to %d octets", d.file.name, d.file.size, d.off)
+		return fmt.Sprintf("%s cut from %d to %d bytes", d.file.name, d.file.size, d.off)
 	}
-	return fmt.Sprintf("%d octets of %s from %d on overwritten with %s", d.n, d.file.name, d.off, d.op)
+	return fmt.Sprintf("%d bytes of %s from %d on overwritten with %s", d.n, d.file.name, d.off, d.op)
 }
 
 // older is the damage class that replaces meta.db with an old copy, as a partial restore does. That

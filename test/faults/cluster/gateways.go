@@ -188,7 +188,7 @@ func (s *side) use(ctx context.Context, to *side, round int) error {
 // publishUnwanted publishes what the other cluster has not asked for, and counts what crosses.
 func (s *side) publishUnwanted(ctx context.Context) error {
 	began := time.Now()
-	before, err := s.far.gatewayOctets()
+	before, err := s.far.gatewayBytes()
 	if err != nil {
 		return err
 	}
@@ -204,12 +204,12 @@ func (s *side) publishUnwanted(ctx context.Context) error {
 		}
 		pause(ctx, 300*time.Millisecond)
 	}
-	after, err := s.far.gatewayOctets()
+	after, err := s.far.gatewayBytes()
 	if err != nil {
 		return err
 	}
 	rate := float64(after-before) / time.Since(began).Seconds() / float64(len(s.Nodes))
-	fmt.Printf("cluster: gateways: %d unwanted octets published, %d crossed, %.0f a second on a connection\n", published, after-before, rate)
+	fmt.Printf("cluster: gateways: %d unwanted bytes published, %d crossed, %.0f a second on a connection\n", published, after-before, rate)
 	if rate >= 1000 {
 		return errors.New("the limit is 1000")
 	}
@@ -218,7 +218,7 @@ func (s *side) publishUnwanted(ctx context.Context) error {
 
 // gatewayBytes asks the kernel how many bytes the cluster's inbound gateway connections have
 // received.
-func (s *side) gatewayOctets() (sum int64, err error) {
+func (s *side) gatewayBytes() (sum int64, err error) {
 	for _, n := range s.Nodes {
 		args := append(slices.Clone(n.Wrapper), "ss", "-tin", "state", "established", "sport", "=", gatewayPort)
 		out, err := exec.Command(args[0], args[1:]...).Output()
@@ -227,11 +227,11 @@ func (s *side) gatewayOctets() (sum int64, err error) {
 		}
 		for field := range strings.FieldsSeq(string(out)) {
 			if digits, ok := strings.CutPrefix(field, "bytes_received:"); ok {
-				octets, err := strconv.ParseInt(digits, 10, 64)
+				received, err := strconv.ParseInt(digits, 10, 64)
 				if err != nil {
 					return 0, fmt.Errorf("ss: %w", err)
 				}
-				sum += octets
+				sum += received
 			}
 		}
 	}

@@ -55,7 +55,7 @@ func (w *work) flip(store string) error {
 		return err
 	}
 	w.flips++
-	w.history = append(w.history, fmt.Sprintf("overwrite %d octets of %s at %d", n, name, at))
+	w.history = append(w.history, fmt.Sprintf("overwrite %d bytes of %s at %d", n, name, at))
 	return nil
 }
 

@@ -210,7 +210,7 @@ func (t *traffic) hubHolds(ctx context.Context) (n uint64, err error) {
 
 // cutAfter turns the relay into a black hole after it has passed n bytes to the hub, and then
 // closes the returned channel. Polling the hub instead could miss a fast drain.
-func cutAfter(relay *udprelay.Relay, octets int) <-chan struct{} {
+func cutAfter(relay *udprelay.Relay, n int) <-chan struct{} {
 	done := make(chan struct{})
 	cut := sync.OnceFunc(func() {
 		relay.SetBlackhole(true)
@@ -218,7 +218,7 @@ func cutAfter(relay *udprelay.Relay, octets int) <-chan struct{} {
 	})
 	var passed atomic.Int64
 	relay.OnUp(func(size int) {
-		if passed.Add(int64(size)) >= int64(octets) {
+		if passed.Add(int64(size)) >= int64(n) {
 			cut()
 		}
 	})
@@ -226,7 +226,7 @@ func cutAfter(relay *udprelay.Relay, octets int) <-chan struct{} {
 }
 
 // rowBytes is well below a row's size on the link, which is about 190 bytes for the samples.
-const rowOctets = 30
+const rowBytes = 30
 
 // blackHole is the variant of the same name.
 func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) error {
@@ -246,7 +246,7 @@ func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) err
 		return err
 	}
 	backlog := int(0.79 * float64(t.total))
-	cut := cutAfter(relay, rowOctets*backlog)
+	cut := cutAfter(relay, rowBytes*backlog)
 	if err := s.StartHub(); err != nil {
 		return err
 	}

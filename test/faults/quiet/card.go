@@ -84,8 +84,8 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 	// On a busy machine a sync may fall among the readings, which only adds writes. So the quieter
 	// minutes count.
 	slices.Sort(minutes)
-	fmt.Printf("  octets on the device in a minute: %d\n", minutes)
-	return limit("on the device for a message, synced once in sixty", float64(minutes[len(minutes)/4])/cardMessages, cardLimit, "octets")
+	fmt.Printf("  bytes on the device in a minute: %d\n", minutes)
+	return limit("on the device for a message, synced once in sixty", float64(minutes[len(minutes)/4])/cardMessages, cardLimit, "bytes")
 }
 
 func wait(ctx context.Context, c <-chan time.Time) error {

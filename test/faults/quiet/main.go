@@ -5,16 +5,16 @@
 //
 // Cases:
 //
-//	idle      octets a month of a link on which nothing happens, over IPv4 and IPv6
-//	messages  octets on the link for a message of 90 B, one a second
+//	idle      bytes a month of a link on which nothing happens, over IPv4 and IPv6
+//	messages  bytes on the link for a message of 90 B, one a second
 //	linger    the same if messages may wait for others
 //	memory    what an idle edge with one export takes in the hub's memory
 //	behind    the hub's processor time if 2,000 edges are behind, and more every few seconds
 //	return    how soon all edges are back after the hub restarts; its processor time and memory,
 //	          the size of the fleet's state, and how long `hub edges` takes
 //	outage    how soon they are back if the hub was away until all of them were dialling
-//	disk      octets that the edge writes to disk for a message, with a hub and without
-//	card      octets that get to the device if it syncs once for sixty messages; needs root,
+//	disk      bytes that the edge writes to disk for a message, with a hub and without
+//	card      bytes that get to the device if it syncs once for sixty messages; needs root,
 //	          mkfs.ext4 and a loop device
 //
 // Each figure is printed beside its limit; one beyond it is a failure.

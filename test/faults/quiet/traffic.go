@@ -23,7 +23,7 @@ const (
 	subject   = "plant.press.7"
 )
 
-// Octets of the headers of IP and UDP.
+// Bytes of the headers of IP and UDP.
 const (
 	headers4 = 20 + 8
 	headers6 = 40 + 8
@@ -36,7 +36,7 @@ const month = 30 * 24 * time.Hour
 type meter struct {
 	mu      sync.Mutex
 	packets int
-	octets  int
+	bytes   int
 	times   []time.Time
 	passed  chan struct{} // signals that a packet has passed
 }
@@ -46,7 +46,7 @@ func newMeter(r *udprelay.Relay) *meter {
 	each := func(size int) {
 		m.mu.Lock()
 		m.packets++
-		m.octets += size
+		m.bytes += size
 		m.times = append(m.times, time.Now())
 		m.mu.Unlock()
 		select {
@@ -60,12 +60,12 @@ func newMeter(r *udprelay.Relay) *meter {
 }
 
 // take returns what has passed since the last call.
-func (m *meter) take() (packets, octets int) {
+func (m *meter) take() (packets, bytes int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	packets, octets = m.packets, m.octets
-	m.packets, m.octets = 0, 0
-	return packets, octets
+	packets, bytes = m.packets, m.bytes
+	m.packets, m.bytes = 0, 0
+	return packets, bytes
 }
 
 // quiet returns when nothing has passed for d.
@@ -127,7 +127,7 @@ func publishTo(ctx context.Context, nc *nats.Conn, subject string, i int) error 
 	data := fmt.Sprintf(`{"ts":"2026-03-14T09:%02d:%02d.%03dZ","line":4,"temp":%.2f,"bar":%.2f,"rpm":%d,"state":"run"}`,
 		i/60%60, i%60, i*379%1000, 60+float64(i*37%100)/20, 6+float64(i*53%100)/100, 480+i*7%40)
 	if len(data) != 90 {
-		return fmt.Errorf("%q has %d octets", data, len(data))
+		return fmt.Errorf("%q has %d bytes", data, len(data))
 	}
 	_, err = js.Publish(ctx, subject, []byte(data))
 	return err
@@ -159,13 +159,13 @@ func (o options) idle(ctx context.Context, s *rig.Site) error {
 			return err
 		}
 	}
-	packets, octets := m.take()
+	packets, bytes := m.take()
 	m.mu.Lock()
 	took := m.times[len(m.times)-1].Sub(began)
 	m.mu.Unlock()
-	fmt.Printf("  idle link: %d packets of %d octets in %v\n", packets, octets, took.Round(time.Millisecond))
+	fmt.Printf("  idle link: %d packets of %d bytes in %v\n", packets, bytes, took.Round(time.Millisecond))
 	per := func(headers int) float64 {
-		return float64(octets+packets*headers) * float64(month) / float64(took) / 1e6
+		return float64(bytes+packets*headers) * float64(month) / float64(took) / 1e6
 	}
 	return errors.Join(limit("idle link, IPv4", per(headers4), 15, "MB a month"), limit("idle link, IPv6", per(headers6), 20, "MB a month"))
 }
@@ -190,7 +190,7 @@ func (o options) oneASecond(ctx context.Context, s *rig.Site, what string, most 
 		return err
 	}
 	next := 1
-	send := func(n int) (packets, octets int, err error) {
+	send := func(n int) (packets, bytes int, err error) {
 		tick := time.NewTicker(time.Second)
 		defer tick.Stop()
 		for range n {
@@ -205,16 +205,16 @@ func (o options) oneASecond(ctx context.Context, s *rig.Site, what string, most 
 			}
 		}
 		err = m.quiet(ctx, s.Linger+time.Second)
-		packets, octets = m.take()
-		return packets, octets, err
+		packets, bytes = m.take()
+		return packets, bytes, err
 	}
 	if _, _, err := send(3); err != nil {
 		return err
 	}
-	packets, octets, err := send(o.count)
+	packets, bytes, err := send(o.count)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("  %d messages: %d packets of %d octets\n", o.count, packets, octets)
-	return limit(what, float64(octets)/float64(o.count), most, "octets a message")
+	fmt.Printf("  %d messages: %d packets of %d bytes\n", o.count, packets, bytes)
+	return limit(what, float64(bytes)/float64(o.count), most, "bytes a message")
 }

@@ -55,7 +55,7 @@ func TestWeek(t *testing.T) {
 			case day <= warmDays:
 				level = max(level, peak)
 			case peak > level+daily/10:
-				t.Errorf("day %d: the store has grown from %d to %d octets", day, level, peak)
+				t.Errorf("day %d: the store has grown from %d to %d bytes", day, level, peak)
 			}
 		}
 		if x := edge.Status().Exports[0]; x.Through != s.sold || x.Lost() != 0 {

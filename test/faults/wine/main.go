@@ -187,7 +187,7 @@ func (t *test) live(msgs int) error {
 	}
 	for _, name := range files {
 		if fi, err := os.Stat(name); err != nil || fi.Size() > most {
-			return fmt.Errorf("%s is longer than %d octets: %w", name, most, err)
+			return fmt.Errorf("%s is longer than %d bytes: %w", name, most, err)
 		}
 	}
 	return nil

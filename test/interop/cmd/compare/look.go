@@ -163,7 +163,7 @@ func (p *peer) message(stream string, seq uint64) (stored, error) {
 		return stored{}, err
 	}
 	m := got.Message
-	p.seen.stored[key] = stored{m.Subject, fmt.Sprintf("#%d %s %s, %d octets", seq, m.Subject, rawHeaderText(m.Hdrs), len(m.Data)), m.Time, seq}
+	p.seen.stored[key] = stored{m.Subject, fmt.Sprintf("#%d %s %s, %d bytes", seq, m.Subject, rawHeaderText(m.Hdrs), len(m.Data)), m.Time, seq}
 	return p.seen.stored[key], nil
 }
 

@@ -86,7 +86,7 @@ func (p *peer) listen() error {
 }
 
 func republished(m *nats.Msg) string {
-	return fmt.Sprintf("%s %s, %d octets", m.Subject, headerText(m.Header), len(m.Data))
+	return fmt.Sprintf("%s %s, %d bytes", m.Subject, headerText(m.Header), len(m.Data))
 }
 
 // advisory returns an advisory without its client and time. It ignores deletions, which may arrive
@@ -186,7 +186,7 @@ func (m *mail) note(msg *nats.Msg) (line string, status bool) {
 	// The client library does not order messages across subscriptions.
 	m.got[ack.consumer] = append(m.got[ack.consumer], delivery{msg.Reply, ack.seq})
 	slices.SortFunc(m.got[ack.consumer], func(a, b delivery) int { return a.seq - b.seq })
-	line = fmt.Sprintf("%s #%d, delivery %d, as %d, %d octets", msg.Subject, ack.stream, ack.times, ack.seq, len(msg.Data))
+	line = fmt.Sprintf("%s #%d, delivery %d, as %d, %d bytes", msg.Subject, ack.stream, ack.times, ack.seq, len(msg.Data))
 	if id := msg.Header.Get("Nats-Pin-Id"); id != "" {
 		m.pins[ack.consumer] = id
 		line += ", pinned"

@@ -170,5 +170,5 @@ func entry(e jetstream.KeyValueEntry, err error) (string, error) {
 	if err != nil {
 		return err.Error(), nil
 	}
-	return fmt.Sprintf("%s #%d %v, %d octets, %d before the last", e.Key(), e.Revision(), e.Operation(), len(e.Value()), e.Delta()), nil
+	return fmt.Sprintf("%s #%d %v, %d bytes, %d before the last", e.Key(), e.Revision(), e.Operation(), len(e.Value()), e.Delta()), nil
 }

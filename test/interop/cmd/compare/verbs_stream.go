@@ -106,7 +106,7 @@ func directGet(p *peer, args object, number int) (string, error) {
 		if err != nil {
 			return strings.Join(append(lines, err.Error()), "\n"), nil
 		}
-		lines = append(lines, fmt.Sprintf("%s, %d octets", headerText(m.Header), len(m.Data)))
+		lines = append(lines, fmt.Sprintf("%s, %d bytes", headerText(m.Header), len(m.Data)))
 		if !many || m.Header.Get("Status") != "" {
 			return strings.Join(lines, "\n"), nil
 		}

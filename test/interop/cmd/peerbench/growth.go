@@ -113,7 +113,7 @@ func benchLargeMessage(ctx context.Context, e *env) ([]metric, int, time.Duratio
 	}, messages, cpu, err
 }
 
-// benchSubjects stores a message of 64 octets for each of many subjects, and then
+// benchSubjects stores a message of 64 bytes for each of many subjects, and then
 // replaces a fifth of them.
 func benchSubjects(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	js, err := e.publisher()

@@ -153,7 +153,7 @@ func publishersTable(w io.Writer, medians map[key]*figures) error {
 	}
 	fmt.Fprintf(w, "\n%s: synchronous publishers, each waiting for its acknowledgement; nats-server with sync_interval: always.\n", casePublishers)
 	if bare := medians[key{casePublishers, metricBare}]; bare != nil {
-		fmt.Fprintf(w, "A bare loop of 512-octet writes and fdatasync on the same disk: %.0f a second.\n",
+		fmt.Fprintf(w, "A bare loop of 512-byte writes and fdatasync on the same disk: %.0f a second.\n",
 			median(slices.Concat(bare.peers[peerNATS], bare.peers[peerPetiole])))
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)

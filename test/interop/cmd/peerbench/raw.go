@@ -20,7 +20,7 @@ import (
 
 const rawSubject = "bench.core"
 
-// rawChunk is about how many octets a raw client writes and reads at once.
+// rawChunk is about how many bytes a raw client writes and reads at once.
 const rawChunk = 64 << 10
 
 type rawConn struct {
@@ -66,7 +66,7 @@ func (r *rawConn) roundTrip(within time.Duration) error {
 	return r.SetReadDeadline(time.Time{})
 }
 
-// publish publishes messages of size octets until end, then waits until the
+// publish publishes messages of size bytes until end, then waits until the
 // server has them, and returns how many there were.
 func (r *rawConn) publish(size int, end time.Time) (n int, err error) {
 	one := fmt.Appendf(nil, "PUB %s %d\r\n%s\r\n", rawSubject, size, strings.Repeat("x", size))

@@ -136,7 +136,7 @@ func (r *report) write(jsonPath string, stdout io.Writer) error {
 // table prints medians, one line for each case and metric, and the table of
 // js-publishers apart.
 func (r *report) table(w io.Writer) error {
-	fmt.Fprintf(w, "%s, %d CPUs, median of %d, %.3g s of load each; one write of 512 octets with fdatasync here: p50 %.0f us\n",
+	fmt.Fprintf(w, "%s, %d CPUs, median of %d, %.3g s of load each; one write of 512 bytes with fdatasync here: p50 %.0f us\n",
 		r.Go, r.CPUs, r.Count, r.Seconds, r.FdatasyncMicros)
 	medians := r.medians()
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
