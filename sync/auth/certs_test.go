@@ -165,7 +165,7 @@ func TestHalfWrittenCertificate(t *testing.T) {
 			t.Error("a certificate without its key is used")
 		}
 	}
-	if n := strings.Count(log.String(), "are no certificate with its key"); n != 1 {
+	if n := strings.Count(log.String(), "are not a matching certificate and key"); n != 1 {
 		t.Errorf("told %d times:\n%s", n, &log)
 	}
 }
