@@ -6,17 +6,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"go/ast"
 	"go/parser"
 	"go/token"
-	"go/types"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -29,7 +25,7 @@ const module = "petiole"
 // package or one of its parents counts, so a new sub-package inherits its
 // parent's place.
 var layers = [][]string{
-	{"storage/vfs", "internal/simnet", "internal/bubble", "internal/testwait", "internal/lazy", "internal/pending", "internal/subject", "internal/secret", "internal/certs", "internal/escape", "internal/varint", "internal/fleet"},
+	{"storage/vfs", "internal/simnet", "internal/bubble", "internal/testwait", "internal/pending", "internal/subject", "internal/secret", "internal/certs", "internal/escape", "internal/varint", "internal/fleet"},
 	{"storage", "internal/wire", "internal/accounts", "internal/callout", "internal/invite"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/resolver"},
 	{"internal/broker", "internal/config", "sync/frame", "testdata"},
@@ -258,51 +254,6 @@ func TestProgramsHaveNoTemplates(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-// Compiling the programs' regular expressions would add a millisecond to every start. A lazy one
-// fails only when it is used, so this test compiles them all.
-func TestRegexpsAreLazyAndValid(t *testing.T) {
-	found := 0
-	check := func(n ast.Node) bool {
-		call, ok := n.(*ast.CallExpr)
-		if !ok {
-			return true
-		}
-		switch types.ExprString(call.Fun) {
-		case "regexp.MustCompile":
-			t.Errorf("%s: use lazy.Regexp", types.ExprString(call))
-		case "lazy.Regexp":
-			found++
-			expr, err := strconv.Unquote(types.ExprString(call.Args[0]))
-			if err == nil {
-				_, err = regexp.Compile(expr)
-			}
-			if err != nil {
-				t.Errorf("%s: want a literal that compiles: %v", types.ExprString(call), err)
-			}
-		}
-		return true
-	}
-	all := packages(t)
-	edge := all[slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == module+"/cmd/edge" })]
-	for _, p := range all {
-		const lazy = module + "/internal/lazy"
-		uses := slices.Contains(p.Imports, lazy) || slices.Contains(p.Imports, "regexp") && slices.Contains(edge.Deps, p.ImportPath)
-		if !uses || p.ImportPath == lazy {
-			continue
-		}
-		for _, name := range p.GoFiles {
-			f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
-			if err != nil {
-				t.Fatal(err)
-			}
-			ast.Inspect(f, check)
-		}
-	}
-	if found == 0 {
-		t.Error("found no lazy regular expression")
 	}
 }
 

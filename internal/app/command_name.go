@@ -4,10 +4,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"petiole/internal/config"
-	"petiole/internal/lazy"
 )
 
 // PackagePrefix precedes the programs' names in distribution packages, because Debian already has a
@@ -31,7 +31,7 @@ func CommandName(p config.Program) string {
 
 // quotedCommand matches commands in advice, such as `hub status`, and in the page's code elements.
 // It does not match the configuration block `hub { … }`.
-var quotedCommand = lazy.Regexp("(`|<code[^<>]*>)((?:hub|edge) [a-z-])")
+var quotedCommand = regexp.MustCompile("(`|<code[^<>]*>)((?:hub|edge) [a-z-])")
 
 // prefixCommands adds the package prefix, if it is in use, to the commands in text. Advice comes
 // from many packages and from other machines, so the prefix is added on output.
@@ -39,7 +39,7 @@ func prefixCommands(text []byte) []byte {
 	if !IsPackaged() {
 		return text
 	}
-	return quotedCommand().ReplaceAll(text, []byte("${1}"+PackagePrefix+"$2"))
+	return quotedCommand.ReplaceAll(text, []byte("${1}"+PackagePrefix+"$2"))
 }
 
 // AdviceWriter adds the package prefix, if it is in use, to quoted commands in the text written to

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,7 +14,6 @@ import (
 
 	"github.com/nats-io/nkeys"
 	"petiole/internal/accounts"
-	"petiole/internal/lazy"
 
 	"petiole/internal/secret"
 )
@@ -486,14 +486,14 @@ func (c *Config) uplink(d *decoder, v value, _ string) {
 	c.Uplink = u
 }
 
-var hexPin = lazy.Regexp(`^[0-9a-fA-F]{64}$`)
+var hexPin = regexp.MustCompile(`^[0-9a-fA-F]{64}$`)
 
 func pinKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
 			s, ok := item.raw.(string)
 			hex, _ := strings.CutPrefix(strings.ReplaceAll(s, ":", ""), "sha256")
-			if !ok || !hexPin().MatchString(hex) {
+			if !ok || !hexPin.MatchString(hex) {
 				d.wrong(item, accepts)
 				return
 			}

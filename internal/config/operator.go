@@ -10,14 +10,13 @@ import (
 	"math"
 	"net/url"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
-
-	"petiole/internal/lazy"
 )
 
 // Operator configures operator mode: the trusted operators, and where the JWTs of their accounts
@@ -161,17 +160,17 @@ func (d *decoder) clientTLS(v value) *TLS {
 }
 
 var (
-	memoryWord = lazy.Regexp(`(?i)^\s*mem(ory)?\s*$`)
-	urlWord    = lazy.Regexp(`(?i)^\s*url\(\s*"?([^\s"]+?)"?\s*\)\s*$`)
+	memoryWord = regexp.MustCompile(`(?i)^\s*mem(ory)?\s*$`)
+	urlWord    = regexp.MustCompile(`(?i)^\s*url\(\s*"?([^\s"]+?)"?\s*\)\s*$`)
 )
 
 // resolver decodes the key of the same name, which may be a word or a block.
 func (c *Config) resolver(d *decoder, v value, accepts string) {
 	o := c.operator()
 	if text, ok := v.raw.(string); ok {
-		at := urlWord().FindStringSubmatch(text)
+		at := urlWord.FindStringSubmatch(text)
 		switch {
-		case memoryWord().MatchString(text):
+		case memoryWord.MatchString(text):
 			o.Resolver = &Resolver{Kind: ResolverMemory}
 		case at != nil && validAccountServer(at[1]):
 			o.Resolver = &Resolver{Kind: ResolverURL, URL: at[1]}

@@ -7,22 +7,22 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
-	"petiole/internal/lazy"
 	"petiole/internal/secret"
 )
 
-var lineInMessage = lazy.Regexp(`(?i)^parse error on line (\d+): '(.*)'$|\((?:.*):(\d+):\d+\)$`)
+var lineInMessage = regexp.MustCompile(`(?i)^parse error on line (\d+): '(.*)'$|\((?:.*):(\d+):\d+\)$`)
 
 // inInclude matches the parser's error for an included file. It captures the name as written, and
 // the inner error.
-var inInclude = lazy.Regexp(`(?s)^error parsing include file '([^']*)', (.*)$`)
+var inInclude = regexp.MustCompile(`(?s)^error parsing include file '([^']*)', (.*)$`)
 
 // missing matches the parser's error for an included file that cannot be opened.
-var missing = lazy.Regexp(`^open .*: ([^:]*?)\.?$`)
+var missing = regexp.MustCompile(`^open .*: ([^:]*?)\.?$`)
 
 // syntax turns an error of the parser, or of opening the file, into a Problem.
 func syntax(path string, err error) *Problem {
@@ -37,8 +37,8 @@ func syntax(path string, err error) *Problem {
 		return p
 	}
 	// Report a mistake in an included file at its position in that file.
-	for m := inInclude().FindStringSubmatch(err.Error()); m != nil; m = inInclude().FindStringSubmatch(err.Error()) {
-		if why := missing().FindStringSubmatch(m[2]); why != nil {
+	for m := inInclude.FindStringSubmatch(err.Error()); m != nil; m = inInclude.FindStringSubmatch(err.Error()) {
+		if why := missing.FindStringSubmatch(m[2]); why != nil {
 			p.File, p.Line = path, includeLine(path, m[1])
 			p.What = fmt.Sprintf("cannot read the included file %s: %s", m[1], why[1])
 			p.Remedy = "check its name, which is relative to the directory of the file that includes it, and who may read it"
@@ -52,7 +52,7 @@ func syntax(path string, err error) *Problem {
 	}
 	p.What = strings.ReplaceAll(err.Error(), "\n", " ")
 	p.Remedy = "check braces, brackets and quotes there"
-	if m := lineInMessage().FindStringSubmatch(err.Error()); m != nil {
+	if m := lineInMessage.FindStringSubmatch(err.Error()); m != nil {
 		for _, i := range []int{1, 3} {
 			if m[i] != "" {
 				p.Line, _ = strconv.Atoi(m[i])
@@ -80,15 +80,15 @@ func syntax(path string, err error) *Problem {
 
 // These match the parser's errors for single values, which quote the value even if it is a secret.
 var (
-	noVariable  = lazy.Regexp(`(?s)^variable reference for '(.*)' on line (\d+) can not be found$`)
-	badVariable = lazy.Regexp(`(?s)^variable reference for '(.*)' on line (\d+) could not be parsed: `)
-	badScalar   = lazy.Regexp(`(?s)^(?:integer|float|expected .* but got) '(.*)'(?: is out of the range)?$`)
+	noVariable  = regexp.MustCompile(`(?s)^variable reference for '(.*)' on line (\d+) can not be found$`)
+	badVariable = regexp.MustCompile(`(?s)^variable reference for '(.*)' on line (\d+) could not be parsed: `)
+	badScalar   = regexp.MustCompile(`(?s)^(?:integer|float|expected .* but got) '(.*)'(?: is out of the range)?$`)
 )
 
 // describeUnparsed fills in p if text is the parser's error for a single value, and reports whether
 // it is. It omits the value, which may be an unquoted password.
 func describeUnparsed(p *Problem, text string) bool {
-	if m := noVariable().FindStringSubmatch(text); m != nil {
+	if m := noVariable.FindStringSubmatch(text); m != nil {
 		p.Line, _ = strconv.Atoi(m[2])
 		if secret.Check("$"+m[1]) == nil && secret.MaskKeys(m[1]) == m[1] && !atSecret(p.File, m[1]) {
 			p.What, p.Remedy = text, "define the variable in the file, or in the environment"
@@ -98,13 +98,13 @@ func describeUnparsed(p *Problem, text string) bool {
 		p.Remedy = "put it in quotes, or define the variable"
 		return true
 	}
-	if m := badVariable().FindStringSubmatch(text); m != nil {
+	if m := badVariable.FindStringSubmatch(text); m != nil {
 		p.Line, _ = strconv.Atoi(m[2])
 		p.What = fmt.Sprintf("the value that %s has in the environment cannot be read", m[1])
 		p.Remedy = fmt.Sprintf(`put it in quotes there, as in %s='"..."'`, m[1])
 		return true
 	}
-	if m := badScalar().FindStringSubmatch(text); m != nil {
+	if m := badScalar.FindStringSubmatch(text); m != nil {
 		if file, err := os.ReadFile(p.File); err == nil {
 			if i := bytes.Index(file, []byte(m[1])); i >= 0 {
 				p.Line = 1 + bytes.Count(file[:i], []byte("\n"))
@@ -117,7 +117,7 @@ func describeUnparsed(p *Problem, text string) bool {
 }
 
 // unquoted matches a secret without quotes, up to the next blank.
-var unquoted = lazy.Regexp(`(?i)(?:password|pass|token)["']?[ \t]*[:=]?[ \t]*([^"'\s]+)`)
+var unquoted = regexp.MustCompile(`(?i)(?:password|pass|token)["']?[ \t]*[:=]?[ \t]*([^"'\s]+)`)
 
 // restOfSecret reports whether name, which the parser took for a key, is really the rest of an
 // unquoted secret after a comma or semicolon on that line.
@@ -127,7 +127,7 @@ func restOfSecret(path string, line int, name string) bool {
 	if err != nil || line < 1 || line > len(lines) {
 		return false
 	}
-	return slices.ContainsFunc(unquoted().FindAllStringSubmatch(lines[line-1], -1), func(m []string) bool {
+	return slices.ContainsFunc(unquoted.FindAllStringSubmatch(lines[line-1], -1), func(m []string) bool {
 		return strings.Contains(m[1], ";"+name) || strings.Contains(m[1], ","+name)
 	})
 }
@@ -135,7 +135,7 @@ func restOfSecret(path string, line int, name string) bool {
 // atSecret reports whether $name is the value of a password or token key in the file.
 func atSecret(path, name string) bool {
 	text, err := os.ReadFile(path)
-	return err != nil || slices.ContainsFunc(unquoted().FindAllStringSubmatch(string(text), -1), func(m []string) bool {
+	return err != nil || slices.ContainsFunc(unquoted.FindAllStringSubmatch(string(text), -1), func(m []string) bool {
 		return strings.HasPrefix(m[1], "$"+name)
 	})
 }

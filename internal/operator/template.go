@@ -2,17 +2,16 @@ package operator
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/nats-io/jwt/v2"
-
-	"petiole/internal/lazy"
 )
 
 // field matches a placeholder in a scope's template, such as {{name()}} or {{tag(x)}}.
-var field = lazy.Regexp(`{{([^}]+)}}`)
+var field = regexp.MustCompile(`{{([^}]+)}}`)
 
 // maxFilled bounds the number of subjects that one list may expand to. A tag may have several
 // values, and a subject several tags.
@@ -47,7 +46,7 @@ func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missing string, err error) {
 	for _, entry := range list {
 		made := []string{entry}
-		for _, f := range field().FindAllStringSubmatch(entry, -1) {
+		for _, f := range field.FindAllStringSubmatch(entry, -1) {
 			if !strings.Contains(made[0], f[0]) {
 				continue // a repeated placeholder, already replaced
 			}
@@ -115,7 +114,7 @@ func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 // oneToken returns a user's name as the value of a placeholder. It rejects dots and wildcards,
 // which would reach the subjects of other users.
 func oneToken(name string) ([]string, error) {
-	if name == "*" || name == ">" || strings.Contains(name, ".") || field().MatchString(name) {
+	if name == "*" || name == ">" || strings.Contains(name, ".") || field.MatchString(name) {
 		return nil, fmt.Errorf("the name %q is not one token of a subject; choose one without dots or wildcards, or use a tag", name)
 	}
 	return []string{name}, nil

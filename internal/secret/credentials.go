@@ -4,15 +4,14 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"regexp"
 	"strings"
 
 	"github.com/nats-io/nkeys"
-
-	"petiole/internal/lazy"
 )
 
 // token matches JWTs.
-var token = lazy.Regexp(`\bey[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+`)
+var token = regexp.MustCompile(`\bey[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+`)
 
 // maxCredentials is the maximum size of a credentials file, in bytes.
 const maxCredentials = 1 << 20
@@ -31,7 +30,7 @@ func Credentials(file []byte) (jwt string, key nkeys.KeyPair, err error) {
 		return "", nil, err
 	}
 	err = errors.New("there is no JWT of a user in it")
-	for _, found := range token().FindAll(file, -1) {
+	for _, found := range token.FindAll(file, -1) {
 		switch subject(string(found)) {
 		case "":
 		case id:

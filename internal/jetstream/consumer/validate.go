@@ -4,12 +4,12 @@ import (
 	"crypto/rand"
 	"fmt"
 	"math/big"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/lazy"
 	"petiole/internal/subject"
 )
 
@@ -130,7 +130,7 @@ func validName(s string) bool {
 	return s != "" && !strings.ContainsAny(s, " \t\r\n\f.*>\\/\x00")
 }
 
-var validGroup = lazy.Regexp(`^[a-zA-Z0-9/_=-]{1,16}$`)
+var validGroup = regexp.MustCompile(`^[a-zA-Z0-9/_=-]{1,16}$`)
 
 // ValidateWorkQueue checks a new or updated consumer against the rules of work-queue retention and
 // the stream's other consumers. cfg must have passed [Validate].
@@ -405,7 +405,7 @@ func validatePriority(cfg *api.ConsumerConfig) *api.Error {
 		if g == "" {
 			return api.ErrConsumerEmptyGroupName
 		}
-		if !validGroup().MatchString(g) {
+		if !validGroup.MatchString(g) {
 			return api.ErrConsumerInvalidGroupName
 		}
 	}
