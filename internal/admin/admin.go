@@ -42,7 +42,7 @@ type Status struct {
 	ServerID   string        `json:"server_id"`
 	PID        int           `json:"pid"`
 	Start      time.Time     `json:"start"`
-	Ready      time.Duration `json:"ready_ns"` // from the start of the process until clients could connect
+	Ready      time.Duration `json:"ready_ns"` // from Start until clients could connect
 	ClientURL  string        `json:"client_url"`
 	HTTPURL    string        `json:"http_url,omitempty"` // absent if HTTP is off
 	ConfigFile string        `json:"config_file,omitempty"`

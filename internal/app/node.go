@@ -201,7 +201,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.web != nil {
 		n.docs.Store(monitor.NewDocuments(n.source()))
 	}
-	n.ready.Store(int64(sinceProcessStart(n.start)))
+	n.ready.Store(int64(max(time.Since(n.start), 1))) // a coarse clock may return 0, which means "starting"
 	return n, nil
 }
 
