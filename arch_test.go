@@ -257,6 +257,31 @@ func TestProgramsHaveNoTemplates(t *testing.T) {
 	}
 }
 
+// The garbage collector belongs to the program that embeds a leaf. The two files that force a
+// collection do so only with the engine's option ForceGC, which a leaf does not set.
+func TestLeafLeavesTheCollectorAlone(t *testing.T) {
+	guarded := []string{"internal/jetstream/evictor.go", "storage/msgstore/garbage.go"}
+	all := packages(t)
+	leaf := all[slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == module+"/leaf" })]
+	for _, p := range all {
+		if p.ImportPath != leaf.ImportPath && !slices.Contains(leaf.Deps, p.ImportPath) {
+			continue
+		}
+		rel, _ := local(p.ImportPath)
+		for _, name := range p.GoFiles {
+			text, err := os.ReadFile(filepath.Join(p.Dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, call := range []string{"runtime.GC(", "debug.FreeOSMemory(", "debug.SetGCPercent("} {
+				if bytes.Contains(text, []byte(call)) && !slices.Contains(guarded, rel+"/"+name) {
+					t.Errorf("%s/%s calls %s), and leaf links it", rel, name, call)
+				}
+			}
+		}
+	}
+}
+
 func TestEveryPackageHasADocComment(t *testing.T) {
 	for _, p := range packages(t) {
 		if p.Doc != "" {

@@ -13,7 +13,8 @@
 //	go mod edit -require petiole@v0.0.0 -replace petiole=/path/to/petiole && go mod tidy
 //
 // A leaf is the same server as the edge program. Settings that [Config] lacks can be given in a
-// configuration file.
+// configuration file. Unlike the edge program, a leaf never forces a garbage collection, so it
+// returns memory to the system later.
 package leaf
 
 import (

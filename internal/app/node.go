@@ -36,6 +36,9 @@ type Program struct {
 	// Cluster returns the configured cluster, or nil if there is none. The function itself may be
 	// nil.
 	Cluster func(*config.Config) Cluster
+
+	// ownsProcess is set by Serve. It is false for a node inside another program.
+	ownsProcess bool
 }
 
 // Link is a program's end of the connection between edges and hub.
@@ -266,6 +269,7 @@ func (n *Node) openStore() error {
 			Domain: cfg.JetStream.Domain, MaxAckPending: limits.MaxAckPending, MaxRequestBatch: limits.MaxRequestBatch, MaxHAAssets: limits.MaxHAAssets,
 		},
 		MaxOpenStores: stores,
+		ForceGC:       n.program.ownsProcess,
 		SpareFiles:    func() int { return clients - n.Broker.Sockets() },
 		ServerName:    n.Broker.Name,
 		Version:       Version,

@@ -46,6 +46,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 		signal.Ignore(ignoredSignals...)
 	}
 
+	p.ownsProcess = true
 	n, err := Start(p, cfg, log.Logger)
 	if err != nil {
 		if cfg.Log.File != "" {

@@ -102,7 +102,9 @@ const saveSubjectsAgain = 120 * idleTicks
 const subjectMemory = 100
 
 // worthReturning is the amount of freed memory, in bytes, at which the evictor returns it to the
-// system at once. The garbage collector of an idle program is slow to do so.
+// system at once. The garbage collector of an idle program is slow to do so. A minute after
+// 300,000 subjects were written, an edge has 23 MiB of anonymous memory with this and 128 MiB
+// without (peerbench -run many-subjects).
 const worthReturning = 8 << 20
 
 // worthSaving reports whether an idle stream that uses this much memory should be checkpointed.
@@ -134,7 +136,7 @@ func (ev *evictor) closeIdle() error {
 			freed += memory
 		}
 	}
-	if freed >= worthReturning {
+	if ev.o.ForceGC && freed >= cmp.Or(ev.o.worthReturning, worthReturning) {
 		debug.FreeOSMemory()
 	}
 	return nil

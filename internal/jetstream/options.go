@@ -59,6 +59,9 @@ type Options struct {
 	// SpareFiles, if set, returns how many descriptors are meant for clients and unused. Streams
 	// borrow half of them. Call [Engine.AwaitDescriptor] before accepting a client.
 	SpareFiles func() int
+	// ForceGC lets the engine run the garbage collector when it has freed much memory. A collection
+	// affects the whole process, so an engine inside another program leaves this unset.
+	ForceGC bool
 
 	Now func() time.Time // must include a monotonic reading; default time.Now
 	Log *slog.Logger     // by default, output is discarded
@@ -73,6 +76,8 @@ type Options struct {
 	longRepair   int64                                           // the constant longRepair except in tests
 	// openStore is msgstore.Open except in tests.
 	openStore func(dir string, o msgstore.Options) (filestore.Backing, error)
+	// worthReturning replaces the constant of that name.
+	worthReturning int64
 	// openSpare opens the evictor's spare descriptor.
 	openSpare func() (io.Closer, error)
 	capacity  int64 // msgstore.Capacity except in tests

@@ -66,7 +66,7 @@ func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options 
 
 // openFile opens the files in a stream's directory.
 func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, error) {
-	o.Log, o.Wrote = st.log, st.writes.file
+	o.Log, o.Wrote, o.ForceGC = st.log, st.writes.file, st.o.ForceGC
 	if o.WALOldest == 0 && !o.AcceptStale { // if either is set, it is already known that the log cannot complete the file
 		o.WALOldest = st.journal.Oldest()
 		if floor, err := msgstore.ReadHighWaterMark(dir); err == nil && floor.Applied > st.journal.Written() {
@@ -81,7 +81,7 @@ func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, e
 func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filestore.Options {
 	o := st.fileOptions(g, create)
 	o.Open = func(dir string, o msgstore.Options) (filestore.Backing, error) {
-		o.Log, o.Wrote, o.Strict = st.log, st.writes.file, strict
+		o.Log, o.Wrote, o.ForceGC, o.Strict = st.log, st.writes.file, st.o.ForceGC, strict
 		return st.o.openStore(dir, o)
 	}
 	return o

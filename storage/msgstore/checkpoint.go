@@ -508,7 +508,7 @@ func (s *Store) writeInto(f memtable.Frozen) error {
 			return err
 		}
 		w.mem.reset()
-		collectGarbage(w.bytes)
+		s.collectGarbage(w.bytes)
 	}
 	if w.subs.tag != 0 {
 		s.after = w

@@ -5,21 +5,21 @@ import (
 	"runtime/metrics"
 )
 
-// bbolt makes a copy of all that a transaction writes, which is garbage afterwards. The
-// collector lets garbage become as much as there is in use: with messages of some
-// megabytes, a hundred and more of them.
-
 const (
-	// largeGarbage is from how many octets in one transaction on they are collected at once.
+	// largeGarbage is the size of a transaction, in bytes, from which a collection follows it.
 	largeGarbage = 4 << 20
-	// cheapScan is up to how many octets with pointers to look through that is done: large
-	// values have none, and cost no time.
+	// cheapScan is the most scannable heap, in bytes, at which a collection is cheap enough to force.
+	// Payloads hold no pointers and do not count.
 	cheapScan = 16 << 20
 )
 
-// collectGarbage takes back the memory of a transaction that has written so many octets.
-func collectGarbage(written int) {
-	if written < largeGarbage {
+// collectGarbage frees bbolt's copy of a large transaction at once, if Options.ForceGC allows it.
+// Otherwise the collector lets such copies grow as large as the live heap.
+//
+// An edge that stores messages of 8 MB peaks at 87 MiB of anonymous memory with it, and at 140 MiB
+// without (peerbench -run large-message).
+func (s *Store) collectGarbage(written int) {
+	if !s.forceGC || written < largeGarbage {
 		return
 	}
 	scan := []metrics.Sample{{Name: "/gc/scan/heap:bytes"}}

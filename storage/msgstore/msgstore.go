@@ -83,6 +83,8 @@ type Options struct {
 	// methods that return no error. From then on, Checkpoint and Ship fail with storage.ErrCorrupt.
 	// With Inherited, the keyed state and the postings are checked for completeness.
 	Strict bool
+	// ForceGC lets a checkpoint run the garbage collector after a large transaction.
+	ForceGC bool
 	// Wrote, if set, is called with the bytes that each transaction wrote, including those of
 	// compactions. It measures write amplification. It must not block.
 	Wrote func(nbytes int64)
@@ -106,6 +108,7 @@ type Store struct {
 
 	disk       *diskStore
 	log        *slog.Logger
+	forceGC    bool // Options.ForceGC
 	noSync     bool // tests only
 	applied    atomic.Uint64
 	draft      atomic.Bool // not installed yet; changes only while checkpoint is held
@@ -232,7 +235,7 @@ func Open(dir string, o Options) (*Store, error) {
 
 // newStore returns a store on an open file. Its table is not loaded yet.
 func newStore(path string, db *bbolt.DB, o Options) *Store {
-	s := &Store{disk: newDiskStore(path, db), log: o.Log, noSync: o.noSync}
+	s := &Store{disk: newDiskStore(path, db), log: o.Log, forceGC: o.ForceGC, noSync: o.noSync}
 	s.disk.wrote, s.disk.mapping = o.Wrote, o.mapping()
 	if o.slice > 0 {
 		s.disk.slice = o.slice
