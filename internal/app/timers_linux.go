@@ -13,12 +13,15 @@ const (
 	timerSlack   = 2 * time.Millisecond
 )
 
-// relaxTimers lets the kernel wake this process's timers later. Go's monitor thread polls every
-// 20 µs during system calls, which takes a third of the processor time of a synced write. The price:
-// a goroutine may wait two slacks for a processor while all are in calls that wait for the disk.
+// relaxTimers raises the timer slack, so that the kernel may wake this process's timers later.
+// Go's sysmon thread polls every 20 µs during system calls. The larger slack saves a third of the
+// wake-ups and 9 to 15 % of the CPU time of a synced publish. To compare, run peerbench -run
+// js-sync-always after writing 50001 to the shell's /proc/$$/timerslack_ns. The cost: while all
+// processors wait for the disk, a goroutine may wait two slacks to run.
 //
-// It leaves a single processor alone: only that monitor frees it from a goroutine that waits for
-// the disk. It also keeps a slack that somebody has chosen, and has no effect with cgo.
+// It does nothing on a single processor, where only sysmon frees the processor from a goroutine
+// that waits for the disk. TimerSlackNSec in a systemd unit cannot make that exception.
+// It keeps a slack that the user has set, and it has no effect in a build with cgo.
 func relaxTimers() {
 	now, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err == nil && time.Duration(now) == defaultSlack && runtime.GOMAXPROCS(0) > 1 {

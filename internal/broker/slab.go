@@ -25,14 +25,17 @@ var slabPools [maxSlabBits - minSlabBits + 1]sync.Pool
 
 var largeSlabs largePool
 
-// largePool keeps free slabs above the largest class until the next garbage collection. A
-// sync.Pool would keep one for each processor.
+// largePool keeps free slabs above the largest class until the next garbage collection.
+//
+// Without a pool, a core message of 4 MiB takes twice the CPU time. A sync.Pool keeps a slab for
+// each processor: with GOMAXPROCS=8 such messages peak at 52 to 65 MiB of anonymous memory instead
+// of 43. Stored messages of 8 MB (peerbench -run large-message) peak at 92 to 100 MiB instead of 85.
 type largePool struct {
 	mu   sync.Mutex
 	free []weak.Pointer[slab]
 }
 
-// get returns a slab with room for n to 2n bytes. It drops the unfit ones that it meets.
+// get returns a slab with room for n to 2n bytes. It drops slabs of other sizes while it searches.
 func (p *largePool) get(n int) *slab {
 	p.mu.Lock()
 	for last := len(p.free) - 1; last >= 0; last-- {

@@ -7,32 +7,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pages writes to pages of a file through a mapping. A write(2) sets the file's times, so
-// that ext4 writes three blocks to its journal every five seconds while there is one a
-// second, many times what is written itself. A mapped page costs that once, when it is
-// written to for the first time after it has got to the disk.
+// pages writes single pages of an ext4 file through a memory mapping, to reduce flash wear.
+// Each write(2) updates the file's times. At one write a second, ext4 then writes three journal
+// blocks every five seconds, far more than the data. A mapped page updates the times only on its
+// first write after writeback.
 //
-// The program never touches the mapping: the kernel copies into it, as it reads from a
-// file in memory. So nothing that is wrong with disk or file ends in a signal, and
-// a process that is killed leaves no page half written.
+// With a 90-byte message a second and a sync a minute, the device receives 341 bytes per message,
+// and at least 546 with write(2) (test/faults/quiet -cases card).
+//
+// The program never touches the mapping. The kernel copies into it during a read from a memfd.
+// So a disk or file error cannot raise a signal, and a killed process leaves no page half written.
 type pages struct {
-	source *os.File // in memory
-	off    int64    // of window
-	window []byte
-	// What has been written since the last sync: from and to are whole pages of the
-	// window; other says that there is something else.
-	from, to int64
-	writes   int
-	other    atomic.Bool
-	never    bool // write as always
+	source *os.File // memfd that the kernel copies from
+	off    int64    // file offset of window
+	window []byte   // the mapped part of the file
+
+	from, to int64       // file offsets of the mapped pages written since the last sync
+	writes   int         // mapped writes since the last sync
+	other    atomic.Bool // the file has also changed in another way since the last sync
+	never    bool        // mapping is not possible: use write(2)
 }
 
 const (
 	pageSize = 4096
-	// windowSize is how much is mapped at a time.
+	// windowSize is the number of bytes mapped at a time.
 	windowSize = 1 << 20
-	// A file that was written to so often between two syncs is going to be after the
-	// second as well, and to need as many pages: up to mostAhead.
+	// After oftenWritten writes between two syncs, sync expects the same load again. It prepares as
+	// many pages as were written, up to mostAhead.
 	oftenWritten = 8
 	mostAhead    = 16
 )
@@ -52,14 +53,14 @@ func (m *pages) write(f *os.File, p []byte, off int64) error {
 				return nil
 			}
 		}
-		m.never = true // write(2) has the reason, if there is one
+		m.never = true // write(2) below reports the error, if there is one
 	}
 	_, err := f.WriteAt(p, off)
 	m.changed()
 	return err
 }
 
-// open maps the part of the file that has the page at off, and says whether that works.
+// open maps the part of the file that holds the page at off, and reports whether it succeeded.
 func (m *pages) open(f *os.File, off int64) bool {
 	if m.never || m.window != nil && off >= m.off && off < m.off+int64(len(m.window)) {
 		return !m.never
@@ -87,8 +88,8 @@ func (m *pages) open(f *os.File, off int64) bool {
 		return false
 	}
 	err = control(f, func(fd int) (err error) {
-		// What the kernel has in one piece in memory it writes in one piece once that is
-		// mapped and written to. So it is to forget the file, and to read it page by page.
+		// A write to a large folio of the page cache makes the kernel write back all of it. So drop
+		// the cached range. With MADV_RANDOM the kernel reads it again page by page.
 		if err = unix.Fadvise(fd, m.off, n, unix.FADV_DONTNEED); err == nil {
 			m.window, err = unix.Mmap(fd, m.off, int(n), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 		}
@@ -101,10 +102,9 @@ func (m *pages) open(f *os.File, off int64) bool {
 	return true
 }
 
-// sync is fdatasync(2). If nothing but pages has been written it syncs only those, and
-// makes the next ones ready before, as both may need the journal: they then share its
-// blocks. With the rest of the file they would be written as well, and have to be made
-// ready again.
+// sync is like fdatasync(2). If only mapped pages have changed, it first marks the next pages dirty
+// and then syncs only the written range. Both steps may need the journal, and so share its blocks.
+// A sync of the whole file would also write the next pages, and make them clean again.
 func (m *pages) sync(f *os.File) error {
 	from, to, often := m.from, m.to, m.writes >= oftenWritten
 	other := m.other.Swap(false)
@@ -123,7 +123,7 @@ func (m *pages) sync(f *os.File) error {
 	return unix.Msync(m.window[from-m.off:to-m.off], unix.MS_SYNC)
 }
 
-// changed says that something else than a page has been written; it is called behind that.
+// changed records a change that bypassed the mapping. Call it after the change.
 func (m *pages) changed() {
 	if !m.other.Load() {
 		m.other.Store(true)

@@ -4,7 +4,7 @@ package vfs
 
 import "os"
 
-// pages has nothing to do: a file is written to as always.
+// pages uses ordinary writes and syncs outside Linux.
 type pages struct{}
 
 func (*pages) write(f *os.File, p []byte, off int64) error {
