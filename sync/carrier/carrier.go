@@ -76,8 +76,25 @@ type Lane interface {
 // SendLane is the writing end of a one-way lane.
 type SendLane interface {
 	io.Writer
-	Cancel() // ends the lane at both ends, and discards its unread bytes
+	SetUrgency(Urgency) // a new lane has UrgencyBulk
+	Cancel()            // ends the lane at both ends, and discards its unread bytes
 }
+
+// Urgency orders the lanes of a connection. Bytes of a lower value leave first.
+type Urgency uint8
+
+// Urgencies of lanes. The control lane has 0.
+const (
+	UrgencyLiveHigh Urgency = iota + 1 // live messages of high priority
+	UrgencyLive                        // other live messages, and JetStream requests
+	UrgencyBulkHigh                    // exports, feeds and consumers' deliveries, by priority
+	UrgencyBulk
+	UrgencyBulkLow
+)
+
+// MaxLanes bounds the one-way lanes that an end has open: one for each export or import, and a few
+// for live messages.
+const MaxLanes = frame.MaxOffers + 8
 
 // ReceiveLane is the reading end of a one-way lane.
 type ReceiveLane interface {

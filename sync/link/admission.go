@@ -201,6 +201,29 @@ func (h *Hub) unregister(c *edgeConn) {
 	}
 }
 
+// An edge sends only its hello and offers before the welcome. The hub checks that at intervals,
+// because the carrier would buffer far more for a peer that has not logged in.
+const (
+	maxEarlyBytes   = 512 << 10
+	earlyBytesCheck = 50 * time.Millisecond
+)
+
+// limitEarlyBytes closes the connection if the peer sends too much before ctx ends.
+func (c *edgeConn) limitEarlyBytes(ctx context.Context) {
+	tick := time.NewTicker(earlyBytesCheck)
+	defer tick.Stop()
+	for c.Conn().Stats().BytesReceived <= maxEarlyBytes {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+	if ctx.Err() == nil {
+		c.Conn().Close(&frame.Error{Code: frame.CodeTooLarge, Text: "too many bytes before the login"})
+	}
+}
+
 // admit reads and checks the hello.
 func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	h := c.h
@@ -208,6 +231,7 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	host, _, _ := net.SplitHostPort(addr)
 	ctx, cancel := context.WithTimeout(c.Context(), session.HelloTimeout)
 	defer cancel()
+	go c.limitEarlyBytes(ctx)
 	ctl, err := c.Conn().AcceptControl(ctx)
 	if err != nil {
 		return nil, nil, &frame.Error{Code: frame.CodeTimeout, Text: "no hello came"}
@@ -334,6 +358,7 @@ func (h *Hub) review(c *edgeConn) {
 	}
 	c.expire()
 	c.receiver.Review()
+	c.Review()
 }
 
 // expiryCheck is the longest interval between checks of a login's expiry. The wall clock may be set

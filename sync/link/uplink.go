@@ -84,6 +84,10 @@ func (s *uplink) start() error {
 	s.Send(h.Append)
 	s.Start(control)
 	s.Go(s.failover)
+	s.Go(func() error {
+		_ = s.AcceptLanes() // it fails only when the session or the connection has ended
+		return nil
+	})
 	return nil
 }
 

@@ -136,6 +136,11 @@ func (s *Session) AcceptLanes() error {
 
 func (s *Session) serveLane(l carrier.ReceiveLane) error {
 	defer l.Cancel()
+	select {
+	case <-s.ready: // a hub's lane may overtake its welcome
+	case <-s.ctx.Done():
+		return nil
+	}
 	handler := func(t frame.Type) LaneHandler {
 		return lookup(s, t, func(v *Service) map[frame.Type]LaneHandler { return v.Lanes })
 	}

@@ -63,6 +63,11 @@ type Service struct {
 	Pending func(dst []byte) []byte
 	// Waiting reports whether the service waits for a frame from the peer; see [Session.Watch].
 	Waiting func() bool
+	// Review is called at a hub when the edge's rights may have changed, and once after Start.
+	Review func()
+	// Closed is called when the session's goroutines have ended, even if Start was never called. At a
+	// hub it precedes the Start of the same edge's next session, unless it takes seconds.
+	Closed func()
 }
 
 // LaneHandler reads a lane through r. first is the content of the frame that has been read.
@@ -154,6 +159,20 @@ func (s *Session) Go(fn func() error) {
 func (s *Session) Close(reason *frame.Error) {
 	s.conn.Close(reason)
 	s.wg.Wait()
+	for i := range s.services {
+		if closed := s.services[i].Closed; closed != nil {
+			closed()
+		}
+	}
+}
+
+// Review makes the services check the edge's rights again.
+func (s *Session) Review() {
+	for i := range s.services {
+		if review := s.services[i].Review; review != nil {
+			review()
+		}
+	}
 }
 
 // Ready returns a channel that is closed at the welcome.

@@ -83,6 +83,9 @@ func (l *lane) receive(data []byte) {
 	}
 }
 
+// SetUrgency does nothing, because the network has no limit on its rate.
+func (l *lane) SetUrgency(carrier.Urgency) {}
+
 func (l *lane) Cancel() {
 	l.c.n.mu.Lock()
 	defer l.c.n.mu.Unlock()

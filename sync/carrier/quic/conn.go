@@ -36,7 +36,12 @@ func control(s *quicgo.Stream, err error) (carrier.Lane, error) {
 
 func (c *conn) OpenLane(ctx context.Context) (carrier.SendLane, error) {
 	s, err := c.OpenUniStreamSync(ctx)
-	return sendLane{s}, translate(err)
+	if err != nil {
+		return nil, translate(err)
+	}
+	l := sendLane{s}
+	l.SetUrgency(carrier.UrgencyBulk)
+	return l, nil
 }
 
 func (c *conn) AcceptLane(ctx context.Context) (carrier.ReceiveLane, error) {
@@ -66,6 +71,7 @@ type (
 func (l lane) Read(p []byte) (int, error)        { return counted(l.Stream.Read(p)) }
 func (l lane) Write(p []byte) (int, error)       { return counted(l.Stream.Write(p)) }
 func (l sendLane) Write(p []byte) (int, error)   { return counted(l.SendStream.Write(p)) }
+func (l sendLane) SetUrgency(u carrier.Urgency)  { l.SetPriority(int8(u), true) }
 func (l sendLane) Cancel()                       { l.CancelWrite(0) }
 func (l receiveLane) Read(p []byte) (int, error) { return counted(l.ReceiveStream.Read(p)) }
 func (l receiveLane) Cancel()                    { l.CancelRead(0) }

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/sync/carrier"
-	"petiole/sync/frame"
 )
 
 // Carrier implements [carrier.Carrier]. The zero value uses the system's UDP sockets.
@@ -33,15 +32,17 @@ type Carrier struct {
 // are not probed: after a path change, the packets in flight would be lost for several round trips.
 const packetSize = 1200
 
-// Receive windows, in bytes.
+// Receive windows, in bytes. Unread bytes of all lanes count against the connection's window, and
+// the control lane stops when that is full. A window takes memory only while bytes are unread.
 const (
-	edgeWindow = 512 << 10 // the edge receives control frames only
+	// The edge's connection has room for all lanes. quic-go extends a window only after a quarter
+	// of it has been read, hence the factor.
+	edgeStreamWindow = 512 << 10
+	edgeConnWindow   = (carrier.MaxLanes + 1) * edgeStreamWindow * 4 / 3
 
-	// The hub's windows grow only as data is read, so the initial ones bound the memory for a peer
-	// that has not logged in. The connection's window always exceeds a stream's. Otherwise one
-	// export that waits for room at the hub would block all others and the control stream.
+	// The hub has thousands of connections, so it gives each less: room for 47 unread lanes. A
+	// lane's window grows only while the lane is read quickly.
 	hubInitialStream = 256 << 10
-	hubInitialWindow = 512 << 10
 	hubStreamWindow  = 8 << 20
 	hubConnWindow    = 16 << 20
 )
@@ -88,9 +89,9 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 	sock := t.Conn
 	t.Conn = onFirstPacket(sock, o.Answered)
 	conf := config(&o)
-	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = edgeWindow, edgeWindow
-	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = edgeWindow, edgeWindow
-	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = -1, -1
+	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = edgeStreamWindow, edgeStreamWindow
+	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = edgeConnWindow, edgeConnWindow
+	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = -1, carrier.MaxLanes
 	qc, err := t.Dial(ctx, net.UDPAddrFromAddrPort(addr), o.TLS, conf)
 	if err != nil {
 		_ = closeTransport(t) // the cause of the failed dial matters more
@@ -129,8 +130,8 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	t.VerifySourceAddress = func(net.Addr) bool { return !limit.Allow() }
 	conf := config(&o)
 	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = hubInitialStream, hubStreamWindow
-	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = hubInitialWindow, hubConnWindow
-	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = 1, frame.MaxOffers
+	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = hubConnWindow, hubConnWindow
+	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = 1, carrier.MaxLanes
 	l := &listener{transport: t, addr: t.Conn.LocalAddr()}
 	if l.ln, err = t.Listen(o.TLS, conf); err != nil {
 		return nil, errors.Join(err, l.Close())
