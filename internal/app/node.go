@@ -81,6 +81,8 @@ type Node struct {
 	reloading sync.Mutex
 	refused   atomic.Pointer[admin.Refused] // the last reload, if it failed
 
+	linkSettings settingsFeed // see FollowSettings
+
 	callouts caller.Caller // sends requests to auth callout services
 	operator *operatorMode // nil unless in operator mode
 }

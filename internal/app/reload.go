@@ -49,6 +49,15 @@ var settings = []setting{
 	{"log_file", restarts, func(c *config.Config) any { return c.Log.File == "" }}, // switching between a file and standard error
 	{"hub", relinks, func(c *config.Config) any { return [2]any{c.Uplink, c.HubUnknown} }},
 	{"exports", relinks, func(c *config.Config) any { return c.Exports }},
+	{"live", applied, func(c *config.Config) any { return c.Link.Live }},
+	{"imports", applied, func(c *config.Config) any { return c.Link.Imports }},
+	{"link.account", relinks, func(c *config.Config) any { return c.Link.Account }},
+	{"link", applied, func(c *config.Config) any {
+		l := c.Link
+		l.Live, l.Imports, l.Account = nil, nil, ""
+		return l
+	}},
+	{"plan", applied, func(c *config.Config) any { return c.Plan }},
 	{"edges", relinks, func(c *config.Config) any {
 		if c.Edges == nil || c.Edges.TLS == nil {
 			return c.Edges
@@ -290,6 +299,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	if n.cluster != nil {
 		n.cluster.Reload(next)
 	}
+	n.publishSettings()
 	if r, ok := n.currentLink().(Reviewer); ok {
 		r.Review()
 	}

@@ -32,7 +32,7 @@ import (
 // of settings to detect the change.
 func TestSettingsCoverTheConfiguration(t *testing.T) {
 	skip := map[string]bool{
-		"Path": true, "Warnings": true, "TLS.Config": true, "Edges.TLS.Config": true, "Operator.TLS.Config": true,
+		"Path": true, "Plan": true, "Warnings": true, "TLS.Config": true, "Edges.TLS.Config": true, "Operator.TLS.Config": true,
 		"Cluster.Listener.TLS.Config": true, "Cluster.Listener.TLS.Digest": true, "Gateway.Listener.TLS.Config": true, "Gateway.Listener.TLS.Digest": true,
 	}
 	var walk func(path string, get func(*config.Config) reflect.Value)
@@ -45,6 +45,7 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 			c.TLS, c.Uplink, c.Edges = &config.TLS{}, &config.Uplink{}, &config.Edges{TLS: &config.TLS{}}
 			c.Cluster = &config.Cluster{Listener: config.Listener{TLS: &config.TLS{}}}
 			c.Gateway = &config.Gateway{Listener: config.Listener{TLS: &config.TLS{}}}
+			c.Link.Manage, c.Link.HubAPI = new(false), new(false)
 			c.Auth.Callout = &config.Callout{}
 			c.Operator = &config.Operator{Resolver: &config.Resolver{}, TLS: &config.TLS{}}
 			return c

@@ -13,6 +13,7 @@ import (
 	"net"
 	"time"
 
+	"petiole/internal/plan"
 	"petiole/internal/subject/transform"
 )
 
@@ -106,6 +107,10 @@ type Config struct {
 	Cluster *Cluster // cluster (hub only); nil: a single hub
 	Gateway *Gateway // gateway (hub only); nil: no other cluster can connect
 	Tags    []string // server_tags, in lower case; streams are placed by them
+
+	Link plan.Local // live, imports, link (edge only)
+	Plan *plan.Plan // the hub's plan that the edge has accepted; nil: none
+
 	// HubUnknown is the error from reading [JoinedFile], which leaves Uplink nil although the edge
 	// has joined a hub. It is empty otherwise.
 	HubUnknown string
@@ -115,6 +120,10 @@ type Config struct {
 
 	where map[string]position // position of every key that is set, by its canonical path
 }
+
+// LinkSettings returns what the edge's link runs with: its own configuration, and the parts of the
+// hub's plan that this permits.
+func (c *Config) LinkSettings() *plan.Settings { return plan.Merge(&c.Link, c.Plan) }
 
 // position is a place in a file.
 type position struct {

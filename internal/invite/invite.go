@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"petiole/internal/plan"
 )
 
 // Welcome is the hub's response to an edge that joins.
@@ -15,18 +17,8 @@ type Welcome struct {
 	Time    time.Time `json:"time"` // by the hub's clock
 }
 
-// Export is an export that an invitation configures. Its JSON is valid in an edge's configuration
-// file.
-type Export struct {
-	Subjects []string `json:"subjects,omitempty"` // instead of Stream
-	Stream   string   `json:"stream,omitempty"`   // the stream at the edge
-	To       string   `json:"to"`                 // the stream at the hub
-	Prefix   string   `json:"prefix,omitempty"`   // the hub prepends it to subjects
-	Origin   bool     `json:"origin,omitempty"`   // the hub adds headers that say where messages came from
-	Keep     string   `json:"keep,omitempty"`     // how long the edge keeps delivered messages, such as "7d"
-	OnFull   string   `json:"on_full,omitempty"`  // "reject" or "drop_oldest"
-	Outbox   bool     `json:"outbox,omitempty"`   // the edge removes delivered messages from a work queue
-}
+// Export is an export that an invitation configures.
+type Export = plan.Export
 
 // ErrExport reports a text that is not a valid export.
 var ErrExport = errors.New(`it has to be SUBJECTS=STREAM, such as "pos.>=SALES", or STREAM, or EDGE_STREAM=HUB_STREAM; put it in quotes, or the shell treats > as a redirection`)

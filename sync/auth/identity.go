@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/invite"
+	"petiole/internal/plan"
 	"petiole/sync/frame"
 )
 
@@ -29,6 +30,9 @@ type Identity struct {
 
 	jwt   *JWTLogin             // its JWT login, or nil
 	grant atomic.Pointer[Grant] // rights from the JWT or invitation; if set, it replaces Streams
+
+	rights   atomic.Pointer[plan.Rights] // nil: none
+	onRights []func()
 }
 
 // Grant returns the edge's current rights, or nil if the hub's configuration lists them.
@@ -107,6 +111,8 @@ type Grant struct {
 	MayWrite func(stream string) (may, named bool)
 	// Remedy returns advice on how to let the edge write a stream.
 	Remedy func(stream string) string
+	// Rights are the rights for live subjects, imports and the JetStream API; nil: none.
+	Rights *plan.Rights
 
 	exports []invite.Export // the invitation's exports
 }
@@ -118,12 +124,14 @@ type Invited struct {
 	Streams []string // hub streams that it may write; "*" matches any run of characters
 	// Exports lists the invitation's exports. The hub enforces their prefix and origin.
 	Exports []invite.Export
+	// Rights are the rights that its plan needs and any further ones; nil: none.
+	Rights *plan.Rights
 }
 
 func (i *Invited) grant() *Grant {
 	may := &Identity{Streams: i.Streams}
 	return &Grant{
-		User: i.Name, Account: i.Account, exports: i.Exports,
+		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights,
 		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.MayWriteByName(stream) },
 		Remedy: func(stream string) string {
 			return fmt.Sprintf("have it invited anew with `hub edges replace '%s' --streams '%s'`, and join again",
@@ -161,4 +169,5 @@ func (id *Identity) applyGrant(g *Grant) {
 	id.invited = true
 	id.Name, id.User, id.Account = g.User, g.User, g.Account
 	id.grant.Store(g)
+	id.setRights(g.Rights)
 }

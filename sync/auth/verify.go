@@ -226,6 +226,7 @@ func (v *Verifier) Authorize(ctx context.Context, id *Identity) error {
 		return fmt.Errorf("user %s belongs to another account now", g.User)
 	}
 	id.grant.Store(g)
+	id.setRights(g.Rights)
 	return nil
 }
 
@@ -279,5 +280,6 @@ func (v *Verifier) recheck(id *Identity) error {
 		return &frame.Error{Code: frame.CodeAuth, Text: "this edge has another name or account at the hub now"} // it reconnects under the new identity
 	}
 	id.grant.Store(g)
+	id.setRights(g.Rights)
 	return nil
 }

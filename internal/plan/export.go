@@ -1,0 +1,63 @@
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petiole/internal/subject"
+)
+
+// Export is an export that a hub configures. Its JSON is valid in an edge's configuration file.
+type Export struct {
+	Subjects []string `json:"subjects,omitempty"` // instead of Stream
+	Stream   string   `json:"stream,omitempty"`   // the stream at the edge
+	To       string   `json:"to"`                 // the stream at the hub
+	Prefix   string   `json:"prefix,omitempty"`   // the hub prepends it to subjects
+	Origin   bool     `json:"origin,omitempty"`   // the hub adds headers that say where messages came from
+	Keep     string   `json:"keep,omitempty"`     // how long the edge keeps delivered messages, such as "7d"
+	OnFull   string   `json:"on_full,omitempty"`  // "reject" or "drop_oldest"
+	Outbox   bool     `json:"outbox,omitempty"`   // the edge removes delivered messages from a work queue
+}
+
+// String returns the export as `hub invite --export` takes it, such as "pos.>=SALES".
+func (x Export) String() string { return x.Stream + strings.Join(x.Subjects, ",") + "=" + x.To }
+
+// Validate checks the export's names, and that its texts are safe to show. Package config checks
+// the rest when it reads the export.
+func (x Export) Validate() error {
+	if (x.Stream == "") == (len(x.Subjects) == 0) {
+		return errors.New("it needs either subjects or a stream")
+	}
+	if len(x.Subjects) > MaxEntries {
+		return fmt.Errorf("it has more than %d subjects", MaxEntries)
+	}
+	if x.Stream != "" {
+		if err := checkStream(x.Stream); err != nil {
+			return err
+		}
+	}
+	for _, s := range x.Subjects {
+		if err := checkSubject(s); err != nil {
+			return err
+		}
+	}
+	if !printable(x.Prefix) || !printable(x.Keep) || !printable(x.OnFull) {
+		return errors.New("its prefix, keep or on_full is too long or has control characters")
+	}
+	return checkStream(x.To)
+}
+
+// Conflicts reports whether both exports name the same stream or overlapping subjects, or send
+// subjects to the same stream.
+func (x Export) Conflicts(other Export) bool {
+	if x.Stream != "" || other.Stream != "" {
+		return x.Stream == other.Stream
+	}
+	return x.To == other.To || slices.ContainsFunc(x.Subjects, func(s string) bool { return overlapsAny(s, other.Subjects) })
+}
+
+func overlapsAny(s string, patterns []string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Overlaps(p, s) })
+}

@@ -1,0 +1,127 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+
+	"petiole/internal/subject"
+)
+
+// Consent says how an edge treats a changed plan.
+type Consent string
+
+// The values of `link { plan }`. The zero value means that the key is not set.
+const (
+	Accept Consent = "accept" // apply it at once
+	Ask    Consent = "ask"    // wait for `edge plan accept`
+)
+
+// Local is what an edge's own configuration says about its link: the keys live, imports and link.
+type Local struct {
+	Live    []Live
+	Imports []Import
+	// Account is the edge account that has the live subjects, the imports and the plan's exports.
+	// Empty is the global account.
+	Account string
+	Deny    []string // subjects that no entry of a plan may touch
+	Plan    Consent
+	// Manage and HubAPI override the plan, unless they are nil.
+	Manage, HubAPI *bool
+}
+
+// Settings are what an edge's link runs with. They are immutable.
+type Settings struct {
+	Account string   // as in Local
+	Live    []Live   // the edge's own entries first; none conflicts with another
+	Imports []Import // likewise
+	// Exports are the plan's exports that the edge permits. Package config merges them with the
+	// edge's own.
+	Exports        []Export
+	Manage, HubAPI bool
+	Refused        []Refusal // the parts of the plan that are not applied
+}
+
+// Refusal names a part of a plan that the edge does not apply.
+type Refusal struct {
+	Entry  string `json:"entry"` // such as "up hr.>", "import JOBS", "export pos.>=SALES" or "manage"
+	Reason string `json:"reason"`
+}
+
+// Merge combines an edge's own configuration with a valid plan, which may be nil. The own
+// configuration wins every conflict.
+func Merge(own *Local, p *Plan) *Settings {
+	s := &Settings{Account: own.Account, Live: slices.Clone(own.Live), Imports: slices.Clone(own.Imports)}
+	if p == nil {
+		p = &Plan{}
+	}
+	permitted := func(entry, reason string) bool {
+		if reason != "" {
+			s.Refused = append(s.Refused, Refusal{entry, reason})
+		}
+		return reason == ""
+	}
+	for _, l := range p.Live {
+		if !slices.Contains(own.Live, l) && permitted(l.String(), own.denies(l.Subject(), Overlaps)) && permitted(l.String(), conflict(l, own.Live)) {
+			s.Live = append(s.Live, l)
+		}
+	}
+	for _, i := range p.Imports {
+		name := "import " + i.String()
+		if !slices.Contains(own.Imports, i) && permitted(name, own.denies(i.bound(), subject.Overlaps)) && permitted(name, conflict(i, own.Imports)) {
+			s.Imports = append(s.Imports, i)
+		}
+	}
+	for _, x := range p.Exports {
+		if permitted("export "+x.String(), own.deniesExport(x)) {
+			s.Exports = append(s.Exports, x)
+		}
+	}
+	choose := func(key string, local *bool, planned bool) bool {
+		if local == nil {
+			return planned
+		}
+		if planned && !*local {
+			permitted(key, "the edge has `link { "+key+": false }`")
+		}
+		return *local
+	}
+	s.Manage, s.HubAPI = choose("manage", own.Manage, p.Manage), choose("hub_api", own.HubAPI, p.HubAPI)
+	if s.Manage && own.Manage == nil && len(own.Deny) > 0 {
+		s.Manage = permitted("manage", "the edge has `link { deny }`, and manage would open all its streams")
+	}
+	return s
+}
+
+// conflict returns the reason why e cannot join the edge's own entries, or "".
+func conflict[E entry[E]](e E, own []E) string {
+	if i := slices.IndexFunc(own, e.Conflicts); i >= 0 {
+		return fmt.Sprintf("the edge's own configuration has %q, which takes precedence", own[i].String())
+	}
+	return ""
+}
+
+// denies returns the reason why Deny forbids the pattern, or "".
+func (own *Local) denies(pattern string, overlaps func(pattern, denied string) bool) string {
+	for _, d := range own.Deny {
+		if overlaps(pattern, d) {
+			return fmt.Sprintf("it may carry %q, which the edge's `link { deny }` forbids", d)
+		}
+	}
+	return ""
+}
+
+// deniesExport is like denies for an export. A stream can get any subject later, by an update or
+// from a source, so every Deny forbids an export that names a stream.
+func (own *Local) deniesExport(x Export) string {
+	if x.Stream != "" {
+		if reason := own.denies(">", subject.Overlaps); reason != "" {
+			return reason + "; export subjects instead of a stream"
+		}
+	}
+	for _, s := range x.Subjects {
+		if reason := own.denies(s, subject.Overlaps); reason != "" {
+			return reason
+		}
+	}
+	return ""
+}

@@ -1,0 +1,81 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Token returns an edge's name as one subject token, which is the value of {name}. Each run of
+// characters other than ASCII letters, digits, "-" and "_" becomes "_".
+func Token(name string) string {
+	var b strings.Builder
+	inRun := false
+	for _, c := range []byte(name) {
+		keep := c == '-' || c == '_' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+		if keep {
+			b.WriteByte(c)
+		} else if !inRun {
+			b.WriteByte('_')
+		}
+		inRun = !keep
+	}
+	return b.String()
+}
+
+// HasPlaceholder reports whether text has {name} or {n}.
+func HasPlaceholder(text string) bool {
+	return strings.Contains(text, "{name}") || strings.Contains(text, "{n}")
+}
+
+// Expand replaces {name} in text with the edge's [Token], and {n} with the number that ends its name.
+func Expand(text, name string) (string, error) {
+	if !HasPlaceholder(text) {
+		return text, nil
+	}
+	token, number := Token(name), name[len(strings.TrimRight(name, "0123456789")):]
+	switch {
+	case number == "" && strings.Contains(text, "{n}"):
+		return "", fmt.Errorf("%q has {n}, but the name %q does not end with a number; use {name}", text, name)
+	case token == "", token[0] == '_' && strings.HasPrefix(text, "{name}"): // an edge called _INBOX would get all replies
+		return "", fmt.Errorf("the name %q cannot stand for {name} in %q; begin it with a letter or a digit", name, text)
+	}
+	return strings.NewReplacer("{name}", token, "{n}", number).Replace(text), nil
+}
+
+// Expand returns a deep copy of the plan for the edge with that name, without placeholders.
+func (p *Plan) Expand(name string) (*Plan, error) {
+	out := p.Clone()
+	var texts []*string
+	for i := range out.Exports {
+		x := &out.Exports[i]
+		texts = append(texts, &x.Stream, &x.To, &x.Prefix)
+		for k := range x.Subjects {
+			texts = append(texts, &x.Subjects[k])
+		}
+	}
+	for i := range out.Imports {
+		texts = append(texts, &out.Imports[i].Stream, &out.Imports[i].Filter)
+	}
+	for i := range out.Live {
+		l := &out.Live[i]
+		texts = append(texts, &l.Up, &l.Down, &l.Broadcast, &l.Prefix)
+	}
+	for _, t := range texts {
+		var err error
+		if *t, err = Expand(*t, name); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+// Clone returns a deep copy of the plan.
+func (p *Plan) Clone() *Plan {
+	out := *p
+	out.Exports, out.Imports, out.Live = slices.Clone(p.Exports), slices.Clone(p.Imports), slices.Clone(p.Live)
+	for i := range out.Exports {
+		out.Exports[i].Subjects = slices.Clone(out.Exports[i].Subjects)
+	}
+	return &out
+}

@@ -1,0 +1,172 @@
+// Package plan describes what crosses an edge's link: live subjects, imports and exports, and the
+// rights that they need at the hub. It is pure: edge, hub and the command line share its rules.
+//
+// A [Plan] comes from the hub, and [Local] from the edge's own configuration. [Merge] turns both
+// into the [Settings] that the edge runs with. The hub checks each edge against its [Rights].
+package plan
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Limits of a plan, and of an edge's own configuration.
+const (
+	MaxEntries = 256      // live entries, and separately imports and exports
+	MaxSubject = 255      // bytes of a subject, prefix or filter
+	MaxSize    = 48 << 10 // bytes of a plan's JSON, which has to fit into one control frame
+)
+
+// Plan holds the settings that a hub gives to an invited edge. Treat a shared Plan as immutable.
+type Plan struct {
+	Exports []Export `json:"exports,omitempty"`
+	Imports []Import `json:"imports,omitempty"`
+	Live    []Live   `json:"live,omitempty"`
+	Manage  bool     `json:"manage,omitempty"`  // the hub's clients may use the edge's JetStream API
+	HubAPI  bool     `json:"hub_api,omitempty"` // the edge's clients may use the hub's JetStream API
+	// Changed is the time of the last change. It always rises; see [Plan.Touch].
+	Changed time.Time `json:"changed,omitzero"`
+}
+
+// Touch records a change at now, or just after the previous change if the clock is behind that.
+func (p *Plan) Touch(now time.Time) {
+	if now = now.UTC().Truncate(time.Millisecond); !now.After(p.Changed) {
+		now = p.Changed.Add(time.Millisecond)
+	}
+	p.Changed = now
+}
+
+// OnlyExports reports whether the plan has nothing but exports, which every edge understands.
+func (p *Plan) OnlyExports() bool {
+	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI
+}
+
+// Encode returns the plan as JSON. Equal plans give equal bytes.
+func (p *Plan) Encode() []byte {
+	utc := *p
+	utc.Changed = p.Changed.UTC()
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false) // keeps ">" readable
+	_ = e.Encode(&utc)     // fails only for a year beyond 9999, which Decode refuses
+	return bytes.TrimSpace(b.Bytes())
+}
+
+// Hash identifies the plan, including the time of its last change.
+func (p *Plan) Hash() string {
+	sum := sha256.Sum256(p.Encode())
+	return hex.EncodeToString(sum[:8])
+}
+
+// Same reports whether two plans differ at most in the time of their last change.
+func (p *Plan) Same(other *Plan) bool {
+	a, b := *p, *other
+	a.Changed, b.Changed = time.Time{}, time.Time{}
+	return bytes.Equal(a.Encode(), b.Encode())
+}
+
+// ErrTooNew reports a plan with a setting that this version does not know.
+var ErrTooNew = errors.New("the plan has a setting that this version does not know; upgrade the edge")
+
+// Decode parses and validates a plan from a peer or a file.
+func Decode(data []byte) (*Plan, error) {
+	if len(data) > MaxSize {
+		return nil, errTooLarge
+	}
+	p := new(Plan)
+	if err := json.Unmarshal(data, p); err != nil {
+		return nil, fmt.Errorf("the plan is malformed: %w", err)
+	}
+	strict := json.NewDecoder(bytes.NewReader(data))
+	strict.DisallowUnknownFields()
+	if strict.Decode(new(Plan)) != nil {
+		return nil, ErrTooNew
+	}
+	if year := p.Changed.UTC().Year(); year < 1 || year > 9999 {
+		return nil, errors.New("the plan is malformed: its time is out of range")
+	}
+	if err := p.Validate(); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+var errTooLarge = fmt.Errorf("the plan is larger than %d KiB; use fewer entries with wildcards", MaxSize>>10)
+
+// Validate checks each entry, and that no two entries conflict. Call [Plan.Expand] first.
+func (p *Plan) Validate() error {
+	if err := errors.Join(validate("export", p.Exports), validate("import", p.Imports), validate("live entry", p.Live)); err != nil {
+		return err
+	}
+	for _, i := range p.Imports {
+		for _, x := range p.Exports {
+			if x.Stream == i.Stream {
+				return fmt.Errorf("stream %q is both imported and exported; an import cannot be exported", i.Stream)
+			}
+		}
+	}
+	if len(p.Encode()) > MaxSize {
+		return errTooLarge
+	}
+	return nil
+}
+
+// entry is a live entry, an import or an export.
+type entry[E any] interface {
+	fmt.Stringer
+	Validate() error
+	Conflicts(E) bool
+}
+
+// validate returns the first error in a list of entries.
+func validate[E entry[E]](kind string, list []E) error {
+	if len(list) > MaxEntries {
+		return fmt.Errorf("%d entries of the kind %q are more than %d; use fewer, with wildcards", len(list), kind, MaxEntries)
+	}
+	for i, e := range list {
+		if err := e.Validate(); err != nil {
+			return fmt.Errorf("%s %.300q: %w", kind, e.String(), err)
+		}
+		for _, earlier := range list[:i] {
+			if e.Conflicts(earlier) {
+				return fmt.Errorf("%s %q overlaps %q; keep one of them", kind, e.String(), earlier.String())
+			}
+		}
+	}
+	return nil
+}
+
+// ValidateLive checks a list of live entries, such as the one that an edge announces.
+func ValidateLive(list []Live) error { return validate("live entry", list) }
+
+// Priority orders the traffic on a link. The zero value is normal.
+type Priority string
+
+// The priorities.
+const (
+	Normal Priority = ""
+	High   Priority = "high"
+	Low    Priority = "low"
+)
+
+// ParsePriority parses "high", "normal" or "low".
+func ParsePriority(text string) (Priority, error) {
+	p := Priority(strings.ToLower(text))
+	if p == "normal" {
+		return Normal, nil
+	}
+	return p, p.validate()
+}
+
+func (p Priority) validate() error {
+	if p != Normal && p != High && p != Low {
+		return errors.New("the priority has to be high, normal or low")
+	}
+	return nil
+}
