@@ -25,6 +25,13 @@ groups:
         annotations:
           summary: "Stream {{ $labels.stream }} on {{ $labels.instance }} is out of service"
           description: "Its files are damaged. The log says whether it is repaired by itself or needs `storage salvage`."
+      - alert: PetioleCopyFailing
+        expr: petiole_copy_failing == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream }} on {{ $labels.instance }} does not copy {{ $labels.origin }}"
+          description: "`status --check` says why."
       - alert: PetioleNoLeader
         expr: petiole_cluster_leaderless_streams > 0 or petiole_cluster_has_leader == 0
         for: 1m

@@ -183,6 +183,20 @@ type Stream struct {
 	// CompactionPostponed is the reason why the stream's files, which are mostly unused space, have
 	// not been compacted yet.
 	CompactionPostponed string `json:"compaction_postponed,omitempty"`
+	// Copies describes the stream's mirror or sources. Only its leader reports them.
+	Copies []Copy `json:"copies,omitempty"`
+}
+
+// Copy describes how a stream keeps up with one of its origins.
+type Copy struct {
+	Kind    string `json:"kind"` // "mirror" or "source"
+	Origin  string `json:"origin"`
+	Through uint64 `json:"through"` // the origin's last sequence that the stream has covered
+	Lag     uint64 `json:"lag"`     // messages that the origin had for the stream when it was last heard
+	// Skipped counts the messages that the stream's settings rejected.
+	Skipped uint64 `json:"skipped,omitempty"`
+	// Error says why the copy makes no progress. It is empty if it does.
+	Error string `json:"error,omitempty"`
 }
 
 // Label names the stream, with its account if it has one.

@@ -44,7 +44,7 @@ func TestAsk(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got.PID != want.PID || got.JetStream.Streams[0] != want.JetStream.Streams[0] || !reflect.DeepEqual(got.Hub.Exports, want.Hub.Exports) {
+			if got.PID != want.PID || !reflect.DeepEqual(got.JetStream.Streams[0], want.JetStream.Streams[0]) || !reflect.DeepEqual(got.Hub.Exports, want.Hub.Exports) {
 				t.Errorf("got %+v, want %+v", got, want)
 			}
 			if fi, err := os.Stat(path); err != nil || fi.Mode().Perm() != 0o600 {

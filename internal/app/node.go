@@ -346,7 +346,7 @@ func (n *Node) Status() admin.Status {
 			state := s.DurableState()
 			st := admin.Stream{
 				Account: displayAccount(s.Account()), Name: s.Name(), Msgs: state.Msgs, Bytes: state.Bytes, First: state.First, Last: state.Last,
-				CompactionPostponed: s.CompactionPostponed(),
+				CompactionPostponed: s.CompactionPostponed(), Copies: copiesOf(s),
 			}
 			if !serve[s.Account()] {
 				st.State, st.Reason = "resting", fmt.Sprintf("account %s has no JetStream; enable it again, or move the stream with `%s storage move`", s.Account(), CommandName(n.program.Program))

@@ -105,6 +105,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			if s.CompactionPostponed != "" {
 				row("disk", "the files of stream %s cannot be compacted yet: %s", s.Label(), s.CompactionPostponed)
 			}
+			for _, c := range s.Copies {
+				row(c.Kind+" "+s.Label(), "%s", copyText(&c))
+			}
 			if s.Msgs == 0 { // First is then the next sequence to be assigned
 				row("stream "+s.Label(), "empty, last was %d%s", s.Last, rests)
 				continue
@@ -213,6 +216,18 @@ func exportText(e *transfer.ExportStatus, now time.Time) string {
 		text += fmt.Sprintf(", last error %s ago: %s", now.Sub(e.LastErrorTime).Round(time.Second), e.LastError)
 	default:
 		text += ", " + e.LastError
+	}
+	return text
+}
+
+// copyText describes how a mirror or a source keeps up with its origin.
+func copyText(c *admin.Copy) string {
+	text := fmt.Sprintf("of %s, copied through %d, %d behind", c.Origin, c.Through, c.Lag)
+	if c.Skipped > 0 {
+		text += fmt.Sprintf(", %d rejected by the stream's limits", c.Skipped)
+	}
+	if c.Error != "" {
+		text += ", failing: " + c.Error
 	}
 	return text
 }

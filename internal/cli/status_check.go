@@ -60,6 +60,11 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 			severe("messages are refused, because streams have reached their limit: raise %s, or delete or purge streams", js.Limit)
 		}
 		for i := range js.Streams {
+			for _, c := range js.Streams[i].Copies {
+				if c.Error != "" {
+					other("stream %s does not copy %s: %s", js.Streams[i].Label(), c.Origin, c.Error)
+				}
+			}
 			switch s := &js.Streams[i]; s.State {
 			case "":
 			case "resting":

@@ -125,12 +125,14 @@ type accountDetail struct {
 }
 
 type streamDetail struct {
-	Name      string            `json:"name"`
-	Created   time.Time         `json:"created"`
-	Cluster   *api.ClusterInfo  `json:"cluster"`
-	Config    *api.StreamConfig `json:"config,omitempty"`
-	State     api.StreamState   `json:"state"`
-	Consumers []consumerDetail  `json:"consumer_detail,omitempty"`
+	Name      string                  `json:"name"`
+	Created   time.Time               `json:"created"`
+	Cluster   *api.ClusterInfo        `json:"cluster"`
+	Config    *api.StreamConfig       `json:"config,omitempty"`
+	State     api.StreamState         `json:"state"`
+	Consumers []consumerDetail        `json:"consumer_detail,omitempty"`
+	Mirror    *api.StreamSourceInfo   `json:"mirror,omitempty"`
+	Sources   []*api.StreamSourceInfo `json:"sources,omitempty"`
 }
 
 // consumerDetail describes a consumer. Config is set only on request.
@@ -225,6 +227,7 @@ func (d *Documents) accountDetail(account string, opts *jszOptions) *accountDeta
 		}
 		info := s.Info()
 		detail := streamDetail{Name: s.Name(), Created: info.Created, Cluster: d.streamCluster(account, s.Name()), State: info.State}
+		detail.Mirror, detail.Sources = info.Mirror, info.Sources
 		if opts.Config {
 			detail.Config = &info.Config
 		}

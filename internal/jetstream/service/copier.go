@@ -286,6 +286,14 @@ type CopyStatus struct {
 	Position command.CopyPosition
 }
 
+// Label names the origin for people, with its API prefix if it is external.
+func (c *CopyStatus) Label() string {
+	if c.External != nil && c.External.APIPrefix != "" {
+		return c.Name + " at " + c.External.APIPrefix
+	}
+	return c.Name
+}
+
 // StatusLocked describes the copy of one of the stream's origins.
 func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	key := src.Key()

@@ -2,9 +2,12 @@ package metrics
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
 )
 
 // server reports the program and its clients.
@@ -55,6 +58,9 @@ func (s *scrape) jetstream() {
 		s.put("stream_messages", float64(state.Msgs), account, name)
 		s.put("stream_bytes", float64(state.Bytes), account, name)
 		s.put("stream_last_sequence", float64(state.Last), account, name)
+		if stream.Leading() {
+			s.copies(account, name, stream.Copies())
+		}
 		n := stream.NumConsumers()
 		if n == 0 || !stream.Leading() { // only the leader counts pending messages
 			continue
@@ -155,5 +161,21 @@ func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {
 		if c.Msgs > 0 {
 			s.put("export_losses_total", float64(c.Msgs), edge, stream, to, fleet.Cause(cause).String())
 		}
+	}
+}
+
+// copies reports a stream's mirror or sources. Sources of one origin are summed, because they would
+// have the same labels.
+func (s *scrape) copies(account, stream string, list []jetstream.CopyStatus) {
+	lag, failing := map[string]float64{}, map[string]float64{}
+	for i := range list {
+		origin := list[i].Label()
+		if lag[origin] += float64(list[i].Lag); list[i].Error != nil {
+			failing[origin] = 1
+		}
+	}
+	for _, origin := range slices.Sorted(maps.Keys(lag)) {
+		s.put("copy_lag_messages", lag[origin], account, stream, origin)
+		s.put("copy_failing", failing[origin], account, stream, origin)
 	}
 }

@@ -35,6 +35,8 @@ var definitions = []definition{
 	{"stream_messages", "account stream", "Messages that the stream holds."},
 	{"stream_bytes", "account stream", "Bytes that the stream holds."},
 	{"stream_last_sequence", "account stream", "Sequence of the stream's last message; its rate is how fast messages come."},
+	{"copy_lag_messages", "account stream origin", "Messages that a mirror or source lacked when it last heard its origin."},
+	{"copy_failing", "account stream origin", "1 if a mirror or source makes no progress; the status says why."},
 	{"consumer_pending_messages", "account stream consumer", "Messages that the consumer has not been sent yet."},
 	{"consumer_unacknowledged_messages", "account stream consumer", "Messages that were sent and wait for an acknowledgement."},
 	{"consumer_redelivered_messages", "account stream consumer", "Unacknowledged messages that were sent more than once."},

@@ -47,7 +47,10 @@ func source(t *testing.T) *metrics.Source {
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "SALES", Subjects: []string{"pos.>"}})
+	st, err := js.CreateStream(t.Context(), jetstream.StreamConfig{
+		Name: "SALES", Subjects: []string{"pos.>"},
+		Sources: []*jetstream.StreamSource{{Name: "ABSENT", FilterSubject: "a"}, {Name: "ABSENT", FilterSubject: "b"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +119,7 @@ func TestMetrics(t *testing.T) {
 	}
 	for name, want := range map[string]float64{
 		"petiole_healthy": 1, "petiole_client_connections": 1, "petiole_streams": 1, "petiole_stream_messages": 3, "petiole_stream_last_sequence": 3,
-		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0,
+		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0, "petiole_copy_lag_messages": 0,
 		"petiole_cluster_log_bytes": 900, "petiole_cluster_log_syncs_total": 12,
 		"petiole_cluster_has_leader": 0, "petiole_cluster_led_streams": 1, "petiole_cluster_leaderless_streams": 1,
 		"petiole_cluster_under_replicated_streams": 1, "petiole_replica_lag_entries": 7, "petiole_gateway_dropped_messages_total": 4,

@@ -1,0 +1,26 @@
+package app
+
+import (
+	"petiole/internal/admin"
+	"petiole/internal/escape"
+	"petiole/internal/jetstream"
+)
+
+// copiesOf describes a stream's mirror or sources for the status, if this node leads the stream.
+func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
+	if !s.Leading() {
+		return nil
+	}
+	kind := "source"
+	if s.Config().Mirror != nil {
+		kind = "mirror"
+	}
+	for _, c := range s.Copies() {
+		about := admin.Copy{Kind: kind, Origin: escape.Line(c.Label()), Through: c.Position.Through, Lag: c.Lag, Skipped: c.Position.Skipped}
+		if c.Error != nil {
+			about.Error = escape.Line(c.Error.Description) // the text may come from another server
+		}
+		list = append(list, about)
+	}
+	return list
+}
