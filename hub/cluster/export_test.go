@@ -14,3 +14,6 @@ func (o *Options) Upgrade(added command.Kind) {
 		return commandVersion(head)
 	}}
 }
+
+// Downgrade makes a node the oldest version of the program that this one works with.
+func (o *Options) Downgrade() { o.protocol = protocol{oldestVersion, commandVersion} }

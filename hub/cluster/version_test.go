@@ -126,3 +126,20 @@ func TestUnannouncedDowngrade(t *testing.T) {
 		r.converged("A", 3, 2)
 	})
 }
+
+// An older node would accept a mirror and copy nothing, even if the mirror has one replica.
+func TestCopiesWaitForAllNodes(t *testing.T) {
+	run(t, 3, func(i int, c *nodetest.Config) {
+		if i == 2 {
+			c.Node.Cluster.Downgrade()
+		}
+	}, func(r *rig) {
+		r.create("A", 1)
+		sourcing := func(cfg *api.StreamConfig) { cfg.Sources = []*api.StreamSource{{Name: "O"}} }
+		for _, err := range []error{r.tryCreate("B", 1, sourcing), r.update("A", 1, sourcing)} {
+			if !errors.Is(err, api.ErrRaftGeneral) || !strings.Contains(err.Error(), "upgrade or remove n2") {
+				r.t.Errorf("a source beside an older node: %v", err)
+			}
+		}
+	})
+}

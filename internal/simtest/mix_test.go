@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -9,11 +10,13 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/origin"
 )
 
 // This file adds a workload that the model does not cover, but that a twin must still reproduce: a
-// stream whose retention policy changes, and consumers of all kinds that are updated while they
-// deliver. The responses are not checked.
+// stream whose retention policy changes, that is a mirror or has a source at times, and consumers of
+// all kinds that are updated while they deliver. The responses are not checked.
 
 // mixed is the name of that stream.
 const mixed = "MIX"
@@ -70,6 +73,8 @@ func (s *sim) mix() {
 			s.mixAck()
 		case 18:
 			s.pass(time.Duration(rng.Int64N(int64(time.Second) << rng.IntN(14))))
+		case 19, 20:
+			s.mixOrigin()
 		default:
 			subject := "mix." + string(rune('a'+rng.IntN(4)))
 			var header []byte
@@ -137,14 +142,68 @@ func (x *mixer) reply(s *sim) string {
 
 func (s *sim) mixedStream() *api.StreamConfig {
 	rng := s.journal.rng
-	return &api.StreamConfig{
+	cfg := &api.StreamConfig{
 		Name: mixed, Subjects: []string{"mix.*"}, Replicas: 1, MaxBytes: -1, MaxConsumers: -1, MaxMsgSize: -1,
 		Retention:  []api.RetentionPolicy{api.LimitsPolicy, api.InterestPolicy}[rng.IntN(2)],
 		Discard:    []api.DiscardPolicy{api.DiscardOld, api.DiscardNew}[rng.IntN(2)],
 		MaxMsgs:    []int64{-1, 5, 20}[rng.IntN(3)],
 		MaxMsgsPer: []int64{-1, 1, 4}[rng.IntN(3)],
 		MaxAge:     []time.Duration{0, time.Minute, time.Hour}[rng.IntN(3)],
-		Duplicates: time.Second, AllowMsgTTL: true,
+		Duplicates: time.Second, AllowMsgTTL: true, AllowRollup: true,
+	}
+	switch far := (&api.StreamSource{Name: "FAR"}); rng.IntN(6) {
+	case 0:
+		cfg.Mirror, cfg.Subjects = far, nil // a later update promotes it
+	case 1, 2, 3:
+		cfg.Sources = []*api.StreamSource{far}
+	}
+	return cfg
+}
+
+// farOrigin feeds batches to the mixed stream. A message's Seq is its distance from the previous one.
+type farOrigin chan []command.CopyMsg
+
+type farFeed struct {
+	batches farOrigin
+	through uint64
+}
+
+func (o farOrigin) Open(_ context.Context, req *origin.Request) (origin.Feed, error) {
+	return &farFeed{o, req.Position.Through}, nil
+}
+
+func (farOrigin) Release(context.Context, *origin.Request) {}
+func (*farFeed) Confirm(command.CopyPosition)              {}
+func (*farFeed) Close()                                    {}
+
+func (f *farFeed) Next(ctx context.Context) (*origin.Batch, error) {
+	select {
+	case msgs := <-f.batches:
+		for i := range msgs {
+			f.through += msgs[i].Seq
+			msgs[i].Seq = f.through
+		}
+		return &origin.Batch{Copy: command.Copy{To: command.CopyPosition{Through: f.through}, Msgs: msgs}}, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// mixOrigin offers the stream a batch of its origin.
+func (s *sim) mixOrigin() {
+	rng := s.journal.rng
+	msgs := make([]command.CopyMsg, 1+rng.IntN(5))
+	for i := range msgs {
+		header := []string{"Nats-TTL: 30s", "Nats-Msg-Id: a", "Nats-Msg-Id: b", "Nats-Rollup: sub", "A: b", "A: b"}[rng.IntN(6)]
+		msgs[i] = command.CopyMsg{
+			Seq: 1 + rng.Uint64N(3), Time: time.Now().Add(-time.Hour).UnixNano(), Subject: "mix." + string(rune('a'+rng.IntN(4))),
+			Header: []byte("NATS/1.0\r\n" + header + "\r\n\r\n"), Data: fmt.Appendf(nil, "content %d", rng.Uint64()),
+		}
+	}
+	s.logf("mix: the origin has %d messages", len(msgs))
+	select {
+	case s.far <- msgs:
+	default: // the stream copies nothing now, or is full
 	}
 }
 

@@ -87,7 +87,8 @@ type sim struct {
 	t       *testing.T
 	rng     *rand.Rand
 	m       *machine
-	journal *journal // for a twin; nil if there is none
+	journal *journal  // for a twin; nil if there is none
+	far     farOrigin // the origin of the mixed stream in this life
 	counts  counts
 	trace   []string
 	relaxed time.Duration // SyncInterval
@@ -375,6 +376,8 @@ func (s *sim) open() bool {
 		s.counts.Errors++
 		return false
 	}
+	s.far = make(farOrigin, 4)
+	s.e.SetLinkFeed(s.far)
 	s.started = time.Now().UnixNano()
 	s.srv, s.pub = srv, srv.Account().NewPublisherFor(&broker.ClientInfo{ID: 1})
 	s.replies, s.arrived, s.deliver, s.waiting = nil, nil, nil, map[int]*op{}

@@ -108,6 +108,8 @@ func TestMessages(t *testing.T) {
 			want = len(c.Msgs)
 		case *Ingest:
 			want = len(c.Msgs)
+		case *Copy:
+			want = len(c.Msgs)
 		}
 		if got := Messages(b); got != want {
 			t.Errorf("%T: %d, want %d", s, got, want)

@@ -84,10 +84,13 @@ func (d *driver) awaitRoom(ctx context.Context, m *command.CopyMsg, full error) 
 		if fits {
 			return ctx.Err()
 		}
-		if time.Since(since) >= fullGrace {
+		waited := time.Since(since)
+		if waited >= fullGrace {
 			d.report(api.ErrStreamStoreFailed.With("err", full))
 		}
-		if err := sleep(ctx, fullGrace, changed); err != nil {
+		// Look again even without a signal: a memory stream sends none when a consumer's deletion
+		// removes messages.
+		if err := sleep(ctx, min(max(waited, fullGrace), time.Minute), changed); err != nil {
 			return err
 		}
 	}

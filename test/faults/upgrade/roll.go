@@ -9,6 +9,9 @@ import (
 	"os"
 	"strings"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"petiole/test/faults/rig"
 )
 
@@ -84,7 +87,48 @@ func (r *roll) steps(ctx context.Context, w way) error {
 			return fmt.Errorf("old %s again: %w", program, err)
 		}
 	}
+	if err := r.mirror(ctx); err != nil {
+		return fmt.Errorf("with a mirror: %w", err)
+	}
 	return r.grow(ctx, w.killed)
+}
+
+// mirror checks that the released edge refuses its store while that has a mirror, and opens it again
+// once the mirror is deleted.
+func (r *roll) mirror(ctx context.Context) error {
+	withNewEdge := func(change func(jetstream.JetStream) error) error {
+		r.site.Programs.Edge = r.now.Edge
+		defer func() { r.site.Programs.Edge = r.old.Edge }()
+		if err := r.site.StartEdge(); err != nil {
+			return err
+		}
+		nc, err := nats.Connect(r.site.EdgeURL(), nats.Timeout(rig.StartTimeout))
+		if err != nil {
+			return err
+		}
+		defer nc.Close()
+		js, err := jetstream.New(nc)
+		if err != nil {
+			return err
+		}
+		return errors.Join(change(js), r.site.Edge.Stop(rig.StopTimeout))
+	}
+	if err := r.site.Edge.Stop(rig.StopTimeout); err != nil {
+		return err
+	}
+	if err := withNewEdge(func(js jetstream.JetStream) error {
+		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "MIRROR", Mirror: &jetstream.StreamSource{Name: "AGING"}})
+		return err
+	}); err != nil {
+		return err
+	}
+	if err := refused("edge", "a mirror", r.site.StartEdge); err != nil {
+		return err
+	}
+	if err := withNewEdge(func(js jetstream.JetStream) error { return js.DeleteStream(ctx, "MIRROR") }); err != nil {
+		return err
+	}
+	return r.site.StartEdge()
 }
 
 // grow makes the released hub's store the first node of a cluster, while the released edge stays
@@ -119,7 +163,7 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 			return err
 		}
 		if n.Store == r.site.HubStore {
-			if err := r.refused(); err != nil {
+			if err := refused("hub", "replicas", r.site.StartHub); err != nil {
 				return err
 			}
 		}
@@ -133,16 +177,16 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 	return c.Verify(ctx)
 }
 
-// refused checks that the released hub refuses its store once that has replicas. It would serve
-// them alone otherwise.
-func (r *roll) refused() error {
-	switch err := r.site.StartHub(); {
+// refused checks that a released program refuses its store, which has something that it would
+// mishandle.
+func refused(program, what string, start func() error) error {
+	switch err := start(); {
 	case err == nil:
-		return errors.New("the released hub serves a store with replicas")
-	case !errors.Is(err, rig.ErrEnded) || !strings.Contains(err.Error(), "with status 73;") || !strings.Contains(err.Error(), "another version of the program"):
-		return fmt.Errorf("the released hub does not refuse a store with replicas for its version: %w", err)
+		return fmt.Errorf("the released %s serves a store with %s", program, what)
+	case !errors.Is(err, rig.ErrEnded) || !strings.Contains(err.Error(), "with status 73;") || !strings.Contains(err.Error(), "version of the program"):
+		return fmt.Errorf("the released %s does not refuse a store with %s for its version: %w", program, what, err)
 	}
-	fmt.Println("upgrade: the released hub refuses a store with replicas")
+	fmt.Printf("upgrade: the released %s refuses a store with %s\n", program, what)
 	return nil
 }
 

@@ -1,0 +1,19 @@
+//go:build mutant_copy
+
+package jetstream
+
+import (
+	"testing"
+
+	"petiole/internal/jetstream/service"
+)
+
+func TestMutantSplitCopy(t *testing.T) {
+	service.SplitCopies = true
+	defer func() { service.SplitCopies = false }()
+	err := copyThroughCuts(t)
+	if err == nil {
+		t.Fatal("the position and the messages are in two records, and the test passes")
+	}
+	t.Log(err)
+}
