@@ -28,6 +28,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/plan"
 )
 
 // Config configures a [Leaf]. The zero value is an in-memory server for clients in the same process
@@ -51,6 +52,8 @@ type Config struct {
 
 	Hub     *Hub     // nil: the hub in File, else the one joined with `edge join -sd StoreDir`, else none
 	Exports []Export // streams to send to the hub
+	Live    []Live   // subjects that cross the link as they are published; added to those in File
+	Imports []Import // streams of the hub to keep a copy of; added to those in File
 
 	Log *slog.Logger // nil discards the log
 }
@@ -69,6 +72,22 @@ type Hub struct {
 // Export names a local stream and its target stream at the hub. An empty To means the same name.
 // The stream belongs to the global account; use File to export the streams of other accounts.
 type Export struct{ Stream, To string }
+
+// Live names subjects whose messages cross the link without being stored. Set exactly one of Up,
+// Down and Broadcast. The hub has to permit them.
+type Live struct {
+	Up        string // from this edge to the hub
+	Down      string // from the hub to this edge
+	Broadcast string // like Down, but without a prefix, and queue groups get a copy at every edge
+	Prefix    string // precedes the subject at the hub
+	Priority  string // "high", "normal" or "low"; empty: normal
+}
+
+// Import names a stream of the hub that the leaf keeps a copy of. The hub has to permit it.
+type Import struct {
+	Stream string // "KV_CONFIG" for the key-value bucket CONFIG
+	Filter string // subjects, or a bucket's keys; empty: all
+}
 
 // Errors of a [Leaf].
 var (
@@ -141,18 +160,38 @@ func New(cfg Config) (*Leaf, error) {
 		}
 		c.Exports = append(c.Exports, config.Export{Stream: e.Stream, To: e.To})
 	}
+	if err := addEntries(&c.Link, &cfg); err != nil {
+		return nil, fmt.Errorf("leaf: %w", err)
+	}
 	app.AddJoinedHub(c)
 	switch {
 	case cfg.SyncInterval < 0:
 		return nil, fmt.Errorf("leaf: SyncInterval %v is negative", cfg.SyncInterval)
 	case len(c.Exports) > 0 && !c.JetStream.Enabled:
 		return nil, errors.New("leaf: streams can only be exported with JetStream: set StoreDir")
+	case c.UsesLink() && !c.JetStream.Enabled:
+		return nil, errors.New("leaf: the link to a hub needs JetStream: set StoreDir")
 	}
 	l := &Leaf{cfg: c, log: cfg.Log, ready: make(chan struct{})}
 	if l.log == nil {
 		l.log = slog.New(slog.DiscardHandler)
 	}
 	return l, nil
+}
+
+// addEntries adds the live entries and imports of cfg to those from the file.
+func addEntries(to *plan.Local, cfg *Config) error {
+	for _, l := range cfg.Live {
+		priority, err := plan.ParsePriority(l.Priority)
+		if err != nil {
+			return err
+		}
+		to.Live = append(to.Live, plan.Live{Up: l.Up, Down: l.Down, Broadcast: l.Broadcast, Prefix: l.Prefix, Priority: priority})
+	}
+	for _, i := range cfg.Imports {
+		to.Imports = append(to.Imports, plan.Import{Stream: i.Stream, Filter: i.Filter})
+	}
+	return errors.Join(plan.ValidateLive(to.Live), plan.ValidateImports(to.Imports))
 }
 
 // Run starts the leaf and serves until ctx ends. It then flushes queued messages to clients, writes

@@ -56,6 +56,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		Config:     lc,
 		Sink:       hubedges.Guard(sink),
 		Login:      credentials,
+		Rights:     node.EdgeRights(n.Config, invited.HasToken),
 		Devices:    invited.Edges(),
 		Admit:      node.AdmitEdge(n.Engine, n.FindAccount),
 		Limits:     n.EdgeLimits,

@@ -73,7 +73,7 @@ const createSubject = "$JS.API.STREAM.CREATE."
 // grant derives an edge's permissions from those of the user that it logged in as.
 func grant(adm *broker.Admission) *auth.Grant {
 	u := adm.User
-	g := &auth.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires, Payload: adm.MaxPayload}
+	g := &auth.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires, Payload: adm.MaxPayload, Rights: jwtRights(u.Permissions)}
 	if g.Account == accounts.Global {
 		g.Account = ""
 	}

@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
+	"petiole/internal/plan"
 	"petiole/internal/secret"
 )
 
@@ -59,13 +60,32 @@ var settings = []setting{
 	}},
 	{"plan", applied, func(c *config.Config) any { return c.Plan }},
 	{"edges", relinks, func(c *config.Config) any {
-		if c.Edges == nil || c.Edges.TLS == nil {
-			return c.Edges
+		if c.Edges == nil {
+			return nil
 		}
-		e, t := *c.Edges, *c.Edges.TLS
-		t.Config = nil // Digest already covers the files' contents
-		e.TLS = &t
+		e := *c.Edges
+		if e.TLS != nil {
+			t := *e.TLS
+			t.Config = nil // Digest already covers the files' contents
+			e.TLS = &t
+		}
+		e.JWTRights, e.Users = false, slices.Clone(e.Users)
+		for i := range e.Users {
+			e.Users[i].Rights = plan.Rights{}
+		}
 		return &e
+	}},
+	{"edges.jwt_rights", applied, func(c *config.Config) any { return c.Edges != nil && c.Edges.JWTRights }},
+	{"edges.users", applied, func(c *config.Config) any { // only their rights
+		rights := map[string]plan.Rights{}
+		if c.Edges != nil {
+			for _, u := range c.Edges.Users {
+				if !u.Rights.IsZero() {
+					rights[u.User+u.Nkey] = u.Rights
+				}
+			}
+		}
+		return rights
 	}},
 
 	{"cluster", restarts, func(c *config.Config) any {

@@ -346,6 +346,9 @@ type Edges struct {
 	// its fingerprint.
 	TLS   *TLS
 	Users []EdgeUser
+	// JWTRights lets the permissions of an edge's JWT decide on live subjects, imports and the
+	// JetStream API. Otherwise such an edge may only export.
+	JWTRights bool
 }
 
 // EdgeUser is one login for edges: by password or by nkey.
@@ -355,6 +358,8 @@ type EdgeUser struct {
 	Nkey     string   // public user nkey, U...
 	Account  string   // the hub account that the edge exports to; empty: the global account
 	Streams  []string // the streams that it may write; `*` in a name matches any characters
+	// Rights holds permissions and read, with placeholders for the edge's name.
+	Rights plan.Rights
 }
 
 // Default returns the configuration that a program has without a file.

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nkeys"
 	"petiole/internal/accounts"
 
+	"petiole/internal/plan"
 	"petiole/internal/secret"
 )
 
@@ -124,6 +125,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
 		{names: []string{"server_tags"}, accepts: "a tag, or a list of tags", set: c.serverTags},
 	}
+	keys = append(keys, linkKeys(c)...)
 	keys = append(keys, operatorKeys(c)...)
 	keys = append(keys, ignored(topIgnored)...)
 	return append(keys, unsupported(topUnsupported)...)
@@ -515,9 +517,7 @@ func validHubURL(s string) bool {
 }
 
 // ValidStreamName reports whether name is a valid stream name.
-func ValidStreamName(name string) bool {
-	return name != "" && len(name) <= 255 && !strings.ContainsAny(name, " \t\r\n\f.*>/\\") && strings.IndexFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) < 0
-}
+func ValidStreamName(name string) bool { return plan.ValidStream(name) }
 
 // edges decodes the hub's block of the same name.
 func (c *Config) edges(d *decoder, v value, _ string) {
@@ -531,11 +531,12 @@ func (c *Config) edges(d *decoder, v value, _ string) {
 			return !strings.Contains(s, "/") && validHubURL("quic://"+s)
 		})},
 		{names: []string{"no_advertise"}, accepts: "true or false", set: boolKey(&e.NoAdvertise)},
+		{names: []string{"jwt_rights"}, accepts: "true or false", set: boolKey(&e.JWTRights)},
 		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file }", set: serverTLSKey(&e.TLS, tlsKeys)},
 		{names: []string{"users"}, accepts: "a list of { user, password, account, streams } or { nkey, account, streams }", set: func(d *decoder, v value, _ string) {
 			d.list(v, func(item value) {
 				var u EdgeUser
-				if !d.block(item, []key{
+				if !d.block(item, append([]key{
 					{names: []string{"user", "username"}, accepts: "a user name", set: loginKey(&u.User)},
 					{names: []string{"password", "pass"}, accepts: "a password or its bcrypt hash", hidden: true, set: secretKey(&u.Password)},
 					{names: []string{"nkey"}, accepts: "a public user nkey (U...)", hidden: true, set: nkeyKey(&u.Nkey)},
@@ -543,17 +544,19 @@ func (c *Config) edges(d *decoder, v value, _ string) {
 					{names: []string{"streams"}, accepts: streamAccepts, set: stringsKey(&u.Streams, func(s string) bool {
 						return ValidStreamName(strings.ReplaceAll(s, "*", "x"))
 					})},
-				}) {
+				}, rightsKeys(&u.Rights)...)) {
 					return
 				}
-				switch {
+				switch err := u.Rights.Validate(); {
+				case err != nil:
+					d.fail(item, err.Error(), "", "")
 				case u.Nkey == "" && u.User == "":
 					d.fail(item, "neither user nor nkey is given", "{ user, password, streams } or { nkey, streams }", "")
 				case u.Nkey != "" && (u.User != "" || u.Password != ""):
 					d.fail(item, "nkey excludes user and password", "", "keep one of them")
 				case u.User != "" && u.Password == "":
 					d.fail(item, "password is missing", "", "give the user a password, or use nkey")
-				case len(u.Streams) == 0:
+				case len(u.Streams) == 0 && u.Rights.IsZero():
 					d.fail(item, "streams is missing", streamAccepts, "say `streams: \"*\"` if it may fill every stream")
 				}
 				e.Users = append(e.Users, u)
@@ -584,6 +587,8 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 				Remedy: "add `account` with the account's public key; `storage move` moves existing streams",
 			})
 		case name == "":
+		case name == c.SystemAccount && v.key == "link.account":
+			d.fail(v, fmt.Sprintf("the system account %s cannot use the link", show(name)), "", "name another account")
 		case c.Operator != nil && nkeys.IsValidPublicAccountKey(name): // the account's JWT decides at run time
 		case i < 0:
 			d.fail(v, "there is no account "+show(name), "the name of one of accounts", "")
@@ -599,6 +604,10 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 	for _, e := range c.Exports {
 		check(at("exports"), e.Account, "its streams are not served")
 	}
+	if c.Link.Account != "" || c.UsesLink() {
+		check(at("link.account"), c.Link.Account, "it can have no imports or exports")
+	}
+	d.checkEntries(c, at)
 	if c.Edges == nil {
 		return
 	}
@@ -694,8 +703,8 @@ func decodeTree(tree map[string]any, path string, p Program, cfg *Config) *decod
 	d := &decoder{program: p}
 	d.variables(tree)
 	d.block(value{raw: tree, file: path}, topKeys(cfg))
-	if _, said := d.where["jetstream"]; !said && (len(cfg.Exports) > 0 || cfg.Edges != nil) {
-		cfg.JetStream.Enabled = true // exports and edges need streams
+	if _, said := d.where["jetstream"]; !said && (len(cfg.Exports) > 0 || cfg.UsesLink() || cfg.Edges != nil) {
+		cfg.JetStream.Enabled = true // both ends of a link need JetStream
 	}
 	return d
 }

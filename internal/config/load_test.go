@@ -543,6 +543,7 @@ func FuzzLoad(f *testing.F) {
 	for _, seed := range []string{
 		"", "port: 4222", "listen: \"[::1]:-1\"", "jetstream { store_dir: /x, sync_interval: always }",
 		"hub { urls: [\"quic://h:1\"] }\nexports: [ {stream: A, to: B} ]", "authorization { users: [ {user: a, permissions {publish {deny: x}}} ] }",
+		"live: [{up: a, prefix: p}]\nimports: [{bucket: B, filter: k}]\nlink {deny: x}", "edges { users: [{user: a, password: b, read: \"S:{name}\"}] }",
 		"A: 1\nport: $A", "{ \"port\": 1 }", "edges { users: [ [ ] ] }", "tls: 3", "max_pending: 9223372036854775807", "ping_interval: 1e30",
 	} {
 		f.Add(seed)

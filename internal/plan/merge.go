@@ -93,7 +93,7 @@ func Merge(own *Local, p *Plan) *Settings {
 }
 
 // conflict returns the reason why e cannot join the edge's own entries, or "".
-func conflict[E entry[E]](e E, own []E) string {
+func conflict[E Entry[E]](e E, own []E) string {
 	if i := slices.IndexFunc(own, e.Conflicts); i >= 0 {
 		return fmt.Sprintf("the edge's own configuration has %q, which takes precedence", own[i].String())
 	}

@@ -117,15 +117,15 @@ func (p *Plan) Validate() error {
 	return nil
 }
 
-// entry is a live entry, an import or an export.
-type entry[E any] interface {
+// Entry is a live entry, an import or an export.
+type Entry[E any] interface {
 	fmt.Stringer
 	Validate() error
 	Conflicts(E) bool
 }
 
 // validate returns the first error in a list of entries.
-func validate[E entry[E]](kind string, list []E) error {
+func validate[E Entry[E]](kind string, list []E) error {
 	if len(list) > MaxEntries {
 		return fmt.Errorf("%d entries of the kind %q are more than %d; use fewer, with wildcards", len(list), kind, MaxEntries)
 	}
@@ -144,6 +144,9 @@ func validate[E entry[E]](kind string, list []E) error {
 
 // ValidateLive checks a list of live entries, such as the one that an edge announces.
 func ValidateLive(list []Live) error { return validate("live entry", list) }
+
+// ValidateImports checks a list of imports.
+func ValidateImports(list []Import) error { return validate("import", list) }
 
 // Priority orders the traffic on a link. The zero value is normal.
 type Priority string

@@ -169,5 +169,4 @@ func (id *Identity) applyGrant(g *Grant) {
 	id.invited = true
 	id.Name, id.User, id.Account = g.User, g.User, g.Account
 	id.grant.Store(g)
-	id.setRights(g.Rights)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/plan"
 	secrets "petiole/internal/secret"
 	"petiole/sync/frame"
 )
@@ -71,6 +72,10 @@ const (
 
 // Verifier checks hellos against a hub's users and nkeys.
 type Verifier struct {
+	// Rights returns the rights of an edge that was not invited, or nil for none. If it is nil, such
+	// edges may only export. Set it before the first use.
+	Rights func(*Identity) *plan.Rights
+
 	users   map[string]User
 	nkeys   map[string]NKey
 	devices Devices                                          // nil: invitations are refused
@@ -205,8 +210,22 @@ func (v *Verifier) password(want, user, got string) bool {
 	return true
 }
 
-// Authorize sets or refreshes the rights of an edge with a JWT or an invitation.
+// Authorize sets or refreshes an edge's grant and rights. Calls for one edge must not overlap.
 func (v *Verifier) Authorize(ctx context.Context, id *Identity) error {
+	if err := v.refreshGrant(ctx, id); err != nil {
+		return err
+	}
+	switch {
+	case id.invited:
+		id.setRights(id.Grant().Rights)
+	case v.Rights != nil:
+		id.setRights(v.Rights(id))
+	}
+	return nil
+}
+
+// refreshGrant sets or refreshes the grant of an edge with a JWT or an invitation.
+func (v *Verifier) refreshGrant(ctx context.Context, id *Identity) error {
 	if id.invited {
 		return v.recheck(id)
 	}
@@ -226,7 +245,6 @@ func (v *Verifier) Authorize(ctx context.Context, id *Identity) error {
 		return fmt.Errorf("user %s belongs to another account now", g.User)
 	}
 	id.grant.Store(g)
-	id.setRights(g.Rights)
 	return nil
 }
 
@@ -280,6 +298,5 @@ func (v *Verifier) recheck(id *Identity) error {
 		return &frame.Error{Code: frame.CodeAuth, Text: "this edge has another name or account at the hub now"} // it reconnects under the new identity
 	}
 	id.grant.Store(g)
-	id.setRights(g.Rights)
 	return nil
 }

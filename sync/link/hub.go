@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/pending"
+	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"
@@ -29,6 +30,9 @@ type HubOptions struct {
 	// Login authorizes an edge with a JWT (nil: all are refused). It is called again by
 	// [Hub.Review], and when the Grant expires. Its error is sent to the edge.
 	Login func(context.Context, *auth.JWTLogin) (*auth.Grant, error)
+	// Rights returns the rights of an edge that was not invited (nil: it may only export).
+	// [Hub.Review] calls it again.
+	Rights func(*auth.Identity) *plan.Rights
 	// Devices is the registry of invited edges. It may be nil.
 	Devices auth.Devices
 	// Admit returns an error to refuse an authenticated edge (nil: all are admitted). [Hub.Review]
@@ -111,6 +115,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 	if h.verifier, err = auth.NewVerifier(c.Users, c.NKeys, o.Devices, o.Login); err != nil {
 		return nil, err
 	}
+	h.verifier.Rights = o.Rights
 	if h.certs, err = auth.LoadCertificates(&c.TLS, c.Clustered, h.log); err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}

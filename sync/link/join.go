@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/export"
@@ -38,10 +39,10 @@ func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
 }
 
 // reviewReplaced disconnects the edges that a join has replaced: those with the same name, and the
-// same device under another name.
+// same device under another name. An edge that only calls itself by that name loses its rights.
 func (h *Hub) reviewReplaced(id *auth.Identity) {
 	for _, c := range h.conns() {
-		if c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID) {
+		if c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID) || !c.id.Invited() && plan.Token(c.id.Name) == plan.Token(id.Name) {
 			h.review(c)
 		}
 	}

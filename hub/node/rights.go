@@ -1,0 +1,61 @@
+package node
+
+import (
+	"slices"
+
+	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/internal/plan"
+	"petiole/sync/auth"
+)
+
+// EdgeRights returns the function that finds the rights of an edge that was not invited. conf
+// returns the current configuration. invited reports whether an invited edge of the account has
+// the token as its {name}.
+func EdgeRights(conf func() *config.Config, invited func(account, token string) bool) func(*auth.Identity) *plan.Rights {
+	return func(id *auth.Identity) *plan.Rights {
+		r := loginRights(conf().Edges, id)
+		// These edges choose their own names. An invited edge's name must not get them its commands.
+		if r == nil || r.IsZero() || invited(id.Account, plan.Token(id.Name)) {
+			return nil
+		}
+		return r
+	}
+}
+
+func loginRights(e *config.Edges, id *auth.Identity) *plan.Rights {
+	if e == nil {
+		return nil
+	}
+	if g := id.Grant(); g != nil {
+		if !e.JWTRights { // JWTs that were issued for exports often permit everything
+			return nil
+		}
+		return g.Rights
+	}
+	for _, u := range slices.Backward(e.Users) { // of two equal nkeys the last one logs in
+		if u.User+u.Nkey == id.User && u.Account == id.Account {
+			return u.Rights.For(id.Name)
+		}
+	}
+	return nil
+}
+
+// jwtRights converts a user's permissions, in which an empty list permits everything.
+func jwtRights(p *broker.Permissions) *plan.Rights {
+	if p == nil {
+		p = &broker.Permissions{}
+	}
+	r := &plan.Rights{
+		Publish:       plan.Permission{Allow: p.Publish.Allow, Deny: p.Publish.Deny},
+		Subscribe:     plan.Permission{Allow: p.Subscribe.Allow, Deny: p.Subscribe.Deny},
+		ReadByPublish: true,
+	}
+	if len(r.Publish.Allow) == 0 && p.Responses == nil { // with Responses, a user may only respond
+		r.Publish.Allow = []string{">"}
+	}
+	if len(r.Subscribe.Allow) == 0 {
+		r.Subscribe.Allow = []string{">"}
+	}
+	return r
+}

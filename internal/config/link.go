@@ -1,0 +1,165 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petiole/internal/plan"
+)
+
+const (
+	acceptsLive     = "{ up: SUBJECT }, { down: SUBJECT } or { broadcast: SUBJECT }"
+	acceptsImport   = "{ stream: NAME, filter: SUBJECT } or { bucket: NAME, filter: KEYS }"
+	acceptsPriority = "high, normal or low"
+	acceptsRead     = `a stream, or "STREAM:FILTER", or a list of them`
+)
+
+// linkKeys returns the top-level keys that say what crosses an edge's link, apart from exports.
+func linkKeys(c *Config) []key {
+	return []key{
+		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: c.live, only: only(Edge)},
+		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: c.imports, only: only(Edge)},
+		{names: []string{"link"}, accepts: "a block { account, deny, plan, manage, hub_api }", set: c.link, only: only(Edge)},
+	}
+}
+
+// live decodes the edge's live entries.
+func (c *Config) live(d *decoder, v value, _ string) {
+	const acceptsSubject = `a subject such as "alarm.>"`
+	d.list(v, func(item value) {
+		var l plan.Live
+		if d.cleanBlock(item, []key{
+			{names: []string{"up"}, accepts: acceptsSubject, set: nonEmpty(&l.Up)},
+			{names: []string{"down"}, accepts: acceptsSubject, set: nonEmpty(&l.Down)},
+			{names: []string{"broadcast"}, accepts: acceptsSubject, set: nonEmpty(&l.Broadcast)},
+			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&l.Prefix)},
+			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&l.Priority)},
+		}) {
+			addEntry(d, item, &c.Link.Live, l)
+		}
+	})
+}
+
+// imports decodes the edge's imports.
+func (c *Config) imports(d *decoder, v value, _ string) {
+	d.list(v, func(item value) {
+		var i plan.Import
+		var bucket string
+		if text, ok := d.text(item); ok { // imports: [KV_CONFIG]
+			i = plan.ParseImport(text)
+		} else if !d.cleanBlock(item, []key{
+			{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&i.Stream)},
+			{names: []string{"bucket"}, accepts: "the name of a key-value bucket", set: nonEmpty(&bucket)},
+			{names: []string{"filter"}, accepts: `a subject, or for a bucket a pattern of keys, such as "store-42.>"`, set: nonEmpty(&i.Filter)},
+			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&i.Priority)},
+		}) {
+			return
+		}
+		if (i.Stream == "") == (bucket == "") {
+			d.fail(item, "needs either stream or bucket", acceptsImport, "")
+			return
+		}
+		if bucket != "" {
+			i.Stream = plan.BucketPrefix + bucket
+		}
+		addEntry(d, item, &c.Link.Imports, i)
+	})
+}
+
+// cleanBlock is like block, but also reports false if one of the keys is wrong.
+func (d *decoder) cleanBlock(v value, keys []key) bool {
+	before := len(d.problems)
+	return d.block(v, keys) && len(d.problems) == before
+}
+
+// addEntry appends a live entry or an import to list, if it is valid and fits to the earlier ones.
+func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
+	if err := e.Validate(); err != nil {
+		what, remedy, _ := strings.Cut(err.Error(), "; ")
+		d.fail(item, what, "", remedy)
+	} else if i := slices.IndexFunc(*list, e.Conflicts); i >= 0 {
+		d.fail(item, fmt.Sprintf("%s overlaps %s", show(e.String()), show((*list)[i].String())), "", "keep one of them")
+	} else if *list = append(*list, e); len(*list) == plan.MaxEntries+1 {
+		d.fail(item, fmt.Sprintf("there are more than %d entries", plan.MaxEntries), "", "use fewer")
+	}
+}
+
+// link decodes the edge's block of the same name.
+func (c *Config) link(d *decoder, v value, _ string) {
+	l := &c.Link
+	d.block(v, []key{
+		{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&l.Account)},
+		{names: []string{"deny"}, accepts: acceptsSubjects, set: stringsKey(&l.Deny, validSubject)},
+		{names: []string{"plan"}, accepts: "accept or ask", set: enumKey((*string)(&l.Plan), string(plan.Accept), string(plan.Ask))},
+		{names: []string{"manage"}, accepts: "true or false", set: optionalBoolKey(&l.Manage)},
+		{names: []string{"hub_api"}, accepts: "true or false", set: optionalBoolKey(&l.HubAPI)},
+	})
+}
+
+func optionalBoolKey(to **bool) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		*to = new(bool)
+		boolKey(*to)(d, v, accepts)
+	}
+}
+
+func priorityKey(to *plan.Priority) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		text, _ := v.raw.(string)
+		var err error
+		if *to, err = plan.ParsePriority(text); err != nil || text == "" {
+			d.wrong(v, accepts)
+		}
+	}
+}
+
+// rightsKeys returns the keys by which an edge's login gets rights besides its streams.
+func rightsKeys(r *plan.Rights) []key {
+	permission := func(name string, to *plan.Permission, valid func(string) bool, aliases ...string) key {
+		return key{names: append([]string{name}, aliases...), accepts: "a subject, a list, or a block { allow, deny }", set: func(d *decoder, v value, accepts string) {
+			var s Subjects
+			subjectsKey(&s, valid)(d, v, accepts)
+			to.Allow, to.Deny = s.Allow, s.Deny
+			if len(s.Allow) == 0 && len(s.Deny) > 0 {
+				d.warn(v, "permits nothing, because an edge has no rights by default", "add `allow`")
+			}
+		}}
+	}
+	return []key{
+		{names: []string{"permissions"}, accepts: "a block { publish, subscribe }", set: func(d *decoder, v value, _ string) {
+			d.block(v, []key{permission("publish", &r.Publish, validSubject, "pub"), permission("subscribe", &r.Subscribe, validPermission, "sub")})
+		}},
+		{names: []string{"read"}, accepts: acceptsRead, set: func(d *decoder, v value, accepts string) {
+			d.list(v, func(item value) {
+				text, ok := d.text(item)
+				if !ok || strings.HasSuffix(text, ":") { // an empty filter would permit the whole stream
+					d.wrong(item, accepts)
+					return
+				}
+				r.Read = append(r.Read, plan.ParseImport(text))
+			})
+		}},
+	}
+}
+
+// UsesLink reports whether the edge's own configuration sends more than exports over its link.
+func (c *Config) UsesLink() bool {
+	l := &c.Link
+	return len(l.Live) > 0 || len(l.Imports) > 0 || l.Manage != nil && *l.Manage || l.HubAPI != nil && *l.HubAPI
+}
+
+// checkEntries validates live, imports and jwt_rights against the other settings.
+func (d *decoder) checkEntries(c *Config, at func(string) value) {
+	if c.UsesLink() && !c.JetStream.Enabled {
+		d.fail(at("jetstream"), "the link to a hub needs JetStream, which is off", "", "turn `jetstream` on")
+	}
+	for _, i := range c.Link.Imports {
+		if slices.ContainsFunc(c.Exports, func(e Export) bool { return e.Account == c.Link.Account && e.Stream == i.Stream }) {
+			d.fail(at("imports"), fmt.Sprintf("stream %q is both imported and exported", i.Stream), "", "keep one of them: an import cannot be exported")
+		}
+	}
+	if c.Edges != nil && c.Edges.JWTRights && c.Operator == nil {
+		d.warn(at("edges.jwt_rights"), "has no effect without an operator", "remove it, and use `permissions` and `read` in edges.users")
+	}
+}
