@@ -37,6 +37,8 @@ func (i *Interest) Cluster() *peering.Table { return i.cluster }
 func (i *Interest) addToCluster(k peering.Key, delta int) {
 	if broker.IsLeaderGroup(k.Queue) {
 		k.Queue, k.Term = broker.AnyLeader, 0
+	} else {
+		k.Queue = broker.QueueName(k.Queue) // other clusters see the members at leaves as clients
 	}
 	i.cluster.Add(k, delta)
 }

@@ -101,6 +101,9 @@ func (r *Route) AppendTo(dst []byte, subj string) []byte {
 	return r.transform.AppendTo(dst, subj)
 }
 
+// Target returns the subjects that the route leads to in the other account. It may have wildcards.
+func (r *Route) Target() string { return r.to }
+
 // Errors of [Import.Route].
 var (
 	ErrSubject    = errors.New("is not a valid subject")

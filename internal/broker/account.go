@@ -41,15 +41,16 @@ type Account struct {
 
 	watchMu sync.RWMutex
 	watched map[string][]*watch
+
+	leafBatches     sync.Pool                       // of *LeafBatch
+	interestWatches atomic.Pointer[interestWatches] // nil until a leaf watches the account
 }
 
 func newAccount(s *Server, name string) *Account {
 	a := &Account{srv: s, name: name, elsewhere: &ClientInfo{Account: name}, watched: make(map[string][]*watch)}
 	a.set.Store(&accountSettings{})
 	a.pool.New = func() any { return newPublisher(a, nil) }
-	if s.interest != nil {
-		a.index.Changed = a.reportInterest
-	}
+	a.index.Changed = a.indexChanged
 	return a
 }
 

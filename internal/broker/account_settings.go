@@ -78,6 +78,7 @@ func (s *Server) applyAccounts(set *settings) {
 		}
 		a.set.Store(now)
 		a.connsChanged()
+		a.deriveInterest()
 	}
 	for _, a := range s.allAccounts() {
 		if now := a.set.Load(); !now.live {
@@ -159,6 +160,7 @@ func (cs changes) apply() {
 			a.outRoutes.Store(&outlets)
 		}
 		a.refreshWatches()
+		a.deriveInterest()
 	}
 }
 

@@ -299,12 +299,7 @@ func (c *client) endBatch() {
 	}
 	clear(p.later)
 	p.later = p.later[:0]
-	if p.handled {
-		p.handled = false
-		if f := c.srv.set.Load().AfterRead; f != nil {
-			f()
-		}
-	}
+	p.afterRead()
 	if len(p.dirty) > 0 || p.backlogs != nil {
 		p.flush(true)
 	}

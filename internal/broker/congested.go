@@ -21,9 +21,9 @@ func (a *Account) NewProbe(gateway bool) *Publisher {
 // [Publisher.Await]. A stuck client counts too, until it is disconnected.
 //
 // Peers always count, because all traffic shares their connections, and so do the slow readers that
-// they report. Among clients, only the most specific matching subscriptions count. An observer with
-// a wider wildcard neither slows the delivery down nor speeds it up. A queue group is congested
-// only if all its members are.
+// they report. Among clients and leaves, only the most specific matching subscriptions count. An
+// observer with a wider wildcard neither slows the delivery down nor speeds it up. A queue group is
+// congested only if all its members are.
 func (p *Publisher) Congested(to string) bool {
 	if r, ok := p.acc.srv.parseReply(bytesOf(to)); ok {
 		g := p.acc.srv.gatewayOf(r)
@@ -101,6 +101,10 @@ func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*cli
 			if s.precision == best && s.congested() {
 				return s.c, nil
 			}
+		case *LeafSubscription:
+			if b := s.backlog(to); b != nil && s.precision == best {
+				return nil, b
+			}
 		case *PeerSubscription:
 			if b := s.backlog(to); b != nil && p.base.via.reachesPeer(s) {
 				return nil, b
@@ -109,8 +113,8 @@ func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*cli
 	}
 next:
 	for i := range e.Queues {
-		members := e.Queues[i].Members
-		if precision(members) < best {
+		name, members := e.Queues[i].Name, e.Queues[i].Members
+		if precision(members) < best || name[:1] == leafGroup && findGroup(e, "", name[1:]) != nil {
 			continue
 		}
 		var c *client
@@ -122,6 +126,10 @@ next:
 					continue next
 				}
 				c = s.c
+			case *LeafSubscription:
+				if peer = s.backlog(to); peer == nil {
+					continue next
+				}
 			case *PeerSubscription:
 				if !p.base.via.reachesPeer(s) {
 					continue
@@ -157,6 +165,10 @@ func precision(list []destination) int {
 		switch s := d.(type) {
 		case *clientSub:
 			best = max(best, s.precision)
+		case *LeafSubscription:
+			if !IsLeaderGroup(s.queue) {
+				best = max(best, s.precision)
+			}
 		case *PeerSubscription:
 			if !IsLeaderGroup(s.group) {
 				best = max(best, s.precision)

@@ -3,7 +3,7 @@ package broker
 import "sync/atomic"
 
 // A destination is a receiver in an account's index: a client's subscription, a handler, an import
-// route or another server. All kinds share one index, so a publisher finds them with one lookup.
+// route, a peer or a leaf. All kinds share one index, so a publisher finds them with one lookup.
 type destination interface {
 	// deliver offers the current message of p, and reports whether the destination took it. It runs
 	// on the publisher's goroutine with no lock held. The message is valid only during the call. If

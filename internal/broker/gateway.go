@@ -35,10 +35,10 @@ func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscrip
 	return s.open()
 }
 
-// hasGroup reports whether a queue group has members in this cluster.
+// hasGroup reports whether a queue group has members in this cluster or at its leaves.
 func hasGroup(e *subject.Entry[destination], name string) bool {
 	return slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool {
-		return g.Name == name || name == AnyLeader && IsLeaderGroup(g.Name)
+		return g.Name == name || g.Name[:1] == leafGroup && g.Name[1:] == name || name == AnyLeader && IsLeaderGroup(g.Name)
 	})
 }
 

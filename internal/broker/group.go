@@ -2,18 +2,75 @@ package broker
 
 import (
 	"math/rand/v2"
+	"slices"
+	"strings"
 
 	"petiole/internal/subject"
 )
 
 // This file chooses the member of a queue group that gets a message.
 
-// deliverGroup gives the message to one member of g, preferably in this cluster.
-func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *subject.Group[destination]) bool {
-	if g.Name[:1] == remoteGroup {
-		return !hasGroup(e, g.Name[1:]) && p.deliverRemote(e, g.Name[1:])
+// leafGroup precedes a queue group's name, in the index and on routes, for its members at leaves.
+// Like remoteGroup it makes them a group of their own. No client can name such a group.
+const leafGroup = "\n"
+
+// QueueName returns the queue group as clients name it, for a group of [InterestChange]. It returns
+// "" for leader subscriptions.
+func QueueName(group string) string {
+	if group = bareGroup(group); IsLeaderGroup(group) {
+		return ""
 	}
-	return p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverRemote(e, g.Name)
+	return group
+}
+
+// bareGroup returns a group's name without leafGroup or remoteGroup.
+func bareGroup(group string) string {
+	if group != "" && (group[:1] == leafGroup || group[:1] == remoteGroup) {
+		return group[1:]
+	}
+	return group
+}
+
+// findGroup returns the group of e whose name is prefix followed by name, or nil.
+func findGroup(e *subject.Entry[destination], prefix, name string) *subject.Group[destination] {
+	for i := range e.Queues {
+		if g := &e.Queues[i]; strings.HasPrefix(g.Name, prefix) && g.Name[len(prefix):] == name {
+			return g
+		}
+	}
+	return nil
+}
+
+// deliverGroup gives the message to one member of a queue group. It prefers the clients of this
+// cluster, then its leaves, then other clusters. Each of the three is a group in e. The call for the
+// first one that exists serves them all.
+func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *subject.Group[destination]) bool {
+	if (p.leaves != nil || p.outer != nil) && p.skipsGroup(bareGroup(g.Name)) {
+		return false
+	}
+	switch g.Name[:1] {
+	case remoteGroup:
+		return !hasGroup(e, g.Name[1:]) && p.deliverRemote(e, g.Name[1:])
+	case leafGroup:
+		return findGroup(e, "", g.Name[1:]) == nil && p.deliverBeyondClients(e, to, g.Name[1:])
+	}
+	return p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverBeyondClients(e, to, g.Name)
+}
+
+// deliverBeyondClients gives the message to a member of the named group at a leaf, or else in another
+// cluster.
+func (p *Publisher) deliverBeyondClients(e *subject.Entry[destination], to []byte, name string) bool {
+	g := findGroup(e, leafGroup, name)
+	return g != nil && (p.deliverMember(g) || p.deliverAgain(e, to, g.Name)) || p.deliverRemote(e, name)
+}
+
+// skipsGroup reports whether the leaf that published the message has ruled the named group out.
+// Other nodes deliver only to the groups that this one names, so the decision holds for them too.
+func (p *Publisher) skipsGroup(name string) bool {
+	if IsLeaderGroup(name) {
+		return p.skipsStreams()
+	}
+	return p.leaves != nil && p.leaves.limited && !slices.Contains(p.leaves.groups, name)
 }
 
 // deliverMember gives the message to one member of a group of this cluster.

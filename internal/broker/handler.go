@@ -132,6 +132,9 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	if s.forStream && string(p.subj) == callout.Subject {
 		return false // it carries a password, and every user of the account could read the stream
 	}
+	if s.forStream && p.skipsStreams() {
+		return false
+	}
 	if p.depth >= maxDepth {
 		p.acc.srv.log.Error("message dropped: handlers publish to each other in a loop", "subject", string(p.subj))
 		return false

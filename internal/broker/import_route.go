@@ -60,8 +60,9 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	q := p.borrow(x.into)
 	defer q.release()
 	q.mapped = x.route.AppendTo(q.mapped[:0], text(p.to))
+	dryRun := p.src.trace != nil && p.src.trace.dryRun != nil
 	if !x.Service {
-		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, hideInTrace: !x.traces}
+		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, hideInTrace: !x.traces && !dryRun}
 		return q.routeImported(src, q.mapped, p.shown(), p.reply, p.hdr, p.data)
 	}
 	if maps := x.into.set.Load().maps; maps != nil {
@@ -73,6 +74,10 @@ func (x *importRoute) deliver(p *Publisher) bool {
 		}
 	}
 	src := source{via: viaServiceImport, sender: x.sender(p), request: p.src.request, noBackpressure: p.src.noBackpressure}
+	if dryRun {
+		src.trace = p.src.trace
+		return q.routeImported(src, q.mapped, nil, nil, nil, nil)
+	}
 	only := false
 	if t := p.src.trace; t != nil {
 		t.add(&traceService{event("si"), x.into.name, string(p.to), string(q.mapped)})
@@ -172,7 +177,7 @@ func (p *Publisher) routeImported(src source, subj, shown, reply, hdr, data []by
 // imports from it.
 func (p *Publisher) borrow(a *Account) *Publisher {
 	q := a.pool.Get().(*Publisher)
-	q.root, q.depth = p.root, p.depth+1
+	q.root, q.outer, q.depth = p.root, p.first(), p.depth+1
 	return q
 }
 
@@ -181,7 +186,7 @@ func (q *Publisher) release() {
 	for n := q; n != nil; n = n.child {
 		n.root = q
 	}
-	q.depth = 0
+	q.outer, q.depth = nil, 0
 	q.acc.pool.Put(q)
 }
 

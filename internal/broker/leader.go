@@ -46,6 +46,8 @@ func (p *Publisher) LeaderSubject(m *Forwarded, claim string) string {
 				return s.subject
 			case *PeerSubscription:
 				return s.subject
+			case *LeafSubscription:
+				return s.subject
 			}
 		}
 	}
@@ -80,6 +82,10 @@ func (p *Publisher) deliverLeader(claims []destination) bool {
 	for _, d := range claims {
 		switch s := d.(type) {
 		case *Subscription:
+			if !s.closed.Load() && s.term >= term {
+				best, term = s, s.term
+			}
+		case *LeafSubscription:
 			if !s.closed.Load() && s.term >= term {
 				best, term = s, s.term
 			}

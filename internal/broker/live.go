@@ -47,6 +47,7 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 	}
 	a.set.Store(set)
 	a.connsChanged()
+	a.deriveInterest()
 	for _, im := range set.Imports {
 		if s.importers[im.Account] == nil {
 			s.importers[im.Account] = make(map[*Account]bool)

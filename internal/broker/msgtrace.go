@@ -82,7 +82,8 @@ type Trace struct {
 	account   string // the publishing client's account
 	hdr       []byte // the header of the trace document
 	doc       traceDoc
-	hopPrefix string // begins the IDs of hops from this server
+	dryRun    *Explanation // collects the receivers; nil unless the trace belongs to a dry run
+	hopPrefix string       // begins the IDs of hops from this server
 }
 
 type traceDoc struct {
@@ -313,6 +314,9 @@ func (p *Publisher) deliverOneTraced(members []destination) bool {
 // it. With say it also records a refusal.
 func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	t := p.src.trace
+	if t.dryRun != nil {
+		return p.explain(d, say)
+	}
 	if _, leaves := d.(*importRoute); leaves {
 		return d.deliver(p) // the import route continues or ends the trace
 	}
@@ -325,6 +329,9 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	if s, ok := d.(*PeerSubscription); ok { // a peer that ignores notes would really deliver a trace-only message
 		_, reads := readsNotes(s.peer)
 		return (reads || !t.Only) && d.deliver(p)
+	}
+	if s, ok := d.(*LeafSubscription); ok {
+		return p.deliverTracedToLeaf(s, say)
 	}
 	s, ok := d.(*clientSub)
 	if !ok {
@@ -344,6 +351,22 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 			account = p.acc.name
 		}
 		t.add(&traceDelivery{event("eg"), 0, info.ID, info.Name, "", account, s.subject, s.queue, refused})
+	}
+	return refused == ""
+}
+
+// deliverTracedToLeaf is deliverTraced for a leaf. The trace ends there.
+func (p *Publisher) deliverTracedToLeaf(s *LeafSubscription, say bool) bool {
+	t, refused := p.src.trace, s.refusal(p)
+	if refused == "" && !t.Only && !s.deliver(p) {
+		return false
+	}
+	if refused == "" || say {
+		out := &traceDelivery{traceEvent: event("eg"), Kind: kindLeaf, Name: s.leaf.o.Name, Error: refused}
+		if p.acc.name != t.account {
+			out.Account = p.acc.name
+		}
+		t.add(out)
 	}
 	return refused == ""
 }

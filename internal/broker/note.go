@@ -46,6 +46,7 @@ const (
 	// The kinds of connections in trace documents.
 	kindRoute   = 1
 	kindGateway = 2
+	kindLeaf    = 4
 )
 
 // wantsNote reports whether the current message may need a note.

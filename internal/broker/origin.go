@@ -11,7 +11,7 @@ import "bytes"
 //   - client.checkPublish, from the client's permissions;
 //   - a service import, which passes a request on as a request;
 //   - a response from another account, if the server chose its subject;
-//   - a peer or a handler that relays the message, which repeats what the first broker decided;
+//   - a peer, a leaf or a handler that relays the message, which repeats what the first broker decided;
 //   - NewPublisherFor, for code of this process.
 //
 // A known sender (see Publisher.sender) never makes a message a request.
@@ -62,24 +62,25 @@ var (
 )
 
 // serverReply reports whether subj is a reply subject that a server hands out: for an
-// acknowledgement, for flow control, or for a response to another account. client.mayUseReply keeps
+// acknowledgement, for flow control, or for a response to another account. perms.mayUseReply keeps
 // clients from naming such a subject themselves.
 func (s *Server) serverReply(subj []byte) bool {
-	if r, ok := s.parseReply(subj); ok {
-		subj = r.subject
-	}
+	subj = s.originalReply(subj)
 	return bytes.HasPrefix(subj, ackPrefix) || bytes.HasPrefix(subj, flowPrefix) || bytes.HasPrefix(subj, []byte(responsePrefix))
 }
 
-// mayUseReply reports whether the client may name this reply subject. The subjects of gateways,
+// mayUseReply reports whether a client may name this reply subject. The subjects of gateways,
 // imported services and acknowledgements are reserved. A flow control subject needs the permission
-// to publish there.
-func (c *client) mayUseReply(reply []byte) bool {
+// to publish there. A client may pass on a reply subject that came over a link.
+func (p *perms) mayUseReply(reply []byte) bool {
 	switch {
 	case reply[0] != '$' && reply[0] != '_':
 		return true
 	case bytes.HasPrefix(reply, flowPrefix):
-		return c.perms.Load().mayPublish(reply)
+		return p.mayPublish(reply)
+	case isLinkReply(reply):
+		inner := InnerReply(reply)
+		return inner[0] != '$' || p.mayUseReply(inner)
 	}
 	return !gatewayReply(reply) && !bytes.HasPrefix(reply, []byte(responsePrefix)) && !bytes.HasPrefix(reply, ackPrefix)
 }

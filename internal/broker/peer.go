@@ -83,6 +83,8 @@ func (a *Account) reportInterest(p subject.Place[destination], delta int) {
 			return
 		}
 		c.Term = s.term
+	case *LeafSubscription:
+		c.Term = s.term
 	}
 	a.srv.interest(c)
 }
@@ -266,14 +268,12 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 	for i := range e.Queues {
 		g := &e.Queues[i]
-		if !slices.Contains(m.Groups, g.Name) && !(IsLeaderGroup(g.Name) && slices.Contains(m.Groups, AnyLeader)) {
+		if !m.isFor(e, g.Name) {
 			continue
 		}
-		ok := p.deliverMember(g) || p.deliverAgain(e, to, g.Name)
-		if !ok && came == viaRoute && m.Moves < MaxMoves {
-			p.src.via, p.src.moves = viaRouteMoved, m.Moves+1
-			ok = p.deliverMember(g) || p.deliverAgain(e, to, g.Name)
-			p.src.via = viaRoute
+		ok := p.relayToGroup(e, g, m)
+		if leaves := findGroup(e, leafGroup, g.Name); !ok && leaves != nil {
+			ok = p.relayToGroup(e, leaves, m)
 		}
 		taken = taken || ok
 	}
@@ -284,16 +284,45 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 }
 
+// isFor reports whether the message must go to the named group of e. The leaves of a queue group
+// stand in if it has no other members.
+func (m *Forwarded) isFor(e *subject.Entry[destination], group string) bool {
+	switch {
+	case slices.Contains(m.Groups, group):
+		return true
+	case group[:1] == leafGroup:
+		return slices.Contains(m.Groups, group[1:]) && findGroup(e, "", group[1:]) == nil
+	}
+	return IsLeaderGroup(group) && slices.Contains(m.Groups, AnyLeader)
+}
+
+// relayToGroup gives the relayed message m to a member of g. If m came over a route and this node has
+// no member left, it moves on to another node.
+func (p *Publisher) relayToGroup(e *subject.Entry[destination], g *subject.Group[destination], m *Forwarded) bool {
+	ok := p.deliverMember(g) || p.deliverAgain(e, p.to, g.Name)
+	if !ok && p.src.via == viaRoute && m.Moves < MaxMoves {
+		p.src.via, p.src.moves = viaRouteMoved, m.Moves+1
+		ok = p.deliverMember(g) || p.deliverAgain(e, p.to, g.Name)
+		p.src.via = viaRoute
+	}
+	return ok
+}
+
 // FlushRead ends a batch of a peer's messages. It calls Options.AfterRead if a handler ran, and
 // then flushes.
 func (p *Publisher) FlushRead() {
+	p.afterRead()
+	p.Flush()
+}
+
+// afterRead calls Options.AfterRead if a handler ran in this batch.
+func (p *Publisher) afterRead() {
 	if p.handled {
 		p.handled = false
 		if f := p.acc.srv.set.Load().AfterRead; f != nil {
 			f()
 		}
 	}
-	p.Flush()
 }
 
 // shownTo returns the subject that routes the message, if it differs from the subject that

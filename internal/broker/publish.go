@@ -5,13 +5,15 @@ import (
 	"strconv"
 
 	"petiole/internal/subject"
+	"petiole/internal/subject/transform"
 	"petiole/internal/wire"
 )
 
 // Every message of a client takes one path. checkPublish applies trace headers, mappings and
 // permissions, and returns a verdict. finishPublish carries the verdict out. Neither writes +OK or
 // -ERR. The caller reports the verdict between the two, because the NATS protocol acknowledges a
-// message before the client gets its own copy.
+// message before the client gets its own copy. A leaf's message passes the same mappings and
+// permissions in publishForLeaf.
 
 // outcome is what happens to a client's message.
 type outcome uint8
@@ -54,16 +56,20 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 			return v
 		}
 	}
-	if c.maps != nil && !c.applyMappings(m, v.trace) {
-		v.outcome = droppedByMapping
-		return v
+	if c.maps != nil {
+		to, keep := c.pub.applyMappings(c.maps, m.Subject, v.trace)
+		if !keep {
+			v.outcome = droppedByMapping
+			return v
+		}
+		m.Subject = to
 	}
 	v.entry = c.pub.cache.Lookup(m.Subject)
 	permitted := v.entry.Note&notePermitted != 0
 	switch {
 	case !permitted && !c.mayRespond(m.Subject):
 		v.outcome = deniedSubject
-	case len(m.Reply) > 0 && !c.mayUseReply(m.Reply):
+	case len(m.Reply) > 0 && !c.perms.Load().mayUseReply(m.Reply):
 		v.outcome = deniedReply
 	default:
 		v.outcome, v.request = accepted, permitted || c.srv.serverReply(m.Subject)
@@ -108,31 +114,46 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 	}
 }
 
-// applyMappings replaces the subject of m if a mapping matches it, and records that in t, which may
-// be nil. It reports false if the mapping drops the message. Mappings see a reply from another
-// cluster without its [ReplyPrefix].
-func (c *client) applyMappings(m *wire.Event, t *Trace) (keep bool) {
-	if !subject.ValidPublished(m.Subject) {
-		return true // it matches no subscription either
+// applyMappings returns the subject after the mappings, and records a change in t, which may be nil.
+// It reports false if a mapping drops the message. Mappings see a reply from another cluster without
+// its [ReplyPrefix].
+func (p *Publisher) applyMappings(maps *transform.Map, published []byte, t *Trace) (to []byte, keep bool) {
+	if !subject.ValidPublished(published) {
+		return published, true // it matches no subscription either
 	}
-	p, subj := c.pub, m.Subject
-	r, crossed := c.srv.parseReply(subj)
+	subj := published
+	r, crossed := p.acc.srv.parseReply(subj)
 	if crossed {
 		subj = r.subject
 	}
-	to, ok := c.maps.Apply(p.mapped[:0], text(subj))
+	to, ok := maps.Apply(p.mapped[:0], text(subj))
 	p.mapped = to
 	if !ok || crossed && bytes.Equal(to, subj) {
-		return true
+		return published, true
 	}
 	if t != nil {
 		t.add(&traceMapping{event("sm"), string(to)})
 	}
-	if len(to) == 0 {
-		return false
+	return to, len(to) > 0
+}
+
+// mayPublish reports whether a client or leaf with the permissions p may publish to subj. For a reply
+// that has crossed a gateway or a link, the original reply subject decides.
+func (s *Server) mayPublish(p *perms, subj []byte) bool {
+	subj = s.originalReply(subj)
+	return p.mayPublish(subj) && !serversOnly(subj)
+}
+
+// originalReply is [InnerReply], but leaves a gateway's prefix in place if the server has no gateways
+// and no link has wrapped it.
+func (s *Server) originalReply(subj []byte) []byte {
+	if r, ok := s.parseReply(subj); ok {
+		subj = r.subject
 	}
-	m.Subject = to
-	return true
+	if isLinkReply(subj) {
+		return InnerReply(subj)
+	}
+	return subj
 }
 
 // serversOnly reports whether subj is reserved for traffic between servers. Clients may never

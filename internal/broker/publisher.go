@@ -11,6 +11,8 @@ type Publisher struct {
 	cache  *subject.Cache[destination]
 	root   *Publisher // the outermost publisher, which owns the batch
 	child  *Publisher // the publisher for the handlers that this one calls
+	parent *Publisher // the publisher whose child this is
+	outer  *Publisher // for a borrowed publisher, the one that began to route the message
 	depth  int
 	// base is the source of the messages that the exported methods publish.
 	base source
@@ -29,15 +31,16 @@ type Publisher struct {
 
 	// The message being routed.
 	message
-	several   bool       // the message may have more than one receiver
-	skipSlow  bool       // receivers with a long queue refuse the message
-	head      []byte     // "HMSG subject "; head[1:] serves for MSG
-	tail      []byte     // "[reply ]size\r\n" for MSG; built on first use
-	hTail     []byte     // "[reply ]header total\r\n" for HMSG; built on first use
-	blob      *slab      // header, data and line end, shared by the receivers
-	bare      *slab      // like blob without the header, for receivers that do not support headers
-	copies    []peerCopy // one for each peer with a matching subscription
-	forwarded *Forwarded // reused by forward
+	several   bool         // the message may have more than one receiver
+	skipSlow  bool         // receivers with a long queue refuse the message
+	head      []byte       // "HMSG subject "; head[1:] serves for MSG
+	tail      []byte       // "[reply ]size\r\n" for MSG; built on first use
+	hTail     []byte       // "[reply ]header total\r\n" for HMSG; built on first use
+	blob      *slab        // header, data and line end, shared by the receivers
+	bare      *slab        // like blob without the header, for receivers that do not support headers
+	copies    []peerCopy   // one for each peer with a matching subscription
+	forwarded *Forwarded   // reused by forward
+	leaves    *leafRouting // nil until a message concerns a leaf
 	msg       Msg
 	scratch   []byte
 	mapped    []byte // the subject after a mapping or an import
@@ -85,10 +88,10 @@ func (p *Publisher) setAccount(a *Account) {
 		case c == nil:
 			return 0
 		}
-		if r, ok := a.srv.parseReply(subj); ok {
-			note, subj = note|noteReply, r.subject
+		if _, ok := a.srv.parseReply(subj); ok {
+			note |= noteReply
 		}
-		if c == nil || c.perms.Load().mayPublish(subj) && !serversOnly(subj) {
+		if c == nil || a.srv.mayPublish(c.perms.Load(), subj) {
 			note |= notePermitted
 		}
 		return note
@@ -173,10 +176,13 @@ func (p *Publisher) begin(m *message) {
 	p.tail, p.hTail = p.tail[:0], p.hTail[:0]
 }
 
-// end forwards the current message to peers, and clears it.
+// end forwards the current message to peers and leaves, and clears it.
 func (p *Publisher) end() {
 	if len(p.copies) > 0 {
 		p.forward()
+	}
+	if p.leaves != nil {
+		p.sendToLeaves()
 	}
 	if p.blob != nil {
 		p.blob.release()
@@ -195,6 +201,7 @@ var lineEnd = []byte("\r\n")
 func (p *Publisher) nested() *Publisher {
 	if p.child == nil {
 		p.child = newPublisher(p.acc, nil)
+		p.child.parent = p
 	}
 	p.child.root, p.child.depth, p.child.base.noBackpressure = p.root, p.depth+1, p.src.noBackpressure
 	return p.child

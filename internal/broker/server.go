@@ -79,6 +79,10 @@ type Server struct {
 
 	remoteConns atomic.Pointer[RemoteConns]
 
+	leafSlots  leafSlots
+	uplinks    atomic.Int32 // number of open leaves with LeafOptions.Uplink
+	interestMu sync.Mutex   // guards the interest watches of all accounts; see leaf_interest.go
+
 	handshakes rate
 	observer   atomic.Pointer[func(*ConnEvent)] // see Observe
 

@@ -30,10 +30,9 @@ func (a *Account) Listens(subject, queue string) bool {
 func (a *Account) exact(subject, queue string) int {
 	n := a.index.Exact(subject, queue)
 	switch {
-	case !a.Clustered():
 	case queue != "":
-		n += a.index.Exact(subject, remoteGroup+queue)
-	case a.hasLeader(subject):
+		n += a.index.Exact(subject, leafGroup+queue) + a.index.Exact(subject, remoteGroup+queue)
+	case a.Clustered() && a.hasLeader(subject):
 		n++
 	}
 	return n

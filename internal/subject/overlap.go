@@ -30,3 +30,46 @@ func (x *Index[V]) Overlaps(pattern string) bool {
 	}
 	return false
 }
+
+// Overlapping calls fn once, with the subscriptions whose subjects overlap pattern. The index does
+// not change during the call, and fn must not change it.
+func (x *Index[V]) Overlapping(pattern string, fn func([]V)) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	var found []V
+	collect := func(n *node[V]) {
+		found = append(found, n.plain...)
+		for i := range n.queues {
+			found = append(found, n.queues[i].Members...)
+		}
+	}
+	for stack := []branch[V]{{&x.root, pattern}}; len(stack) > 0; {
+		b := stack[len(stack)-1]
+		stack = stack[:len(stack)-1]
+		tok, rest, more := next(b.rest)
+		if tok == ">" {
+			rest = tok
+		}
+		visit := func(n *node[V]) {
+			if n == nil {
+				return
+			}
+			if !more {
+				collect(n)
+			}
+			if n.next != nil && (more || tok == ">") {
+				stack = append(stack, branch[V]{n.next, rest})
+			}
+		}
+		if b.l.tail != nil {
+			collect(b.l.tail)
+		}
+		visit(b.l.star)
+		if tok == "*" || tok == ">" {
+			b.l.lit.each(visit)
+		} else {
+			visit(b.l.lit.get(tok))
+		}
+	}
+	fn(found)
+}

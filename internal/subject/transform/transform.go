@@ -503,6 +503,20 @@ func NewMap(mappings []Mapping, cluster string) (*Map, error) {
 	return m, nil
 }
 
+// Sources lists the sources of all mappings, in no particular order.
+func (m *Map) Sources() (list []string) {
+	if m == nil {
+		return nil
+	}
+	for source := range m.literal {
+		list = append(list, source)
+	}
+	for _, r := range m.wild {
+		list = append(list, r.source)
+	}
+	return list
+}
+
 // Check validates one mapping.
 func (m Mapping) Check() error {
 	_, err := newRoute(m, "")

@@ -1,0 +1,222 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"petiole/internal/subject"
+)
+
+// LeafOptions configure a [Leaf]. The callbacks run concurrently on the goroutines of publishers,
+// with no lock of the broker held. They must not block, and must not modify their arguments.
+type LeafOptions struct {
+	// Name identifies the leaf in traces and explanations.
+	Name string
+	// Uplink is set if the leaf leads to a hub. Its messages go to no uplink, and enter no exported
+	// stream.
+	Uplink bool
+	// Client is the sender that handlers see. NewLeaf fills in the account. A link leaves
+	// NoResponders off, because a server on its other side may have taken the request.
+	Client ClientInfo
+	// Permissions limit the leaf as they limit a client; nil permits everything. They do not apply to
+	// answers.
+	Permissions *Permissions
+
+	// Send gets one copy of each message, however many subscriptions match. m is valid only during
+	// the call; see [LeafMsg.Keep]. If the connection's queue is full, Send drops the message.
+	Send func(m *LeafMsg)
+	// Refuses may be nil. It returns why the leaf must not get the message, or "". The leaf then does
+	// not count as a receiver. Refuses is called for each matching subscription, before m.Groups and
+	// m.Exported are known. Dry runs call it too, so it must have no side effects.
+	Refuses func(m *LeafMsg) (why string)
+	// Congested may be nil. It returns nil if the queue for the subject is short, and otherwise a
+	// channel that is closed when it is short again. Consumers pause meanwhile. Publishers never wait.
+	Congested func(to []byte) <-chan struct{}
+}
+
+// Leaf represents a server outside the cluster that is connected to this node alone: an edge at its
+// hub, or the hub at an edge. Other nodes and clusters see its subscriptions as a client's. It never
+// gets a message that it published itself. A Leaf has no goroutine and no buffer, and is safe for
+// concurrent use.
+type Leaf struct {
+	acc    *Account
+	o      LeafOptions
+	perms  atomic.Pointer[perms]
+	slot   int32 // unique among the server's open leaves; see leafRouting.copyFor
+	closed atomic.Bool
+	done   chan struct{} // closed by Close; ends the waits of the leaf's batches
+
+	mu   sync.Mutex
+	subs *LeafSubscription // head of a doubly linked list
+
+	watchers []*interestWatcher // guarded by Server.interestMu
+}
+
+// leafSlots hands out small numbers to the open leaves of a server.
+type leafSlots struct {
+	mu   sync.Mutex
+	next int32
+	free []int32
+}
+
+func (s *leafSlots) take() (slot int32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := len(s.free) - 1; n >= 0 {
+		slot, s.free = s.free[n], s.free[:n]
+		return slot
+	}
+	s.next++
+	return s.next - 1
+}
+
+func (s *leafSlots) give(slot int32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.free = append(s.free, slot)
+}
+
+// NewLeaf returns a leaf in the account. The caller must close it.
+func (a *Account) NewLeaf(o LeafOptions) *Leaf {
+	o.Client.Account, o.Client.c = a.name, nil
+	l := &Leaf{acc: a, o: o, slot: a.srv.leafSlots.take(), done: make(chan struct{})}
+	l.SetPermissions(o.Permissions)
+	if o.Uplink {
+		a.srv.uplinks.Add(1)
+	}
+	return l
+}
+
+// SetPermissions replaces the leaf's permissions. Existing subscriptions stay, but get only the
+// messages that p permits.
+func (l *Leaf) SetPermissions(p *Permissions) { l.perms.Store(newPerms(p)) }
+
+// Close ends the leaf's watches and subscriptions. It does not wait for running calls of Send.
+// Further calls do nothing.
+func (l *Leaf) Close() {
+	if l.closed.Swap(true) {
+		return
+	}
+	close(l.done)
+	l.cancelWatches()
+	for {
+		l.mu.Lock()
+		s := l.subs
+		l.mu.Unlock()
+		if s == nil {
+			break
+		}
+		s.Close()
+	}
+	l.acc.srv.leafSlots.give(l.slot)
+	if l.o.Uplink {
+		l.acc.srv.uplinks.Add(-1)
+	}
+}
+
+// Errors of [Leaf.Subscribe] and [Leaf.Watch].
+var (
+	ErrLeafClosed   = errors.New("the leaf is closed")
+	ErrNotPermitted = errors.New("the permissions forbid it")
+	errQueueName    = errors.New("invalid queue group")
+)
+
+// LeafSubscription is the interest of a leaf in a subject.
+type LeafSubscription struct {
+	place
+	leaf       *Leaf
+	term       uint64 // term of a leader subscription
+	precision  int    // see subject.Precision
+	prev, next *LeafSubscription
+}
+
+// Subscribe sends the leaf the messages on subj. A queue group at a leaf gets a message only if no
+// client of this cluster takes it. Each call for a group adds one member.
+func (l *Leaf) Subscribe(subj, queue string) (*LeafSubscription, error) {
+	if queue == "" {
+		return l.subscribe(subj, "", 0)
+	}
+	if queue == systemGroup || strings.ContainsAny(queue, " \t\r\n") {
+		return nil, fmt.Errorf("subscribe a leaf to %q: %w %q", subj, errQueueName, queue)
+	}
+	return l.subscribe(subj, leafGroup+queue, 0)
+}
+
+// SubscribeLeader is [Account.SubscribeLeader] for a leaf. Terms count outside a cluster too, so a
+// new connection replaces an old one that is still open.
+func (l *Leaf) SubscribeLeader(subj, key string, term uint64) (*LeafSubscription, error) {
+	return l.subscribe(subj, AnyLeader+key, term)
+}
+
+func (l *Leaf) subscribe(subj, group string, term uint64) (*LeafSubscription, error) {
+	s := &LeafSubscription{place: place{acc: l.acc, subject: subj, queue: group}, leaf: l, term: term, precision: subject.Precision(subj)}
+	var err error
+	switch {
+	case !subject.Valid(subj):
+		err = subject.ErrInvalid
+	case !s.permitted(subj):
+		err = ErrNotPermitted
+	case !l.link(s):
+		err = ErrLeafClosed
+	}
+	if err != nil {
+		return nil, fmt.Errorf("subscribe a leaf to %q: %w", subj, err)
+	}
+	s.enter(s, true)
+	l.acc.own.Add(1)
+	return s, nil
+}
+
+// link adds s to the leaf's list. It reports false if the leaf is closed.
+func (l *Leaf) link(s *LeafSubscription) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed.Load() {
+		return false
+	}
+	if s.next = l.subs; s.next != nil {
+		s.next.prev = s
+	}
+	l.subs = s
+	return true
+}
+
+// unlink closes s and removes it from the leaf's list. It reports false if s was closed before.
+func (l *Leaf) unlink(s *LeafSubscription) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s.closed.Swap(true) {
+		return false
+	}
+	if s.next != nil {
+		s.next.prev = s.prev
+	}
+	if s.prev != nil {
+		s.prev.next = s.next
+	} else {
+		l.subs = s.next
+	}
+	s.prev, s.next = nil, nil
+	return true
+}
+
+// Close ends the subscription. Further calls do nothing.
+func (s *LeafSubscription) Close() {
+	if s.leaf.unlink(s) {
+		s.leave(s, true)
+		s.acc.own.Add(-1)
+	}
+}
+
+// permitted reports whether the leaf's permissions allow subj for this subscription's queue group.
+func (s *LeafSubscription) permitted(subj string) bool {
+	p := s.leaf.perms.Load()
+	if p == nil || isLinkReply(bytesOf(subj)) {
+		return true
+	}
+	ok, _ := p.maySubscribe(subj, QueueName(s.queue))
+	return ok
+}

@@ -1,0 +1,285 @@
+package broker
+
+import (
+	"slices"
+	"time"
+)
+
+// This file sends messages to leaves.
+
+// LeafMsg is a message on its way to or from a leaf.
+type LeafMsg struct {
+	Subject, Reply, Header, Data []byte
+	// To is the subject to route by, if it differs from Subject; see [Publisher.Deliver].
+	To []byte
+	// Groups lists the queue groups that the receiving side must deliver to.
+	Groups []string
+	// Request is set if a client chose the subject under its own permissions; see [FromClient].
+	Request bool
+	// Exported is set if an exported stream at the edge took the message. No stream at the hub takes
+	// it, because the export will bring it.
+	Exported bool
+
+	// AllGroups makes [LeafBatch.Publish] deliver to every queue group, whatever Groups says.
+	AllGroups bool
+	// Answer tells [LeafBatch.Publish] that this side handed out the subject as a reply subject. The
+	// message then needs no permission, and reaches every queue group.
+	Answer bool
+
+	owner *leafRouting // set while the broker sends the message
+}
+
+// Target returns the subject whose subscribers get the message.
+func (m *LeafMsg) Target() []byte {
+	if len(m.To) > 0 {
+		return m.To
+	}
+	return m.Subject
+}
+
+// Size returns the approximate size of the message in bytes.
+func (m *LeafMsg) Size() int {
+	return len(m.Subject) + len(m.To) + len(m.Reply) + len(m.Header) + len(m.Data)
+}
+
+// Keep returns a copy that outlives the call of [LeafOptions.Send]. All leaves that keep a message
+// share its bytes, so the copy must not be modified.
+func (m *LeafMsg) Keep() *LeafMsg {
+	var kept *LeafMsg
+	if r := m.owner; r == nil || m != &r.msg {
+		kept = m.clone()
+	} else {
+		if r.kept == nil || len(r.kept.Reply) != len(m.Reply) || r.kept.Exported != m.Exported {
+			r.kept = m.clone()
+		}
+		kept = r.kept
+	}
+	if len(m.Groups) == 0 {
+		return kept
+	}
+	own := *kept
+	own.Groups = slices.Clone(m.Groups)
+	return &own
+}
+
+// clone copies the message without its groups. One allocation holds all bytes.
+func (m *LeafMsg) clone() *LeafMsg {
+	c, buf := *m, make([]byte, 0, m.Size())
+	for _, field := range [...]*[]byte{&c.Subject, &c.To, &c.Reply, &c.Header, &c.Data} {
+		if len(*field) == 0 {
+			*field = nil // even an empty slice would pin the publisher's buffer
+			continue
+		}
+		buf = append(buf, *field...)
+		*field = buf[len(buf)-len(*field) : len(buf) : len(buf)]
+	}
+	c.Groups, c.owner = nil, nil
+	return &c
+}
+
+// leafRouting is the state that a publisher needs for leaves. It is allocated on first use, so
+// publishers that never meet a leaf pay only a nil check.
+type leafRouting struct {
+	// These fields hold in all accounts that the message enters. Read them through Publisher.first.
+	from     *Leaf        // the leaf that published the message
+	echo     bool         // from and other uplinks may get the message all the same
+	noStream bool         // no stream may take the message
+	stored   bool         // a stream took the message
+	exported bool         // an exported stream took the message
+	held     []heldForHub // copies from other accounts that wait until stored and exported are final
+
+	// These fields hold in the publisher's own account.
+	limited bool     // only groups get the message, besides plain subscribers and streams
+	groups  []string // see limited
+	copies  []leafCopy
+	slots   []int32  // positions in copies, by Leaf.slot; see copyFor
+	msg     LeafMsg  // the argument of the leaves' callbacks
+	kept    *LeafMsg // the copy that the leaves share
+}
+
+// leafCopy describes one leaf's copy of the current message.
+type leafCopy struct {
+	leaf   *Leaf
+	groups []string
+}
+
+// heldForHub is an uplink's copy of a message that came through an import.
+type heldForHub struct {
+	leaf *Leaf
+	msg  *LeafMsg
+}
+
+func (p *Publisher) ensureLeaves() *leafRouting {
+	if p.leaves == nil {
+		p.leaves = new(leafRouting)
+	}
+	return p.leaves
+}
+
+// first returns the publisher that began to route the current message, before any import.
+func (p *Publisher) first() *Publisher {
+	if p.outer != nil {
+		return p.outer
+	}
+	return p
+}
+
+// leafMsg returns the current message as leaves see it.
+func (p *Publisher) leafMsg() *LeafMsg {
+	r := p.ensureLeaves()
+	r.msg = LeafMsg{Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data, Request: p.src.request, owner: r}
+	return &r.msg
+}
+
+// The reasons why a leaf or a stream does not get a message.
+const (
+	refusedReturn  = "the message came over this link"
+	refusedFromHub = "the message came from the hub"
+	refusedNoRight = "the permissions of the link forbid the subject"
+)
+
+// refusal returns why the leaf does not take the current message of p, or "".
+func (s *LeafSubscription) refusal(p *Publisher) string {
+	l := s.leaf
+	if r := p.first().leaves; r != nil && r.from != nil && !r.echo {
+		if r.from == l {
+			return refusedReturn
+		}
+		if r.from.o.Uplink && l.o.Uplink {
+			return refusedFromHub
+		}
+	}
+	switch {
+	case s.closed.Load():
+		return refusedEnded
+	case !s.permitted(text(p.to)):
+		return refusedNoRight
+	case l.o.Refuses != nil:
+		return l.o.Refuses(p.leafMsg())
+	}
+	return ""
+}
+
+// deliver records that the leaf gets the message. The copy is sent after routing, because more of
+// the leaf's subscriptions may match.
+func (s *LeafSubscription) deliver(p *Publisher) bool {
+	if s.refusal(p) != "" || p.skipSlow && s.backlog(p.to) != nil {
+		return false
+	}
+	if c, queue := p.ensureLeaves().copyFor(s.leaf), QueueName(s.queue); queue != "" {
+		c.groups = append(c.groups, queue)
+	}
+	return true
+}
+
+// copyFor returns the leaf's copy, and adds it if need be. It takes constant time. An entry of slots
+// counts only if the copy that it points to belongs to the leaf, so slots is never cleared.
+func (r *leafRouting) copyFor(l *Leaf) *leafCopy {
+	n := len(r.copies)
+	if n > 0 {
+		if r.copies[0].leaf == l { // the first copy needs no slot, so unicast needs no table
+			return &r.copies[0]
+		}
+		if missing := int(l.slot) + 1 - len(r.slots); missing > 0 {
+			r.slots = append(r.slots, make([]int32, missing)...)
+		}
+		if i := int(r.slots[l.slot]); i < n && r.copies[i].leaf == l {
+			return &r.copies[i]
+		}
+		r.slots[l.slot] = int32(n)
+	}
+	r.copies = slices.Grow(r.copies, 1)[:n+1] // keeps the memory of earlier groups
+	r.copies[n].leaf = l
+	return &r.copies[n]
+}
+
+// sendToLeaves sends the collected copies, and resets the state of the message.
+func (p *Publisher) sendToLeaves() {
+	r := p.leaves
+	for i, c := range r.copies {
+		m := p.leafMsg()
+		switch m.Groups = c.groups; {
+		case !c.leaf.o.Uplink:
+			c.leaf.o.Send(m)
+		case p.outer != nil: // a stream of another account may yet take the message
+			first := p.outer.ensureLeaves()
+			first.held = append(first.held, heldForHub{c.leaf, m.Keep()})
+		default:
+			r.sendUp(c.leaf, m)
+		}
+		r.copies[i] = leafCopy{groups: c.groups[:0]}
+	}
+	for _, h := range r.held {
+		m := *h.msg
+		r.sendUp(h.leaf, &m)
+	}
+	clear(r.held)
+	r.copies, r.held, r.msg, r.kept = r.copies[:0], r.held[:0], LeafMsg{}, nil
+	r.stored, r.exported = false, false
+}
+
+// sendUp sends a message to an uplink. A stored message loses its reply subject, so that its
+// publisher gets only the stream's acknowledgement.
+func (r *leafRouting) sendUp(l *Leaf, m *LeafMsg) {
+	if m.Exported = r.exported; r.stored {
+		m.Reply = nil
+	}
+	l.o.Send(m)
+}
+
+// skipsStreams reports whether no stream may take the current message.
+func (p *Publisher) skipsStreams() bool {
+	r := p.first().leaves
+	return r != nil && r.noStream
+}
+
+// Capture reports whether the named stream may take the message. A stream's handler calls it before
+// it stores anything. It refuses a message from the hub for an exported stream, which would send it
+// back. exported reports whether the stream exports m. It is called only if the server has an uplink.
+func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
+	if m.pub == nil {
+		return true
+	}
+	p := m.pub.parent.first()
+	fromHub := p.leaves != nil && p.leaves.from != nil && p.leaves.from.o.Uplink
+	if !fromHub && p.acc.srv.uplinks.Load() == 0 {
+		return true
+	}
+	goesUp := exported(m)
+	if fromHub && goesUp {
+		if m.Decline(); m.trace != nil {
+			m.trace.Stream(stream, "", false, refusedFromHub+", and the stream is exported")
+		}
+		return false
+	}
+	r := p.ensureLeaves()
+	r.stored, r.exported = true, r.exported || goesUp
+	return true
+}
+
+// backlog returns what a sender of many messages to the subject should wait for, or nil.
+func (s *LeafSubscription) backlog(to []byte) Backlog {
+	if congested := s.leaf.o.Congested; congested != nil && !s.closed.Load() {
+		if short := congested(to); short != nil {
+			return leafBacklog(short)
+		}
+	}
+	return nil
+}
+
+// leafBacklog is the long queue of a leaf. The channel is closed when the queue is short again.
+type leafBacklog <-chan struct{}
+
+// Await implements [Backlog].
+func (b leafBacklog) Await(w Wait) {
+	t := time.NewTimer(w.Patience)
+	defer t.Stop()
+	select {
+	case <-b:
+	case <-t.C:
+	case <-w.Done:
+	}
+}
+
+// Full implements [Backlog]. A leaf drops messages instead of making publishers wait.
+func (leafBacklog) Full() bool { return false }

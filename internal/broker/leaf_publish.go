@@ -1,0 +1,149 @@
+package broker
+
+import (
+	"bytes"
+
+	"petiole/internal/subject"
+)
+
+// This file publishes the messages of leaves, by the rules for clients in publish.go.
+
+// Verdict says what became of a leaf's message.
+type Verdict uint8
+
+// The verdicts of [LeafBatch.Publish].
+const (
+	Delivered        Verdict = iota // at least one receiver took the message
+	NoReceiver                      // the message was accepted, but no receiver took it
+	DroppedByMapping                // a mapping dropped the message
+	DeniedSubject                   // the leaf may not publish to the subject
+	DeniedReply                     // the reply subject is reserved
+	Malformed                       // a subject is invalid or longer than max_control_line
+	TooLarge                        // the message exceeds max_payload
+)
+
+func (v Verdict) String() string {
+	return [...]string{
+		"delivered", "no receiver", "dropped by a mapping", "the permissions forbid the subject",
+		"the reply subject is reserved", "invalid subject", "larger than max_payload",
+	}[v]
+}
+
+// serverHeaderRoom is the number of bytes by which an answer or a delivery may exceed max_payload,
+// because servers add headers to stored messages.
+const serverHeaderRoom = 64 << 10
+
+// LeafBatch publishes the messages that one read from a leaf's connection brought. It is not safe
+// for concurrent use, but a leaf may have several. All leaves of an account share a pool of batches,
+// so an idle leaf holds no cache of subjects.
+type LeafBatch struct {
+	leaf *Leaf
+	pub  *Publisher
+}
+
+// Batch begins a batch. The caller ends it with [LeafBatch.Flush].
+func (l *Leaf) Batch() *LeafBatch {
+	b, ok := l.acc.leafBatches.Get().(*LeafBatch)
+	if !ok {
+		b = &LeafBatch{pub: newPublisher(l.acc, nil)}
+	}
+	b.leaf = l
+	b.pub.Pace(l.done)
+	return b
+}
+
+// Flush sends the batch's messages and ends the batch, which must not be used again. Like a client's
+// read loop, it waits for receivers that are far behind. Call it with no lock held.
+func (b *LeafBatch) Flush() {
+	p := b.pub
+	p.afterRead()
+	p.flush(true)
+	p.backlogs, p.done, b.leaf = nil, nil, nil
+	p.acc.leafBatches.Put(b)
+}
+
+// Publish checks and routes a message, which it does not retain. Handlers run during the call, and
+// may block. The caller must check that a reply subject below [LinkReplyPrefix] or $JS.ACK belongs
+// to the leaf. Publish never sends "no responders".
+func (b *LeafBatch) Publish(m *LeafMsg) Verdict { return b.pub.publishForLeaf(b.leaf, m, nil) }
+
+// publishForLeaf is LeafBatch.Publish. t is the trace of a dry run, or nil.
+func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
+	srv := p.acc.srv
+	set, own := srv.set.Load(), p.acc.set.Load()
+	valid := func(s []byte) bool { return len(s) <= set.MaxControlLine && subject.ValidPublished(s) }
+	if !valid(m.Subject) || len(m.To) > 0 && !valid(m.To) || len(m.Reply) > 0 && !valid(m.Reply) {
+		return Malformed
+	}
+	limit := max(minLimit(set.MaxPayload, own.MaxPayload), 0)
+	if m.Answer || len(m.To) > 0 {
+		limit += serverHeaderRoom
+	}
+	if len(m.Header)+len(m.Data) > limit {
+		return TooLarge
+	}
+
+	msg := message{source{sender: &l.o.Client, request: m.Request, trace: t}, m.Target(), m.Subject, m.Reply, m.Header, m.Data}
+	allGroups := m.AllGroups || m.Answer
+	if own.maps != nil && len(m.To) == 0 {
+		to, keep := p.applyMappings(own.maps, m.Subject, t)
+		if !keep {
+			return DroppedByMapping
+		}
+		if !bytes.Equal(to, m.Subject) { // the leaf knows only the groups of the original subject
+			msg.to, msg.subj, allGroups = to, to, true
+		}
+	}
+	perms := l.perms.Load()
+	switch {
+	case m.Answer: // the requester chose the subject
+		msg.src.request = m.Request && srv.serverReply(msg.to)
+	case !srv.mayPublish(perms, msg.to):
+		return DeniedSubject
+	}
+	if len(m.Reply) > 0 && !bytes.HasPrefix(m.Reply, ackPrefix) && !isLinkReply(m.Reply) && !perms.mayUseReply(m.Reply) {
+		return DeniedReply
+	}
+	if wantsTrace(msg.hdr) { // a trace ends at a leaf
+		msg.hdr = WithoutTrace(msg.hdr)
+	}
+
+	r := p.ensureLeaves()
+	r.from, r.noStream, r.limited, r.groups = l, m.Exported && !l.o.Uplink, !allGroups, m.Groups
+	// A request may be passed on to the side that it came from. Its answer then crosses twice, and
+	// loses a prefix each time.
+	r.echo = m.Answer && isLinkReply(msg.to)
+	var delivered bool
+	if e := p.cache.Lookup(msg.to); t != nil {
+		delivered = p.routeTraced(e, &msg)
+	} else {
+		delivered = p.route(e, &msg)
+	}
+	r.from, r.noStream, r.limited, r.groups = nil, false, false, nil
+	if !delivered {
+		return NoReceiver
+	}
+	return Delivered
+}
+
+// LinkReplyPrefix begins a reply subject that has crossed a link: _PR_.ID.TAG.X. The link checks ID
+// and TAG. The broker routes it like any subject, but applies the permissions of clients to X.
+const LinkReplyPrefix = "_PR_."
+
+func isLinkReply(subj []byte) bool { return bytes.HasPrefix(subj, []byte(LinkReplyPrefix)) }
+
+// InnerReply returns a reply subject without the prefixes that links and gateways have added. See
+// [LinkReplyPrefix] and [ReplyPrefix]; either may wrap the other.
+func InnerReply(subj []byte) []byte {
+	for isLinkReply(subj) || CrossedGateway(subj) {
+		rest := subj
+		for range 3 {
+			_, rest, _ = bytes.Cut(rest, []byte("."))
+		}
+		if len(rest) == 0 {
+			break
+		}
+		subj = rest
+	}
+	return subj
+}
