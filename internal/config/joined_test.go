@@ -63,7 +63,7 @@ func TestJoinMerges(t *testing.T) {
 		"wider":         {list{by("S", "pos.1", shop)}, list{by("S", "pos.>", plain)}, list{by("S", "pos.>", shop)}, ""},
 		"other options": {list{by("S", "a", plain)}, list{by("S", "a", drops)}, list{by("S", "a", drops)}, ""},
 		"another prefix": {
-			list{by("S", "a", shop)}, list{by("S", "b", config.Export{Prefix: "mine"})}, list{by("S", "a b", shop)}, `different prefix; "shop" counts`,
+			list{by("S", "a", shop)}, list{by("S", "b", config.Export{Prefix: "mine"})}, list{by("S", "a b", shop)}, `different prefix; "shop" applies`,
 		},
 		"only the configuration drops": {list{by("S", "a", plain)}, list{by("S", "b", drops)}, list{by("S", "a b", plain)}, "different on_full"},
 		"only the invitation drops":    {list{by("S", "a", drops)}, list{by("S", "b", plain)}, list{by("S", "a b", plain)}, "different on_full"},

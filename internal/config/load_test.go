@@ -424,7 +424,7 @@ func TestMappings(t *testing.T) {
 // TestWhatIsAccepted checks the errors that list the accepted values.
 func TestWhatIsAccepted(t *testing.T) {
 	for text, want := range map[string]string{
-		"mappings { \"foo.*\": \"bar.$2\" }":       "; accepted: $1, for foo.* has one wildcard * only",
+		"mappings { \"foo.*\": \"bar.$2\" }":       "; accepted: $1, because foo.* has one wildcard * only",
 		"mappings { \"foo.*.*\": \"bar.$3\" }":     "; accepted: $1 to $2, one for each wildcard * of foo.*.*",
 		"mappings { foo: \"bar.$1\" }":             "; accepted: no reference, because foo has no wildcard *",
 		"jetstream { cipher: x }":                  ": jetstream.cipher: not supported yet; encrypt the disk underneath",
