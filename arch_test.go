@@ -58,6 +58,7 @@ var layers = [][]string{
 	{"sync/transfer"},
 	{"sync/report"},
 	{"sync/link"},
+	{"sync/live"},
 	{"hub", "internal/admin", "internal/monitor", "internal/operator", "internal/callout/caller"},
 	{"hub/meta", "hub/gateway"},
 	{"hub/cluster"},

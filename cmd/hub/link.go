@@ -12,6 +12,8 @@ import (
 	"petiole/internal/monitor"
 	"petiole/sync/auth"
 	"petiole/sync/link"
+	"petiole/sync/live"
+	"petiole/sync/session"
 )
 
 // edges is the hub's end of all links.
@@ -19,6 +21,7 @@ type edges struct {
 	*link.Hub
 	node    *app.Node
 	invited *devices.Registry
+	live    *live.Hub
 	scope   node.EdgeScope
 	unwatch func()
 	untune  func()
@@ -52,6 +55,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	if lc.Clustered {
 		countOlder = clusterNode(n).Edges.CountOlder
 	}
+	liveHub := node.Live(n.Broker, invited, clusterNode(n), n.Log)
 	hub, err := link.NewHub(link.HubOptions{
 		Config:     lc,
 		Sink:       hubedges.Guard(sink),
@@ -63,6 +67,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		CountOlder: countOlder,
 		Observe:    n.ObserveEdge,
 		Respond:    n.AnswerEdge,
+		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach},
 		Software:   app.Version,
 		Log:        n.Log,
 	})
@@ -75,7 +80,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	if !lc.Clustered && len(c.Edges.Users) == 0 && c.Operator == nil && len(invited.List()) == 0 {
 		n.Log.Info("no edge may connect yet: `hub invite NAME` lets one in")
 	}
-	e := edges{Hub: hub, node: n, invited: invited}
+	e := edges{Hub: hub, node: n, invited: invited, live: liveHub}
 	if e.scope, err = e.openScope(); err != nil {
 		hub.Close()
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
@@ -87,7 +92,7 @@ func startLink(n *app.Node) (app.Link, error) {
 // Describe implements app.Link.
 func (e edges) Describe(st *admin.Status) {
 	s := e.Status()
-	st.Edges = &s
+	st.Edges, st.LiveEdges = &s, e.live.Links()
 }
 
 // Close implements app.Link.

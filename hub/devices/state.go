@@ -62,6 +62,7 @@ type Entry struct {
 const (
 	deviceKey     = "device/"     // followed by the device's name
 	invitationKey = "invitation/" // followed by the hash of the secret
+	replyKeyKey   = "reply-key"   // a whole key; see Registry.ReplyKey
 )
 
 // state is an immutable snapshot of the registry.
@@ -70,6 +71,7 @@ type state struct {
 	invitations map[string]Invitation // by the hash of their secret
 	names       map[string]string     // device names by key, including former keys
 	unused      map[string][]string   // hashes of invitations neither used nor withdrawn, by name
+	replyKey    []byte                // nil until an edge uses live subjects
 }
 
 func emptyState() *state {
@@ -83,13 +85,15 @@ func entry(key string, v any) Entry {
 
 // apply returns the state after the changes.
 func (s *state) apply(changes []Entry) (*state, error) {
-	next := &state{maps.Clone(s.devices), maps.Clone(s.invitations), map[string]string{}, map[string][]string{}}
+	next := &state{maps.Clone(s.devices), maps.Clone(s.invitations), map[string]string{}, map[string][]string{}, s.replyKey}
 	for _, c := range changes {
 		var err error
 		if name, ok := strings.CutPrefix(c.Key, deviceKey); ok {
 			err = set(next.devices, name, c.Value)
 		} else if hash, ok := strings.CutPrefix(c.Key, invitationKey); ok {
 			err = set(next.invitations, hash, c.Value)
+		} else if c.Key == replyKeyKey {
+			next.replyKey = c.Value
 		} // other keys belong to later versions
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", c.Key, err)

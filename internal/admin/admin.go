@@ -26,6 +26,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/storage/vfs"
 	"petiole/sync/link"
+	"petiole/sync/live"
 )
 
 // SocketName is the socket's name within the store directory.
@@ -52,6 +53,9 @@ type Status struct {
 
 	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // edge: its link to the hub; absent if none is configured
 	Edges *link.HubStatus  `json:"edges,omitempty"` // hub: the edges connected
+	// Live describes an edge's live subjects, and LiveEdges those of the edges at a hub's node.
+	Live      *live.Status      `json:"live,omitempty"`
+	LiveEdges []live.LinkStatus `json:"live_edges,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.

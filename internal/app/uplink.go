@@ -20,6 +20,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/session"
 	"petiole/sync/transfer"
 )
 
@@ -29,6 +30,7 @@ type uplink struct {
 	node     *Node
 	unfollow func() // stops followHub
 	unwatch  func() // ends watchParts
+	live     liveEdge
 }
 
 // byName returns a predicate that reports whether a stream is exported by name.
@@ -102,6 +104,10 @@ func Uplink(n *Node) (Link, error) {
 	if n.operator != nil {
 		cache = n.operator.cache
 	}
+	live, err := n.newLive(device)
+	if err != nil {
+		return nil, err
+	}
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config:   lc,
 		Device:   device,
@@ -109,14 +115,16 @@ func Uplink(n *Node) (Link, error) {
 		States:   states,
 		Software: Version,
 		Respond:  handleAccountUpdates(cache),
+		Services: []func(*session.Session){live.Attach},
 		Disk:     n.Disk,
 		Log:      n.Log,
 	})
 	if err != nil {
 		return nil, Exit(ExitConfig, fmt.Errorf("hub: %w", err))
 	}
+	live.stop = n.FollowSettings(live.Set)
 	edge.Start()
-	return uplink{edge, n, followHub(cache, edge), n.watchParts(exports, lc.Exports)}, nil
+	return uplink{edge, n, followHub(cache, edge), n.watchParts(exports, lc.Exports), live}, nil
 }
 
 // partsOf returns one export for each stream that the exports take messages from.
@@ -214,7 +222,7 @@ func (u noUplink) Close(context.Context) error { return nil }
 // Describe implements Link.
 func (u uplink) Describe(st *admin.Status) {
 	s := u.Status()
-	st.Hub = &s
+	st.Hub, st.Live = &s, u.live.status()
 }
 
 // Close implements Link.
@@ -222,6 +230,7 @@ func (u uplink) Close(ctx context.Context) error {
 	return CloseWithin(ctx, "link to the hub", func() error {
 		u.unwatch()
 		u.unfollow()
+		u.live.stop()
 		return u.Edge.Close()
 	})
 }

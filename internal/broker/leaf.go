@@ -29,8 +29,9 @@ type LeafOptions struct {
 	// the call; see [LeafMsg.Keep]. If the connection's queue is full, Send drops the message.
 	Send func(m *LeafMsg)
 	// Refuses may be nil. It returns why the leaf must not get the message, or "". The leaf then does
-	// not count as a receiver. Refuses is called for each matching subscription, before m.Groups and
-	// m.Exported are known. Dry runs call it too, so it must have no side effects.
+	// not count as a receiver. Refuses is called for each matching subscription, with that
+	// subscription's queue group in m.Groups, and before m.Exported is known. Dry runs call it too, so
+	// it must have no side effects.
 	Refuses func(m *LeafMsg) (why string)
 	// Congested may be nil. It returns nil if the queue for the subject is short, and otherwise a
 	// channel that is closed when it is short again. Consumers pause meanwhile. Publishers never wait.

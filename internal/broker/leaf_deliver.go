@@ -92,9 +92,10 @@ type leafRouting struct {
 	limited bool     // only groups get the message, besides plain subscribers and streams
 	groups  []string // see limited
 	copies  []leafCopy
-	slots   []int32  // positions in copies, by Leaf.slot; see copyFor
-	msg     LeafMsg  // the argument of the leaves' callbacks
-	kept    *LeafMsg // the copy that the leaves share
+	slots   []int32   // positions in copies, by Leaf.slot; see copyFor
+	msg     LeafMsg   // the argument of the leaves' callbacks
+	group   [1]string // the Groups of msg during LeafOptions.Refuses
+	kept    *LeafMsg  // the copy that the leaves share
 }
 
 // leafCopy describes one leaf's copy of the current message.
@@ -155,7 +156,11 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 	case !s.permitted(text(p.to)):
 		return refusedNoRight
 	case l.o.Refuses != nil:
-		return l.o.Refuses(p.leafMsg())
+		m := p.leafMsg()
+		if p.leaves.group[0] = QueueName(s.queue); s.queue != "" {
+			m.Groups = p.leaves.group[:]
+		}
+		return l.o.Refuses(m)
 	}
 	return ""
 }

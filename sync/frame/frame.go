@@ -90,8 +90,7 @@ const (
 	FeatureS2 uint64 = 1 << 0
 	// FeatureZstd is reserved for frames compressed with Zstandard.
 	FeatureZstd uint64 = 1 << 1
-	// FeatureLive is reserved for subjects imported and exported live,
-	// without a stream; frame types 0x20 to 0x2f belong to it.
+	// FeatureLive allows live subjects. Frame types 0x20 to 0x2f belong to it.
 	FeatureLive uint64 = 1 << 2
 	// FeatureWindow is reserved for windows that the hub sizes while the link
 	// runs; frame types 0x30 to 0x37 belong to it.

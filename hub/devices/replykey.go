@@ -1,0 +1,28 @@
+package devices
+
+import (
+	"crypto/rand"
+	"fmt"
+	"time"
+)
+
+// ReplyKey returns the hub's secret for the reply subjects of its requests to edges. It creates the
+// secret on first use. All nodes of a cluster get the same one, so any of them accepts an answer.
+func (b *Registry) ReplyKey() ([]byte, error) {
+	if key := b.state.Load().replyKey; key != nil {
+		return key, nil
+	}
+	var key []byte
+	err := b.change(func(s *state, _ time.Time) ([]Entry, error) {
+		if key = s.replyKey; key != nil {
+			return nil, nil
+		}
+		created := entry(replyKeyKey, rand.Text())
+		key = created.Value
+		return []Entry{created}, nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("cannot store the hub's key for replies: %w", err)
+	}
+	return key, nil
+}

@@ -1,0 +1,26 @@
+package node
+
+import (
+	"fmt"
+	"log/slog"
+
+	"petiole/hub/devices"
+	"petiole/internal/broker"
+	"petiole/sync/live"
+)
+
+// liveVersion is the version of the cluster protocol that live subjects need. An older node would
+// serve the edges of a queue group as a separate group.
+const liveVersion = 2
+
+// Live returns the hub's end of the live subjects. member is nil for a single hub.
+func Live(b *broker.Server, invited *devices.Registry, member *Node, log *slog.Logger) *live.Hub {
+	return live.NewHub(live.HubOptions{Broker: b, Log: log, Key: func() ([]byte, error) {
+		if member != nil {
+			if err := member.Cluster.State().Require(liveVersion); err != nil {
+				return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)
+			}
+		}
+		return invited.ReplyKey()
+	}})
+}

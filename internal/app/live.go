@@ -1,0 +1,26 @@
+package app
+
+import (
+	"github.com/nats-io/nkeys"
+
+	"petiole/sync/live"
+)
+
+// liveEdge is the edge's end of the live subjects.
+type liveEdge struct {
+	*live.Edge
+	stop func() // stops following the settings
+}
+
+func (n *Node) newLive(device nkeys.KeyPair) (liveEdge, error) {
+	e, err := live.NewEdge(live.EdgeOptions{Broker: n.Broker, Device: device, Log: n.Log})
+	return liveEdge{Edge: e}, err
+}
+
+// status returns nil if the edge has no live subjects.
+func (e liveEdge) status() *live.Status {
+	if st := e.Status(); st.State != live.StateOff {
+		return &st
+	}
+	return nil
+}

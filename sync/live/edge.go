@@ -1,0 +1,179 @@
+package live
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/nats-io/nkeys"
+
+	"petiole/internal/accounts"
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+	"petiole/sync/session"
+)
+
+// EdgeOptions holds the dependencies of an [Edge].
+type EdgeOptions struct {
+	Broker *broker.Server
+	Device nkeys.KeyPair         // the key for replies is derived from it
+	Extend func(*Link) Extension // may be nil
+	Log    *slog.Logger
+
+	mutants mutants
+}
+
+// Edge is an edge's end of the live subjects, over all its connections.
+type Edge struct {
+	o     EdgeOptions
+	seed  []byte
+	total tally
+
+	mu       sync.Mutex // no holder calls a link
+	settings *plan.Settings
+	tallies  map[plan.Live]*tally
+	link     *Link // nil without a connection that the hub has welcomed
+}
+
+// NewEdge returns an edge without entries.
+func NewEdge(o EdgeOptions) (*Edge, error) {
+	seed, err := o.Device.Seed()
+	if err != nil {
+		return nil, fmt.Errorf("device key: %w", err)
+	}
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	return &Edge{o: o, seed: slices.Clone(seed), settings: &plan.Settings{}}, nil
+}
+
+// Set replaces the settings, also on an open link. It does not wait for the hub.
+func (e *Edge) Set(s *plan.Settings) {
+	e.mu.Lock()
+	tallies := map[plan.Live]*tally{}
+	for _, live := range s.Live {
+		tallies[live] = cmp.Or(e.tallies[live], &tally{parent: &e.total})
+	}
+	e.settings, e.tallies = s, tallies
+	e.mu.Unlock()
+	if l := e.Link(); l != nil {
+		l.Refresh()
+	}
+}
+
+// Link returns the current link, or nil.
+func (e *Edge) Link() *Link {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.link
+}
+
+func (e *Edge) setLink(l *Link) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.link = l
+}
+
+func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.settings, e.tallies
+}
+
+// Attach registers the service with the session of a new connection.
+func (e *Edge) Attach(s *session.Session) {
+	l := &Link{s: s, tally: &e.total, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
+	l.decide = func() { e.offer(l) }
+	settings, _ := e.current()
+	l.settings.Store(settings)
+	service := l.service(func(n *notice) error { return e.onNotice(l, n) })
+	service.Waiting = l.overdue
+	service.Welcomed = func() {
+		e.setLink(l)
+		l.Refresh()
+	}
+	service.Closed = func() {
+		e.setLink(nil)
+		l.close()
+	}
+	s.Register(service)
+	if e.o.Extend != nil {
+		l.ext = e.o.Extend(l)
+	}
+}
+
+func (l *Link) wanted() bool { return len(l.Settings().Live) > 0 || l.ext != nil && l.ext.Wanted() }
+
+// offer sends the changes of the entries to the hub. An edge that wants nothing sends nothing.
+func (e *Edge) offer(l *Link) {
+	settings, tallies := e.current()
+	if before := l.settings.Swap(settings); l.started && before.Account != settings.Account {
+		l.s.Cancel(&frame.Error{Text: "the edge has another `link { account }`, and connects again"})
+		return
+	}
+	if !l.s.Has(frame.FeatureLive) || !l.started && !l.wanted() {
+		return
+	}
+	if !l.started {
+		l.started, l.maxPayload = true, e.o.Broker.Settings().MaxPayload
+		l.notify(notice{MaxPayload: l.maxPayload})
+	}
+	offered := map[plan.Live]bool{}
+	for _, en := range l.entries {
+		if offered[en.Live] = en.tally == tallies[en.Live]; !offered[en.Live] {
+			l.remove(en)
+			l.notify(notice{Channel: en.channel})
+		}
+	}
+	for _, live := range settings.Live {
+		if !offered[live] {
+			l.notify(notice{Channel: l.newEntry(l.last+1, live, tallies[live]).channel, Entry: &live})
+		}
+	}
+}
+
+// onNotice handles the hub's start and its verdicts.
+func (e *Edge) onNotice(l *Link, n *notice) error {
+	switch en := l.entries[n.Channel]; {
+	case !l.started:
+		return frame.Errorf(frame.CodeProtocol, "the hub has started live subjects, which this edge did not ask for")
+	case n.Waiting != "":
+		l.waiting = display.Readable(n.Waiting)
+		l.log.Warn("live subjects wait for the hub", "reason", l.waiting)
+	case n.MaxPayload > 0 && l.Leaf() == nil:
+		account := cmp.Or(l.Settings().Account, accounts.Global)
+		l.key, l.peerLimit = deriveKey(e.seed, "", account), n.MaxPayload
+		o := broker.LeafOptions{Name: "hub", Uplink: true, Client: broker.ClientInfo{Name: "hub", Headers: true}}
+		if err := l.open(e.o.Broker.Account().Named(account), o, uplinkID); err != nil {
+			return err
+		}
+	case en != nil && l.Leaf() != nil:
+		en.accepted, en.refused = n.Refused == "", display.Readable(n.Refused)
+		if !en.accepted {
+			l.log.Warn("the hub refuses a live entry", "entry", en.String(), "reason", en.refused)
+		}
+	}
+	l.refresh()
+	return nil
+}
+
+// Status returns a snapshot.
+func (e *Edge) Status() Status {
+	settings, tallies := e.current()
+	st := Status{State: StateDown}
+	switch l := e.Link(); {
+	case l != nil && l.s.Has(frame.FeatureLive):
+		return l.status()
+	case l != nil && l.wanted():
+		st.State, st.Reason = StateUpgrade, "the hub is too old for live subjects; upgrade it"
+	case len(settings.Live) == 0:
+		st.State = StateOff
+	}
+	st.Counters = e.total.counters()
+	for _, live := range settings.Live {
+		st.Entries = append(st.Entries, EntryStatus{Live: live, Counters: tallies[live].counters()})
+	}
+	return st
+}

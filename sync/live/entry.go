@@ -1,0 +1,284 @@
+package live
+
+import (
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/internal/subject"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// Channels say what a message on the link is. Those between these two belong to an [Extension].
+const (
+	ChannelAnswer = 0  // an answer to a request
+	FirstEntry    = 16 // the first live entry
+)
+
+// maxEntries bounds the entries of a link: the edge's own, and those of its plan.
+const maxEntries = 2 * plan.MaxEntries
+
+// entry is a live entry at one end. Subjects on the wire are the edge's, and the hub adds the prefix.
+type entry struct {
+	plan.Live
+	channel  uint64
+	outbound bool   // this end sends the entry's messages
+	prefix   string // precedes the wire's subjects at this end; empty, or ends with a dot
+	tally    *tally
+
+	// The link's work guards these fields.
+	accepted      bool
+	refused       string // the hub's reason
+	broken        string // how the peer has exceeded a limit; this lasts for the connection
+	unwatch       func()
+	peer          map[broker.Interest]*broker.LeafSubscription // nil values while the link is away
+	peerOverflows bool
+}
+
+func (l *Link) newEntry(channel uint64, live plan.Live, t *tally) *entry {
+	e := &entry{Live: live, channel: channel, outbound: live.IsUp() == (l.id == nil), tally: t}
+	if l.id != nil {
+		e.prefix = live.ToHub("")
+	}
+	if l.entries == nil {
+		l.entries = map[uint64]*entry{}
+	}
+	l.entries[channel], l.last = e, channel
+	return e
+}
+
+func (e *entry) isActive() bool { return e.accepted && e.broken == "" }
+
+func (e *entry) urgency() carrier.Urgency {
+	if e.Priority == plan.High {
+		return carrier.UrgencyLiveHigh
+	}
+	return carrier.UrgencyLive
+}
+
+// table holds the active entries. It is immutable, so that messages are checked without a lock.
+type table struct {
+	outbound []*entry
+	inbound  map[uint64]*entry
+}
+
+var noEntries table
+
+func (l *Link) table() *table {
+	if t := l.active.Load(); t != nil {
+		return t
+	}
+	return &noEntries
+}
+
+// applyEntries brings the broker in line with the entries. The caller holds work.
+func (l *Link) applyEntries() {
+	t := &table{inbound: map[uint64]*entry{}}
+	for _, e := range l.entries {
+		if e.isActive() && e.outbound {
+			t.outbound = append(t.outbound, e)
+		} else if e.isActive() {
+			t.inbound[e.channel] = e
+		}
+	}
+	l.active.Store(t)
+	for _, e := range l.entries {
+		switch {
+		case !e.isActive():
+			l.stop(e)
+		case e.outbound:
+			for item := range e.peer {
+				l.subscribe(e, item)
+			}
+		default:
+			l.watch(e)
+		}
+	}
+}
+
+// stop ends the entry's subscriptions and its watch.
+func (l *Link) stop(e *entry) {
+	l.forgetPeer(e)
+	if e.unwatch != nil {
+		e.unwatch()
+		e.unwatch = nil
+		l.mu.Lock()
+		delete(l.announcers, e.channel)
+		l.mu.Unlock()
+	}
+}
+
+// remove ends the entry for good.
+func (l *Link) remove(e *entry) {
+	l.stop(e)
+	delete(l.entries, e.channel)
+}
+
+// watch announces this end's subscriptions under an inbound entry, unless that is being done.
+func (l *Link) watch(e *entry) {
+	l.mu.Lock()
+	old := l.announcers[e.channel]
+	current := old != nil && !old.stale()
+	l.mu.Unlock()
+	if current {
+		return
+	}
+	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != ""}
+	unwatch, err := l.Leaf().Watch(a.prefix+a.pattern, func(in broker.Interest, present bool) {
+		l.mu.Lock()
+		changed := a.change(in, present) && l.announcers[a.channel] == a
+		if changed {
+			l.version++
+		}
+		if a.stale() {
+			l.refreshSoon()
+		}
+		l.mu.Unlock()
+		if changed {
+			l.s.Flush()
+		}
+	})
+	if err != nil {
+		e.broken = err.Error()
+		return
+	}
+	l.mu.Lock()
+	if l.announcers == nil {
+		l.announcers = map[uint64]*announcer{}
+	}
+	a.succeed(old)
+	l.announcers[e.channel] = a
+	l.version++
+	l.mu.Unlock()
+	l.s.Flush()
+	if e.unwatch != nil {
+		e.unwatch()
+	}
+	e.unwatch = unwatch
+}
+
+// appendInterest is the link's [session.Service.Pending]. Changes that cancel out while the line is
+// busy are never sent.
+func (l *Link) appendInterest(dst []byte) []byte {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.announced == l.version {
+		return dst
+	}
+	var changes []frame.Interest
+	for _, a := range l.announcers {
+		changes = a.appendChanges(changes)
+	}
+	l.announced = l.version
+	return frame.AppendInterest(dst, l.version, changes)
+}
+
+// onInterest applies changes of the peer's interest.
+func (l *Link) onInterest(content []byte) error {
+	version, changes, err := frame.DecodeInterest(content)
+	if err != nil {
+		return err
+	}
+	l.work.Lock()
+	defer l.work.Unlock()
+	for _, c := range changes {
+		// The entry may have ended while the frame was under way.
+		if e := l.entries[c.Channel]; e != nil && e.outbound && e.isActive() {
+			if e.broken = l.changePeer(e, c); e.broken != "" {
+				l.refresh()
+			}
+		}
+	}
+	l.advance(version)
+	return nil
+}
+
+// changePeer applies one change. It returns the reason to end the entry, if there is one.
+func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
+	item := broker.Interest{Subject: c.Subject, Queue: c.Queue}
+	_, known := e.peer[item]
+	switch {
+	case c.Op == frame.InterestReset, c.Op == frame.InterestOverflow:
+		l.forgetPeer(e)
+		e.peerOverflows = c.Op == frame.InterestOverflow
+	case c.Op == frame.InterestRemove:
+		l.forgetItem(e, item)
+	case known:
+	case len(c.Subject)+len(c.Queue) > maxInterest, !subject.Valid(c.Subject), !subject.Subset(c.Subject, e.Subject()), e.Broadcast != "" && c.Queue != "":
+		return "the other end has announced a subscription that the entry does not cover"
+	case len(e.peer) >= maxPeerInterest, l.peerItems >= maxLinkInterest:
+		return "the other end has too many subscriptions under the link's entries; use fewer entries, with wildcards"
+	default:
+		if e.peer == nil {
+			e.peer = map[broker.Interest]*broker.LeafSubscription{}
+		}
+		l.peerItems++
+		l.subscribe(e, item)
+	}
+	return ""
+}
+
+// subscribe subscribes for an item of the peer's interest, or unsubscribes while the link is away or
+// the edge lacks the right.
+func (l *Link) subscribe(e *entry, item broker.Interest) {
+	sub, subj := e.peer[item], e.prefix+item.Subject
+	switch wanted := !l.Away() && (l.id == nil || l.id.Rights().MaySubscribe(subj, item.Queue)); {
+	case wanted && sub == nil:
+		sub, _ = l.Leaf().Subscribe(subj, item.Queue) // a group with a reserved name gets nothing
+	case !wanted && sub != nil:
+		sub.Close()
+		sub = nil
+	}
+	e.peer[item] = sub
+}
+
+func (l *Link) forgetItem(e *entry, item broker.Interest) {
+	sub, known := e.peer[item]
+	if sub != nil {
+		sub.Close()
+	}
+	if known {
+		delete(e.peer, item)
+		l.peerItems--
+	}
+}
+
+func (l *Link) forgetPeer(e *entry) {
+	for item := range e.peer {
+		l.forgetItem(e, item)
+	}
+	e.peerOverflows = false
+}
+
+// advance records that the peer's interest is in effect up to the version, and wakes the readers.
+func (l *Link) advance(version uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.applied = max(l.applied, version)
+	if l.progress != nil {
+		close(l.progress)
+		l.progress = nil
+	}
+}
+
+// await waits until the link has its leaf, and the peer's interest is in effect up to the version.
+// So a client that subscribes and then publishes gets the reaction. It reports false if the session
+// ends first.
+func (l *Link) await(version uint64) bool {
+	for {
+		l.mu.Lock()
+		if l.applied >= version && l.Leaf() != nil {
+			l.mu.Unlock()
+			return true
+		}
+		if l.progress == nil {
+			l.progress = make(chan struct{})
+		}
+		progress := l.progress
+		l.mu.Unlock()
+		select {
+		case <-progress:
+		case <-l.s.Context().Done():
+			return false
+		}
+	}
+}

@@ -1,0 +1,224 @@
+package live
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/broker"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// keyRetry is the pause after [HubOptions.Key] has failed.
+const keyRetry = 2 * time.Second
+
+// HubOptions holds the dependencies of a [Hub].
+type HubOptions struct {
+	Broker *broker.Server
+	// Key returns the secret for the tags of replies, which is the same on all nodes. It may block.
+	// While it fails, the edges' live subjects wait, and its error is their status.
+	Key    func() ([]byte, error)
+	Extend func(*Link) Extension // may be nil
+	Log    *slog.Logger
+
+	mutants mutants
+}
+
+// Hub is one node's end of the live subjects of all its edges.
+type Hub struct {
+	o     HubOptions
+	total tally
+
+	mu    sync.Mutex
+	links map[*Link]struct{}
+}
+
+// NewHub returns a hub without edges.
+func NewHub(o HubOptions) *Hub {
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	return &Hub{o: o, links: map[*Link]struct{}{}}
+}
+
+// Attach registers the service with the session of an edge that has logged in.
+func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
+	l := &Link{s: s, id: id, tally: &tally{parent: &h.total}, log: h.o.Log, mutants: h.o.mutants, last: FirstEntry - 1}
+	l.decide = l.judge
+	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
+	service.Review = l.Refresh
+	service.Start = func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.links[l] = struct{}{}
+	}
+	service.Closed = func() {
+		h.mu.Lock()
+		delete(h.links, l)
+		h.mu.Unlock()
+		l.close()
+	}
+	s.Register(service)
+	if h.o.Extend != nil {
+		l.ext = h.o.Extend(l)
+	}
+}
+
+// onNotice handles the edge's start and its entries.
+func (h *Hub) onNotice(l *Link, n *notice) error {
+	switch {
+	case n.MaxPayload > 0 && !l.started:
+		l.started, l.peerLimit = true, n.MaxPayload
+		l.s.Go(func() error { return h.start(l) })
+		return nil
+	case !l.started:
+		return frame.Errorf(frame.CodeProtocol, "a live entry came before the start")
+	case n.Entry == nil:
+		if e := l.entries[n.Channel]; e != nil {
+			l.remove(e)
+		}
+	case n.Channel <= l.last:
+		return frame.Errorf(frame.CodeProtocol, "live entry %d comes after %d", n.Channel, l.last)
+	default:
+		l.last = n.Channel
+		if err := l.checkNew(n); err != nil { // the entry is not kept, because it may be large
+			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
+			return nil
+		}
+		l.newEntry(n.Channel, *n.Entry, &tally{parent: l.tally})
+	}
+	l.refresh()
+	return nil
+}
+
+// checkNew checks an offered entry, apart from the rights that it needs.
+func (l *Link) checkNew(n *notice) error {
+	if len(l.entries) >= maxEntries {
+		return fmt.Errorf("an edge may have at most %d live entries; use fewer, with wildcards", maxEntries)
+	}
+	if err := n.Entry.Validate(); err != nil {
+		return err
+	}
+	for _, e := range l.entries {
+		if e.Conflicts(*n.Entry) {
+			return fmt.Errorf("it overlaps %q; keep one of them", e.String())
+		}
+	}
+	return nil
+}
+
+// start opens the link as soon as the hub has its key.
+func (h *Hub) start(l *Link) error {
+	key, err := h.o.Key()
+	for ; err != nil; key, err = h.o.Key() {
+		l.work.Lock()
+		if l.waiting != err.Error() {
+			l.waiting = err.Error()
+			l.notify(notice{Waiting: l.waiting})
+		}
+		l.work.Unlock()
+		select {
+		case <-l.s.Context().Done():
+			return nil
+		case <-time.After(keyRetry):
+		}
+	}
+	l.work.Lock()
+	defer l.work.Unlock()
+	id := l.id
+	account := cmp.Or(id.Account, accounts.Global)
+	l.key, l.maxPayload = deriveKey(key, id.EdgeID, account), h.o.Broker.Settings().MaxPayload
+	if g := id.Grant(); g != nil && g.Payload != 0 {
+		l.maxPayload = min(l.maxPayload, max(g.Payload, 0))
+	}
+	host, _, _ := net.SplitHostPort(id.Addr)
+	o := broker.LeafOptions{Name: id.Name, Client: broker.ClientInfo{Name: id.Name, User: id.User, IP: host, Headers: true}}
+	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID)); err != nil {
+		return err
+	}
+	l.notify(notice{MaxPayload: max(l.maxPayload, 1)})
+	l.refresh()
+	return nil
+}
+
+// judge checks the entries against the edge's rights, and sends the verdicts that have changed.
+func (l *Link) judge() {
+	if l.Leaf() == nil {
+		return
+	}
+	for _, e := range l.entries {
+		refused := e.broken
+		if err := l.id.Rights().CheckLive(e.Live); err != nil {
+			refused = err.Error() + "; " + l.remedy()
+		}
+		if refused == e.refused && e.accepted == (refused == "") {
+			continue
+		}
+		if e.accepted, e.refused = refused == "", refused; !e.accepted {
+			l.stop(e)
+		}
+		l.notify(notice{Channel: e.channel, Refused: refused})
+	}
+}
+
+// remedy returns advice on how to give the edge a right.
+func (l *Link) remedy() string {
+	switch {
+	case l.id.Invited():
+		return fmt.Sprintf("add the entry at the hub with `hub edges set '%s'`", l.id.Name)
+	case l.id.Grant() != nil:
+		return "permit it in the user's JWT, and set `edges { jwt_rights: true }` at the hub"
+	}
+	return "add it to the permissions of this user in the hub's `edges { users }`"
+}
+
+func (h *Hub) all() []*Link {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Keys(h.links))
+}
+
+// Link returns the link of an edge that is connected to this node, or nil. "" is the global account.
+func (h *Hub) Link(account, name string) *Link {
+	for _, l := range h.all() {
+		if l.id.Account == account && l.id.Name == name && l.s.Context().Err() == nil {
+			return l
+		}
+	}
+	return nil
+}
+
+// LinkStatus describes the live subjects of an edge at its node.
+type LinkStatus struct {
+	EdgeID  string `json:"edge_id"`
+	Name    string `json:"name"`
+	Account string `json:"account,omitempty"`
+	Status
+}
+
+// Links describes the connected edges that use live subjects, or are too old for those of their
+// plan. They are sorted by account and name.
+func (h *Hub) Links() (list []LinkStatus) {
+	for _, l := range h.all() {
+		st := l.status()
+		if r := l.id.Rights(); !l.s.Has(frame.FeatureLive) && len(r.Publish.Live)+len(r.Subscribe.Live) > 0 {
+			st.State, st.Reason = StateUpgrade, "the edge is too old for live subjects; upgrade it"
+		}
+		if st.State != StateOff {
+			list = append(list, LinkStatus{l.id.EdgeID, l.id.Name, l.id.Account, st})
+		}
+	}
+	slices.SortFunc(list, func(a, b LinkStatus) int {
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.EdgeID, b.EdgeID))
+	})
+	return list
+}
+
+// Totals counts the messages of all edges since NewHub.
+func (h *Hub) Totals() Counters { return h.total.counters() }

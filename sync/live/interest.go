@@ -1,0 +1,165 @@
+package live
+
+import (
+	"strings"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/internal/subject"
+	"petiole/sync/frame"
+)
+
+// Limits of the interest that one end announces.
+const (
+	maxSubjects = 256 // plain subjects under one entry; beyond that the entry itself is announced
+	maxGroups   = 256 // queue groups under one entry; beyond that the entry is refused
+	maxInterest = 512 // bytes of one subject and its queue group
+
+	// An announcer adds before it removes, so the peer briefly holds two sets for one entry.
+	maxPeerInterest = 2 * (maxSubjects + maxGroups)
+	maxLinkInterest = 16 << 10 // the peer's subjects and groups under all entries
+)
+
+// announcer decides what an end announces about its subscriptions under one entry. It is pure.
+type announcer struct {
+	channel   uint64
+	prefix    string // precedes the pattern in this end's subjects
+	pattern   string
+	broadcast bool
+
+	plain, groups interestSet
+
+	sent     map[broker.Interest]struct{} // the interest that the peer knows; nil before the first changes
+	overflow bool                         // the peer knows that there are too many groups
+	dirty    bool
+}
+
+// interestSet counts subscriptions by their announced form. Once it is over its limit it keeps only
+// their number, because a hub may have many subscriptions and a set for each edge.
+type interestSet struct {
+	items  map[broker.Interest]int
+	count  int
+	overAt int // count when the set went over its limit; 0: it has not
+}
+
+// change adds delta to the item's count, and reports whether the announcement changes.
+func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
+	if s.count += delta; s.overAt > 0 {
+		return false
+	}
+	if s.items == nil {
+		s.items = map[broker.Interest]int{}
+	}
+	s.items[item] += delta
+	n := s.items[item]
+	if n <= 0 {
+		delete(s.items, item)
+	}
+	if len(s.items) > limit || len(item.Subject)+len(item.Queue) > maxInterest {
+		s.items, s.overAt = nil, s.count
+	}
+	return n == max(delta, 0)
+}
+
+// change records that a subscription has begun or ended, and reports whether the announcement changes.
+func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
+	common, ok := intersect(in.Subject, a.prefix+a.pattern)
+	if !ok {
+		return false
+	}
+	item := broker.Interest{Subject: common[len(a.prefix):], Queue: in.Queue}
+	if !plan.Overlaps(a.pattern, item.Subject) {
+		return false
+	}
+	delta := -1
+	if present {
+		delta = 1
+	}
+	if a.broadcast || item.Queue == "" {
+		changed = a.plain.change(broker.Interest{Subject: item.Subject}, delta, maxSubjects)
+	} else {
+		changed = a.groups.change(item, delta, maxGroups)
+	}
+	a.dirty = a.dirty || changed
+	return changed
+}
+
+// stale reports whether so many subscriptions have ended that a new announcer may stay within the limits.
+func (a *announcer) stale() bool {
+	return a.plain.overAt > 0 && a.plain.count <= a.plain.overAt/2 || a.groups.count < a.groups.overAt
+}
+
+// overflows reports whether the entry has too many queue groups.
+func (a *announcer) overflows() bool { return a.groups.overAt > 0 }
+
+// succeed makes a continue where old, which may be nil, has stopped.
+func (a *announcer) succeed(old *announcer) {
+	if a.dirty = true; old != nil {
+		a.sent, a.overflow = old.sent, old.overflow
+	}
+}
+
+// appendChanges appends what the peer does not know yet, and records it as sent.
+func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
+	if !a.dirty {
+		return dst
+	}
+	a.dirty = false
+	emit := func(op frame.InterestOp, item broker.Interest) {
+		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue})
+	}
+	if a.sent == nil || a.overflow != a.overflows() {
+		a.sent, a.overflow = map[broker.Interest]struct{}{}, a.overflows()
+		if a.overflow {
+			emit(frame.InterestOverflow, broker.Interest{})
+		} else {
+			emit(frame.InterestReset, broker.Interest{})
+		}
+	}
+	if a.overflow {
+		return dst
+	}
+	plain := a.plain.items
+	if a.plain.overAt > 0 {
+		plain = map[broker.Interest]int{{Subject: a.pattern}: 1}
+	}
+	for _, items := range []map[broker.Interest]int{plain, a.groups.items} {
+		for item := range items {
+			if _, known := a.sent[item]; !known {
+				a.sent[item] = struct{}{}
+				emit(frame.InterestAdd, item)
+			}
+		}
+	}
+	for item := range a.sent { // after the additions, so that a subject in both sets has no gap
+		if plain[item]+a.groups.items[item] == 0 {
+			delete(a.sent, item)
+			emit(frame.InterestRemove, item)
+		}
+	}
+	return dst
+}
+
+// intersect returns the pattern of the subjects that both patterns match.
+func intersect(a, b string) (common string, ok bool) {
+	switch {
+	case !subject.Overlaps(a, b):
+		return "", false
+	case subject.Subset(a, b):
+		return a, true
+	case subject.Subset(b, a):
+		return b, true
+	}
+	x, y := strings.Split(a, "."), strings.Split(b, ".")
+	for i := range x {
+		switch {
+		case x[i] == ">":
+			return strings.Join(append(x[:i], y[i:]...), "."), true
+		case y[i] == ">":
+			return strings.Join(x, "."), true
+		case x[i] == "*":
+			x[i] = y[i]
+		}
+	}
+	return strings.Join(x, "."), true
+}

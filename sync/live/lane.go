@@ -1,0 +1,233 @@
+package live
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/varint"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// partSize bounds the bytes that a writer copies at a time. All else stays shared with other links.
+const partSize = 32 << 10
+
+// Limits of a message apart from max_payload, in bytes.
+const (
+	maxSubjectBytes = 64 << 10  // its subjects together
+	headerRoom      = 64 << 10  // the headers that a server adds to an answer or a delivery
+	maxEnvelope     = 512 << 10 // both of these, its queue groups, and all lengths
+)
+
+// exceeds reports whether the message is too large for an end with that max_payload.
+func exceeds(m *broker.LeafMsg, answer bool, maxPayload int) bool {
+	payload := len(m.Header) + len(m.Data)
+	if m.Size()-payload > maxSubjectBytes {
+		return true
+	}
+	if answer || len(m.To) > 0 {
+		payload -= headerRoom
+	}
+	return payload > maxPayload
+}
+
+// lane sends the messages of one urgency. It has a goroutine only while messages wait, and opens its
+// lane of the connection for the first one.
+type lane struct {
+	queue        // guarded by the link's mu, like writing
+	writing bool // a goroutine runs write
+	urgency carrier.Urgency
+	out     carrier.SendLane
+}
+
+// send queues a message that the broker has routed to the link. It never blocks.
+func (l *Link) send(m *broker.LeafMsg) {
+	r, now := l.route(m), time.Now()
+	if r.Refused == "" && exceeds(m, r.Channel == ChannelAnswer, l.peerLimit) {
+		r.Refused = dropTooLarge
+	}
+	if r.Refused != "" { // unless the message is too large, something has changed since the broker asked
+		r.tally.drop(r.Refused, now)
+		return
+	}
+	kept := m.Keep()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		r.tally.drop(dropClosed, now)
+		return
+	}
+	ln := l.lanes[r.Urgency]
+	if ln == nil {
+		ln = &lane{urgency: r.Urgency}
+		l.lanes[r.Urgency] = ln
+	}
+	if ln.expire(now); !ln.fits(kept.Size()) {
+		r.tally.drop(dropFull, now)
+		return
+	}
+	ln.push(queued{kept, r, now})
+	if !ln.writing {
+		ln.writing = true
+		l.running.Go(func() {
+			if err := l.write(ln); err != nil {
+				l.s.Cancel(fmt.Errorf("write live messages: %w", err))
+			}
+		})
+	}
+}
+
+// writer holds the buffers of a goroutine that writes a lane.
+type writer struct {
+	l     *Link
+	ln    *lane
+	batch []queued
+	head  []byte     // the current message without its data
+	part  []byte     // content that has not been written
+	wire  []byte     // part as a frame
+	next  frame.Type // the type of that frame
+	err   error
+}
+
+var writers = sync.Pool{New: func() any { return new(writer) }}
+
+// write sends the lane's messages until none waits.
+func (l *Link) write(ln *lane) error {
+	if ln.out == nil {
+		out, err := l.s.Conn().OpenLane(l.s.Context())
+		if err != nil {
+			return err
+		}
+		out.SetUrgency(ln.urgency)
+		if _, err := out.Write(frame.Append(nil, frame.TypeLiveLane, []byte{byte(ln.urgency)}, false)); err != nil {
+			return err
+		}
+		ln.out = out
+	}
+	w, c := writers.Get().(*writer), l.newCodec()
+	defer func() {
+		w.l, w.ln, w.err = nil, nil, nil
+		writers.Put(w)
+	}()
+	w.l, w.ln = l, ln
+	var f frame.Message
+	for w.err == nil {
+		l.mu.Lock()
+		ln.expire(time.Now())
+		w.batch = ln.take(w.batch[:0], partSize)
+		version := l.version
+		ln.writing = len(w.batch) > 0
+		l.mu.Unlock()
+		if len(w.batch) == 0 {
+			break
+		}
+		w.part, w.next = binary.AppendUvarint(w.part[:0], version), frame.TypeMessages
+		for i := range w.batch {
+			w.batch[i].route.tally.send()
+			c.encode(&w.batch[i], &f)
+			w.head = f.AppendHead(w.head[:0])
+			w.add(w.head)
+			w.add(f.Data)
+		}
+		clear(w.batch)
+		w.flush(false)
+	}
+	return w.err
+}
+
+// add appends to the frame's content, and writes each part that is full.
+func (w *writer) add(b []byte) {
+	for len(w.part)+len(b) > partSize {
+		n := partSize - len(w.part)
+		w.part, b = append(w.part, b[:n]...), b[n:]
+		w.flush(true)
+	}
+	w.part = append(w.part, b...)
+}
+
+func (w *writer) flush(more bool) {
+	if w.err == nil {
+		w.wire = frame.AppendPart(w.wire[:0], w.next, w.part, more, w.l.s.Has(frame.FeatureS2))
+		w.l.wrote()
+		_, w.err = w.ln.out.Write(w.wire)
+	}
+	w.part, w.next = w.part[:0], frame.TypeContinue
+}
+
+var readBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// read publishes the messages on a lane of the peer.
+func (l *Link) read(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error {
+	l.mu.Lock()
+	valid := len(first) == 1 && first[0] > 0 && int(first[0]) < len(l.reading) && !l.reading[first[0]]
+	if valid {
+		l.reading[first[0]] = true
+	}
+	l.mu.Unlock()
+	if !valid {
+		return frame.Errorf(frame.CodeProtocol, "a lane for live messages has no urgency of its own")
+	}
+	if !l.await(0) {
+		return nil
+	}
+	r.SetLimit(l.maxPayload + maxEnvelope)
+	r.Handles = func(t frame.Type) bool { return t == frame.TypeMessages }
+	for c := l.newCodec(); ; {
+		if err := r.Wait(); err != nil { // an idle lane holds no buffer
+			return l.s.LaneError(err)
+		}
+		buf := readBuffers.Get().(*[]byte)
+		t, content, err := r.Next(*buf)
+		if err != nil {
+			return l.s.LaneError(err)
+		}
+		if t != frame.TypeMessages {
+			return frame.Errorf(frame.CodeProtocol, "%v on a lane for live messages", t)
+		}
+		if err := l.publish(c, content); err != nil {
+			return err
+		}
+		*buf = content
+		readBuffers.Put(buf)
+	}
+}
+
+// publish checks and publishes the messages of one frame.
+func (l *Link) publish(c *codec, content []byte) error {
+	in := varint.NewReader(content)
+	if !l.await(in.Uint()) {
+		return nil
+	}
+	b := l.Leaf().Batch()
+	defer b.Flush()
+	var f frame.Message
+	var m broker.LeafMsg
+	for in.Len() > 0 {
+		if err := f.Decode(&in); err != nil {
+			return err
+		}
+		t, refused := c.decode(&f, &m)
+		if refused == "" && exceeds(&m, m.Answer, l.maxPayload) {
+			refused = "a message exceeds this end's max_payload"
+		}
+		if refused != "" {
+			t.drop(refused, time.Now())
+			continue
+		}
+		// The link never answers "no responders". Another receiver may have the request, and clients
+		// publish again after that status.
+		switch v := b.Publish(&m); v {
+		case broker.Delivered, broker.NoReceiver, broker.DroppedByMapping:
+			t.receive(v == broker.Delivered)
+			if l.mutants.statusFromLink && v == broker.NoReceiver && len(m.Reply) > 0 {
+				l.send(&broker.LeafMsg{Subject: m.Reply, Header: []byte("NATS/1.0 503\r\n\r\n")})
+			}
+		default:
+			t.drop("the broker refused a message: "+v.String(), time.Now())
+		}
+	}
+	return nil
+}

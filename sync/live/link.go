@@ -1,0 +1,253 @@
+// Package live carries messages between the brokers of an edge and its hub as they are published,
+// without storing them. It is a service of package session, and the same [Link] runs at both ends.
+//
+//	edge.go, hub.go   the edge names its entries, and the hub accepts or refuses each
+//	entry.go          an accepted entry's subscriptions and watch in the broker
+//	route.go          the checks of each message, on its way out and in
+//	lane.go           writing and reading messages
+//
+// The decisions have no I/O: interest.go, queue.go, presence.go and reply.go.
+package live
+
+import (
+	"encoding/json"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// topic is the topic of the notices that set up a link.
+const topic = "live"
+
+// notice is one step of the setup. The edge sends a start and its entries. The hub answers with its
+// own start, and with a verdict on each entry. Later changes take the same form.
+type notice struct {
+	MaxPayload int    `json:"max_payload,omitempty"` // a start: the sender's limit for header and data
+	Waiting    string `json:"waiting,omitempty"`     // why the hub cannot start yet
+
+	Channel uint64     `json:"channel,omitempty"` // the entry's number, which a connection never reuses
+	Entry   *plan.Live `json:"entry,omitempty"`   // from the edge; nil withdraws the entry
+	Refused string     `json:"refused,omitempty"` // from the hub; empty accepts the entry
+}
+
+// Extension adds another kind of traffic to a link, on the channels below [FirstEntry].
+type Extension interface {
+	// Wanted reports whether an edge has to start the link even without entries.
+	Wanted() bool
+	// Update is called once the link has its leaf, and after each change of presence, rights or
+	// settings. It may call the broker. Calls do not overlap.
+	Update()
+	// Outbound may change the link's decision r about a message. It must have no side effects.
+	Outbound(m *broker.LeafMsg, r Route) Route
+	// Encode may change the frame of m just before it is written.
+	Encode(m *broker.LeafMsg, f *frame.Message, t *Tagger)
+	// Inbound may change m, which the link has made of f. It gets and returns the reason to drop
+	// the message, which is empty if the message may be published.
+	Inbound(f *frame.Message, m *broker.LeafMsg, t *Tagger, refused string) string
+	Close()
+}
+
+// mutants plants faults, to show that the tests find them.
+type mutants struct{ statusFromLink, uncheckedTag bool }
+
+// Link is one end of the live subjects on one connection.
+type Link struct {
+	s        *session.Session
+	id       *auth.Identity                // the edge; nil at an edge
+	settings atomic.Pointer[plan.Settings] // nil at a hub
+	ext      Extension                     // may be nil
+	tally    *tally
+	log      *slog.Logger
+	mutants  mutants
+	decide   func() // updates the entries from the settings or rights; the caller holds work
+
+	// These fields are set before leaf, and are constant afterwards.
+	key                   []byte
+	replyPrefix           string // "_PR_.ID." for the peer's requests
+	maxPayload, peerLimit int    // in bytes
+
+	leaf   atomic.Pointer[broker.Leaf] // nil until both ends have started
+	active atomic.Pointer[table]
+	away   atomic.Bool
+
+	// work serializes changes to the broker. The broker's callbacks never take it.
+	work      sync.Mutex
+	started   bool   // the edge has sent its start
+	waiting   string // see notice.Waiting
+	entries   map[uint64]*entry
+	last      uint64 // the highest channel so far
+	peerItems int    // size of the peer's interest under all entries
+
+	// mu guards the rest. Its holder calls neither the broker nor the session, which both take it
+	// under their own locks.
+	mu         sync.Mutex
+	closed     bool
+	lanes      [carrier.UrgencyBulkLow + 1]*lane
+	reading    [carrier.UrgencyBulkLow + 1]bool // the lanes that the peer has opened
+	announcers map[uint64]*announcer
+	version    uint64        // counts the changes of this end's interest
+	announced  uint64        // the version that has been written
+	applied    uint64        // the version of the peer's interest that is in effect
+	progress   chan struct{} // if not nil, it is closed when applied rises or leaf is set
+	refreshing bool          // a goroutine is about to call Refresh
+	presence   presence
+	ticker     *time.Timer // runs while presence needs ticks
+	running    sync.WaitGroup
+}
+
+// service returns the parts of the service that both ends share.
+func (l *Link) service(onNotice func(*notice) error) session.Service {
+	return session.Service{
+		Feature: frame.FeatureLive,
+		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
+		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
+		Notices: map[string]func([]byte){topic: func(data []byte) {
+			var n notice
+			if err := json.Unmarshal(data, &n); err != nil {
+				l.s.Cancel(frame.Errorf(frame.CodeProtocol, "a notice about live subjects is malformed"))
+				return
+			}
+			l.work.Lock()
+			defer l.work.Unlock()
+			if err := onNotice(&n); err != nil {
+				l.s.Cancel(err)
+			}
+		}},
+		Pending: l.appendInterest,
+	}
+}
+
+func (l *Link) notify(n notice) {
+	data, _ := json.Marshal(n) // cannot fail: only strings and numbers
+	l.s.Notify(topic, data)
+}
+
+// Session returns the link's session.
+func (l *Link) Session() *session.Session { return l.s }
+
+// Identity returns the edge at a hub, and nil at an edge.
+func (l *Link) Identity() *auth.Identity { return l.id }
+
+// Settings returns the settings at an edge, and nil at a hub.
+func (l *Link) Settings() *plan.Settings { return l.settings.Load() }
+
+// Leaf returns the link's place in the broker, or nil before both ends have started.
+func (l *Link) Leaf() *broker.Leaf { return l.leaf.Load() }
+
+// Away reports whether the peer has stopped answering.
+func (l *Link) Away() bool { return l.away.Load() }
+
+// open enters the link into the account. The caller holds work, and has set the keys and limits.
+func (l *Link) open(account *broker.Account, o broker.LeafOptions, id string) error {
+	l.replyPrefix = broker.LinkReplyPrefix + id + "."
+	o.Send, o.Refuses = l.send, func(m *broker.LeafMsg) string { return l.route(m).Refused }
+	leaf := account.NewLeaf(o)
+	_, err := leaf.Subscribe(l.replyPrefix+">", "")
+	l.leaf.Store(leaf)
+	l.advance(0)
+	return err
+}
+
+// Refresh applies changed settings, rights and presence. An [Extension] must not call it from Update.
+func (l *Link) Refresh() {
+	l.work.Lock()
+	defer l.work.Unlock()
+	l.refresh()
+}
+
+func (l *Link) refresh() {
+	if l.s.Context().Err() != nil {
+		return
+	}
+	if l.decide(); l.Leaf() == nil {
+		return
+	}
+	l.applyEntries()
+	if l.ext != nil {
+		l.ext.Update()
+	}
+}
+
+// refreshSoon calls Refresh on another goroutine. The caller holds mu.
+func (l *Link) refreshSoon() {
+	if l.refreshing || l.closed {
+		return
+	}
+	l.refreshing = true
+	l.running.Go(func() {
+		l.mu.Lock()
+		l.refreshing = false
+		l.mu.Unlock()
+		l.Refresh()
+	})
+}
+
+// close leaves the broker, and drops the messages that wait. The session has ended.
+func (l *Link) close() {
+	l.work.Lock()
+	if l.ext != nil {
+		l.ext.Close()
+	}
+	if leaf := l.Leaf(); leaf != nil {
+		leaf.Close()
+	}
+	l.work.Unlock()
+	l.mu.Lock()
+	l.closed = true
+	if l.ticker != nil {
+		l.ticker.Stop()
+	}
+	for _, ln := range l.lanes {
+		if ln != nil {
+			ln.discard(time.Now())
+		}
+	}
+	l.mu.Unlock()
+	l.running.Wait()
+}
+
+// wrote starts to expect an acknowledgement from the peer's transport.
+func (l *Link) wrote() {
+	l.s.Wrote()
+	arrivals := l.s.Arrivals()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.presence.wrote(arrivals)
+	if l.ticker == nil && !l.closed {
+		l.ticker = time.AfterFunc(presenceTick, l.tick)
+	}
+}
+
+// tick looks whether the peer has answered. An idle link has no ticks, and sends nothing.
+func (l *Link) tick() {
+	stats := l.s.Conn().Stats()
+	l.mu.Lock()
+	ping := l.presence.tick(stats.Arrivals, stats.RTT)
+	if away := l.presence.away; l.away.Swap(away) != away {
+		l.refreshSoon()
+	}
+	if l.presence.due && !l.closed {
+		l.ticker.Reset(presenceTick)
+	} else {
+		l.ticker = nil
+	}
+	l.mu.Unlock()
+	if ping {
+		l.s.Ping()
+	}
+}
+
+// overdue reports whether a ping is unanswered. An edge then tries the other nodes of its hub.
+func (l *Link) overdue() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.presence.pingedAt > 0
+}

@@ -1,0 +1,80 @@
+package live
+
+import (
+	"time"
+
+	"petiole/internal/broker"
+)
+
+// Limits of the queue of one lane.
+const (
+	maxWait   = 5 * time.Second
+	maxQueued = 1 << 20 // bytes; a larger message may wait alone
+
+	queuedOverhead = 32 // bytes that each message counts in addition to its size
+)
+
+// Reasons for dropping a message that waits.
+const (
+	dropFull    = "more than 1 MiB was waiting for the line; publish less, or to fewer live subjects"
+	dropExpired = "it waited 5 s for the line; export the subject if its messages must not be lost"
+	dropClosed  = "the connection ended; export the subject if its messages must not be lost"
+)
+
+// queued is a message that waits for its lane.
+type queued struct {
+	msg   *broker.LeafMsg // shares its bytes with the other links
+	route Route
+	since time.Time
+}
+
+func (m *queued) size() int { return m.msg.Size() + queuedOverhead }
+
+// queue holds the messages of one lane, oldest first. It is pure.
+type queue struct {
+	items []queued
+	bytes int
+}
+
+// fits reports whether a message of that size may join the queue.
+func (q *queue) fits(size int) bool {
+	return len(q.items) == 0 || q.bytes+size+queuedOverhead <= maxQueued
+}
+
+func (q *queue) push(m queued) {
+	q.items, q.bytes = append(q.items, m), q.bytes+m.size()
+}
+
+func (q *queue) pop() queued {
+	m := q.items[0]
+	q.items[0] = queued{}
+	if q.items, q.bytes = q.items[1:], q.bytes-m.size(); len(q.items) == 0 {
+		q.items = nil
+	}
+	return m
+}
+
+// expire drops and counts the messages that have waited too long.
+func (q *queue) expire(now time.Time) {
+	for len(q.items) > 0 && now.Sub(q.items[0].since) >= maxWait {
+		q.pop().route.tally.drop(dropExpired, now)
+	}
+}
+
+// discard drops and counts all messages.
+func (q *queue) discard(now time.Time) {
+	for len(q.items) > 0 {
+		q.pop().route.tally.drop(dropClosed, now)
+	}
+}
+
+// take moves the oldest messages to dst: as many as fit into limit bytes, or one.
+func (q *queue) take(dst []queued, limit int) []queued {
+	for first := true; len(q.items) > 0; first = false {
+		if limit -= q.items[0].size(); limit < 0 && !first {
+			break
+		}
+		dst = append(dst, q.pop())
+	}
+	return dst
+}

@@ -1,0 +1,97 @@
+package live
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"hash"
+
+	"petiole/internal/broker"
+	"petiole/internal/subject"
+	"petiole/sync/carrier"
+)
+
+// The reply subject X of a request appears as _PR_.ID.TAG.X at the other end. The requesting end
+// makes the tag, and checks it when the answer returns. So an answer needs no right, and neither end
+// remembers requests. A tag is the request's urgency as a digit, and 64 bits of an HMAC.
+
+const (
+	tagBytes  = 8
+	tagLength = 1 + (8*tagBytes+5)/6 // in characters
+)
+
+// uplinkID is the ID in the replies of requests from the hub.
+const uplinkID = "UP"
+
+// replyID returns the ID in the replies of requests from the edge with that device key.
+func replyID(device string) string { return device[1:min(len(device), 17)] }
+
+// deriveKey returns the key for one edge and account.
+func deriveKey(secret []byte, edge, account string) []byte {
+	mac := hmac.New(sha256.New, secret)
+	mac.Write([]byte("petiole reply tags\x00" + edge + "\x00" + account))
+	return mac.Sum(nil)
+}
+
+// Tagger makes and checks the tags of one link. It is not safe for concurrent use.
+type Tagger struct {
+	key []byte
+	mac hash.Hash // created on first use
+	sum [sha256.Size]byte
+}
+
+// Append appends the tag for x.
+func (t *Tagger) Append(dst []byte, u carrier.Urgency, x []byte) []byte {
+	if t.mac == nil {
+		t.mac = hmac.New(sha256.New, t.key)
+	}
+	t.mac.Reset()
+	dst = append(dst, '0'+byte(u))
+	t.mac.Write(dst[len(dst)-1:])
+	t.mac.Write(x)
+	return base64.RawURLEncoding.AppendEncode(dst, t.mac.Sum(t.sum[:0])[:tagBytes])
+}
+
+// Check reports whether this end has made the tag for x.
+func (t *Tagger) Check(tag, x []byte) bool {
+	return len(tag) == tagLength && hmac.Equal(tag, t.Append(make([]byte, 0, tagLength), carrier.Urgency(tag[0]-'0'), x))
+}
+
+// splitTag splits "TAG.X".
+func splitTag(s []byte) (tag, x []byte, ok bool) {
+	tag, x, _ = bytes.Cut(s, []byte("."))
+	return tag, x, len(tag) == tagLength && len(x) > 0
+}
+
+// answerUrgency returns the urgency of the request that the tag belongs to.
+func answerUrgency(tag []byte) carrier.Urgency {
+	if tag[0] == '0'+byte(carrier.UrgencyLiveHigh) {
+		return carrier.UrgencyLiveHigh
+	}
+	return carrier.UrgencyLive
+}
+
+func hasPrefix(s []byte, prefix string) bool {
+	return len(s) >= len(prefix) && string(s[:len(prefix)]) == prefix
+}
+
+// answerable reports whether the peer may be allowed to publish to the reply subject. A requester
+// must not be able to open a bucket or an API to the peer.
+func answerable(reply []byte) bool {
+	x := broker.InnerReply(reply)
+	switch string(subject.Token(x, 0)) {
+	case "$KV", "$O", "$OBJ", "$SYS", "$NRG":
+		return false
+	case "$JS":
+		return string(subject.Token(x, 1)) != "API" && (serverReply(x) || string(subject.Token(x, 2)) != "API")
+	}
+	return true
+}
+
+// serverReply reports whether a server has chosen the reply subject. Only an answer to such a
+// subject may count as a request, on which the server's handlers act.
+func serverReply(reply []byte) bool {
+	x := broker.InnerReply(reply)
+	return hasPrefix(x, "$JS.ACK.") || hasPrefix(x, "$JS.FC.") || hasPrefix(x, "_R_.")
+}

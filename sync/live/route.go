@@ -1,0 +1,176 @@
+package live
+
+import (
+	"slices"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/internal/subject"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// Route is the decision about a message that the broker offers to a link.
+type Route struct {
+	Channel uint64
+	Strip   int // bytes at the start of the subject that do not cross
+	Urgency carrier.Urgency
+	Refused string // why the message does not cross; empty if it does
+
+	tally *tally
+}
+
+// Reasons for which a message does not cross.
+const (
+	refusedNoEntry = "no live entry covers the subject"
+	refusedClosed  = "the connection has ended"
+	refusedAway    = "the other end of the link does not answer"
+	refusedReceive = "the hub does not permit the edge to subscribe to the subject"
+	refusedPublish = "the hub does not permit the edge to publish to the subject"
+	refusedReply   = "the reply subject belongs to a bucket or an API, so the other end may not answer"
+	refusedTag     = "an answer came for no request of this end"
+	refusedRaw     = "the reply subject has no tag"
+	dropTooLarge   = "a message exceeds max_payload of the other end; raise it there"
+)
+
+// route decides about a message of this end. It has no side effects.
+func (l *Link) route(m *broker.LeafMsg) Route {
+	r := l.routeBySubject(m)
+	if l.ext != nil {
+		r = l.ext.Outbound(m, r)
+	}
+	if r.tally == nil {
+		r.tally = l.tally
+	}
+	switch {
+	case r.Refused != "":
+	case l.s.Context().Err() != nil:
+		r.Refused = refusedClosed
+	case len(m.Reply) > 0 && !answerable(m.Reply):
+		r.Refused = refusedReply
+	}
+	return r
+}
+
+func (l *Link) routeBySubject(m *broker.LeafMsg) Route {
+	to := m.Target()
+	if hasPrefix(to, l.replyPrefix) {
+		if tag, _, ok := splitTag(to[len(l.replyPrefix):]); ok {
+			return Route{Channel: ChannelAnswer, Strip: len(l.replyPrefix), Urgency: answerUrgency(tag)}
+		}
+	}
+	for _, e := range l.table().outbound {
+		if !hasPrefix(to, e.prefix) || !plan.Matches(e.Subject(), to[len(e.prefix):]) {
+			continue
+		}
+		r := Route{Channel: e.channel, Strip: len(e.prefix), Urgency: e.urgency(), tally: e.tally}
+		if l.Away() {
+			r.Refused = refusedAway
+		} else if l.id != nil && !mayReceive(l.id.Rights(), string(to), m.Groups) {
+			r.Refused = refusedReceive
+		}
+		return r
+	}
+	return Route{Refused: refusedNoEntry}
+}
+
+// mayReceive reports whether the rights permit a message for all the groups, or for a plain
+// subscription if there are none.
+func mayReceive(r *plan.Rights, subj string, groups []string) bool {
+	if len(groups) == 0 {
+		return r.MayReceive(subj, "")
+	}
+	return !slices.ContainsFunc(groups, func(g string) bool { return !r.MayReceive(subj, g) })
+}
+
+// Why returns what keeps a message on this end's subject from crossing, apart from a lack of
+// subscribers. It returns "" if nothing does.
+func (l *Link) Why(subj string) string {
+	if l.Leaf() == nil {
+		return refusedNoEntry
+	}
+	return l.route(&broker.LeafMsg{Subject: []byte(subj), Request: true}).Refused
+}
+
+// codec converts between the broker's messages and frames. Each goroutine has its own.
+type codec struct {
+	l                     *Link
+	tags                  Tagger
+	subject, shown, reply []byte // buffers for the current message
+}
+
+func (l *Link) newCodec() *codec { return &codec{l: l, tags: Tagger{key: l.key}} }
+
+// encode fills f, which is valid until the next call.
+func (c *codec) encode(q *queued, f *frame.Message) {
+	m := q.msg
+	*f = frame.Message{
+		Channel: q.route.Channel, Subject: m.Target()[q.route.Strip:], Groups: m.Groups,
+		Header: m.Header, Data: m.Data, Request: m.Request, Exported: m.Exported,
+	}
+	if len(m.To) > 0 {
+		f.Shown = m.Subject
+	}
+	if len(m.Reply) > 0 {
+		c.reply = append(append(c.tags.Append(c.reply[:0], q.route.Urgency, m.Reply), '.'), m.Reply...)
+		f.Reply = c.reply
+	}
+	if c.l.ext != nil {
+		c.l.ext.Encode(m, f, &c.tags)
+	}
+}
+
+// decode checks a message of the peer and fills m, which is valid until the next call. It returns
+// where to count the message, and the reason to drop it.
+func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused string) {
+	l := c.l
+	*m = broker.LeafMsg{Header: f.Header, Data: f.Data, Groups: f.Groups, Request: f.Request}
+	t, prefix := l.tally, ""
+	if e := l.table().inbound[f.Channel]; e != nil {
+		t, prefix, refused = e.tally, e.prefix, c.decodeEntry(e, f, m)
+	} else if f.Channel == ChannelAnswer {
+		refused = c.decodeAnswer(f, m)
+	} else {
+		refused = refusedNoEntry
+	}
+	if len(f.Shown) > 0 && refused == "" {
+		// Subscribers trust the subject that they see, so an edge needs the right to it.
+		c.shown = append(append(c.shown[:0], prefix...), f.Shown...)
+		if l.id == nil || l.id.Rights().MayPublish(string(c.shown)) {
+			m.To, m.Subject = m.Subject, c.shown
+		}
+	}
+	if len(f.Reply) > 0 {
+		if _, _, ok := splitTag(f.Reply); ok && !f.RawReply {
+			c.reply = append(append(c.reply[:0], l.replyPrefix...), f.Reply...)
+			m.Reply = c.reply
+		} else if refused == "" {
+			refused = refusedRaw
+		}
+	}
+	if l.ext != nil {
+		refused = l.ext.Inbound(f, m, &c.tags, refused)
+	}
+	return t, refused
+}
+
+func (c *codec) decodeEntry(e *entry, f *frame.Message, m *broker.LeafMsg) (refused string) {
+	if !subject.ValidPublished(f.Subject) || !plan.Matches(e.Subject(), f.Subject) {
+		return refusedNoEntry
+	}
+	c.subject = append(append(c.subject[:0], e.prefix...), f.Subject...)
+	m.Subject, m.AllGroups, m.Exported = c.subject, e.Broadcast != "", f.Exported && e.IsUp()
+	if id := c.l.id; id != nil && !id.Rights().MayPublish(string(m.Subject)) {
+		return refusedPublish
+	}
+	return ""
+}
+
+func (c *codec) decodeAnswer(f *frame.Message, m *broker.LeafMsg) (refused string) {
+	tag, x, ok := splitTag(f.Subject)
+	if !ok || !c.tags.Check(tag, x) && !c.l.mutants.uncheckedTag || !answerable(x) {
+		return refusedTag
+	}
+	m.Subject, m.Answer, m.Request = x, true, f.Request && serverReply(x)
+	return ""
+}
