@@ -13,16 +13,19 @@ import (
 // originErrors are the errors that differ between a mirror and a source.
 type originErrors struct {
 	consumer, filters, source, destination, overlap *api.Error
+	filter                                          string // text for an invalid filter_subject
 }
 
 var (
 	mirrorErrors = originErrors{
 		api.ErrMirrorDurableConsumerCfgInvalid, api.ErrMirrorMultipleFiltersNotAllowed, api.ErrMirrorInvalidSubjectFilter,
 		api.ErrMirrorInvalidTransformDestination, api.ErrMirrorOverlappingSubjectFilters,
+		"subject filter '{subject}' for the mirror invalid subject",
 	}
 	sourceErrors = originErrors{
 		api.ErrSourceDurableConsumerCfgInvalid, api.ErrSourceMultipleFiltersNotAllowed, api.ErrSourceInvalidSubjectFilter,
 		api.ErrSourceInvalidTransformDestination, api.ErrSourceOverlappingSubjectFilters,
+		"subject filter '{subject}' for the source: invalid subject",
 	}
 )
 
@@ -130,7 +133,7 @@ func (e *originErrors) checkSelection(src *api.StreamSource) *api.Error {
 	case len(src.SubjectTransforms) > 0:
 		return e.filters
 	case !subject.Valid(src.FilterSubject):
-		return e.source.With("err", "invalid subject "+src.FilterSubject)
+		return api.ErrStreamCreate.With("err", e.filter, "subject", src.FilterSubject)
 	}
 	for _, t := range src.SubjectTransforms {
 		if t.Source != "" && !subject.Valid(t.Source) {

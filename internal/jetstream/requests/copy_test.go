@@ -36,7 +36,7 @@ func TestCopyConfig(t *testing.T) {
 		`"mirror":{"name":"O"},"max_msg_size":99`:                                       10030,
 		`"mirror":{"name":"a.b"}`:                                                       10142,
 		`"mirror":{"name":"O","filter_subject":"a","subject_transforms":[{"src":"a"}]}`: 10150,
-		`"mirror":{"name":"O","filter_subject":"a b"}`:                                  10151,
+		`"mirror":{"name":"O","filter_subject":"a b"}`:                                  10049,
 		`"mirror":{"name":"O","subject_transforms":[{"src":"a.*"},{"src":"*.b"}]}`:      10152,
 		`"mirror":{"name":"O","subject_transforms":[{"src":"a.>","dest":"b"}]}`:         10154,
 		`"mirror":{"name":"O","opt_start_seq":1,` + consumer + `}`:                      10213,
