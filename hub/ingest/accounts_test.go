@@ -54,9 +54,17 @@ func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.E
 	if err != nil {
 		t.Fatal(err)
 	}
+	sources := export.Engine(n.engine)
+	var choices []export.SubjectExport
+	for _, x := range exports {
+		if c, ok := x.BySubject(); ok {
+			choices = append(choices, c)
+			sources = export.SubjectSources(n.engine, choices, func(_, _, _ string) bool { return false })
+		}
+	}
 	e, err := link.NewEdge(link.EdgeOptions{
 		Carrier: network,
-		Device:  device, Sources: export.Engine(n.engine), States: export.Meta(n.engine.Meta()),
+		Device:  device, Sources: sources, States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: user, Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,

@@ -68,6 +68,7 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 			switch {
 			case string(m.Subject) == callout.Subject: // no stream captures this subject; see [broker.Account.Rehandle]
 				m.Decline()
+			case !m.Capture(d.Record.Name, func(m *broker.Msg) bool { return a.isExported(d.ID(), m.Subject) }):
 			case m.Relayed:
 				a.refusals.Add(d.ID(), string(m.Subject), 1)
 				m.Respond(nil, api.AppendPubErr(nil, d.Record.Name, d.Refusal()))

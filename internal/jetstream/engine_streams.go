@@ -69,6 +69,14 @@ func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel 
 	return func() { e.admin.wantedHolds.CompareAndSwap(&fn, nil) }
 }
 
+// OnExport sets the function that reports whether a stream exports a subject to a hub, until cancel
+// is called. While the broker has an uplink, the engine calls fn for each published message; see
+// [broker.Msg.Capture]. fn must not block.
+func (e *Engine) OnExport(fn func(account, stream string, subject []byte) bool) (cancel func()) {
+	e.admin.exportFilter.Store(&fn)
+	return func() { e.admin.exportFilter.CompareAndSwap(&fn, nil) }
+}
+
 // OfflineStream describes a stream that is out of service.
 type OfflineStream struct {
 	Account     string

@@ -3,6 +3,7 @@ package jetstream
 import (
 	"errors"
 	"log/slog"
+	"sync/atomic"
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
@@ -43,7 +44,8 @@ type resources struct {
 	feeds        origin.Feeds
 	mirrors      service.Mirrors
 	refusals     replica.Refusals
-	kicks        ordering.Kicks // replicated logs with new proposals
+	kicks        ordering.Kicks                                                    // replicated logs with new proposals
+	exportFilter atomic.Pointer[func(account, stream string, subject []byte) bool] // see Engine.OnExport
 
 	// Opened by recovery.
 	meta  *metadb.DB
@@ -55,6 +57,12 @@ type resources struct {
 func (res *resources) kick() {
 	res.kicks.Kick()
 	res.order.Kick()
+}
+
+// isExported implements [service.Env.Exports].
+func (res *resources) isExported(id catalog.ID, subject []byte) bool {
+	selects := res.exportFilter.Load()
+	return selects != nil && (*selects)(id.Account, id.Name, subject)
 }
 
 // fatal returns err. If err is a failed write or sync, fatal also stops the engine.

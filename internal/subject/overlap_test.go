@@ -25,6 +25,13 @@ func TestIndexOverlaps(t *testing.T) {
 			if got := x.Overlaps(p); got != want {
 				t.Fatalf("%s overlaps %v: %v, want %v", p, held, got, want)
 			}
+			x.Overlapping(p, func(found []int) {
+				for i, s := range held {
+					if at := slices.Index(found, i); (at >= 0) != Overlaps(s, p) || slices.Contains(found[at+1:], i) {
+						t.Fatalf("of %v, those at %v overlap %s", held, found, p)
+					}
+				}
+			})
 		}
 	})
 }

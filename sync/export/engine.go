@@ -37,6 +37,10 @@ func (s engine) Repairing(account, name string) bool {
 
 func (s engine) OnKeep(fn func(account, stream string) []Hold) func() { return s.e.OnKeep(fn) }
 
+func (s engine) OnExport(fn func(account, stream string, subject []byte) bool) func() {
+	return s.e.OnExport(fn)
+}
+
 func (s engine) OnPressure(fn func()) func() { return s.e.OnPressure(fn) }
 
 func (s engine) WatchStreams(fn func()) func() { return s.e.WatchStreams(fn) }

@@ -32,6 +32,9 @@ type Holder interface {
 type Keeper interface {
 	// OnKeep registers fn to supply a stream's holds, until cancel is called.
 	OnKeep(fn func(account, stream string) []Hold) (cancel func())
+	// OnExport registers fn to report whether a stream exports a subject, until cancel is called.
+	// Such a stream takes no message that came from the hub. fn must not block.
+	OnExport(fn func(account, stream string, subject []byte) bool) (cancel func())
 	// OnPressure registers fn to be called before a message is refused for lack of room. fn must
 	// update the streams' holds, and return when they are applied.
 	OnPressure(fn func()) (cancel func())

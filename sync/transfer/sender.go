@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/accounts"
+	"petiole/internal/subject"
 	"petiole/sync/export"
 	"petiole/sync/internal/loglimit"
 	"petiole/sync/replay"
@@ -73,9 +75,9 @@ func (s *Sender) Start(ctx context.Context) {
 		s.streams = make(chan struct{})
 		s.mu.Unlock()
 	})
-	unkeep, unpress := func() {}, func() {}
+	unkeep, unpress, unexport := func() {}, func() {}, func() {}
 	if k, ok := s.opts.Sources.(export.Keeper); ok {
-		unkeep, unpress = k.OnKeep(s.holds), k.OnPressure(s.confirmAll)
+		unkeep, unpress, unexport = k.OnKeep(s.holds), k.OnPressure(s.confirmAll), k.OnExport(s.selects)
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { s.save(ctx) })
@@ -84,10 +86,19 @@ func (s *Sender) Start(ctx context.Context) {
 		wg.Go(func() { x.follow(ctx) })
 	}
 	s.stop = sync.OnceFunc(func() {
+		unexport()
 		unpress()
 		unkeep()
 		unwatch()
 		wg.Wait()
+	})
+}
+
+// selects reports whether an export takes the messages that a stream stores for a subject.
+func (s *Sender) selects(account, stream string, subj []byte) bool {
+	return slices.ContainsFunc(s.exports, func(x *exporter) bool {
+		return cmp.Or(x.conf.Account, accounts.Global) == account &&
+			(x.conf.Stream == stream || slices.ContainsFunc(x.conf.Subjects, func(p string) bool { return subject.Matches(p, subj) }))
 	})
 }
 

@@ -75,6 +75,9 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		m.Decline()
 		return
 	}
+	if !m.Capture(in.r.ID.Name, in.exports) {
+		return
+	}
 	if m.Origin == broker.FromServer && !m.Relayed { // the sender may hold a lock or be applying records
 		c := cloneMsg(m)
 		in.env.Async.Add(msgSize(m), func() {
@@ -90,6 +93,8 @@ func (in *Intake) onPublish(m *broker.Msg) {
 	}
 	in.Publish(m.Subject, m.Reply, broker.WithoutRequester(m.Header), m.Data)
 }
+
+func (in *Intake) exports(m *broker.Msg) bool { return in.env.Exports(in.r.ID, m.Subject) }
 
 // awaitRepublished blocks a publisher while the queue of republished messages is full. The
 // republishing code itself cannot block.

@@ -63,6 +63,9 @@ type Env struct {
 	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It
 	// may be nil.
 	Inherits func(catalog.ID) bool
+	// Exports reports whether a stream exports a subject to a hub. It is called only while the broker
+	// has an uplink.
+	Exports func(id catalog.ID, subject []byte) bool
 }
 
 // Batches counts the unfinished batches of a node.
