@@ -42,11 +42,14 @@ func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	return nil
 }
 
-// writeEdge prints an edge, with a line for each export.
+// writeEdge prints an edge, with a line for each export and live entry.
 func writeEdge(w io.Writer, now time.Time, e *fleet.Edge) {
 	exports := make([]string, 0, max(len(e.Exports), 1))
 	for i := range e.Exports {
 		exports = append(exports, exportCells(now, e, &e.Exports[i]))
+	}
+	for i := range e.Live {
+		exports = append(exports, liveCells(&e.Live[i]))
 	}
 	if len(exports) == 0 {
 		exports = append(exports, "-\t-\t-\t-\t-\t-")
@@ -78,6 +81,12 @@ func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
 	for i := range e.Exports {
 		if l := e.Exports[i].Counts(); e.Exports[i].Ledger != nil && l.Recent(now) {
 			list = append(list, e.Exports[i].Label()+": "+strings.Join(l.Details(), ", "))
+		}
+	}
+	for i := range e.Live {
+		if l := &e.Live[i]; l.Refused != "" && !strings.Contains(shown, strings.TrimSuffix(l.Refused, ".")) {
+			list = append(list, l.Label()+": "+l.Refused)
+			shown += l.Refused
 		}
 	}
 	if len(e.Errors) > 0 && e.State != fleet.InStep && !strings.Contains(shown, strings.TrimSuffix(e.Errors[0].Text, ".")) {
@@ -118,6 +127,21 @@ func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
 		lost = total.String()
 	}
 	return strings.Join([]string{name, behind, oldest, rate, left, lost}, "\t")
+}
+
+// liveCells is exportCells for a live entry. Its losses are the dropped messages.
+func liveCells(l *fleet.Live) string {
+	name, behind, lost := "live "+l.Label(), "-", "-"
+	if l.Refused != "" {
+		name += " (off)"
+	}
+	if l.Waiting > 0 {
+		behind = fleet.Number(l.Waiting)
+	}
+	if l.Dropped > 0 {
+		lost = fleet.Number(l.Dropped)
+	}
+	return strings.Join([]string{name, behind, "-", "-", "-", lost}, "\t")
 }
 
 // states maps edge states to display texts, in the order of the summary line.

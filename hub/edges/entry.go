@@ -161,7 +161,8 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	case is.State == fleet.Awaited:
 		return never // the edge will either return unchanged or become silent
 	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
-		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike):
+		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
+		!slices.EqualFunc(is.Live, had.Live, alikeLive):
 		if since < pause {
 			return never
 		}
@@ -180,6 +181,9 @@ func alike(a, b fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch &&
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
+
+// alikeLive reports whether two live entries differ only in their counts.
+func alikeLive(a, b fleet.Live) bool { return a.Is(&b) && a.Refused == b.Refused }
 
 // differs reports whether b differs from a by more than a/n.
 func differs(a, b, n int64) bool { return max(a-b, b-a) > max(a, 0)/n }

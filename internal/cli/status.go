@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
+	"petiole/internal/fleet"
 	"petiole/sync/transfer"
 )
 
@@ -134,6 +135,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		for _, e := range h.Exports {
 			row("export "+e.Label(), "%s", exportText(&e, time.Now()))
 		}
+		for _, l := range h.Live {
+			row("live "+l.Label(), "%s", liveText(&l, time.Now()))
+		}
 	}
 	if c := st.Cluster; c != nil {
 		row("cluster", "%s at %s, %s connected", cmp.Or(c.Name, "unnamed"), c.Addr, count(uint64(len(c.Nodes)), "other node"))
@@ -216,6 +220,24 @@ func exportText(e *transfer.ExportStatus, now time.Time) string {
 		text += fmt.Sprintf(", last error %s ago: %s", now.Sub(e.LastErrorTime).Round(time.Second), e.LastError)
 	default:
 		text += ", " + e.LastError
+	}
+	return text
+}
+
+// liveText describes the state of a live entry in one line.
+func liveText(l *fleet.Live, now time.Time) string {
+	text := count(l.Msgs, "message")
+	if l.Prefix != "" {
+		text = l.HubSubject() + " at the hub, " + text
+	}
+	if l.Waiting > 0 {
+		text += fmt.Sprintf(", %d waiting", l.Waiting)
+	}
+	if l.Dropped > 0 {
+		text += fmt.Sprintf(", %d dropped, the last %s ago (%s)", l.Dropped, now.Sub(l.DroppedLast).Round(time.Second), l.DropReason)
+	}
+	if l.Refused != "" {
+		text += ", off: " + l.Refused
 	}
 	return text
 }

@@ -87,6 +87,7 @@ type Edge struct {
 	Orphaned bool `json:"-"`
 
 	Exports []Export `json:"exports"`
+	Live    []Live   `json:"live,omitempty"`
 	Disk    Disk     `json:"disk"`
 	// Clock is how far the edge's clock is ahead of the hub's.
 	Clock  time.Duration `json:"clock_ns"`

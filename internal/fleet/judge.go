@@ -152,6 +152,9 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if slices.ContainsFunc(behind, func(x *Export) bool { return x.Comes > 0 && x.Leaves <= x.Comes }) {
 		return connected(2, "Get a faster line or export less: more comes in than gets out.")
 	}
+	if advice := e.liveAdvice(r.Time); advice != "" {
+		return connected(2, "%s", advice)
+	}
 	if (e.Clock - off).Abs() > maxClockSkew {
 		return connected(3, "Switch on time synchronisation there: its clock is %s.", offset(e.Clock-off))
 	}

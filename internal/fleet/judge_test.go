@@ -48,12 +48,15 @@ func TestJudge(t *testing.T) {
 		{Edge{Name: "slow", Online: true, Exports: waits(100, 2*time.Minute, 2, 2)}, Behind, "faster line"},
 		{Edge{Name: "broken", Online: true, Exports: damaged}, Check, "Check its disk: damage has taken 2 messages of pos.>."},
 		{Edge{Name: "new error", Online: true, Exports: []Export{{To: "SALES", Error: "denied"}}}, Check, "SALES: denied."},
+		{Edge{Name: "no right", Online: true, Live: []Live{{Direction: "up", Subject: "a.>", Refused: "not permitted"}}}, Check, "(up a.>): not permitted."},
+		{Edge{Name: "overrun", Online: true, Live: []Live{{Dropped: 1200, DroppedLast: ago(time.Minute), DropReason: "queue full"}}}, Check, "(replies): 1,200 dropped: queue full."},
 		{Edge{Name: "too large", Online: true, Exports: []Export{{To: "SALES", Lost: 3, Rejected: 3}}}, Check, "SALES at the hub: it has rejected 3 messages"},
 		{Edge{Name: "early", Online: true, Clock: time.Hour}, Check, "clock is 1 h ahead"},
 		{Edge{Name: "again", Online: true, Exports: waits(100, 3*time.Minute, 0, 0)}, Behind, "begins to catch up"},
 		{Edge{Name: "back", Online: true, Exports: waits(120, 2*time.Minute, 1, 2)}, Behind, "in step again in 2 min"},
 		{Edge{Name: "Lost", Online: true, Exports: []Export{{To: "SALES", Lost: 3, LostLast: ago(25 * time.Hour)}}}, InStep, ""},
 		{Edge{Name: "Works / 2", Online: true, Exports: waits(100, time.Second, 2, 2)}, InStep, ""},
+		{Edge{Name: "calm again", Online: true, Live: []Live{{Dropped: 1, DroppedLast: ago(time.Hour)}}}, InStep, ""},
 		{Edge{Name: "former", Revoked: ago(time.Hour)}, Revoked, ""},
 	}
 	r := Report{Time: now, Hub: Hub{Started: ago(24 * time.Hour), Stopped: ago(25 * time.Hour)}}

@@ -42,7 +42,9 @@ type EdgeOptions struct {
 	// Services register further services with each session.
 	Services []func(*session.Session)
 	// Disk returns the state of the streams' disk, for reports to the hub (nil: not reported).
-	Disk    func() fleet.Disk
+	Disk func() fleet.Disk
+	// Live describes the live entries, for the status and for reports. It may be nil.
+	Live    func() []fleet.Live
 	Carrier carrier.Carrier // nil: QUIC
 	Log     *slog.Logger
 }
@@ -57,6 +59,7 @@ type Edge struct {
 	software string
 	respond  session.Responder
 	services []func(*session.Session)
+	live     func() []fleet.Live
 	carrier  carrier.Carrier
 	log      *slog.Logger
 	targets  []*target // the configured URLs
@@ -87,7 +90,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, errors.New("link: no hub URL is set")
 	}
 	e := &Edge{
-		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, carrier: o.Carrier,
+		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, live: o.Live, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
 		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(),
 	}
@@ -123,7 +126,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, fmt.Errorf("link: %w", err)
 	}
 	e.observer = report.NewObserver(report.Options{
-		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, LinkError: e.lastError,
+		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, Live: o.Live, LinkError: e.lastError,
 		Step: c.Timing.Idle / session.WatchTicks, Ping: c.Timing.Ping, Linger: c.Linger,
 	})
 	return e, nil
@@ -270,6 +273,9 @@ func (e *Edge) Status() EdgeStatus {
 		st.RTT = s.Conn().Stats().RTT
 	}
 	st.Exports = slices.DeleteFunc(e.sender.Status(now), func(x transfer.ExportStatus) bool { return x.Settled(now) })
+	if e.live != nil {
+		st.Live = e.live()
+	}
 	return st
 }
 

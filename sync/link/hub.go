@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/pending"
 	"petiole/internal/plan"
 	"petiole/sync/auth"
@@ -43,6 +44,8 @@ type HubOptions struct {
 	// Services register further services with the session of each edge that has logged in. The hub
 	// may still refuse the edge, so their work begins in [session.Service.Start].
 	Services []func(*session.Session, *auth.Identity)
+	// Live returns a new list that describes an edge's live entries, for the fleet view. It may be nil.
+	Live func(*auth.Identity) []fleet.Live
 	// Limits returns an account's limits (nil: no limits). [Hub.Review] calls it again.
 	Limits func(ctx context.Context, account string) Limits
 	// CountOlder adds up [Hub.CountOlder] of all nodes (nil: this hub is alone).

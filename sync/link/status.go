@@ -28,6 +28,7 @@ type EdgeStatus struct {
 	LastErrorTime time.Time               `json:"last_error_time,omitzero"`
 	Refused       bool                    `json:"refused,omitempty"` // the hub was reachable, but the link failed with LastError
 	Exports       []transfer.ExportStatus `json:"exports"`
+	Live          []fleet.Live            `json:"live,omitempty"`
 }
 
 // HubStatus is a snapshot of a hub's side of all links.
@@ -109,7 +110,7 @@ func (st *HubStatus) findNamesakes() {
 // Fleet converts the status to the fleet view. The caller adds where the edge runs.
 func (s *EdgeStatus) Fleet(now time.Time) fleet.Edge {
 	e := fleet.Edge{
-		ID: s.EdgeID, Account: s.HubAccount, Online: s.Connected, Seen: s.Since, RTT: s.RTT,
+		ID: s.EdgeID, Account: s.HubAccount, Online: s.Connected, Seen: s.Since, RTT: s.RTT, Live: s.Live,
 		Disk: fleet.Disk{Free: -1}, Exports: []fleet.Export{}, Errors: report.Errors(fleet.Error{Time: s.LastErrorTime, Text: s.LastError}, s.Exports),
 	}
 	if s.Connected {
@@ -140,6 +141,9 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 		e := fleet.Edge{
 			Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
 			Online: true, Seen: now, RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1},
+		}
+		if h.opts.Live != nil {
+			e.Live = h.opts.Live(c.id)
 		}
 		c.reports.Describe(&e, c.receiver, now)
 		list = append(list, e)

@@ -21,6 +21,7 @@ type Collector struct {
 	wire    frame.ReportDecoder
 	disk    *fleet.Disk
 	errors  []fleet.Error
+	live    []fleet.Live
 	exports []*document // by export number minus 1; nil: not reported
 	clock   time.Time   // the edge's clock in its last report
 	at      time.Time   // when that report arrived
@@ -55,6 +56,7 @@ func (t *Collector) onReport(rest []byte) error {
 			r.Disk.Limit = display.Printable(r.Disk.Limit)
 		}
 		t.disk, t.errors, t.clock, t.at = r.Disk, r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
+		t.live = acceptLive(r.Live)
 		return nil
 	}
 	x := r.Status
@@ -87,7 +89,7 @@ func (t *Collector) ahead(now time.Time, rtt time.Duration) time.Duration {
 	return off.Round(100 * time.Millisecond)
 }
 
-// Describe completes e, whose RTT is set, from the reports and from the edge's receiver.
+// Describe completes e, whose RTT and Live are set, from the reports and from the edge's receiver.
 func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,6 +106,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	for _, err := range t.errors {
 		e.Errors = append(e.Errors, fleet.Error{Time: here(err.Time), Text: err.Text})
 	}
+	addLive(e, t.live, now)
 	e.Exports = make([]fleet.Export, 0, len(t.exports))
 	for _, r := range t.exports {
 		if r == nil {

@@ -28,6 +28,7 @@ type document struct {
 	Disk   *fleet.Disk   `json:"disk,omitempty"`
 	Clock  time.Time     `json:"clock,omitzero"` // the edge's wall clock
 	Errors []fleet.Error `json:"errors,omitempty"`
+	Live   []fleet.Live  `json:"live,omitempty"` // see troubled
 }
 
 // Limits of a report.
@@ -72,9 +73,9 @@ func (r *document) changeSince(r0 *document) int {
 		return urgent
 	case differs(float64(r0.Disk.Free), float64(r.Disk.Free), 20), r.Disk.Size != r0.Disk.Size,
 		len(r.Errors) > 0 && !r.Errors[0].Time.Equal(r0.Errors[0].Time), set > time.Second, r.Clock.Sub(r0.Clock) > clockRefresh:
-		return minor
+		return max(minor, liveChange(r0.Live, r.Live))
 	}
-	return unchanged
+	return liveChange(r0.Live, r.Live)
 }
 
 func exportChange(a, b *fleet.Export) int {
@@ -168,6 +169,8 @@ func (r *document) encode() []byte {
 			x := *r.Status
 			x.Error = display.Shorten(x.Error, len(x.Error)/2)
 			short.Status = &x
+		case len(r.Live) > 0:
+			short.Live = r.Live[:len(r.Live)-1]
 		case len(r.Errors) > 0:
 			short.Errors = r.Errors[:len(r.Errors)-1]
 		default:

@@ -2,7 +2,7 @@
 import { chosen, link, named } from './address.js';
 import { causes, edges, fleet, now } from './data.js';
 import { $, announce, figure, html, pair, prose, set, sign } from './draw.js';
-import { day, number, plural, size, span, states, when } from './words.js';
+import { day, minute, number, plural, size, span, states, when } from './words.js';
 
 // pace describes how the backlog of an export is changing.
 function pace(e, online) {
@@ -34,6 +34,17 @@ function exported(e, online) {
     html('div.soft', pair(reach, pace(e, online))),
     ledger ? html('div.soft', `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached the hub`) : '',
     e.error ? html('div', ...prose(e.error)) : '', ...losses(e));
+}
+
+// dropping reports whether a live entry has dropped a message within 15 minutes.
+const dropping = l => l.dropped_msgs && now - Date.parse(l.dropped_last) < 15 * minute;
+
+function live(l) {
+  const way = { up: 'to the hub', down: 'from the hub' }[l.direction] || 'from the hub, to all edges';
+  const state = l.refused ? 'off' : l.waiting_msgs ? `${number(l.waiting_msgs)} waiting` : plural(l.msgs || 0, 'message');
+  return html('li', pair(l.subject ? `${l.subject} ${way}` : 'Replies', state), l.prefix ? html('div.soft', `At the hub: ${l.prefix}.${l.subject}`) : '',
+    l.refused ? html('div.act', ...prose(l.refused)) : '',
+    l.dropped_msgs ? html(dropping(l) ? 'div.act' : 'div', `${number(l.dropped_msgs)} dropped${l.dropped_last ? `, last ${when(Date.parse(l.dropped_last))}` : ''}: `, ...prose(l.drop_reason || '')) : '');
 }
 
 // lasts estimates the time until the disk is full if nothing is exported; NaN if unknown.
@@ -72,6 +83,7 @@ function sections(edge) {
   return [
     figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${edge.online || fleet.here ? '' : ' when last heard'}`, edge.history),
     section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge.online))) : html('p.soft', 'None')),
+    edge.live ? section('Live subjects', html('ul', ...edge.live.map(live))) : '',
     section('Machine', machine(edge)),
     section('Last errors', errors.length ? html('ul', ...errors) : html('p.soft', 'None')),
     near.length ? section('Same site', html('ul', ...near)) : '',
@@ -91,13 +103,15 @@ export function drawPanel() {
 }
 
 // trouble is the headline of an edge that is connected but has a problem.
-function trouble({ exports, disk, waiting }) {
+function trouble({ exports, disk, waiting, live: entries = [] }) {
   const stuck = exports.reduce((sum, e) => sum + (e.error || e.retired ? e.waiting_msgs : 0), 0);
   if (disk.full || disk.limit) return 'New messages are refused';
   if (stuck) return `${plural(stuck, 'message')} cannot leave`;
   if (exports.some(e => e.error)) return 'An export is blocked';
   if (exports.some(e => recent({ msgs: e.lost_msgs, last: e.lost_last }) || Object.values(e.ledger?.lost || {}).some(recent))) return 'Messages were lost';
   if (exports.some(e => recent(e.ledger?.refused))) return 'Messages were refused';
+  if (entries.some(l => l.refused)) return 'A live subject is off';
+  if (entries.some(dropping)) return 'Live messages were dropped';
   return waiting ? `${plural(waiting, 'message')} on the way` : 'Something to check';
 }
 

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -130,6 +131,7 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 		s.put("edge_store_free_bytes", float64(e.Disk.Free), name)
 	}
 	s.put("edge_store_full", boolValue(e.Disk.Full || e.Disk.Limit != ""), name)
+	s.live(e.Live, name)
 	type route struct{ stream, to string }
 	reported := make(map[route]bool)
 	for i := range e.Exports {
@@ -147,6 +149,29 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 		s.put("export_lag_seconds", lag, name, x.Stream, x.To)
 		s.put("export_failing", boolValue(x.Error != ""), name, x.Stream, x.To)
 	}
+}
+
+// live reports the sums of an edge's live entries. Their subjects are no labels, because an edge
+// can choose hundreds.
+func (s *scrape) live(entries []fleet.Live, edge string) {
+	if len(entries) == 0 {
+		return
+	}
+	msgs, dropped, refused := map[string]float64{}, map[string]float64{}, 0.0
+	for i := range entries {
+		l := &entries[i]
+		direction := cmp.Or(l.Direction, "replies")
+		msgs[direction] += float64(l.Msgs)
+		dropped[direction] += float64(l.Dropped)
+		refused += boolValue(l.Refused != "")
+	}
+	for _, direction := range []string{"up", "down", "broadcast", "replies"} {
+		if n, ok := msgs[direction]; ok {
+			s.put("edge_live_messages_total", n, edge, direction)
+			s.put("edge_live_dropped_total", dropped[direction], edge, direction)
+		}
+	}
+	s.put("edge_live_refused_entries", refused, edge)
 }
 
 func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {

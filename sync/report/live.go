@@ -1,0 +1,85 @@
+package report
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/sync/internal/display"
+)
+
+// The hub counts the live messages that cross, and knows the entries that it refuses. So an edge
+// reports only the entries that are off or have dropped messages at its end.
+
+// maxLive is the number of live entries in a report.
+const maxLive = 8
+
+// troubled returns the entries to report, without the counts that the hub has. Of too many it keeps
+// those with the latest drops.
+func troubled(all []fleet.Live) (list []fleet.Live) {
+	for _, l := range all {
+		if l.Refused != "" || l.Dropped > 0 {
+			l.Refused, l.DropReason, l.Msgs, l.Waiting = bounded(l.Refused), bounded(l.DropReason), 0, 0
+			l.DroppedLast = l.DroppedLast.Truncate(time.Second).UTC()
+			list = append(list, l)
+		}
+	}
+	if len(list) > maxLive { // otherwise keep the order, because a new one would trigger a report
+		slices.SortStableFunc(list, func(a, b fleet.Live) int {
+			return b.DroppedLast.Truncate(time.Minute).Compare(a.DroppedLast.Truncate(time.Minute))
+		})
+	}
+	return list[:min(len(list), maxLive)]
+}
+
+// liveChange returns the urgency of a change of the reported entries. Drops are urgent when they
+// begin, and once a minute while they continue.
+func liveChange(was, is []fleet.Live) (how int) {
+	if len(was) != len(is) {
+		return urgent
+	}
+	for i := range is {
+		switch a, b := &was[i], &is[i]; {
+		case !a.Is(b), a.Refused != b.Refused, b.DroppedLast.Sub(a.DroppedLast).Abs() > time.Minute:
+			return urgent
+		case a.Dropped != b.Dropped:
+			how = minor
+		}
+	}
+	return how
+}
+
+// acceptLive bounds the entries of a received report, and makes them safe to show.
+func acceptLive(list []fleet.Live) []fleet.Live {
+	list = slices.Clone(list[:min(len(list), maxLive)])
+	for i, l := range list {
+		list[i] = fleet.Live{
+			Direction: display.Printable(l.Direction), Subject: display.Readable(l.Subject), Prefix: display.Readable(l.Prefix),
+			Refused: display.Readable(l.Refused), Dropped: l.Dropped, DroppedLast: l.DroppedLast, DropReason: display.Readable(l.DropReason),
+		}
+	}
+	return list
+}
+
+// addLive adds the reported entries to the hub's own view in e, whose Clock is set.
+func addLive(e *fleet.Edge, reported []fleet.Live, now time.Time) {
+	for _, r := range reported {
+		if !r.DroppedLast.IsZero() {
+			r.DroppedLast = r.DroppedLast.Add(-e.Clock.Round(time.Minute))        // rounded, so that it is the same in each call
+			if r.DroppedLast.Sub(now) > time.Minute || r.DroppedLast.Year() < 1 { // the edge chose the time, and JSON may not hold it
+				r.DroppedLast = time.Time{}
+			}
+		}
+		i := slices.IndexFunc(e.Live, func(l fleet.Live) bool { return l.Is(&r) })
+		if i < 0 {
+			e.Live = append(e.Live, r)
+			continue
+		}
+		l := &e.Live[i]
+		l.Refused, l.Dropped = cmp.Or(l.Refused, r.Refused), l.Dropped+r.Dropped
+		if r.DroppedLast.After(l.DroppedLast) {
+			l.DroppedLast, l.DropReason = r.DroppedLast, r.DropReason
+		}
+	}
+}
