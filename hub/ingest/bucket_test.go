@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
+	"petiole/internal/bubble"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testwait"
@@ -84,10 +85,10 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 				t.Fatal(err)
 			}
 			content := bytes.Repeat([]byte("recipe "), 50_000) // in several chunks
-			if _, err := store.PutBytes(ctx, "bread", []byte("old")); err != nil {
+			if _, err := store.Put(ctx, jetstream.ObjectMeta{Name: "bread"}, bubble.Object("old")); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := store.PutBytes(ctx, "bread", content); err != nil {
+			if _, err := store.Put(ctx, jetstream.ObjectMeta{Name: "bread"}, bubble.Object(content)); err != nil {
 				t.Fatal(err)
 			}
 			l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_" + name})
@@ -162,18 +163,18 @@ func TestObjectsGetThePrefix(t *testing.T) {
 			edge := startNode(t, t.TempDir())
 			store, err := connect(t, edge).CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
 			must(t, err)
-			report, err := store.PutString(ctx, "report.txt", shop)
+			report, err := store.Put(ctx, jetstream.ObjectMeta{Name: "report.txt"}, bubble.Object(shop))
 			must(t, err)
 			_, err = store.AddLink(ctx, "latest", report)
 			must(t, err)
-			_, err = store.PutString(ctx, "draft", shop)
+			_, err = store.Put(ctx, jetstream.ObjectMeta{Name: "draft"}, bubble.Object(shop))
 			must(t, err)
 			l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", Prefix: shop})
 			delivered := func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last }
 			testwait.Until(t, "acknowledged", delivered)
 			if shop == "south" {
 				must(t, store.Delete(ctx, "draft"))
-				_, err = store.PutString(ctx, "end", shop) // durable after the deletion
+				_, err = store.Put(ctx, jetstream.ObjectMeta{Name: "end"}, bubble.Object(shop)) // durable after the deletion
 				must(t, err)
 				testwait.Until(t, "acknowledged", delivered)
 			}
@@ -198,7 +199,7 @@ func TestLinksFollowARenamedStore(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
 		store, err := js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
 		must(t, err)
-		report, err := store.PutString(ctx, "report.txt", "text")
+		report, err := store.Put(ctx, jetstream.ObjectMeta{Name: "report.txt"}, bubble.Object("text"))
 		must(t, err)
 		_, err = store.AddLink(ctx, "latest", report)
 		must(t, err)

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/node/nodetest"
+	"petiole/internal/bubble"
 )
 
 func TestConsumers_GoOnAcrossStepDowns(t *testing.T) {
@@ -84,7 +85,7 @@ func TestBuckets_AcrossStepDowns(t *testing.T) {
 		r.net.SetDelay(0) // nats.go holds a mutex while a large write blocks, which would stop the clock
 
 		blob := bytes.Repeat([]byte("0123456789"), 500_000) // enough for flow control
-		must(must(js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "O", Replicas: 3})).PutBytes(ctx, "blob", blob))
+		must(must(js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "O", Replicas: 3})).Put(ctx, jetstream.ObjectMeta{Name: "blob"}, bubble.Object(blob)))
 		expect(t, js, "STREAM.LEADER.STEPDOWN.OBJ_O", "", 0)
 		store := must(r.js(r.Leader("OBJ_O")+1).ObjectStore(ctx, "O"))
 		equal(t, "object is whole", bytes.Equal(must(store.GetBytes(ctx, "blob")), blob), true)
