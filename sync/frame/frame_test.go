@@ -413,7 +413,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// FuzzBatch fuzzes a batch's content directly, without the frame's checksum.
+// FuzzBatch fuzzes the content of batches and live frames directly, without the frame's checksum.
 func FuzzBatch(f *testing.F) {
 	var b Builder
 	b.Reset(1, 1, 1, 1, Chain{})
@@ -421,7 +421,9 @@ func FuzzBatch(f *testing.F) {
 	b.Gap(9, GapDeleted)
 	_, content, _ := NewReader(bytes.NewReader(b.AppendFrames(nil, false)), 0).Next(nil)
 	f.Add(content)
+	f.Add(append(liveMessage.AppendHead(nil), liveMessage.Data...))
 	f.Fuzz(func(t *testing.T, content []byte) {
+		decodeLive(content)
 		var d Decoder
 		var batch Batch
 		if d.Batch(content, &batch) == nil {

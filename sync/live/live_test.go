@@ -1,0 +1,417 @@
+package live
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+func equal[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: %v, want %v", what, got, want)
+	}
+}
+
+func contains(t *testing.T, what, got, want string) {
+	t.Helper()
+	if !strings.Contains(got, want) {
+		t.Errorf("%s: %q lacks %q", what, got, want)
+	}
+}
+
+// Requests cross in both directions, from any node, and reach only the edge that they name.
+func TestRequests(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.hub(2)
+		one, two := r.shop("s1"), r.shop("s2")
+		c1, c2 := r.client(one.broker), r.client(two.broker)
+		c1.serve("cmd.open", "", "one")
+		c2.serve("cmd.*", "tills", "two")
+		all := c2.listen(">", "")
+		for _, n := range r.nodes {
+			hub := r.client(n.broker)
+			desk := hub.serve("*.alarm.fire", "desk", "hub")
+			settle()
+			hub.expect("s1.cmd.open", "one cmd.open")
+			hub.expect("s1.cmd.close", noResponders)
+			hub.expect("cmd.open", noResponders)
+			c1.expect("alarm.fire", "hub s1.alarm.fire")
+			c1.expect("alarm.smoke", noResponders)
+			equal(t, "the other edge sees", all(), "")
+			hub.expect("s2.cmd.close", "two cmd.close")
+			all()
+			r.must(desk.Unsubscribe())
+			settle()
+			c1.expect("alarm.fire", noResponders)
+		}
+		st := one.live.Status()
+		equal(t, "state", st.State, StateUp)
+		equal(t, "counters", st.Counters, Counters{Sent: 4, Received: 4})
+		equal(t, "commands", st.Entries[1], EntryStatus{Live: plan.Live{Down: "cmd.>", Prefix: "s1"}, Interest: 1, Counters: Counters{Received: 2}})
+	})
+}
+
+// A queue group gets one copy of a message for all edges, unless it is a broadcast.
+func TestGroupsAndBroadcasts(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("both.>", "news.> jobs.> both.>"))
+		hub := r.client(r.hub(1).broker)
+		var news, jobs, both []func() string
+		var last client
+		for _, name := range []string{"s1", "s2", "s3"} {
+			last = r.client(r.edge(name, plan.Live{Broadcast: "news.>"}, plan.Live{Down: "jobs.>"}, plan.Live{Up: "both.>"}, plan.Live{Down: "both.>"}).broker)
+			news, jobs, both = append(news, last.listen("news.*", "q")), append(jobs, last.listen("jobs.*", "q")), append(both, last.listen("both.*", ""))
+		}
+		settle()
+		hub.publish("news.a", "jobs.a")
+		last.publish("both.a")
+		taken := ""
+		for i := range news {
+			equal(t, "news", news[i](), "news.a")
+			equal(t, "a subject that goes both ways", both[i](), "both.a")
+			taken += jobs[i]()
+		}
+		equal(t, "jobs", taken, "jobs.a")
+	})
+}
+
+// The hub knows a subscription before it gets a later message of the same client.
+func TestInterestPrecedesMessages(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		hub, shop := r.client(r.hub(1).broker), r.client(r.shop("s1").broker)
+		_, err := hub.Subscribe("s1.alarm.*", func(m *nats.Msg) { hub.publish("s1.cmd." + string(m.Data)) })
+		r.must(err)
+		settle()
+		for i := range 50 {
+			got := shop.listen(fmt.Sprint("cmd.", i), "")
+			r.must(shop.Publish("alarm.x", fmt.Append(nil, i)))
+			equal(t, "reaction", got(), fmt.Sprint("cmd.", i))
+		}
+	})
+}
+
+// Messages of any size up to max_payload arrive unchanged.
+func TestSizes(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		hub, shop := r.client(r.hub(1).broker), r.client(r.shop("s1").broker)
+		_, err := shop.Subscribe("cmd.echo", func(m *nats.Msg) { r.must(m.RespondMsg(&nats.Msg{Header: m.Header, Data: m.Data})) })
+		r.must(err)
+		settle()
+		for _, size := range []int{0, 1, partSize - 100, partSize, 3 * partSize, 1<<20 - 100} {
+			data := make([]byte, size)
+			rand.Read(data[size/2:])
+			m, err := hub.RequestMsg(&nats.Msg{Subject: "s1.cmd.echo", Header: nats.Header{"A": {"b"}}, Data: data}, time.Second)
+			if err != nil || !bytes.Equal(m.Data, data) || m.Header.Get("A") != "b" {
+				t.Errorf("%d bytes: %v", size, err)
+			}
+		}
+	})
+}
+
+// Changed entries and rights apply to an open link. A refusal ends only its entry.
+func TestChanges(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		node := r.hub(1)
+		e := r.edge("s1")
+		hub, shop := r.client(node.broker), r.client(e.broker)
+		hub.serve("s1.alarm.>", "", "hub")
+		shop.serve("cmd.>", "", "shop")
+		equal(t, "without entries", e.live.Status().State, StateOff)
+		equal(t, "links at the hub", len(node.live.Links()), 0)
+
+		up, down := plan.Live{Up: "alarm.>", Prefix: "s1"}, plan.Live{Down: "cmd.>", Prefix: "s1"}
+		e.live.Set(&plan.Settings{Live: []plan.Live{up, down, {Down: "cmd.>", Prefix: "s2"}}})
+		settle()
+		hub.expect("s1.cmd.a", "shop cmd.a")
+		hub.expect("s2.cmd.a", noResponders)
+		contains(t, "at the edge", e.live.Status().Entries[2].Refused, `does not permit this edge to subscribe to "s2.cmd.>"`)
+		contains(t, "at the hub", node.live.Links()[0].Entries[2].Refused, "edges { users }")
+
+		setRights := func(rights *plan.Rights) {
+			r.rights.Store(rights)
+			node.link.Review()
+			settle()
+		}
+		rights := permit("", "*.cmd.>")
+		rights.Subscribe.Deny = []string{"s1.cmd.secret"}
+		setRights(rights)
+		hub.expect("s2.cmd.a", "shop cmd.a")
+		hub.expect("s1.cmd.secret", noResponders)
+		equal(t, "why", node.live.Link("", "s1").Why("s1.cmd.secret"), refusedReceive)
+		shop.expect("alarm.a", noResponders)
+
+		rights = permit("s1.>", "")
+		rights.Publish.Deny, rights.Subscribe.Allow = []string{"s1.alarm.secret"}, []string{"s1.cmd.> tills"}
+		setRights(rights)
+		shop.expect("alarm.a", "hub s1.alarm.a")
+		shop.expect("alarm.secret", noAnswer)
+		equal(t, "drop", node.live.Totals().DropReason, refusedPublish)
+		hub.expect("s1.cmd.a", noResponders)
+		shop.serve("cmd.b", "tills", "shop")
+		settle()
+		hub.expect("s1.cmd.b", "shop cmd.b")
+
+		e.live.Set(&plan.Settings{Live: []plan.Live{up}})
+		settle()
+		hub.expect("s1.cmd.b", noResponders)
+		shop.expect("alarm.a", "hub s1.alarm.a")
+		equal(t, "connections", e.link.Status().Connects, 1)
+
+		e.live.Set(&plan.Settings{Live: []plan.Live{up}, Account: "OTHER"})
+		time.Sleep(3 * time.Second)
+		shop.expect("alarm.a", noResponders)
+		equal(t, "state in another account", e.live.Status().State, StateUp)
+	})
+}
+
+// Beyond their limits, subjects are announced as their entry, and queue groups stop the entry.
+func TestManySubscriptions(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		node := r.hub(1)
+		e := r.shop("s1")
+		hub, shop := r.client(node.broker), r.client(e.broker)
+		var subs []*nats.Subscription
+		resize := func(n int, queue string) EntryStatus {
+			for len(subs) < n {
+				subs = append(subs, shop.serve(fmt.Sprint("cmd.", len(subs)), queue, "shop"))
+			}
+			for ; len(subs) > n; subs = subs[:len(subs)-1] {
+				r.must(subs[len(subs)-1].Unsubscribe())
+			}
+			settle()
+			return node.live.Links()[0].Entries[1]
+		}
+		equal(t, "at the limit", resize(maxSubjects, "").Interest, maxSubjects)
+		hub.expect("s1.cmd.x", noResponders)
+		equal(t, "over the limit", resize(maxSubjects+1, "").Interest, 1)
+		hub.expect("s1.cmd.256", "shop cmd.256")
+		equal(t, "well below the limit", resize(100, "").Interest, 100)
+		hub.expect("s1.cmd.x", noResponders)
+		resize(0, "")
+
+		equal(t, "groups over the limit", resize(maxGroups+1, "q").Refused, tooManyGroups)
+		equal(t, "at the edge", e.live.Status().Entries[1].Refused, tooManyGroups)
+		hub.expect("s1.cmd.0", noResponders)
+		equal(t, "groups at the limit", resize(maxGroups, "q").Refused, "")
+		hub.expect("s1.cmd.255", "shop cmd.255")
+		equal(t, "connections", e.link.Status().Connects, 1)
+	})
+}
+
+// With an older peer, or while the cluster has older nodes, the link is up and says what it waits for.
+func TestOlderPeers(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.oldHub = true
+		r.hub(1)
+		st := r.shop("s1").live.Status()
+		equal(t, "with an old hub", st.State, StateUpgrade)
+		equal(t, "entries", len(st.Entries), 3)
+		equal(t, "without entries", r.edge("s2").live.Status().State, StateOff)
+	})
+	simulate(t, func(t *testing.T, r *rig) {
+		node := r.hub(1)
+		r.keyErr.Store(new(errors.New("upgrade node1")))
+		e := r.shop("s1")
+		r.client(e.broker).serve("cmd.a", "", "shop")
+		r.rights.Store((&plan.Plan{Live: []plan.Live{{Down: "cmd.>", Prefix: "s1"}}}).Rights(plan.Rights{}))
+		r.oldEdge = true
+		r.shop("s2")
+		links := node.live.Links()
+		for _, st := range []Status{e.live.Status(), links[0].Status} {
+			equal(t, "in an old cluster", fmt.Sprint(st.State, ": ", st.Reason), "waiting: upgrade node1")
+		}
+		equal(t, "an old edge", links[1].State, StateUpgrade)
+		r.keyErr.Store(nil)
+		time.Sleep(2 * keyRetry)
+		r.client(node.broker).expect("s1.cmd.a", "shop cmd.a")
+		equal(t, "connections", e.link.Status().Connects, 1)
+	})
+}
+
+// sendRaw sends messages on a lane of their own, without the sender's checks.
+func (r *rig) sendRaw(l *Link, msgs ...frame.Message) {
+	content := []byte{0}
+	for _, m := range msgs {
+		content = m.AppendHead(content)
+	}
+	out, err := l.s.Conn().OpenLane(r.t.Context())
+	r.must(err)
+	wire := frame.Append(nil, frame.TypeLiveLane, []byte{byte(carrier.UrgencyBulkLow)}, false)
+	_, err = out.Write(frame.Append(wire, frame.TypeMessages, content, false))
+	r.must(err)
+}
+
+// Each end checks the frames of a peer that ignores the rules.
+func TestReceiverChecks(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		node := r.hub(1)
+		e := r.edge("s1", plan.Live{Up: "alarm.>", Prefix: "s1"}, plan.Live{Down: ">", Prefix: "s1"}, plan.Live{Up: "spy.>", Prefix: "s2"})
+		const up, down, refused = FirstEntry, FirstEntry + 1, FirstEntry + 2
+		atHub, atEdge := r.client(node.broker).listen(">", ""), r.client(e.broker).listen(">", "")
+		settle()
+		msg := func(channel uint64, subject, reply string) frame.Message {
+			return frame.Message{Channel: channel, Subject: []byte(subject), Reply: []byte(reply), Request: true}
+		}
+		r.sendRaw(e.live.Link(), msg(up, "cmd.a", ""), msg(down, "a", ""), msg(refused, "spy.a", ""), msg(99, "alarm.a", ""), msg(1, "a", ""),
+			msg(up, "alarm.a b", ""), msg(up, "alarm.a", "s2.cmd.open"), msg(ChannelAnswer, "s2.cmd.open", ""),
+			frame.Message{Channel: up, Subject: []byte("alarm.a"), Reply: []byte("2AAAAAAAAAAA.x"), RawReply: true},
+			frame.Message{Channel: up, Subject: []byte("alarm.b"), Shown: []byte("s2.alarm.b")}, msg(up, "alarm.c", ""))
+		equal(t, "at the hub", atHub(), "s1.s2.alarm.b s1.alarm.c")
+		equal(t, "dropped at the hub", node.live.Totals().Dropped, 9)
+
+		r.sendRaw(node.live.Link("", "s1"), msg(up, "alarm.a", ""), msg(down, "$JS.API.INFO", ""), msg(down, "_INBOX.a", ""), msg(down, "a", ""))
+		equal(t, "at the edge", atEdge(), "a")
+		equal(t, "dropped at the edge", e.live.Status().Dropped, 3)
+
+		e.live.Link().s.Send(func(b []byte) []byte {
+			return frame.AppendInterest(b, 0, []frame.Interest{{Channel: refused, Subject: ">"}, {Channel: down, Subject: "a..b"}})
+		})
+		settle()
+		contains(t, "bad interest", e.live.Status().Entries[1].Refused, "does not cover")
+		equal(t, "connections", e.link.Status().Connects, 1)
+	})
+}
+
+// withMutant runs a check on the real code, where it must hold, and on a mutant, where it must not.
+func withMutant(t *testing.T, m mutants, holds func(*rig) bool) {
+	for _, planted := range []mutants{{}, m} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.mutants = planted
+			equal(t, fmt.Sprintf("the check holds with %+v", planted), holds(r), planted != m)
+		})
+	}
+}
+
+// The tag of one request opens only its own reply subject, and only to its own edge.
+func TestTags(t *testing.T) {
+	withMutant(t, mutants{uncheckedTag: true}, func(r *rig) bool {
+		hub, one, two := r.client(r.hub(1).broker), r.client(r.shop("s1").broker), r.client(r.shop("s2").broker)
+		sub, err := one.SubscribeSync("cmd.a")
+		r.must(err)
+		heard := hub.listen("inbox.*", "")
+		settle()
+		for _, reply := range []string{"$KV.B.key", "$JS.API.STREAM.DELETE.S", "$JS.hub.API.INFO", "_PR_.A.B.$KV.B.key", "inbox.a"} {
+			r.must(hub.PublishRequest("s1.cmd.a", reply, nil))
+		}
+		m, err := sub.NextMsg(time.Second)
+		r.must(err)
+		if !strings.HasPrefix(m.Reply, "_PR_.UP.") || !strings.HasSuffix(m.Reply, ".inbox.a") {
+			r.t.Errorf("the first request that crosses has the reply %s", m.Reply)
+		}
+		two.publish(m.Reply)
+		one.publish(strings.TrimSuffix(m.Reply, "a")+"b", m.Reply)
+		return heard() == "inbox.a"
+	})
+}
+
+// A request that finds no subscriber beyond the link may be served elsewhere.
+func TestLinkNeverSaysNoResponders(t *testing.T) {
+	withMutant(t, mutants{statusFromLink: true}, func(r *rig) bool {
+		hub, shop := r.client(r.hub(1).broker), r.client(r.shop("s1").broker)
+		leaving := shop.serve("cmd.a", "", "shop")
+		_, err := hub.Subscribe("s1.cmd.a", func(m *nats.Msg) {
+			time.Sleep(time.Second)
+			r.must(m.Respond([]byte("hub")))
+		})
+		r.must(err)
+		settle()
+		r.must(leaving.Unsubscribe())
+		_, err = hub.Request("s1.cmd.a", nil, 2*time.Second)
+		time.Sleep(time.Second) // the subscriber answers in any case
+		return err == nil
+	})
+}
+
+func heapInUse() int {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int(m.HeapAlloc)
+}
+
+// Edges that read nothing delay no publisher, and share one bounded set of messages at the hub.
+func TestEdgesThatReadNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		const edges, count, size = 4, 8000, 4 << 10
+		node, stuck := r.hub(1), make(chan struct{})
+		defer close(stuck)
+		for i := range edges {
+			_, err := r.shop(fmt.Sprint("s", i)).broker.Account().Handle("news.>", func(*broker.Msg) { <-stuck })
+			r.must(err)
+		}
+		hub, data := r.client(node.broker), make([]byte, size)
+		rand.Read(data)
+		flood := func(n int) {
+			began := time.Now()
+			for range n {
+				r.must(hub.Publish("news.a", data))
+			}
+			r.must(hub.Flush())
+			equal(t, "the publisher's wait", time.Since(began), 0)
+		}
+		settle()
+		flood(count / 8)
+		time.Sleep(2 * maxWait) // the lanes are full, and the queues have expired
+		before := heapInUse()
+		flood(count - count/8)
+		if grown := heapInUse() - before; grown > 2*maxQueued {
+			t.Errorf("the heap has grown by %d bytes", grown)
+		}
+		for _, l := range node.live.Links() {
+			news := l.Entries[2]
+			equal(t, "sent, waiting and dropped", news.Sent+uint64(news.Backlog)+news.Dropped, count)
+			equal(t, "backlog", news.Backlog, maxQueued/(size+len("news.a")+queuedOverhead))
+			equal(t, "reason", news.DropReason, dropFull)
+		}
+		time.Sleep(maxWait)
+		news := node.live.Links()[0].Entries[2]
+		equal(t, "later", fmt.Sprint(news.Backlog, news.DropReason), fmt.Sprint(0, dropExpired))
+
+		shop := r.client(r.shop("free").broker)
+		shop.serve("cmd.a", "", "shop")
+		settle()
+		hub.expect("free.cmd.a", "shop cmd.a")
+	})
+}
+
+// Subscriptions cost an idle link nothing.
+func TestIdleLink(t *testing.T) {
+	var packets [2]int
+	for i := range packets {
+		simulate(t, func(t *testing.T, r *rig) {
+			hub := r.client(r.hub(1).broker)
+			if r.oldEdge = i == 0; r.oldEdge {
+				r.edge("s1")
+			} else {
+				shop := r.client(r.shop("s1").broker)
+				for k := range 100 {
+					hub.serve(fmt.Sprint("s1.alarm.", k), "", "hub")
+					shop.serve(fmt.Sprint("cmd.", k), "", "shop")
+				}
+				settle()
+				hub.expect("s1.cmd.99", "shop cmd.99")
+				shop.expect("alarm.99", "hub s1.alarm.99")
+			}
+			time.Sleep(time.Minute)
+			before := r.net.Packets()
+			time.Sleep(20 * time.Minute)
+			packets[i] = r.net.Packets() - before
+		})
+	}
+	if packets[0] == 0 || packets[1] > packets[0]+2 { // the periods may cut one keep-alive differently
+		t.Errorf("%d packets without live subjects, %d with them", packets[0], packets[1])
+	}
+}

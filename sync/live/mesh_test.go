@@ -1,0 +1,26 @@
+package live_test
+
+import (
+	"testing"
+
+	"petiole/hub/mesh"
+	"petiole/internal/broker"
+	"petiole/internal/simnet"
+	"petiole/sync/live"
+)
+
+func init() {
+	live.StartNode = func(t *testing.T, routes *simnet.Network, name string, newBroker func(broker.Options) *broker.Server) *broker.Server {
+		interest := mesh.NewInterest()
+		b := newBroker(broker.Options{ServerName: name, Interest: interest.Change})
+		m := mesh.New(mesh.Options{
+			Broker: b, Interest: interest, Name: name, ID: b.ID(),
+			Network: routes.Host(name), Listen: name + ":6222", Routes: []mesh.Route{{Addr: "node0:6222"}},
+		})
+		if err := m.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { m.Close() })
+		return b
+	}
+}

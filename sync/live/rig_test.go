@@ -1,0 +1,220 @@
+package live
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/broker"
+	"petiole/internal/bubble"
+	"petiole/internal/linktest"
+	"petiole/internal/plan"
+	"petiole/internal/simnet"
+	"petiole/internal/simnet/simcarrier"
+	"petiole/internal/testwait"
+	"petiole/sync/auth"
+	"petiole/sync/link"
+	"petiole/sync/session"
+)
+
+// delay is the line's delay in each direction.
+const delay = 20 * time.Millisecond
+
+// rig is a hub of real brokers and its edges, on a simulated clock and line, with the real timing.
+type rig struct {
+	t       *testing.T
+	net     *simcarrier.Network
+	routes  *simnet.Network
+	certs   string
+	nodes   []*hubNode
+	rights  atomic.Pointer[plan.Rights] // for all edges, with placeholders
+	keyErr  atomic.Pointer[error]
+	mutants mutants
+	oldHub  bool // nodes that start lack the service
+	oldEdge bool
+}
+
+type hubNode struct {
+	broker *broker.Server
+	live   *Hub
+	link   *link.Hub
+	addr   string
+}
+
+type edgeNode struct {
+	broker *broker.Server
+	live   *Edge
+	link   *link.Edge
+}
+
+// simulate runs a test. Edges may publish and subscribe below their name, and subscribe to news.
+func simulate(t *testing.T, test func(*testing.T, *rig)) {
+	t.Helper()
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(testwait.Patience) }) // the clock stops with the test, so sleepers have to end first
+		r := &rig{t: t, net: simcarrier.New(), routes: simnet.New(), certs: t.TempDir()}
+		r.net.SetDelay(delay)
+		r.rights.Store(permit("{name}.>", "{name}.> news.>"))
+		test(t, r)
+	})
+}
+
+func permit(publish, subscribe string) *plan.Rights {
+	return &plan.Rights{Publish: plan.Permission{Allow: strings.Fields(publish)}, Subscribe: plan.Permission{Allow: strings.Fields(subscribe)}}
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// settle waits until interest and messages have crossed a working line.
+func settle() { time.Sleep(25 * delay) }
+
+func (r *rig) newBroker(o broker.Options) *broker.Server {
+	o.NoListen = true
+	b, err := broker.New(o)
+	r.must(err)
+	r.must(b.Start())
+	r.t.Cleanup(func() { r.must(b.Shutdown(context.Background())) })
+	return b
+}
+
+// StartNode starts a broker with a route to node0. The external test package sets it, because
+// hub/mesh depends on this package.
+var StartNode func(t *testing.T, routes *simnet.Network, name string, newBroker func(broker.Options) *broker.Server) *broker.Server
+
+// hub starts n nodes with routes between them, and returns the first.
+func (r *rig) hub(n int) *hubNode {
+	for i := range n {
+		node := &hubNode{broker: StartNode(r.t, r.routes, fmt.Sprint("node", i), r.newBroker), addr: fmt.Sprint("127.0.0.1:", 7423+i)}
+		node.live = NewHub(HubOptions{Broker: node.broker, mutants: r.mutants, Key: func() ([]byte, error) {
+			if err := r.keyErr.Load(); err != nil {
+				return nil, *err
+			}
+			return []byte("the hub's key"), nil
+		}})
+		r.nodes = append(r.nodes, node)
+		r.listen(node, n > 1)
+	}
+	return r.nodes[0]
+}
+
+// listen lets a node take edges.
+func (r *rig) listen(n *hubNode, clustered bool) {
+	o := link.HubOptions{
+		Config:  link.HubConfig{Listen: n.addr, TLS: auth.ServerTLS{Dir: r.certs}, Clustered: clustered, Users: []auth.User{{Name: "shop", Password: "a"}}},
+		Sink:    linktest.NewSink(),
+		Rights:  func(id *auth.Identity) *plan.Rights { return r.rights.Load().For(id.Name) },
+		Carrier: r.net,
+	}
+	if !r.oldHub {
+		o.Services = append(o.Services, n.live.Attach)
+	}
+	h, err := link.NewHub(o)
+	r.must(err)
+	r.must(h.Start())
+	r.t.Cleanup(func() { h.Close() })
+	n.link = h
+}
+
+// edge starts an edge, and waits for its link.
+func (r *rig) edge(name string, entries ...plan.Live) *edgeNode {
+	e, device := &edgeNode{broker: r.newBroker(broker.Options{ServerName: name})}, linktest.Device(r.t)
+	var err error
+	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Device: device, mutants: r.mutants})
+	r.must(err)
+	e.live.Set(&plan.Settings{Live: entries})
+	o := link.EdgeOptions{
+		Config: link.EdgeConfig{Name: name, Auth: auth.Login{User: "shop", Password: "a"}, TLS: auth.ClientTLS{Pinned: r.nodes[0].link.Fingerprint()}},
+		Device: device, Sources: linktest.NewSources("UNUSED", linktest.NewStream(1)), States: linktest.NewStates(), Carrier: r.net,
+	}
+	if !r.oldEdge {
+		o.Services = []func(*session.Session){e.live.Attach}
+	}
+	for _, n := range r.nodes {
+		o.Config.URLs = append(o.Config.URLs, "quic://"+n.addr)
+	}
+	e.link, err = link.NewEdge(o)
+	r.must(err)
+	e.link.Start()
+	r.t.Cleanup(func() { e.link.Close() })
+	testwait.Until(r.t, "the link", func() bool { return e.link.Status().Connected })
+	settle()
+	return e
+}
+
+// shop starts an edge that sends alarms up, and gets its own commands and all news.
+func (r *rig) shop(name string) *edgeNode {
+	return r.edge(name, plan.Live{Up: "alarm.>", Prefix: name, Priority: plan.High}, plan.Live{Down: "cmd.>", Prefix: name}, plan.Live{Broadcast: "news.>"})
+}
+
+// client is a NATS client of a broker.
+type client struct {
+	*nats.Conn
+	r *rig
+}
+
+func (r *rig) client(b *broker.Server) client {
+	nc, err := nats.Connect("", nats.InProcessServer(b))
+	r.must(err)
+	r.t.Cleanup(nc.Close)
+	return client{nc, r}
+}
+
+// serve answers requests with the name and the subject that it sees.
+func (c client) serve(subject, queue, name string) *nats.Subscription {
+	sub, err := c.QueueSubscribe(subject, queue, func(m *nats.Msg) {
+		_ = m.Respond([]byte(name + " " + m.Subject)) // the requester notices a failure
+	})
+	c.r.must(err)
+	return sub
+}
+
+// expect sends a request, and compares the answer or the error.
+func (c client) expect(subject, want string) {
+	c.r.t.Helper()
+	var got string
+	if m, err := c.Request(subject, nil, 2*time.Second); err != nil {
+		got = err.Error()
+	} else {
+		got = string(m.Data)
+	}
+	if got != want {
+		c.r.t.Errorf("request to %s: %q, want %q", subject, got, want)
+	}
+}
+
+var (
+	noResponders = nats.ErrNoResponders.Error()
+	noAnswer     = nats.ErrTimeout.Error()
+)
+
+// listen subscribes, and returns a function that lets the line settle and lists the new subjects.
+func (c client) listen(subject, queue string) func() string {
+	sub, err := c.QueueSubscribeSync(subject, queue)
+	c.r.must(err)
+	return func() string {
+		var got []string
+		for settle(); ; {
+			m, err := sub.NextMsg(time.Millisecond)
+			if err != nil {
+				return strings.Join(got, " ")
+			}
+			got = append(got, m.Subject)
+		}
+	}
+}
+
+func (c client) publish(subjects ...string) {
+	for _, s := range subjects {
+		c.r.must(c.Publish(s, nil))
+	}
+}
