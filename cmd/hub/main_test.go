@@ -48,6 +48,8 @@ func TestScripts(t *testing.T) { apptest.Run(t, "testdata/script") }
 //	client URL await NAME DATA...      wait until the stream holds exactly these messages
 //	client URL last NAME               print subject and headers of the stream's last message
 //	client URL key PATTERN TEXT        wait until a key of the hub's bucket has the text
+//	client URL serve SUBJECT TEXT      answer one request with the text and the subject
+//	client URL request SUBJECT         print the answer to a request
 func client() {
 	err := fmt.Errorf("client: wrong arguments %q", os.Args[1:])
 	if len(os.Args) > 3 {
@@ -72,6 +74,22 @@ func clientDo(url, verb, name string, args []string) error {
 		return err
 	}
 	switch verb {
+	case "serve":
+		sub, err := nc.SubscribeSync(name)
+		if err != nil {
+			return err
+		}
+		m, err := sub.NextMsgWithContext(ctx)
+		if err != nil {
+			return err
+		}
+		return errors.Join(m.Respond([]byte(args[0]+" "+m.Subject)), nc.FlushWithContext(ctx))
+	case "request":
+		m, err := nc.RequestWithContext(ctx, name, nil)
+		if err == nil {
+			fmt.Println(string(m.Data))
+		}
+		return err
 	case "stream":
 		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: args})
 		return err
