@@ -41,7 +41,7 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 		return meta.Limits{}, api.ErrClusterNotAvail
 	}
 	if cfg.IsCopy() { // an older node would accept the configuration and copy nothing
-		if err := n.State().Require(copyVersion); err != nil {
+		if err := n.RequireCopies(); err != nil {
 			return meta.Limits{}, err
 		}
 	}

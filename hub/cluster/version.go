@@ -13,6 +13,9 @@ const oldestVersion = 1
 // copyVersion is the version that introduced mirrors and sources.
 const copyVersion = 2
 
+// RequireCopies returns an error until all nodes support mirrors and sources.
+func (n *Node) RequireCopies() error { return n.State().Require(copyVersion) }
+
 // protocol holds the highest version that a program supports, and a function that returns the
 // version that a stream command needs.
 type protocol struct {

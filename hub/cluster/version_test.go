@@ -141,5 +141,10 @@ func TestCopiesWaitForAllNodes(t *testing.T) {
 				r.t.Errorf("a source beside an older node: %v", err)
 			}
 		}
+		m, err := r.Connect(0).Request("$JS.API.CONSUMER.CREATE.A.C",
+			[]byte(`{"stream_name":"A","config":{"deliver_subject":"d","ack_policy":"flow_control"}}`), time.Minute)
+		if err != nil || !strings.Contains(string(m.Data), "upgrade or remove n2") {
+			r.t.Errorf("a flow_control consumer beside an older node: %v, %v", m, err)
+		}
 	})
 }

@@ -40,6 +40,8 @@ type request struct {
 	absent  bool // the cluster has no such stream, even if this node still has a copy
 	// answered, if not nil, is called after the response has been sent.
 	answered func()
+	// responseHeader is the header block of a successful response; it may be nil.
+	responseHeader []byte
 }
 
 // handler serves a request and returns the response document.
@@ -176,6 +178,7 @@ func (r *request) respond(typ string, doc any, err error) {
 	}
 	if err != nil {
 		r.acc.Errors.Add(1)
+		r.responseHeader = nil
 		var apiErr *api.Error
 		if !errors.As(err, &apiErr) {
 			if !errors.Is(err, ErrClosed) {
@@ -189,7 +192,7 @@ func (r *request) respond(typ string, doc any, err error) {
 		}
 		b, _ = json.Marshal(&api.Response{Type: typ, Error: apiErr}) // cannot fail: only strings and numbers
 	}
-	r.send(nil, b)
+	r.send(r.responseHeader, b)
 	if r.answered != nil {
 		r.answered()
 	}

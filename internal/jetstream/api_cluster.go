@@ -22,6 +22,8 @@ type Cluster interface {
 	Info(account, stream string) *api.ClusterInfo
 	// Alternates returns the names of a stream and its mirrors, or nil if it has no mirror.
 	Alternates(account, stream string) []string
+	// RequireCopies returns an error until all nodes support mirrors and sources.
+	RequireCopies() error
 	// Reroute routes a message again that had no effect because this node has just lost the
 	// leadership of its stream. It reports whether it has taken the message.
 	Reroute(acc *tenant.Account, m *broker.Msg) bool

@@ -8,6 +8,7 @@ import (
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/wire"
 )
 
 // consumer returns the stream and service of the consumer that the arguments name, if it exists.
@@ -56,27 +57,59 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 		name = consumer.NewName()
 	}
 	cfg.Name, cfg.Metadata = name, api.WithoutVersions(cfg.Metadata)
+	if err := r.admitCopy(s, cfg); err != nil {
+		return nil, err
+	}
+	name = cfg.Name
 	change, created := consumerChange(s, req)
 	same, err := change.Resolve()
 	if err != nil {
 		return nil, err
 	}
-	if same {
+	fresh := change.Old == nil
+	if same && !cfg.Sourcing {
 		return r.putDoc(s, name)
 	}
-	fresh := change.Old == nil
 	if fresh && cfg.DeliverSubject != "" {
 		r.answered = svc.Delivery.Hold(name)
 	}
 	if err := svc.Delivery.Put(name, cfg, created); err != nil {
 		return nil, err
 	}
-	if fresh {
+	switch {
+	case fresh && cfg.Direct:
+	case fresh:
 		r.acc.ConsumerAction(api.ConsumerCreateSubject, s.Name(), name, api.ActionCreated)
-	} else { // the update may have left messages that no consumer needs
+	case cfg.Sourcing: // the copy has started over, so repeat what it has not acknowledged
+		if _, err := svc.Delivery.Reset(name, 0); err != nil {
+			return nil, err
+		}
+	default: // the update may have left messages that no consumer needs
 		svc.Sweeper.AwaitSweep()
 	}
 	return r.putDoc(s, name)
+}
+
+// admitCopy checks and adapts the configuration of a consumer for a mirror or a source. It leaves
+// other consumers alone.
+func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
+	if c := r.front.admin.cluster(); c != nil && (cfg.ForCopy() || cfg.AckPolicy == api.AckFlowControl) {
+		if err := c.RequireCopies(); err != nil { // an older node would apply its records differently
+			return err
+		}
+	}
+	if !cfg.ForCopy() {
+		return nil
+	}
+	r.identify(s)
+	old, _ := s.consumerConfig(cfg.Name)
+	requests.AdaptToOrigin(cfg, old, s.replica.Config())
+	return requests.CheckIdentity(r.header, s.Identity())
+}
+
+// identify adds the stream's identity to a successful response.
+func (r *request) identify(s *Stream) {
+	r.responseHeader = wire.AppendHeader(nil, api.HeaderStreamIdentity, s.Identity())
 }
 
 // consumerChange collects the state needed to check a request that creates or updates a consumer.
@@ -86,12 +119,12 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	c := &requests.ConsumerChange{
-		CreateConsumerRequest: req, Stream: &cfg, Count: s.replica.Consumers.Len(),
-		Full: s.acc.ConsumersFull(cfg.Replicas, s.replica.Consumers.Len()), Limits: s.acc.ConsumerLimits(cfg.Replicas),
+		CreateConsumerRequest: req, Stream: &cfg, Count: s.replica.Consumers.NumLimited(),
+		Full: s.acc.ConsumersFull(cfg.Replicas, s.replica.Consumers.NumLimited()), Limits: s.acc.ConsumerLimits(cfg.Replicas),
 	}
 	if cfg.Retention == api.WorkQueuePolicy { // a work queue has few consumers; other streams may have thousands
 		for name, other := range s.replica.Consumers.All() {
-			if name != req.Config.Name {
+			if name != req.Config.Name && !other.Machine.Config().ForCopy() {
 				c.Others = append(c.Others, consumer.Other{Name: name, Filters: other.Machine.Config().Filters()})
 			}
 		}
@@ -163,7 +196,7 @@ func (r *request) consumerNames() (any, error) {
 		return nil, err
 	}
 	s.replica.Lock()
-	names := s.replica.Consumers.Names()
+	names := s.replica.Consumers.Listed()
 	s.replica.Unlock()
 	res := &api.ConsumerNamesResponse{}
 	res.Consumers, res.Paged = requests.Page(names, req.Offset, api.NamesLimit)
@@ -283,6 +316,9 @@ func (r *request) consumerReset() (any, error) {
 	seq, err := svc.Delivery.Reset(r.args[1], req.Seq)
 	if err != nil {
 		return nil, err
+	}
+	if _, asked := wire.HeaderValue(r.header, api.HeaderStreamIdentity); asked {
+		r.identify(s)
 	}
 	r.applied = true
 	svc.Sweeper.AwaitSweep()

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/jetstream/journal"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
@@ -118,6 +119,7 @@ func newEngine(o Options) *Engine {
 		life: lifecycle.New(o.OnFail), housekeeping: lifecycle.NewSignal(),
 		accounts: tenant.NewRegistry(o.Account, o.Log), catalog: catalog.New(), watchers: newWatchers(),
 	}
+	res.feeds.Consumer = new(origin.Consumers)
 	res.accounts.Quota.Settings = o.Server
 	res.accounts.Quota.Set(o.MaxMemory, o.MaxStore)
 	res.accounts.SetAll(o.Accounts)

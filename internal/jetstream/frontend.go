@@ -135,6 +135,6 @@ func (f *frontend) onFlow(acc *tenant.Account, m *broker.Msg) {
 		return
 	}
 	if svc := s.serving(); svc != nil {
-		svc.Delivery.FlowReply(string(tokens[3]), string(m.Subject))
+		svc.Delivery.FlowReply(string(tokens[3]), m)
 	}
 }

@@ -5,6 +5,7 @@ package jetstream
 import (
 	"testing"
 
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/service"
 )
 
@@ -16,4 +17,12 @@ func TestMutantSplitCopy(t *testing.T) {
 		t.Fatal("the position and the messages are in two records, and the test passes")
 	}
 	t.Log(err)
+}
+
+func TestMutantAnswerEarly(t *testing.T) {
+	origin.AnswerEarly = true
+	defer func() { origin.AnswerEarly = false }()
+	if !answersBeforeStoring(t) {
+		t.Fatal("flow control is answered before the sync, and the test passes")
+	}
 }

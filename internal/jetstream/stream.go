@@ -110,7 +110,7 @@ func (s *Stream) Info() *api.StreamInfo {
 func (s *Stream) NumConsumers() int {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Consumers.Len()
+	return s.replica.Consumers.NumListed()
 }
 
 // ConsumerInfos describes the stream's consumers, sorted by name.
@@ -119,7 +119,7 @@ func (s *Stream) ConsumerInfos() []*api.ConsumerInfo {
 	defer s.replica.Unlock()
 	now := s.clock().Moment()
 	list := make([]*api.ConsumerInfo, 0, s.replica.Consumers.Len())
-	for _, name := range s.replica.Consumers.Names() {
+	for _, name := range s.replica.Consumers.Listed() {
 		list = append(list, s.consumerInfoLocked(name, now))
 	}
 	return list

@@ -20,6 +20,9 @@ import (
 // that the consumer feed serves. All feeds are opened again. p may be nil.
 func (e *Engine) SetLinkFeed(p origin.Provider) { e.feeds.SetLink(p) }
 
+// Identity returns the text by which copies tell the stream from an earlier one of the same name.
+func (s *Stream) Identity() string { return api.ShortHash(string(s.replica.UID[:])) }
+
 // CopyStatus describes the progress of a mirror or a source.
 type CopyStatus = service.CopyStatus
 

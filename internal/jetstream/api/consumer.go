@@ -182,8 +182,8 @@ type ConsumerConfig struct {
 
 	Replicas      int  `json:"num_replicas"`
 	MemoryStorage bool `json:"mem_storage,omitempty"` // state does not survive a restart
-	Direct        bool `json:"direct,omitempty"`      // for server-to-server use
-	Sourcing      bool `json:"sourcing,omitempty"`    // for server-to-server use
+	Direct        bool `json:"direct,omitempty"`      // for a mirror or a source; unlisted, with memory storage
+	Sourcing      bool `json:"sourcing,omitempty"`    // for a mirror or a source; each create request resets it
 
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	PauseUntil *time.Time        `json:"pause_until,omitempty"`
@@ -203,6 +203,13 @@ func (c *ConsumerConfig) Filters() []string {
 
 // Push reports whether messages are sent to a fixed subject.
 func (c *ConsumerConfig) Push() bool { return c.DeliverSubject != "" }
+
+// ForCopy reports whether the consumer feeds a mirror or a source. It then counts against no limit
+// on consumers, and a work queue's rules for consumers do not apply to it.
+func (c *ConsumerConfig) ForCopy() bool { return c.Direct || c.Sourcing }
+
+// InMemory reports whether the consumer's state need not survive a restart.
+func (c *ConsumerConfig) InMemory() bool { return c.MemoryStorage || c.Direct }
 
 // Clone returns a deep copy.
 func (c *ConsumerConfig) Clone() *ConsumerConfig {

@@ -8,6 +8,17 @@ import (
 	"time"
 )
 
+// Headers that a copy exchanges with its origin.
+const (
+	// HeaderStreamIdentity is the expected identity of the origin in a request for a consumer, and
+	// the actual one in the response.
+	HeaderStreamIdentity = "Nats-Stream-Identity"
+	// HeaderLastConsumer and HeaderLastStream are a consumer's position in a heartbeat, and the
+	// copy's position in a flow control response.
+	HeaderLastConsumer = "Nats-Last-Consumer"
+	HeaderLastStream   = "Nats-Last-Stream"
+)
+
 // StreamSource names a stream to copy from, the origin of a mirror or a source.
 type StreamSource struct {
 	Name              string             `json:"name"`

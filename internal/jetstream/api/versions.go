@@ -52,6 +52,9 @@ func (c *StreamConfig) Level() int {
 
 // Level returns the lowest API level that supports the configuration.
 func (c *ConsumerConfig) Level() int {
+	if c.AckPolicy == AckFlowControl {
+		return 4
+	}
 	if c.PauseUntil != nil && !c.PauseUntil.IsZero() || len(c.PriorityGroups) > 0 {
 		return 1
 	}

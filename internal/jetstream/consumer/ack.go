@@ -69,7 +69,7 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 	if seq >= m.sseq && !m.delivered(seq) {
 		return // never delivered
 	}
-	if m.cfg.AckPolicy == api.AckAll {
+	if m.acksAll() {
 		if seq <= m.floorS {
 			m.confirm(seq, t, replyTo)
 			return

@@ -203,7 +203,7 @@ func (m *Machine) lowest() (uint64, pending) {
 // setAcked updates the state for an acknowledgement, according to the ack policy.
 func (m *Machine) setAcked(seq uint64, t int64) {
 	m.lastAck = t
-	if m.cfg.AckPolicy != api.AckAll {
+	if !m.acksAll() {
 		m.forget(seq)
 		delete(m.redeliv, seq)
 		return
@@ -277,6 +277,9 @@ func (m *Machine) applyReset(seq uint64) {
 	m.sseq, m.dseq, m.lastS = seq, 1, seq-1
 	m.floorD, m.floorS = 0, seq-1
 	m.lastDlv, m.lastAck = 0, 0
+	if m.cfg.AckPolicy == api.AckFlowControl { // the client that owed a response has started over
+		m.fcID, m.fcSize, m.out, m.maxOut = "", 0, 0, fcStart
+	}
 	if m.live {
 		m.recount()
 	}

@@ -38,7 +38,8 @@
 //   - The remaining list of a last-per-subject consumer survives a restart, and so does a NAK
 //     without delay.
 //   - With ack policy "all", the reply subject of any delivery of a message acknowledges it.
-//   - Ack policy "flow_control" and consumers for sourcing between servers are rejected.
+//   - With ack policy "flow_control", the consumer asks for acknowledgements within 100 ms, and a
+//     sourcing consumer keeps the heartbeat interval that its copy asks for.
 package consumer
 
 import (

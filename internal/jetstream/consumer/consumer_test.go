@@ -447,10 +447,10 @@ func TestFlowControl(t *testing.T) {
 	r.wantSaid("d: NATS/1.0 100 FlowControl Request|| reply=$JS.FC.S.C.1")
 	r.pass(1100 * time.Millisecond)
 	r.wantSaid("d: NATS/1.0 100 Idle Heartbeat|Nats-Last-Consumer: 5|Nats-Last-Stream: 5|Nats-Consumer-Stalled: $JS.FC.S.C.1||")
-	r.m.FlowReply(r.now, "$JS.FC.S.C.0")
+	r.m.FlowReply(r.now, "$JS.FC.S.C.0", 0)
 	r.pump()
 	r.want("")
-	r.m.FlowReply(r.now, "$JS.FC.S.C.1")
+	r.m.FlowReply(r.now, "$JS.FC.S.C.1", 0)
 	r.pump()
 	r.want("d:6")
 	if r.m.maxOut != 400 {

@@ -102,6 +102,7 @@ type Machine struct {
 	fcSize   int   // bytes that the response to fcID confirms
 	fcID     string
 	fcCount  uint64
+	fcAt     int64 // when to ask for acknowledgements; see needsFlowAck
 	rate     limiter
 	pace     bool // replaying at the original pace
 	paceEnd  uint64
@@ -366,7 +367,7 @@ func Kept(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bo
 // stream has no log. A consumer with memory storage is logged only under interest retention, where
 // it decides which messages stay.
 func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
-	return (stream.Storage == api.FileStorage || replicated) && (!cfg.MemoryStorage || stream.Retention == api.InterestPolicy)
+	return (stream.Storage == api.FileStorage || replicated) && (!cfg.InMemory() || stream.Retention == api.InterestPolicy)
 }
 
 // Durable reports whether the machine's state is logged and checkpointed. If
@@ -462,16 +463,21 @@ func (m *Machine) Deleted() {
 		m.status(r.reply, "409 Consumer Deleted", noCounts, 0)
 	}
 	m.wait.reset()
+	m.interrupt()
 	m.live = false
 }
 
 // Leave ends the waiting pull requests because the server is shutting down.
-func (m *Machine) Leave() { m.dismiss("409 Server Shutdown") }
+func (m *Machine) Leave() {
+	m.dismiss("409 Server Shutdown")
+	m.interrupt()
+}
 
 // HandOver tells waiting clients to ask the next leader. The machine must not be used afterwards.
 func (m *Machine) HandOver() {
 	if m.durable || !m.cfg.MemoryStorage {
 		m.dismiss("409 Leadership Change")
+		m.interrupt()
 		return
 	}
 	m.dismiss("409 Consumer Deleted") // the consumer ends with this leader; ordered clients recreate it

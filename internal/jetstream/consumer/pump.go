@@ -330,6 +330,7 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 		case m.fcID != "" && m.out-m.fcSize >= m.maxOut:
 			m.fcSize += n
 		}
+		m.flowDelivered(now)
 	}
 	return max(size, 1), 0
 }
@@ -412,21 +413,28 @@ func (m *Machine) heartbeat(subject string) {
 // askFlow sends a flow control request.
 func (m *Machine) askFlow() {
 	m.fcCount++
-	// The last token only has to differ from earlier ones.
-	m.fcID = "$JS.FC." + m.env.Stream.Name + "." + m.name + "." + strconv.FormatUint(m.fcCount, 36)
+	id := m.fcCount // it only has to differ from earlier ones
+	if m.cfg.AckPolicy == api.AckFlowControl {
+		// The response may also reach a consumer of the same name in another account or domain,
+		// where it must acknowledge nothing.
+		id += uint64(m.created.UnixNano())
+	}
+	m.fcID = "$JS.FC." + m.env.Stream.Name + "." + m.name + "." + strconv.FormatUint(id, 36)
 	m.fcSize = m.out
 	m.env.Sink.Status(m.cfg.DeliverSubject, m.fcID, []byte("NATS/1.0 100 FlowControl Request\r\n\r\n"))
 }
 
 // FlowReply processes a flow control response sent to $JS.FC.<stream>.<consumer>.*. It means that
-// the client has processed all earlier deliveries. Call Pump afterwards.
-func (m *Machine) FlowReply(_ time.Time, subject string) {
+// the client has processed all earlier deliveries. through is the stream sequence that the response
+// names, or 0. Call Pump afterwards.
+func (m *Machine) FlowReply(now time.Time, subject string, through uint64) {
 	if subject == "" || subject != m.fcID {
 		return
 	}
 	m.maxOut = min(2*m.maxOut, fcLimit)
 	m.out = max(m.out-m.fcSize, 0)
 	m.fcID, m.fcSize = "", 0
+	m.flowAck(now.UnixNano(), through)
 }
 
 // InterestChanged tells a push consumer whether its deliver subject has a subscriber. Call Pump

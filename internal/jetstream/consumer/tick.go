@@ -31,6 +31,9 @@ func (m *Machine) Deadline() time.Time {
 		if m.active && m.cfg.Heartbeat > 0 {
 			soon(m.hbAt)
 		}
+		if m.needsFlowAck() {
+			soon(max(m.fcAt, 1))
+		}
 		if !m.active && m.inactive > 0 {
 			soon(m.idle + m.inactive)
 		}
@@ -86,6 +89,9 @@ func (m *Machine) Tick(now time.Time) (next time.Time, dead bool) {
 				m.heartbeat(m.cfg.DeliverSubject)
 			}
 			m.hbAt = t + hb
+		}
+		if m.needsFlowAck() && t >= m.fcAt {
+			m.askFlow()
 		}
 	} else if m.wait.next != 0 && t > m.wait.next {
 		m.prune(t, false, true)

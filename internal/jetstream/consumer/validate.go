@@ -88,7 +88,7 @@ func Defaults(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits, ped
 		}
 		cfg.AckWait = cfg.BackOff[0]
 	}
-	if l := stream.ConsumerLimits; cfg.MaxAckPending == 0 {
+	if l := stream.ConsumerLimits; cfg.MaxAckPending == 0 && !cfg.Direct {
 		if pedantic && l.MaxAckPending > 0 {
 			return pedant("max_ack_pending must be set if it's configured in stream limits")
 		}
@@ -118,6 +118,11 @@ func Defaults(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits, ped
 	if cfg.PriorityPolicy == api.PriorityPinnedClient && cfg.PinnedTTL == 0 {
 		cfg.PinnedTTL = DefaultPinnedTTL
 	}
+	if cfg.AckPolicy == api.AckFlowControl && !pedantic {
+		if cfg.FlowControl = true; !cfg.Sourcing || cfg.Heartbeat == 0 {
+			cfg.Heartbeat = time.Second
+		}
+	}
 	if cfg.PauseUntil != nil {
 		if t := cfg.PauseUntil.UTC(); t.Year() >= 0 && t.Year() <= 9999 { // JSON cannot encode other years
 			cfg.PauseUntil = &t
@@ -135,11 +140,11 @@ var validGroup = regexp.MustCompile(`^[a-zA-Z0-9/_=-]{1,16}$`)
 // ValidateWorkQueue checks a new or updated consumer against the rules of work-queue retention and
 // the stream's other consumers. cfg must have passed [Validate].
 func ValidateWorkQueue(cfg *api.ConsumerConfig, stream *api.StreamConfig, others []Other) *api.Error {
-	if stream.Retention != api.WorkQueuePolicy {
+	if stream.Retention != api.WorkQueuePolicy || cfg.ForCopy() {
 		return nil
 	}
 	switch {
-	case cfg.AckPolicy != api.AckExplicit:
+	case cfg.AckPolicy != api.AckExplicit && cfg.AckPolicy != api.AckFlowControl:
 		return api.ErrConsumerWQRequiresExplicitAck
 	case cfg.DeliverPolicy != api.DeliverAll:
 		return api.ErrConsumerWQConsumerNotDeliverAll
@@ -171,8 +176,7 @@ func invalid(format string, args ...any) *api.Error {
 }
 
 // Validate checks the configuration of a new or updated consumer, with defaults filled in. Call
-// [ValidateWorkQueue] next. Unsupported features, such as server-to-server consumers, get an error
-// that names them.
+// [ValidateWorkQueue] next.
 func Validate(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *api.Error {
 	if cfg.Replicas > max(stream.Replicas, 1) {
 		return api.ErrStreamReplicasNotSupported
@@ -193,8 +197,6 @@ func Validate(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *ap
 		return api.ErrReplicasCountCannotBeNegative
 	case stream.Retention != api.LimitsPolicy && cfg.Replicas != 0 && cfg.Replicas != max(stream.Replicas, 1):
 		return api.ErrConsumerReplicasShouldMatchStream
-	case cfg.AckPolicy == api.AckFlowControl:
-		return api.Unsupported("ack policy flow_control")
 	case cfg.AckPolicy > api.AckFlowControl:
 		return api.ErrConsumerAckPolicyInvalid
 	case cfg.ReplayPolicy > api.ReplayOriginal:
@@ -207,6 +209,9 @@ func Validate(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *ap
 	}
 	if cfg.AckWait < 0 {
 		return api.ErrConsumerAckWaitNegative
+	}
+	if err := validateFlowAck(cfg); err != nil {
+		return err
 	}
 	if n := len(cfg.BackOff); n > 0 && cfg.MaxDeliver != -1 && n > cfg.MaxDeliver {
 		return api.ErrConsumerMaxDeliverBackoff
@@ -230,14 +235,11 @@ func Validate(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *ap
 	if l := stream.ConsumerLimits.InactiveThreshold; l > 0 && cfg.InactiveThreshold > l {
 		return api.ErrConsumerInactiveThresholdExcess.With("limit", l)
 	}
-	if cfg.Direct || cfg.Sourcing {
-		if cfg.Direct && !cfg.Push() {
-			return api.ErrConsumerDirectRequiresPush
-		}
-		if cfg.Direct && cfg.Durable != "" {
-			return api.ErrConsumerDirectRequiresEphemeral
-		}
-		return api.Unsupported("a consumer for sourcing or mirroring")
+	if cfg.Direct && !cfg.Push() {
+		return api.ErrConsumerDirectRequiresPush
+	}
+	if cfg.Direct && cfg.Durable != "" {
+		return api.ErrConsumerDirectRequiresEphemeral
 	}
 	if err := validateFilters(cfg); err != nil {
 		return err

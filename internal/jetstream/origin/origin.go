@@ -129,9 +129,6 @@ func (f *Feeds) Open(ctx context.Context, req *Request) (Feed, error) {
 			return feed, err
 		}
 	}
-	if f.Consumer == nil {
-		return nil, api.Unsupported("reading an origin through a consumer")
-	}
 	return f.Consumer.Open(ctx, req)
 }
 

@@ -37,6 +37,7 @@ type Consumers struct {
 	replicated bool
 
 	byName   map[string]*Consumer
+	forCopy  map[string]bool     // the consumers of mirrors and sources; true if direct
 	deleted  map[string]struct{} // logged consumers deleted since the last checkpoint
 	acked    []uint64            // sequences acknowledged by the command being applied
 	sweep    sweep
@@ -68,8 +69,35 @@ func (cs *Consumers) All() iter.Seq2[string, *Consumer] { return maps.All(cs.byN
 // Names returns the sorted names.
 func (cs *Consumers) Names() []string { return slices.Sorted(maps.Keys(cs.byName)) }
 
+// Listed returns the sorted names of the consumers that clients see: all but the direct ones.
+func (cs *Consumers) Listed() []string {
+	return slices.DeleteFunc(cs.Names(), func(name string) bool { return cs.forCopy[name] })
+}
+
+// NumListed returns the length of Listed.
+func (cs *Consumers) NumListed() int {
+	n := len(cs.byName)
+	for _, direct := range cs.forCopy {
+		if direct {
+			n--
+		}
+	}
+	return n
+}
+
+// NumLimited returns the number of consumers that count against limits.
+func (cs *Consumers) NumLimited() int { return len(cs.byName) - len(cs.forCopy) }
+
 // Clear drops the consumers of a deleted stream.
-func (cs *Consumers) Clear() { clear(cs.byName) }
+func (cs *Consumers) Clear() {
+	clear(cs.byName)
+	clear(cs.forCopy)
+}
+
+func (cs *Consumers) remove(name string) {
+	delete(cs.byName, name)
+	delete(cs.forCopy, name)
+}
 
 func (cs *Consumers) newConsumer() *Consumer { return &Consumer{sink: sink{discard{}, &cs.acked}} }
 
@@ -83,6 +111,12 @@ func (cs *Consumers) envOf(c *Consumer) consumer.Env {
 
 func (cs *Consumers) add(c *Consumer) {
 	cs.byName[c.Machine.Name()] = c
+	if cfg := c.Machine.Config(); cfg.ForCopy() { // no update changes that
+		if cs.forCopy == nil {
+			cs.forCopy = map[string]bool{}
+		}
+		cs.forCopy[c.Machine.Name()] = cfg.Direct
+	}
 	cs.observe()
 	if cs.observer != nil {
 		cs.observer.ConsumerAdded(c)
@@ -236,7 +270,7 @@ func (cs *Consumers) applyDelete(cmd []byte) (refused *api.Error, err error) {
 	if cs.observer != nil {
 		cs.observer.ConsumerDeleted(del.Name)
 	}
-	delete(cs.byName, del.Name)
+	cs.remove(del.Name)
 	if c.Machine.Durable() {
 		cs.deleted[del.Name] = struct{}{}
 		cs.updateCatalog(del.Name)

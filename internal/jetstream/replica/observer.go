@@ -40,7 +40,7 @@ func (cs *Consumers) Detach() {
 	for name, c := range cs.byName {
 		c.sink.Sink, c.decides = discard{}, c.Machine
 		if !c.logged {
-			delete(cs.byName, name)
+			cs.remove(name)
 		}
 	}
 	cs.observe()

@@ -146,7 +146,7 @@ func (cs *Consumers) needed(seq uint64, subject string) bool {
 func (cs *Consumers) awaited(seq uint64, subject string) bool {
 	replayed := cs.m.Config().Storage == api.FileStorage
 	for _, c := range cs.byName {
-		if (!replayed || !c.decides.Config().MemoryStorage) && c.decides.NeedsAck(seq, subject) {
+		if (!replayed || !c.decides.Config().InMemory()) && c.decides.NeedsAck(seq, subject) {
 			return true
 		}
 	}

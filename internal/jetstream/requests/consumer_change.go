@@ -11,7 +11,7 @@ type ConsumerChange struct {
 	Stream *api.StreamConfig
 	Old    *api.ConsumerConfig // configuration of the existing consumer; nil if there is none
 	Others []consumer.Other    // the other consumers, if the stream is a work queue
-	Count  int                 // number of consumers of the stream
+	Count  int                 // number of the stream's consumers that count against limits
 	Full   bool                // the account has reached its consumer limit
 	Limits consumer.Limits
 	// Listens reports whether the existing consumer's deliver subject has a subscriber.
@@ -42,7 +42,7 @@ func (c *ConsumerChange) Resolve() (same bool, err error) {
 		return false, api.ErrConsumerDoesNotExist
 	case old != nil && c.Action == api.ActionCreate:
 		return false, api.ErrConsumerAlreadyExists
-	case old == nil && (c.Full || c.Stream.MaxConsumers > 0 && c.Count >= c.Stream.MaxConsumers):
+	case old == nil && !cfg.ForCopy() && (c.Full || c.Stream.MaxConsumers > 0 && c.Count >= c.Stream.MaxConsumers):
 		return false, api.ErrMaximumConsumersLimit
 	}
 	if old != nil {

@@ -2,12 +2,14 @@ package service
 
 import (
 	"bytes"
+	"strconv"
 	"time"
 	"unsafe"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/wire"
 )
 
 // Pull handles a pull request. It reports whether this node serves the consumer.
@@ -127,10 +129,19 @@ func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
 }
 
 // FlowReply handles a client's flow control response.
-func (d *Delivery) FlowReply(name, subject string) {
-	if c := d.consumer(name); c != nil {
-		d.withConsumer(c, func(now time.Time) { c.m.FlowReply(now, subject) })
+func (d *Delivery) FlowReply(name string, m *broker.Msg) {
+	value, _ := wire.HeaderValue(m.Header, api.HeaderLastStream)
+	through, err := strconv.ParseUint(string(value), 10, 64)
+	if err != nil {
+		through = 0
 	}
+	d.r.Lock()
+	defer d.r.Unlock()
+	c := d.consumers[name]
+	if c == nil || c.m.Config().AckPolicy == api.AckFlowControl && (d.served(name) == nil || c.backlogged()) {
+		return // no acknowledgement can be logged now; the next heartbeat asks again
+	}
+	d.input(c, func(now time.Time) { c.m.FlowReply(now, string(m.Subject), through) })
 }
 
 // Unpin releases the pinned client of a priority group.

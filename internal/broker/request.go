@@ -1,0 +1,26 @@
+package broker
+
+// Request publishes a message as a client with all permissions would: mappings apply, and handlers
+// act on it. c describes that client to the handlers. Request reports whether a receiver took the
+// message. It may block in a handler, so the caller must hold no lock.
+func (a *Account) Request(c *ClientInfo, subj, reply string, hdr, data []byte) (taken bool) {
+	to := bytesOf(a.Mapped(subj))
+	if len(to) == 0 {
+		return false
+	}
+	p := a.pool.Get().(*Publisher)
+	taken = p.route(p.cache.Lookup(to), &message{source{sender: c, request: true}, to, to, bytesOf(reply), hdr, data})
+	p.FlushRead()
+	a.pool.Put(p)
+	return taken
+}
+
+// Mapped returns subj after the account's mappings, or "" if a mapping drops it.
+func (a *Account) Mapped(subj string) string {
+	if maps := a.set.Load().maps; maps != nil {
+		if to, ok := maps.Apply(nil, subj); ok {
+			return string(to)
+		}
+	}
+	return subj
+}

@@ -1,0 +1,74 @@
+package consumer
+
+import (
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+)
+
+// With ack policy "flow_control", the response to a flow control request acknowledges all
+// deliveries up to the stream sequence that it names. Mirrors and sources read work queues and
+// interest streams this way.
+
+// flowAckDelay is the longest time that a delivery waits for a flow control request.
+const flowAckDelay = int64(100 * time.Millisecond)
+
+// acksAll reports whether an acknowledgement also covers all earlier messages.
+func (m *Machine) acksAll() bool {
+	return m.cfg.AckPolicy == api.AckAll || m.cfg.AckPolicy == api.AckFlowControl
+}
+
+// needsFlowAck reports whether deliveries are unacknowledged and no request asks for them.
+func (m *Machine) needsFlowAck() bool {
+	return m.cfg.AckPolicy == api.AckFlowControl && m.active && m.fcID == "" && len(m.pend) > 0
+}
+
+// flowDelivered follows a delivery. It asks at half of max_ack_pending, so that deliveries continue
+// while the client stores the first half.
+func (m *Machine) flowDelivered(now int64) {
+	switch {
+	case !m.needsFlowAck():
+	case 2*len(m.pend) >= m.cfg.MaxAckPending:
+		m.askFlow()
+	case len(m.pend) == 1:
+		m.fcAt = now + flowAckDelay
+	}
+}
+
+// flowAck acknowledges the deliveries through seq. After a reset, a client may be ahead of them.
+func (m *Machine) flowAck(now int64, seq uint64) {
+	if m.cfg.AckPolicy == api.AckFlowControl {
+		m.ack(command.KindConsumerAck, now, min(seq, m.lastS), "")
+		m.fcAt = now + flowAckDelay
+	}
+}
+
+func validateFlowAck(cfg *api.ConsumerConfig) *api.Error {
+	switch {
+	case cfg.AckPolicy != api.AckFlowControl:
+	case !cfg.Push():
+		return api.ErrConsumerAckFCRequiresPush
+	case !cfg.FlowControl:
+		return api.ErrConsumerAckFCRequiresFC
+	case cfg.Heartbeat != time.Second && !cfg.Sourcing:
+		return invalid("flow control ack policy heartbeat needs to be 1s")
+	case cfg.MaxAckPending <= 0:
+		return api.ErrConsumerAckFCRequiresMaxAckPending
+	case cfg.AckWait != 0 || len(cfg.BackOff) > 0:
+		return api.ErrConsumerAckFCRequiresNoAckWait
+	case cfg.MaxDeliver > 0:
+		return api.ErrConsumerAckFCRequiresNoMaxDeliver
+	}
+	return nil
+}
+
+// interrupt shows a mirror or a source a gap in the consumer's sequences. It then replaces the
+// consumer at once, instead of waiting for missed heartbeats.
+func (m *Machine) interrupt() {
+	if m.active && m.cfg.FlowControl && (m.cfg.ForCopy() || m.cfg.AckPolicy == api.AckFlowControl) {
+		m.dseq++
+		m.heartbeat(m.cfg.DeliverSubject)
+		m.dseq--
+	}
+}

@@ -1,0 +1,357 @@
+package jetstream
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/bubble"
+	"petiole/internal/jetstream/api"
+)
+
+// originRig is a server whose stream C copies its stream O through the consumer feed.
+type originRig struct{ *copyRig }
+
+func newOriginRig(t *testing.T, o, c jetstream.StreamConfig, tweak ...func(*Options)) originRig {
+	c.Name = "C"
+	r := originRig{&copyRig{cfg: c, tweak: tweak}}
+	r.open(t, t.TempDir())
+	r.createOrigin(o)
+	return r
+}
+
+func (r originRig) open(t *testing.T, dir string) {
+	r.node = startInProcess(t, dir, r.tweak...)
+	r.nc, r.js = r.connect()
+	settleCopies()
+}
+
+func (r originRig) createOrigin(o jetstream.StreamConfig) {
+	o.Name, o.Subjects = "O", []string{"a", "b"}
+	createStream(r.t, r.js, o)
+}
+
+func (r originRig) createCopy() {
+	createStream(r.t, r.js, r.cfg)
+	settleCopies()
+}
+
+// publish publishes each text to the subject that is its first letter.
+func (r originRig) publish(texts ...string) {
+	for _, text := range texts {
+		must(r.js.Publish(testContext(r.t), text[:1], []byte(text)))
+	}
+	settleCopies()
+}
+
+func (r originRig) expectOrigin(want string, consumers int) {
+	r.t.Helper()
+	o := must2(r.e.Stream("O"))
+	if got := listing(o); got != want || o.NumConsumers() != consumers || len(o.ConsumerInfos()) != consumers {
+		r.t.Fatalf("the origin has %q and %d consumers, want %q and %d", got, o.NumConsumers(), want, consumers)
+	}
+}
+
+func TestMirrorOfLimitsStream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cfg := jetstream.StreamConfig{Mirror: &jetstream.StreamSource{Name: "O", FilterSubject: "a", OptStartSeq: 4}}
+		r := newOriginRig(t, jetstream.StreamConfig{MaxConsumers: 1, ConsumerLimits: jetstream.StreamConsumerLimits{MaxAckPending: 5}}, cfg)
+		r.publish("a1")
+		r.createCopy()
+		must(r.js.CreateConsumer(testContext(t), "O", jetstream.ConsumerConfig{Durable: "ONLY"}))
+		r.end(false)
+		r.open(t, r.dir) // a start beyond the origin's end is no sign of a restore
+		r.publish("a2", "b3", "a4", "b5", "a6")
+		r.expect("4=a4 6=a6")
+		r.expectOrigin("1=a1 2=a2 3=b3 4=a4 5=b5 6=a6", 1)
+
+		if err := r.js.DeleteStream(testContext(t), "O"); err != nil {
+			t.Fatal(err)
+		}
+		settleCopies()
+		r.expectError(10059, "stream not found")
+		r.createOrigin(jetstream.StreamConfig{})
+		r.publish("a1", "a2", "a3", "a4", "a5", "a6", "a7")
+		r.expectError(10029, "deleted and created again")
+		r.expect("4=a4 6=a6")
+	})
+}
+
+func TestSourceOfRecreatedStream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{}, sourceOfO())
+		r.createCopy()
+		r.publish("a1", "a2")
+		if err := r.js.DeleteStream(testContext(t), "O"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Hour)
+		r.createOrigin(jetstream.StreamConfig{})
+		r.publish("b1") // waits for one second
+		r.expect("1=a1 2=a2 3=b1")
+		r.expectError(0, "")
+	})
+}
+
+func TestCopyConsumesOrigin(t *testing.T) {
+	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
+		runInBubble(t, retention.String(), func(t *testing.T) {
+			cfg := sourceOfO()
+			cfg.MaxMsgs, cfg.Discard = 2, jetstream.DiscardNew
+			r := newOriginRig(t, jetstream.StreamConfig{Retention: retention}, cfg)
+			r.createCopy()
+			r.publish("a1")
+			r.expectOrigin("", 1)
+			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
+			r.publish("a2", "a3")
+			r.expectOrigin("2=a2 3=a3", 1) // delivered, but the copy is full
+
+			r.end(false)
+			r.open(t, r.dir)
+			r.expectOrigin("2=a2 3=a3", 1)
+			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 2 }) // takes a part of the batch
+			r.end(true)
+			r.open(t, r.dir)
+			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = -1 })
+			settleCopies()
+			r.expect("1=a1 2=a2 3=a3")
+			r.expectOrigin("", 1)
+
+			for range 1100 { // more than max_ack_pending
+				must(r.js.PublishAsync("b", nil))
+			}
+			settleCopies()
+			r.expectOrigin("", 1)
+			if n := r.stream().Info().State.Msgs; n != 1103 {
+				t.Fatalf("the copy has %d messages", n)
+			}
+			if err := r.js.DeleteStream(testContext(t), "C"); err != nil {
+				t.Fatal(err)
+			}
+			settleCopies()
+			r.expectOrigin("", 0)
+		})
+	}
+}
+
+func TestCopyThroughNamedConsumer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}, jetstream.StreamConfig{})
+		request := func(op, body string) {
+			t.Helper()
+			if m := must(r.nc.RequestWithContext(testContext(t), "$JS.API."+op, []byte(body))); strings.Contains(string(m.Data), `"error"`) {
+				t.Fatalf("%s: %s", op, m.Data)
+			}
+			settleCopies()
+		}
+		create := func(policy string) {
+			request("CONSUMER.CREATE.O.N", `{"stream_name":"O","config":{"durable_name":"N","deliver_subject":"d","ack_policy":"`+policy+`"}}`)
+		}
+		create("explicit")
+		request("STREAM.CREATE.C", `{"name":"C","mirror":{"name":"O","consumer":{"name":"N","deliver_subject":"d"}}}`)
+		r.publish("a1")
+		r.expectError(10214, "flow control")
+		request("CONSUMER.DELETE.O.N", "")
+		create("flow_control")
+		r.publish("a2")
+		r.expect("1=a1 2=a2")
+		request("STREAM.DELETE.C", "")
+		r.expectOrigin("", 1) // the consumer is not the copy's to delete
+	})
+}
+
+func TestOriginChecksIdentity(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{}, jetstream.StreamConfig{})
+		identity := must2(r.e.Stream("O")).Identity()
+		var names []string
+		for _, expect := range []string{"", identity, "other"} {
+			m := must(r.nc.RequestMsgWithContext(testContext(t), &nats.Msg{
+				Subject: "$JS.API.CONSUMER.CREATE.O", Header: nats.Header{api.HeaderStreamIdentity: {expect}},
+				Data: []byte(`{"stream_name":"O","config":{"name":"M","deliver_subject":"d","direct":true,"sourcing":true}}`),
+			}))
+			var res api.ConsumerInfoResponse
+			switch err := json.Unmarshal(m.Data, &res); {
+			case err != nil:
+				t.Fatal(err)
+			case expect == "other" && res.Error != nil && res.Error.ErrCode == 10225:
+			case expect == "other", res.Error != nil, m.Header.Get(api.HeaderStreamIdentity) != identity, slices.Contains(names, res.Name):
+				t.Fatalf("expecting %q: %v %s", expect, m.Header, m.Data)
+			default:
+				names = append(names, res.Name)
+			}
+		}
+		r.expectOrigin("", 0)
+	})
+}
+
+// scriptedOrigin is a client that plays the origin of the source C, below an API prefix.
+type scriptedOrigin struct {
+	originRig
+	api, flow *nats.Subscription
+	consumer  api.ConsumerConfig // the latest request's
+}
+
+func newScriptedOrigin(t *testing.T, prefix string, cfg jetstream.StreamConfig) *scriptedOrigin {
+	cfg.Sources = []*jetstream.StreamSource{{Name: "FAR", External: &jetstream.ExternalStream{APIPrefix: prefix}}}
+	o := &scriptedOrigin{originRig: newOriginRig(t, jetstream.StreamConfig{}, cfg)}
+	o.api, o.flow = must(o.nc.SubscribeSync(prefix+".>")), must(o.nc.SubscribeSync("$JS.FC.>"))
+	createStream(t, o.js, o.cfg)
+	return o
+}
+
+// respond awaits a request within a second, and responds with doc.
+func (o *scriptedOrigin) respond(op string, doc any) {
+	o.t.Helper()
+	m, err := nextMsg(o.api, time.Second)
+	if err != nil || !strings.HasSuffix(m.Subject, op) {
+		o.t.Fatalf("awaiting %s: %v, %v", op, m, err)
+	}
+	if len(m.Data) > 0 {
+		o.consumer = api.ConsumerConfig{}
+		if err := json.Unmarshal(m.Data, &struct{ Config *api.ConsumerConfig }{&o.consumer}); err != nil {
+			o.t.Fatal(err)
+		}
+	}
+	if err := m.Respond(must(json.Marshal(doc))); err != nil {
+		o.t.Fatal(err)
+	}
+	synctest.Wait()
+}
+
+// accept creates a consumer, which must start after through. The origin ends at last.
+func (o *scriptedOrigin) accept(policy api.AckPolicy, through, last uint64) {
+	o.t.Helper()
+	o.respond("CREATE.FAR", &api.ConsumerInfo{Config: &api.ConsumerConfig{AckPolicy: policy, Heartbeat: time.Second}})
+	if start := o.consumer.OptStartSeq; max(start, 1) != through+1 {
+		o.t.Fatalf("the consumer starts at %d, want %d", start, through+1)
+	}
+	if through > 0 {
+		o.respond("INFO.FAR", &api.StreamInfo{State: api.StreamState{LastSeq: last}})
+	}
+}
+
+// The helpers publish as the server, because a client may not use these reply subjects.
+
+func (o *scriptedOrigin) deliver(consumerSeq, seq int, data string) {
+	reply := fmt.Sprintf("$JS.ACK.FAR.X.1.%d.%d.1.0", seq, consumerSeq)
+	o.srv.Account().Publish(o.consumer.DeliverSubject, reply, nil, []byte(data))
+	synctest.Wait()
+}
+
+func (o *scriptedOrigin) status(reply, lines string) {
+	o.srv.Account().Publish(o.consumer.DeliverSubject, reply, []byte("NATS/1.0 100 Status\r\n"+lines+"\r\n"), nil)
+	synctest.Wait()
+}
+
+func TestFeedReplacesItsConsumer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{})
+		o.respond("CREATE.FAR", &api.Response{Error: api.ErrRequiredApiLevel})
+		if o.accept(api.AckNone, 0, 0); o.consumer.Sourcing {
+			t.Fatal("an older origin was asked for sourcing again")
+		}
+		o.deliver(1, 5, "five")
+		o.deliver(3, 7, "after a gap")
+		o.deliver(2, 6, "late")
+		o.accept(api.AckNone, 5, 7)
+		o.deliver(1, 6, "six")
+		o.status("", "Nats-Last-Consumer: 2\r\n") // the last delivery was lost
+		o.accept(api.AckNone, 6, 7)
+		o.expectError(0, "")
+
+		for range 2 { // the error stays although each request succeeds
+			time.Sleep(3500 * time.Millisecond)
+			o.accept(api.AckNone, 6, 7)
+			o.expectError(10045, "sends nothing")
+		}
+		o.deliver(1, 7, "seven")
+		o.expectError(0, "")
+
+		o.deliver(5, 8, "after a gap")
+		o.accept(api.AckNone, 7, 3) // the origin was restored
+		o.accept(api.AckNone, 3, 3)
+		o.deliver(1, 4, "four")
+		o.expect("1=five 2=six 3=seven 4=four")
+	})
+}
+
+// answersBeforeStoring reports whether a feed answers flow control while its copy lacks a message.
+func answersBeforeStoring(t *testing.T) (early bool) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{MaxMsgs: 1, Discard: jetstream.DiscardNew})
+		o.accept(api.AckFlowControl, 0, 0)
+		for seq := 1; seq <= 3; seq++ {
+			o.deliver(seq, seq+10, "x")
+		}
+		o.status("$JS.FC.FAR.X.1", "")
+		o.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 2 })
+		if _, err := nextMsg(o.flow, time.Second); err == nil {
+			early = true
+			return
+		}
+		o.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 3 })
+		m := must(nextMsg(o.flow, time.Second))
+		if m.Header.Get(api.HeaderLastConsumer) != "3" || m.Header.Get(api.HeaderLastStream) != "13" {
+			t.Fatalf("the response names %v", m.Header)
+		}
+		for range 3 {
+			o.status("", "Nats-Last-Consumer: 3\r\nNats-Consumer-Stalled: $JS.FC.FAR.X.1\r\n")
+			must(nextMsg(o.flow, time.Second))
+		}
+		o.expectError(10228, "stalled")
+
+		o.status("$JS.API.STREAM.DELETE.O", "") // the feed publishes to flow control subjects only
+		o.expectOrigin("", 0)
+	})
+	return early
+}
+
+func TestFeedAnswersFlowControl(t *testing.T) {
+	if answersBeforeStoring(t) {
+		t.Fatal("flow control was answered before the messages were stored")
+	}
+}
+
+func TestFeedBoundsItsQueue(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		// The copy skips the large messages, which keeps the test off the disk.
+		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{MaxMsgs: 1, Discard: jetstream.DiscardNew, MaxMsgSize: 10, Storage: jetstream.MemoryStorage})
+		o.accept(api.AckNone, 0, 0)
+		o.deliver(1, 1, "fits")
+		o.deliver(2, 2, "waits")
+		large := strings.Repeat("x", 1<<20)
+		for seq := 3; seq < 70; seq++ {
+			o.deliver(seq, seq, large)
+		}
+		o.cfg.MaxMsgs = -1
+		must(o.js.UpdateStream(testContext(t), o.cfg))
+		o.accept(api.AckNone, 66, 70)
+	})
+}
+
+func TestFeedAcrossDomain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newScriptedOrigin(t, "$JS.far.API", jetstream.StreamConfig{})
+		if o.accept(api.AckNone, 0, 0); o.consumer.Heartbeat != 30*time.Second {
+			t.Fatalf("a heartbeat every %v", o.consumer.Heartbeat)
+		}
+		o.deliver(1, 1, "x")
+		if err := o.api.Unsubscribe(); err != nil {
+			t.Fatal(err)
+		}
+		settleCopies()
+		o.expectError(10045, "no responders")
+		time.Sleep(10 * time.Minute)
+		o.api = must(o.nc.SubscribeSync("$JS.far.API.>"))
+		o.accept(api.AckNone, 1, 1)
+		o.expectError(0, "")
+	})
+}

@@ -1,0 +1,242 @@
+package origin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/wire"
+)
+
+const localPrefix = "$JS.API"
+
+var (
+	errNoResponders = errors.New("no responders: check the link to the origin, or the account's import of its API")
+	errNoResponse   = errors.New("no response: check that the origin has a leader, and that this server may use its API")
+	errMalformed    = errors.New("the origin's response is malformed")
+	errRerouted     = errors.New("the route to the origin has changed")
+)
+
+// client sends a copy's requests to the JetStream API of its origin.
+type client struct {
+	req      *Request
+	self     *broker.ClientInfo
+	prefix   string        // the origin's API prefix
+	domain   bool          // the origin is in another JetStream domain
+	rerouted chan struct{} // signals that the interest in prefix has changed; nil unless domain is set
+	timeout  time.Duration
+}
+
+func newClient(req *Request) client {
+	c := client{
+		req: req, prefix: localPrefix, timeout: minTimeout,
+		self: &broker.ClientInfo{Account: req.Account.Name(), Name: "copy " + req.Config.Name, Headers: true, NoResponders: true},
+	}
+	if x := req.Source.External; x != nil && x.APIPrefix != "" {
+		c.prefix = strings.TrimSuffix(x.APIPrefix, ".")
+	}
+	t := strings.Split(req.Account.Mapped(c.prefix+".INFO"), ".") // the server's own domain is a mapping
+	if len(t) == 4 && t[0] == "$JS" && t[2] == "API" && !req.Account.Asks(c.prefix+".>") {
+		c.domain, c.timeout = true, maxTimeout
+	}
+	return c
+}
+
+// sleep waits for the duration, for a change of the route, or until ctx ends.
+func (c *client) sleep(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-c.rerouted:
+	case <-ctx.Done():
+	}
+}
+
+// request sends a request to the API and decodes the response into doc. It returns the response's
+// header, and any error that the response contains.
+func (c *client) request(ctx context.Context, timeout time.Duration, op string, header, body []byte, doc interface{ Head() *api.Response }) ([]byte, error) {
+	responses, inbox := make(chan *broker.Msg, 1), "$JSC.R."+rand.Text()
+	sub, err := c.req.Account.Handle(inbox, func(m *broker.Msg) {
+		select {
+		case responses <- m.Clone():
+		default:
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer sub.Close()
+	subject := c.prefix + "." + op
+	if !c.req.Account.Request(c.self, subject, inbox, header, body) {
+		return nil, fmt.Errorf("%s: %w", subject, errNoResponders)
+	}
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	select {
+	case m := <-responses:
+		switch code, _ := wire.HeaderStatus(m.Header); {
+		case code == 503:
+			return nil, fmt.Errorf("%s: %w", subject, errNoResponders)
+		case json.Unmarshal(m.Data, doc) != nil:
+			return nil, errMalformed
+		case doc.Head().Error != nil:
+			return nil, doc.Head().Error
+		}
+		return m.Header, nil
+	case <-timer.C:
+		return nil, fmt.Errorf("%s: %w", subject, errNoResponse)
+	case <-c.rerouted:
+		return nil, errRerouted
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// consumerInfo describes a consumer that is ready to deliver.
+type consumerInfo struct {
+	*api.ConsumerInfo
+	subject  string // where the deliveries arrive in the copy's account
+	identity string // the origin's
+}
+
+// validIdentity matches an identity that fits into a position and into Nats-Stream-Source.
+var validIdentity = regexp.MustCompile(`^[!-~]{0,64}$`)
+
+// startConsumer creates a consumer that starts after pos, or resets the one that the copy names.
+// The copy subscribes only afterwards, because a reset restarts the consumer's sequences.
+func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (*consumerInfo, error) {
+	var res api.ConsumerInfoResponse
+	var info consumerInfo
+	var header []byte
+	var err error
+	src, expect := c.req.Source, wire.AppendHeader(nil, api.HeaderStreamIdentity, pos.Origin)
+	if named := src.Consumer; named != nil {
+		info.subject = named.DeliverSubject
+		header, err = c.request(ctx, c.timeout, "CONSUMER.RESET."+src.Name+"."+named.Name, expect, nil, &res)
+	} else {
+		cfg := c.consumerConfig(pos)
+		info.subject = cfg.DeliverSubject
+		header, err = c.createConsumer(ctx, cfg, wire.WithHeader(nil, expect, api.HeaderRequiredLevel, "4"), &res)
+		if errors.Is(err, api.ErrRequiredApiLevel) || errors.Is(err, api.ErrInvalidJSON) { // nats-server before 2.14
+			res, cfg.Sourcing, cfg.Name = api.ConsumerInfoResponse{}, false, cfg.Name+"_"+rand.Text()[:8]
+			header, err = c.createConsumer(ctx, cfg, nil, &res)
+		}
+	}
+	if errors.Is(err, errNoResponse) {
+		c.timeout = min(2*c.timeout, maxTimeout)
+	} else if !c.domain {
+		c.timeout = minTimeout
+	}
+	identity, _ := wire.HeaderValue(header, api.HeaderStreamIdentity)
+	info.ConsumerInfo, info.identity = res.ConsumerInfo, cmp.Or(string(identity), pos.Origin)
+	switch {
+	case errors.Is(err, api.ErrConsumerStreamIdentityMismatch) && pos.Origin != "":
+		return nil, &Diverged{} // the next consumer reveals the new identity
+	case err != nil:
+		return nil, err
+	case info.ConsumerInfo == nil || info.Config == nil || !validIdentity.MatchString(info.identity):
+		return nil, errMalformed
+	case pos.Origin != "" && info.identity != pos.Origin:
+		return nil, &Diverged{Resume: command.CopyPosition{Origin: info.identity}}
+	case src.Consumer != nil && info.Config.AckPolicy != api.AckFlowControl && c.req.Mirror:
+		return nil, api.ErrMirrorConsumerRequiresAckFC
+	case src.Consumer != nil && info.Config.AckPolicy != api.AckFlowControl:
+		return nil, api.ErrSourceConsumerRequiresAckFC
+	}
+	return &info, nil
+}
+
+func (c *client) createConsumer(ctx context.Context, cfg *api.ConsumerConfig, header []byte, res *api.ConsumerInfoResponse) ([]byte, error) {
+	op := "CONSUMER.CREATE." + c.req.Source.Name
+	if cfg.FilterSubject != "" { // permissions and exports can then limit the filter
+		op += "." + cfg.Name + "." + cfg.FilterSubject
+	}
+	body, err := json.Marshal(&api.CreateConsumerRequest{Stream: c.req.Source.Name, Config: *cfg})
+	if err != nil {
+		return nil, err
+	}
+	return c.request(ctx, c.timeout, op, header, body, res)
+}
+
+// consumerName returns the name of the copy's consumer. It derives from the copy's UID, because
+// many edges have copies of the same name.
+func (c *client) consumerName() string {
+	kind := "JS_SRC_"
+	if c.req.Mirror {
+		kind = "JS_MIRROR_"
+	}
+	return kind + api.ShortHash(string(c.req.UID[:])+c.req.Source.Key())
+}
+
+func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
+	src, deliver, kind, metadata := c.req.Source, "$JS", ".S.", "_nats.src."
+	if c.req.Mirror {
+		kind, metadata = ".M.", "_nats.mirror."
+	}
+	if x := src.External; x != nil && x.DeliverPrefix != "" {
+		deliver = strings.TrimSuffix(x.DeliverPrefix, ".")
+	}
+	cfg := &api.ConsumerConfig{
+		Name: c.consumerName(), DeliverSubject: deliver + kind + rand.Text()[:12],
+		AckPolicy: api.AckNone, FlowControl: true, Heartbeat: heartbeat, Direct: true, Sourcing: true,
+		Metadata: map[string]string{metadata + "stream": c.req.Config.Name, metadata + "acc": c.self.Account},
+	}
+	if c.domain { // the subscription may take long to reach the origin
+		cfg.Heartbeat, cfg.InactiveThreshold = domainHeartbeat, domainHeartbeat
+	}
+	if filters := src.Filters(); len(filters) == 1 {
+		cfg.FilterSubject = filters[0]
+	} else {
+		cfg.FilterSubjects = filters
+	}
+	switch {
+	case pos.Started():
+		cfg.DeliverPolicy, cfg.OptStartSeq = api.DeliverByStartSequence, pos.Through+1
+	case src.OptStartSeq > 0:
+		cfg.DeliverPolicy, cfg.OptStartSeq = api.DeliverByStartSequence, src.OptStartSeq
+	case src.OptStartTime != nil:
+		cfg.DeliverPolicy, cfg.OptStartTime = api.DeliverByStartTime, src.OptStartTime
+	}
+	return cfg
+}
+
+// checkHistory returns [Diverged] if the origin's last sequence is below the copy's position. The
+// copy may lack the permission to ask, so the check is skipped unless the response comes about as
+// fast as the last one, which took rtt.
+func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
+	if pos.Through == 0 || info.NumPending > 0 && info.Delivered.Stream >= pos.Through {
+		return nil
+	}
+	var res api.StreamInfoResponse
+	_, err := c.request(ctx, max(maxPause, 4*rtt), "STREAM.INFO."+c.req.Source.Name, nil, nil, &res)
+	switch s := res.StreamInfo; {
+	case errors.Is(err, errRerouted):
+		return err
+	case err == nil && s != nil && s.State.LastSeq < pos.Through && (s.Cluster == nil || s.Cluster.Leader != ""):
+		return &Diverged{Resume: command.CopyPosition{Origin: pos.Origin, Through: s.State.LastSeq}}
+	}
+	return ctx.Err()
+}
+
+// deleteConsumer reports whether the origin has deleted the copy's consumer, or has none.
+func (c *client) deleteConsumer(ctx context.Context) bool {
+	_, err := c.request(ctx, c.timeout, "CONSUMER.DELETE."+c.req.Source.Name+"."+c.consumerName(), nil, nil, new(api.SuccessResponse))
+	return err == nil || errors.Is(err, api.ErrConsumerNotFound) || errors.Is(err, api.ErrStreamNotFound)
+}
+
+// isFlowControl reports whether subject answers flow control. The origin chooses the subject, and
+// the feed publishes with all permissions, so it must not publish to any other.
+func isFlowControl(subject []byte) bool {
+	return bytes.HasPrefix(broker.InnerReply(subject), []byte("$JS.FC."))
+}

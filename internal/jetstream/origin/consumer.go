@@ -1,0 +1,189 @@
+package origin
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/command"
+)
+
+const (
+	// A feed pauses between two consumers. The pause doubles from minPause to maxPause. Requests to
+	// another domain may cross a metered line, so there it doubles up to maxDomainPause.
+	minPause       = 25 * time.Millisecond
+	maxPause       = 500 * time.Millisecond
+	maxDomainPause = 30 * time.Second
+	// heartbeat and domainHeartbeat are the intervals that a feed asks for.
+	heartbeat       = time.Second
+	domainHeartbeat = 30 * time.Second
+	// The wait for a response doubles from minTimeout to maxTimeout while none arrives.
+	minTimeout = time.Second
+	maxTimeout = 16 * time.Second
+)
+
+// Consumers is the [Provider] that reads an origin through a push consumer, with nats-server's
+// protocol. It sends ordinary requests in the copy's account, so it reaches every origin that a
+// client of that account can reach. The zero value is ready to use.
+type Consumers struct {
+	queued atomic.Int64 // bytes that all feeds have received and not yet confirmed
+}
+
+// consumerFeed replaces its consumer after each failure, and reports the failure. The only errors
+// of Next are [Diverged] and the context's.
+type consumerFeed struct {
+	client
+	all     *Consumers
+	pos     command.CopyPosition // the last confirmed position
+	unwatch func()
+
+	session *session // nil between two consumers
+	current *batch   // the batch that awaits Confirm
+	pause   time.Duration
+	// doubtful is set while the last consumer has failed without sending anything. Creating another
+	// one then does not show that the origin is reachable, so the copy's error stays.
+	doubtful bool
+}
+
+// Open implements [Provider]. It sends nothing: Next creates the consumer.
+func (c *Consumers) Open(_ context.Context, req *Request) (Feed, error) {
+	f := &consumerFeed{client: newClient(req), all: c, pos: req.Position, unwatch: func() {}}
+	if f.domain {
+		if err := f.watchRoute(); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+// watchRoute signals each change of the interest in the origin's API. Heartbeats are rare across a
+// domain, but a link withdraws that interest while it is down.
+func (f *consumerFeed) watchRoute() error {
+	rerouted := make(chan struct{}, 1)
+	watcher := f.req.Account.NewLeaf(broker.LeafOptions{Name: f.self.Name}) // it never subscribes
+	if _, err := watcher.Watch(f.prefix+".CONSUMER.>", func(in broker.Interest, _ bool) {
+		if strings.HasPrefix(in.Subject, f.prefix) { // wider wildcards belong to observers
+			notify(rerouted)
+		}
+	}); err != nil {
+		watcher.Close()
+		return err
+	}
+	select {
+	case <-rerouted: // the present interest is no change
+	default:
+	}
+	f.rerouted, f.unwatch = rerouted, watcher.Close
+	return nil
+}
+
+// Release implements [Provider]. It deletes the durable consumer that a work queue or an interest
+// stream keeps for the copy, unless the copy's configuration has named that consumer.
+func (c *Consumers) Release(ctx context.Context, req *Request) {
+	if req.Source.Consumer != nil {
+		return
+	}
+	for cl := newClient(req); !cl.deleteConsumer(ctx) && ctx.Err() == nil; {
+		cl.sleep(ctx, maxPause)
+	}
+}
+
+// notify sends on a channel with a buffer of one, unless a notification already waits.
+func notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func (f *consumerFeed) Next(ctx context.Context) (*Batch, error) {
+	for {
+		b, err := f.next(ctx)
+		if err == nil {
+			f.current = b
+			answerEarly(f.session, b)
+			return &b.Batch, nil
+		}
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if diverged, ok := errors.AsType[*Diverged](err); ok {
+			return nil, diverged
+		}
+		f.fail(ctx, err)
+	}
+}
+
+func (f *consumerFeed) next(ctx context.Context) (*batch, error) {
+	if f.session == nil {
+		if err := f.connect(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return f.session.next(ctx)
+}
+
+// connect creates or resets the consumer, checks the origin's history, and subscribes.
+func (f *consumerFeed) connect(ctx context.Context) error {
+	began := time.Now()
+	c, err := f.startConsumer(ctx, &f.pos)
+	if err != nil {
+		return err
+	}
+	if err := f.checkHistory(ctx, c, &f.pos, time.Since(began)); err != nil {
+		return err
+	}
+	f.session, err = newSession(&f.client, &f.all.queued, c, f.start(c), !f.doubtful)
+	return err
+}
+
+// start returns the position from which a new consumer continues.
+func (f *consumerFeed) start(c *consumerInfo) command.CopyPosition {
+	src := f.req.Source
+	if !f.pos.Started() && (src.OptStartSeq > 0 || src.OptStartTime != nil) {
+		return command.CopyPosition{} // the start options count until the first message arrives
+	}
+	at := command.CopyPosition{Origin: c.identity, Through: f.pos.Through}
+	if c.Delivered.Consumer == 0 { // the origin has no message for the copy before the consumer's start
+		at.Through = max(at.Through, c.Delivered.Stream)
+	}
+	return at
+}
+
+// fail ends the session, reports why, and pauses.
+func (f *consumerFeed) fail(ctx context.Context, err error) {
+	worked := false
+	if s := f.session; s != nil {
+		worked = s.close()
+		f.session, f.doubtful = nil, !worked && !errors.Is(err, errRerouted)
+	}
+	limit := maxPause
+	if f.domain && !errors.Is(err, errNoResponders) {
+		limit = maxDomainPause
+	}
+	if f.pause = min(max(2*f.pause, minPause), limit); worked {
+		f.pause = minPause
+	}
+	// A consumer that has worked ends at each change of the origin's leader. That is no problem
+	// unless the next one fails.
+	if !worked && !errors.Is(err, errRerouted) {
+		f.req.Report(err)
+	}
+	f.sleep(ctx, f.pause)
+}
+
+func (f *consumerFeed) Confirm(pos command.CopyPosition) {
+	f.pos = pos
+	f.session.confirm(f.current)
+	f.current = nil
+}
+
+func (f *consumerFeed) Close() {
+	f.unwatch()
+	if f.session != nil {
+		f.session.close()
+	}
+}

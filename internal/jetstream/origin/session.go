@@ -1,0 +1,237 @@
+package origin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/wire"
+)
+
+const (
+	// Flow control lets an origin send 2 MiB ahead at first, and up to 32 MiB later. Once all feeds
+	// hold maxQueued bytes, a session that holds more than ownQueue stops taking messages. The next
+	// consumer starts with a small window again.
+	maxQueued = 64 << 20
+	ownQueue  = 4 << 20
+	// maxStalls is how often an origin may repeat an answered flow control request before the copy
+	// reports it.
+	maxStalls = 3
+)
+
+var (
+	errGap      = errors.New("deliveries of the origin were lost on the way")
+	errOverflow = errors.New("the origin sends faster than this server stores")
+)
+
+// session receives the deliveries of one consumer and queues them in batches. After the first
+// failure it takes nothing more, so the queue never has a gap.
+type session struct {
+	*client
+	info    *consumerInfo
+	sub     *broker.Subscription
+	total   *atomic.Int64 // see Consumers.queued
+	arrived chan struct{} // signals that the queue is no longer empty, or that err is set
+
+	// Owned by the feed's goroutine.
+	answered string // the flow control subject that was answered last
+	stalls   int    // how often the origin has repeated it
+
+	mu     sync.Mutex // guards the fields below; the handler takes it under the origin's lock
+	queue  []*batch
+	queued int // bytes in the queue and in the batch that awaits its confirmation
+	at     command.CopyPosition
+	last   consumer.AckRef // the last delivery
+	worked bool            // a delivery or a heartbeat has arrived in order
+	err    error
+}
+
+// newSession subscribes to a consumer's deliveries, which continue the position at. With greet,
+// the first batch does not wait for a delivery or a heartbeat.
+func newSession(c *client, total *atomic.Int64, info *consumerInfo, at command.CopyPosition, greet bool) (s *session, err error) {
+	s = &session{client: c, info: info, total: total, at: at, arrived: make(chan struct{}, 1)}
+	if s.last.Pending = info.NumPending; greet {
+		s.tail()
+	}
+	if s.sub, err = c.req.Account.Handle(info.subject, s.receive); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// receive is the handler of the deliver subject. It never blocks.
+func (s *session) receive(m *broker.Msg) {
+	_, _, ref, delivery := consumer.ParseAck(unsafe.String(unsafe.SliceData(m.Reply), len(m.Reply)))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.err != nil:
+		return
+	case delivery:
+		s.err = s.deliver(m, ref)
+	default:
+		s.err = s.control(m)
+	}
+	if s.err != nil {
+		notify(s.arrived)
+	}
+}
+
+func (s *session) deliver(m *broker.Msg, ref consumer.AckRef) error {
+	switch {
+	case ref.ConsumerSeq != s.last.ConsumerSeq+1:
+		return errGap
+	case s.queued > ownQueue && s.total.Load() > maxQueued:
+		return errOverflow
+	}
+	s.last, s.worked = ref, true
+	if ref.Seq <= s.at.Through { // a durable consumer repeats what was stored but not acknowledged
+		s.tail()
+		return nil
+	}
+	s.at = command.CopyPosition{Origin: s.info.identity, Through: ref.Seq}
+	size := s.tail().add(m, ref)
+	s.queued += size
+	s.total.Add(int64(size))
+	return nil
+}
+
+// control handles a heartbeat or a flow control request, and ignores anything else.
+func (s *session) control(m *broker.Msg) error {
+	if code, _ := wire.HeaderStatus(m.Header); code != 100 {
+		return nil
+	}
+	flow := m.Reply
+	if len(flow) == 0 {
+		sent, _ := wire.HeaderValue(m.Header, api.HeaderLastConsumer)
+		if string(sent) != strconv.FormatUint(s.last.ConsumerSeq, 10) {
+			return errGap
+		}
+		flow, _ = wire.HeaderValue(m.Header, "Nats-Consumer-Stalled")
+		if len(flow) == 0 && s.info.Config.AckPolicy == api.AckNone && s.info.Config.PauseUntil == nil {
+			s.last.Pending = 0 // the consumer is idle, so the origin has removed what was pending
+		}
+		s.worked = true
+	}
+	if b := s.tail(); isFlowControl(flow) {
+		b.flow = string(flow)
+	}
+	return nil
+}
+
+// tail returns the batch that takes the next delivery, and extends it to the session's position.
+// The caller holds mu.
+func (s *session) tail() *batch {
+	if n := len(s.queue); n == 0 || s.queue[n-1].full() {
+		s.queue = append(s.queue, batches.Get().(*batch))
+		notify(s.arrived)
+	}
+	b := s.queue[len(s.queue)-1]
+	b.To, b.last = s.at, s.last
+	return b
+}
+
+// take removes the first batch from the queue. If there is none, it returns the session's error.
+func (s *session) take() (*batch, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.queue) == 0 {
+		return nil, s.err
+	}
+	b := s.queue[0]
+	s.queue = slices.Delete(s.queue, 0, 1)
+	b.Pending, b.Repeatable = s.last.Pending, s.info.Config.AckPolicy == api.AckNone
+	for _, later := range s.queue {
+		b.Pending += uint64(len(later.Msgs))
+	}
+	return b, nil
+}
+
+// next waits for a batch. It handles repeated flow control requests itself, because a batch would
+// clear the copy's error.
+func (s *session) next(ctx context.Context) (*batch, error) {
+	for {
+		b, err := s.take()
+		switch {
+		case err != nil:
+			return nil, err
+		case b == nil:
+			if err := s.wait(ctx); err != nil {
+				return nil, err
+			}
+		case len(b.Msgs) == 0 && b.flow != "" && b.flow == s.answered:
+			if s.stalls++; s.stalls >= maxStalls {
+				s.req.Report(api.ErrSourceConsumerFlowControlStalled)
+			}
+			s.confirm(b)
+		default:
+			return b, nil
+		}
+	}
+}
+
+// wait waits until something arrives. It gives up after three missed heartbeats, or soon after the
+// first if no slow line can lie between the copy and its origin.
+func (s *session) wait(ctx context.Context) error {
+	interval := min(max(s.info.Config.Heartbeat, heartbeat), domainHeartbeat)
+	patience := interval + interval/2
+	if s.req.Source.External != nil {
+		patience += 2 * interval
+	}
+	timer := time.NewTimer(patience)
+	defer timer.Stop()
+	select {
+	case <-s.arrived:
+		return nil
+	case <-timer.C:
+		return fmt.Errorf("the origin's consumer sends nothing: check that messages on %s reach this account", s.info.subject)
+	case <-s.rerouted:
+		return errRerouted
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// confirm answers the flow control request of a batch that the copy has stored, and frees the batch.
+func (s *session) confirm(b *batch) {
+	s.answer(b)
+	s.mu.Lock()
+	s.queued -= b.size
+	s.mu.Unlock()
+	s.total.Add(-int64(b.size))
+	b.recycle()
+}
+
+// answer answers a batch's flow control request, if it has one. For a durable consumer that
+// acknowledges all deliveries up to the batch's end, and the origin may remove them.
+func (s *session) answer(b *batch) {
+	if b.flow == "" {
+		return
+	}
+	if b.flow != s.answered {
+		s.answered, s.stalls = b.flow, 0
+	}
+	s.req.Account.Request(s.self, b.flow, "", wire.AppendHeader(nil,
+		api.HeaderLastConsumer, strconv.FormatUint(b.last.ConsumerSeq, 10),
+		api.HeaderLastStream, strconv.FormatUint(b.last.Seq, 10)), nil)
+}
+
+// close ends the session, and reports whether its consumer has worked.
+func (s *session) close() (worked bool) {
+	s.sub.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.total.Add(-int64(s.queued))
+	s.queue, s.queued, s.err = nil, 0, context.Canceled
+	return s.worked
+}
