@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/subject"
 )
@@ -18,7 +19,7 @@ type LeafOptions struct {
 	// Uplink is set if the leaf leads to a hub. Its messages go to no uplink, and enter no exported
 	// stream.
 	Uplink bool
-	// Client is the sender that handlers see. NewLeaf fills in the account. A link leaves
+	// Client is the sender that handlers see. NewLeaf fills in the ID and the account. A link leaves
 	// NoResponders off, because a server on its other side may have taken the request.
 	Client ClientInfo
 	// Permissions limit the leaf as they limit a client; nil permits everything. They do not apply to
@@ -82,7 +83,8 @@ func (s *leafSlots) give(slot int32) {
 
 // NewLeaf returns a leaf in the account. The caller must close it.
 func (a *Account) NewLeaf(o LeafOptions) *Leaf {
-	o.Client.Account, o.Client.c = a.name, nil
+	o.Client.ID, o.Client.Account = a.srv.lastID.Add(1), a.name // JetStream keeps state for each client's ID
+	o.Client.c, o.Client.start = nil, time.Now()
 	l := &Leaf{acc: a, o: o, slot: a.srv.leafSlots.take(), done: make(chan struct{})}
 	l.SetPermissions(o.Permissions)
 	if o.Uplink {

@@ -157,7 +157,7 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 		return refusedNoRight
 	case l.o.Refuses != nil:
 		m := p.leafMsg()
-		if p.leaves.group[0] = QueueName(s.queue); s.queue != "" {
+		if p.leaves.group[0] = QueueName(s.queue); p.leaves.group[0] != "" {
 			m.Groups = p.leaves.group[:]
 		}
 		return l.o.Refuses(m)

@@ -108,7 +108,7 @@ type interestWatcher struct {
 
 // audience describes the watchers that see an interest.
 type audience struct {
-	any    bool
+	exists bool
 	except *Leaf // the only holder
 }
 
@@ -116,11 +116,11 @@ func audienceOf(holders []holder) audience {
 	if len(holders) == 1 {
 		return audience{true, holders[0].leaf}
 	}
-	return audience{any: len(holders) > 0}
+	return audience{exists: len(holders) > 0}
 }
 
 func (a audience) includes(w *interestWatcher) bool {
-	return a.any && (a.except == nil || a.except != w.leaf)
+	return a.exists && (a.except == nil || a.except != w.leaf)
 }
 
 // receiverInterest is the interest of one destination.

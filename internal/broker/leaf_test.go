@@ -305,6 +305,17 @@ func TestLeafLeader(t *testing.T) {
 	same(t, "old", old.take(), "$JS.shop.API.INFO")
 }
 
+func TestLeavesAreDistinctClients(t *testing.T) {
+	a := run(t, Options{NoListen: true}).Account()
+	ids := map[uint64]bool{}
+	_, err := a.Handle("x", Requests(func(m *Msg) { ids[m.Client.ID] = true }))
+	check(t, err)
+	for range 2 {
+		addLeaf(t, a, LeafOptions{}).send("x", LeafMsg{Request: true})
+	}
+	same(t, "IDs", len(ids), 2)
+}
+
 func TestLeafCongested(t *testing.T) {
 	a := run(t, Options{NoListen: true}).Account()
 	short := make(chan struct{})
