@@ -56,7 +56,7 @@ var layers = [][]string{
 	{"sync/export", "sync/replay", "sync/carrier", "sync/internal", "internal/simnet/simcarrier"},
 	{"sync/auth", "sync/session"},
 	{"sync/transfer"},
-	{"sync/report"},
+	{"sync/report", "sync/plans"},
 	{"sync/link"},
 	{"sync/live"},
 	{"hub", "internal/admin", "internal/monitor", "internal/operator", "internal/callout/caller"},

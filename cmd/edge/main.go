@@ -28,7 +28,7 @@ it exports to a hub, in order and exactly once, whenever the hub is reachable.
   edge status -c edge.conf                show the status of the running server
   edge demo                               run a demo in which the hub is killed`,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
-			root.AddCommand(cli.JoinCommand(f), exportCommand(f), demoCommand())
+			root.AddCommand(cli.JoinCommand(f), cli.PlanCommand(f), exportCommand(f), demoCommand())
 		},
 	}
 }

@@ -64,7 +64,7 @@ as "hub status" does.`,
 	c.Flags().BoolVar(&which.offline, "offline", false, "only edges that are not connected (with --behind: both kinds)")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	c.Flags().BoolVar(&watch, "watch", false, "refresh every two seconds until interrupted")
-	c.AddCommand(showCommand(f), revokeCommand(f), replaceCommand(f), forgetCommand(f))
+	c.AddCommand(showCommand(f), setCommand(f), revokeCommand(f), replaceCommand(f), forgetCommand(f))
 	return c
 }
 

@@ -18,6 +18,7 @@ var _ app.FleetReporter = edges{}
 func (e edges) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = hubedges.Streams(r.Edges, e.scope.Measure)
+	e.markPending(&r)
 	addRefused(&r, e.scope.RefusedEdges())
 	for _, i := range e.invited.Unused() {
 		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -20,7 +19,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/invite"
-	"petiole/sync/auth"
+	"petiole/internal/plan"
 )
 
 // invitation is the request that `hub invite` and `hub edges replace` send to the running hub.
@@ -33,9 +32,7 @@ type invitation struct {
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 
-	// These options apply to all exports of the invitation.
-	prefix, keep, onFull string
-	origin, outbox       bool
+	given rightsFlags // the command line, from which send fills in Rights
 }
 
 // issued is the response to an invitation request.
@@ -63,7 +60,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	if i.Valid <= 0 {
 		return nil, usage("--expires %v: accepted: a duration such as 24h or 7d", i.Valid)
 	}
-	if text, _ := json.Marshal(i.Rights); i.Count == 0 && bytes.Contains(text, []byte("{n}")) {
+	if i.Count == 0 && mentions(i.Rights, "{n}") {
 		return nil, usage("{n} needs --count: add that flag, or use {name}")
 	}
 	out := &issued{}
@@ -114,15 +111,25 @@ func beginWith(urls []string, first string) []string {
 	return append([]string{first}, others...)[:len(urls)]
 }
 
-// rights returns the rights of a newly invited edge. A revoked edge gets its former rights back
+// request returns the request for a newly invited edge. A revoked edge gets its former rights back
 // unless the invitation specifies others.
-func (e edges) rights(i *invitation, name string) devices.Rights {
-	r := i.expandRights(name)
-	if d, err := e.invited.Device(name); err == nil && len(r.Streams)+len(r.Exports) == 0 {
-		r.Account, r.Streams, r.Exports = cmp.Or(r.Account, d.Account), d.Streams, d.Exports
+func (e edges) request(i *invitation, name string) (devices.Request, error) {
+	r, err := i.expandRights(name)
+	if d, unknown := e.invited.Device(name); unknown == nil && r.Empty() {
+		account := cmp.Or(r.Account, d.Account)
+		r = d.Rights
+		r.Account = account
 	}
-	completeRights(&r)
-	return r
+	return i.request(name, r), err
+}
+
+// request completes an edge's rights, and returns its request.
+func (i *invitation) request(name string, r devices.Rights) devices.Request {
+	r.PermitExports()
+	if r.Account == accounts.Global {
+		r.Account = ""
+	}
+	return devices.Request{Name: name, Rights: r, Valid: i.Valid, UniqueToken: r.Manage || !i.ExportsOnly() && mentions(i.Rights, "{name}")}
 }
 
 func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited, error) {
@@ -131,13 +138,13 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	}
 	checked := 0 // length of the last name whose rights were checked; names of equal length differ only in digits
 	request := func(name string) (devices.Request, error) {
-		r := e.rights(i, name)
-		err := ctx.Err() // if the caller has gone, the invitations would only block their names
+		r, err := e.request(i, name)
+		err = cmp.Or(err, ctx.Err()) // if the caller has gone, the invitations would only block their names
 		if err == nil && len(name) != checked {
-			err = e.check(name, &r)
+			err = e.check(name, &r.Rights)
 			checked = len(name)
 		}
-		return devices.Request{Name: name, Rights: r, Valid: i.Valid}, err
+		return r, err
 	}
 	first := i.Name
 	if i.Count > 0 {
@@ -160,27 +167,50 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := devices.Rights{Account: cmp.Or(i.Account, d.Account), Streams: d.Streams, Exports: d.Exports}
-	given := i.expandRights(i.Name)
-	if len(given.Streams) > 0 {
-		r.Streams = given.Streams
-	}
-	if len(given.Exports) > 0 {
-		r.Exports = given.Exports
-	}
-	completeRights(&r)
-	if err := e.check(i.Name, &r); err != nil {
+	given, err := i.expandRights(i.Name)
+	if err != nil {
 		return nil, err
 	}
-	made, err := e.invited.Replace(devices.Request{Name: i.Name, Rights: r, Valid: i.Valid})
+	r := d.Rights
+	if r.Prefix = d.DefaultPrefix(); given.Prefix != "" {
+		r.Prefix = given.Prefix
+	}
+	setPrefix(given.Live, r.Prefix)
+	r.Account, r.Manage, r.HubAPI = cmp.Or(given.Account, r.Account), r.Manage || given.Manage, r.HubAPI || given.HubAPI
+	r.Streams, r.Exports, r.Imports = orElse(given.Streams, r.Streams), orElse(given.Exports, r.Exports), orElse(given.Imports, r.Imports)
+	r.Live = append(slices.DeleteFunc(slices.Clone(r.Live), func(l plan.Live) bool {
+		return slices.ContainsFunc(given.Live, func(g plan.Live) bool { return g.Direction() == l.Direction() })
+	}), given.Live...)
+	r.Extra.Publish.Allow = orElse(given.Extra.Publish.Allow, r.Extra.Publish.Allow)
+	r.Extra.Subscribe.Allow = orElse(given.Extra.Subscribe.Allow, r.Extra.Subscribe.Allow)
+	r.Extra.Read = orElse(given.Extra.Read, r.Extra.Read)
+	request := i.request(i.Name, r)
+	if err := e.check(i.Name, &request.Rights); err != nil {
+		return nil, err
+	}
+	made, err := e.invited.Replace(request)
 	return []devices.Invited{made}, err
+}
+
+// orElse returns given, unless it is empty.
+func orElse[E any](given, inherited []E) []E {
+	if len(given) == 0 {
+		return inherited
+	}
+	return given
 }
 
 // expandRights returns the rights for one edge, with {name} replaced by its name and {n} by its
 // number.
-func (i *invitation) expandRights(name string) devices.Rights {
+func (i *invitation) expandRights(name string) (devices.Rights, error) {
+	if !i.ExportsOnly() {
+		r, err := i.Expand(name)
+		return r, app.Exit(app.ExitUsage, err)
+	}
+	// With nothing but exports, {name} is the name itself and not its token. Fleets have streams and
+	// subjects that were named this way.
 	put := strings.NewReplacer("{name}", name, "{n}", strings.TrimPrefix(name, i.Name+"-"))
-	r := devices.Rights{Account: i.Account}
+	r := devices.Rights{Account: i.Account, Prefix: put.Replace(i.Prefix)}
 	for _, s := range i.Streams {
 		r.Streams = append(r.Streams, put.Replace(s))
 	}
@@ -191,27 +221,12 @@ func (i *invitation) expandRights(name string) devices.Rights {
 		}
 		r.Exports = append(r.Exports, x)
 	}
-	return r
+	return r, nil
 }
 
-// completeRights adds the target stream of each export to the streams that the edge may write.
-func completeRights(r *devices.Rights) {
-	r.Streams = slices.Clone(r.Streams)
-	for _, x := range r.Exports {
-		if !(&auth.Identity{Streams: r.Streams}).MayWrite(x.To) {
-			r.Streams = append(r.Streams, x.To)
-		}
-	}
-	if r.Account == accounts.Global {
-		r.Account = ""
-	}
-}
-
-// check validates the rights and exports for the named edge.
-func (e edges) check(name string, r *devices.Rights) error {
-	// The edge must be able to parse the configuration that it will receive.
-	w := invite.Welcome{Name: name, Exports: r.Exports}
-	if _, _, err := config.Joined("", w.Config(&invite.Token{URLs: []string{"quic://hub"}, Pins: []string{e.Fingerprint()}})); err != nil {
+// checkRights returns an error unless an edge can apply the plan.
+func checkRights(r *devices.Rights) error {
+	if _, err := config.ParseExports(r.Exports); err != nil {
 		return usage("--export is not valid for an edge: %v", err)
 	}
 	for _, s := range r.Streams {
@@ -219,8 +234,18 @@ func (e edges) check(name string, r *devices.Rights) error {
 			return usage("--streams %q: accepted: names of streams, in which * matches any characters, with commas between them", s)
 		}
 	}
-	if len(r.Streams) == 0 {
-		return usage("which streams of the hub may %s fill? Name them with --streams, or what is to be sent with --export", name)
+	timed := *r
+	timed.Changed = time.Unix(0, 1) // the registry adds the time, which counts towards the plan's size
+	return app.Exit(app.ExitUsage, timed.Validate())
+}
+
+// check validates the rights and the account of an edge that is to be invited.
+func (e edges) check(name string, r *devices.Rights) error {
+	if err := checkRights(r); err != nil {
+		return err
+	}
+	if r.Empty() {
+		return usage("which streams of the hub may %s fill? Name them with --streams, or what is to be sent with --export, --up, --down or --import", name)
 	}
 	account := cmp.Or(r.Account, accounts.Global)
 	if r.Account == "" && e.node.Config().Operator != nil {
@@ -331,7 +356,10 @@ func usage(format string, args ...any) error {
 // Names of admin commands.
 const (
 	doInvite = "invite"
-	doRevoke = "revoke"
+	// doInvitePlan is doInvite with more than exports. A running hub without plans refuses it, instead
+	// of ignoring the rest.
+	doInvitePlan = "invite-plan"
+	doRevoke     = "revoke"
 )
 
 // decodeRequest decodes the JSON request of an admin command.

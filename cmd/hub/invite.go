@@ -31,6 +31,9 @@ func inviteCommand(f *cli.Flags) *cobra.Command {
   hub invite store-42 --streams SALES,STORE_42_*      allow these streams; the edge configures its exports
   hub invite store --count 400 --export 'pos.>=SALES' --prefix 'store-{n}' > tokens
   hub invite --names shops.csv --export 'pos.>=SALES' --prefix '{name}' > tokens
+  hub invite store-42 --prefix '{name}' --up 'alarm.>' --down 'cmd.>' --import KV_CONFIG
+
+"hub edges set" changes these settings later.
 
 The printed command works once, by default for a day. It contains the hub's address
 and certificate fingerprint. Keep it as secret as a password until it is used.`,
@@ -56,8 +59,8 @@ and certificate fingerprint. Keep it as secret as a password until it is used.`,
 		},
 	}
 	i.flags(c)
-	c.Flags().IntVar(&i.Count, "count", 0, "invite `n` edges, named NAME-1, NAME-2 and so on, skipping names in use; {n} in streams and exports is the number")
-	c.Flags().StringVar(&list, "names", "", "invite the edges listed in a `file`: one name per line, or CSV with a column \"name\" (default: the first column); {name} in streams and exports is the name")
+	c.Flags().IntVar(&i.Count, "count", 0, "invite `n` edges, named NAME-1, NAME-2 and so on, skipping names in use; {n} in other flags is the number")
+	c.Flags().StringVar(&list, "names", "", "invite the edges listed in a `file`: one name per line, or CSV with a column \"name\" (default: the first column); {name} in other flags is the name")
 	return c
 }
 
@@ -71,8 +74,8 @@ func replaceCommand(f *cli.Flags) *cobra.Command {
 command with which it joins. The current edge keeps its access until then. Its messages
 stay at the hub, and the new edge's messages are added to them.
 
---streams, --export and --account change the rights. The current hardware may also use
-the invitation.`,
+A flag such as --export or --up replaces all entries of its kind. The current hardware may
+also use the invitation.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i.Name = args[0]
@@ -108,15 +111,8 @@ func oneName(cmd *cobra.Command, args []string) error {
 
 // flags defines the flags that `hub invite` and `hub edges replace` share.
 func (i *invitation) flags(c *cobra.Command) {
+	i.given.define(c)
 	fl := c.Flags()
-	fl.SortFlags = false
-	fl.StringSliceVar(&i.Streams, "streams", nil, "`streams` of the hub that the edge may fill; * matches any characters")
-	fl.Var((*exportFlag)(&i.Exports), "export", "`source=stream`: export the edge's subjects, or one of its streams, to a stream of the hub; may be repeated")
-	fl.StringVar(&i.prefix, "prefix", "", "`text` that the hub prepends to the subjects of exported messages, such as store-42")
-	fl.BoolVar(&i.origin, "origin", false, "add headers at the hub that identify the source of each message")
-	fl.StringVar(&i.keep, "keep", "", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
-	fl.StringVar(&i.onFull, "on-full", "", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
-	fl.BoolVar(&i.outbox, "outbox", false, "make the edge remove delivered messages from an exported work queue that has no consumer")
 	fl.StringVar(&i.Account, "account", "", "hub `account` that owns the streams")
 	i.Valid = 24 * time.Hour
 	fl.Var((*days)(&i.Valid), "expires", "`duration` for which the invitation is valid, such as 2h or 30d")
@@ -126,18 +122,18 @@ func (i *invitation) flags(c *cobra.Command) {
 
 // send sends the request to the running hub and prints the issued invitations.
 func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
-	if len(i.Exports) == 0 && (i.prefix != "" || i.origin) {
-		return usage("--prefix and --origin apply to exports: name those with --export")
+	rights, err := i.given.invitation()
+	if err != nil {
+		return err
 	}
-	if len(i.Exports) == 0 && (i.keep != "" || i.onFull != "" || i.outbox) {
-		return usage("--keep, --on-full and --outbox apply to exports: name those with --export")
-	}
-	for k := range i.Exports {
-		x := &i.Exports[k]
-		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = i.prefix, i.origin, i.keep, i.onFull, i.outbox
+	rights.Account = i.Account
+	i.Rights = rights
+	command := doInvite
+	if !i.ExportsOnly() {
+		command = doInvitePlan
 	}
 	var got issued
-	if err := f.Do(cmd, doInvite, i, &got); err != nil {
+	if err := f.Do(cmd, command, i, &got); err != nil {
 		return err
 	}
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
@@ -170,7 +166,19 @@ func (e edges) Command(ctx context.Context, name string, request []byte) (any, e
 	case doEdges:
 		r, _ := e.node.Fleet()
 		return r, nil
-	case doInvite:
+	case doSet:
+		req := &setRequest{}
+		if err := decodeRequest(request, req); err != nil {
+			return nil, err
+		}
+		return e.set(ctx, req)
+	case doPlan:
+		var edge string
+		if err := decodeRequest(request, &edge); err != nil {
+			return nil, err
+		}
+		return e.planOf(edge), nil
+	case doInvite, doInvitePlan:
 		i := &invitation{}
 		if err := decodeRequest(request, i); err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,11 +56,13 @@ func (e edges) inviteListed(ctx context.Context, i *invitation) ([]devices.Invit
 	if len(i.Names) > maxInvited {
 		return nil, usage("--names: the list has %d names, and the hub invites %d at a time: split it", len(i.Names), maxInvited)
 	}
-	sample := e.rights(i, "edge") // check the flags first, so that their mistakes are not blamed on a line of the file
-	if len(sample.Streams) > 0 {
-		if err := e.check("edge", &sample); err != nil {
-			return nil, err
-		}
+	// Check the flags first, so that their mistakes are not blamed on a line of the file.
+	sample, err := e.request(i, "edge")
+	if err == nil && !sample.Empty() {
+		err = e.check("edge", &sample.Rights)
+	}
+	if err != nil {
+		return nil, err
 	}
 	var (
 		requests []devices.Request
@@ -67,8 +70,8 @@ func (e edges) inviteListed(ctx context.Context, i *invitation) ([]devices.Invit
 		lines    = map[string]int{}
 	)
 	for _, n := range i.Names {
-		r := e.rights(i, n.Name)
-		err := e.invited.CheckNew(n.Name)
+		r, err := e.request(i, n.Name)
+		err = cmp.Or(e.invited.CheckNew(n.Name), err)
 		switch first, twice := lines[n.Name]; {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
@@ -77,12 +80,12 @@ func (e edges) inviteListed(ctx context.Context, i *invitation) ([]devices.Invit
 		case twice:
 			err = fmt.Errorf("%q is on line %d too: give each edge its own name", n.Name, first)
 		case err == nil:
-			lines[n.Name], err = n.Line, e.check(n.Name, &r)
+			lines[n.Name], err = n.Line, e.check(n.Name, &r.Rights)
 		}
 		if err != nil {
 			bad = append(bad, fmt.Errorf("--names, line %d: %w", n.Line, err))
 		}
-		requests = append(requests, devices.Request{Name: n.Name, Rights: r, Valid: i.Valid})
+		requests = append(requests, r)
 	}
 	if n := len(bad); n > 0 {
 		bad = append(bad[:min(n, maxBadNames)], fmt.Errorf("no edge is invited; lines to correct: %d", n))

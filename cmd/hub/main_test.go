@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 		"hub": main,
 		"edge": func() {
 			cli.Main(cli.Program{Server: app.Program{Program: config.Edge, Link: app.Uplink}, Commands: func(root *cobra.Command, f *cli.Flags) {
-				root.AddCommand(cli.JoinCommand(f))
+				root.AddCommand(cli.JoinCommand(f), cli.PlanCommand(f))
 			}})
 		},
 		"client": client,

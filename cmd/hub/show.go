@@ -19,8 +19,9 @@ func showCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "show NAME",
-		Short: "Show how many of an edge's messages are stored, waiting or lost",
-		Long: `Show the ledger of each export of an edge:
+		Short: "Show an edge's plan and rights, and how many of its messages are stored, waiting or lost",
+		Long: `Show an invited edge's plan, whether the edge has applied it, its rights and its
+JetStream domain. Show the ledger of each export of any edge:
 
   acknowledged = stored at the hub + waiting + lost
 
@@ -33,36 +34,67 @@ be a device key, where several edges have one name.`,
 				return err
 			}
 			r.Edges = slices.DeleteFunc(r.Edges, func(e fleet.Edge) bool { return e.Name != args[0] && e.ID != args[0] })
+			name := args[0]
+			if len(r.Edges) > 0 {
+				name = r.Edges[0].Name
+			}
+			var view *planView
+			if err := f.Do(cmd, doPlan, name, &view); err != nil && app.ExitCode(err) != app.ExitUnavailable { // the running hub may be older
+				return err
+			}
+			list := make([]shownEdge, len(r.Edges))
+			for i, e := range r.Edges {
+				if list[i].Edge = e; view != nil && view.Key == e.ID {
+					list[i].Invited, view = view, nil
+				}
+			}
+			if view != nil && (view.Name == args[0] || len(list) == 0) { // it has not linked yet
+				list = append(list, shownEdge{Edge: fleet.Edge{Name: view.Name, ID: view.Key, Account: view.Account, Exports: []fleet.Export{}}, Invited: view})
+			}
 			switch {
-			case len(r.Edges) == 0:
+			case len(list) == 0:
 				return app.Exit(app.ExitFailure, fmt.Errorf("no edge %q has linked: `%s` lists those that have", args[0], cmd.Parent().CommandPath()))
 			case asJSON:
-				return cli.WriteJSON(cmd.OutOrStdout(), r.Edges)
+				return cli.WriteJSON(cmd.OutOrStdout(), list)
 			}
-			return writeLedgers(cmd.OutOrStdout(), &r)
+			return writeLedgers(cmd.OutOrStdout(), r.Time, list)
 		},
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
 
-// writeLedgers prints the ledgers of the report's edges.
-func writeLedgers(out io.Writer, r *fleet.Report) error {
+// shownEdge is an edge's health, and what the hub has set for it if it is invited.
+type shownEdge struct {
+	fleet.Edge
+	Invited *planView `json:"invited,omitempty"`
+}
+
+// writeLedgers prints the plans and ledgers of edges.
+func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 	var text strings.Builder
-	for i := range r.Edges {
-		e := &r.Edges[i]
+	for i := range list {
+		e, view := &list[i].Edge, list[i].Invited
 		if i > 0 {
 			text.WriteByte('\n')
 		}
-		fmt.Fprintf(&text, "%s (%s): %s\n", e.Name, e.ID, state(r.Time, e))
+		if view != nil && e.State == "" {
+			fmt.Fprintf(&text, "%s: has not linked yet\n", e.Name)
+			writePlan(&text, view, nil)
+			continue
+		}
+		fmt.Fprintf(&text, "%s (%s): %s\n", e.Name, e.ID, state(now, e))
 		if e.Advice != "" {
 			fmt.Fprintln(&text, e.Advice)
 		}
 		if !e.Online {
 			fmt.Fprintln(&text, "The counts are those of its last report. What it has acknowledged since is unknown.")
 		}
+		if view != nil {
+			writePlan(&text, view, e.Plan)
+		}
 		for j := range e.Exports {
-			writeLedger(&text, r.Time, &e.Exports[j])
+			writeLedger(&text, now, &e.Exports[j])
 		}
 	}
 	for line := range strings.Lines(text.String()) {

@@ -26,7 +26,7 @@ func TestLedgers(t *testing.T) {
 		t.Errorf("the table: %s%v", &b, err)
 	}
 	b.Reset()
-	if err := writeLedgers(&b, r); err != nil {
+	if err := writeLedgers(&b, r.Time, []shownEdge{{Edge: r.Edges[0]}, {Edge: r.Edges[1]}}); err != nil {
 		t.Fatal(err)
 	}
 	want := `

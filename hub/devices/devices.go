@@ -125,6 +125,8 @@ type Request struct {
 	Name string
 	Rights
 	Valid time.Duration // how long the invitation is valid
+	// UniqueToken refuses the request if another edge of the account has the same value of {name}.
+	UniqueToken bool
 }
 
 // Invited describes a new invitation, including its secret.
@@ -161,17 +163,14 @@ func (b *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]In
 		if err != nil {
 			return nil, err
 		}
-		made = nil // drop the results of an attempt that had a conflict
-		changes := s.forget(now)
 		for _, r := range requests {
 			if err := s.checkNew(r.Name); err != nil {
 				return nil, err
 			}
-			i := Invited{r.Name, invite.NewSecret(), now.Add(r.Valid)}
-			made = append(made, i)
-			changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: r.Name, Rights: r.Rights, Made: now, Expires: i.Expires})...)
 		}
-		return changes, nil
+		var changes []Entry
+		changes, made, err = b.newInvitations(s, now, requests...)
+		return changes, err
 	})
 	return made, err
 }
@@ -184,8 +183,11 @@ func (b *Registry) Replace(r Request) (Invited, error) {
 		if _, ok := s.devices[r.Name]; !ok {
 			return nil, unknown(r.Name)
 		}
-		made = Invited{r.Name, invite.NewSecret(), now.Add(r.Valid)}
-		return append(s.forget(now), s.invite(invite.Hash(made.Secret.String()), Invitation{Name: r.Name, Rights: r.Rights, Made: now, Expires: made.Expires})...), nil
+		changes, list, err := b.newInvitations(s, now, r)
+		if err == nil {
+			made = list[0]
+		}
+		return changes, err
 	})
 	return made, err
 }
@@ -254,9 +256,11 @@ func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 		if why := i.refusal(ok, now); why != "" && !again {
 			return nil, &frame.Error{Code: frame.CodeAuth, Text: why}
 		}
-		w = &invite.Welcome{Name: i.Name, Exports: i.Exports, Time: now}
 		if again {
-			w.Exports = s.devices[i.Name].Exports // the device may have joined with a later invitation since
+			i.Rights = s.devices[i.Name].Rights // the device's plan may have changed since
+		}
+		w = &invite.Welcome{Name: i.Name, Exports: i.Exports, Time: now, Plan: string(i.Encode())}
+		if again {
 			return nil, nil
 		}
 		return s.join(hash, key, now), nil

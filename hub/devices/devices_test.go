@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/invite"
+	"petiole/internal/plan"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
 )
@@ -47,7 +48,7 @@ func open(t *testing.T, s Store) *Registry {
 
 func invited(t *testing.T, b *Registry, name string, streams ...string) string {
 	t.Helper()
-	made, err := b.Invite(Request{Name: name, Rights: Rights{Streams: streams, Exports: []invite.Export{{Stream: "S", To: "T"}}}, Valid: 24 * time.Hour})
+	made, err := b.Invite(Request{Name: name, Rights: Rights{Streams: streams, Plan: plan.Plan{Exports: []invite.Export{{Stream: "S", To: "T"}}}}, Valid: 24 * time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -279,7 +280,7 @@ func TestOldToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := []invite.Export{{Stream: "B", To: "B"}}
-	i, err := b.Replace(Request{Name: "store-1", Rights: Rights{Exports: now}, Valid: time.Hour})
+	i, err := b.Replace(Request{Name: "store-1", Rights: Rights{Plan: plan.Plan{Exports: now}}, Valid: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}

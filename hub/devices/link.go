@@ -28,7 +28,10 @@ func (e edges) Find(key string) (*auth.Invited, error) {
 	if d == nil || err != nil {
 		return nil, err
 	}
-	return &auth.Invited{Name: d.Name, Account: d.Account, Streams: d.Streams, Exports: d.Exports}, nil
+	return &auth.Invited{
+		Name: d.Name, Account: d.Account, Streams: d.Streams, Exports: d.Exports,
+		Rights: d.Plan.Rights(d.Extra), Plan: new(d.Plan), Outdated: d.Outdated(),
+	}, nil
 }
 
 // Join implements [auth.Devices].

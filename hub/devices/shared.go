@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"sync"
 	"time"
 )
@@ -44,10 +45,14 @@ type SharedOptions struct {
 	// Former is the store that the node used as a single hub. Its entries apply on this node at
 	// once, and on all nodes after [Registry.Adopt].
 	Former Store
-	// Changed is called when a device's key or revocation has changed, with the device's previous
-	// account. It must not block.
+	// Changed is called when the key, rights or revocation of devices have changed, once for each of
+	// their previous accounts. It must not block.
 	Changed func(account string)
-	Log     *slog.Logger
+	// Joined is called with the name of each new device. It must not block, and may be nil.
+	Joined func(name string)
+	// PlansReady returns an error while some node does not know plans. It may be nil.
+	PlansReady func() error
+	Log        *slog.Logger
 }
 
 // replica is a registry's local copy of the shared entries.
@@ -133,9 +138,16 @@ func (b *Registry) refresh() (view, error) {
 	}
 	r.entries, r.view = entries, view{next, version, unadopted}
 	b.state.Store(next)
+	changed := map[string]bool{}
 	for name, was := range before.devices {
-		if is := next.devices[name]; is.Key != was.Key || !is.Revoked.Equal(was.Revoked) || !is.Joined.Equal(was.Joined) {
+		if !changed[was.Account] && !reflect.DeepEqual(next.devices[name], was) {
+			changed[was.Account] = true
 			r.Changed(was.Account)
+		}
+	}
+	for name := range next.devices {
+		if _, known := before.devices[name]; !known && r.Joined != nil {
+			r.Joined(name)
 		}
 	}
 	return r.view, nil

@@ -7,16 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"petiole/internal/invite"
 )
-
-// Rights are the permissions and settings that an invitation gives to an edge.
-type Rights struct {
-	Account string          `json:"account,omitempty"` // the hub account that the edge writes to; empty: the global account
-	Streams []string        `json:"streams,omitempty"` // the streams that it may write; "*" matches any characters
-	Exports []invite.Export `json:"exports,omitempty"` // the exports that the edge is configured with when it joins
-}
 
 // Device is an edge that has joined by invitation.
 type Device struct {

@@ -1,6 +1,7 @@
 package edges
 
 import (
+	"reflect"
 	"slices"
 	"time"
 
@@ -162,7 +163,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 		return never // the edge will either return unchanged or become silent
 	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
-		!slices.EqualFunc(is.Live, had.Live, alikeLive):
+		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan):
 		if since < pause {
 			return never
 		}

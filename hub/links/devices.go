@@ -15,6 +15,9 @@ import (
 // itself, whose revision is the registry's version.
 const devicesKey = "edges/devices/"
 
+// plansVersion is the version of the cluster protocol from which all nodes know plans.
+const plansVersion = 2
+
 // sharedDevices implements [devices.Shared].
 type sharedDevices struct{ *cluster.Node }
 

@@ -86,7 +86,8 @@ func NewMember(o Options) (*Member, error) {
 	m.surveyed.Store(&survey{})
 	var err error
 	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
-		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Log: o.Log,
+		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
+		PlansReady: func() error { return o.Cluster.State().Require(plansVersion) },
 	}); err != nil {
 		return nil, err
 	}
@@ -113,10 +114,16 @@ func (m *Member) revoked(edge string) bool {
 	return err != nil
 }
 
-// review disconnects the edges of an account that another node has revoked or replaced.
+// review applies the changes that another node has made to the invited edges of an account.
 func (m *Member) review(account string) {
 	if l := m.listener.Load(); l != nil {
 		go l.Hub.Review(account)
+	}
+}
+
+func (m *Member) reviewNamesakes(name string) {
+	if l := m.listener.Load(); l != nil {
+		go l.Hub.ReviewNamesakes(name)
 	}
 }
 

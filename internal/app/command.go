@@ -33,6 +33,9 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 	if name == LinkCommand && n.program.Program == config.Edge {
 		return n.linkJoined(ctx)
 	}
+	if (name == PlanCommand || name == AcceptPlanCommand) && n.program.Program == config.Edge {
+		return n.planCommand(name, request)
+	}
 	if n.cluster != nil {
 		if command := n.cluster.Command(name); command != nil {
 			return command(ctx, name, request)

@@ -94,7 +94,7 @@ func (u noUplink) Fleet() fleet.Report {
 
 // edgeReport builds the report in which an edge describes itself.
 func (n *Node) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
-	e.Name, e.Version = n.nameAtHub(st.EdgeID), Version
+	e.Name, e.Version, e.Plan = n.nameAtHub(st.EdgeID), Version, n.planStatus()
 	return fleet.Report{
 		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},
 		Hub: fleet.Hub{Name: st.HubName, Version: st.HubVersion, History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{}},

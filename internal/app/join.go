@@ -1,18 +1,21 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"path/filepath"
+	"os"
+	"slices"
 	"strings"
 
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/invite"
+	"petiole/internal/plan"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -33,9 +36,11 @@ func ReadToken(text string) (*invite.Token, error) {
 	return t, nil
 }
 
-// JoinHub redeems the token at its hub for the device whose store is in dir, and saves the hub's
-// response there. It is safe to repeat. Its errors carry exit codes.
-func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log *slog.Logger) (*invite.Welcome, error) {
+// JoinHub redeems the token at its hub for the edge whose own configuration is cfg. It saves the
+// hub's response in the edge's store, and adds the owner's choices to those there. It is safe to
+// repeat. Its errors carry exit codes.
+func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
+	dir, store := cfg.JetStream.StoreDir, storeOf(cfg)
 	if err := vfs.OS.MkdirAll(dir); err != nil {
 		return nil, StoreError(dir, err)
 	}
@@ -46,6 +51,10 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 	if err != nil {
 		return nil, Exit(ExitCannotStore, fmt.Errorf("device key: %w", err))
 	}
+	choices, chosen, err := store.readChoices()
+	if err != nil {
+		return nil, Exit(ExitConfig, err)
+	}
 	answer, err := link.Join(ctx, link.JoinOptions{
 		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
 		Name: name, Software: Version,
@@ -54,7 +63,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 		return nil, joinError(err)
 	}
 	w := &invite.Welcome{}
-	file := filepath.Join(dir, config.JoinedFile)
+	file := store.path(config.JoinedFile)
 	err = json.Unmarshal(answer, w)
 	text := w.Config(t)
 	if err == nil {
@@ -63,10 +72,39 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 	if err != nil {
 		return nil, fmt.Errorf("this edge cannot parse the configuration from the hub: update the edge, and join again with the same token (%w)", err)
 	}
-	if err := auth.WriteFile(file, text); err != nil {
+	if !chosen || given.Plan != "" || len(given.Deny) > 0 {
+		choices.Plan = cmp.Or(given.Plan, choices.Plan, plan.Accept)
+		choices.Deny = slices.Compact(slices.Sorted(slices.Values(append(choices.Deny, given.Deny...))))
+		err = store.writeChoices(choices)
+	}
+	if err == nil {
+		err = store.saveJoin(w, t, choices.AddTo(cfg.Link))
+	}
+	if err != nil {
 		return nil, Exit(ExitCannotStore, fmt.Errorf("the hub has admitted this edge, but the result cannot be saved: %w; free disk space, or let this user write there, and join again with the same token", err))
 	}
 	return w, nil
+}
+
+// saveJoin records the hub and its plan. The plan replaces the previous one, even if it is older.
+func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local) error {
+	file := s.path(config.JoinedFile)
+	p, _, err := decodePlan([]byte(w.Plan))
+	if err != nil { // the hub has no plans, or this one is too new; the link reports that
+		p = &plan.Plan{Exports: w.Exports}
+	}
+	// Remove the previous plan first, so that no crash leaves it beside another hub.
+	if err := os.Remove(s.path(config.PlanFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if _, _, err := decodePlan(p.Encode()); err != nil { // exports that only versions without plans accept
+		return auth.WriteFile(file, w.Config(t))
+	}
+	head := (&invite.Welcome{Name: w.Name}).Config(t)
+	if err := auth.WriteFile(file, withPlan(string(head), plan.Merge(&own, p).Exports)); err != nil {
+		return err
+	}
+	return s.writePlan(p)
 }
 
 // joinError explains a failed join and adds the exit code.

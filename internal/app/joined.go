@@ -4,39 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"time"
 
 	"petiole/internal/config"
 )
 
-// AddJoinedHub adds the hub that is recorded in an edge's store to cfg, unless cfg names a hub. If
+// AddJoinedHub adds the hub and the plan in an edge's store to cfg, unless cfg names a hub. If
 // the record is unreadable, it adds a warning instead, so that the edge still serves its clients.
 func AddJoinedHub(cfg *config.Config) {
 	if cfg.Uplink != nil || !cfg.JetStream.Enabled || cfg.JetStream.StoreDir == "" {
 		return
 	}
-	file := filepath.Join(cfg.JetStream.StoreDir, config.JoinedFile)
-	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return
+	h, err := storeOf(cfg).read()
+	if h != nil {
+		cfg.SetJoined(h)
 	}
-	var up *config.Uplink
-	var exports []config.Export
-	if err == nil {
-		up, exports, err = config.Joined(file, text)
-	}
-	if err != nil {
-		p := &config.Problem{
-			File: file, What: "cannot read which hub the edge has joined: " + err.Error(), Remedy: "let this user read it, or get a new invitation with `hub edges replace` and join again",
+	if p, ok := errors.AsType[*fileProblem](err); ok {
+		cfg.Warnings = append(cfg.Warnings, (*config.Problem)(p))
+		if h == nil {
+			cfg.HubUnknown = p.Error()
 		}
-		cfg.HubUnknown = p.String()
-		cfg.Warnings = append(cfg.Warnings, p)
-		return
 	}
-	cfg.Join(file, up, exports)
 }
 
 // LinkCommand is the admin command that makes a running edge connect to the hub that it has joined.
@@ -59,18 +48,16 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	if load == nil {
 		return nil, errors.New("it is embedded in another program, which must restart it")
 	}
+	n.plans.offer.Store(nil) // the plan of the join counts, even if it is older
 	if err := n.reload(*load); err != nil {
 		return nil, err
 	}
-	u, ok := n.currentLink().(uplink)
-	if ok && !u.Status().Connected {
-		// The hub may have refused the edge until now. Restart the link to skip its reconnect
-		// delay.
-		if err := n.restartLink(); err != nil {
-			return nil, err
-		}
-		u, ok = n.currentLink().(uplink)
+	// The hub may have refused the edge until now, so skip the link's reconnect delay. On the new
+	// connection the hub also sends its plan again, if that has changed since the join.
+	if err := n.restartLink(); err != nil {
+		return nil, err
 	}
+	u, ok := n.currentLink().(uplink)
 	if !ok {
 		return nil, errors.New("it has no link now; its log says why")
 	}
@@ -117,7 +104,7 @@ func (n *Node) joinAtStart(ctx context.Context) {
 	t, err := ReadToken(text)
 	for err == nil {
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)
-		w, failure := JoinHub(attempt, n.Config().JetStream.StoreDir, t, n.Broker.Name(), n.Log)
+		w, failure := JoinHub(attempt, n.Config(), t, config.Choices{}, n.Broker.Name(), n.Log)
 		cancel()
 		switch {
 		case ctx.Err() != nil:

@@ -82,6 +82,7 @@ type Node struct {
 	refused   atomic.Pointer[admin.Refused] // the last reload, if it failed
 
 	linkSettings settingsFeed // see FollowSettings
+	plans        planKeeper
 
 	callouts caller.Caller // sends requests to auth callout services
 	operator *operatorMode // nil unless in operator mode
@@ -100,6 +101,8 @@ const (
 func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error) {
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1)}
 	n.conf.Store(cfg)
+	n.plans.mu.Lock() // a plan that arrives meanwhile waits for the start
+	defer n.plans.mu.Unlock()
 	defer func() {
 		if err != nil {
 			n.cleanUpStart()
@@ -429,7 +432,8 @@ func (n *Node) Stop() error {
 	n.leaving.Store(&began)
 	n.handOver(context.Background()) // while clients and edges can still be answered
 	n.closeHTTP()                    // before the components that it reports on are closed
-	// Wait for a running reload, which may start a link. Later reloads are refused.
+	// Wait for a running reload or plan, which may start a link. Later ones are refused.
+	n.stopPlans()
 	n.reloading.Lock()
 	link := n.setLink(nil)
 	n.reloading.Unlock()

@@ -184,6 +184,9 @@ func (n *Node) storageFailed(err error) error {
 
 // reload rereads and applies the configuration, and logs the outcome.
 func (n *Node) reload(load func() (*config.Config, error)) error {
+	n.plans.mu.Lock()
+	defer n.plans.mu.Unlock()
+	defer n.reviewPlan() // the owner may have changed what the edge permits
 	next, err := load()
 	var changed []string
 	if err == nil {

@@ -115,7 +115,7 @@ func Uplink(n *Node) (Link, error) {
 		States:   states,
 		Software: Version,
 		Respond:  handleAccountUpdates(cache),
-		Services: []func(*session.Session){live.Attach},
+		Services: []func(*session.Session){live.Attach, n.planService(c)},
 		Disk:     n.Disk,
 		Log:      n.Log,
 	})

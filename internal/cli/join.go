@@ -20,12 +20,15 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/invite"
+	"petiole/internal/plan"
 )
 
 // JoinCommand returns `edge join`.
 func JoinCommand(f *Flags) *cobra.Command {
 	var file string
 	var patience time.Duration
+	var choices config.Choices
+	var ask bool
 	c := &cobra.Command{
 		Use:   "join [TOKEN]",
 		Short: "Join the hub that has invited this edge",
@@ -35,17 +38,31 @@ variable PETIOLE_JOIN.
 
 The hub is recorded in the edge's store, so pass the same -c or -sd as to the edge. A
 running edge connects at once, and a stopped one at its next start. If the hub's response
-is lost, the same command can be repeated on this machine.`,
+is lost, the same command can be repeated on this machine.
+
+The command prints the hub's plan: what crosses the link. The hub may change it later,
+unless you pass --ask. --deny keeps subjects out of every plan. Both are saved in
+link.conf in the store.`,
 		Args: cobra.ArbitraryArgs, // a mail program may have split the token into several words
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := givenToken(cmd, args, file)
 			if err != nil {
 				return err
 			}
-			return f.join(cmd, t, patience)
+			for _, s := range choices.Deny {
+				if _, err := config.ParseChoices("", config.Choices{Plan: plan.Ask, Deny: []string{s}}.Text()); err != nil {
+					return app.Exit(app.ExitUsage, fmt.Errorf("--deny %q: accepted: a subject such as 'hr.>'", s))
+				}
+			}
+			if ask {
+				choices.Plan = plan.Ask
+			}
+			return f.join(cmd, t, choices, patience)
 		},
 	}
 	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
+	c.Flags().StringSliceVar(&choices.Deny, "deny", nil, "`subjects` that no plan of the hub may touch, such as 'hr.>'")
+	c.Flags().BoolVar(&ask, "ask", false, "make later plans wait for \"edge plan accept\"")
 	c.Flags().DurationVar(&patience, "timeout", 30*time.Second, "how long to try to reach the hub")
 	return c
 }
@@ -77,7 +94,7 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 }
 
 // join joins the edge that the flags identify to the token's hub.
-func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration) error {
+func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices, patience time.Duration) error {
 	cfg, err := f.read(cmd)
 	if err != nil {
 		return err
@@ -94,7 +111,7 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration
 	cfg.JetStream.StoreDir = dir
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
-	w, err := app.JoinHub(ctx, dir, t, cfg.ServerName, slog.New(slog.DiscardHandler))
+	w, err := app.JoinHub(ctx, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -105,7 +122,16 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine's clock is %s %s the hub's: set it, or switch on time synchronisation, because messages are stamped with it\n", fleet.Span(off.Abs()), is)
 	}
-	return f.linkNow(cmd, cfg, escape.Line(w.Name))
+	err = f.linkNow(cmd, cfg, escape.Line(w.Name))
+	cfg.JetStream.Enabled = true
+	app.AddJoinedHub(cfg)
+	if r, unreadable := app.ReportPlan(cfg); unreadable == nil {
+		writePlan(cmd.OutOrStdout(), r)
+	}
+	if _, tooNew := plan.Decode([]byte(w.Plan)); errors.Is(tooNew, plan.ErrTooNew) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "edge: only the exports are applied: %v\n", tooNew)
+	}
+	return err
 }
 
 // linkNow asks the edge to connect to the hub that it has just joined as name, and prints the

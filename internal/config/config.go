@@ -118,7 +118,8 @@ type Config struct {
 	// Warnings lists accepted settings that have no effect or may be mistakes.
 	Warnings []*Problem
 
-	where map[string]position // position of every key that is set, by its canonical path
+	where  map[string]position // position of every key that is set, by its canonical path
+	joined *joinedState        // nil unless SetJoined was called
 }
 
 // LinkSettings returns what the edge's link runs with: its own configuration, and the parts of the

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/conf"
 
+	"petiole/internal/plan"
 	"petiole/internal/subject"
 )
 
@@ -40,19 +41,24 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 }
 
 // Join sets the joined hub in c, and adds the invitation's exports, which come from file. If an
-// export conflicts with one of c, the configured one wins and a warning is added.
-func (c *Config) Join(file string, up *Uplink, exports []Export) {
+// export conflicts with one of c, the configured one wins and a warning is added. Join returns
+// the exports that are therefore off, wholly or in part.
+func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Refusal) {
 	c.Uplink = up
 	own := slices.Clone(c.Exports)
 	warn := func(what, remedy string) {
 		c.Warnings = append(c.Warnings, &Problem{File: file, Key: "exports", What: what, Remedy: remedy})
 	}
-	for _, invited := range exports {
+	for i, invited := range exports {
+		refuse := func(what, remedy string) {
+			warn(what, remedy)
+			off = append(off, plan.Refusal{Entry: "export " + PlanOf(exports[i : i+1]).Exports[0].String(), Reason: what})
+		}
 		twin := slices.IndexFunc(own, func(e Export) bool {
 			return e.Account == invited.Account && e.Stream == invited.Stream && (e.Stream != "" || e.To == invited.To)
 		})
 		if twin >= 0 && own[twin].To != invited.To {
-			warn(fmt.Sprintf("the invitation exports stream %q to %q, and the configuration to %q, which takes precedence", invited.Stream, invited.To, own[twin].To),
+			refuse(fmt.Sprintf("the invitation exports stream %q to %q, and the configuration to %q, which takes precedence", invited.Stream, invited.To, own[twin].To),
 				"remove that export from the configuration to have the invitation's")
 			continue
 		}
@@ -61,7 +67,7 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) {
 				for _, other := range e.Subjects {
 					nested := subject.Subset(subj, other) || subject.Subset(other, subj)
 					if e.Account == invited.Account && subject.Overlaps(subj, other) && (i != twin || !nested) {
-						warn(fmt.Sprintf("the invitation's export of %s to %q is off, because the configuration exports %s to %q", show(subj), invited.To, show(other), e.To),
+						refuse(fmt.Sprintf("the invitation's export of %s to %q is off, because the configuration exports %s to %q", show(subj), invited.To, show(other), e.To),
 							"remove the overlapping subject from the configuration, or name all that is to be exported there")
 						return true
 					}
@@ -76,6 +82,7 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) {
 			c.Exports = append(c.Exports, invited)
 		}
 	}
+	return off
 }
 
 // merge adds an invitation's export to a configured export with the same stream at the hub. Their

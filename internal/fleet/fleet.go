@@ -3,7 +3,11 @@
 // key-value bucket all use these types.
 package fleet
 
-import "time"
+import (
+	"time"
+
+	"petiole/internal/plan"
+)
 
 // Report describes the edges of a hub. At an edge, it describes only that edge.
 type Report struct {
@@ -85,6 +89,9 @@ type Edge struct {
 	// Orphaned is true if the edge's node has stopped since the last contact. The edge needs time
 	// to reach another node.
 	Orphaned bool `json:"-"`
+
+	// Plan is the edge's response to its plan. It is nil for an edge that was not invited.
+	Plan *plan.Status `json:"plan,omitempty"`
 
 	Exports []Export `json:"exports"`
 	Live    []Live   `json:"live,omitempty"`

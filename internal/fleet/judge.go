@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"petiole/internal/plan"
 )
 
 // State is the health of an edge.
@@ -155,6 +157,9 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if advice := e.liveAdvice(r.Time); advice != "" {
 		return connected(2, "%s", advice)
 	}
+	if p := e.Plan; p != nil && p.Reason != "" && (p.State != plan.Pending || r.Here != "") {
+		return connected(3, "Look at its new plan: %s.", strings.TrimSuffix(p.Reason, "."))
+	}
 	if (e.Clock - off).Abs() > maxClockSkew {
 		return connected(3, "Switch on time synchronisation there: its clock is %s.", offset(e.Clock-off))
 	}
@@ -171,6 +176,12 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 			left = max(left, l)
 		}
 		return connected(4, "Nothing to do: in step again in %s.", Span(left))
+	}
+	switch p := e.Plan; { // the edge's owner has a right to both, so they raise no alarm
+	case p != nil && p.Reason != "":
+		return connected(4, "Ask its owner about its new plan: %s.", p.Reason)
+	case p != nil && len(p.Refused) > 0:
+		return connected(4, "Remove %q from its plan, or permit it there: %s.", p.Refused[0].Entry, p.Refused[0].Reason)
 	}
 	return Verdict{State: InStep, Rank: 6}
 }

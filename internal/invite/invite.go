@@ -15,6 +15,9 @@ type Welcome struct {
 	Name    string    `json:"name"` // the edge's name at the hub
 	Exports []Export  `json:"exports,omitempty"`
 	Time    time.Time `json:"time"` // by the hub's clock
+	// Plan is the encoded plan, which includes Exports. Hubs without plans send none, and edges
+	// without plans ignore it.
+	Plan string `json:"plan,omitempty"`
 }
 
 // Export is an export that an invitation configures.
@@ -43,23 +46,30 @@ func ParseExport(text string) (Export, error) {
 
 // Config returns the configuration text that an edge saves after joining.
 func (w *Welcome) Config(t *Token) []byte {
-	line := func(v any) string {
-		var b strings.Builder
-		e := json.NewEncoder(&b)
-		e.SetEscapeHTML(false) // the configuration language has no \u escapes
-		_ = e.Encode(v)        // encoding strings cannot fail
-		return strings.TrimSpace(b.String())
-	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Written by `edge join`, which writes it anew. A `hub` block in the edge's own\n")
 	fmt.Fprintf(&b, "# configuration counts instead of this file; `exports` there are added to these.\n")
-	fmt.Fprintf(&b, "name: %s\nhub: {\n  urls: %s\n  tls: { pinned: %s }\n}\n", line(w.Name), line(t.URLs), line(t.Pins))
-	if len(w.Exports) > 0 {
-		b.WriteString("exports: [\n")
-		for _, x := range w.Exports {
-			fmt.Fprintf(&b, "  %s\n", line(x))
-		}
-		b.WriteString("]\n")
+	fmt.Fprintf(&b, "name: %s\nhub: {\n  urls: %s\n  tls: { pinned: %s }\n}\n", Literal(w.Name), Literal(t.URLs), Literal(t.Pins))
+	return []byte(b.String() + ExportsConfig(w.Exports))
+}
+
+// ExportsConfig returns the key `exports` of an edge's configuration, or "" for an empty list.
+func ExportsConfig(exports []Export) string {
+	if len(exports) == 0 {
+		return ""
 	}
-	return []byte(b.String())
+	var b strings.Builder
+	for _, x := range exports {
+		fmt.Fprintf(&b, "  %s\n", Literal(x))
+	}
+	return "exports: [\n" + b.String() + "]\n"
+}
+
+// Literal returns a string, or a list or struct of strings, as a value of the configuration language.
+func Literal(v any) string {
+	var b strings.Builder
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false) // the configuration language has no \u escapes
+	_ = e.Encode(v)        // encoding strings cannot fail
+	return strings.TrimSpace(b.String())
 }

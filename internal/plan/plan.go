@@ -7,8 +7,6 @@ package plan
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,10 +57,7 @@ func (p *Plan) Encode() []byte {
 }
 
 // Hash identifies the plan, including the time of its last change.
-func (p *Plan) Hash() string {
-	sum := sha256.Sum256(p.Encode())
-	return hex.EncodeToString(sum[:8])
-}
+func (p *Plan) Hash() string { return HashOf(p.Encode()) }
 
 // Same reports whether two plans differ at most in the time of their last change.
 func (p *Plan) Same(other *Plan) bool {

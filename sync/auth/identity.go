@@ -113,6 +113,9 @@ type Grant struct {
 	Remedy func(stream string) string
 	// Rights are the rights for live subjects, imports and the JetStream API; nil: none.
 	Rights *plan.Rights
+	// Plan and Outdated are as in [Invited]. Plan is nil for a JWT.
+	Plan     *plan.Plan
+	Outdated bool
 
 	exports []invite.Export // the invitation's exports
 }
@@ -126,16 +129,18 @@ type Invited struct {
 	Exports []invite.Export
 	// Rights are the rights that its plan needs and any further ones; nil: none.
 	Rights *plan.Rights
+	Plan   *plan.Plan // the plan that the hub sends to the edge; nil: none
+	// Outdated says that an edge without plans lacks a part of Plan.
+	Outdated bool
 }
 
 func (i *Invited) grant() *Grant {
 	may := &Identity{Streams: i.Streams}
 	return &Grant{
-		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights,
+		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Outdated: i.Outdated,
 		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.MayWriteByName(stream) },
 		Remedy: func(stream string) string {
-			return fmt.Sprintf("have it invited anew with `hub edges replace '%s' --streams '%s'`, and join again",
-				i.Name, strings.Join(append(slices.Clip(i.Streams), stream), ","))
+			return fmt.Sprintf("permit it at the hub with `hub edges set '%s' --streams '%s'`", i.Name, stream)
 		},
 	}
 }
@@ -151,7 +156,7 @@ func (id *Identity) Enforce(o *frame.Offer) (changed bool) {
 	if i < 0 {
 		return false
 	}
-	x := &g.exports[i] // an invitation has one prefix and origin for all its exports
+	x := &g.exports[i] // all exports to one stream have the same prefix and origin
 	if x.Prefix != "" && !strings.HasPrefix(o.Prefix+".", x.Prefix+".") {
 		o.Prefix, changed = x.Prefix, true
 	}

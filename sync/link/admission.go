@@ -14,6 +14,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
+	"petiole/sync/plans"
 	"petiole/sync/report"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
@@ -28,6 +29,7 @@ type edgeConn struct {
 	since    time.Time
 	receiver *transfer.Receiver
 	reports  report.Collector
+	plan     plans.Hub
 
 	number      uint64    // see Connection.ID
 	limits      Limits    // the limits at the time of the welcome
@@ -110,6 +112,7 @@ func (c *edgeConn) attachServices() {
 		PartTimeout: h.conf.Timing.Part, KnowsNodes: c.knowsNodes(), Log: h.log, Refuse: h.refuse,
 	})
 	c.reports.Attach(c.Session)
+	c.plan.Attach(c.Session, c.id)
 	for _, attach := range h.opts.Services {
 		attach(c.Session, c.id)
 	}

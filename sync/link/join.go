@@ -46,6 +46,18 @@ func (h *Hub) reviewReplaced(id *auth.Identity) {
 			h.review(c)
 		}
 	}
+	h.ReviewNamesakes(id.Name)
+}
+
+// ReviewNamesakes reviews the edges that were not invited, and call themselves like the invited edge
+// with that name. They lose their rights to it.
+func (h *Hub) ReviewNamesakes(name string) {
+	token := plan.Token(name)
+	for _, c := range h.conns() {
+		if !c.id.Invited() && plan.Token(c.id.Name) == token {
+			h.review(c)
+		}
+	}
 }
 
 // JoinOptions say how an edge joins a hub.

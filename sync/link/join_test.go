@@ -106,7 +106,7 @@ func TestJoin(t *testing.T) {
 		r.hub.Review()
 		testwait.Until(t, "export refused", func() bool {
 			// The next refusal soon replaces this reason in the status.
-			return e.Status().Exports[0].Failing && log.Count("hub edges replace 'store-1' --streams 'OTHER,PLANT'") > 0
+			return e.Status().Exports[0].Failing && log.Count("hub edges set 'store-1' --streams 'PLANT'") > 0
 		})
 		b.set(func() { b.why = errors.New("shut out") })
 		r.hub.Review()

@@ -140,7 +140,7 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 	for _, c := range conns {
 		e := fleet.Edge{
 			Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
-			Online: true, Seen: now, RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1},
+			Online: true, Seen: now, RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
 		}
 		if h.opts.Live != nil {
 			e.Live = h.opts.Live(c.id)

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+
+	"github.com/spf13/cobra"
+
+	"petiole/hub/devices"
+	"petiole/internal/plan"
+)
+
+// rightsFlags holds the flags that describe an edge's plan and rights. `hub invite`,
+// `hub edges replace` and `hub edges set` share them.
+type rightsFlags struct {
+	streams, up, down, broadcast, imports, publish, subscribe, read []string
+
+	exports                        exportFlag
+	prefix, keep, onFull           string
+	origin, outbox, manage, hubAPI bool
+}
+
+func (r *rightsFlags) define(c *cobra.Command) {
+	fl := c.Flags()
+	fl.SortFlags = false
+	fl.StringSliceVar(&r.streams, "streams", nil, "`streams` of the hub that the edge may fill; * matches any characters")
+	fl.Var(&r.exports, "export", "`source=stream`: export the edge's subjects, or one of its streams, to a stream of the hub; may be repeated")
+	fl.StringSliceVar(&r.up, "up", nil, "`subjects` whose messages go from the edge to the hub as they are published")
+	fl.StringSliceVar(&r.down, "down", nil, "`subjects` whose messages go from the hub to the edge as they are published")
+	fl.StringSliceVar(&r.broadcast, "broadcast", nil, "like --down, for `subjects` that have no prefix and reach every edge")
+	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
+	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
+	fl.BoolVar(&r.origin, "origin", false, "add headers at the hub that identify the source of each exported message")
+	fl.StringVar(&r.keep, "keep", "", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
+	fl.StringVar(&r.onFull, "on-full", "", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
+	fl.BoolVar(&r.outbox, "outbox", false, "make the edge remove delivered messages from an exported work queue that has no consumer")
+	fl.BoolVar(&r.manage, "manage", false, "let the hub's clients use the edge's JetStream, with the edge's name as the domain")
+	fl.BoolVar(&r.hubAPI, "hub-api", false, "let the edge's clients use the hub's JetStream as the domain hub, as far as --publish permits")
+	fl.StringSliceVar(&r.publish, "publish", nil, "further `subjects` of the hub that the edge may publish to")
+	fl.StringSliceVar(&r.subscribe, "subscribe", nil, "further `subjects` of the hub that the edge may subscribe to")
+	fl.StringArrayVar(&r.read, "read", nil, "further `stream[:filter]` that the edge may import; may be repeated")
+}
+
+// entries returns the entries and rights that the flags name, without their options.
+func (r *rightsFlags) entries() (devices.Rights, error) {
+	out := devices.Rights{Streams: r.streams}
+	if len(r.exports) == 0 && (r.origin || r.keep != "" || r.onFull != "" || r.outbox) {
+		return out, usage("--origin, --keep, --on-full and --outbox apply to exports: name those with --export")
+	}
+	out.Exports = r.exports
+	for _, s := range r.up {
+		out.Live = append(out.Live, plan.Live{Up: s})
+	}
+	for _, s := range r.down {
+		out.Live = append(out.Live, plan.Live{Down: s})
+	}
+	for _, s := range r.broadcast {
+		out.Live = append(out.Live, plan.Live{Broadcast: s})
+	}
+	out.Extra.Publish.Allow, out.Extra.Subscribe.Allow = r.publish, r.subscribe
+	var err error
+	if out.Imports, err = parseImports("--import", r.imports); err == nil {
+		out.Extra.Read, err = parseImports("--read", r.read)
+	}
+	return out, err
+}
+
+func parseImports(flag string, texts []string) (list []plan.Import, _ error) {
+	for _, text := range texts {
+		i := plan.ParseImport(text)
+		if i.String() != text { // probably an unset shell variable; an empty filter would select the whole stream
+			return nil, usage("%s %q: the filter is missing; leave out the colon for the whole stream", flag, text)
+		}
+		list = append(list, i)
+	}
+	return list, nil
+}
+
+// invitation returns the rights of an invitation.
+func (r *rightsFlags) invitation() (devices.Rights, error) {
+	out, err := r.entries()
+	if err == nil && r.prefix != "" && len(out.Exports)+len(out.Live) == 0 {
+		err = usage("--prefix applies to exports and live subjects: name those with --export, --up or --down")
+	}
+	out.Prefix, out.Manage, out.HubAPI = r.prefix, r.manage, r.hubAPI
+	for k := range out.Exports {
+		x := &out.Exports[k]
+		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = r.prefix, r.origin, r.keep, r.onFull, r.outbox
+	}
+	setPrefix(out.Live, r.prefix)
+	return out, err
+}
+
+func setPrefix(live []plan.Live, prefix string) {
+	for k := range live {
+		if l := &live[k]; l.Broadcast == "" {
+			l.Prefix = prefix
+		}
+	}
+}
+
+// mentions reports whether one of the texts in a request has the placeholder.
+func mentions(request any, placeholder string) bool {
+	text, _ := json.Marshal(request) // the request has been decoded from JSON
+	return bytes.Contains(text, []byte(placeholder))
+}

@@ -1,0 +1,196 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"petiole/hub/devices"
+	"petiole/internal/cli"
+	"petiole/internal/fleet"
+	"petiole/internal/plan"
+)
+
+// doSet is the admin command that changes plans. It takes a setRequest, and returns a list of setResult.
+const doSet = "set"
+
+type setRequest struct {
+	Pattern string       `json:"pattern"`
+	Edit    devices.Edit `json:"edit"`
+	Force   bool         `json:"force,omitempty"`
+}
+
+// setResult describes the change of one edge or invitation.
+type setResult struct {
+	Name       string   `json:"name"`
+	Invitation bool     `json:"invitation,omitempty"`
+	Changed    bool     `json:"changed"`
+	Changes    []string `json:"changes,omitempty"`
+}
+
+// setCommand returns `hub edges set`.
+func setCommand(f *cli.Flags) *cobra.Command {
+	var (
+		flags  rightsFlags
+		req    setRequest
+		asJSON bool
+	)
+	c := &cobra.Command{
+		Use:   "set NAME|PATTERN",
+		Short: "Change the exports, imports, live subjects or rights of invited edges",
+		Long: `Change the plan and the rights of invited edges and of open invitations. In a pattern, *
+matches any characters. The command changes all that match, or none.
+
+  hub edges set 'store-*' --down 'cmd.>'                 add an entry, or replace those that it overlaps
+  hub edges set 'store-*' --import 'JOBS:jobs.{name}.>'  {name} is each edge's name, {n} its number
+  hub edges set store-42 --export 'pos.>=SALES' --keep 7d
+  hub edges set store-42 --remove --down 'cmd.>'
+
+Without --prefix a new entry gets the edge's prefix. Linked edges get the change at once,
+and others when they return. "hub edges show NAME" says whether an edge has applied it.`,
+		Args: oneName,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			e := &req.Edit
+			if e.Entries, err = flags.entries(); err != nil {
+				return err
+			}
+			e.Manage, e.HubAPI = ifGiven(cmd, "manage", &flags.manage), ifGiven(cmd, "hub-api", &flags.hubAPI)
+			e.Prefix, e.Keep, e.OnFull = ifGiven(cmd, "prefix", &flags.prefix), ifGiven(cmd, "keep", &flags.keep), ifGiven(cmd, "on-full", &flags.onFull)
+			e.Origin, e.Outbox = ifGiven(cmd, "origin", &flags.origin), ifGiven(cmd, "outbox", &flags.outbox)
+			switch {
+			case e.Prefix != nil && len(e.Entries.Exports)+len(flags.up)+len(flags.down) == 0:
+				return usage("--prefix applies to the entries of this command: name those with --export, --up or --down")
+			case e.Entries.Empty() && e.Manage == nil && e.HubAPI == nil && (!req.Force || e.Remove):
+				return usage("name what is to change, such as --down 'cmd.>'; `%s --help` lists the flags", cmd.CommandPath())
+			}
+			req.Pattern = args[0]
+			var results []setResult
+			if err := f.Do(cmd, doSet, &req, &results); err != nil {
+				return err
+			}
+			if asJSON {
+				return cli.WriteJSON(cmd.OutOrStdout(), results)
+			}
+			writeResults(cmd.OutOrStdout(), results)
+			return nil
+		},
+	}
+	flags.define(c)
+	c.Flags().BoolVar(&req.Edit.Remove, "remove", false, "remove the named entries and rights")
+	c.Flags().BoolVar(&req.Force, "force", false, "end exports whose messages may still wait, and send the plan even if it is unchanged")
+	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return c
+}
+
+// ifGiven returns value if the flag is on the command line, and otherwise nil.
+func ifGiven[T any](cmd *cobra.Command, flag string, value *T) *T {
+	if !cmd.Flags().Changed(flag) {
+		return nil
+	}
+	return value
+}
+
+// maxShown is the number of edges whose changes `hub edges set` lists.
+const maxShown = 3
+
+func writeResults(out io.Writer, results []setResult) {
+	var edges, invitations int
+	for _, r := range results {
+		if !r.Changed {
+			continue
+		}
+		if r.Invitation {
+			invitations++
+			r.Name += " (invitation)"
+		} else {
+			edges++
+		}
+		switch n := edges + invitations; {
+		case n <= maxShown:
+			fmt.Fprintln(out, r.Name)
+			cli.WriteLines(out, "  ", r.Changes)
+		case n == maxShown+1:
+			fmt.Fprintln(out, "...")
+		}
+	}
+	fmt.Fprintf(out, "edges changed: %d, invitations changed: %d, unchanged: %d\n", edges, invitations, len(results)-edges-invitations)
+}
+
+// set changes the matching edges and invitations, or none.
+func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
+	if err := e.scope.Sync(ctx); err != nil {
+		return nil, err
+	}
+	reports := map[string]*fleet.Edge{} // by device key; read before the registry is locked
+	if len(req.Edit.Entries.Exports) > 0 && !req.Force {
+		r := e.scope.Report()
+		for i := range r.Edges {
+			reports[r.Edges[i].ID] = &r.Edges[i]
+		}
+	}
+	done, err := e.invited.Update(devices.Update{
+		Pattern: req.Pattern, Renew: req.Force,
+		UniqueToken: !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage),
+		Edit: func(t devices.Target) (devices.Rights, error) {
+			next, err := req.Edit.Apply(t.Name, t.Rights)
+			if err != nil {
+				return next, usage("%v; nothing is changed", err)
+			}
+			if err := checkRights(&next); err != nil {
+				return next, fmt.Errorf("%w; nothing is changed", err)
+			}
+			for _, x := range devices.Ended(t.Exports, next.Exports) {
+				if why := backlog(reports[t.Key], x); t.Key != "" && !req.Force && why != "" {
+					return next, fmt.Errorf("the export %q would end, but %s; nothing is changed: wait, or add --force, and those messages stay at the edge", x, why)
+				}
+			}
+			return next, ctx.Err()
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	var results []setResult
+	var review []string
+	for _, u := range done {
+		changes := cli.Changes(slices.Concat(u.Before.Plan.Lines(), u.Before.Lines()), slices.Concat(u.Plan.Lines(), u.Lines()))
+		results = append(results, setResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes})
+		if u.Changed && !slices.Contains(review, u.Account) {
+			review = append(review, u.Account)
+		}
+	}
+	if len(review) == 0 && req.Edit.Remove {
+		return nil, errors.New("nothing is removed: `hub edges show NAME` lists an edge's entries; the right to write a stream stays while an export needs it")
+	}
+	if len(review) > 0 {
+		e.node.Log.Info("plans changed", "edges", req.Pattern, "count", len(done))
+		e.Review(review...)
+	}
+	return results, nil
+}
+
+// backlog returns why messages of an export may still wait at an edge, or "". e may be nil.
+func backlog(e *fleet.Edge, x plan.Export) string {
+	if e == nil || !e.Online {
+		return "the edge is not linked, so its backlog is unknown"
+	}
+	var waiting uint64
+	reported := false
+	for i := range e.Exports {
+		if y := &e.Exports[i]; y.To == x.To {
+			waiting, reported = waiting+y.Waiting, reported || !y.Inferred
+		}
+	}
+	refused := e.Plan != nil && slices.ContainsFunc(e.Plan.Refused, func(r plan.Refusal) bool { return r.Entry == "export "+x.String() })
+	switch {
+	case waiting > 0:
+		return fmt.Sprintf("%s of its messages still wait", fleet.Number(waiting))
+	case !reported && !refused:
+		return "the edge has not reported its backlog"
+	}
+	return ""
+}

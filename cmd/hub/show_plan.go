@@ -1,0 +1,76 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+
+	"petiole/hub/devices"
+	"petiole/internal/accounts"
+	"petiole/internal/cli"
+	"petiole/internal/fleet"
+	"petiole/internal/plan"
+)
+
+// doPlan is the admin command that takes an edge's name, and returns its planView or null.
+const doPlan = "edge-plan"
+
+// planView describes what the hub has set for an invited edge.
+type planView struct {
+	devices.Target
+	Domain string `json:"domain"` // its JetStream domain at the hub, which it serves only with manage
+}
+
+// planOf returns the plan of the named edge, or nil if it is not invited.
+func (e edges) planOf(name string) *planView {
+	t, ok := e.invited.Target(name)
+	if !ok {
+		return nil
+	}
+	return &planView{Target: t, Domain: plan.Token(name)}
+}
+
+// markPending marks the edges whose last response concerns an earlier plan.
+func (e edges) markPending(r *fleet.Report) {
+	for i := range r.Edges {
+		edge := &r.Edges[i]
+		if d, err := e.invited.Device(edge.Name); err == nil && d.Key == edge.ID && edge.Plan != nil && edge.Plan.ID != d.Hash() {
+			edge.Plan = &plan.Status{ID: d.Hash(), State: plan.Pending}
+		}
+	}
+}
+
+// writePlan prints an edge's plan, rights and domain. st is nil if the edge has never responded.
+func writePlan(out io.Writer, v *planView, st *plan.Status) {
+	var state string
+	switch {
+	case v.Key == "":
+		state = "pending: the edge gets it when it joins"
+	case st == nil, st.State == plan.Pending && st.Reason == "":
+		state = "pending: the edge has not confirmed it yet"
+	case st.State == plan.Applied && len(st.Refused) > 0:
+		state = "applied in part"
+	case st.State == plan.Applied:
+		state = "applied"
+	case st.State == plan.TooNew:
+		state = "too new: " + st.Reason
+	default:
+		state = string(st.State) + ": " + st.Reason
+	}
+	fmt.Fprintf(out, "\nplan %s\n", state)
+	cli.WriteLines(out, "  ", v.Plan.Lines())
+	if st != nil {
+		cli.WriteRefusals(out, "refused by the edge", st.Refused)
+	}
+	all := devices.Rights{Streams: v.Streams, Extra: *v.Plan.Rights(v.Extra)}
+	for _, p := range []*plan.Permission{&all.Extra.Publish, &all.Extra.Subscribe} {
+		p.Allow = append(p.Live, p.Allow...)
+	}
+	fmt.Fprintf(out, "rights in account %s\n", cmp.Or(v.Account, accounts.Global))
+	cli.WriteLines(out, "  ", all.Lines())
+	if v.Manage {
+		fmt.Fprintf(out, "domain %s\n", v.Domain)
+	} else {
+		fmt.Fprintf(out, "domain %s (needs --manage)\n", v.Domain)
+	}
+}

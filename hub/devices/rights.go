@@ -1,0 +1,100 @@
+package devices
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"petiole/internal/plan"
+	"petiole/sync/auth"
+)
+
+// Rights are the permissions and settings of an invited edge. Treat stored Rights as immutable.
+type Rights struct {
+	Account string   `json:"account,omitempty"` // the hub account that the edge writes to; empty: the global account
+	Streams []string `json:"streams,omitempty"` // the streams that it may write; "*" matches any characters
+	// Plan is embedded, so that its exports are stored under the key that versions without plans use.
+	plan.Plan
+	Extra  plan.Rights `json:"extra,omitzero"`   // rights in addition to those that the plan needs
+	Prefix string      `json:"prefix,omitempty"` // the default prefix of entries that are added later
+}
+
+// ExportsOnly reports whether versions without plans understand all of the rights.
+func (r *Rights) ExportsOnly() bool { return r.OnlyExports() && r.Extra.IsZero() }
+
+// Empty reports whether the rights permit nothing.
+func (r *Rights) Empty() bool { return len(r.Streams)+len(r.Exports) == 0 && r.ExportsOnly() }
+
+// DefaultPrefix returns the prefix of new entries. Older records have it only in their exports.
+func (r *Rights) DefaultPrefix() string {
+	if len(r.Exports) == 0 {
+		return r.Prefix
+	}
+	return cmp.Or(r.Prefix, r.Exports[0].Prefix)
+}
+
+// PermitExports adds the target stream of each export to the streams that the edge may write.
+func (r *Rights) PermitExports() {
+	r.Streams = slices.Clone(r.Streams)
+	for _, x := range r.Exports {
+		if !(&auth.Identity{Streams: r.Streams}).MayWrite(x.To) {
+			r.Streams = append(r.Streams, x.To)
+		}
+	}
+}
+
+// Expand returns a deep copy of the rights for the named edge, without placeholders.
+func (r *Rights) Expand(name string) (Rights, error) {
+	p, err := r.Plan.Expand(name)
+	if err != nil {
+		return Rights{}, err
+	}
+	one := func(text string) string {
+		text, failure := plan.Expand(text, name)
+		err = cmp.Or(err, failure)
+		return text
+	}
+	all := func(texts []string) (out []string) {
+		for _, t := range texts {
+			out = append(out, one(t))
+		}
+		return out
+	}
+	out := Rights{Account: r.Account, Streams: all(r.Streams), Plan: *p, Prefix: one(r.Prefix)}
+	out.Extra.Publish.Allow, out.Extra.Subscribe.Allow = all(r.Extra.Publish.Allow), all(r.Extra.Subscribe.Allow)
+	for _, i := range r.Extra.Read {
+		out.Extra.Read = append(out.Extra.Read, plan.Import{Stream: one(i.Stream), Filter: one(i.Filter)})
+	}
+	return out, err
+}
+
+// Validate checks the plan and the further rights.
+func (r *Rights) Validate() error {
+	if err := cmp.Or(r.Plan.Validate(), r.Extra.Validate()); err != nil {
+		return err
+	}
+	for i, x := range r.Exports {
+		for _, other := range r.Exports[:i] {
+			if other.To == x.To && (other.Prefix != x.Prefix || other.Origin != x.Origin) { // the hub enforces both per stream
+				return fmt.Errorf("the exports %q and %q go to one stream, so they need the same prefix and origin; set both in one command", other, x)
+			}
+		}
+	}
+	return nil
+}
+
+// Lines describes the rights that do not follow from the plan, one in each line.
+func (r *Rights) Lines() (lines []string) {
+	add := func(kind string, items ...string) {
+		for _, item := range items {
+			lines = append(lines, kind+" "+item)
+		}
+	}
+	add("write", r.Streams...)
+	add("publish", r.Extra.Publish.Allow...)
+	add("subscribe", r.Extra.Subscribe.Allow...)
+	for _, i := range r.Extra.Read {
+		add("read", i.String())
+	}
+	return lines
+}

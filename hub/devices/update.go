@@ -1,0 +1,201 @@
+package devices
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/invite"
+	"petiole/internal/plan"
+)
+
+// Update describes a change of the rights of several edges.
+type Update struct {
+	// Pattern is an edge's name. If no edge has that name, "*" in it matches any characters.
+	Pattern string
+	// Edit returns an edge's new rights. It is called again if another node has changed the registry.
+	Edit func(Target) (Rights, error)
+	// Renew gives unchanged plans a new time too, so that edges take them from a restored hub.
+	Renew bool
+	// UniqueToken is as in [Request].
+	UniqueToken bool
+}
+
+// Target is an edge that has joined and is not revoked, or an open invitation.
+type Target struct {
+	Name string `json:"name"`
+	Key  string `json:"edge_id,omitempty"` // public device key; empty for an invitation
+	Rights
+
+	hash string // the invitation's
+}
+
+// Updated describes what an [Update] has done to one target.
+type Updated struct {
+	Target         // with the new rights
+	Before  Rights // the previous rights
+	Changed bool
+}
+
+// Update changes all matching edges and open invitations, or none. It returns them sorted by name.
+func (b *Registry) Update(u Update) (done []Updated, err error) {
+	err = b.change(func(s *state, now time.Time) ([]Entry, error) {
+		if err := b.plansReady(); err != nil {
+			return nil, err
+		}
+		done = nil
+		all := s.targets(now)
+		tokens := tokensOf(all)
+		var changes []Entry
+		for _, t := range matching(all, u.Pattern) {
+			next, err := u.Edit(t)
+			if err == nil && u.UniqueToken {
+				err = tokens.check(t.Name, t.Account)
+			}
+			if err != nil {
+				return nil, fmt.Errorf("edge %q: %w", t.Name, err)
+			}
+			d := s.devices[t.Name]
+			if u.Renew || !next.Same(&t.Plan) {
+				if t.Key != "" && next.Changed.Before(d.Joined) { // see Device.Outdated
+					next.Changed = d.Joined.UTC().Truncate(time.Millisecond)
+				}
+				next.Touch(now)
+			}
+			result := Updated{Target: t, Before: t.Rights, Changed: !next.equal(&t.Rights)}
+			result.Rights = next
+			done = append(done, result)
+			switch i := s.invitations[t.hash]; {
+			case !result.Changed:
+			case t.hash != "":
+				i.Rights = next
+				changes = append(changes, entry(invitationKey+t.hash, i))
+			default:
+				d.Rights = next
+				changes = append(changes, entry(deviceKey+t.Name, d))
+			}
+		}
+		if len(done) == 0 {
+			return nil, fmt.Errorf("no invited edge and no open invitation matches %q: `hub edges` lists them; an edge with a login has its settings in its own file", u.Pattern)
+		}
+		return changes, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return done, nil
+}
+
+// Target returns the edge with that name, or else its open invitation.
+func (b *Registry) Target(name string) (Target, bool) {
+	for _, t := range b.state.Load().targets(b.now()) {
+		if t.Name == name {
+			return t, true
+		}
+	}
+	return Target{}, false
+}
+
+// targets returns all targets, sorted by name. A device precedes the invitation that replaces it.
+func (s *state) targets(now time.Time) (list []Target) {
+	for name, d := range s.devices {
+		if d.Revoked.IsZero() {
+			list = append(list, Target{Name: name, Key: d.Key, Rights: d.Rights})
+		}
+	}
+	for hashes := range maps.Values(s.unused) {
+		for _, hash := range hashes {
+			if i := s.invitations[hash]; now.Before(i.Expires) {
+				list = append(list, Target{Name: i.Name, Rights: i.Rights, hash: hash})
+			}
+		}
+	}
+	slices.SortFunc(list, func(a, b Target) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.hash, b.hash)) })
+	return list
+}
+
+func matching(all []Target, pattern string) []Target {
+	expr := regexp.QuoteMeta(strings.ToValidUTF8(pattern, "\ufffd"))
+	if !slices.ContainsFunc(all, func(t Target) bool { return t.Name == pattern }) {
+		expr = strings.ReplaceAll(expr, `\*`, ".*")
+	}
+	re, err := regexp.Compile("^" + expr + "$")
+	return slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return err != nil || !re.MatchString(t.Name) })
+}
+
+// equal reports whether both rights are stored as the same bytes.
+func (r *Rights) equal(other *Rights) bool {
+	return bytes.Equal(entry("", r).Value, entry("", other).Value)
+}
+
+// Outdated reports whether the plan has more than an edge without plans has got at its join.
+func (d *Device) Outdated() bool { return !d.OnlyExports() || d.Changed.After(d.Joined) }
+
+// plansReady returns an error while a node of the cluster would ignore plans, or lose them when it
+// rewrites an entry.
+func (b *Registry) plansReady() error {
+	if b.replica == nil || b.replica.PlansReady == nil {
+		return nil
+	}
+	return b.replica.PlansReady()
+}
+
+// tokens holds the names of edges by account and by their value of {name}.
+type tokens map[[2]string][]string
+
+func tokensOf(all []Target) tokens {
+	t := tokens{}
+	for i := range all {
+		t.add(all[i].Name, all[i].Account)
+	}
+	return t
+}
+
+func (t tokens) add(name, account string) {
+	key := [2]string{account, plan.Token(name)}
+	t[key] = append(t[key], name)
+}
+
+// check returns an error if another edge of the account has the same token. Both would get each
+// other's messages.
+func (t tokens) check(name, account string) error {
+	token := plan.Token(name)
+	for _, other := range t[[2]string{account, token}] {
+		if other != name {
+			return fmt.Errorf("%q and %q would both be %s in subjects and as a JetStream domain: give one of them another name", name, other, token)
+		}
+	}
+	return nil
+}
+
+// newInvitations returns the changes that create invitations, and their secrets.
+func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) (changes []Entry, made []Invited, err error) {
+	var taken tokens
+	if slices.ContainsFunc(requests, func(r Request) bool { return r.UniqueToken }) {
+		taken = tokensOf(s.targets(now))
+	}
+	changes = s.forget(now)
+	for _, r := range requests {
+		if !r.ExportsOnly() {
+			err = b.plansReady()
+		}
+		if err == nil && r.UniqueToken {
+			err = taken.check(r.Name, r.Account)
+			taken.add(r.Name, r.Account)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		r.Changed = s.devices[r.Name].Changed
+		r.Touch(now)
+		i := Invited{r.Name, invite.NewSecret(), now.Add(r.Valid)}
+		made = append(made, i)
+		changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: r.Name, Rights: r.Rights, Made: now, Expires: i.Expires})...)
+	}
+	return changes, made, nil
+}

@@ -1,0 +1,315 @@
+package app
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/config"
+	"petiole/internal/escape"
+	"petiole/internal/plan"
+	"petiole/sync/plans"
+	"petiole/sync/session"
+)
+
+// planKeeper decides what an edge does with its hub's plans. It belongs to the node and not to the
+// link, because applying a plan may restart the link.
+type planKeeper struct {
+	service plans.Edge
+	once    sync.Once
+	offer   atomic.Pointer[planOffer] // nil until the hub sends a plan
+	queued  atomic.Bool               // a goroutine waits to run settlePlan
+
+	// mu is held from reading the configuration until it is applied, by a reload and by a plan, so
+	// that neither undoes the other. Start and Stop take it too. It precedes Node.reloading.
+	mu    sync.Mutex
+	retry *time.Timer
+}
+
+// planOffer is the latest plan that a hub has sent.
+type planOffer struct {
+	data []byte
+	hub  *config.Uplink // the sender; the edge may have joined another hub since
+}
+
+// planRetry is the delay before the edge tries again to save and apply a plan.
+const planRetry = time.Minute
+
+// planService returns the link's service for plans. It is off if the configuration names the hub.
+func (n *Node) planService(c *config.Config) func(*session.Session) {
+	if !c.Joined() {
+		return func(*session.Session) {}
+	}
+	k := &n.plans
+	k.once.Do(func() { k.service.SetStatus(appliedStatus(c)) })
+	n.reviewPlan()
+	return func(s *session.Session) {
+		k.service.Attach(s, func(data []byte) {
+			k.offer.Store(&planOffer{data, c.Uplink})
+			n.reviewPlan()
+		})
+	}
+}
+
+// appliedStatus returns the status of the plan that c runs with.
+func appliedStatus(c *config.Config) plan.Status {
+	if c.Plan == nil {
+		return plan.Status{State: plan.Pending}
+	}
+	return plan.Status{ID: c.Plan.Hash(), State: plan.Applied, Refused: c.PlanRefusals()}
+}
+
+// reviewPlan runs settlePlan in the background. Call it when the offer or the configuration has changed.
+func (n *Node) reviewPlan() {
+	k := &n.plans
+	if !n.Config().Joined() || k.queued.Swap(true) {
+		return
+	}
+	go func() {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.queued.Store(false)
+		n.settlePlan("")
+	}()
+}
+
+// stopPlans waits until no plan is being applied. The node must be leaving.
+func (n *Node) stopPlans() {
+	k := &n.plans
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.retry != nil {
+		k.retry.Stop()
+	}
+}
+
+// currentOffer returns the latest plan that the hub in c has sent, or nil.
+func (n *Node) currentOffer(c *config.Config) []byte {
+	if o := n.plans.offer.Load(); o != nil && reflect.DeepEqual(o.hub, c.Uplink) {
+		return o.data
+	}
+	return nil
+}
+
+// settlePlan applies the hub's latest plan if the edge may, and reports the outcome. accepted is the
+// hash of a plan that the owner has just accepted. The caller holds plans.mu.
+func (n *Node) settlePlan(accepted string) plan.Status {
+	k, c := &n.plans, n.Config()
+	if n.Ready() == 0 || n.leaving.Load() != nil || !c.Joined() {
+		return plan.Status{State: plan.Refused, Reason: errStopping.Error()}
+	}
+	st := appliedStatus(c)
+	if data := n.currentOffer(c); data != nil {
+		var p *plan.Plan
+		if p, st = judgePlan(c, data, accepted); p != nil {
+			if err := n.applyPlan(p); err != nil {
+				st.State, st.Reason = plan.Refused, "the edge cannot apply it, and tries again each minute: "+err.Error()
+				if k.retry != nil {
+					k.retry.Stop()
+				}
+				k.retry = time.AfterFunc(planRetry, n.reviewPlan)
+			}
+		}
+		if c = n.Config(); st.State == plan.Applied {
+			st.Refused = c.PlanRefusals()
+		}
+	}
+	if c.Plan != nil && n.sameHub(c) == nil { // `deny` may have changed, or a crash may have left the copy behind
+		if err := storeOf(c).copyExports(c.LinkSettings().Exports, false); err != nil {
+			n.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
+		}
+	}
+	if k.service.SetStatus(st) {
+		n.logPlan(st)
+	}
+	return st
+}
+
+// judgePlan returns the edge's response to an encoded plan, and the plan if it has to be applied.
+func judgePlan(c *config.Config, data []byte, accepted string) (*plan.Plan, plan.Status) {
+	st := plan.Status{ID: plan.HashOf(data), State: plan.Applied}
+	p, _, err := decodePlan(data)
+	switch {
+	case errors.Is(err, plan.ErrTooNew):
+		st.State, st.Reason = plan.TooNew, err.Error()
+	case err != nil:
+		st.State, st.Reason = plan.Refused, escape.Line(err.Error())
+	case c.Plan != nil && config.SamePlan(p, c.Plan):
+		if p.Changed.After(c.Plan.Changed) {
+			return p, st
+		}
+	case c.Plan != nil && p.Changed.Before(c.Plan.Changed):
+		st.State, st.Reason = plan.Refused, fmt.Sprintf("it is older than the edge's plan of %s, as after a restore of the hub; "+
+			"repeat the lost changes with `hub edges set`, or send this plan with `hub edges set NAME --force`", c.Plan.Changed.UTC().Format("2006-01-02 15:04 MST"))
+	case c.Link.Plan != plan.Accept && accepted != st.ID:
+		st.State, st.Reason = plan.Pending, "it waits for `edge plan accept` at the edge"
+	default:
+		return p, st
+	}
+	return nil, st
+}
+
+func storeOf(c *config.Config) joinedStore { return joinedStore(c.JetStream.StoreDir) }
+
+// sameHub returns an error unless the store still names the hub that c runs with.
+func (n *Node) sameHub(c *config.Config) error {
+	h, err := storeOf(c).read()
+	if h == nil || !reflect.DeepEqual(h.Uplink, c.Uplink) {
+		return cmp.Or(err, errors.New(config.JoinedFile+" has changed; reload the edge"))
+	}
+	return nil
+}
+
+// applyPlan saves a valid plan and runs with it. Unlike a reload, it does not read the edge's own
+// configuration file, which may be in the middle of an edit, and it does not disturb clients.
+func (n *Node) applyPlan(p *plan.Plan) error {
+	n.reloading.Lock()
+	defer n.reloading.Unlock()
+	cur := n.Config()
+	store := storeOf(cur)
+	save := func(p *plan.Plan) error {
+		if err := store.writePlan(p); err != nil {
+			return err
+		}
+		return store.copyExports(plan.Merge(&cur.Link, p).Exports, true)
+	}
+	if err := n.sameHub(cur); err != nil {
+		return err
+	}
+	err := save(p)
+	if err == nil {
+		err = n.rereadStore()
+	}
+	if err != nil && cur.Plan != nil {
+		_ = save(cur.Plan) // if this fails too, the next start runs with the new plan
+	}
+	return err
+}
+
+// rereadStore applies the files that describe the joined hub. The caller holds both locks.
+func (n *Node) rereadStore() error {
+	cur := n.Config()
+	h, err := storeOf(cur).read()
+	if err != nil || h == nil {
+		return cmp.Or(err, errors.New(config.JoinedFile+" is missing; join again"))
+	}
+	next := *cur
+	next.SetJoined(h)
+	if reflect.DeepEqual(next.Exports, cur.Exports) {
+		n.conf.Store(&next)
+	} else if err := n.relink(&next); err != nil {
+		return err
+	}
+	n.publishSettings()
+	return nil
+}
+
+func (n *Node) logPlan(st plan.Status) {
+	switch st.State {
+	case plan.Applied:
+		n.Log.Info("the hub's plan is applied", "plan", st.ID)
+	case plan.Pending:
+		if st.Reason != "" {
+			n.Log.Warn("the hub has a new plan: `"+CommandName(config.Edge)+" plan` shows it, and `"+CommandName(config.Edge)+" plan accept` applies it", "plan", st.ID)
+		}
+	default:
+		n.Log.Warn("the hub's plan is refused; the previous one stays", "plan", st.ID, "reason", st.Reason)
+	}
+	for _, r := range st.Refused {
+		n.Log.Warn("a part of the hub's plan is refused", "entry", r.Entry, "reason", r.Reason)
+	}
+}
+
+// planStatus returns the edge's response to its hub's latest plan, or nil if it takes no plans.
+func (n *Node) planStatus() *plan.Status {
+	if !n.Config().Joined() {
+		return nil
+	}
+	return new(n.plans.service.Status())
+}
+
+// Admin commands of an edge. Both respond with a [PlanReport].
+const (
+	PlanCommand       = "plan"
+	AcceptPlanCommand = "accept-plan" // the request is the hash of the waiting plan
+)
+
+// PlanReport describes an edge's plan.
+type PlanReport struct {
+	Plan    *plan.Plan     `json:"plan"` // the accepted plan; nil if it is unreadable
+	Refused []plan.Refusal `json:"refused,omitempty"`
+	Consent plan.Consent   `json:"consent"` // how the edge treats the next change
+	Latest  plan.Status    `json:"latest"`  // the response to the hub's latest plan
+	// Waiting is the plan that waits for the owner, and WouldRefuse what `link` forbids of it.
+	Waiting     *plan.Plan     `json:"waiting,omitempty"`
+	WouldRefuse []plan.Refusal `json:"would_refuse,omitempty"`
+	Created     string         `json:"created,omitempty"` // the path of link.conf, if the command has created it
+}
+
+// ReportPlan describes the plan in a configuration.
+func ReportPlan(c *config.Config) (*PlanReport, error) {
+	switch {
+	case c.HubUnknown != "":
+		return nil, Exit(ExitConfig, errors.New(c.HubUnknown))
+	case c.Uplink != nil && !c.Joined():
+		return nil, Exit(ExitConfig, errors.New("this edge takes no plan, because its configuration names the hub: set `exports`, `imports` and `live` there"))
+	case !c.Joined():
+		return nil, Exit(ExitConfig, errors.New("this edge has no plan, because it has joined no hub: `hub invite` prints the command for that"))
+	}
+	return &PlanReport{Plan: c.Plan, Refused: c.PlanRefusals(), Consent: c.Link.Plan, Latest: appliedStatus(c)}, nil
+}
+
+func (n *Node) planCommand(name string, request []byte) (*PlanReport, error) {
+	n.plans.mu.Lock()
+	defer n.plans.mu.Unlock()
+	if _, err := ReportPlan(n.Config()); err != nil {
+		return nil, err
+	}
+	st, created := n.settlePlan(""), ""
+	if name == AcceptPlanCommand {
+		var id string
+		if err := json.Unmarshal(request, &id); err != nil || st.State != plan.Pending || st.ID == "" || !strings.EqualFold(id, st.ID) {
+			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, CommandName(config.Edge))
+		}
+		if st = n.settlePlan(st.ID); st.State != plan.Applied {
+			return nil, errors.New("the plan is not applied: " + st.Reason)
+		}
+		var err error
+		if created, err = n.acceptLaterPlans(); err != nil {
+			return nil, Exit(ExitCannotStore, fmt.Errorf("the plan is applied, but the next one will wait too: %w", err))
+		}
+	}
+	c := n.Config()
+	r, err := ReportPlan(c)
+	if err != nil {
+		return nil, err
+	}
+	r.Latest, r.Created = st, created
+	if data := n.currentOffer(c); st.State == plan.Pending && plan.HashOf(data) == st.ID {
+		if r.Waiting, err = plan.Decode(data); err == nil {
+			r.WouldRefuse = plan.Merge(&c.Link, r.Waiting).Refused
+		}
+	}
+	return r, err
+}
+
+// acceptLaterPlans gives an edge that joined with a version without plans the link.conf of a new
+// join. It returns the file's path if it has created it.
+func (n *Node) acceptLaterPlans() (string, error) {
+	n.reloading.Lock()
+	defer n.reloading.Unlock()
+	store := storeOf(n.Config())
+	if _, exists, err := store.readChoices(); exists {
+		return "", err
+	}
+	if err := store.writeChoices(config.Choices{Plan: plan.Accept}); err != nil {
+		return "", err
+	}
+	return FullPath(store.path(config.LinkFile)), n.rereadStore()
+}

@@ -1,0 +1,147 @@
+package app
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+
+	"petiole/internal/config"
+	"petiole/internal/invite"
+	"petiole/internal/plan"
+	"petiole/sync/auth"
+)
+
+// Three files in an edge's store describe the hub that it has joined; sync/README.md says why.
+
+// followsPlan is the line of joined.conf that says that plan.conf is valid. It is a comment, because
+// versions without plans refuse unknown keys. A join by such a version removes it, and so discards
+// the plan of the previous hub.
+const followsPlan = "# The edge follows plan.conf. The exports below are a copy, for versions without plans.\n"
+
+// planHead precedes the JSON in plan.conf. The plan is foreign input, so the parser of the
+// configuration language, with its includes and variables, never reads that file.
+const planHead = "# The hub's plan for this edge. Do not edit it: change it at the hub, with `hub edges set`.\n"
+
+// joinedStore is the store directory of an edge.
+type joinedStore string
+
+func (s joinedStore) path(name string) string { return filepath.Join(string(s), name) }
+
+// read returns the joined hub, or nil if there is none. If only the plan is unreadable, it returns
+// the hub with a nil Plan, and the error.
+func (s joinedStore) read() (*config.JoinedHub, error) {
+	h := &config.JoinedHub{File: s.path(config.JoinedFile)}
+	text, err := os.ReadFile(h.File)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		h.Uplink, h.Exports, err = config.Joined(h.File, text)
+	}
+	if err != nil {
+		return nil, &fileProblem{
+			File: h.File, What: "cannot read which hub the edge has joined: " + err.Error(),
+			Remedy: "let this user read it, or get a new invitation with `hub edges replace` and join again",
+		}
+	}
+	if h.Choices, _, err = s.readChoices(); err != nil {
+		return nil, err // without its `deny`, the edge could send what its owner has forbidden
+	}
+	if !hasPlanFile(text) {
+		h.Plan = config.PlanOf(h.Exports)
+		return h, nil
+	}
+	file := s.path(config.PlanFile)
+	if text, err = os.ReadFile(file); err == nil {
+		var exports []config.Export
+		if h.Plan, exports, err = decodePlan(bytes.TrimSpace(bytes.TrimPrefix(text, []byte(planHead)))); err == nil {
+			h.Exports = exports
+			return h, nil
+		}
+	}
+	return h, &fileProblem{File: file, What: "cannot read the hub's plan, so only its exports run: " + err.Error(), Remedy: "the hub sends it again when the edge links"}
+}
+
+func hasPlanFile(joined []byte) bool {
+	return bytes.Contains(joined, []byte("\n"+strings.TrimSpace(followsPlan)))
+}
+
+// fileProblem is an error in one of the files.
+type fileProblem config.Problem
+
+func (p *fileProblem) Error() string { return (*config.Problem)(p).String() }
+
+// decodePlan parses a plan and its exports, and checks both.
+func decodePlan(data []byte) (*plan.Plan, []config.Export, error) {
+	p, err := plan.Decode(data)
+	if err != nil {
+		return nil, nil, err
+	}
+	exports, err := config.ParseExports(p.Exports)
+	if err != nil {
+		return nil, nil, err
+	}
+	return p, exports, nil
+}
+
+// readChoices reads link.conf. An edge that joined with a version without plans has none.
+func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
+	file := s.path(config.LinkFile)
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return c, false, nil
+	}
+	if err == nil {
+		c, err = config.ParseChoices(file, text)
+	}
+	if err != nil {
+		return c, true, &fileProblem{File: file, What: "cannot read what the edge permits its hub: " + err.Error(), Remedy: "correct the file, or let this user read it"}
+	}
+	return c, true, nil
+}
+
+func (s joinedStore) writeChoices(c config.Choices) error {
+	return auth.WriteFile(s.path(config.LinkFile), c.Text())
+}
+
+func (s joinedStore) writePlan(p *plan.Plan) error {
+	return auth.WriteFile(s.path(config.PlanFile), fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
+}
+
+// copyExports replaces the exports in joined.conf with the plan's permitted ones. Unless adopt is
+// set, it leaves a file alone that does not follow plan.conf.
+func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
+	file := s.path(config.JoinedFile)
+	old, err := os.ReadFile(file)
+	if err != nil || !adopt && !hasPlanFile(old) {
+		return err
+	}
+	up, _, err := config.Joined(file, old)
+	if err != nil {
+		return err
+	}
+	head, _, _ := strings.Cut(strings.Replace(string(old), followsPlan, "", 1), "\nexports: [\n")
+	text := withPlan(head, exports)
+	if same, _, err := config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) { // the file was rearranged by hand
+		w := invite.Welcome{Name: up.Name}
+		text = withPlan(string(w.Config(&invite.Token{URLs: up.URLs, Pins: strings.Fields(up.Pinned)})), exports)
+		if same, _, err = config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) {
+			return cmp.Or(err, fmt.Errorf("%s was edited; move `exports` to its end, or remove them", file))
+		}
+	}
+	if bytes.Equal(text, old) {
+		return nil
+	}
+	return auth.WriteFile(file, text)
+}
+
+// withPlan returns the contents of joined.conf for an edge that follows plan.conf.
+func withPlan(head string, exports []plan.Export) []byte {
+	return []byte(strings.TrimRight(head, "\n") + "\n" + followsPlan + invite.ExportsConfig(exports))
+}

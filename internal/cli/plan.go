@@ -1,0 +1,150 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"petiole/internal/admin"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/escape"
+	"petiole/internal/plan"
+)
+
+// PlanCommand returns `edge plan`.
+func PlanCommand(f *Flags) *cobra.Command {
+	var asJSON bool
+	c := &cobra.Command{
+		Use:   "plan",
+		Short: "Show what the hub has set for this edge",
+		Long: `Show the hub's plan for this edge: its exports, imports and live subjects, the parts
+that this edge refuses, and a new plan that waits for "edge plan accept".`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			r := &app.PlanReport{}
+			err := f.Do(cmd, app.PlanCommand, nil, r)
+			if errors.Is(err, admin.ErrNotRunning) { // the store has the accepted plan
+				var cfg *config.Config
+				if cfg, err = f.Load(cmd); err == nil {
+					r, err = app.ReportPlan(cfg)
+				}
+			}
+			if err != nil {
+				return err
+			}
+			out := cmd.OutOrStdout()
+			if asJSON {
+				return WriteJSON(out, r)
+			}
+			writePlan(out, r)
+			switch {
+			case r.Waiting != nil:
+				writeChanges(out, r)
+				fmt.Fprintf(out, "To apply it, run `%s accept %s`.\n", cmd.CommandPath(), r.Latest.ID)
+			case r.Latest.Reason != "":
+				fmt.Fprintf(out, "The hub's latest plan is not applied: %s.\n", r.Latest.Reason)
+			}
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	c.AddCommand(acceptCommand(f))
+	return c
+}
+
+func acceptCommand(f *Flags) *cobra.Command {
+	return &cobra.Command{
+		Use:   "accept [ID]",
+		Short: "Show and apply the plan that waits for this edge's owner",
+		Long: `Show and apply the plan that waits for this edge's owner. The edge has to run. With the
+ID that "edge plan" prints, the command fails if the hub has changed the plan since.`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return app.Exit(app.ExitUsage, cobra.MaximumNArgs(1)(cmd, args))
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var before, after app.PlanReport
+			if err := f.Do(cmd, app.PlanCommand, nil, &before); err != nil {
+				return err
+			}
+			out := cmd.OutOrStdout()
+			if before.Waiting == nil && len(args) == 0 {
+				fmt.Fprintln(out, "no plan waits")
+				return nil
+			}
+			id := append(args, before.Latest.ID)[0]
+			if err := f.Do(cmd, app.AcceptPlanCommand, id, &after); err != nil {
+				return err
+			}
+			fmt.Fprintf(out, "accepted plan %s\n", after.Latest.ID)
+			if after.Created != "" {
+				fmt.Fprintf(out, "created %s with `plan: accept`\n", after.Created)
+			}
+			writePlan(out, &after)
+			return nil
+		},
+	}
+}
+
+// writePlan prints the accepted plan, and how the edge treats later ones.
+func writePlan(out io.Writer, r *app.PlanReport) {
+	switch {
+	case r.Plan == nil:
+		fmt.Fprintf(out, "The hub's plan cannot be read from %s. The hub sends it again when the edge links.\n", config.PlanFile)
+	case len(r.Plan.Lines()) == 0:
+		fmt.Fprintln(out, "The hub's plan for this edge is empty.")
+	default:
+		fmt.Fprintln(out, "The hub's plan for this edge:")
+		WriteLines(out, "  ", r.Plan.Lines())
+	}
+	WriteRefusals(out, "This edge refuses:", r.Refused)
+	if r.Consent == plan.Accept {
+		fmt.Fprintln(out, "Later plans are accepted without asking; `link { plan: ask }` changes that.")
+	} else {
+		fmt.Fprintf(out, "Later plans wait for `%s plan accept`.\n", app.CommandName(config.Edge))
+	}
+}
+
+// writeChanges prints how the waiting plan differs from the accepted one.
+func writeChanges(out io.Writer, r *app.PlanReport) {
+	var before []string
+	if r.Plan != nil {
+		before = r.Plan.Lines()
+	}
+	fmt.Fprintln(out, "\nA new plan waits:")
+	WriteLines(out, "  ", Changes(before, r.Waiting.Lines()))
+	WriteRefusals(out, "This edge would refuse:", r.WouldRefuse)
+}
+
+// Changes returns the lines that only before has, marked "-", and those that only after has, marked "+".
+func Changes(before, after []string) (lines []string) {
+	only := func(mark string, these, others []string) {
+		for _, line := range these {
+			if !slices.Contains(others, line) {
+				lines = append(lines, mark+line)
+			}
+		}
+	}
+	only("- ", before, after)
+	only("+ ", after, before)
+	return lines
+}
+
+// WriteLines prints indented lines of untrusted text.
+func WriteLines(out io.Writer, indent string, lines []string) {
+	for _, line := range lines {
+		fmt.Fprintln(out, indent+escape.Line(line))
+	}
+}
+
+// WriteRefusals prints the refused parts of a plan under a heading, if there are any.
+func WriteRefusals(out io.Writer, heading string, refused []plan.Refusal) {
+	if len(refused) > 0 {
+		fmt.Fprintln(out, heading)
+	}
+	for _, r := range refused {
+		fmt.Fprintln(out, "  "+escape.Line(r.Entry+": "+r.Reason))
+	}
+}

@@ -1,0 +1,167 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/conf"
+
+	"petiole/internal/invite"
+	"petiole/internal/plan"
+)
+
+// Files in the store directory of an edge that has joined a hub, beside [JoinedFile].
+const (
+	PlanFile = "plan.conf" // the hub's plan that the edge has accepted
+	LinkFile = "link.conf" // the owner's [Choices]
+)
+
+// Choices are what an edge's owner has decided about the hub's plans, at the join or later.
+type Choices struct {
+	Plan plan.Consent
+	Deny []string
+}
+
+// ParseChoices parses the contents of [LinkFile]. name is the file name for error messages.
+func ParseChoices(name string, text []byte) (c Choices, _ error) {
+	tree, err := conf.ParseWithChecks(string(text))
+	if err != nil {
+		return c, &Error{Problems: []*Problem{syntax(name, err)}}
+	}
+	d := &decoder{program: Edge}
+	d.block(value{raw: tree, file: name}, []key{{names: []string{"link"}, accepts: "a block { plan, deny }", set: func(d *decoder, v value, _ string) {
+		d.block(v, []key{
+			{names: []string{"plan"}, accepts: "accept or ask", set: enumKey((*string)(&c.Plan), string(plan.Accept), string(plan.Ask))},
+			{names: []string{"deny"}, accepts: acceptsSubjects, set: stringsKey(&c.Deny, validSubject)},
+		})
+	}}})
+	if len(d.problems) > 0 {
+		return Choices{}, (&Error{Problems: d.problems}).sorted()
+	}
+	return c, nil
+}
+
+// Text returns the contents of [LinkFile]. Plan must be set.
+func (c Choices) Text() []byte {
+	text := "# What this edge permits its hub. You may edit this file, and reload the edge. In the edge's own\n" +
+		"# configuration, `link { plan }` counts instead of this one, and `link { deny }` adds to it.\n" +
+		"link {\n  plan: " + string(c.Plan) + "\n"
+	if len(c.Deny) > 0 {
+		text += "  deny: " + invite.Literal(c.Deny) + "\n"
+	}
+	return []byte(text + "}\n")
+}
+
+// AddTo returns the edge's own settings with the choices. An edge whose owner has chosen nothing
+// asks, so an upgrade gives its hub no new power.
+func (c Choices) AddTo(own plan.Local) plan.Local {
+	own.Deny = slices.Concat(own.Deny, c.Deny)
+	for _, consent := range []plan.Consent{c.Plan, plan.Ask} {
+		if own.Plan == "" {
+			own.Plan = consent
+		}
+	}
+	return own
+}
+
+// ParseExports checks a plan's exports as it checks those in a file, and returns them in order.
+func ParseExports(list []plan.Export) ([]Export, error) {
+	tree, err := conf.ParseWithChecks(invite.ExportsConfig(list))
+	if err != nil {
+		return nil, &Error{Problems: []*Problem{syntax("", err)}}
+	}
+	c, d := &Config{}, &decoder{program: Edge}
+	d.block(value{raw: tree}, []key{{names: []string{"exports"}, set: c.exports}})
+	if len(d.problems) > 0 {
+		return nil, (&Error{Problems: d.problems}).sorted()
+	}
+	// The text is foreign. This proves that none of it was read as anything but a value.
+	if !slices.EqualFunc(list, c.Exports, func(x plan.Export, e Export) bool {
+		return e.Account == "" && x.Stream == e.Stream && x.To == e.To && x.Prefix == e.Prefix && slices.Equal(x.Subjects, e.Subjects)
+	}) {
+		return nil, errors.New("exports: a name cannot be written to a configuration file; use letters and digits")
+	}
+	return c.Exports, nil
+}
+
+// PlanOf returns the plan that consists of the exports.
+func PlanOf(exports []Export) *plan.Plan {
+	p := &plan.Plan{}
+	for _, e := range exports {
+		x := plan.Export{Subjects: e.Subjects, Stream: e.Stream, To: e.To, Prefix: e.Prefix, Origin: e.Origin, OnFull: e.OnFull, Outbox: e.Outbox}
+		if day := 24 * time.Hour; e.Keep%day != 0 {
+			x.Keep = e.Keep.String()
+		} else if e.Keep > 0 {
+			x.Keep = fmt.Sprintf("%dd", e.Keep/day)
+		}
+		p.Exports = append(p.Exports, x)
+	}
+	return p
+}
+
+// SamePlan reports whether two plans have the same effect. They may differ in their times, and in
+// how they spell a duration.
+func SamePlan(a, b *plan.Plan) bool {
+	x, errA := ParseExports(a.Exports)
+	y, errB := ParseExports(b.Exports)
+	rest := *a
+	rest.Exports = b.Exports
+	return errA == nil && errB == nil && reflect.DeepEqual(x, y) && rest.Same(b)
+}
+
+// JoinedHub is what an edge's store says about the hub that it has joined.
+type JoinedHub struct {
+	File    string // the path of [JoinedFile]
+	Uplink  *Uplink
+	Choices Choices
+	Plan    *plan.Plan // nil if it is unreadable
+	Exports []Export   // the plan's exports; if the plan is unreadable, those in [JoinedFile]
+}
+
+// joinedState holds what [Config.SetJoined] has replaced, and what it has left out.
+type joinedState struct {
+	exports []Export
+	link    plan.Local
+	refused []plan.Refusal
+}
+
+// SetJoined adds a joined hub and the permitted parts of its plan to the edge's own configuration,
+// in the place of an earlier one. It changes no memory that c shares with a copy.
+func (c *Config) SetJoined(h *JoinedHub) {
+	own := joinedState{exports: c.Exports, link: c.Link}
+	if c.joined != nil {
+		own = *c.joined
+	}
+	c.Exports, c.Link, c.Plan = slices.Clone(own.exports), h.Choices.AddTo(own.link), h.Plan
+	c.Warnings = slices.DeleteFunc(slices.Clone(c.Warnings), func(p *Problem) bool { return p.File == h.File })
+	var permitted []Export
+	for i, e := range h.Exports {
+		if len(plan.Merge(&c.Link, PlanOf(h.Exports[i:i+1])).Exports) == 0 {
+			continue
+		}
+		if e.Account == "" {
+			e.Account = c.Link.Account
+		}
+		permitted = append(permitted, e)
+	}
+	own.refused = c.Join(h.File, h.Uplink, permitted)
+	c.joined = &own
+}
+
+// Joined reports whether the edge's hub is one that it has joined. Only then does it take plans.
+func (c *Config) Joined() bool { return c.joined != nil }
+
+// PlanUnknown reports whether the edge has joined a hub, but cannot read its plan. The edge then
+// must not conclude that an entry has left the plan.
+func (c *Config) PlanUnknown() bool { return c.HubUnknown != "" || c.Joined() && c.Plan == nil }
+
+// PlanRefusals returns the parts of the accepted plan that the edge does not apply.
+func (c *Config) PlanRefusals() []plan.Refusal {
+	if c.joined == nil {
+		return nil
+	}
+	return slices.Concat(c.LinkSettings().Refused, c.joined.refused)
+}

@@ -1,0 +1,66 @@
+package plan
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+)
+
+// State says what an edge has done with a plan.
+type State string
+
+// The states of a plan.
+const (
+	Applied State = "applied" // apart from the entries in Status.Refused
+	Pending State = "pending" // it waits for the edge's owner, or has not reached the edge
+	Refused State = "refused" // the edge keeps its previous plan
+	TooNew  State = "too_new" // the edge's version does not understand it
+)
+
+// Status is an edge's response to a plan.
+type Status struct {
+	ID      string    `json:"id"` // the plan's hash
+	State   State     `json:"state"`
+	Reason  string    `json:"reason,omitempty"` // why the edge has not applied it; empty if it has not reached the edge
+	Refused []Refusal `json:"refused,omitempty"`
+}
+
+// HashOf returns the [Plan.Hash] of an encoded plan, which need not be valid.
+func HashOf(encoded []byte) string {
+	sum := sha256.Sum256(encoded)
+	return hex.EncodeToString(sum[:8])
+}
+
+// Lines describes each entry of the plan in one line. The lines are safe to show if the plan is valid.
+func (p *Plan) Lines() (lines []string) {
+	add := func(entry string, details ...string) {
+		if text := strings.Join(details, ""); text != "" {
+			entry += " (" + text[len(", "):] + ")"
+		}
+		lines = append(lines, entry)
+	}
+	value := func(key, value string) string { return flag(key+" "+value, value != "") }
+	for _, x := range p.Exports {
+		add("export "+x.String(), value("prefix", x.Prefix), flag("origin", x.Origin), value("keep", x.Keep), value("on_full", x.OnFull), flag("outbox", x.Outbox))
+	}
+	for _, i := range p.Imports {
+		add("import "+i.String(), value("priority", string(i.Priority)))
+	}
+	for _, l := range p.Live {
+		add(l.String(), value("prefix", l.Prefix), value("priority", string(l.Priority)))
+	}
+	if p.Manage {
+		add("manage: the hub's clients may read, change and delete the edge's streams")
+	}
+	if p.HubAPI {
+		add("hub_api: the edge's clients may use the hub's JetStream")
+	}
+	return lines
+}
+
+func flag(text string, set bool) string {
+	if !set {
+		return ""
+	}
+	return ", " + text
+}

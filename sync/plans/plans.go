@@ -1,0 +1,164 @@
+// Package plans carries an invited edge's plan from the hub to the edge, and the edge's response back.
+//
+// Both are notices. The edge sends its [plan.Status] after the welcome and at each change. The hub
+// sends the plan when the status names another one. So nothing waits for a response, and a new
+// connection repairs whatever a cut has lost.
+package plans
+
+import (
+	"bytes"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"sync"
+
+	"petiole/internal/plan"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+	"petiole/sync/session"
+)
+
+// topic is the topic of both notices.
+const topic = "plan"
+
+// Limits of a status. The hub stores it with the edge's health.
+const (
+	maxRefusals = 16
+	maxText     = 300 // bytes
+)
+
+// Edge is the edge's end. It outlives connections. It is safe for concurrent use.
+type Edge struct {
+	mu      sync.Mutex
+	status  plan.Status
+	session *session.Session // nil unless a hub with plans has welcomed the edge
+}
+
+// Attach registers the service with a session. offered gets each plan that the hub sends, unchecked.
+// It must not block.
+func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
+	s.Register(session.Service{
+		Feature: frame.FeaturePlan,
+		Notices: map[string]func([]byte){topic: func(data []byte) { offered(bytes.Clone(data)) }},
+		Welcomed: func() {
+			if s.Has(frame.FeaturePlan) {
+				e.mu.Lock()
+				defer e.mu.Unlock()
+				e.session = s
+				e.send()
+			}
+		},
+		Closed: func() {
+			e.mu.Lock()
+			defer e.mu.Unlock()
+			if e.session == s {
+				e.session = nil
+			}
+		},
+	})
+}
+
+// Status returns the edge's response to the hub's latest plan.
+func (e *Edge) Status() plan.Status {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.status
+}
+
+// SetStatus sets that response, sends it to the hub, and reports whether it has changed.
+func (e *Edge) SetStatus(st plan.Status) (changed bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if changed = !reflect.DeepEqual(st, e.status); changed {
+		e.status = st
+		e.send()
+	}
+	return changed
+}
+
+func (e *Edge) send() {
+	if e.session != nil {
+		data, _ := json.Marshal(bounded(e.status)) // cannot fail: only strings
+		e.session.Notify(topic, data)
+	}
+}
+
+// bounded returns a status that is short, and safe to show.
+func bounded(st plan.Status) plan.Status {
+	text := func(s string) string { return display.Shorten(display.Readable(s), maxText) }
+	st.ID, st.Reason = text(st.ID), text(st.Reason)
+	if !slices.Contains([]plan.State{plan.Applied, plan.Pending, plan.TooNew}, st.State) {
+		st.State = plan.Refused
+	}
+	st.Refused = slices.Clone(st.Refused[:min(len(st.Refused), maxRefusals)])
+	for i, r := range st.Refused {
+		st.Refused[i] = plan.Refusal{Entry: text(r.Entry), Reason: text(r.Reason)}
+	}
+	return st
+}
+
+// Hub is the hub's end for one connection.
+type Hub struct {
+	s  *session.Session // nil unless the edge was invited
+	id *auth.Identity
+
+	mu     sync.Mutex
+	status *plan.Status // nil until the edge has sent one
+	sent   string       // the hash of the last plan sent on this connection
+}
+
+// Attach registers the service with the session of an invited edge. Other edges have no plan.
+func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
+	if !id.Invited() || id.Grant().Plan == nil {
+		return
+	}
+	h.s, h.id = s, id
+	s.Register(session.Service{Feature: frame.FeaturePlan, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
+}
+
+func (h *Hub) onStatus(data []byte) {
+	var st plan.Status
+	if json.Unmarshal(data, &st) != nil {
+		return // it may come from a later version
+	}
+	st = bounded(st)
+	h.mu.Lock()
+	h.status = &st
+	h.mu.Unlock()
+	h.offer()
+}
+
+// offer sends the plan unless the edge has it. It sends each plan once, whatever the edge responds.
+func (h *Hub) offer() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.status == nil {
+		return
+	}
+	data := h.id.Grant().Plan.Encode()
+	if hash := plan.HashOf(data); hash != h.sent && (hash != h.status.ID || h.sent != "") {
+		h.sent = hash
+		h.s.Notify(topic, data)
+	}
+}
+
+// Status returns the edge's latest response, which may concern an earlier plan. It returns nil for an
+// edge that was not invited.
+func (h *Hub) Status() *plan.Status {
+	if h.s == nil {
+		return nil
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch g := h.id.Grant(); {
+	case h.status != nil:
+		return h.status
+	case h.s.Has(frame.FeaturePlan):
+		return &plan.Status{State: plan.Pending}
+	case g.Outdated:
+		return &plan.Status{ID: g.Plan.Hash(), State: plan.TooNew, Reason: "the edge takes no plans; upgrade it, and remove any `hub` block from its configuration"}
+	default:
+		return &plan.Status{ID: g.Plan.Hash(), State: plan.Applied}
+	}
+}
