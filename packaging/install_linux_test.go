@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// packagesHere tells the test's second process where the packages are.
+	// packagesHere passes the location of the packages to the test's second process.
 	packagesHere = "PETIOLE_PACKAGES"
 	// patience bounds each wait, however busy the machine is.
 	patience = 2 * time.Minute

@@ -1,9 +1,10 @@
-# Alert rules for Prometheus: name this file under `rule_files`. They take the metrics of edges
-# and hubs alike; a hub tells of all its edges, so that scraping the hub is enough for those.
+# Alert rules for Prometheus: list this file under `rule_files`. The rules use the metrics of both
+# edges and hubs. A hub reports on all its edges, so scraping the hub is enough to watch those.
 groups:
   - name: petiole
     rules:
-      # A program that is down reports nothing, so this goes by the targets that have reported before.
+      # A program that is down reports nothing, so this rule uses the targets that have reported
+      # before.
       - alert: PetioleDown
         expr: up == 0 and on (job, instance) last_over_time(petiole_healthy[7d])
         for: 1m
