@@ -37,7 +37,7 @@ type accountUsage = tenant.Usage
 // peerState holds everything that a node has reported since it connected.
 type peerState struct {
 	contact
-	leads  map[group.ID]leaderClaim // by family
+	leads  map[group.ID]leaderClaim // by stream or meta group; the key is a [meta.Family]
 	usage  map[string]accountUsage  // by account; the map is replaced, never modified
 	cancel context.CancelFunc
 }
@@ -201,7 +201,8 @@ func (d *directory) meta() (string, context.Context) {
 	return d.metaLeader, d.leaderCtx
 }
 
-// leader returns the node with the highest claim in a family, or "".
+// leader returns the node that leads a stream or the meta group, or "". family is its
+// [meta.Family]. If several nodes claim to lead, the newest group wins, and then the highest term.
 func (d *directory) leader(family group.ID) (string, leaderClaim) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

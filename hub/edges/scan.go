@@ -46,7 +46,7 @@ func (b *Tracker) markStored(now time.Time, c *change) {
 	case e == nil:
 	case c.edge == nil && e.gone:
 		delete(b.edges, c.of)
-	case c.edge == nil && c.key == e.key: // the edge has reconnected meanwhile
+	case c.edge == nil && c.key == e.key: // the key was deleted, but the edge is back: write it again
 		e.key, e.wrote = "", time.Time{}
 	case c.edge != nil:
 		e.stored, e.key, e.wrote, e.stale = *c.edge, c.key, now, false

@@ -27,8 +27,8 @@ func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	return former
 }
 
-// count stores the checksum in a record and calls write. A restart point updates the checksum,
-// unless the write fails.
+// count sets r.checksum and calls write. A restart point adds its replica to the set first, or
+// removes the replica. That change is undone if write fails.
 func (c *replicaChecksum) count(r *record, write func() error) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

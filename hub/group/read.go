@@ -100,8 +100,8 @@ func (g *Group) takeAnswerable() []read {
 	return g.takeReads(g.answerable)
 }
 
-// sendRefusals answers refused reads on a separate goroutine, because the group's worker may hang
-// in the machine.
+// sendRefusals fails the refused reads on a separate goroutine, because the group's worker may be
+// blocked in a call to the state machine.
 func (g *Group) sendRefusals() {
 	if !g.readRefused(0) {
 		return

@@ -148,7 +148,7 @@ next:
 	return nil, nil
 }
 
-// best returns the precision of the most specific client subscription in e.
+// best returns the highest [subject.Precision] among the client subscriptions in e.
 func best(e *subject.Entry[destination]) int {
 	best := precision(e.Plain)
 	for i := range e.Queues {
@@ -157,8 +157,8 @@ func best(e *subject.Entry[destination]) int {
 	return best
 }
 
-// precision returns the precision of the most specific client subscription in list, on this server
-// or at peers.
+// precision returns the highest [subject.Precision] among the subscriptions in list that stand for
+// clients, here or on other servers. It returns -1 if there is none.
 func precision(list []destination) int {
 	best := -1
 	for _, d := range list {

@@ -5,9 +5,10 @@ import (
 	"time"
 )
 
-// A client sees a request from another cluster with its original reply subject. The interest in that
-// subject may still be on its way, so the broker remembers the mapped form for a while, and puts it
-// back into what the client publishes.
+// A request from another cluster has a mapped reply subject: the original one, with a prefix that
+// names the requester's cluster and node. Clients see only the original. The requester's interest
+// in it may arrive after the response is published. So the broker remembers the mapped subject for
+// a while, and substitutes it when the client publishes to the original.
 
 // maxMappedReplies bounds one generation of a client's mapped replies.
 const maxMappedReplies = 16 << 10

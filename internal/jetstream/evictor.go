@@ -164,8 +164,9 @@ func (ev *evictor) evict() error {
 	return err
 }
 
-// relieve closes half of the open files after the system has refused a descriptor. It releases the
-// spare descriptor first, and runs only as many checkpoints as it has freed descriptors.
+// relieve closes half of the open files when the process has run out of descriptors. Closing a file
+// may need a checkpoint, which needs a descriptor itself. So relieve releases the spare descriptor
+// first, and runs no more checkpoints in parallel than it has freed descriptors.
 func (ev *evictor) relieve() error {
 	defer ev.files.Pause()()
 	if ev.space.Serving.Load() {

@@ -35,7 +35,8 @@ func (s countedStore) Close() error {
 	return s.Store.Close()
 }
 
-// Checkpoint takes another descriptor, as the file of the high-water mark does.
+// Checkpoint uses a second descriptor while it runs. A real checkpoint needs one to write the
+// high-water mark's file.
 func (s countedStore) Checkpoint() error {
 	if _, err := s.of.take(); err != nil {
 		return err

@@ -68,7 +68,7 @@ func TestPullTakenBack(t *testing.T) {
 	waiting(0)
 }
 
-// Of pull requests that arrive together, the one with the highest priority gets the waiting messages.
+// If pull requests arrive together, the one with the highest priority gets the waiting messages.
 func TestPullsOfOneReadGoByPriority(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()

@@ -136,8 +136,8 @@ func (w Waste) Need() int64 { return w.After + w.After/4 + spareRoom }
 // estimate computes Free, After and Worth from the sizes and the state.
 func (w *Waste) estimate(st storage.State, last *compacted) {
 	w.Free = w.File - w.Used
-	// A message takes about the size that limits count for it. A subject takes its summary and a
-	// block of postings.
+	// Estimate the size after compaction. A message needs a little more than the size that counts
+	// against the stream's limits. A subject needs about 128 bytes of index.
 	w.After = min(w.Used, w.Live+w.Live/8+int64(st.Msgs)*8+int64(st.Subjects)*128+1<<20)
 	if st.Msgs > 0 {
 		// A leaf holds two messages whatever their size, and is rewritten to contiguous free pages

@@ -154,7 +154,8 @@ func (s *salvage) state() error {
 	if s.hint != nil {
 		want = s.hint.applied
 	}
-	// The tree's own state is exact. So is an older one, if the log continues from it.
+	// Use the state from the last commit's tree if it covers all that is known to be durable. An older
+	// state is enough if there is none in memory, and the log still has all later records.
 	if s.whole && (sum.lsn >= want || s.hint == nil && s.logFrom > 0 && sum.lsn+1 >= s.logFrom) {
 		s.lsn, s.st, s.nextID, s.spans = sum.lsn, sum.st, sum.nextID, sum.spans
 		return nil

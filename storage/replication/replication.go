@@ -128,7 +128,7 @@ type Pauser interface {
 
 // Snapshot is a received state that is not in use yet.
 type Snapshot interface {
-	// Index returns what Ship returned.
+	// Index returns the snapshot's log index, which [Machine.Ship] returned on the sender.
 	Index() uint64
 	// Install replaces the machine's state, atomically and durably.
 	Install() error

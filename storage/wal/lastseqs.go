@@ -18,7 +18,7 @@ type lastSeqs struct {
 type lastSeq struct {
 	seq   uint32
 	since storage.LSN // records below this LSN were appended before seq was last corrected
-	used  storage.LSN // LSN of the group's last record, or an upper bound if that preceded SetLast
+	used  storage.LSN // LSN of the group's last record; an upper bound until its first record after SetLast
 }
 
 // of returns a group's entry, or nil if the group is not tracked.

@@ -330,7 +330,8 @@ func (l *Log) firstSegment(num uint64, prev, next storage.LSN) (*segment, error)
 		return l.createSegment(spare, num, prev, next, nil) // no summary: the groups are not known yet
 	}
 	defer l.watch.end(l.watch.begin(watchAlloc, "allocate", l.o.Dir))
-	// The file need not become a durable spare first: createSegment syncs it and its name.
+	// Unlike a regular spare file, this one is not synced after it is filled: createSegment syncs the
+	// file and its directory entry.
 	file := spareFile{path: filepath.Join(l.o.Dir, segmentName(num, newSuffix)), size: l.segmentSize(), fresh: true}
 	var s *segment
 	err := l.fill(file.path, file.size, false)

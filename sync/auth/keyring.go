@@ -74,8 +74,8 @@ type keyring struct {
 	Others []keyPair `json:"others,omitempty"`
 	// Retired are the certificates that rotation has ended. A node that was away cannot bring them back.
 	Retired []pin `json:"retired,omitempty"`
-	// Inherited says that Own, or a predecessor, came from a single hub. Since is the time when the
-	// first certificate was issued.
+	// Inherited is true if Own, or a certificate that Own replaced, dates from the time when this node
+	// was a hub without a cluster. Since is when the first of those certificates was issued.
 	Inherited bool      `json:"inherited,omitempty"`
 	Since     time.Time `json:"since"`
 }

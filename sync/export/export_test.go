@@ -303,8 +303,7 @@ func TestResumeAfterManyRuns(t *testing.T) {
 	}
 }
 
-// Of two running clones of a store, the one that is superseded stops. A restored store does not
-// stop.
+// If two clones of a store run at once, the superseded one stops. A restored store does not stop.
 func TestResumeCopied(t *testing.T) {
 	src := newFake()
 	for range 50 {

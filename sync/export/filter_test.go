@@ -71,7 +71,7 @@ func TestSubjectFilter(t *testing.T) {
 	})
 }
 
-// Of the messages that limits removed, only exported ones count as missing.
+// A message that limits removed counts as missing only if its subject is exported.
 func TestSubjectFilterLost(t *testing.T) {
 	src := newFake()
 	for range 10 {

@@ -8,7 +8,7 @@ import (
 // ErrIsolated is the error of a sink whose node is cut off from its cluster. The edge is sent away.
 var ErrIsolated = errors.New("this node of the hub reaches no majority of its cluster; the edge keeps its messages and tries the other nodes")
 
-// ErrorOf returns the error as it is told to the peer.
+// ErrorOf converts err to the error that is sent to the peer.
 func ErrorOf(err error, code Code) *Error {
 	var fe *Error
 	if errors.As(err, &fe) {

@@ -61,8 +61,9 @@ func tooManyEdges(limit int) *frame.Error {
 		"the account's JWT allows %d connected edges, and this one keeps its messages: raise its `leaf` limit (nsc edit account --leaf-conns), and push it", max(limit, 0))}
 }
 
-// maxMessage returns the message size limit for the welcome. It never returns 0, which means no
-// limit. The edge stops at the first larger message and waits.
+// maxMessage returns the message size limit that the hub sends in its welcome frame. The result is
+// never 0, because the edge would read that as no limit. An export stops and waits at the first
+// larger message.
 func (c *edgeConn) maxMessage() int {
 	if c.limits.Payload == 0 {
 		return c.h.conf.MaxMessage

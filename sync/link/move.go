@@ -64,7 +64,7 @@ func (s *uplink) move(urls []string) error {
 	select {
 	case <-s.Context().Done():
 		return nil
-	case <-time.After(rand.N(s.e.conf.Timing.Reconnect/2 + 1)): // many edges are asked at once
+	case <-time.After(rand.N(s.e.conf.Timing.Reconnect/2 + 1)): // jitter: the hub asks many edges to move at once
 	}
 	found, stop := s.e.dialAny(s.Context(), targets, s.e.conf.Timing.Reconnect)
 	defer stop()

@@ -155,7 +155,7 @@ func (o *Observer) state(now time.Time) []*document {
 	defer o.mu.Unlock()
 	for i := range exports[:min(len(exports), frame.MaxOffers)] {
 		x, v := describe(&exports[i], now, &o.gauges[i]), exports[i].View()
-		if !o.gauges[i].behind && v.Queued == 0 { // the hub measures the rate itself
+		if !o.gauges[i].behind && v.Queued == 0 { // the export keeps up: omit its backlog and rate
 			x.Ledger.Waiting, x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, 0, time.Time{}, 0
 		}
 		// An older hub reads the summary, and adds the messages that it has rejected.

@@ -40,7 +40,7 @@ test('the verdict comes first, then the worst edge', async t => {
   assert.equal(shown.length, 400);
   assert.deepEqual(shown.slice(0, 16), edges.slice(0, 16).map(edge => edge.name));
   assert.ok(shown.includes('Kiosk <script>alert("Bonjour")</script>'));
-  // The accent is for those who need somebody.
+  // Only edges that need attention have the accent colour.
   const colours = await page.locator('#rows tr').evaluateAll(rows => rows.map(row => [row.matches('.act'), getComputedStyle(row.cells[1]).color]));
   const accent = colours[0][1];
   for (const [act, colour] of colours) assert.equal(colour === accent, act);

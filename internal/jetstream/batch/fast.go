@@ -470,7 +470,8 @@ func (f *Fast) commit(b *fastBatch, m *Message) {
 	f.send(m.Reply, AppendAck(nil, f.stream, b.id, b.out.stored, b.out.seq, false))
 }
 
-// close ends the batch of m. The input side may already belong to a new batch with the same ID.
+// close ends the batch that m belongs to. It leaves b.in open if the client has already started a
+// new batch with the same ID.
 func (b *fastBatch) close(m *Message) {
 	b.out.open = false
 	if b.in.number == m.number {

@@ -25,7 +25,8 @@ func TestStart(t *testing.T) {
 	}
 }
 
-// The log of id 7 is needed from record 100 on.
+// Missing reports the records that were removed from the start of a log. In this test the store
+// needs the log with ID 7, from LSN 100 on.
 func TestMissing(t *testing.T) {
 	begin := Start{Log: 7, From: 100}
 	log := func(id uint32, first storage.LSN) *wal.Info {

@@ -142,7 +142,8 @@ func (a *ages) add(seq uint64, time, stored, late int64) {
 func (a *ages) push(m TimeIndexEntry) {
 	a.dirty = true
 	n := len(a.entries)
-	// All existing messages were stored by now, even if the clock was set back.
+	// If the clock was set back, older entries may begin after the new one. Lower their times to keep
+	// the index sorted.
 	for i := n - 1; i > 0 && a.entries[i].Begin > m.Begin; i-- {
 		a.entries[i].Begin = m.Begin
 	}

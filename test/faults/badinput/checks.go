@@ -347,7 +347,7 @@ func mustFail(cmd *exec.Cmd, status int, want ...string) error {
 		return err
 	}
 	overdue := time.AfterFunc(10*time.Second, func() { _ = cmd.Process.Kill() })
-	_ = cmd.Wait() // the exit status tells
+	_ = cmd.Wait() // the exit status is checked instead
 	if !overdue.Stop() {
 		return fmt.Errorf("still running after 10 s, want an end with status %d:\n%s", status, out.String())
 	}

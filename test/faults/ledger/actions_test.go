@@ -189,7 +189,8 @@ func (r *run) toggleEdgeDisk() bool {
 	return true
 }
 
-// configure returns the exports for subjects that are given as "ab>A".
+// configure returns two fixed stream exports, and one subject export for each route. The route
+// "ab>A" exports the subjects a and b to the hub's stream A.
 func (r *run) configure(routes ...string) []transfer.Export {
 	exports := []transfer.Export{{Stream: "RING", To: "R", OnFull: pick(r, export.Reject, export.DropOldest)}, {Stream: "VALUES", To: "V"}}
 	for _, route := range routes {

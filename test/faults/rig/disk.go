@@ -83,7 +83,7 @@ func (d *Disk) Close() error {
 	return errors.Join(err, fmt.Errorf("unmount %s: still in use", d.MountPoint))
 }
 
-// Of linux/fs.h: _IOWR('X', 119, int) and _IOWR('X', 120, int).
+// From linux/fs.h: _IOWR('X', 119, int) and _IOWR('X', 120, int).
 const (
 	ioctlFreeze = 0xc0045877
 	ioctlThaw   = 0xc0045878

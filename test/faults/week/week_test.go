@@ -19,8 +19,8 @@ import (
 var full = flag.Bool("full", false, "run days of 24 hours with the engine's default sizes")
 
 const (
-	perMinute = 60   // sales
-	saleSize  = 1000 // bytes
+	perMinute = 60   // messages per minute; each stands for a sale
+	saleSize  = 1000 // bytes per message
 	warmDays  = 2    // the log reaches its working size within these
 	outageDay = 4
 )

@@ -208,7 +208,7 @@ func (t *Trap) Wait() error {
 	return t.err
 }
 
-// Of seccomp.h, struct seccomp_notif and struct seccomp_notif_resp.
+// From seccomp.h: struct seccomp_notif and struct seccomp_notif_resp.
 type notification struct {
 	id    uint64
 	pid   uint32 // of the thread
