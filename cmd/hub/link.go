@@ -63,6 +63,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		Rights:     node.EdgeRights(n.Config, invited.HasToken),
 		Devices:    invited.Edges(),
 		Admit:      node.AdmitEdge(n.Engine, n.FindAccount),
+		Live:       liveHub.Fleet,
 		Limits:     n.EdgeLimits,
 		CountOlder: countOlder,
 		Observe:    n.ObserveEdge,

@@ -28,7 +28,7 @@ func (e edges) openScope() (node.EdgeScope, error) {
 	if member == nil {
 		return node.SingleScope(hubedges.Open(hubedges.Options{
 			Engine: n.Engine, Links: e.Hub.Fleet, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
-		}), n.Engine, e.Hub), nil
+		}), n.Engine, e.Hub, e.whyHere), nil
 	}
 	urls, _, err := e.urls(nil)
 	if err != nil {
@@ -37,5 +37,5 @@ func (e edges) openScope() (node.EdgeScope, error) {
 	if n.Config().Edges.NoAdvertise {
 		urls = nil
 	}
-	return member.Edges.Listen(links.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount}), nil
+	return member.Edges.Listen(links.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: e.whyHere}), nil
 }

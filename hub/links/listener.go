@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petiole/hub/meta"
+	"petiole/internal/admin"
 	"petiole/internal/fleet"
 	"petiole/sync/link"
 )
@@ -30,6 +31,8 @@ type ListenerOptions struct {
 	Describe func() fleet.Hub
 	// FindAccount loads an account that this node has not needed yet. It may be nil.
 	FindAccount func(account string)
+	// Explain describes what the links of this node do with a message. It may be nil.
+	Explain func(admin.WhyRequest) []admin.Path
 }
 
 // Listener connects a node's listener for edges with the cluster.

@@ -94,6 +94,7 @@ func NewMember(o Options) (*Member, error) {
 	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o}, Revoked: m.revoked, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Sink.Serve)
 	m.serveFleet()
+	m.serveWhy()
 	m.serveBuckets()
 	m.serveNodes()
 	return m, nil

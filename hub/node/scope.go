@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"petiole/hub/edges"
+	"petiole/internal/admin"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/sync/link"
@@ -18,25 +19,29 @@ type EdgeScope interface {
 	RefusedEdges() []fleet.Edge
 	Measure([]fleet.Stream) []fleet.Stream
 	Forget(name string) (int, error)
+	Why(admin.WhyRequest) [][]admin.Path
 	Close()
 }
 
 // single is the scope of a hub without a cluster.
 type single struct {
 	*edges.Tracker
-	engine *jetstream.Engine
-	hub    *link.Hub
+	engine  *jetstream.Engine
+	hub     *link.Hub
+	explain func(admin.WhyRequest) []admin.Path
 }
 
 // SingleScope returns the scope of a hub that is not part of a cluster.
-func SingleScope(t *edges.Tracker, engine *jetstream.Engine, hub *link.Hub) EdgeScope {
-	return single{t, engine, hub}
+func SingleScope(t *edges.Tracker, engine *jetstream.Engine, hub *link.Hub, explain func(admin.WhyRequest) []admin.Path) EdgeScope {
+	return single{t, engine, hub, explain}
 }
 
 func (single) Sync(context.Context) error        { return nil }
 func (s single) RefusedEdges() []fleet.Edge      { return s.hub.RefusedEdges() }
 func (single) URLs() []string                    { return nil }
 func (s single) Forget(name string) (int, error) { return s.Tracker.Forget(name), nil }
+
+func (s single) Why(q admin.WhyRequest) [][]admin.Path { return [][]admin.Path{s.explain(q)} }
 
 func (s single) Measure(streams []fleet.Stream) []fleet.Stream {
 	return edges.Measure(s.engine, streams)

@@ -24,6 +24,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
+	"petiole/internal/plan"
 	"petiole/storage/vfs"
 	"petiole/sync/link"
 	"petiole/sync/live"
@@ -56,6 +57,8 @@ type Status struct {
 	// Live describes an edge's live subjects, and LiveEdges those of the edges at a hub's node.
 	Live      *live.Status      `json:"live,omitempty"`
 	LiveEdges []live.LinkStatus `json:"live_edges,omitempty"`
+	// Plan is an invited edge's response to its hub's latest plan.
+	Plan *plan.Status `json:"plan,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.

@@ -116,6 +116,7 @@ func Uplink(n *Node) (Link, error) {
 		Software: Version,
 		Respond:  handleAccountUpdates(cache),
 		Services: []func(*session.Session){live.Attach, n.planService(c)},
+		Live:     live.Fleet,
 		Disk:     n.Disk,
 		Log:      n.Log,
 	})
@@ -222,7 +223,7 @@ func (u noUplink) Close(context.Context) error { return nil }
 // Describe implements Link.
 func (u uplink) Describe(st *admin.Status) {
 	s := u.Status()
-	st.Hub, st.Live = &s, u.live.status()
+	st.Hub, st.Live, st.Plan = &s, u.live.status(), u.node.planStatus()
 }
 
 // Close implements Link.

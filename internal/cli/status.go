@@ -13,6 +13,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/fleet"
+	"petiole/sync/live"
 	"petiole/sync/transfer"
 )
 
@@ -134,6 +135,17 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		}
 		for _, e := range h.Exports {
 			row("export "+e.Label(), "%s", exportText(&e, time.Now()))
+		}
+		if p := st.Plan; p != nil {
+			if p.Reason != "" {
+				row("plan", "the hub's latest one is not applied: %s", p.Reason)
+			}
+			for _, r := range p.Refused {
+				row("plan", "%q is refused: %s", r.Entry, r.Reason)
+			}
+		}
+		if st.Live != nil && st.Live.State == live.StateAway {
+			row("live", "the hub does not answer, so requests to it get \"no responders\"")
 		}
 		for _, l := range h.Live {
 			row("live "+l.Label(), "%s", liveText(&l, time.Now()))

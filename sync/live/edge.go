@@ -32,6 +32,7 @@ type Edge struct {
 	o     EdgeOptions
 	seed  []byte
 	total tally
+	other tally // see Status.Other
 
 	mu       sync.Mutex // no holder calls a link
 	settings *plan.Settings
@@ -46,7 +47,9 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, fmt.Errorf("device key: %w", err)
 	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	return &Edge{o: o, seed: slices.Clone(seed), settings: &plan.Settings{}}, nil
+	e := &Edge{o: o, seed: slices.Clone(seed), settings: &plan.Settings{}}
+	e.other.parent = &e.total
+	return e, nil
 }
 
 // Set replaces the settings, also on an open link. It does not wait for the hub.
@@ -84,7 +87,7 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
 
 // Attach registers the service with the session of a new connection.
 func (e *Edge) Attach(s *session.Session) {
-	l := &Link{s: s, tally: &e.total, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
+	l := &Link{s: s, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
 	l.decide = func() { e.offer(l) }
 	settings, _ := e.current()
 	l.settings.Store(settings)
@@ -171,7 +174,7 @@ func (e *Edge) Status() Status {
 	case len(settings.Live) == 0:
 		st.State = StateOff
 	}
-	st.Counters = e.total.counters()
+	st.Counters, st.Other = e.total.counters(), e.other.counters()
 	for _, live := range settings.Live {
 		st.Entries = append(st.Entries, EntryStatus{Live: live, Counters: tallies[live].counters()})
 	}

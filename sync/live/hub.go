@@ -38,29 +38,29 @@ type Hub struct {
 	total tally
 
 	mu    sync.Mutex
-	links map[*Link]struct{}
+	links map[*auth.Identity]*Link
 }
 
 // NewHub returns a hub without edges.
 func NewHub(o HubOptions) *Hub {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	return &Hub{o: o, links: map[*Link]struct{}{}}
+	return &Hub{o: o, links: map[*auth.Identity]*Link{}}
 }
 
 // Attach registers the service with the session of an edge that has logged in.
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
-	l := &Link{s: s, id: id, tally: &tally{parent: &h.total}, log: h.o.Log, mutants: h.o.mutants, last: FirstEntry - 1}
+	l := &Link{s: s, id: id, tally: &tally{parent: &tally{parent: &h.total}}, log: h.o.Log, mutants: h.o.mutants, last: FirstEntry - 1}
 	l.decide = l.judge
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
 	service.Start = func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.links[l] = struct{}{}
+		h.links[id] = l
 	}
 	service.Closed = func() {
 		h.mu.Lock()
-		delete(h.links, l)
+		delete(h.links, id)
 		h.mu.Unlock()
 		l.close()
 	}
@@ -91,7 +91,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
 			return nil
 		}
-		l.newEntry(n.Channel, *n.Entry, &tally{parent: l.tally})
+		l.newEntry(n.Channel, *n.Entry, &tally{parent: l.tally.parent})
 	}
 	l.refresh()
 	return nil
@@ -181,7 +181,7 @@ func (l *Link) remedy() string {
 func (h *Hub) all() []*Link {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Collect(maps.Keys(h.links))
+	return slices.Collect(maps.Values(h.links))
 }
 
 // Link returns the link of an edge that is connected to this node, or nil. "" is the global account.
@@ -208,7 +208,7 @@ func (h *Hub) Links() (list []LinkStatus) {
 	for _, l := range h.all() {
 		st := l.status()
 		if r := l.id.Rights(); !l.s.Has(frame.FeatureLive) && len(r.Publish.Live)+len(r.Subscribe.Live) > 0 {
-			st.State, st.Reason = StateUpgrade, "the edge is too old for live subjects; upgrade it"
+			st.State, st.Reason = StateUpgrade, edgeTooOld
 		}
 		if st.State != StateOff {
 			list = append(list, LinkStatus{l.id.EdgeID, l.id.Name, l.id.Account, st})

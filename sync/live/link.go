@@ -64,7 +64,7 @@ type Link struct {
 	id       *auth.Identity                // the edge; nil at an edge
 	settings atomic.Pointer[plan.Settings] // nil at a hub
 	ext      Extension                     // may be nil
-	tally    *tally
+	tally    *tally                        // counts the messages of no entry; its parent counts all
 	log      *slog.Logger
 	mutants  mutants
 	decide   func() // updates the entries from the settings or rights; the caller holds work

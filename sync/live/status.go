@@ -29,6 +29,7 @@ type Status struct {
 	State    State         `json:"state"`
 	Reason   string        `json:"reason,omitempty"` // cause and remedy, for StateUpgrade and StateWaiting
 	Counters               // all messages, including answers
+	Other    Counters      `json:"other"` // the messages that belong to no entry, such as answers
 	Entries  []EntryStatus `json:"entries,omitempty"`
 }
 
@@ -122,7 +123,7 @@ func (l *Link) status() Status {
 			}
 		}
 	}
-	st.Counters = l.tally.counters()
+	st.Counters, st.Other = l.tally.parent.counters(), l.tally.counters()
 	for _, id := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[id]
 		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[id], Counters: e.tally.counters()}

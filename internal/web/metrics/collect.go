@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/plan"
 )
 
 // server reports the program and its clients.
@@ -131,6 +132,9 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 		s.put("edge_store_free_bytes", float64(e.Disk.Free), name)
 	}
 	s.put("edge_store_full", boolValue(e.Disk.Full || e.Disk.Limit != ""), name)
+	if p := e.Plan; p != nil {
+		s.put("edge_plan_applied", boolValue(p.State == plan.Applied && len(p.Refused) == 0), name)
+	}
 	s.live(e.Live, name)
 	type route struct{ stream, to string }
 	reported := make(map[route]bool)

@@ -63,6 +63,7 @@ var definitions = []definition{
 	{"edge_clock_offset_seconds", "edge", "How far the edge's clock is ahead of the hub's."},
 	{"edge_store_free_bytes", "edge", "Free space on the file system of the edge's store."},
 	{"edge_store_full", "edge", "1 while the edge refuses messages for lack of space."},
+	{"edge_plan_applied", "edge", "1 if an invited edge has applied all of its latest plan."},
 	{"edge_live_messages_total", "edge direction", "Live messages that have crossed the link: up, down, broadcast, replies."},
 	{"edge_live_dropped_total", "edge direction", "Live messages that were dropped."},
 	{"edge_live_refused_entries", "edge", "Live entries that are off, such as for lack of a right."},

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"petiole/internal/accounts"
+	"petiole/internal/admin"
+	"petiole/internal/app"
+	"petiole/internal/fleet"
+	"petiole/internal/plan"
+	"petiole/sync/frame"
+	"petiole/sync/live"
+)
+
+var _ app.HubExplainer = edges{}
+
+// Why implements [app.HubExplainer]. Each edge's node explains the edge's link.
+func (e edges) Why(q admin.WhyRequest) ([]admin.Path, error) {
+	known := e.scope.Report().Edges
+	if q.Edge != "" {
+		known = slices.DeleteFunc(slices.Clone(known), func(edge fleet.Edge) bool {
+			return edge.Name != q.Edge || q.Account != "" && q.Account != cmp.Or(edge.Account, accounts.Global)
+		})
+		if len(known) == 0 {
+			return nil, usage("no edge %q has ever linked: `hub edges` lists the edges and the open invitations", q.Edge)
+		}
+		q.Account = known[0].Account
+	}
+	if q.Account == accounts.Global {
+		q.Account = ""
+	}
+	x, err := e.node.Explain(q.Account, q.Subject)
+	if err != nil {
+		return nil, err
+	}
+	var links []admin.Step
+	var arrivals []admin.Path
+	for _, paths := range e.scope.Why(q) {
+		links, arrivals = append(links, paths[0].Steps...), append(arrivals, paths[1:]...)
+	}
+	answered := map[string]bool{}
+	for _, s := range links {
+		answered[s.To] = true
+	}
+	for i := range known {
+		edge := &known[i]
+		if to := "edge " + edge.Name; !answered[to] && edge.Account == q.Account && (q.Edge != "" || !edge.Online && listens(edge, cmp.Or(x.MappedTo, q.Subject))) {
+			answered[to] = true
+			links = append(links, admin.Step{To: to, Detail: absence(edge)})
+		}
+	}
+	if len(links) == 0 {
+		links = []admin.Step{app.CrossingStep("edges", live.Uncovered)}
+	}
+	order := func(s admin.Step) string { return fmt.Sprint(s.Reached, s.To) } // problems first, because a broadcast has hundreds of steps
+	slices.SortFunc(links, func(a, b admin.Step) int { return cmp.Compare(order(a), order(b)) })
+	here := admin.Path{From: "published at the hub", Steps: append(app.Steps(app.WithoutLeaves(x)), links...)}
+	return append([]admin.Path{here}, arrivals...), nil
+}
+
+// listens reports whether the edge had an entry for the hub's subject when it was last connected.
+func listens(edge *fleet.Edge, subj string) bool {
+	return slices.ContainsFunc(edge.Live, func(l fleet.Live) bool {
+		_, ok := plan.Live{Down: l.Subject, Prefix: l.Prefix}.ToEdge(subj)
+		return l.Direction != "up" && l.Subject != "" && ok
+	})
+}
+
+// absence says why no node has described the edge's link.
+func absence(edge *fleet.Edge) string {
+	switch {
+	case !edge.Revoked.IsZero():
+		return "it is revoked"
+	case edge.Online && edge.Node != "":
+		return fmt.Sprintf("its node %s does not answer, or is too old for this command", edge.Node)
+	case edge.Refused != "":
+		return "the hub refuses its link: " + edge.Refused
+	}
+	return "it is not connected; live messages do not wait for it"
+}
+
+// whyHere explains the links of this node. The first path has a step for each edge that the subject
+// concerns. If q names an edge, the path of a message from that edge follows.
+func (e edges) whyHere(q admin.WhyRequest) []admin.Path {
+	paths := []admin.Path{{}}
+	x, err := e.node.Explain(q.Account, q.Subject)
+	if err != nil { // without the account this node has none of its edges
+		return paths
+	}
+	for _, l := range e.live.All(q.Account) {
+		name := l.Identity().Name
+		if q.Edge != "" && name != q.Edge {
+			continue
+		}
+		down := l.Outgoing(cmp.Or(x.MappedTo, q.Subject), app.Offered(x, name))
+		if !l.Session().Has(frame.FeatureLive) && (q.Edge != "" || l.Identity().Rights().MayReceive(q.Subject, "")) {
+			down = live.TooOld
+		}
+		if q.Edge != "" || down != live.Uncovered {
+			paths[0].Steps = append(paths[0].Steps, app.CrossingStep("edge "+name, down))
+		}
+		if q.Edge != "" && down != live.TooOld {
+			up, arrived := l.Incoming(q.Subject)
+			paths = append(paths, app.ArrivalPath("edge "+name, up, arrived))
+		}
+	}
+	return paths
+}

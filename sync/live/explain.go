@@ -1,0 +1,102 @@
+package live
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/internal/subject"
+	"petiole/sync/frame"
+)
+
+// This file runs the link's checks on an imaginary message, for `why`. Nothing is sent or counted.
+
+// Crossing describes what a link does with a message.
+type Crossing struct {
+	Entry   string // the entry that covers the subject, such as "up alarm.>"; empty if there is none
+	Subject string // the message's subject at the other end, if an entry covers it
+	Stopped string // why the message does not cross; empty if it does
+}
+
+// Crossings that involve no entry.
+var (
+	Uncovered = Crossing{Stopped: refusedNoEntry} // the subject has nothing to do with the link
+	TooOld    = Crossing{Stopped: edgeTooOld}
+)
+
+// Outgoing describes what happens to a message that is published at this end. offered says that
+// the broker's dry run has chosen this link, which shows that the other end subscribes.
+func (l *Link) Outgoing(subj string, offered bool) Crossing {
+	l.work.Lock()
+	defer l.work.Unlock()
+	c, e := l.covering(subj, true)
+	if offered {
+		c.Stopped = ""
+	} else if c.Stopped == "" {
+		c.Stopped = cmp.Or(l.Why(subj), e.whyNotOffered(subj))
+	}
+	return c
+}
+
+// whyNotOffered explains why the broker passes over a link that would accept the message. e may be nil.
+func (e *entry) whyNotOffered(subj string) string {
+	switch {
+	case e == nil:
+	case e.peerOverflows:
+		return tooManyGroups
+	default:
+		for item := range e.peer {
+			if item.Queue != "" && subject.Matches(e.prefix+item.Subject, subj) {
+				return "another member of queue group " + item.Queue + " is chosen for this message"
+			}
+		}
+	}
+	return "no client at the other end subscribes to it"
+}
+
+// Incoming describes what happens to a message from the other end that would have the subject subj
+// here. Unless the link stops it, x says where it goes.
+func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
+	l.work.Lock()
+	c, e := l.covering(subj, false)
+	l.work.Unlock()
+	if c.Stopped != "" {
+		return c, x
+	} else if e == nil {
+		return Uncovered, x
+	}
+	var m broker.LeafMsg
+	if _, c.Stopped = l.newCodec().decode(&frame.Message{Channel: e.channel, Subject: []byte(subj[len(e.prefix):]), Request: true}, &m); c.Stopped == "" {
+		x = l.Leaf().Explain(string(m.Subject))
+	}
+	return c, x
+}
+
+// covering finds the entry for a subject of this end, even if the entry is off. It prefers one that
+// is on. The caller holds work.
+func (l *Link) covering(subj string, outbound bool) (c Crossing, found *entry) {
+	for _, channel := range slices.Sorted(maps.Keys(l.entries)) {
+		e := l.entries[channel]
+		if e.outbound != outbound || !hasPrefix([]byte(subj), e.prefix) || !plan.Matches(e.Subject(), subj[len(e.prefix):]) || found != nil && found.isActive() {
+			continue
+		}
+		found, c = e, Crossing{Entry: e.String(), Subject: subj[len(e.prefix):]}
+		if l.id == nil {
+			c.Subject = e.ToHub(subj)
+		}
+		if !e.isActive() {
+			c.Stopped = cmp.Or(e.broken, e.refused, l.waiting, "the hub has not accepted the entry yet")
+		}
+	}
+	return c, found
+}
+
+// All returns the links of the account's edges that are connected to this node, sorted by name. ""
+// is the global account.
+func (h *Hub) All(account string) []*Link {
+	list := slices.DeleteFunc(h.all(), func(l *Link) bool { return l.id.Account != account || l.s.Context().Err() != nil })
+	slices.SortFunc(list, func(a, b *Link) int { return cmp.Compare(a.id.Name, b.id.Name) })
+	return list
+}

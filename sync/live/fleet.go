@@ -1,0 +1,53 @@
+package live
+
+import (
+	"cmp"
+
+	"petiole/internal/fleet"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+)
+
+const edgeTooOld = "the edge is too old for live subjects; upgrade it"
+
+// Fleet describes the edge's live entries for the fleet view.
+func (e *Edge) Fleet() []fleet.Live { return e.Status().fleet() }
+
+// Fleet describes the live entries of a connected edge for the fleet view.
+func (h *Hub) Fleet(id *auth.Identity) (list []fleet.Live) {
+	h.mu.Lock()
+	l := h.links[id]
+	h.mu.Unlock()
+	if l == nil {
+		return nil
+	}
+	if l.s.Has(frame.FeatureLive) {
+		return l.status().fleet()
+	}
+	// The edge has named no entries, so its rights show what its plan wants.
+	for _, s := range id.Rights().Publish.Live {
+		list = append(list, fleet.Live{Direction: "up", Subject: s, Refused: edgeTooOld})
+	}
+	for _, s := range id.Rights().Subscribe.Live {
+		list = append(list, fleet.Live{Direction: "down", Subject: s, Refused: edgeTooOld})
+	}
+	return list
+}
+
+// fleet returns an item for each entry, and one for the other messages if there were any.
+func (st Status) fleet() (list []fleet.Live) {
+	for _, e := range st.Entries {
+		l := e.Counters.fleet()
+		l.Direction, l.Subject, l.Prefix = e.Direction(), e.Subject(), e.Prefix
+		l.Refused, l.Waiting = cmp.Or(e.Refused, st.Reason), uint64(e.Backlog)
+		list = append(list, l)
+	}
+	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 {
+		list = append(list, other)
+	}
+	return list
+}
+
+func (c Counters) fleet() fleet.Live {
+	return fleet.Live{Msgs: c.Sent + c.Received, Dropped: c.Dropped, DroppedLast: c.LastDrop.Round(0), DropReason: c.DropReason}
+}
