@@ -90,7 +90,7 @@ func TestServeReplacesNothingElse(t *testing.T) {
 	if err := os.WriteFile(notes, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := serve(notes); err == nil || !strings.Contains(err.Error(), "something else") {
+	if _, err := serve(notes); err == nil || !strings.Contains(err.Error(), "another file has that name") {
 		t.Errorf("in place of a file: %v", err)
 	}
 	if text, err := os.ReadFile(notes); string(text) != "mine" {
