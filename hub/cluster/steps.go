@@ -12,7 +12,7 @@ import (
 	"petiole/hub/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/requests"
+	"petiole/internal/subject"
 )
 
 // salvageEvery limits how often a stream's only replica is salvaged without an operator.
@@ -199,7 +199,7 @@ func conflictingStream(state *meta.State, spec *meta.Spec, node string) *meta.St
 			if s.Group != 0 || s.On(node) == nil {
 				return s
 			}
-		} else if requests.Overlap(s.Config.Subjects, spec.Config.Subjects) {
+		} else if subject.AnyOverlap(s.Config.Subjects, spec.Config.Subjects) {
 			return s
 		}
 	}

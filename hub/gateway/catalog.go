@@ -158,7 +158,7 @@ func (g *Gateway) conflicts() (texts []string) {
 			case ours.Name == theirs.Name:
 				texts = append(texts, fmt.Sprintf("stream %q of account %q exists in cluster %q as well, and each cluster uses its own: save the messages of one, then delete it",
 					ours.Name, ours.Account, theirs.Cluster))
-			case overlap(ours.Subjects, theirs.Subjects):
+			case subject.AnyOverlap(ours.Subjects, theirs.Subjects):
 				texts = append(texts, fmt.Sprintf("stream %q of account %q shares subjects with stream %q in cluster %q, and only one stores each message: change the subjects of one",
 					ours.Name, ours.Account, theirs.Name, theirs.Cluster))
 			}
@@ -166,10 +166,4 @@ func (g *Gateway) conflicts() (texts []string) {
 	}
 	slices.Sort(texts)
 	return texts
-}
-
-func overlap(as, bs []string) bool {
-	return slices.ContainsFunc(as, func(a string) bool {
-		return slices.ContainsFunc(bs, func(b string) bool { return subject.Overlaps(a, b) })
-	})
 }

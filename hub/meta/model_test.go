@@ -11,7 +11,7 @@ import (
 
 	"petiole/hub/group"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/requests"
+	"petiole/internal/subject"
 )
 
 var nodeNames = []string{"a", "b", "c", "d", "e"}
@@ -118,7 +118,7 @@ func checkState(t *rapid.T, s *State) {
 			}
 		}
 		for other := range s.All() {
-			if other != st && requests.Overlap(st.Config.Subjects, other.Config.Subjects) {
+			if other != st && subject.AnyOverlap(st.Config.Subjects, other.Config.Subjects) {
 				t.Fatalf("%v and %v overlap", st.Key(), other.Key())
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"petiole/hub/gateway"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/requests"
+	"petiole/internal/subject"
 )
 
 // home returns the other cluster that should get a message for a stream, or "". This cluster's own
@@ -92,7 +92,7 @@ func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
 		added = slices.DeleteFunc(added, func(s string) bool { return slices.Contains(old.Config.Subjects, s) })
 	}
 	for _, s := range r.remoteStreams(r.acc.Name()) {
-		if requests.Overlap(s.Subjects, added) {
+		if subject.AnyOverlap(s.Subjects, added) {
 			return api.ErrStreamSubjectOverlap
 		}
 	}

@@ -51,7 +51,7 @@ func TestGateways_StreamIsReachableFromAllClusters(t *testing.T) {
 		}
 		expect(t, a.js(0), "STREAM.DELETE.FAR", "", 0)
 		expect(t, b.js(0), "STREAM.INFO.FAR", "", 10059)
-		equal(t, "created anew in", create(a.js(1), "FAR", 1).CachedInfo().Cluster.Name, "a")
+		equal(t, "created again in", create(a.js(1), "FAR", 1).CachedInfo().Cluster.Name, "a")
 	})
 }
 

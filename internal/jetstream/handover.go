@@ -8,9 +8,9 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/subject"
 )
 
 // A capture stream stores an export's subjects while no other stream does. When a new or changed
@@ -105,7 +105,7 @@ func (a *admin) planHandover(acc *tenant.Account, cfg *api.StreamConfig, plan Pl
 	}
 	for id, taken := range a.streams.subjects {
 		gives := slices.ContainsFunc(h.Donors, func(s *Stream) bool { return s.replica.ID == id })
-		if id.Account == acc.Name() && id.Name != cfg.Name && !gives && requests.Overlap(taken, cfg.Subjects) {
+		if id.Account == acc.Name() && id.Name != cfg.Name && !gives && subject.AnyOverlap(taken, cfg.Subjects) {
 			return nil, api.ErrStreamSubjectOverlap
 		}
 	}
@@ -177,7 +177,7 @@ func (h *handover) collect() (gifts []donation, _ error) {
 			return gifts, api.ErrStreamSubjectOverlap
 		}
 		had := s.Config().Subjects
-		kept := slices.DeleteFunc(slices.Clone(had), func(subj string) bool { return requests.Overlap([]string{subj}, h.cfg.Subjects) })
+		kept := slices.DeleteFunc(slices.Clone(had), func(subj string) bool { return subject.AnyOverlap([]string{subj}, h.cfg.Subjects) })
 		if len(kept) == 0 {
 			kept = NoSubjects(s.Name())
 		}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/jetstream/requests"
 	"petiole/internal/subject"
 )
 
@@ -33,7 +32,7 @@ func (c *subjectIndex) claim(set *streamSet, id catalog.ID, subjects []string) b
 	}
 	if slices.ContainsFunc(subjects, func(s string) bool { return c.index.Overlaps(indexKey(id.Account, s)) }) {
 		for other, taken := range set.subjects {
-			if other.Account == id.Account && other != id && requests.Overlap(taken, subjects) {
+			if other.Account == id.Account && other != id && subject.AnyOverlap(taken, subjects) {
 				return false
 			}
 		}

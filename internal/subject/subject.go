@@ -185,6 +185,18 @@ func Overlaps[A, B Chars](a A, b B) bool {
 	}
 }
 
+// AnyOverlap reports whether a pattern of a overlaps a pattern of b.
+func AnyOverlap(a, b []string) bool {
+	for _, x := range a {
+		for _, y := range b {
+			if Overlaps(x, y) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // NumTokens returns the number of tokens of s.
 func NumTokens[T Chars](s T) int {
 	n := 1

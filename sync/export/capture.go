@@ -103,7 +103,7 @@ func survey(to string, subjects []string, streams []local, claimed func(to strin
 		switch s := &streams[i]; {
 		case s.of == to && at.own == nil:
 			at.own = s
-		case !overlap(s.subjects, subjects):
+		case !subject.AnyOverlap(s.subjects, subjects):
 		case s.of != "" && !claimed(s.of):
 			at.donors = append(at.donors, s.name)
 		default:
@@ -111,13 +111,6 @@ func survey(to string, subjects []string, streams []local, claimed func(to strin
 		}
 	}
 	return at
-}
-
-// overlap reports whether some subject matches both lists.
-func overlap(a, b []string) bool {
-	return slices.ContainsFunc(a, func(x string) bool {
-		return slices.ContainsFunc(b, func(y string) bool { return subject.Overlaps(x, y) })
-	})
 }
 
 // prefixMade begins the name of each capture stream.
@@ -254,7 +247,7 @@ func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 
 // unsent reports whether a stream takes no new messages for an export but still has unsent ones.
 func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
-	ended := !overlap(st.Config().Subjects, h.Subjects)
+	ended := !subject.AnyOverlap(st.Config().Subjects, h.Subjects)
 	if len(h.Subjects) == 0 { // the hold covers the whole stream
 		ended = captureOf(st) == h.To && closed(st)
 	}
@@ -341,17 +334,19 @@ func fit(cfg *api.StreamConfig, to string, subjects []string) {
 // plan implements [jetstream.Planner]: capture streams hand their subjects over to a client's stream.
 func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Plan, _ error) {
 	heir := localOf(cfg)
-	wanted := func(c SubjectExport) bool { return c.account() == account && overlap(c.Subjects, cfg.Subjects) }
+	wanted := func(c SubjectExport) bool {
+		return c.account() == account && subject.AnyOverlap(c.Subjects, cfg.Subjects)
+	}
 	if heir.of != "" || !slices.ContainsFunc(s.choices, wanted) {
 		return plan, nil
 	}
 	for _, st := range s.e.StreamsOf(account) {
 		subjects := st.Config().Subjects
-		if captureOf(st) == "" || st.Name() == cfg.Name || !overlap(subjects, cfg.Subjects) {
+		if captureOf(st) == "" || st.Name() == cfg.Name || !subject.AnyOverlap(subjects, cfg.Subjects) {
 			continue
 		}
 		for _, subj := range subjects {
-			if overlap([]string{subj}, cfg.Subjects) && !heir.covers(subj) { // the export would lose the rest
+			if subject.AnyOverlap([]string{subj}, cfg.Subjects) && !heir.covers(subj) { // the export would lose the rest
 				refused := *api.ErrStreamSubjectOverlap
 				refused.Description += fmt.Sprintf(": %s captures %q for the hub; take all of that subject, without a transform, or change the export", st.Name(), subj)
 				return plan, &refused

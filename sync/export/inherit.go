@@ -247,7 +247,7 @@ func widen(subj string, bounds, avoid []string) string {
 		if r != '.' {
 			continue
 		}
-		if p := subj[:i+1] + ">"; !overlap([]string{p}, avoid) && (len(bounds) == 0 || within(p, bounds)) {
+		if p := subj[:i+1] + ">"; !subject.AnyOverlap([]string{p}, avoid) && (len(bounds) == 0 || within(p, bounds)) {
 			return p
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/subject"
 )
 
 // Settle makes the streams match the configured exports: the subject exports in choices, and the
@@ -76,7 +77,7 @@ func (s locator) releaseSubjects(log *slog.Logger) {
 		c := &s.choices[i]
 		for _, st := range s.e.StreamsOf(c.account()) {
 			if captureOf(st) != c.To || !slices.ContainsFunc(s.choices, func(o SubjectExport) bool {
-				return o.To != c.To && o.account() == c.account() && overlap(o.Subjects, st.Config().Subjects)
+				return o.To != c.To && o.account() == c.account() && subject.AnyOverlap(o.Subjects, st.Config().Subjects)
 			}) {
 				continue
 			}

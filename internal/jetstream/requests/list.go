@@ -1,8 +1,6 @@
 package requests
 
 import (
-	"slices"
-
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
 	"petiole/storage"
@@ -15,13 +13,6 @@ func Page[T any](list []T, offset, limit int) ([]T, api.Paged) {
 	return list[offset:min(offset+limit, len(list))], p
 }
 
-// Overlap reports whether any subject can match both lists of patterns.
-func Overlap(a, b []string) bool {
-	return slices.ContainsFunc(a, func(x string) bool {
-		return slices.ContainsFunc(b, func(y string) bool { return subject.Overlaps(x, y) })
-	})
-}
-
 // Selects reports whether a subject filter selects a stream. An empty filter selects all streams.
 func Selects(filter string, cfg *api.StreamConfig) bool {
 	if filter == "" {
@@ -31,7 +22,7 @@ func Selects(filter string, cfg *api.StreamConfig) bool {
 	if home := cfg.Bucket(); len(subjects) == 0 && home != "" { // a bucket fed by edges has no subjects, but clients find it by subject
 		subjects = []string{home + ">"}
 	}
-	return subject.Valid(filter) && Overlap(subjects, []string{filter})
+	return subject.Valid(filter) && subject.AnyOverlap(subjects, []string{filter})
 }
 
 // maxDeleted limits the number of deleted sequences in a response. Gaps from an edge can be
