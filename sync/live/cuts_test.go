@@ -74,10 +74,13 @@ func TestCuts(t *testing.T) {
 }
 
 func runCuts(t *testing.T, r *rig, random *rand.Rand) {
+	requests, cuts := 1000, 50
+	if testing.Short() {
+		requests, cuts = 200, 10
+	}
 	const (
-		requests, cuts = 1000, 50
-		period         = 30 * time.Second // between the starts of two cuts
-		pause          = cuts * period / requests
+		period = 30 * time.Second // between the starts of two cuts
+		pause  = period / 20
 		// A link is away this long after its line was cut, at the latest. Later requests get "no responders".
 		detection = pause + 3*time.Second
 	)

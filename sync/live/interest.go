@@ -40,10 +40,18 @@ type interestSet struct {
 	items  map[broker.Interest]int
 	count  int
 	overAt int // count when the set went over its limit; 0: it has not
+	long   int // subscriptions that are too long to announce; count leaves them out
 }
+
+// over reports whether the set cannot be announced item by item.
+func (s *interestSet) over() bool { return s.overAt > 0 || s.long > 0 }
 
 // change adds delta to the item's count, and reports whether the announcement changes.
 func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
+	if len(item.Subject)+len(item.Queue) > maxInterest {
+		s.long += delta
+		return s.long == max(delta, 0)
+	}
 	if s.count += delta; s.overAt > 0 {
 		return false
 	}
@@ -55,7 +63,7 @@ func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
 	if n <= 0 {
 		delete(s.items, item)
 	}
-	if len(s.items) > limit || len(item.Subject)+len(item.Queue) > maxInterest {
+	if len(s.items) > limit {
 		s.items, s.overAt = nil, s.count
 	}
 	return n == max(delta, 0)
@@ -90,7 +98,7 @@ func (a *announcer) stale() bool {
 }
 
 // overflows reports whether the entry has too many queue groups.
-func (a *announcer) overflows() bool { return a.groups.overAt > 0 }
+func (a *announcer) overflows() bool { return a.groups.over() }
 
 // succeed makes a continue where old, which may be nil, has stopped.
 func (a *announcer) succeed(old *announcer) {
@@ -120,7 +128,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 		return dst
 	}
 	plain := a.plain.items
-	if a.plain.overAt > 0 {
+	if a.plain.over() {
 		plain = map[broker.Interest]int{{Subject: a.pattern}: 1}
 	}
 	for _, items := range []map[broker.Interest]int{plain, a.groups.items} {

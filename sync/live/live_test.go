@@ -207,6 +207,13 @@ func TestManySubscriptions(t *testing.T) {
 		hub.expect("s1.cmd.0", noResponders)
 		equal(t, "groups at the limit", resize(maxGroups, "q").Refused, "")
 		hub.expect("s1.cmd.255", "shop cmd.255")
+		resize(0, "")
+
+		long := shop.serve("cmd."+strings.Repeat("x", maxInterest), "", "shop")
+		equal(t, "with a long subject", resize(3, "").Interest, 1)
+		hub.expect("s1."+long.Subject, "shop "+long.Subject)
+		r.must(long.Unsubscribe())
+		equal(t, "without it", resize(3, "").Interest, 3)
 		equal(t, "connections", e.link.Status().Connects, 1)
 	})
 }
