@@ -64,6 +64,23 @@ func TestInvitationWorksOnce(t *testing.T) {
 	})
 }
 
+// Nodes that need the key for replies at the same moment agree on one.
+func TestOneReplyKey(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		keys := make([]string, len(r.Nodes))
+		var wg sync.WaitGroup
+		for i := range keys {
+			wg.Go(func() { keys[i] = string(must(r.tracker(i).ReplyKey())) })
+		}
+		wg.Wait()
+		for i, key := range keys {
+			if later := string(must(r.tracker(i).ReplyKey())); key == "" || key != keys[0] || later != key {
+				t.Errorf("node %d has %s and then %s, node 0 has %s", i, key, later, keys[0])
+			}
+		}
+	})
+}
+
 func TestReplaceAndRevoke(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		old := r.edge("old", 2, join(r.tracker(1), must(r.tracker(0).Invite(invitation("shop")))[0]))

@@ -122,6 +122,18 @@ func (h *hostile) closed() frame.Code {
 	return frame.CodeOf(carrier.Explain(h.conn.Err(), "", 0))
 }
 
+// The hub buffers little for a peer that has not logged in.
+func TestBytesBeforeTheLogin(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		h, began := r.dialRaw(t), time.Now()
+		h.export(make([]byte, maxEarlyBytes/2))
+		h.export(make([]byte, maxEarlyBytes/2))
+		if code := h.closed(); code != frame.CodeTooLarge || time.Since(began) > 2*earlyBytesCheck {
+			t.Errorf("closed with %v after %v", code, time.Since(began))
+		}
+	})
+}
+
 // raw builds a frame with arbitrary fields and a correct checksum.
 func raw(n uint32, typ frame.Type, flags byte, payload []byte) []byte {
 	b := binary.BigEndian.AppendUint32(nil, n)
