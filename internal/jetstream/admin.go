@@ -90,7 +90,7 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 		return nil, false, err
 	}
 	err = h.run(func() error {
-		if err := a.proposeCreate(acc, cfg, [16]byte(newUID()), time.Now()); err != nil {
+		if err := a.proposeCreate(acc, cfg.Name, cfg, [16]byte(newUID()), time.Now()); err != nil {
 			return err
 		}
 		if s, refused = a.streams.lookup(id); s == nil { // the new stream is already offline
@@ -107,17 +107,17 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 }
 
 // proposeCreate allocates a group ID and a store for a new stream, and waits until the stream
-// exists.
-func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
+// exists. name differs from the configuration's only for a hidden import.
+func (a *admin) proposeCreate(acc *tenant.Account, name string, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
 	b, err := json.Marshal(cfg)
 	if err != nil {
 		return err
 	}
 	group := a.catalog.Allocate()
-	if err := a.stores.prepare(catalog.ID{Account: acc.Name(), Name: cfg.Name}, group, cfg.Storage); err != nil {
+	if err := a.stores.prepare(catalog.ID{Account: acc.Name(), Name: name}, group, cfg.Storage); err != nil {
 		return err
 	}
-	cmd := command.StreamCreate{Group: uint64(group), UID: uid, Created: created.UnixNano(), Name: cfg.Name, Config: b}
+	cmd := command.StreamCreate{Group: uint64(group), UID: uid, Created: created.UnixNano(), Name: name, Config: b}
 	if acc.Name() != a.o.Account.Name() {
 		cmd.Account = acc.Name()
 	}
@@ -192,6 +192,9 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	s, svc, err := a.streams.serving(acc.Name(), in.Name)
 	if err != nil {
 		return nil, res, err
+	}
+	if s.replica.Config().Import != nil {
+		return nil, res, api.ErrImport
 	}
 	// The configuration decides which consumers are logged.
 	s.consumersMu.Lock()
@@ -360,21 +363,24 @@ func (a *admin) remove(s *Stream) error {
 }
 
 // removeNamed deletes a stream, even an offline one that cannot be repaired.
-func (a *admin) removeNamed(acc *tenant.Account, name string) error {
-	err := a.removeLocal(acc.Name(), name)
+func (a *admin) removeNamed(acc *tenant.Account, name string, imports bool) error {
+	err := a.removeLocal(acc.Name(), name, imports)
 	if err == nil {
 		acc.StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)
 	}
 	return err
 }
 
-func (a *admin) removeLocal(account, name string) error {
+// removeLocal deletes a stream of this node. It refuses an online import unless imports is set.
+func (a *admin) removeLocal(account, name string, imports bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var group storage.GroupID
 	id := catalog.ID{Account: account, Name: name}
 	s, offline := a.streams.lookup(id)
 	switch d := a.repairs.Find(id); {
+	case s != nil && s.replica.Config().Import != nil && !imports:
+		return api.ErrImport
 	case s != nil: // even without a service: a conversion to a replica may be waiting for disk space
 		group = s.replica.Group
 	case d != nil:
@@ -395,7 +401,7 @@ func (a *admin) removeAll(account string) error {
 		if id.Account != account {
 			continue
 		}
-		if err := a.removeNamed(a.accounts.Get(account), id.Name); err != nil && !errors.Is(err, api.ErrStreamNotFound) {
+		if err := a.removeNamed(a.accounts.Get(account), id.Name, true); err != nil && !errors.Is(err, api.ErrStreamNotFound) {
 			return err
 		}
 	}

@@ -101,7 +101,9 @@ func (e *Engine) Tenants() *tenant.Registry { return e.accounts }
 func (e *Engine) Tenant(account string) *tenant.Account { return e.accounts.Get(account) }
 
 // RemoveLocal deletes this node's unreplicated stream, even an offline one. It sends no advisory.
-func (e *Engine) RemoveLocal(account, name string) error { return e.admin.removeLocal(account, name) }
+func (e *Engine) RemoveLocal(account, name string) error {
+	return e.admin.removeLocal(account, name, true)
+}
 
 // CheckConfig refuses a configuration that would make the stream capture its own consumers'
 // deliveries.

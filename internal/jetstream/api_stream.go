@@ -135,7 +135,7 @@ func (r *request) streamDelete() (any, error) {
 	if err := requests.CheckEmpty(r.data); err != nil {
 		return nil, err
 	}
-	if err := r.front.admin.removeNamed(r.acc, r.args[0]); err != nil {
+	if err := r.front.admin.removeNamed(r.acc, r.args[0], false); err != nil {
 		return nil, err
 	}
 	return &api.SuccessResponse{Success: true}, nil

@@ -29,6 +29,12 @@ func (a *applier) applyMeta(r *wal.Record) error {
 		}
 		a.applyDelete(&c, r)
 		return nil
+	case command.KindStreamSwap:
+		var c command.StreamSwap
+		if err := c.Decode(r.Data); err != nil {
+			return err
+		}
+		return a.applySwap(&c, r)
 	}
 	return command.Unknown(command.KindOf(r.Data), "the meta group's")
 }

@@ -48,7 +48,7 @@ func (p *placer) createLocal(spec *Spec) (*Stream, error) {
 	}
 	s, offline := p.streams.lookup(id)
 	if s == nil && offline == nil {
-		if err := p.admin.proposeCreate(p.accounts.Get(id.Account), &spec.Config, spec.UID, spec.Created); err != nil {
+		if err := p.admin.proposeCreate(p.accounts.Get(id.Account), spec.Config.Name, &spec.Config, spec.UID, spec.Created); err != nil {
 			return nil, err
 		}
 		s, offline = p.streams.lookup(id)

@@ -99,7 +99,7 @@ func (s *Stream) State() storage.State { return s.replica.Store.State() }
 // Info describes the stream as the API does.
 func (s *Stream) Info() *api.StreamInfo {
 	st := s.replica.Store.State()
-	cfg := s.Config()
+	cfg := s.replica.Config().Shown()
 	cfg.Metadata = api.WithVersions(cfg.Metadata, broker.DefaultVersion, APILevel, cfg.Level())
 	info := &api.StreamInfo{Config: cfg, Domain: s.acc.Domain(), Created: s.replica.Created, TimeStamp: time.Now().UTC(), State: requests.State(&st, s.NumConsumers())}
 	s.describeCopies(info)

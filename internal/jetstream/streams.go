@@ -91,11 +91,11 @@ func (set *streamSet) serving(account, name string) (*Stream, *service.Service, 
 	return s, svc, nil
 }
 
-// of returns an account's streams, sorted by name.
+// of returns an account's streams that clients see, sorted by name.
 func (set *streamSet) of(a *tenant.Account) []*Stream {
 	var list []*Stream
 	for _, s := range set.all() {
-		if s.acc == a {
+		if s.acc == a && !s.Hidden() {
 			list = append(list, s)
 		}
 	}
@@ -123,7 +123,7 @@ func (set *streamSet) configs(keep func(catalog.ID) bool) iter.Seq[*api.StreamCo
 // count adds the streams, consumers and reservations of an account to info. Nil means all accounts.
 func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.AccountInfo {
 	for _, s := range set.all() {
-		if a != nil && s.acc != a {
+		if a != nil && s.acc != a || s.Hidden() {
 			continue
 		}
 		info.CountStream(s.replica.Config(), s.NumConsumers())
@@ -183,7 +183,11 @@ func (set *streamSet) add(list ...*Stream) {
 }
 
 func (set *streamSet) remove(s *Stream) {
-	set.change(func() { delete(set.online, s.replica.ID) })
+	set.change(func() {
+		if set.online[s.replica.ID] == s { // a rebuilt import may have taken the name
+			delete(set.online, s.replica.ID)
+		}
+	})
 }
 
 // restore replaces an offline stream with its rebuilt one.

@@ -164,6 +164,14 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 		var c command.Copy
 		err = c.Decode(b)
 		return "copy", fmt.Sprintf("origin %s identity %q after seq %d through %d messages %d", c.Key, c.To.Origin, c.From.Through, c.To.Through, len(c.Msgs)), err
+	case command.KindEpoch:
+		var c command.Epoch
+		err = c.Decode(b)
+		return "epoch", fmt.Sprintf("%x begins after seq %d", c.ID, c.Last), err
+	case command.KindStreamSwap:
+		var c command.StreamSwap
+		err = c.Decode(b)
+		return "swap", fmt.Sprintf("group %d replaces group %d", c.New, c.Old), err
 	case command.KindStreamCreate, command.KindStreamOf:
 		var c command.StreamCreate
 		err = c.Decode(b)

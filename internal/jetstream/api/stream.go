@@ -183,6 +183,9 @@ type StreamConfig struct {
 	PersistMode            PersistMode       `json:"persist_mode,omitempty"`
 	AllowBatchPublish      bool              `json:"allow_batched,omitempty"`
 	Metadata               map[string]string `json:"metadata,omitempty"`
+
+	// Import is set for an edge's import. Clients neither set nor see it; see [StreamConfig.Shown].
+	Import *Import `json:"petiole_import,omitempty"`
 }
 
 // StreamConfigRequest is the body of STREAM.CREATE and STREAM.UPDATE.

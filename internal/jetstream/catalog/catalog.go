@@ -150,6 +150,15 @@ func (b *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
 	b.advance(lsn, storage.Earlier(lsn, held))
 }
 
+// Swap is Remove and Put in one step, so that no save has only one of them. group may be 0.
+func (b *Catalog) Swap(r *Record, group uint64, s Files, lsn, held storage.LSN) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.remove(group, s)
+	b.records[r.Group], b.dirty[r.Group] = r, struct{}{}
+	b.advance(lsn, storage.Earlier(lsn, held))
+}
+
 func (b *Catalog) remove(group uint64, s Files) {
 	if _, ok := b.records[group]; ok {
 		delete(b.removed, group) // an unsaved Replace may have set it

@@ -37,12 +37,14 @@ const (
 	KindAnnotated Kind = 14 // stream: like KindIngest, with an Annotation
 	KindRules     Kind = 15 // stream: newer rules apply from here on
 	KindCopy      Kind = 16 // stream: append messages of the stream that it copies
-	kindStreamEnd Kind = 17
+	KindEpoch     Kind = 17 // stream: a new run of the service begins
+	kindStreamEnd Kind = 18
 
 	KindStreamCreate Kind = 32 // meta: create a stream
 	KindStreamDelete Kind = 33 // meta: delete a stream
 	KindStreamOf     Kind = 34 // meta: create a stream in a named account
-	kindMetaEnd      Kind = 35
+	KindStreamSwap   Kind = 35 // meta: replace an import with its rebuilt copy
+	kindMetaEnd      Kind = 36
 
 	// ConsumerKinds is the first kind of the consumers' commands.
 	ConsumerKinds Kind = 64

@@ -18,11 +18,13 @@ type Copy struct {
 	Time, Steady int64
 	Msgs         []CopyMsg
 
-	// The following fields are only for imports.
+	// First and Drop are only for imports. One record removes a limited number of messages, so the
+	// driver repeats them until none is left.
+	First uint64         // remove all messages below this sequence; 0: none
+	Drop  []storage.Span // remove these sequences; ascending
 
-	First  uint64         // remove all messages below this sequence; 0: none
-	Drop   []storage.Span // remove these sequences; ascending
-	Epochs []Epoch        // the origin's epochs that the copy lacks, oldest first
+	// Epochs, unless empty, replaces the copy's list of the origin's epochs.
+	Epochs []Epoch
 }
 
 // CopyMsg is a message of the origin.
@@ -35,11 +37,6 @@ type CopyMsg struct {
 	Subject string
 	Header  []byte // aliases the record after Decode
 	Data    []byte // aliases the record after Decode
-}
-
-// Epoch is one run of an origin's service. Version and Last are the origin's at its start.
-type Epoch struct {
-	ID, Version, Last uint64
 }
 
 // CopyStop says why a mirror has stopped for good.
@@ -118,10 +115,7 @@ func (c *Copy) AppendTo(dst []byte) []byte {
 	for _, s := range c.Drop {
 		dst = appendUints(dst, s.First, s.Last)
 	}
-	for _, e := range c.Epochs {
-		dst = appendUints(dst, e.ID, e.Version, e.Last)
-	}
-	return dst
+	return AppendEpochs(dst, c.Epochs)
 }
 
 // Decode reads a record; headers and data alias b.
@@ -155,10 +149,7 @@ func (c *Copy) Decode(b []byte) error {
 	for n = r.Uint(); n > 0 && !r.Failed(); n-- {
 		c.Drop = append(c.Drop, storage.Span{First: r.Uint(), Last: r.Uint()})
 	}
-	for r.Len() > 0 && !r.Failed() {
-		c.Epochs = append(c.Epochs, Epoch{ID: r.Uint(), Version: r.Uint(), Last: r.Uint()})
-	}
-	if r.Failed() {
+	if c.Epochs = ReadEpochs(&r); r.Failed() {
 		return malformed(KindCopy)
 	}
 	return nil

@@ -489,6 +489,9 @@ func (m *Machine) HandOver() {
 	}
 }
 
+// Moved tells waiting clients to pull again, because the consumer continues on a rebuilt stream.
+func (m *Machine) Moved() { m.dismiss("409 Leadership Change") }
+
 func (m *Machine) dismiss(status string) {
 	for _, r := range m.wait.all() {
 		m.status(r.reply, status, r.n, r.bytes)

@@ -129,14 +129,19 @@ func (f *Feeds) Open(ctx context.Context, req *Request) (Feed, error) {
 			return feed, err
 		}
 	}
+	if req.Config.Import != nil { // only the link serves an import; SetLink ends ctx
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	return f.Consumer.Open(ctx, req)
 }
 
 // Release implements [Provider]. It calls both providers, because either may have served the copy.
 func (f *Feeds) Release(ctx context.Context, req *Request) {
-	for _, p := range []Provider{f.currentLink(), f.Consumer} {
-		if p != nil {
-			p.Release(ctx, req)
-		}
+	if link := f.currentLink(); link != nil {
+		link.Release(ctx, req)
+	}
+	if req.Config.Import == nil {
+		f.Consumer.Release(ctx, req)
 	}
 }

@@ -191,6 +191,9 @@ func (r *Replica) Lock() { r.mu.Lock() }
 // Unlock releases the lock.
 func (r *Replica) Unlock() { r.mu.Unlock() }
 
+// Hidden reports whether the replica is an import that is being built, and does not have its name yet.
+func (r *Replica) Hidden() bool { return r.ID.Name != r.Config().Name && r.Config().Import != nil }
+
 // String names the stream in logs.
 func (r *Replica) String() string { return r.ID.String() }
 

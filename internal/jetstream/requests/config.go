@@ -216,6 +216,7 @@ func unsupported(cfg *api.StreamConfig) *api.Error {
 		asked bool
 		what  string
 	}{
+		{cfg.Import != nil, "creating or changing an import through the API"},
 		{cfg.AllowMsgCounter, "a counter stream"},
 		{cfg.AllowMsgSchedules, "message scheduling"},
 	} {

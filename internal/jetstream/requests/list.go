@@ -19,6 +19,9 @@ func Selects(filter string, cfg *api.StreamConfig) bool {
 		return true
 	}
 	subjects := cfg.Subjects
+	if cfg.Import != nil {
+		subjects = cfg.ImportedSubjects()
+	}
 	if home := cfg.Bucket(); len(subjects) == 0 && home != "" { // a bucket fed by edges has no subjects, but clients find it by subject
 		subjects = []string{home + ">"}
 	}

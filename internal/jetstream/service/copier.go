@@ -49,9 +49,10 @@ type driver struct {
 	done   chan struct{} // closed when the goroutine has ended
 
 	// Owned by the goroutine.
-	pos      command.CopyPosition
-	unsynced bool // applied records may not be durable yet
-	direct   bool // the mirror is listed in Env.Mirrors
+	pos        command.CopyPosition
+	unsynced   bool // applied records may not be durable yet
+	unfinished bool // the last record has left some of its removals undone
+	direct     bool // the mirror is listed in Env.Mirrors
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64

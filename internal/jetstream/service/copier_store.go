@@ -33,8 +33,11 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 			continue
 		}
 		err := d.proposeCopy(ctx, part)
-		if err != nil && !errors.Is(err, stream.ErrFull) || err == nil && part == &rest {
+		if err != nil && !errors.Is(err, stream.ErrFull) || err == nil && part == &rest && !d.unfinished {
 			return err
+		}
+		for len(rest.Drop) > 0 && d.r.Store.NumIn(storage.Filter{}, rest.Drop[:1]) == 0 && part == &rest {
+			rest.Drop = rest.Drop[1:]
 		}
 		for len(rest.Msgs) > 0 && rest.Msgs[0].Seq <= d.pos.Through {
 			rest.Msgs = rest.Msgs[1:]
@@ -113,7 +116,7 @@ func (d *driver) proposeCopy(ctx context.Context, c *command.Copy) error {
 		return err
 	}
 	if res.Copied != nil {
-		d.pos, d.unsynced = *res.Copied, true
+		d.pos, d.unsynced, d.unfinished = *res.Copied, true, res.Unfinished
 	}
 	d.intake.logLeftOut("origin", d.source.Name, res.LeftOut)
 	return res.Err

@@ -92,6 +92,7 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	s := &Service{term: t, cfg: r.Config()}
 	t.applyNow, t.onTimer = s.applyUnlogged, s.tick
 	t.raiseRules()
+	t.beginEpoch()
 	ages, err := startAges(t)
 	if err != nil {
 		return nil, err
@@ -99,6 +100,7 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	s.republisher = newRepublisher(r, env.Log)
 	s.Expiry = &Expiry{term: t, ages: ages}
 	s.Delivery = newDelivery(t, s.Expiry)
+	s.Delivery.paused = r.Hidden()
 	s.Sweeper = newSweeper(t)
 	s.Intake = newIntake(t, ages)
 	s.Copier = &Copier{term: t, intake: s.Intake}
@@ -253,6 +255,7 @@ func (s *Service) tick() {
 	}
 	s.timerAt = time.Time{}
 	s.raiseRules()
+	s.proposeEpoch()
 	s.Delivery.tick()
 	s.Delivery.dropReading()
 	s.Expiry.tick()

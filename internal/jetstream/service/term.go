@@ -31,6 +31,7 @@ type term struct {
 	timerAt     time.Time // zero: not armed
 
 	rulesProposed bool // see raiseRules
+	epoch         epoch
 }
 
 // resigned reports whether the service was closed because another node took over. The caller holds

@@ -114,10 +114,16 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	next.Skipped += r.LeftOut
 	m.origins.set(c.Key, next)
 	r.Copied = &next
-	if m.cfg.Mirror != nil {
-		return m.skipThrough(next.Through)
+	if len(c.Epochs) > 0 {
+		m.epochs.set(c.Key, c.Epochs)
 	}
-	return nil
+	if m.cfg.Mirror == nil {
+		return nil
+	}
+	if err := m.skipThrough(next.Through); err != nil || m.cfg.Import == nil {
+		return err
+	}
+	return m.followRemovals(c, r)
 }
 
 // checkCopy returns why a record cannot be applied at the position pos, or nil.
@@ -197,7 +203,10 @@ func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error
 			return err
 		}
 	}
-	return m.put(&p, r) // the message's age counts from p.cmd.Time, its arrival
+	if err := m.put(&p, r); err != nil || m.cfg.Import == nil { // the message's age counts from p.cmd.Time, its arrival
+		return err
+	}
+	return m.raiseFloor(p.msg.Subject, min(in.Floor, in.Seq))
 }
 
 // takes reports whether a copied message has a valid subject and is within the size limits. The

@@ -58,8 +58,10 @@ type Result struct {
 	Position *command.Position
 	Err      error
 	// Copied is the position after a Copy, or nil if Err refused the whole record.
-	Copied  *command.CopyPosition
-	LeftOut uint64 // Ingest, Copy: number of messages that the stream's settings rejected
+	Copied *command.CopyPosition
+	// Unfinished is set if a Copy has left some of its removals for another record.
+	Unfinished bool
+	LeftOut    uint64 // Ingest, Copy: number of messages that the stream's settings rejected
 
 	// Fatal is set if the store failed. The machine's state is then undefined, and must be
 	// recovered from disk.
@@ -101,6 +103,7 @@ type Machine struct {
 	past      map[string][]command.IncarnationEnd // same keys as positions; the slices are immutable
 
 	origins  origins
+	epochs   epochs
 	ids      dedup
 	ages     ages
 	ttls     ttls
@@ -197,6 +200,10 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			m.positions[strings.Clone(key[len(PrefixPos):])] = p
 		case strings.HasPrefix(key, PrefixOrigin):
 			if m.origins.restore(key, value) != nil {
+				m.unreadable = append(m.unreadable, key)
+			}
+		case strings.HasPrefix(key, PrefixEpochs):
+			if !m.epochs.restore(key, value) {
 				m.unreadable = append(m.unreadable, key)
 			}
 		case strings.HasPrefix(key, PrefixPast):
@@ -353,6 +360,11 @@ func (m *Machine) Apply(record []byte) (r Result) {
 			}
 			err = m.copyFrom(&c, &r)
 		}
+	case command.KindEpoch:
+		var c command.Epoch
+		if err = c.Decode(record); err == nil {
+			m.epochs.begin(c)
+		}
 	default:
 		err = command.Unknown(r.Kind, "a stream's")
 	}
@@ -460,7 +472,7 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
-	return m.ids.changes(m.index.changes(m.origins.changes(kvs), m.ttlHead()))
+	return m.ids.changes(m.index.changes(m.origins.changes(m.epochs.changes(kvs)), m.ttlHead()))
 }
 
 // Touch makes the next Changes return all keyed state.
@@ -475,6 +487,7 @@ func (m *Machine) Touch() {
 		m.dirtyPast[key] = struct{}{}
 	}
 	m.origins.touch()
+	m.epochs.touch()
 	m.index.touch()
 	m.ids.fresh = m.ids.head
 	m.ids.ticked = m.ids.at != 0
@@ -492,6 +505,7 @@ func (m *Machine) Saved() {
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
 	clear(m.origins.dirty)
+	clear(m.epochs.dirty)
 	m.index.saved(m.ttlHead())
 	m.ids.saved()
 }

@@ -1,0 +1,81 @@
+package api
+
+import (
+	"maps"
+	"strings"
+	"time"
+)
+
+// HubAPIPrefix is the prefix under which an edge reaches its hub's JetStream API.
+const HubAPIPrefix = "$JS.hub.API"
+
+// MetaImport is a metadata key. STREAM.INFO shows it with the value "true" for an import.
+const MetaImport = "petiole.import"
+
+// Import marks a mirror as an edge's import, and holds the settings of its origin that clients see
+// but the import does not apply. The hub applies them, and the import follows its removals.
+type Import struct {
+	Subjects      []string      `json:"subjects,omitempty"`
+	MaxMsgs       int64         `json:"max_msgs"`
+	MaxBytes      int64         `json:"max_bytes"`
+	MaxAge        time.Duration `json:"max_age"`
+	MaxMsgsPer    int64         `json:"max_msgs_per_subject"`
+	MaxMsgSize    int32         `json:"max_msg_size"`
+	Discard       DiscardPolicy `json:"discard"`
+	DiscardNewPer bool          `json:"discard_new_per_subject,omitempty"`
+	Duplicates    time.Duration `json:"duplicate_window,omitempty"`
+	Sealed        bool          `json:"sealed,omitempty"`
+	DenyDelete    bool          `json:"deny_delete,omitempty"`
+	DenyPurge     bool          `json:"deny_purge,omitempty"`
+	AllowRollup   bool          `json:"allow_rollup_hdrs,omitempty"`
+	AllowMsgTTL   bool          `json:"allow_msg_ttl,omitempty"`
+	MarkerTTL     time.Duration `json:"subject_delete_marker_ttl,omitempty"`
+}
+
+// ImportConfig returns the stored configuration of an import of the hub's stream name. filter may be
+// empty. o is the hub's configuration of the stream.
+func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
+	metadata := WithoutVersions(o.Metadata)
+	maps.DeleteFunc(metadata, func(key, _ string) bool { return strings.HasPrefix(key, "petiole.") }) // these keys change how a stream works
+	return &StreamConfig{
+		Name: name, Description: o.Description, Metadata: metadata,
+		Mirror:       &StreamSource{Name: name, FilterSubject: filter, External: &ExternalStream{APIPrefix: HubAPIPrefix}},
+		MaxConsumers: -1, MaxMsgs: -1, MaxBytes: -1, MaxMsgsPer: -1, MaxMsgSize: -1, Replicas: 1,
+		AllowDirect: o.AllowDirect, DenyDelete: true, DenyPurge: true,
+		Import: &Import{
+			Subjects: o.Subjects, MaxMsgs: o.MaxMsgs, MaxBytes: o.MaxBytes, MaxAge: o.MaxAge, MaxMsgsPer: o.MaxMsgsPer,
+			MaxMsgSize: o.MaxMsgSize, Discard: o.Discard, DiscardNewPer: o.DiscardNewPer, Duplicates: o.Duplicates,
+			Sealed: o.Sealed, DenyDelete: o.DenyDelete, DenyPurge: o.DenyPurge, AllowRollup: o.AllowRollup,
+			AllowMsgTTL: o.AllowMsgTTL, MarkerTTL: o.SubjectDeleteMarkerTTL,
+		},
+	}
+}
+
+// Shown returns the configuration as clients see it. An import shows the limits of its origin.
+func (c *StreamConfig) Shown() StreamConfig {
+	s, o := *c, c.Import
+	if o == nil {
+		return s
+	}
+	s.Import, s.Metadata = nil, map[string]string{MetaImport: "true"}
+	maps.Copy(s.Metadata, c.Metadata)
+	s.MaxMsgs, s.MaxBytes, s.MaxAge, s.MaxMsgsPer, s.MaxMsgSize = o.MaxMsgs, o.MaxBytes, o.MaxAge, o.MaxMsgsPer, o.MaxMsgSize
+	s.Discard, s.DiscardNewPer, s.Duplicates = o.Discard, o.DiscardNewPer, o.Duplicates
+	s.Sealed, s.DenyDelete, s.DenyPurge, s.AllowRollup = o.Sealed, o.DenyDelete, o.DenyPurge, o.AllowRollup
+	s.AllowMsgTTL, s.SubjectDeleteMarkerTTL = o.AllowMsgTTL, o.MarkerTTL
+	return s
+}
+
+// ImportedSubjects returns the subjects that an import holds, or nil for any other stream.
+func (c *StreamConfig) ImportedSubjects() []string {
+	switch {
+	case c.Import == nil:
+		return nil
+	case c.Mirror.FilterSubject != "":
+		return []string{c.Mirror.FilterSubject}
+	}
+	return c.Import.Subjects
+}
+
+// ErrImport refuses a client's change of an import.
+var ErrImport = ErrStreamOfflineReason.With("err", "it is an import, which only follows the hub: change the stream at the hub, or the edge's imports")

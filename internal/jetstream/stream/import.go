@@ -1,0 +1,78 @@
+package stream
+
+import (
+	"errors"
+	"fmt"
+
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// An import is a mirror whose stored configuration has no limits, TTLs or rollups. It removes only
+// the messages that its records name; see sync/feed/README.md.
+
+// raiseFloor removes a subject's messages below floor.
+func (m *Machine) raiseFloor(name string, floor uint64) error {
+	s, ok := m.store.Subject(name)
+	if !ok || s.First >= floor {
+		return nil
+	}
+	if err := m.remove(s.First); err != nil { // usually the only one, and cheaper than a range
+		return err
+	}
+	if s, _ = m.store.Subject(name); s.First >= floor {
+		return nil
+	}
+	_, err := m.removeRange(name, floor, 0, func() (uint64, error) { return m.store.Trim(name, floor, s.Msgs) })
+	return err
+}
+
+// followRemovals applies a record's First and Drop. It stops after one removal batch, and then sets
+// r.Unfinished.
+func (m *Machine) followRemovals(c *command.Copy, r *Result) (err error) {
+	left := m.removalBatch()
+	if st := m.store.State(); st.Msgs > 0 && c.First > st.First {
+		if r.Unfinished = c.First <= st.Last && m.count("", c.First) > left; r.Unfinished {
+			r.Removed, err = m.purged(m.store.Trim("", c.First, left))
+		} else {
+			r.Removed, err = m.doPurge("", c.First, 0)
+		}
+		if err != nil {
+			return fmt.Errorf("removing the messages below %d: %w", c.First, err)
+		}
+	}
+	for _, span := range c.Drop {
+		for seq := span.First; seq <= span.Last; seq++ {
+			if seq, err = m.nextStored(seq); err != nil {
+				return err
+			}
+			if seq == 0 || seq > span.Last {
+				break
+			}
+			if r.Removed >= left {
+				r.Unfinished = true
+				return nil
+			}
+			if err := m.remove(seq); err != nil {
+				return err
+			}
+			r.Removed++
+		}
+	}
+	return nil
+}
+
+// nextStored returns the first sequence from seq on that has a message, or 0.
+func (m *Machine) nextStored(seq uint64) (uint64, error) {
+	if m.store.Has(seq) {
+		return seq, nil
+	}
+	msg, err := m.store.LoadNext(storage.Filter{}, seq)
+	if bad, damaged := storage.Damaged(err); damaged {
+		return bad, nil
+	}
+	if errors.Is(err, storage.ErrEOF) {
+		return 0, nil
+	}
+	return msg.Seq, err
+}

@@ -1,0 +1,52 @@
+package jetstream
+
+import (
+	"sync"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// This file has the methods through which package sync/feed reads a stream.
+
+// Epochs returns the stream's epochs, oldest first. The last is that of the running service. From
+// the first call on, every service of the stream logs an epoch.
+func (s *Stream) Epochs() ([]command.Epoch, error) {
+	svc := s.serving()
+	if svc == nil {
+		return nil, api.ErrClusterNotAvail
+	}
+	return svc.Epochs()
+}
+
+// OriginEpochs returns the epochs that the stream knows of one of its origins.
+func (s *Stream) OriginEpochs(src *api.StreamSource) []command.Epoch {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.Epochs(src.Key())
+}
+
+// View calls fn with the stream's store, which fn must only read. The stream changes meanwhile,
+// except while fn holds the lock. All streams may wait for that lock.
+func (s *Stream) View(fn func(store storage.Store, lock sync.Locker) error) error {
+	release, err := s.replica.Pin()
+	if err != nil {
+		return err
+	}
+	defer release()
+	return fn(s.replica.Store, s.replica)
+}
+
+// AwaitDurable waits until the changes applied so far are durable. Unlike Sync, it does not wait
+// for a replicated stream's proposals.
+func (s *Stream) AwaitDurable() error {
+	if s.env.o.SyncInterval <= 0 {
+		return nil
+	}
+	return s.replica.Sync()
+}
+
+// SharedConfig returns the current configuration, which the caller must not modify. Each change
+// yields a new pointer. SharedConfig takes no lock.
+func (s *Stream) SharedConfig() *api.StreamConfig { return s.replica.Config() }
