@@ -55,7 +55,7 @@ var layers = [][]string{
 	{"internal/jetstream"},
 	{"sync/export", "sync/replay", "sync/carrier", "sync/internal", "internal/simnet/simcarrier"},
 	{"sync/auth", "sync/session"},
-	{"sync/transfer"},
+	{"sync/feed", "sync/transfer"},
 	{"sync/report", "sync/plans"},
 	{"sync/link"},
 	{"sync/live"},

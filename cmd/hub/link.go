@@ -11,6 +11,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/monitor"
 	"petiole/sync/auth"
+	"petiole/sync/feed"
 	"petiole/sync/link"
 	"petiole/sync/live"
 	"petiole/sync/session"
@@ -22,6 +23,7 @@ type edges struct {
 	node    *app.Node
 	invited *devices.Registry
 	live    *live.Hub
+	feeds   *feed.Hub
 	scope   node.EdgeScope
 	unwatch func()
 	untune  func()
@@ -56,6 +58,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		countOlder = clusterNode(n).Edges.CountOlder
 	}
 	liveHub := node.Live(n.Broker, invited, clusterNode(n), n.Log)
+	feeds := node.Feeds(n.Engine, clusterNode(n), n.Log)
 	hub, err := link.NewHub(link.HubOptions{
 		Config:     lc,
 		Sink:       hubedges.Guard(sink),
@@ -68,7 +71,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		CountOlder: countOlder,
 		Observe:    n.ObserveEdge,
 		Respond:    n.AnswerEdge,
-		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach},
+		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach, feeds.Attach},
 		Software:   app.Version,
 		Log:        n.Log,
 	})
@@ -81,7 +84,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	if !lc.Clustered && len(c.Edges.Users) == 0 && c.Operator == nil && len(invited.List()) == 0 {
 		n.Log.Info("no edge may connect yet: `hub invite NAME` lets one in")
 	}
-	e := edges{Hub: hub, node: n, invited: invited, live: liveHub}
+	e := edges{Hub: hub, node: n, invited: invited, live: liveHub, feeds: feeds}
 	if e.scope, err = e.openScope(); err != nil {
 		hub.Close()
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
@@ -94,6 +97,7 @@ func startLink(n *app.Node) (app.Link, error) {
 func (e edges) Describe(st *admin.Status) {
 	s := e.Status()
 	st.Edges, st.LiveEdges = &s, e.live.Links()
+	st.Feeds = e.feeds.Status()
 }
 
 // Close implements app.Link.

@@ -189,6 +189,9 @@ func messages(ctx context.Context, js jetstream.JetStream, name string) ([]strin
 	var got []string
 	for seq := s.CachedInfo().State.FirstSeq; seq <= s.CachedInfo().State.LastSeq && seq > 0; seq++ {
 		m, err := s.GetMsg(ctx, seq)
+		if errors.Is(err, jetstream.ErrMsgNotFound) && s.CachedInfo().Config.Mirror != nil { // outside its filter
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

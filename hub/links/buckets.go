@@ -61,7 +61,7 @@ type buckets struct {
 // histories.
 func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
 	o := m.o
-	b := &buckets{leaders{o}, m.work.ctx, map[string][]edges.Record{}, map[string]bool{}}
+	b := &buckets{leaders{Options: o}, m.work.ctx, map[string][]edges.Record{}, map[string]bool{}}
 	if b.Isolated() {
 		return nil, api.ErrClusterNotAvail
 	}

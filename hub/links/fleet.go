@@ -107,7 +107,7 @@ func (l *Listener) runTracker() {
 		}
 		// An isolated node gives up its tracker, because the other nodes choose an owner among
 		// themselves.
-		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{l.m.o}).Isolated() {
+		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{Options: l.m.o}).Isolated() {
 			l.closeTracker((*edges.Tracker).Abandon)
 		} else if _, err := l.openTracker(l.work.ctx); err != nil {
 			l.m.o.Log.Debug("the edge tracker is not open yet", "error", err)

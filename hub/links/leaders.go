@@ -9,8 +9,11 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// leaders implements [ingest.Cluster].
-type leaders struct{ Options }
+// leaders implements [ingest.Cluster] and [feed.Cluster].
+type leaders struct {
+	Options
+	service string // the mesh's service that Dial connects to
+}
 
 func (l leaders) Name() string { return l.Mesh.Name() }
 
@@ -42,5 +45,5 @@ func (l leaders) Create(ctx context.Context, account string, cfg api.StreamConfi
 func (l leaders) Isolated() bool { return l.Cluster.MetaLeader() == "" }
 
 func (l leaders) Dial(ctx context.Context, node string) (net.Conn, error) {
-	return l.Mesh.Dial(ctx, node, serviceExports)
+	return l.Mesh.Dial(ctx, node, l.service)
 }

@@ -1,6 +1,7 @@
 // Package links makes the nodes of a cluster act as one hub for edges.
 //
 //	exports          go to their stream's leader                    leaders.go, hub/ingest
+//	imports          come from their stream's leader                leaders.go, sync/feed
 //	invited edges    are values in the meta state                   devices.go, hub/devices
 //	URLs, keyring    are too; each node adds its own                listener.go, sync/link
 //	the fleet        is tracked by one node, which polls the rest   fleet.go, buckets.go, hub/edges
@@ -25,11 +26,13 @@ import (
 	"petiole/hub/mesh"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/sync/feed"
 )
 
 // Services of the mesh.
 const (
 	serviceExports     = "edges.exports"
+	serviceFeed        = "edges.feed"
 	serviceSince       = "edges.since"
 	serviceConnected   = "edges.connected"
 	serviceReport      = "edges.report"
@@ -64,6 +67,7 @@ type Options struct {
 // Member is a node's part in serving edges. It survives reloads of the configuration.
 type Member struct {
 	Sink    *ingest.Sink
+	Feeds   *feed.Hub
 	Devices *devices.Registry
 
 	o        Options
@@ -91,8 +95,10 @@ func NewMember(o Options) (*Member, error) {
 	}); err != nil {
 		return nil, err
 	}
-	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o}, Revoked: m.revoked, Log: o.Log})
+	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Sink.Serve)
+	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Log: o.Log})
+	o.Mesh.Accept(serviceFeed, m.Feeds.Serve)
 	m.serveFleet()
 	m.serveWhy()
 	m.serveBuckets()
@@ -104,6 +110,7 @@ func NewMember(o Options) (*Member, error) {
 func (m *Member) Start() {
 	m.work.follow(func(context.Context) error {
 		m.Sink.Reroute()
+		m.Feeds.Reroute()
 		return m.Devices.Refresh()
 	})
 	m.work.follow(m.Devices.Adopt)

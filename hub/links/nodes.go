@@ -38,7 +38,7 @@ func (m *Member) serveNodes() {
 		s.Node = (*m.describe.Load())()
 		if l := m.listener.Load(); l != nil {
 			s.Edges, s.Refused = l.Hub.Links(), l.Hub.RefusedEdges()
-			if l.Hub.Err() == nil && !(leaders{m.o}).Isolated() {
+			if l.Hub.Err() == nil && !(leaders{Options: m.o}).Isolated() {
 				s.URLs = l.Advertise
 			}
 		}

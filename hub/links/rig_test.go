@@ -20,6 +20,7 @@ import (
 	"petiole/hub/node/nodetest"
 	"petiole/internal/bubble"
 	"petiole/internal/fleet"
+	"petiole/internal/plan"
 	"petiole/internal/simnet"
 	"petiole/internal/testwait"
 	"petiole/storage"
@@ -27,6 +28,7 @@ import (
 	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/session"
 	"petiole/sync/transfer"
 )
 
@@ -107,7 +109,9 @@ func (r *rig) listen(i int) {
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"*"}}},
 		},
 		Sink: edges.Guard(m.Node.Edges.Sink), Devices: m.Node.Edges.Devices.Edges(),
-		Log: slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
+		Rights:   func(*auth.Identity) *plan.Rights { return &plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}} },
+		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Feeds.Attach},
+		Log:      slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
 		Carrier: &quic.Carrier{Socket: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
 			h.sock, err = r.socket(network, addr)
 			return h.sock, err

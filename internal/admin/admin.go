@@ -26,6 +26,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/plan"
 	"petiole/storage/vfs"
+	"petiole/sync/feed"
 	"petiole/sync/link"
 	"petiole/sync/live"
 )
@@ -59,6 +60,9 @@ type Status struct {
 	LiveEdges []live.LinkStatus `json:"live_edges,omitempty"`
 	// Plan is an invited edge's response to its hub's latest plan.
 	Plan *plan.Status `json:"plan,omitempty"`
+	// Imports describes an edge's imports. Feeds describes what a hub's connected edges copy from it.
+	Imports []feed.Status    `json:"imports,omitempty"`
+	Feeds   []feed.HubStatus `json:"feeds,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.

@@ -31,6 +31,7 @@ type uplink struct {
 	unfollow func() // stops followHub
 	unwatch  func() // ends watchParts
 	live     liveEdge
+	imports  importsEdge
 }
 
 // byName returns a predicate that reports whether a stream is exported by name.
@@ -69,6 +70,7 @@ func Uplink(n *Node) (Link, error) {
 		n.settleExports(c)
 	}
 	if c.Uplink == nil {
+		n.deleteImports(c)
 		return nil, nil
 	}
 	if n.Engine == nil {
@@ -108,6 +110,7 @@ func Uplink(n *Node) (Link, error) {
 	if err != nil {
 		return nil, err
 	}
+	imports := n.newImports(c)
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config:   lc,
 		Device:   device,
@@ -115,7 +118,7 @@ func Uplink(n *Node) (Link, error) {
 		States:   states,
 		Software: Version,
 		Respond:  handleAccountUpdates(cache),
-		Services: []func(*session.Session){live.Attach, n.planService(c)},
+		Services: []func(*session.Session){live.Attach, imports.Attach, n.planService(c)},
 		Live:     live.Fleet,
 		Disk:     n.Disk,
 		Log:      n.Log,
@@ -124,8 +127,9 @@ func Uplink(n *Node) (Link, error) {
 		return nil, Exit(ExitConfig, fmt.Errorf("hub: %w", err))
 	}
 	live.stop = n.FollowSettings(live.Set)
+	imports.unfollow = n.FollowSettings(imports.Set)
 	edge.Start()
-	return uplink{edge, n, followHub(cache, edge), n.watchParts(exports, lc.Exports), live}, nil
+	return uplink{edge, n, followHub(cache, edge), n.watchParts(exports, lc.Exports), live, imports}, nil
 }
 
 // partsOf returns one export for each stream that the exports take messages from.
@@ -224,6 +228,7 @@ func (u noUplink) Close(context.Context) error { return nil }
 func (u uplink) Describe(st *admin.Status) {
 	s := u.Status()
 	st.Hub, st.Live, st.Plan = &s, u.live.status(), u.node.planStatus()
+	st.Imports = u.imports.Status()
 }
 
 // Close implements Link.
@@ -232,6 +237,7 @@ func (u uplink) Close(ctx context.Context) error {
 		u.unwatch()
 		u.unfollow()
 		u.live.stop()
+		u.imports.close()
 		return u.Edge.Close()
 	})
 }

@@ -81,3 +81,9 @@ func (m meta) stored(key string) ([]byte, error) {
 func (m meta) Put(key string, value []byte) error {
 	return m.db.Put(bucket, metadb.KV{Key: key, Value: value})
 }
+
+// IsImport reports whether src is an import, which cannot be exported.
+func IsImport(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return ok && st.SharedConfig().Import != nil
+}

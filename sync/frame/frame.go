@@ -113,6 +113,9 @@ const (
 	FeatureAnnotate uint64 = 1 << 10
 	// FeatureNodes says that the hub is a cluster. It names its nodes, and may send CodeMoved.
 	FeatureNodes uint64 = 1 << 11
+	// FeatureFeed allows feeds, which copy the hub's streams to the edge; frame types 0x40 to 0x4f
+	// belong to it.
+	FeatureFeed uint64 = 1 << 12
 	// FeaturePlan says that the hub sends an invited edge its plan.
 	FeaturePlan uint64 = 1 << 13
 	// FeatureMove says that the edge moves to another node when the hub asks it to.

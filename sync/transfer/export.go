@@ -69,6 +69,9 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 		return nil, false, nil
 	}
 	src, ok = x.sender.opts.Sources.Stream(x.conf.Account, name)
+	if export.IsImport(src) {
+		return nil, false, fmt.Errorf("stream %s is an import, whose messages the hub already has: remove the export", name)
+	}
 	return src, ok, nil
 }
 

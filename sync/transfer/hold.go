@@ -98,7 +98,7 @@ func (x *exporter) holdNamed() {
 	}
 	src, found := x.sender.opts.Sources.Stream(x.conf.Account, x.conf.Stream)
 	h, holds := src.(export.Holder)
-	if !found || !holds {
+	if !found || !holds || export.IsImport(src) {
 		return
 	}
 	if want, needed := export.HoldOf(h, &c, &export.Location{}); !outdated(h.Holds(), &want, needed) {

@@ -1,0 +1,362 @@
+package feed
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	natsjs "github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// next returns a watcher's next entry as "key=value@revision".
+func next(w natsjs.KeyWatcher) string {
+	select {
+	case e := <-w.Updates():
+		if e == nil {
+			return "end"
+		}
+		return fmt.Sprintf("%s=%s@%d", e.Key(), e.Value(), e.Revision())
+	case <-time.After(3 * time.Second):
+		return "nothing"
+	}
+}
+
+func equal[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// A client reads and watches a bucket with the hub's revisions and limits. Nothing expires while the
+// link is down, not even across a restart.
+func TestBucket(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		cfg := natsjs.KeyValueConfig{Bucket: "B", History: 2, TTL: time.Hour}
+		hub := must(r.hub.js.CreateKeyValue(r.ctx, cfg))
+		r.publish("$KV.B.shop.a=1", "$KV.B.other.a=2", "$KV.B.shop.a=3", "$KV.B.shop.a=4")
+		r.imports("KV_B:shop.>")
+		r.await(Building, "")
+		if _, err := r.edge.js.KeyValue(r.ctx, "B"); !errors.Is(err, natsjs.ErrBucketNotFound) {
+			t.Errorf("an unfilled bucket: %v", err)
+		}
+		r.connect()
+		r.await(Current, "")
+		kv := must(r.edge.js.KeyValue(r.ctx, "B"))
+		equal(t, "history", len(must(kv.History(r.ctx, "shop.a"))), 2)
+		equal(t, "listed bucket", <-r.edge.js.KeyValueStoreNames(r.ctx).Name(), "B")
+		w := must(kv.WatchAll(r.ctx))
+		must(hub.PutString(r.ctx, "shop.b", "5"))
+		equal(t, "watched", next(w)+" "+next(w)+" "+next(w), "shop.a=4@4 end shop.b=5@5")
+		check(w.Stop())
+
+		cfg.History = 3
+		must(r.hub.js.UpdateKeyValue(r.ctx, cfg))
+		time.Sleep(time.Second)
+		status := must(kv.Status(r.ctx))
+		equal(t, "limits", fmt.Sprint(status.History(), status.TTL()), "3 1h0m0s")
+
+		r.disconnect()
+		time.Sleep(2 * time.Hour)
+		r.killEdge()
+		r.await(Offline, "not connected")
+		equal(t, "offline value", string(must(must(r.edge.js.KeyValue(r.ctx, "B")).Get(r.ctx, "shop.a")).Value()), "4")
+		r.connect()
+		r.expect("KV_B", "")
+	})
+}
+
+// A watcher and a waiting pull survive the rebuild after a restore, and get the hub's new messages
+// although their sequences were used before.
+func TestClientsFollowARestoredHub(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
+		r.imports("KV_B")
+		r.connect()
+		r.publish("$KV.B.a=1")
+		r.expect("KV_B", "1=1")
+		backup := r.image(r.hub.dir)
+		w := must(must(r.edge.js.KeyValue(r.ctx, "B")).WatchAll(r.ctx))
+		pulled := make(chan string, 10)
+		defer must(must(r.edge.js.CreateConsumer(r.ctx, "KV_B", natsjs.ConsumerConfig{Durable: "C"})).Consume(func(m natsjs.Msg) {
+			pulled <- string(m.Data())
+			check(m.Ack())
+		})).Stop()
+		r.publish("$KV.B.b=2", "$KV.B.c=3")
+		equal(t, "watched", next(w)+" "+next(w)+" "+next(w)+" "+next(w), "a=1@1 end b=2@2 c=3@3")
+
+		r.restoreHub(backup)
+		r.publish("$KV.B.d=4")
+		r.expect("KV_B", "1=1 2=4")
+		equal(t, "watched after the restore", next(w), "d=4@2")
+		time.Sleep(time.Minute)
+		equal(t, "number of pulled messages", len(pulled), 4)
+		check(w.Stop())
+	})
+}
+
+// An object arrives through five cuts, and no part of it crosses twice but the batches under way.
+func TestObjectThroughCuts(t *testing.T) {
+	size := 3 << 20
+	if *long {
+		size = 50 << 20
+	}
+	simulate(t, func(t *testing.T, r *rig) {
+		data := make([]byte, size)
+		must(rand.NewChaCha8([32]byte{}).Read(data))
+		must(must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"})).PutBytes(r.ctx, "firmware", data))
+		var cuts, through uint64
+		r.stored = func(f *edgeFeed) {
+			if f.batch.through < through {
+				t.Errorf("the import went back from %d to %d", through, f.batch.through)
+			}
+			if through = f.batch.through; cuts < 5 && f.stream.State().Bytes > (cuts+1)*uint64(size)/8 {
+				cuts++
+				f.link.s.Cancel(errors.New("cut"))
+				<-f.ctx.Done()
+			}
+		}
+		r.imports("OBJ_F")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+		equal(t, "cuts", cuts, 5)
+		if !bytes.Equal(must(must(r.edge.js.ObjectStore(r.ctx, "F")).GetBytes(r.ctx, "firmware")), data) {
+			t.Error("the object differs")
+		}
+	})
+}
+
+// An edge that was away gets the changes, and at most 1.5 bytes more for each key. An idle import
+// causes no traffic, even while the stream changes outside its filter.
+func TestTraffic(t *testing.T) {
+	keys := 10_000
+	if *long {
+		keys = 100_000
+	}
+	simulate(t, func(t *testing.T, r *rig) {
+		s := r.stream(natsjs.StreamConfig{MaxMsgsPerSubject: 1})
+		random := rand.NewChaCha8([32]byte{})
+		put := func(key int) int {
+			subject, value := fmt.Sprint("s.in.", key), make([]byte, 32)
+			must(random.Read(value))
+			must(r.hub.js.PublishAsync(subject, value))
+			if r.hub.js.PublishAsyncPending() >= 1000 {
+				<-r.hub.js.PublishAsyncComplete()
+			}
+			return len(subject) + len(value)
+		}
+		for key := range keys {
+			put(key)
+		}
+		<-r.hub.js.PublishAsyncComplete()
+		r.imports("S:s.in.*")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+
+		changes := 0
+		for key := 0; key < keys; key += 100 { // every range of the search differs
+			if changes += put(key); key%200 == 0 {
+				check(s.DeleteMsg(r.ctx, uint64(key+50)))
+			}
+		}
+		<-r.hub.js.PublishAsyncComplete()
+		time.Sleep(time.Minute)
+		r.connect()
+		r.await(Current, "")
+		extra := int(r.traffic()) - changes
+		t.Logf("%d keys: %d bytes of changes, and %d more", keys, changes, extra)
+		if extra > keys*3/2+10_000*min(100_000-keys, 1) { // the handshake matters only in the short form
+			t.Errorf("%d bytes beyond the changes", extra)
+		}
+		equal(t, "messages", r.edgeFeeds.Status()[0].Messages, uint64(keys-keys/200))
+
+		idle := func() uint64 {
+			time.Sleep(time.Minute) // a ping follows the last frame
+			before := r.traffic()
+			for range 20 {
+				r.publish("s.out=x")
+				time.Sleep(time.Minute)
+			}
+			return r.traffic() - before
+		}
+		r.stored = func(*edgeFeed) { t.Error("an idle import got a batch") }
+		with := idle()
+		r.imports()
+		if without := idle(); with > without {
+			t.Errorf("an idle link carries %d bytes with the import, and %d without", with, without)
+		}
+	})
+}
+
+func TestRights(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.b=2")
+		r.permit("S:s.a")
+		r.imports("S")
+		r.connect()
+		r.await(Building, "may not read all")
+		if st := r.hubFeeds.Status(); len(st) != 1 || !strings.Contains(st[0].Error, "may not read") {
+			t.Errorf("the hub shows %+v", st)
+		}
+		r.imports("S:s.a")
+		r.expect("S", "1=1")
+		if st := r.hubFeeds.Status(); len(st) != 1 || st[0].Through != 2 || st[0].Lacks != 0 || !st[0].BehindSince.IsZero() {
+			t.Errorf("the hub shows %+v", st)
+		}
+		r.permit()
+		r.publish("s.a=3")
+		r.await(Offline, "may not read s.a")
+		r.expect("S", "1=1")
+		r.permit("S")
+		r.expect("S", "1=1 3=3")
+		equal(t, "connections", r.edgeLink.Status().Connects, 1)
+	})
+}
+
+// An import waits for its origin and for its name, refuses changes, and goes with its entry.
+func TestLifeOfAnImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "S"}))
+		r.imports("S")
+		r.connect()
+		r.await(Waiting, "of its own")
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "LOCAL", Subjects: []string{"s.a"}}))
+		check(r.edge.js.DeleteStream(r.ctx, "S"))
+		r.await(Building, "has no stream")
+		r.stream(natsjs.StreamConfig{Retention: natsjs.WorkQueuePolicy})
+		r.await(Building, "work queue")
+		check(r.hub.js.DeleteStream(r.ctx, "S"))
+		r.stream(natsjs.StreamConfig{Storage: natsjs.MemoryStorage})
+		r.publish("s.a=1", "s.b=2")
+		r.await(Building, "same subjects")
+		check(r.edge.js.DeleteStream(r.ctx, "LOCAL"))
+		r.expect("S", "1=1 2=2")
+		equal(t, "stream by subject", must(r.edge.js.StreamNameBySubject(r.ctx, "s.a")), "S")
+
+		s := must(r.edge.js.Stream(r.ctx, "S"))
+		_, updated := r.edge.js.UpdateStream(r.ctx, natsjs.StreamConfig{Name: "S"})
+		for what, err := range map[string]error{
+			"update": updated, "purge": s.Purge(r.ctx), "delete a message": s.DeleteMsg(r.ctx, 1), "delete": r.edge.js.DeleteStream(r.ctx, "S"),
+		} {
+			if err == nil {
+				t.Errorf("a client may %s", what)
+			}
+		}
+		if m := must(r.edge.nc.Request("$JS.API.STREAM.CREATE.X", []byte(`{"name":"X","petiole_import":{}}`), time.Second)); !bytes.Contains(m.Data, []byte(`"error"`)) {
+			t.Errorf("a client may create an import: %s", m.Data)
+		}
+
+		check(r.hub.js.DeleteStream(r.ctx, "S"))
+		r.await(Offline, "has no stream")
+		r.expect("S", "1=1 2=2")
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=3")
+		r.expect("S", "1=3")
+		r.imports()
+		time.Sleep(time.Second)
+		equal(t, "streams", len(r.edge.engine.Streams()), 0)
+		equal(t, "feeds", len(r.hubFeeds.Status()), 0)
+	})
+}
+
+// A mirror and a source ignore removals. After a restore the mirror stops, and the source continues
+// where the histories part.
+func TestMirrorAndSource(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		s := r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		origin := natsjs.StreamSource{Name: "S", External: &natsjs.ExternalStream{APIPrefix: api.HubAPIPrefix}}
+		late := origin
+		late.OptStartSeq = 3
+		mirror := must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "M", Mirror: &late}))
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "ALL", Sources: []*natsjs.StreamSource{&origin}}))
+		r.connect()
+		r.expect("ALL", "1=1")
+		r.publish("s.a=2")
+		backup := r.image(r.hub.dir)
+		r.publish("s.a=3", "s.a=4")
+		r.expect("M", "3=3 4=4")
+		check(s.Purge(r.ctx))
+		r.expect("ALL", "1=1 2=2 3=3 4=4")
+		r.restoreHub(backup)
+		r.publish("s.a=5", "s.a=6", "s.a=7")
+		r.expect("ALL", "1=1 2=2 3=3 4=4 5=5 6=6 7=7")
+		r.expect("M", "3=3 4=4")
+		if m := must(r.edge.nc.Request("$JS.API.STREAM.INFO."+mirror.CachedInfo().Config.Name, nil, time.Second)); !bytes.Contains(m.Data, []byte("restored")) {
+			t.Errorf("the mirror's info is %s", m.Data)
+		}
+	})
+}
+
+// An import that has lost a message is read again.
+func TestDamagedImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.a=2")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+		st, _ := r.edge.engine.Stream("S")
+		check(st.View(func(store storage.Store, _ sync.Locker) error {
+			_, err := store.Remove(1)
+			return err
+		}))
+		r.connect()
+		r.expect("S", "1=1 2=2")
+	})
+}
+
+// Edges with one query share a batch, and only maxBuilders of them read a whole stream at a time.
+func TestSharing(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		st, _ := r.hub.engine.Stream("S")
+		s := r.hubFeeds.acquire(st)
+		defer r.hubFeeds.release(s)
+		q := &query{size: 100, isImport: true}
+		first := must(s.read(r.ctx, q, true, 0))
+		r.publish("s.a=2")
+		equal(t, "the second edge's batch", must(s.read(r.ctx, q, true, 0)), first)
+		equal(t, "messages for an edge that has seen a later state", must(s.read(r.ctx, q, true, first.version+1)).msgs, 2)
+
+		began := time.Now()
+		for i := range maxBuilders + 1 {
+			_, end, err := s.takeTurn(r.ctx)
+			check(err)
+			t.Cleanup(end)
+			equal(t, "wait", time.Since(began), time.Duration(i/maxBuilders)*turn)
+		}
+	})
+}
+
+func FuzzDecode(f *testing.F) {
+	f.Add((&changes{through: 3, msgs: []command.CopyMsg{{Seq: 3, Floor: 1, Subject: "a", Data: []byte("x")}}}).append(nil))
+	f.Add(appendTallies(nil, []tally{{Span: storage.Span{First: 1, Last: 9}, count: 2, listed: true, seqs: []uint64{2, 9}}}))
+	f.Add(mustJSON(&want{Stream: "S", Filters: []string{"a.>"}}))
+	f.Add(mustJSON(&grant{Origin: "x", Epochs: []byte{1, 2, 3}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		_, _ = decodeWant(b)
+		_, _, _ = decodeGrant(b, nil)
+		_ = decodeFailure(b)
+		if c, err := decodeChanges(b); err == nil {
+			equal(t, "changes", fmt.Sprint(must(decodeChanges(c.append(nil)))), fmt.Sprint(c))
+		}
+		if list, err := decodeTallies(b); err == nil {
+			equal(t, "tallies", fmt.Sprint(must(decodeTallies(appendTallies(nil, list)))), fmt.Sprint(list))
+		}
+	})
+}

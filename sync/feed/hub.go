@@ -1,0 +1,291 @@
+package feed
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream"
+	"petiole/internal/plan"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// maxFeeds bounds the feeds of one edge. Each needs a lane.
+const maxFeeds = plan.MaxEntries
+
+// HubOptions configure a [Hub].
+type HubOptions struct {
+	Engine  *jetstream.Engine
+	Cluster Cluster // nil for a single hub
+	Log     *slog.Logger
+
+	// Tests lower these limits.
+	minBatch, maxBatch int
+	maxListed          uint64
+}
+
+// Hub serves the feeds of a hub, or of one node of a cluster. It has goroutines only while feeds are
+// open, and they end with their connections.
+type Hub struct {
+	o HubOptions
+
+	mu      sync.Mutex
+	sources map[*jetstream.Stream]*source
+	edges   map[*hubSession]struct{} // the connections that have asked for a feed
+	routed  map[*route]struct{}
+}
+
+// NewHub returns a hub's end of the feeds.
+func NewHub(o HubOptions) *Hub {
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	o.minBatch, o.maxBatch, o.maxListed = cmp.Or(o.minBatch, minBatch), cmp.Or(o.maxBatch, maxBatch), cmp.Or(o.maxListed, maxListed)
+	return &Hub{o: o, sources: map[*jetstream.Stream]*source{}, edges: map[*hubSession]struct{}{}, routed: map[*route]struct{}{}}
+}
+
+func (h *Hub) acquire(st *jetstream.Stream) *source {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.sources[st] == nil {
+		h.sources[st] = newSource(st)
+	}
+	h.sources[st].users++
+	return h.sources[st]
+}
+
+func (h *Hub) release(s *source) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if s.users--; s.users == 0 {
+		delete(h.sources, s.stream)
+		s.unwatch()
+	}
+}
+
+// HubStatus describes one feed of a connected edge.
+type HubStatus struct {
+	Edge    string   `json:"edge"` // the edge's device key
+	Name    string   `json:"name"`
+	Account string   `json:"account"`
+	Stream  string   `json:"stream"`
+	Filters []string `json:"filters,omitempty"`
+	Import  bool     `json:"import"` // false for a mirror or a source
+	// Building is set until an edge that reads the whole stream has caught up.
+	Building bool `json:"building,omitempty"`
+	// Through is the last sequence that the edge has confirmed. Lacks is the number of later messages
+	// within the filters, as of the last batch.
+	Through uint64 `json:"through"`
+	Lacks   uint64 `json:"lacks"`
+	// BehindSince is when the edge last had all changes. It is zero while the edge has them.
+	BehindSince time.Time `json:"behind_since,omitzero"`
+	// Error says why the hub has refused or ended the feed. The edge asks again.
+	Error string `json:"error,omitempty"`
+}
+
+// Status describes the feeds of the edges that are connected to this node, sorted by account, edge
+// and stream.
+func (h *Hub) Status() (list []HubStatus) {
+	h.mu.Lock()
+	edges := slices.Collect(maps.Keys(h.edges))
+	h.mu.Unlock()
+	for _, e := range edges {
+		e.mu.Lock()
+		for _, f := range e.feeds {
+			list = append(list, f.status)
+		}
+		e.mu.Unlock()
+	}
+	slices.SortFunc(list, func(a, b HubStatus) int {
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream))
+	})
+	return list
+}
+
+// hubSession holds the feeds of one connection.
+type hubSession struct {
+	hub *Hub
+	s   *session.Session
+	id  *auth.Identity
+
+	mu sync.Mutex
+	// feeds holds each feed by ID until the edge ends it. An edge ends a failed feed only when it asks
+	// again, so the failure stays visible.
+	feeds   map[uint64]*hubFeed
+	running int // goroutines of serve
+}
+
+type hubFeed struct {
+	id     uint64
+	req    *request
+	in     *inbox
+	end    context.CancelCauseFunc
+	status HubStatus // guarded by hubSession.mu
+}
+
+// Attach registers the service with the session of an edge that has logged in.
+func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
+	e := &hubSession{hub: h, s: s, id: id}
+	id.OnRights(e.review)
+	s.Register(session.Service{
+		Feature: frame.FeatureFeed,
+		Frames: map[frame.Type]func([]byte) error{
+			typeWant:  e.onWant,
+			typeHave:  func(content []byte) error { return e.onFrame(typeHave, content) },
+			typeCheck: func(content []byte) error { return e.onFrame(typeCheck, content) },
+			typeEnd:   func(content []byte) error { return e.onFrame(typeEnd, content) },
+		},
+		Closed: func() {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			delete(h.edges, e)
+		},
+	})
+}
+
+func (e *hubSession) onWant(content []byte) error {
+	id, body, err := splitID(content)
+	if err != nil {
+		return err
+	}
+	w, err := decodeWant(bytes.Clone(body))
+	if err != nil {
+		return err
+	}
+	e.hub.mu.Lock()
+	e.hub.edges[e] = struct{}{}
+	e.hub.mu.Unlock()
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.feeds[id] != nil {
+		return frame.Errorf(frame.CodeProtocol, "feed %d is already open", id)
+	}
+	if len(e.feeds) >= maxFeeds || e.running >= 2*maxFeeds {
+		e.s.Send(control(typeEnd, id, appendFailure(nil, frame.Errorf(frame.CodeBusy, "an edge may copy at most %d streams of its hub", maxFeeds))))
+		return nil
+	}
+	req := &request{want: *w, Account: cmp.Or(e.id.Account, accounts.Global), Pack: e.s.Has(frame.FeatureS2)}
+	ctx, end := context.WithCancelCause(e.s.Context())
+	f := &hubFeed{id: id, req: req, in: newInbox(), end: end, status: HubStatus{
+		Edge: e.id.EdgeID, Name: e.id.Name, Account: req.Account, Stream: w.Stream, Filters: w.Filters,
+		Import: w.Import, Building: w.Building, Through: w.Through, BehindSince: time.Now(),
+	}}
+	if e.feeds == nil {
+		e.feeds = map[uint64]*hubFeed{}
+	}
+	e.feeds[id] = f
+	e.running++
+	e.authorize(f)
+	e.s.Go(func() error {
+		end(e.serve(ctx, f))
+		e.finish(f, frame.ErrorOf(context.Cause(ctx), frame.CodeInternal))
+		return nil
+	})
+	return nil
+}
+
+func (e *hubSession) onFrame(t frame.Type, content []byte) error {
+	id, body, err := splitID(content)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch f := e.feeds[id]; {
+	case err != nil || f == nil:
+	case t == typeEnd:
+		delete(e.feeds, id)
+		f.end(nil)
+	default:
+		f.in.put(t, body)
+	}
+	return err
+}
+
+// review ends the feeds that the edge may no longer read.
+func (e *hubSession) review() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, f := range e.feeds {
+		e.authorize(f)
+	}
+}
+
+// authorize ends a feed unless the edge's rights cover all its filters.
+func (e *hubSession) authorize(f *hubFeed) {
+	filters := f.req.Filters
+	if len(filters) == 0 {
+		filters = []string{""}
+	}
+	for _, filter := range filters {
+		if !e.id.Rights().MayRead(f.req.Stream, filter) {
+			f.end(frame.Errorf(frame.CodeDenied,
+				"this edge may not read %s of the hub's stream %q: permit it there with `hub edges set --read`, or in the login's read list",
+				cmp.Or(filter, "all"), f.req.Stream))
+		}
+	}
+}
+
+// serve runs a feed and returns why it ended. It opens the lane for the first frames.
+func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	var lane carrier.SendLane
+	return e.hub.route(ctx, f.req, f.in, func(frames []byte, p progress) (err error) {
+		e.note(f, p)
+		if len(frames) == 0 {
+			return nil
+		}
+		if lane == nil {
+			if lane, err = e.s.Conn().OpenLane(ctx); err != nil {
+				return err
+			}
+			context.AfterFunc(ctx, lane.Cancel)
+			lane.SetUrgency(urgency(f.req.Priority))
+			frames = append(control(typeWant, f.id, nil)(nil), frames...)
+		}
+		_, err = lane.Write(frames)
+		return err
+	})
+}
+
+func urgency(p plan.Priority) carrier.Urgency {
+	switch p {
+	case plan.High:
+		return carrier.UrgencyBulkHigh
+	case plan.Low:
+		return carrier.UrgencyBulkLow
+	}
+	return carrier.UrgencyBulk
+}
+
+func (e *hubSession) note(f *hubFeed, p progress) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	st := &f.status
+	if st.Through, st.Lacks = p.through, p.lacks; p.current {
+		st.Building, st.BehindSince = false, time.Time{}
+	} else if st.BehindSince.IsZero() {
+		st.BehindSince = time.Now()
+	}
+}
+
+// finish tells the edge why a feed has ended, unless the edge has ended it.
+func (e *hubSession) finish(f *hubFeed, cause *frame.Error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.running--; e.feeds[f.id] != f || e.s.Context().Err() != nil {
+		return
+	}
+	if cause.Code != frame.CodeMoved {
+		f.status.Error = cause.Text
+		e.hub.o.Log.Debug("an edge cannot copy a stream", "edge", e.id.EdgeID, "stream", f.req.Stream, "error", cause)
+	}
+	e.s.Send(control(typeEnd, f.id, appendFailure(nil, cause)))
+}

@@ -1,0 +1,9 @@
+//go:build !mutant_feed
+
+package feed
+
+import "petiole/internal/jetstream/command"
+
+func planted(mutant) bool { return false }
+
+func (*edgeFeed) plantOwnLimit([]command.CopyMsg) {}

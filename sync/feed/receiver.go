@@ -1,0 +1,353 @@
+package feed
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/origin"
+	"petiole/internal/plan"
+	"petiole/storage"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+const (
+	// searchEvery is the minimum time between the starts of two searches for removed messages.
+	searchEvery = 5 * time.Second
+	// slowSlack is the size in bytes that an import may have beyond twice its origin's, before it
+	// removes old messages early.
+	slowSlack = 1 << 20
+)
+
+// errSlowLine is reported while an import removes old messages early.
+var errSlowLine = errors.New("the line is too slow for the stream's changes, so the import lacks messages: filter the import, or use a faster line")
+
+// edgeFeed implements [origin.Feed]. The driver's goroutine reads the lane.
+type edgeFeed struct {
+	edge     *Edge
+	req      *origin.Request
+	state    *copyState
+	stream   *jetstream.Stream
+	isImport bool
+	priority plan.Priority
+
+	// Set before the want is sent.
+	link  *edgeSession
+	id    uint64
+	ctx   context.Context // ends with the feed
+	end   context.CancelCauseFunc
+	lanes chan *frame.Reader
+
+	lane      *frame.Reader
+	origin    string
+	epochs    []command.Epoch // the hub's
+	newEpochs bool            // the copy has yet to store epochs
+	batch     *changes        // the last batch, without its messages
+	refused   bool            // the hub has ended the feed with an error
+
+	mu        sync.Mutex // guards the fields below, which a timer uses too
+	search    search
+	nextStart time.Time   // when the next search may start
+	timer     *time.Timer // starts the next search; nil if none is due
+}
+
+// open asks for the feed, and reads the grant.
+func (f *edgeFeed) open(ctx context.Context) error {
+	e, req := f.edge, f.req
+	if f.stream = e.streamOf(req); f.stream == nil {
+		return errAgain
+	}
+	src, pos := req.Source, req.Position
+	w := &want{
+		Stream: src.Name, Filters: src.Filters(), Import: f.isImport, Building: f.stream.Hidden() || !pos.Started(),
+		Origin: pos.Origin, Through: pos.Through, Epoch: pos.Epoch, Version: pos.Version,
+	}
+	if !pos.Started() {
+		w.StartSeq, w.StartTime = src.OptStartSeq, src.OptStartTime
+	}
+	link, err := e.awaitLink(ctx, f.state, req.Report)
+	if err != nil {
+		return err
+	}
+	if f.state.forget(); !link.s.Has(frame.FeatureFeed) {
+		return errOldHub
+	}
+	f.ctx, f.end = context.WithCancelCause(ctx)
+	unwatch := context.AfterFunc(link.s.Context(), func() { f.end(errAgain) })
+	context.AfterFunc(f.ctx, func() { unwatch() })
+	if f.isImport {
+		if err := e.admit(ctx, f, w); err != nil {
+			return err
+		}
+	}
+	known := f.stream.OriginEpochs(src)
+	if len(known) > 0 {
+		w.Known = known[len(known)-1].ID
+	}
+	f.lanes = make(chan *frame.Reader)
+	link.add(f)
+	link.s.Send(control(typeWant, f.id, mustJSON(w)))
+	select {
+	case f.lane = <-f.lanes:
+	case <-f.ctx.Done():
+		return context.Cause(f.ctx)
+	}
+	t, content, err := f.read()
+	if err != nil {
+		return err
+	}
+	if t != typeGrant {
+		return malformed("the start of a feed")
+	}
+	g, epochs, err := decodeGrant(content, known)
+	if err != nil {
+		return err
+	}
+	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
+	switch {
+	case g.Valid || g.Config.Retention != api.LimitsPolicy:
+		return f.configure(&g.Config)
+	case f.isImport:
+		return e.rebuild(f, "the hub's stream was recreated or restored")
+	}
+	resume := command.CopyPosition{Origin: g.Origin, Epoch: epochs[len(epochs)-1].ID}
+	if g.Origin == pos.Origin {
+		if resume.Through = shared(known, pos.Through, epochs, g.Last); len(known) == 0 {
+			resume.Through = min(pos.Through, g.Last)
+		}
+	}
+	return &origin.Diverged{Resume: resume}
+}
+
+// streamOf returns the stream that asks for a feed, or nil if it is gone.
+func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
+	for _, find := range []func(string, string) (*jetstream.Stream, bool){e.o.Engine.StreamOf, e.o.Engine.HiddenImport} {
+		if s, ok := find(req.Account.Name(), req.Config.Name); ok && s.UID() == req.UID {
+			return s
+		}
+	}
+	return nil
+}
+
+// configure follows the hub's configuration of the stream.
+func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
+	switch limits := cfg.Retention == api.LimitsPolicy; {
+	case !f.isImport && limits:
+		return nil
+	case !f.isImport:
+		return origin.ErrNotServed
+	case !limits:
+		return fmt.Errorf("the hub's stream %q is a work queue or an interest stream, which cannot be imported: import a limits stream, or read this one as a source", f.req.Source.Name)
+	}
+	return f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg))
+}
+
+// read returns the next frame of the lane. Its content is the caller's.
+func (f *edgeFeed) read() (frame.Type, []byte, error) {
+	err := f.lane.Wait() // an idle feed holds no buffer
+	if err == nil {
+		var t frame.Type
+		var content []byte
+		if t, content, err = f.lane.Next(nil); err == nil {
+			return t, content, nil
+		}
+	}
+	if _, lost := errors.AsType[*carrier.Error](err); lost || errors.Is(err, io.EOF) || f.link.s.Conn().Err() != nil || f.ctx.Err() != nil {
+		select {
+		case <-f.ctx.Done(): // the reason comes on the control lane
+			return 0, nil, context.Cause(f.ctx)
+		case <-time.After(maxRetry):
+		}
+	}
+	return 0, nil, err
+}
+
+// Next implements [origin.Feed].
+func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
+	for {
+		t, content, err := f.read()
+		switch {
+		case err != nil:
+		case t == typeChanges:
+			var c *changes
+			if c, err = decodeChanges(content); err == nil {
+				return f.toBatch(c), nil
+			}
+		case t == typeGrant:
+			var g *grant
+			if g, _, err = decodeGrant(content, f.epochs); err == nil {
+				err = f.configure(&g.Config)
+			}
+		case t == typeCheck:
+			err = f.onCheck(content)
+		default:
+			err = malformed(t.String() + " in a feed")
+		}
+		if err != nil {
+			f.fail(ctx, err)
+			return nil, cmp.Or(ctx.Err(), plain(err))
+		}
+	}
+}
+
+// local calls fn with the import's store and the lock of the search.
+func (f *edgeFeed) local(fn func(storage.Store) error) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.stream.View(func(store storage.Store, _ sync.Locker) error { return fn(store) })
+}
+
+func (f *edgeFeed) onCheck(content []byte) error {
+	list, err := decodeTallies(content)
+	if err == nil {
+		err = f.local(func(store storage.Store) error { return f.search.take(store, list) })
+	}
+	if errors.Is(err, errDamaged) {
+		return f.edge.rebuild(f, err.Error())
+	}
+	return err
+}
+
+// toBatch turns the hub's changes into the copy's record.
+func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
+	b := &origin.Batch{Pending: c.pending, Repeatable: true}
+	b.Msgs, c.msgs, f.batch = c.msgs, nil, c
+	b.To = command.CopyPosition{Origin: f.origin, Through: c.through, Epoch: f.epochs[len(f.epochs)-1].ID, Version: c.version}
+	if f.newEpochs {
+		b.Epochs, f.newEpochs = f.epochs, false
+	}
+	if !f.isImport {
+		return b
+	}
+	f.plantOwnLimit(b.Msgs)
+	// A removal may concern a message whose successor is still to come. So only a current batch
+	// removes, unless the import would otherwise grow without bound.
+	if st := f.stream.State(); c.first > st.First && (c.current || f.overgrown() || planted(earlyFirst)) {
+		b.First = min(c.first, c.through+1)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if c.current || planted(earlyList) {
+		b.Drop, f.search.drop = f.search.drop, nil
+	}
+	return b
+}
+
+// overgrown reports whether an import that lags is more than twice as large as its origin.
+func (f *edgeFeed) overgrown() bool {
+	return !f.batch.current && f.stream.State().Bytes/2 > f.batch.bytes+slowSlack/2
+}
+
+// Confirm implements [origin.Feed].
+func (f *edgeFeed) Confirm(command.CopyPosition) {
+	f.state.retry = 0
+	f.link.s.Send(control(typeHave, f.id, nil))
+	if f.isImport {
+		if err := f.compare(); err != nil {
+			f.end(err)
+		}
+	}
+	if f.edge.o.stored != nil {
+		f.edge.o.stored(f)
+	}
+}
+
+// compare compares an import's count with the hub's after a batch, and does what follows from it.
+func (f *edgeFeed) compare() error {
+	c, have := f.batch, f.stream.State().Msgs
+	if f.overgrown() {
+		f.req.Report(errSlowLine)
+	}
+	if c.current && have < c.count {
+		return f.edge.rebuild(f, errDamaged.Error())
+	}
+	equal := c.current && (have == c.count || planted(noCount))
+	if err := f.edge.stored(f, equal); err != nil || !c.current {
+		return err
+	}
+	return f.local(func(store storage.Store) error {
+		if f.search.answered {
+			f.search.advance(store)
+		}
+		if equal {
+			f.search.queue = nil
+			f.stopTimer()
+			return nil
+		}
+		if !f.search.asked {
+			f.ask(store)
+		}
+		if !f.search.active() && f.timer == nil {
+			f.timer = time.AfterFunc(time.Until(f.nextStart), f.startSearch)
+		}
+		return nil
+	})
+}
+
+// startSearch compares all of the import with the hub.
+func (f *edgeFeed) startSearch() {
+	if err := f.local(func(store storage.Store) error {
+		f.timer = nil
+		if st := store.State(); f.ctx.Err() == nil && !f.search.active() && st.Msgs > 0 {
+			f.nextStart = time.Now().Add(searchEvery)
+			f.search.queue = split(nil, storage.Span{First: st.First, Last: st.Last})
+			f.ask(store)
+		}
+		return nil
+	}); err != nil {
+		f.end(err)
+	}
+}
+
+// ask sends the search's next check, if it has one. The caller holds mu.
+func (f *edgeFeed) ask(store storage.Store) {
+	if list := f.search.ask(store); len(list) > 0 {
+		f.link.s.Send(control(typeCheck, f.id, appendTallies(nil, list)))
+	}
+}
+
+// stopTimer cancels the next search. The caller holds mu.
+func (f *edgeFeed) stopTimer() {
+	if f.timer != nil {
+		f.timer.Stop()
+		f.timer = nil
+	}
+}
+
+// fail makes the copy wait longer before it asks again, unless the feed has simply ended.
+func (f *edgeFeed) fail(ctx context.Context, err error) {
+	_, diverged := errors.AsType[*origin.Diverged](err)
+	if ctx.Err() == nil && !diverged && !errors.Is(err, errAgain) && !errors.Is(err, origin.ErrNotServed) {
+		code, most := frame.CodeOf(err), maxRetry
+		if code == frame.CodeMoved || code == frame.CodeStorage { // a cluster soon has a leader again
+			most = time.Second
+		}
+		f.state.retry, f.refused = min(max(2*f.state.retry, minRetry), most), code != frame.CodeNone
+	}
+}
+
+// Close implements [origin.Feed].
+func (f *edgeFeed) Close() {
+	if f.end != nil {
+		f.end(errAgain)
+	}
+	f.mu.Lock()
+	f.stopTimer()
+	f.mu.Unlock()
+	if f.link != nil {
+		f.link.remove(f)
+		if f.state.last = f; !f.refused {
+			f.state.forget()
+		}
+	}
+	f.edge.closed(f)
+}

@@ -1,0 +1,199 @@
+package feed
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/varint"
+	"petiole/sync/frame"
+)
+
+// Cluster is what a [Hub] needs on a hub with several nodes.
+type Cluster interface {
+	// Name returns this node's name.
+	Name() string
+	// Leader returns the node that leads a stream as far as this node knows, or "". It does not wait.
+	Leader(account, stream string) string
+	// Locate waits for a stream's leader. It returns [api.ErrStreamNotFound] only if a majority
+	// confirms that.
+	Locate(ctx context.Context, account, stream string) (node string, err error)
+	// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "".
+	Elsewhere(ctx context.Context, account, stream string) (cluster string, err error)
+	// Dial returns a connection that the other node hands to [Hub.Serve]. It closes when that node
+	// goes down.
+	Dial(ctx context.Context, node string) (net.Conn, error)
+}
+
+// A node relays a feed over a connection of its own, so a slow edge delays no other.
+//
+//	to the leader    want         a request
+//	                 have, check  as the edge sent them
+//	from the leader  changes      a progress, then frames for the edge's lane
+//	                 end          an error
+
+// leaderTimeout is how long a feed waits for its stream's leader before the edge gets an error.
+const leaderTimeout = 5 * time.Second
+
+// route is a feed that a node of a cluster serves or relays.
+type route struct {
+	req  *request
+	node string
+	end  context.CancelCauseFunc
+}
+
+// route serves a feed from the stream's leader, and returns why the feed ended.
+func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) error {
+	c := h.o.Cluster
+	if c == nil {
+		return h.lead(ctx, req, in, out)
+	}
+	node, err := h.locate(ctx, req)
+	if err != nil {
+		return err
+	}
+	r := &route{req: req, node: node}
+	ctx, r.end = context.WithCancelCause(ctx)
+	defer r.end(nil)
+	h.mu.Lock()
+	h.routed[r] = struct{}{}
+	h.mu.Unlock()
+	defer func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		delete(h.routed, r)
+	}()
+	if h.checkLeader(r); node == c.Name() { // Reroute may have run just before
+		return h.lead(ctx, req, in, out)
+	}
+	dial, cancel := context.WithTimeout(ctx, leaderTimeout)
+	conn, err := c.Dial(dial, node)
+	if cancel(); err != nil {
+		return frame.Errorf(frame.CodeStorage, "node %q of the hub leads stream %q, but does not serve it: %v", node, req.Stream, err)
+	}
+	return relay(ctx, conn, req, in, out)
+}
+
+func (h *Hub) locate(ctx context.Context, req *request) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	node, err := h.o.Cluster.Locate(ctx, req.Account, req.Stream)
+	switch {
+	case err == nil:
+		return node, nil
+	case !errors.Is(err, api.ErrStreamNotFound):
+		return "", frame.Errorf(frame.CodeStorage, "the hub's stream %q has no leader: start the nodes that hold it; `hub status` names them", req.Stream)
+	}
+	if home, err := h.o.Cluster.Elsewhere(ctx, req.Account, req.Stream); err == nil && home != "" {
+		return "", frame.Errorf(frame.CodeTarget, "stream %q lives in cluster %q, and an edge reads only streams of its own cluster: mirror it into this one", req.Stream, home)
+	}
+	return "", h.missing(req)
+}
+
+// Reroute ends the feeds whose streams have changed or lost their leader. A leader that is paused or
+// cut off cannot end them itself. Call it after each change of the cluster.
+func (h *Hub) Reroute() {
+	h.mu.Lock()
+	routes := slices.Collect(maps.Keys(h.routed))
+	h.mu.Unlock()
+	for _, r := range routes {
+		h.checkLeader(r)
+	}
+}
+
+func (h *Hub) checkLeader(r *route) {
+	if h.o.Cluster.Leader(r.req.Account, r.req.Stream) != r.node {
+		r.end(errMoved)
+	}
+}
+
+func relayReader(conn io.Reader) *frame.Reader {
+	r := frame.NewReader(conn, 2*maxContent)
+	r.Handles = isFeedType
+	return r
+}
+
+func isFeedType(t frame.Type) bool { return t >= typeWant && t <= typeEnd }
+
+// relay passes a feed between the edge and the leader at the other end of conn.
+func relay(ctx context.Context, conn net.Conn, req *request, in *inbox, out output) error {
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	writer.Go(func() {
+		for frames := frame.Append(nil, typeWant, mustJSON(req), false); ; {
+			if _, err := conn.Write(frames); err != nil {
+				return
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-in.wake:
+			}
+			haves, check := in.take()
+			frames = frames[:0]
+			for range haves {
+				frames = frame.Append(frames, typeHave, nil, false)
+			}
+			if check != nil {
+				frames = frame.Append(frames, typeCheck, check, false)
+			}
+		}
+	})
+	for r := relayReader(conn); ; {
+		t, content, err := r.Next(nil)
+		if err != nil {
+			return errMoved
+		}
+		if t != typeChanges {
+			return decodeFailure(content)
+		}
+		v := varint.NewReader(content)
+		p := progress{through: v.Uint(), lacks: v.Uint(), current: v.Uint() == 1}
+		if err := out(v.Rest(), p); err != nil {
+			return err
+		}
+	}
+}
+
+// Serve serves a feed that another node relays. It returns when the feed has ended.
+func (h *Hub) Serve(_ string, conn net.Conn) {
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	defer conn.Close()
+	r, req, in := relayReader(conn), new(request), newInbox()
+	if t, content, err := r.Next(nil); err != nil || t != typeWant || json.Unmarshal(content, req) != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	reader.Go(func() {
+		defer cancel()
+		for {
+			t, content, err := r.Next(nil)
+			if err != nil {
+				return
+			}
+			in.put(t, content)
+		}
+	})
+	err := h.lead(ctx, req, in, func(frames []byte, p progress) error {
+		var current uint64
+		if p.current {
+			current = 1
+		}
+		_, err := conn.Write(frame.Append(nil, typeChanges, append(appendUints(nil, p.through, p.lacks, current), frames...), false))
+		return err
+	})
+	_ = conn.SetWriteDeadline(time.Now().Add(leaderTimeout))
+	_, _ = conn.Write(frame.Append(nil, typeEnd, appendFailure(nil, frame.ErrorOf(err, frame.CodeInternal)), false)) // a closed connection ends the feed too
+}
