@@ -52,8 +52,16 @@ func (r *Router) registerAccount(b *broker.Account) {
 	if r.o.Engine != nil {
 		a.tenant, handle = r.o.Engine.Tenants().Add(b), a.handle
 	}
+	domain := r.o.Broker.Settings().Domain
+	handleOwn := broker.Requests(func(m *broker.Msg) {
+		if jetstream.ForeignAck(m, domain) {
+			m.Decline()
+		} else {
+			handle(m)
+		}
+	})
 	for _, subject := range jetstream.Subjects() {
-		_, _ = b.Handle(subject, broker.Requests(handle)) // cannot fail: the subjects are valid
+		_, _ = b.Handle(subject, handleOwn) // cannot fail: the subjects are valid
 	}
 }
 

@@ -184,6 +184,12 @@ func TargetOf(m *broker.Msg) Target {
 	return t
 }
 
+// ForeignAck reports whether m is an acknowledgement for a JetStream domain other than the given one.
+// A handler must decline it.
+func ForeignAck(m *broker.Msg, domain string) bool {
+	return consumer.ForeignAck(view(m.Subject), domain)
+}
+
 // Serve handles a message on one of the [Subjects] with this node's streams. It must be called from
 // a broker handler. A Request may block until earlier requests finish.
 func (e *Engine) Serve(acc *tenant.Account, m *broker.Msg) { e.frontend.serve(acc, m) }

@@ -39,6 +39,8 @@ func (f *frontend) subscribe(a *tenant.Account) []*broker.Subscription {
 // serve handles a request on one of the Subjects.
 func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
 	switch subject := view(m.Subject); {
+	case consumer.ForeignAck(subject, a.Domain()):
+		m.Decline()
 	case !a.Enabled():
 		RefuseDisabled(a, m)
 	case strings.HasPrefix(subject, ackPrefix):

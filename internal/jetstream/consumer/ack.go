@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"strings"
 	"time"
@@ -147,8 +148,8 @@ func (m *Machine) nak(now time.Time, ref AckRef, arg []byte, replyTo string) {
 //
 //	$JS.ACK.<stream>.<consumer>.<deliveries>.<stream seq>.<consumer seq>.<ns>.<pending>
 //
-// It also accepts the longer form with domain and account hash before the stream. The returned
-// names alias subj.
+// It also accepts the longer form with domain and account hash before the stream; see
+// [ForeignAck]. The returned names alias subj.
 func ParseAck(subj string) (stream, consumer string, ref AckRef, ok bool) {
 	rest, ok := strings.CutPrefix(subj, "$JS.ACK.")
 	if !ok {
@@ -183,6 +184,18 @@ func ParseAck(subj string) (stream, consumer string, ref AckRef, ok bool) {
 	ref.Time = int64(ts)
 	ref.Pending, _ = parseUint(t[6])
 	return t[0], t[1], ref, ok
+}
+
+// ForeignAck reports whether subj is an acknowledgement that names a domain other than the given one,
+// which may be empty. Such a message is for another server's stream, even if a local stream and
+// consumer have the same names.
+func ForeignAck(subj, domain string) bool {
+	rest, ok := strings.CutPrefix(subj, "$JS.ACK.")
+	if !ok || strings.Count(rest, ".") < 8 || applyForeignAcks {
+		return false
+	}
+	named, _, _ := strings.Cut(rest, ".")
+	return named != cmp.Or(domain, "_")
 }
 
 func parseUint(s string) (uint64, bool) {

@@ -1,0 +1,5 @@
+//go:build !mutant_domain
+
+package consumer
+
+const applyForeignAcks = false
