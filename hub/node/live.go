@@ -15,7 +15,7 @@ const liveVersion = 2
 
 // Live returns the hub's end of the live subjects. member is nil for a single hub.
 func Live(b *broker.Server, invited *devices.Registry, member *Node, log *slog.Logger) *live.Hub {
-	return live.NewHub(live.HubOptions{Broker: b, Log: log, Key: func() ([]byte, error) {
+	return live.NewHub(live.HubOptions{Broker: b, Log: log, Invited: invited.HasToken, Key: func() ([]byte, error) {
 		if member != nil {
 			if err := member.Cluster.State().Require(liveVersion); err != nil {
 				return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)

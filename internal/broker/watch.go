@@ -125,6 +125,11 @@ func (a *Account) refreshWatches() {
 	}
 }
 
+// ListenerWatchPrefix precedes a watched subject below [LinkReplyPrefix], to form a subject that has a
+// handler while the watch lasts. All nodes see that interest. So the node that has the link learns
+// that it must ask the other end for listeners. Nothing is published there.
+const ListenerWatchPrefix = "$JS.PUSH."
+
 // WatchListeners calls fn whenever the result of [Account.Listens] for the subject and queue group
 // changes. Call Listens afterwards for the initial state.
 //
@@ -142,9 +147,15 @@ func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (canc
 	w.spread()
 	w.last = a.Listens(subject, queue)
 	w.mu.Unlock()
+	var marker *Subscription
+	if isLinkReply(bytesOf(subject)) {
+		marker, _ = a.Handle(ListenerWatchPrefix+subject, (*Msg).Decline) // an invalid subject has no listeners
+	}
 	return func() {
 		if !w.gone.Swap(true) {
-			w.end()
+			if w.end(); marker != nil {
+				marker.Close()
+			}
 		}
 	}
 }

@@ -76,21 +76,19 @@ type Message struct {
 	Channel uint64 // the live entry, or another kind of traffic that package live defines
 	Subject []byte // the subject that routes the message, without the channel's prefix
 	Shown   []byte // the subject that subscribers see, if it differs; only consumers' deliveries have one
-	Reply   []byte // "TAG.X", unless RawReply is set
+	Reply   []byte // "TAG.X"
 	Groups  []string
 
 	Header, Data []byte
 
 	Request  bool // a client chose the subject under its own permissions
 	Exported bool // an exported stream has taken the message
-	RawReply bool // Reply is a complete subject
 }
 
 // Flags of a message.
 const (
 	messageRequest = 1 << iota
 	messageExported
-	messageRawReply
 	messageShown
 	messageReply
 	messageGroups
@@ -103,7 +101,7 @@ const MaxGroups = 512
 // AppendHead appends the message up to the length of its data. The bytes of Data have to follow.
 func (m *Message) AppendHead(dst []byte) []byte {
 	var flags byte
-	for i, set := range [...]bool{m.Request, m.Exported, m.RawReply, len(m.Shown) > 0, len(m.Reply) > 0, len(m.Groups) > 0} {
+	for i, set := range [...]bool{m.Request, m.Exported, len(m.Shown) > 0, len(m.Reply) > 0, len(m.Groups) > 0} {
 		if set {
 			flags |= 1 << i
 		}
@@ -132,7 +130,7 @@ func (m *Message) Decode(in *varint.Reader) error {
 	flags := in.Byte()
 	*m = Message{
 		Channel: in.Uint(), Subject: in.Bytes(),
-		Request: flags&messageRequest != 0, Exported: flags&messageExported != 0, RawReply: flags&messageRawReply != 0,
+		Request: flags&messageRequest != 0, Exported: flags&messageExported != 0,
 	}
 	if flags&messageShown != 0 {
 		m.Shown = in.Bytes()

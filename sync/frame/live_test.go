@@ -34,7 +34,7 @@ func TestInterestFrames(t *testing.T) {
 
 var liveMessage = Message{
 	Channel: 300, Subject: []byte("a"), Shown: []byte("b"), Reply: []byte("c"), Groups: []string{"d", "e"},
-	Header: []byte("f"), Data: []byte("g"), Request: true, Exported: true, RawReply: true,
+	Header: []byte("f"), Data: []byte("g"), Request: true, Exported: true,
 }
 
 func TestLiveMessage(t *testing.T) {

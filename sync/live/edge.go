@@ -20,8 +20,7 @@ import (
 // EdgeOptions holds the dependencies of an [Edge].
 type EdgeOptions struct {
 	Broker *broker.Server
-	Device nkeys.KeyPair         // the key for replies is derived from it
-	Extend func(*Link) Extension // may be nil
+	Device nkeys.KeyPair // the key for replies is derived from it
 	Log    *slog.Logger
 
 	mutants mutants
@@ -31,6 +30,7 @@ type EdgeOptions struct {
 type Edge struct {
 	o     EdgeOptions
 	seed  []byte
+	id    string // see replyID
 	total tally
 	other tally // see Status.Other
 
@@ -46,8 +46,12 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	if err != nil {
 		return nil, fmt.Errorf("device key: %w", err)
 	}
+	public, err := o.Device.PublicKey()
+	if err != nil {
+		return nil, fmt.Errorf("device key: %w", err)
+	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	e := &Edge{o: o, seed: slices.Clone(seed), settings: &plan.Settings{}}
+	e := &Edge{o: o, seed: slices.Clone(seed), id: replyID(public), settings: &plan.Settings{}}
 	e.other.parent = &e.total
 	return e, nil
 }
@@ -88,7 +92,7 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
 // Attach registers the service with the session of a new connection.
 func (e *Edge) Attach(s *session.Session) {
 	l := &Link{s: s, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
-	l.decide = func() { e.offer(l) }
+	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
 	settings, _ := e.current()
 	l.settings.Store(settings)
 	service := l.service(func(n *notice) error { return e.onNotice(l, n) })
@@ -102,12 +106,10 @@ func (e *Edge) Attach(s *session.Session) {
 		l.close()
 	}
 	s.Register(service)
-	if e.o.Extend != nil {
-		l.ext = e.o.Extend(l)
-	}
 }
 
-func (l *Link) wanted() bool { return len(l.Settings().Live) > 0 || l.ext != nil && l.ext.Wanted() }
+// wanted reports whether an edge with these settings has to start the link.
+func wanted(s *plan.Settings) bool { return len(s.Live) > 0 || s.Manage || s.HubAPI }
 
 // offer sends the changes of the entries to the hub. An edge that wants nothing sends nothing.
 func (e *Edge) offer(l *Link) {
@@ -116,7 +118,7 @@ func (e *Edge) offer(l *Link) {
 		l.s.Cancel(&frame.Error{Text: "the edge has another `link { account }`, and connects again"})
 		return
 	}
-	if !l.s.Has(frame.FeatureLive) || !l.started && !l.wanted() {
+	if !l.s.Has(frame.FeatureLive) || !l.started && !wanted(settings) {
 		return
 	}
 	if !l.started {
@@ -149,7 +151,7 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		account := cmp.Or(l.Settings().Account, accounts.Global)
 		l.key, l.peerLimit = deriveKey(e.seed, "", account), n.MaxPayload
 		o := broker.LeafOptions{Name: "hub", Uplink: true, Client: broker.ClientInfo{Name: "hub", Headers: true}}
-		if err := l.open(e.o.Broker.Account().Named(account), o, uplinkID); err != nil {
+		if err := l.open(e.o.Broker.Account().Named(account), o, uplinkID, e.id); err != nil {
 			return err
 		}
 	case en != nil && l.Leaf() != nil:
@@ -169,9 +171,9 @@ func (e *Edge) Status() Status {
 	switch l := e.Link(); {
 	case l != nil && l.s.Has(frame.FeatureLive):
 		return l.status()
-	case l != nil && l.wanted():
+	case l != nil && wanted(settings):
 		st.State, st.Reason = StateUpgrade, "the hub is too old for live subjects; upgrade it"
-	case len(settings.Live) == 0:
+	case !wanted(settings):
 		st.State = StateOff
 	}
 	st.Counters, st.Other = e.total.counters(), e.other.counters()

@@ -8,10 +8,13 @@ import (
 	"petiole/sync/frame"
 )
 
-// Channels say what a message on the link is. Those between these two belong to an [Extension].
+// Channels say what a message or an interest on the link is. The numbers in between are reserved.
 const (
-	ChannelAnswer = 0  // an answer to a request
-	FirstEntry    = 16 // the first live entry
+	ChannelAnswer    = 0  // an answer to a request
+	channelAPI       = 1  // a request to the receiver's JetStream
+	channelConsumers = 2  // interest: the sender's push consumers that deliver to the receiver
+	channelListeners = 3  // interest: the sender's subscriptions to the receiver's push consumers
+	FirstEntry       = 16 // the first live entry
 )
 
 // maxEntries bounds the entries of a link: the edge's own, and those of its plan.
@@ -164,7 +167,7 @@ func (l *Link) appendInterest(dst []byte) []byte {
 	if l.announced == l.version {
 		return dst
 	}
-	var changes []frame.Interest
+	changes := l.pushes.appendChanges(nil)
 	for _, a := range l.announcers {
 		changes = a.appendChanges(changes)
 	}
@@ -181,8 +184,13 @@ func (l *Link) onInterest(content []byte) error {
 	l.work.Lock()
 	defer l.work.Unlock()
 	for _, c := range changes {
-		// The entry may have ended while the frame was under way.
-		if e := l.entries[c.Channel]; e != nil && e.outbound && e.isActive() {
+		switch e := l.entries[c.Channel]; {
+		case l.Leaf() == nil:
+		case c.Channel == channelConsumers:
+			l.changeConsumer(c)
+		case c.Channel == channelListeners:
+			l.changeListener(c)
+		case e != nil && e.outbound && e.isActive(): // the entry may have ended while the frame was under way
 			if e.broken = l.changePeer(e, c); e.broken != "" {
 				l.refresh()
 			}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/accounts"
@@ -25,9 +26,11 @@ type HubOptions struct {
 	Broker *broker.Server
 	// Key returns the secret for the tags of replies, which is the same on all nodes. It may block.
 	// While it fails, the edges' live subjects wait, and its error is their status.
-	Key    func() ([]byte, error)
-	Extend func(*Link) Extension // may be nil
-	Log    *slog.Logger
+	Key func() ([]byte, error)
+	// Invited reports whether an invited edge of the account has the token as its {name}. Other edges
+	// cannot take such a name as their domain. It may be nil.
+	Invited func(account, token string) bool
+	Log     *slog.Logger
 
 	mutants mutants
 }
@@ -37,6 +40,10 @@ type Hub struct {
 	o     HubOptions
 	total tally
 
+	bulk     atomic.Int64 // bytes in the bulk queues of all links
+	maxBulk  int64
+	shedding sync.Mutex // held by shed
+
 	mu    sync.Mutex
 	links map[*auth.Identity]*Link
 }
@@ -44,13 +51,17 @@ type Hub struct {
 // NewHub returns a hub without edges.
 func NewHub(o HubOptions) *Hub {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	return &Hub{o: o, links: map[*auth.Identity]*Link{}}
+	if o.Invited == nil {
+		o.Invited = func(string, string) bool { return false }
+	}
+	return &Hub{o: o, maxBulk: maxBulkTotal, links: map[*auth.Identity]*Link{}}
 }
 
 // Attach registers the service with the session of an edge that has logged in.
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l := &Link{s: s, id: id, tally: &tally{parent: &tally{parent: &h.total}}, log: h.o.Log, mutants: h.o.mutants, last: FirstEntry - 1}
-	l.decide = l.judge
+	l.hub, l.decide = h, l.judge
+	l.domains.own, l.domains.term = h.o.Broker.Settings().Domain, uint64(time.Now().UnixNano())
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
 	service.Start = func() {
@@ -65,9 +76,6 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		l.close()
 	}
 	s.Register(service)
-	if h.o.Extend != nil {
-		l.ext = h.o.Extend(l)
-	}
 }
 
 // onNotice handles the edge's start and its entries.
@@ -139,7 +147,7 @@ func (h *Hub) start(l *Link) error {
 	}
 	host, _, _ := net.SplitHostPort(id.Addr)
 	o := broker.LeafOptions{Name: id.Name, Client: broker.ClientInfo{Name: id.Name, User: id.User, IP: host, Headers: true}}
-	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID)); err != nil {
+	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID), uplinkID); err != nil {
 		return err
 	}
 	l.notify(notice{MaxPayload: max(l.maxPayload, 1)})

@@ -41,6 +41,10 @@ type lane struct {
 	writing bool // a goroutine runs write
 	urgency carrier.Urgency
 	out     carrier.SendLane
+
+	// These fields apply to the bulk lane, and are guarded by the link's mu.
+	pauseAt int           // bytes in the queue at which consumers pause
+	short   chan struct{} // if not nil, it is closed when the queue is no longer than that
 }
 
 // send queues a message that the broker has routed to the link. It never blocks.
@@ -54,6 +58,9 @@ func (l *Link) send(m *broker.LeafMsg) {
 		return
 	}
 	kept := m.Keep()
+	if r.Urgency == carrier.UrgencyBulk && l.hub != nil {
+		defer l.hub.shed()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
@@ -62,11 +69,14 @@ func (l *Link) send(m *broker.LeafMsg) {
 	}
 	ln := l.lanes[r.Urgency]
 	if ln == nil {
-		ln = &lane{urgency: r.Urgency}
+		ln = &lane{urgency: r.Urgency, pauseAt: minPauseAt}
+		if ln.bulk = r.Urgency == carrier.UrgencyBulk; ln.bulk && l.hub != nil {
+			ln.total = &l.hub.bulk
+		}
 		l.lanes[r.Urgency] = ln
 	}
 	if ln.expire(now); !ln.fits(kept.Size()) {
-		r.tally.drop(dropFull, now)
+		r.tally.drop(ln.whyFull(), now)
 		return
 	}
 	ln.push(queued{kept, r, now})
@@ -117,7 +127,9 @@ func (l *Link) write(ln *lane) error {
 	for w.err == nil {
 		l.mu.Lock()
 		ln.expire(time.Now())
+		ln.pace(time.Now())
 		w.batch = ln.take(w.batch[:0], partSize)
+		ln.resume()
 		version := l.version
 		ln.writing = len(w.batch) > 0
 		l.mu.Unlock()
@@ -214,7 +226,9 @@ func (l *Link) publish(c *codec, content []byte) error {
 			refused = "a message exceeds this end's max_payload"
 		}
 		if refused != "" {
-			t.drop(refused, time.Now())
+			if t.drop(refused, time.Now()); f.Channel == channelAPI && hasPrefix(m.Reply, l.replyPrefix) {
+				l.refuseRequest(f.Subject, m.Reply, refused)
+			}
 			continue
 		}
 		// The link never answers "no responders". Another receiver may have the request, and clients

@@ -5,6 +5,9 @@
 //	entry.go          an accepted entry's subscriptions and watch in the broker
 //	route.go          the checks of each message, on its way out and in
 //	lane.go           writing and reading messages
+//	domain.go         the names under which each end knows the other's JetStream
+//	api.go, push.go   requests, acknowledgements and push consumers of that JetStream
+//	bulk.go           the lane of its deliveries
 //
 // The decisions have no I/O: interest.go, queue.go, presence.go and reply.go.
 package live
@@ -38,23 +41,6 @@ type notice struct {
 	Refused string     `json:"refused,omitempty"` // from the hub; empty accepts the entry
 }
 
-// Extension adds another kind of traffic to a link, on the channels below [FirstEntry].
-type Extension interface {
-	// Wanted reports whether an edge has to start the link even without entries.
-	Wanted() bool
-	// Update is called once the link has its leaf, and after each change of presence, rights or
-	// settings. It may call the broker. Calls do not overlap.
-	Update()
-	// Outbound may change the link's decision r about a message. It must have no side effects.
-	Outbound(m *broker.LeafMsg, r Route) Route
-	// Encode may change the frame of m just before it is written.
-	Encode(m *broker.LeafMsg, f *frame.Message, t *Tagger)
-	// Inbound may change m, which the link has made of f. It gets and returns the reason to drop
-	// the message, which is empty if the message may be published.
-	Inbound(f *frame.Message, m *broker.LeafMsg, t *Tagger, refused string) string
-	Close()
-}
-
 // mutants plants faults, to show that the tests find them.
 type mutants struct{ statusFromLink, uncheckedTag bool }
 
@@ -63,8 +49,8 @@ type Link struct {
 	s        *session.Session
 	id       *auth.Identity                // the edge; nil at an edge
 	settings atomic.Pointer[plan.Settings] // nil at a hub
-	ext      Extension                     // may be nil
 	tally    *tally                        // counts the messages of no entry; its parent counts all
+	hub      *Hub                          // nil at an edge
 	log      *slog.Logger
 	mutants  mutants
 	decide   func() // updates the entries from the settings or rights; the caller holds work
@@ -72,11 +58,14 @@ type Link struct {
 	// These fields are set before leaf, and are constant afterwards.
 	key                   []byte
 	replyPrefix           string // "_PR_.ID." for the peer's requests
-	maxPayload, peerLimit int    // in bytes
+	peerPrefix            string // the peer's replyPrefix
+	account               *broker.Account
+	maxPayload, peerLimit int // in bytes
 
-	leaf   atomic.Pointer[broker.Leaf] // nil until both ends have started
-	active atomic.Pointer[table]
-	away   atomic.Bool
+	leaf     atomic.Pointer[broker.Leaf] // nil until both ends have started
+	active   atomic.Pointer[table]
+	prefixes atomic.Pointer[domainPrefixes]
+	away     atomic.Bool
 
 	// work serializes changes to the broker. The broker's callbacks never take it.
 	work      sync.Mutex
@@ -85,6 +74,8 @@ type Link struct {
 	entries   map[uint64]*entry
 	last      uint64 // the highest channel so far
 	peerItems int    // size of the peer's interest under all entries
+	domains   domains
+	pushes    pushes
 
 	// mu guards the rest. Its holder calls neither the broker nor the session, which both take it
 	// under their own locks.
@@ -109,7 +100,7 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 		Feature: frame.FeatureLive,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
-		Notices: map[string]func([]byte){topic: func(data []byte) {
+		Notices: map[string]func([]byte){domainTopic: l.onDomainNotice, topic: func(data []byte) {
 			var n notice
 			if err := json.Unmarshal(data, &n); err != nil {
 				l.s.Cancel(frame.Errorf(frame.CodeProtocol, "a notice about live subjects is malformed"))
@@ -146,8 +137,9 @@ func (l *Link) Leaf() *broker.Leaf { return l.leaf.Load() }
 func (l *Link) Away() bool { return l.away.Load() }
 
 // open enters the link into the account. The caller holds work, and has set the keys and limits.
-func (l *Link) open(account *broker.Account, o broker.LeafOptions, id string) error {
-	l.replyPrefix = broker.LinkReplyPrefix + id + "."
+func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID string) error {
+	l.replyPrefix, l.peerPrefix = broker.LinkReplyPrefix+id+".", broker.LinkReplyPrefix+peerID+"."
+	l.account, o.Congested = account, l.congested
 	o.Send, o.Refuses = l.send, func(m *broker.LeafMsg) string { return l.route(m).Refused }
 	leaf := account.NewLeaf(o)
 	_, err := leaf.Subscribe(l.replyPrefix+">", "")
@@ -156,7 +148,7 @@ func (l *Link) open(account *broker.Account, o broker.LeafOptions, id string) er
 	return err
 }
 
-// Refresh applies changed settings, rights and presence. An [Extension] must not call it from Update.
+// Refresh applies changed settings, rights and presence.
 func (l *Link) Refresh() {
 	l.work.Lock()
 	defer l.work.Unlock()
@@ -171,9 +163,7 @@ func (l *Link) refresh() {
 		return
 	}
 	l.applyEntries()
-	if l.ext != nil {
-		l.ext.Update()
-	}
+	l.applyDomains()
 }
 
 // refreshSoon calls Refresh on another goroutine. The caller holds mu.
@@ -193,9 +183,6 @@ func (l *Link) refreshSoon() {
 // close leaves the broker, and drops the messages that wait. The session has ended.
 func (l *Link) close() {
 	l.work.Lock()
-	if l.ext != nil {
-		l.ext.Close()
-	}
 	if leaf := l.Leaf(); leaf != nil {
 		leaf.Close()
 	}
@@ -207,7 +194,8 @@ func (l *Link) close() {
 	}
 	for _, ln := range l.lanes {
 		if ln != nil {
-			ln.discard(time.Now())
+			ln.discard(dropClosed, time.Now())
+			ln.resume()
 		}
 	}
 	l.mu.Unlock()

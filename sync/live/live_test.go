@@ -274,7 +274,7 @@ func TestReceiverChecks(t *testing.T) {
 		}
 		r.sendRaw(e.live.Link(), msg(up, "cmd.a", ""), msg(down, "a", ""), msg(refused, "spy.a", ""), msg(99, "alarm.a", ""), msg(1, "a", ""),
 			msg(up, "alarm.a b", ""), msg(up, "alarm.a", "s2.cmd.open"), msg(ChannelAnswer, "s2.cmd.open", ""),
-			frame.Message{Channel: up, Subject: []byte("alarm.a"), Reply: []byte("2AAAAAAAAAAA.x"), RawReply: true},
+			msg(up, "alarm.a", "$JS.ACK.S.C.1.1.1.1.0"),
 			frame.Message{Channel: up, Subject: []byte("alarm.b"), Shown: []byte("s2.alarm.b")}, msg(up, "alarm.c", ""))
 		equal(t, "at the hub", atHub(), "s1.s2.alarm.b s1.alarm.c")
 		equal(t, "dropped at the hub", node.live.Totals().Dropped, 9)

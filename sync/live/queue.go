@@ -1,6 +1,7 @@
 package live
 
 import (
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
@@ -34,21 +35,43 @@ func (m *queued) size() int { return m.msg.Size() + queuedOverhead }
 type queue struct {
 	items []queued
 	bytes int
+	bulk  bool          // see bulk.go
+	total *atomic.Int64 // counts the bytes of several queues; may be nil
+}
+
+func (q *queue) count(bytes int) {
+	if q.bytes += bytes; q.total != nil {
+		q.total.Add(int64(bytes))
+	}
 }
 
 // fits reports whether a message of that size may join the queue.
 func (q *queue) fits(size int) bool {
-	return len(q.items) == 0 || q.bytes+size+queuedOverhead <= maxQueued
+	limit := maxQueued
+	if q.bulk {
+		limit = maxBulkQueued
+	}
+	return len(q.items) == 0 || q.bytes+size+queuedOverhead <= limit
+}
+
+// whyFull returns the reason for dropping a message that does not fit.
+func (q *queue) whyFull() string {
+	if q.bulk {
+		return dropBulkFull
+	}
+	return dropFull
 }
 
 func (q *queue) push(m queued) {
-	q.items, q.bytes = append(q.items, m), q.bytes+m.size()
+	q.items = append(q.items, m)
+	q.count(m.size())
 }
 
 func (q *queue) pop() queued {
 	m := q.items[0]
 	q.items[0] = queued{}
-	if q.items, q.bytes = q.items[1:], q.bytes-m.size(); len(q.items) == 0 {
+	q.count(-m.size())
+	if q.items = q.items[1:]; len(q.items) == 0 {
 		q.items = nil
 	}
 	return m
@@ -56,15 +79,15 @@ func (q *queue) pop() queued {
 
 // expire drops and counts the messages that have waited too long.
 func (q *queue) expire(now time.Time) {
-	for len(q.items) > 0 && now.Sub(q.items[0].since) >= maxWait {
+	for !q.bulk && len(q.items) > 0 && now.Sub(q.items[0].since) >= maxWait {
 		q.pop().route.tally.drop(dropExpired, now)
 	}
 }
 
 // discard drops and counts all messages.
-func (q *queue) discard(now time.Time) {
+func (q *queue) discard(reason string, now time.Time) {
 	for len(q.items) > 0 {
-		q.pop().route.tally.drop(dropClosed, now)
+		q.pop().route.tally.drop(reason, now)
 	}
 }
 

@@ -66,8 +66,8 @@ func splitTag(s []byte) (tag, x []byte, ok bool) {
 
 // answerUrgency returns the urgency of the request that the tag belongs to.
 func answerUrgency(tag []byte) carrier.Urgency {
-	if tag[0] == '0'+byte(carrier.UrgencyLiveHigh) {
-		return carrier.UrgencyLiveHigh
+	if u := carrier.Urgency(tag[0] - '0'); u == carrier.UrgencyLiveHigh || u == carrier.UrgencyBulk {
+		return u
 	}
 	return carrier.UrgencyLive
 }

@@ -18,6 +18,7 @@ type Route struct {
 	Refused string // why the message does not cross; empty if it does
 
 	tally *tally
+	ack   bool // the subject is a long acknowledgement, which crosses as an answer
 }
 
 // Reasons for which a message does not cross.
@@ -36,9 +37,6 @@ const (
 // route decides about a message of this end. It has no side effects.
 func (l *Link) route(m *broker.LeafMsg) Route {
 	r := l.routeBySubject(m)
-	if l.ext != nil {
-		r = l.ext.Outbound(m, r)
-	}
 	if r.tally == nil {
 		r.tally = l.tally
 	}
@@ -58,6 +56,9 @@ func (l *Link) routeBySubject(m *broker.LeafMsg) Route {
 		if tag, _, ok := splitTag(to[len(l.replyPrefix):]); ok {
 			return Route{Channel: ChannelAnswer, Strip: len(l.replyPrefix), Urgency: answerUrgency(tag)}
 		}
+	}
+	if r, ok := l.routeToDomain(m); ok {
+		return r
 	}
 	for _, e := range l.table().outbound {
 		if !hasPrefix(to, e.prefix) || !plan.Matches(e.Subject(), to[len(e.prefix):]) {
@@ -112,12 +113,10 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 		f.Shown = m.Subject
 	}
 	if len(m.Reply) > 0 {
-		c.reply = append(append(c.tags.Append(c.reply[:0], q.route.Urgency, m.Reply), '.'), m.Reply...)
+		c.reply = append(append(c.tags.Append(c.reply[:0], replyUrgency(&q.route, f), m.Reply), '.'), m.Reply...)
 		f.Reply = c.reply
 	}
-	if c.l.ext != nil {
-		c.l.ext.Encode(m, f, &c.tags)
-	}
+	c.encodeJetStream(&q.route, f)
 }
 
 // decode checks a message of the peer and fills m, which is valid until the next call. It returns
@@ -130,26 +129,29 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 		t, prefix, refused = e.tally, e.prefix, c.decodeEntry(e, f, m)
 	} else if f.Channel == ChannelAnswer {
 		refused = c.decodeAnswer(f, m)
+	} else if f.Channel == channelAPI {
+		refused = c.decodeAPI(f, m)
 	} else {
 		refused = refusedNoEntry
 	}
+	if refused == "" {
+		refused = l.refusesEffects(m)
+	}
 	if len(f.Shown) > 0 && refused == "" {
-		// Subscribers trust the subject that they see, so an edge needs the right to it.
+		// Subscribers trust the subject that they see, so an edge needs the right to it, unless the
+		// subscriber has asked for the edge's stored messages. Handlers must not act on that subject.
 		c.shown = append(append(c.shown[:0], prefix...), f.Shown...)
-		if l.id == nil || l.id.Rights().MayPublish(string(c.shown)) {
-			m.To, m.Subject = m.Subject, c.shown
+		if l.id == nil || m.Answer && answerUrgency(f.Subject) == carrier.UrgencyBulk || l.id.Rights().MayPublish(string(c.shown)) {
+			m.To, m.Subject, m.Request = m.Subject, c.shown, false
 		}
 	}
-	if len(f.Reply) > 0 {
-		if _, _, ok := splitTag(f.Reply); ok && !f.RawReply {
-			c.reply = append(append(c.reply[:0], l.replyPrefix...), f.Reply...)
-			m.Reply = c.reply
-		} else if refused == "" {
-			refused = refusedRaw
-		}
+	if len(m.Data) == 0 {
+		m.Header = l.confineStalled(m.Header)
 	}
-	if l.ext != nil {
-		refused = l.ext.Inbound(f, m, &c.tags, refused)
+	if tag, x, ok := splitTag(f.Reply); ok {
+		m.Reply = c.decodeReply(tag, x)
+	} else if len(f.Reply) > 0 && refused == "" {
+		refused = refusedRaw
 	}
 	return t, refused
 }
@@ -172,5 +174,8 @@ func (c *codec) decodeAnswer(f *frame.Message, m *broker.LeafMsg) (refused strin
 		return refusedTag
 	}
 	m.Subject, m.Answer, m.Request = x, true, f.Request && serverReply(x)
+	if len(f.Shown) == 0 {
+		m.Data = c.unwrapDeliverSubjects(m.Data)
+	}
 	return ""
 }

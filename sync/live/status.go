@@ -31,6 +31,11 @@ type Status struct {
 	Counters               // all messages, including answers
 	Other    Counters      `json:"other"` // the messages that belong to no entry, such as answers
 	Entries  []EntryStatus `json:"entries,omitempty"`
+
+	// Domain is the name under which the hub's clients reach the edge's JetStream. DomainRefused says
+	// why an edge with manage has none.
+	Domain        string `json:"domain,omitempty"`
+	DomainRefused string `json:"domain_refused,omitempty"`
 }
 
 // EntryStatus describes a live entry.
@@ -103,7 +108,7 @@ const tooManyGroups = "its subscribers have more than 256 queue groups, or one w
 func (l *Link) status() Status {
 	l.work.Lock()
 	defer l.work.Unlock()
-	st := Status{State: StateUp}
+	st := Status{State: StateUp, Domain: l.verdict().Name, DomainRefused: l.verdict().Refused}
 	switch {
 	case !l.started:
 		st.State = StateOff

@@ -1,0 +1,184 @@
+package live
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/subject"
+	"petiole/internal/wire"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// This file converts and checks the messages of JetStream.
+//
+// A request to $JS.D.API.X crosses as X, and arrives as $JS.API.X. A delivery's reply crosses like any
+// other, as TAG.$JS.ACK.REST. Clients parse that subject, so it arrives as $JS.ACK.D.TAG.REST, the long
+// form of an acknowledgement. The acknowledgement returns as an ordinary answer.
+
+const (
+	apiPrefix  = "$JS.API."
+	ackPrefix  = "$JS.ACK."
+	flowPrefix = "$JS.FC."
+
+	opPull      = "CONSUMER.MSG.NEXT."
+	opDirectGet = "DIRECT.GET."
+
+	// headerStalled repeats the reply subject of unanswered flow control in a heartbeat.
+	headerStalled = "Nats-Consumer-Stalled"
+)
+
+const (
+	refusedNoRequest = "only the requests of clients reach the JetStream at the other end"
+	refusedManage    = "the edge does not serve its JetStream to the hub; set `link { manage: true }`"
+)
+
+// routeToDomain decides about a request or an acknowledgement for the peer's JetStream. It reports
+// false for any other message.
+func (l *Link) routeToDomain(m *broker.LeafMsg) (r Route, ok bool) {
+	p, to := l.domainPrefixes(), m.Target()
+	if p.ack != "" && hasPrefix(to, p.ack) {
+		r = Route{Channel: ChannelAnswer, Strip: len(p.ack), ack: true}
+		_, rest, tagged := splitTag(to[r.Strip:])
+		ok = tagged && isShortAck(rest)
+	}
+	for _, prefix := range p.api {
+		if hasPrefix(to, prefix) {
+			r, ok = Route{Channel: channelAPI, Strip: len(prefix)}, true
+		}
+	}
+	switch r.Urgency = carrier.UrgencyLive; {
+	case !m.Request || len(m.To) > 0:
+		r.Refused = refusedNoRequest
+	case !r.ack && l.Away():
+		r.Refused = refusedAway
+	}
+	return r, ok
+}
+
+// isShortAck reports whether the tokens after $JS.ACK are those of an acknowledgement without a domain.
+func isShortAck(rest []byte) bool { return bytes.Count(rest, []byte(".")) == 6 }
+
+// asksForMore reports whether an acknowledgement with that payload also pulls messages.
+func asksForMore(payload []byte) bool { return hasPrefix(bytes.TrimSpace(payload), "+NXT") }
+
+// replyUrgency returns the urgency of the answers to a message. Only a request for many stored
+// messages has bulk answers.
+func replyUrgency(r *Route, f *frame.Message) carrier.Urgency {
+	switch {
+	case r.ack && asksForMore(f.Data), f.Channel == channelAPI && hasPrefix(f.Subject, opPull):
+		return carrier.UrgencyBulk
+	case f.Channel == channelAPI && hasPrefix(f.Subject, opDirectGet):
+		if bytes.Contains(f.Data, []byte(`"batch"`)) || bytes.Contains(f.Data, []byte(`"multi_last"`)) {
+			return carrier.UrgencyBulk
+		}
+	}
+	return min(r.Urgency, carrier.UrgencyLive)
+}
+
+// encodeJetStream finishes the frame of an acknowledgement, a heartbeat or a request for a push consumer.
+func (c *codec) encodeJetStream(r *Route, f *frame.Message) {
+	switch {
+	case r.ack:
+		tag, rest, _ := splitTag(f.Subject)
+		c.subject = append(append(append(c.subject[:0], tag...), "."+ackPrefix...), rest...)
+		f.Subject = c.subject
+	case f.Channel == channelAPI && createsConsumer(f.Subject):
+		f.Data = c.wrapDeliverSubject(f.Data)
+	case len(f.Data) == 0 && !f.Request && len(f.Shown) == 0: // neither a client's message nor a stored one
+		if flow, _ := wire.HeaderValue(f.Header, headerStalled); hasPrefix(broker.InnerReply(flow), flowPrefix) {
+			tag := c.tags.Append(nil, replyUrgency(r, f), flow)
+			f.Header = wire.ReplaceHeader(nil, f.Header, headerStalled, string(tag)+"."+string(flow))
+		}
+	}
+}
+
+// decodeReply returns the reply subject at this end for the peer's "TAG.X".
+func (c *codec) decodeReply(tag, x []byte) []byte {
+	if prefix := c.l.domainPrefixes().ack; prefix != "" && hasPrefix(x, ackPrefix) && isShortAck(x[len(ackPrefix):]) {
+		c.reply, x = append(c.reply[:0], prefix...), x[len(ackPrefix):]
+	} else {
+		c.reply = append(c.reply[:0], c.l.replyPrefix...)
+	}
+	c.reply = append(append(append(c.reply, tag...), '.'), x...)
+	return c.reply
+}
+
+// confineStalled returns the header of a message without data. Clients publish to the subject in
+// Nats-Consumer-Stalled, so the function makes that subject lead back to the peer.
+func (l *Link) confineStalled(hdr []byte) []byte {
+	isStalled := func(key []byte) bool { return bytes.EqualFold(bytes.TrimSpace(key), []byte(headerStalled)) }
+	for key, value := range wire.Headers(hdr) {
+		if isStalled(key) {
+			return wire.WithHeader(nil, wire.WithoutHeaders(nil, hdr, isStalled), headerStalled, l.replyPrefix+string(value))
+		}
+	}
+	return hdr
+}
+
+// decodeAPI fills m from a request to this end's JetStream, and returns the reason to refuse it.
+func (c *codec) decodeAPI(f *frame.Message, m *broker.LeafMsg) (refused string) {
+	if c.subject = c.subject[:0]; !hasPrefix(f.Subject, "$KV.") && !hasPrefix(f.Subject, "$OBJ.") {
+		c.subject = append(c.subject, apiPrefix...)
+	}
+	c.subject = append(c.subject, f.Subject...)
+	m.Subject, m.AllGroups = c.subject, true
+	if !subject.ValidPublished(m.Subject) || len(f.Shown) > 0 {
+		return refusedNoRequest
+	}
+	if refused = c.l.refusesUse(string(m.Subject)); refused == "" && createsConsumer(f.Subject) {
+		return c.l.refusesDeliverSubject(f.Data)
+	}
+	return refused
+}
+
+// refusesUse returns why the peer may not use a subject of this end's JetStream, or "".
+func (l *Link) refusesUse(subj string) string {
+	switch {
+	case l.id == nil && !l.Settings().Manage:
+		return refusedManage
+	case l.id != nil && !l.id.Rights().MayPublish(subj):
+		return fmt.Sprintf("the hub does not permit this edge to publish to %.256q", subj)
+	}
+	return ""
+}
+
+// refusesEffects returns why the peer may not do what a permitted message does besides, or "". An
+// acknowledgement can pull messages, and a header can purge a stream.
+func (l *Link) refusesEffects(m *broker.LeafMsg) string {
+	if m.Answer && asksForMore(m.Data) && hasPrefix(m.Subject, ackPrefix) && isShortAck(m.Subject[len(ackPrefix):]) {
+		return l.refusesUse(fmt.Sprintf("%s%s%s.%s", apiPrefix, opPull, subject.Token(m.Subject, 2), subject.Token(m.Subject, 3)))
+	}
+	if m.Answer || l.id == nil {
+		return ""
+	}
+	purges := false
+	for key, value := range wire.Headers(m.Header) {
+		purges = purges || string(key) == "Nats-Rollup" && bytes.EqualFold(bytes.TrimSpace(value), []byte("all"))
+	}
+	if !purges {
+		return ""
+	}
+	stream := "*" // the link does not know which stream takes the subject, so it takes the right to purge any
+	if hasPrefix(m.Subject, "$KV.") {
+		stream = "KV_" + string(subject.Token(m.Subject, 1))
+	}
+	return l.refusesUse(apiPrefix + "STREAM.PURGE." + stream)
+}
+
+// refuseRequest answers a request to the API with the reason for its refusal, in the form that the
+// client expects. Otherwise the client would only time out.
+func (l *Link) refuseRequest(op, reply []byte, reason string) {
+	answer := broker.LeafMsg{Subject: reply}
+	if hasPrefix(op, opPull) || hasPrefix(op, opDirectGet) {
+		answer.Header = wire.AppendStatus(nil, 403, strings.ReplaceAll(reason, "`", ""))
+	} else {
+		e := &api.Error{Code: 403, ErrCode: api.ErrBadRequest.ErrCode, Description: reason}
+		answer.Data, _ = json.Marshal(&api.Response{Error: e}) // cannot fail: only strings and numbers
+	}
+	l.send(&answer)
+}
