@@ -4,12 +4,22 @@ import (
 	"testing"
 
 	"petiole/hub/mesh"
+	"petiole/hub/node/nodetest"
 	"petiole/internal/broker"
 	"petiole/internal/simnet"
 	"petiole/sync/live"
 )
 
 func init() {
+	live.StartCluster = func(t *testing.T, routes *simnet.Network, domain string) (brokers []*broker.Server) {
+		c := nodetest.Start(t, nodetest.Options{Net: routes, Configure: func(_ int, c *nodetest.Config) {
+			c.Broker.Domain, c.Engine.Server.Domain = domain, domain
+		}})
+		for _, n := range c.Nodes {
+			brokers = append(brokers, n.Broker)
+		}
+		return brokers
+	}
 	live.StartNode = func(t *testing.T, routes *simnet.Network, name string, newBroker func(broker.Options) *broker.Server) *broker.Server {
 		interest := mesh.NewInterest()
 		b := newBroker(broker.Options{ServerName: name, Interest: interest.Change})

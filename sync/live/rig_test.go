@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/bubble"
+	"petiole/internal/jetstream"
 	"petiole/internal/linktest"
 	"petiole/internal/plan"
 	"petiole/internal/simnet"
@@ -37,6 +38,10 @@ type rig struct {
 	mutants mutants
 	oldHub  bool // nodes that start lack the service
 	oldEdge bool
+
+	jetStream bool   // brokers that start have JetStream
+	domain    string // and this domain
+	invited   string // the name of an invited edge
 }
 
 type hubNode struct {
@@ -79,9 +84,17 @@ func (r *rig) must(err error) {
 func settle() { time.Sleep(25 * delay) }
 
 func (r *rig) newBroker(o broker.Options) *broker.Server {
-	o.NoListen = true
+	var engine *jetstream.Engine
+	if o.NoListen, o.Domain = true, r.domain; r.jetStream {
+		o.JetStream, o.APILevel, o.AfterRead = true, jetstream.APILevel, func() { engine.AfterRead() }
+	}
 	b, err := broker.New(o)
 	r.must(err)
+	if r.jetStream {
+		engine, err = jetstream.Open(jetstream.Options{Account: b.Account(), Dir: r.t.TempDir(), SegmentSize: 256 << 10, Server: jetstream.ServerSettings{Domain: r.domain}})
+		r.must(err)
+		r.t.Cleanup(func() { r.must(engine.Close()) })
+	}
 	r.must(b.Start())
 	r.t.Cleanup(func() { r.must(b.Shutdown(context.Background())) })
 	return b
@@ -93,16 +106,26 @@ var StartNode func(t *testing.T, routes *simnet.Network, name string, newBroker 
 
 // hub starts n nodes with routes between them, and returns the first.
 func (r *rig) hub(n int) *hubNode {
+	var brokers []*broker.Server
 	for i := range n {
-		node := &hubNode{broker: StartNode(r.t, r.routes, fmt.Sprint("node", i), r.newBroker), addr: fmt.Sprint("127.0.0.1:", 7423+i)}
-		node.live = NewHub(HubOptions{Broker: node.broker, mutants: r.mutants, Key: func() ([]byte, error) {
+		brokers = append(brokers, StartNode(r.t, r.routes, fmt.Sprint("node", i), r.newBroker))
+	}
+	return r.hubOf(brokers...)
+}
+
+// hubOf makes the brokers the nodes of the hub, and returns the first.
+func (r *rig) hubOf(brokers ...*broker.Server) *hubNode {
+	invited := func(_, token string) bool { return token == r.invited }
+	for i, b := range brokers {
+		node := &hubNode{broker: b, addr: fmt.Sprint("127.0.0.1:", 7423+i)}
+		node.live = NewHub(HubOptions{Broker: b, Invited: invited, mutants: r.mutants, Key: func() ([]byte, error) {
 			if err := r.keyErr.Load(); err != nil {
 				return nil, *err
 			}
 			return []byte("the hub's key"), nil
 		}})
 		r.nodes = append(r.nodes, node)
-		r.listen(node, n > 1)
+		r.listen(node, len(brokers) > 1)
 	}
 	return r.nodes[0]
 }

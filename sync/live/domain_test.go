@@ -1,0 +1,292 @@
+package live
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/internal/simnet"
+	"petiole/internal/testwait"
+	"petiole/sync/carrier"
+)
+
+// StartCluster starts three nodes with JetStream. The external test package sets it.
+var StartCluster func(t *testing.T, routes *simnet.Network, domain string) []*broker.Server
+
+// ctx has no deadline, so nats.go uses its default timeouts. Time is simulated.
+var ctx = context.Background()
+
+// must panics on an error, which ends the test with the caller's line.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// single starts a hub of one node. It and all later edges have JetStream.
+func (r *rig) single() *hubNode {
+	r.jetStream = true
+	return r.hubOf(r.newBroker(broker.Options{ServerName: "hub"}))
+}
+
+// cluster starts a hub of three nodes with the domain hq. All later edges have JetStream.
+func (r *rig) cluster() {
+	r.hubOf(StartCluster(r.t, r.routes, "hq")...)
+	r.jetStream = true
+}
+
+// opened starts an edge with manage and hub_api.
+func (r *rig) opened(name string, entries ...plan.Live) *edgeNode {
+	e := r.edge(name)
+	e.live.Set(&plan.Settings{Manage: true, HubAPI: true, Live: entries})
+	settle()
+	return e
+}
+
+// js returns the JetStream of a domain, or with "" the client's own.
+func (c client) js(domain string) jetstream.JetStream {
+	if domain == "" {
+		return must(jetstream.New(c.Conn))
+	}
+	return must(jetstream.NewWithDomain(c.Conn, domain))
+}
+
+// fill creates a stream with n messages on NAME.x.
+func (c client) fill(name string, retention jetstream.RetentionPolicy, n, size int) jetstream.Stream {
+	s := must(c.js("").CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}, Retention: retention, Storage: jetstream.MemoryStorage}))
+	data := make([]byte, size)
+	for range n {
+		rand.Read(data)
+		must(c.js("").Publish(ctx, name+".x", data))
+	}
+	return s
+}
+
+func count(s jetstream.Stream) uint64 { return must(s.Info(ctx)).State.Msgs }
+
+// useDomain uses all kinds of consumers and a bucket from the other end of the link. Names end in suffix.
+func useDomain(t *testing.T, near, far client, domain, suffix string) {
+	js, work, log := far.js(domain), "W"+suffix, "L"+suffix
+	queue := near.fill(work, jetstream.WorkQueuePolicy, 3, 1)
+	pull := must(js.CreateConsumer(ctx, work, jetstream.ConsumerConfig{Durable: "C"}))
+	for m := range must(pull.Fetch(3)).Messages() {
+		meta := must(m.Metadata())
+		equal(t, "delivery", fmt.Sprintln(m.Subject(), meta.Stream, meta.Consumer), work+".x "+work+" C\n")
+		far.r.must(m.DoubleAck(ctx))
+	}
+	equal(t, "messages after the acknowledgements", count(queue), 0)
+
+	near.fill(log, jetstream.LimitsPolicy, 3, 1)
+	equal(t, "ordered pull", must(must(js.OrderedConsumer(ctx, log, jetstream.OrderedConsumerConfig{})).Next()).Subject(), log+".x")
+	old := must(far.JetStream(nats.Domain(domain)))
+	first := must(old.QueueSubscribeSync(log+".x", "group", nats.MaxAckPending(1)))
+	for range 3 {
+		far.r.must(must(first.NextMsg(time.Minute)).AckSync())
+	}
+	equal(t, "the deliver subject in the consumer's description", must(old.QueueSubscribeSync(log+".x", "group")).Subject, first.Subject)
+
+	kv := must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B" + suffix, Storage: jetstream.MemoryStorage}))
+	must(kv.Create(ctx, "a", []byte("1")))
+	w := must(kv.WatchAll(ctx))
+	equal(t, "watched", (<-w.Updates()).Key(), "a")
+	<-w.Updates() // the end of the initial values
+	must(kv.Update(ctx, "a", []byte("2"), 1))
+	equal(t, "watched", string((<-w.Updates()).Value()), "2")
+	equal(t, "value", string(must(kv.Get(ctx, "a")).Value()), "2")
+	far.r.must(w.Stop())
+}
+
+// Each node's clients use the edge's JetStream, and the edge's clients use the hub's.
+func TestDomains(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.> $KV.>", ""))
+		r.cluster()
+		e := r.opened("store 42")
+		equal(t, "name", e.live.Status().Domain, "store_42")
+		shop := r.client(e.broker)
+		for i, n := range r.nodes {
+			hub := r.client(n.broker)
+			useDomain(t, shop, hub, "store_42", fmt.Sprint(i))
+			useDomain(t, hub, shop, []string{"hub", "hq"}[i%2], fmt.Sprint(i)) // the same names exist at both ends
+		}
+		equal(t, "dropped at the edge", e.live.Status().DropReason, "")
+
+		e.live.Set(&plan.Settings{})
+		settle()
+		shop.expect("$JS.hub.API.INFO", noResponders)
+		r.client(r.nodes[0].broker).expect("$JS.store_42.API.INFO", noResponders)
+	})
+}
+
+// A push consumer needs flow control for this much data, and goes on after the edge has changed nodes.
+func TestPushConsumersOutliveConnections(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		r.cluster()
+		e := r.opened("s1")
+		shop, hub := r.client(e.broker), r.client(r.nodes[0].broker)
+		var subs []*nats.Subscription
+		for domain, ends := range map[string][2]client{"s1": {shop, hub}, "hub": {hub, shop}} {
+			ends[0].fill("S", jetstream.LimitsPolicy, 40, 64<<10)
+			js := must(ends[1].JetStream(nats.Domain(domain)))
+			sub := must(js.SubscribeSync("S.x", nats.Durable("C"), nats.AckNone(), nats.EnableFlowControl(), nats.IdleHeartbeat(time.Hour)))
+			for range 40 {
+				must(sub.NextMsg(time.Minute))
+			}
+			subs = append(subs, sub)
+		}
+		for _, n := range r.nodes {
+			if n.live.Link("", "s1") != nil {
+				r.must(n.link.Close())
+				break
+			}
+		}
+		testwait.Until(t, "another node", func() bool { return e.link.Status().Connects == 2 })
+		settle()
+		shop.publish("S.x")
+		hub.publish("S.x")
+		for _, sub := range subs {
+			equal(t, "sequence", must(must(sub.NextMsg(time.Minute)).Metadata()).Sequence.Stream, 41)
+		}
+	})
+}
+
+// Mirrors and sources read through a domain in both directions, and consume a work queue.
+func TestCopiesAcrossDomains(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		hub := r.client(r.single().broker)
+		shop := r.client(r.opened("s1").broker)
+		for domain, ends := range map[string][2]client{"s1": {shop, hub}, "hub": {hub, shop}} {
+			near, far := ends[0], ends[1]
+			near.fill("L", jetstream.LimitsPolicy, 40, 64<<10)
+			queue := near.fill("W", jetstream.WorkQueuePolicy, 3, 1)
+			mirror := must(far.js("").CreateStream(ctx, jetstream.StreamConfig{
+				Name: "M", Storage: jetstream.MemoryStorage, Mirror: &jetstream.StreamSource{Name: "L", Domain: domain},
+			}))
+			all := must(far.js("").CreateStream(ctx, jetstream.StreamConfig{Name: "ALL", Sources: []*jetstream.StreamSource{{Name: "W", Domain: domain}}}))
+			time.Sleep(5 * time.Second)
+			equal(t, "mirrored and sourced", fmt.Sprint(count(mirror), count(all)), "40 3")
+			equal(t, "subject", must(mirror.GetMsg(ctx, 40)).Subject, "L.x")
+			time.Sleep(time.Minute)
+			equal(t, "left in the work queue", count(queue), 0)
+		}
+	})
+}
+
+func TestDomainNames(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.domain, r.invited = "hq", "guest"
+		r.hub(2)
+		start := func(name, domain string) *edgeNode {
+			r.domain = domain
+			e := r.opened(name)
+			r.client(e.broker).serve("$JS.API.INFO", "", name)
+			return e
+		}
+		for i, c := range []struct{ name, domain, reason string }{
+			{"hub", "", "belongs to the hub"},
+			{"a", "hq", "belongs to the hub"},
+			{"b", "ACK", "is reserved"},
+			{"c", "guest", "belongs to an invited edge"},
+			{"guest", "free", "name of an invited edge"},
+		} {
+			st := start(c.name, c.domain).live.Status()
+			contains(t, fmt.Sprint("refusal ", i), st.Domain+"|"+st.DomainRefused, "|the domain")
+			contains(t, fmt.Sprint("refusal ", i), st.DomainRefused, c.reason)
+		}
+
+		nodes := r.nodes
+		r.nodes = nodes[:1]
+		first := start("first", "shop")
+		r.nodes = nodes[1:]
+		second := start("second", "shop")
+		contains(t, "a name in use at another node", second.live.Status().DomainRefused, "another linked edge")
+		hub := r.client(nodes[1].broker)
+		hub.expect("$JS.shop.API.INFO", "first $JS.API.INFO")
+		r.must(first.link.Close())
+		settle()
+		hub.expect("$JS.shop.API.INFO", "second $JS.API.INFO")
+
+		r.net.SetBlackhole(true)
+		hub.expect("$JS.shop.API.INFO", noAnswer)
+		time.Sleep(time.Second)
+		hub.expect("$JS.shop.API.INFO", noResponders)
+		r.net.SetBlackhole(false)
+	})
+}
+
+// An edge that reads nothing makes its consumers pause. All edges together have a limit too.
+func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		node := r.single()
+		hub, e := r.client(node.broker), r.opened("s1")
+		const messages = 200
+		s := hub.fill("S", jetstream.LimitsPolicy, messages, 64<<10)
+		stuck, got := make(chan struct{}), 0
+		must(e.broker.Account().Handle("_INBOX.slow", func(*broker.Msg) { <-stuck; got++ }))
+		must(r.client(e.broker).js("hub").CreatePushConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", DeliverSubject: "_INBOX.slow", AckPolicy: jetstream.AckNonePolicy}))
+		time.Sleep(2 * maxWait)
+		if left := must(must(s.PushConsumer(ctx, "C")).Info(ctx)).NumPending; left == 0 || node.live.bulk.Load() > maxPauseAt+1<<20 {
+			t.Errorf("%d messages wait in the stream, and %d bytes for the line", left, node.live.bulk.Load())
+		}
+		close(stuck)
+		testwait.Until(t, "all deliveries", func() bool { return e.live.Status().Received > messages })
+		equal(t, "delivered, dropped and waiting", fmt.Sprint(got, node.live.Totals().Dropped, node.live.bulk.Load()), "200 0 0")
+
+		r.opened("s2")
+		r.net.SetBlackhole(true)
+		flood := func(name string, mib int) *Link {
+			l := node.live.Link("", name)
+			to := l.replyPrefix + string(l.newCodec().tags.Append(nil, carrier.UrgencyBulk, []byte("x"))) + ".x"
+			for range 4 * mib {
+				data := make([]byte, 256<<10)
+				rand.Read(data)
+				node.broker.Account().Publish(to, "", nil, data)
+			}
+			return l
+		}
+		long := flood("s1", 12)
+		equal(t, "one edge's limit", long.status().DropReason, dropBulkFull)
+		node.live.maxBulk = 9 << 20
+		equal(t, "the shorter queue", flood("s2", 4).status().DropReason, "")
+		equal(t, "the longest queue", long.status().DropReason, dropBulkTotal)
+		r.net.SetBlackhole(false)
+	})
+}
+
+func TestPauseFollowsTheLine(t *testing.T) {
+	for rate, want := range map[int][2]int{8 << 10: {minPauseAt, minPauseAt}, 256 << 10: {128 << 10, 512 << 10}, 100 << 20: {maxPauseAt, maxPauseAt}} {
+		for _, pauseAt := range []int{minPauseAt, maxPauseAt} {
+			for range 100 {
+				pauseAt = nextPauseAt(pauseAt, pauseAt, time.Duration(pauseAt)*time.Second/time.Duration(rate))
+			}
+			if pauseAt < want[0] || pauseAt > want[1] {
+				t.Errorf("%d bytes a second: consumers pause at %d bytes, want %v", rate, pauseAt, want)
+			}
+		}
+	}
+}
+
+// ask sends a request, and returns the answer with its status, or the error.
+func (c client) ask(subject, body string, header ...string) string {
+	m := &nats.Msg{Subject: subject, Data: []byte(body), Header: nats.Header{}}
+	if len(header) > 0 {
+		m.Header.Set(header[0], header[1])
+	}
+	answer, err := c.RequestMsg(m, time.Second)
+	if err != nil {
+		return err.Error()
+	}
+	return strings.TrimSpace(answer.Header.Get("Description") + " " + string(answer.Data))
+}
