@@ -147,6 +147,11 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		if st.Live != nil && st.Live.State == live.StateAway {
 			row("live", "the hub does not answer, so requests to it get \"no responders\"")
 		}
+		if st.Live != nil && st.Live.DomainRefused != "" {
+			row("domain", "the hub's clients cannot reach this JetStream: %s", st.Live.DomainRefused)
+		} else if st.Live != nil && st.Live.Domain != "" {
+			row("domain", "the hub's clients reach this JetStream as %s", st.Live.Domain)
+		}
 		for _, l := range h.Live {
 			row("live "+l.Label(), "%s", liveText(&l, time.Now()))
 		}
