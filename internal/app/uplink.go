@@ -237,6 +237,7 @@ func (u uplink) Close(ctx context.Context) error {
 		u.unwatch()
 		u.unfollow()
 		u.live.stop()
+		u.live.Close()
 		u.imports.close()
 		return u.Edge.Close()
 	})

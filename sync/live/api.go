@@ -48,7 +48,7 @@ func (l *Link) routeToDomain(m *broker.LeafMsg) (r Route, ok bool) {
 	}
 	for _, prefix := range p.api {
 		if hasPrefix(to, prefix) {
-			r, ok = Route{Channel: channelAPI, Strip: len(prefix)}, true
+			r, ok = Route{Channel: channelAPI, Strip: len("$JS..API.") + len(subject.Token(to, 1))}, true
 		}
 	}
 	switch r.Urgency = carrier.UrgencyLive; {
@@ -174,9 +174,12 @@ func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 // client expects. Otherwise the client would only time out.
 func (l *Link) refuseRequest(op, reply []byte, reason string) {
 	answer := broker.LeafMsg{Subject: reply}
-	if hasPrefix(op, opPull) || hasPrefix(op, opDirectGet) {
+	switch {
+	case hasPrefix(op, opPull), hasPrefix(op, opDirectGet):
 		answer.Header = wire.AppendStatus(nil, 403, strings.ReplaceAll(reason, "`", ""))
-	} else {
+	case hasPrefix(op, "$KV."):
+		answer.Data = refusedWrite(reason)
+	default:
 		e := &api.Error{Code: 403, ErrCode: api.ErrBadRequest.ErrCode, Description: reason}
 		answer.Data, _ = json.Marshal(&api.Response{Error: e}) // cannot fail: only strings and numbers
 	}

@@ -47,7 +47,7 @@ type domains struct {
 
 // domainPrefixes holds the prefixes that lead to the peer's JetStream. It is immutable.
 type domainPrefixes struct {
-	api []string // "$JS.D.API."
+	api []string // "$JS.D.API.", or a longer prefix if only a part of the API may be used
 	ack string   // "$JS.ACK.D."; empty if the peer has no name
 }
 
@@ -84,24 +84,30 @@ func (l *Link) applyDomains() {
 	d := &l.domains
 	var n domainNotice
 	var names []string // of the peer
-	var reach bool     // this end's clients may use the peer's API
+	var open []string  // see domainPrefixes.api
 	if l.id == nil {
 		s := l.Settings()
-		if reach = s.HubAPI; s.Manage || s.HubAPI {
+		if s.Manage || s.HubAPI {
 			n = domainNotice{Domain: d.own, Manage: s.Manage, HubAPI: s.HubAPI}
 		}
 		names = slices.DeleteFunc(slices.Compact([]string{hubDomain, d.heard.Domain}), func(name string) bool {
 			return name == d.own || !validDomain(name) || l.imported(name)
 		})
+		if s.HubAPI {
+			open = apiPrefixes(names)
+		} else if slices.Contains(names, hubDomain) {
+			open = bucketWrites(s)
+		}
 	} else {
 		if d.heard.HubAPI {
 			n.Domain = d.own
 		}
 		if n.Name, n.Refused = l.nameEdge(); n.Name != "" {
-			names, reach = []string{n.Name}, true
+			names = []string{n.Name}
+			open = apiPrefixes(names)
 		}
 	}
-	l.subscribeDomains(names, reach)
+	l.subscribeDomains(names, open)
 	l.applyPushes()
 	if n != d.sent {
 		data, _ := json.Marshal(n) // cannot fail: only strings and booleans
@@ -110,28 +116,33 @@ func (l *Link) applyDomains() {
 	}
 }
 
+func apiPrefixes(names []string) (prefixes []string) {
+	for _, name := range names {
+		prefixes = append(prefixes, "$JS."+name+".API.")
+	}
+	return prefixes
+}
+
 // imported reports whether the account imports a service below the API prefix of that domain.
 func (l *Link) imported(name string) bool { return l.account.Asks("$JS." + name + ".API.>") }
 
-// subscribeDomains subscribes to the acknowledgements for the peer, and with reach to its API. A link
-// that is away keeps only the former, so that requests get "no responders".
-func (l *Link) subscribeDomains(names []string, reach bool) {
+// subscribeDomains subscribes to the acknowledgements for the peer, and to the open parts of its API.
+// A link that is away keeps only the former, so that requests get "no responders".
+func (l *Link) subscribeDomains(names, open []string) {
 	d := &l.domains
 	if len(names) == 0 && len(d.subs) == 0 {
 		return
 	}
-	var p domainPrefixes
+	p := domainPrefixes{api: open}
 	var wanted []string
 	if len(names) > 0 {
 		// The number of tokens excludes the short acknowledgements of a local stream with that name.
 		p.ack = ackPrefix + names[0] + "."
 		wanted = append(wanted, p.ack+"*.*.*.*.*.*.*.*")
 	}
-	for _, name := range names {
-		if prefix := "$JS." + name + ".API."; reach {
-			if p.api = append(p.api, prefix); !l.Away() {
-				wanted = append(wanted, prefix+">")
-			}
+	if !l.Away() {
+		for _, prefix := range open {
+			wanted = append(wanted, prefix+">")
 		}
 	}
 	l.prefixes.Store(&p)

@@ -183,6 +183,28 @@ func TestCopiesAcrossDomains(t *testing.T) {
 	})
 }
 
+// A write to an imported bucket needs no hub_api, but the right and a link.
+func TestWritesToImportedBuckets(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$KV.B.{name}.> $KV.OTHER.> $JS.API.>", ""))
+		node := r.single()
+		kv := must(r.client(node.broker).js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
+		e := r.edge("s1")
+		e.live.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B"}}})
+		settle()
+		shop := r.client(e.broker)
+		contains(t, "a permitted key", shop.ask("$JS.hub.API.$KV.B.s1.a", "1"), `"seq":1`)
+		equal(t, "at the hub", string(must(kv.Get(ctx, "s1.a")).Value()), "1")
+		contains(t, "another key", shop.ask("$JS.hub.API.$KV.B.s2.a", "1"), `10194,"description":"stream is offline: the hub does not permit`)
+		shop.expect("$JS.hub.API.$KV.OTHER.a", noResponders)
+		shop.expect("$JS.hub.API.INFO", noResponders)
+		r.must(e.link.Close())
+		contains(t, "without a link", shop.ask("$JS.hub.API.$KV.B.s1.a", "2"), "10194")
+		e.live.Close()
+		shop.expect("$JS.hub.API.$KV.B.s1.a", noResponders)
+	})
+}
+
 func TestDomainNames(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.domain, r.invited = "hq", "guest"

@@ -37,7 +37,8 @@ type Edge struct {
 	mu       sync.Mutex // no holder calls a link
 	settings *plan.Settings
 	tallies  map[plan.Live]*tally
-	link     *Link // nil without a connection that the hub has welcomed
+	writes   []*broker.Subscription // see handleWrites
+	link     *Link                  // nil without a connection that the hub has welcomed
 }
 
 // NewEdge returns an edge without entries.
@@ -65,6 +66,7 @@ func (e *Edge) Set(s *plan.Settings) {
 	}
 	e.settings, e.tallies = s, tallies
 	e.mu.Unlock()
+	e.handleWrites(s)
 	if l := e.Link(); l != nil {
 		l.Refresh()
 	}
@@ -109,7 +111,9 @@ func (e *Edge) Attach(s *session.Session) {
 }
 
 // wanted reports whether an edge with these settings has to start the link.
-func wanted(s *plan.Settings) bool { return len(s.Live) > 0 || s.Manage || s.HubAPI }
+func wanted(s *plan.Settings) bool {
+	return len(s.Live) > 0 || s.Manage || s.HubAPI || len(bucketWrites(s)) > 0
+}
 
 // offer sends the changes of the entries to the hub. An edge that wants nothing sends nothing.
 func (e *Edge) offer(l *Link) {
