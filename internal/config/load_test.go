@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/plan"
 	"petiole/internal/subject/transform"
 	"petiole/sync/frame"
 )
@@ -553,6 +554,11 @@ func FuzzLoad(f *testing.F) {
 		if strings.Contains(text, "include") || strings.Contains(text, "_file") {
 			t.Skip("reads other files")
 		}
+		// As a name in a hub's plan, the text is one value or is refused.
+		if got, err := ParseExports([]plan.Export{{Stream: text, To: "T", Prefix: text}}); err == nil && (len(got) != 1 || got[0].Stream != text || got[0].Account != "") {
+			t.Fatalf("a plan's stream %q became %+v", text, got)
+		}
+		_, _ = ParseChoices(path, []byte(text)) // must not panic
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

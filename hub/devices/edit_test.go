@@ -1,0 +1,226 @@
+package devices
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/internal/invite"
+	"petiole/internal/plan"
+)
+
+func exports(texts ...string) (r Rights) {
+	for _, text := range texts {
+		x, _ := invite.ParseExport(text)
+		r.Exports = append(r.Exports, x)
+	}
+	return r
+}
+
+func live(entries ...plan.Live) Rights { return Rights{Plan: plan.Plan{Live: entries}} }
+
+func imports(text string) Rights {
+	return Rights{Plan: plan.Plan{Imports: []plan.Import{plan.ParseImport(text)}}}
+}
+
+func describe(r Rights) []string { return append(r.Plan.Lines(), r.Lines()...) }
+
+func TestEdit(t *testing.T) {
+	const (
+		sales  = "export pos.>,stock.>=SALES (prefix p, keep 7d)"
+		stream = "export R=READINGS (prefix p)"
+		down   = "down cmd.> (prefix p)"
+	)
+	for name, c := range map[string]struct {
+		edit           Edit
+		removed, added string // lines, separated by "|"
+		ended          int
+		refusal        string
+	}{
+		"the edge's prefix": {edit: Edit{Entries: live(plan.Live{Up: "a"}, plan.Live{Broadcast: "b"})}, added: "up a (prefix p)|broadcast b"},
+		"no prefix":         {edit: Edit{Entries: live(plan.Live{Up: "a"}), Prefix: new("")}, added: "up a"},
+		"placeholders":      {edit: Edit{Entries: live(plan.Live{Up: "a.{n}"}), Prefix: new("{name}")}, added: "up a.7 (prefix shop_7)"},
+		"the same entry":    {edit: Edit{Entries: live(plan.Live{Down: "cmd.>"})}},
+		"overlapping entry": {edit: Edit{Entries: live(plan.Live{Down: "cmd.open"})}, removed: down, added: "down cmd.open (prefix p)"},
+		"another filter":    {edit: Edit{Entries: imports("JOBS:{name}.>")}, removed: "import JOBS", added: "import JOBS:shop_7.>"},
+		"one more subject":  {edit: Edit{Entries: exports("door.>=SALES")}, removed: sales, added: "export pos.>,stock.>,door.>=SALES (prefix p, keep 7d)"},
+		"an option":         {edit: Edit{Entries: exports("pos.>=SALES"), Origin: new(true)}, removed: sales, added: "export pos.>,stock.>=SALES (prefix p, origin, keep 7d)"},
+		"a narrower subject": {
+			edit: Edit{Entries: exports("pos.1=SALES")}, removed: sales, added: "export stock.>,pos.1=SALES (prefix p, keep 7d)", ended: 1,
+		},
+		"a subject moves": {
+			edit: Edit{Entries: exports("stock.>=STOCK")}, removed: sales, added: "export pos.>=SALES (prefix p, keep 7d)|export stock.>=STOCK (prefix p)|write STOCK",
+		},
+		"a stream moves":    {edit: Edit{Entries: exports("R=OTHER")}, removed: stream + "|write READINGS", added: "export R=OTHER (prefix p)|write OTHER"},
+		"remove a subject":  {edit: Edit{Entries: exports("pos.>=SALES"), Remove: true}, removed: sales, added: "export stock.>=SALES (prefix p, keep 7d)", ended: 1},
+		"remove an export":  {edit: Edit{Entries: exports("stock.>,pos.>=SALES"), Remove: true}, removed: sales + "|write SALES", ended: 1},
+		"remove a stream":   {edit: Edit{Entries: exports("R=READINGS"), Remove: true}, removed: stream + "|write READINGS", ended: 1},
+		"remove live":       {edit: Edit{Entries: live(plan.Live{Down: "cmd.>"}), Remove: true}, removed: down},
+		"remove other live": {edit: Edit{Entries: live(plan.Live{Up: "cmd.>"}), Remove: true}},
+		"remove an import":  {edit: Edit{Entries: imports("JOBS"), Remove: true}, removed: "import JOBS"},
+		"a needed right":    {edit: Edit{Entries: Rights{Streams: []string{"SALES"}}, Remove: true}},
+		"a further right":   {edit: Edit{Entries: Rights{Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"x.{name}"}}}}}, added: "publish x.shop_7"},
+		"own overlap":       {edit: Edit{Entries: live(plan.Live{Up: "a.>"}, plan.Live{Up: "a.b"})}, refusal: "overlaps"},
+		"two prefixes":      {edit: Edit{Entries: exports("S=SALES"), Prefix: new("q")}, refusal: "the same prefix"},
+		"import an export":  {edit: Edit{Entries: imports("R")}, refusal: "both imported and exported"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// The record of a version without plans has its prefix only in the exports.
+			var r Rights
+			if err := json.Unmarshal([]byte(`{"streams":["SALES","READINGS"],"exports":[
+				{"subjects":["pos.>","stock.>"],"to":"SALES","prefix":"p","keep":"7d"},{"stream":"R","to":"READINGS","prefix":"p"}]}`), &r); err != nil {
+				t.Fatal(err)
+			}
+			r.Live, r.Imports = []plan.Live{{Down: "cmd.>", Prefix: "p"}}, []plan.Import{{Stream: "JOBS"}}
+			before := describe(r)
+			next, err := c.edit.Apply("shop 7", r)
+			if !slices.Equal(before, describe(r)) {
+				t.Errorf("the stored rights have changed to %q", describe(r))
+			}
+			if c.refusal != "" || err != nil {
+				if refused(t, err, c.refusal); c.refusal == "" {
+					t.Error(err)
+				}
+				return
+			}
+			only := func(these, others []string) string {
+				return strings.Join(slices.DeleteFunc(slices.Clone(these), func(s string) bool { return slices.Contains(others, s) }), "|")
+			}
+			after := describe(next)
+			if removed, added, ended := only(before, after), only(after, before), Ended(r.Exports, next.Exports); removed != c.removed || added != c.added || len(ended) != c.ended {
+				t.Errorf("removed %q, added %q, ended %v", removed, added, ended)
+			}
+		})
+	}
+}
+
+func TestUpdate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &memory{}
+		b := open(t, m)
+		for _, name := range []string{"store-1", "store-2", "till-1"} {
+			if _, err := b.Join("U"+name, invited(t, b, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		secret := invited(t, b, "store-3")
+		_, err := b.Invite(Request{Name: "store-4", Valid: time.Nanosecond})
+		if err := errors.Join(err, b.Revoke("store-2")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		edit := Edit{Entries: exports("pos.>=SALES")}
+		update := Update{Pattern: "store-*", Edit: func(t Target) (Rights, error) { return edit.Apply(t.Name, t.Rights) }}
+		device := func() *Device { d, _ := open(t, m).Device("store-1"); return &d }
+		joined, saved := device(), len(m.entries)
+
+		failing := update
+		failing.Edit = func(t Target) (Rights, error) {
+			if t.Key == "" {
+				return t.Rights, errors.New("no")
+			}
+			return update.Edit(t)
+		}
+		_, err = b.Update(failing)
+		if refused(t, err, `edge "store-3": no`); len(m.entries) != saved {
+			t.Error("a refused update has changed an edge")
+		}
+
+		b.now = func() time.Time { return time.Now().Add(-time.Hour) } // the time of a plan rises even if the clock falls
+		update.Pattern = "*e-1"
+		if _, err := b.Update(update); err != nil {
+			t.Fatal(err)
+		}
+		b.now, update.Pattern = time.Now, "store-*"
+		first := device()
+		if !first.Changed.After(joined.Changed) || joined.Outdated() || !first.Outdated() {
+			t.Errorf("from %+v to %+v", joined, first)
+		}
+		done, err := b.Update(update)
+		if err != nil || len(done) != 2 || done[0].Changed || done[1].Name != "store-3" || !done[1].Changed || device().Hash() != first.Hash() {
+			t.Fatalf("%+v, %v", done, err)
+		}
+		update.Renew = true
+		if _, err := b.Update(update); err != nil || !device().Changed.After(first.Changed) {
+			t.Errorf("not renewed: %v", err)
+		}
+
+		w, err := b.Join("U3", secret)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p, err := plan.Decode([]byte(w.Plan)); err != nil || len(p.Exports) != 2 || len(w.Exports) != 2 {
+			t.Errorf("the changed invitation gives %+v, %v", w, err)
+		}
+	})
+}
+
+func TestUniqueToken(t *testing.T) {
+	b := open(t, &memory{})
+	request := func(name, account string) Request {
+		return Request{Name: name, Rights: Rights{Account: account}, Valid: time.Hour, UniqueToken: true}
+	}
+	_, err := b.Invite(request("a b", ""), request("a.b", ""))
+	refused(t, err, "would both be a_b")
+	for _, r := range []Request{request("a b", ""), request("a b", ""), request("a.b", "NORTH"), {Name: "a/b", Valid: time.Hour}} {
+		if _, err := b.Invite(r); err != nil {
+			t.Error(err)
+		}
+	}
+	_, err = b.Update(Update{Pattern: "a b", UniqueToken: true, Edit: func(t Target) (Rights, error) { return t.Rights, nil }})
+	refused(t, err, `"a b" and "a/b"`)
+}
+
+// oneNode is the Shared of a cluster with one node.
+type oneNode struct {
+	entries map[string][]byte
+	version uint64
+}
+
+func (*oneNode) Sync(context.Context) error             { return nil }
+func (n *oneNode) Version() uint64                      { return n.version }
+func (n *oneNode) Entries() (map[string][]byte, uint64) { return maps.Clone(n.entries), n.version }
+
+func (n *oneNode) Swap(_ context.Context, _ uint64, changes []Entry) error {
+	for _, c := range changes {
+		n.entries[c.Key] = c.Value
+	}
+	n.version++
+	return nil
+}
+
+// Until all nodes know plans, a cluster invites only as the older nodes do.
+func TestPlansWaitForAllNodes(t *testing.T) {
+	older, reviews := errors.New("upgrade b"), 0
+	b, err := OpenShared(SharedOptions{
+		Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) { reviews++ }, PlansReady: func() error { return older },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"store-1", "store-2"} {
+		if _, err := b.Join("U"+name, invited(t, b, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	try := func() []error {
+		rights := live(plan.Live{Up: "a"})
+		_, errInvite := b.Invite(Request{Name: "new", Rights: rights, Valid: time.Hour})
+		_, errReplace := b.Replace(Request{Name: "store-1", Rights: rights, Valid: time.Hour})
+		_, errUpdate := b.Update(Update{Pattern: "*", Edit: func(Target) (Rights, error) { return exports("A=B"), nil }})
+		return []error{errInvite, errReplace, errUpdate}
+	}
+	for _, err := range try() {
+		refused(t, err, "upgrade b")
+	}
+	older = nil
+	if err := errors.Join(try()...); err != nil || reviews != 1 {
+		t.Errorf("%d reviews of the account, %v", reviews, err)
+	}
+}

@@ -1,0 +1,205 @@
+package app
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petiole/internal/config"
+	"petiole/internal/invite"
+	"petiole/internal/plan"
+)
+
+// plannedEdge is a joined edge without a link. The test sends its plans.
+type plannedEdge struct {
+	*Node
+	t     *testing.T
+	store joinedStore
+	own   string // the edge's own configuration
+	links int    // starts of the link
+}
+
+var planToken = &invite.Token{URLs: []string{"quic://hub:1"}, Pins: []string{"sha256:" + strings.Repeat("0", 64)}}
+
+// planAt returns a plan of the given year, with the export of the join and further keys.
+func planAt(year int, more string) string {
+	return fmt.Sprintf(`{"changed":"%d-01-01T00:00:00Z","exports":[{"subjects":["pos.>"],"to":"SALES","keep":"168h"}]%s}`, year, more)
+}
+
+// joinWithoutPlans writes joined.conf as a version without plans does.
+func (e *plannedEdge) joinWithoutPlans() {
+	w := &invite.Welcome{Name: "shop", Exports: []invite.Export{{Subjects: []string{"pos.>"}, To: "SALES", Keep: "168h"}}}
+	e.write(config.JoinedFile, string(w.Config(planToken)))
+}
+
+// newPlannedEdge returns an edge that has joined in 2020, or, if upgraded is set, with a version without plans.
+func newPlannedEdge(t *testing.T, own string, upgraded bool) *plannedEdge {
+	e := &plannedEdge{t: t, store: joinedStore(t.TempDir()), own: own}
+	if e.joinWithoutPlans(); !upgraded {
+		e.check(e.store.writeChoices(config.Choices{Plan: plan.Accept}))
+		e.check(e.store.saveJoin(&invite.Welcome{Name: "shop", Plan: planAt(2020, "")}, planToken, plan.Local{}))
+	}
+	e.Node = &Node{Log: slog.New(slog.DiscardHandler), program: Program{Link: func(*Node) (Link, error) { e.links++; return nil, nil }}}
+	e.ready.Store(1)
+	e.restart()
+	t.Cleanup(e.stopPlans)
+	return e
+}
+
+func (e *plannedEdge) check(err error) {
+	e.t.Helper()
+	if err != nil {
+		e.t.Fatal(err)
+	}
+}
+
+func (e *plannedEdge) write(name, text string) {
+	e.check(os.WriteFile(e.store.path(name), []byte(text), 0o600))
+}
+
+// restart reads the configuration and the store, as a start does.
+func (e *plannedEdge) restart() *config.Config {
+	e.write("edge.conf", fmt.Sprintf("jetstream { store_dir: %q }\n%s", filepath.ToSlash(string(e.store)), e.own))
+	c, err := config.Load(e.store.path("edge.conf"), config.Edge)
+	e.check(err)
+	AddJoinedHub(c)
+	e.conf.Store(c)
+	return c
+}
+
+func (e *plannedEdge) send(data string) plan.Status {
+	e.plans.offer.Store(&planOffer{[]byte(data), e.Config().Uplink})
+	return e.settlePlan("")
+}
+
+// running describes the exports and live entries that the edge runs with.
+func (e *plannedEdge) running() string {
+	var parts []string
+	for _, x := range e.Config().Exports {
+		parts = append(parts, x.Account+":"+x.Stream+strings.Join(x.Subjects, ",")+"="+x.To)
+	}
+	for _, l := range e.Config().LinkSettings().Live {
+		parts = append(parts, l.String())
+	}
+	return strings.Join(parts, " ")
+}
+
+func TestPlan(t *testing.T) {
+	const alarm, joined = `,"live":[{"up":"alarm.>"}]`, ":pos.>=SALES"
+	export := func(x string) string { return `{"changed":"2021-01-01T00:00:00Z","exports":[` + x + `]}` }
+	for name, c := range map[string]struct {
+		own, plan string
+		upgraded  bool
+
+		state          plan.State
+		running        string
+		refused, links int
+	}{
+		"a live entry":    {plan: planAt(2021, alarm), state: plan.Applied, running: joined + " up alarm.>"},
+		"another export":  {plan: export(`{"stream":"A","to":"B"}`), state: plan.Applied, running: ":A=B", links: 1},
+		"older":           {plan: planAt(2019, alarm), state: plan.Refused, running: joined},
+		"older but equal": {plan: planAt(2019, ""), state: plan.Applied, running: joined},
+		"ask":             {own: "link { plan: ask }", plan: planAt(2021, alarm), state: plan.Pending, running: joined},
+		"deny":            {own: `link { deny: "*.x" }`, plan: planAt(2021, alarm+`,"manage":true`), state: plan.Applied, refused: 3},
+		"own export": {
+			own: "exports: [{ stream: A, to: MINE }]", plan: export(`{"stream":"A","to":"B"}`), state: plan.Applied, running: ":A=MINE", refused: 1, links: 1,
+		},
+		"own account": {
+			own: "accounts { SHOP { jetstream: enabled } }\nlink { account: SHOP }", plan: planAt(2021, ""), state: plan.Applied, running: "SHOP" + joined,
+		},
+
+		"upgraded, the same":   {upgraded: true, plan: planAt(2021, ""), state: plan.Applied, running: joined},
+		"upgraded, more":       {upgraded: true, plan: planAt(2021, alarm), state: plan.Pending, running: joined},
+		"upgraded, an export":  {upgraded: true, plan: export(`{"stream":"A","to":"B"}`), state: plan.Pending, running: joined},
+		"upgraded, and agreed": {upgraded: true, own: "link { plan: accept }", plan: planAt(2021, alarm), state: plan.Applied, running: joined + " up alarm.>"},
+
+		"sets link":         {plan: planAt(2021, `,"link":{"plan":"accept","deny":[]}`), state: plan.TooNew, running: joined},
+		"sets an account":   {plan: export(`{"stream":"A","to":"B","account":"SYS"}`), state: plan.TooNew, running: joined},
+		"a line break":      {plan: export(`{"stream":"A","to":"B","keep":"1d\"}]\nhub: {"}`), state: plan.Refused, running: joined},
+		"captures the API":  {plan: export(`{"subjects":[">"],"to":"B"}`), state: plan.Refused, running: joined},
+		"no JSON":           {plan: "include x.conf", state: plan.Refused, running: joined},
+		"quotes, variables": {plan: export(`{"stream":"A\",account:\"X","to":"$HOME"}`), state: plan.Applied, running: `:A",account:"X=$HOME`, links: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newPlannedEdge(t, c.own, c.upgraded)
+			st := e.send(c.plan)
+			if st.State != c.state || st.ID != plan.HashOf([]byte(c.plan)) || len(st.Refused) != c.refused || e.running() != c.running || e.links != c.links {
+				t.Errorf("%+v; runs %q after %d starts of the link", st, e.running(), e.links)
+			}
+			if e.restart(); e.running() != c.running {
+				t.Errorf("after a restart it runs %q", e.running())
+			}
+		})
+	}
+}
+
+func TestAcceptPlan(t *testing.T) {
+	e := newPlannedEdge(t, "", true)
+	accept := func(id string) (*PlanReport, error) {
+		request, _ := json.Marshal(id)
+		return e.planCommand(AcceptPlanCommand, request)
+	}
+	seen := e.send(planAt(2021, `,"hub_api":true`))
+	changed := e.send(planAt(2022, `,"manage":true`))
+	if _, err := accept(seen.ID); err == nil || e.Config().LinkSettings().Manage {
+		t.Fatalf("accepting one plan has applied another: %v", err)
+	}
+	if r, err := accept(changed.ID); err != nil || r.Created == "" || !e.Config().LinkSettings().Manage {
+		t.Fatalf("%+v, %v", r, err)
+	}
+	if st := e.send(planAt(2023, "")); st.State != plan.Applied {
+		t.Errorf("the next plan: %+v", st)
+	}
+
+	// The owner's choice to be asked outlasts an acceptance.
+	e.check(e.store.writeChoices(config.Choices{Plan: plan.Ask}))
+	e.restart()
+	_, err := accept(e.send(planAt(2024, `,"manage":true`)).ID)
+	if st := e.send(planAt(2025, "")); err != nil || st.State != plan.Pending {
+		t.Errorf("%+v, %v", st, err)
+	}
+}
+
+func TestPlanFiles(t *testing.T) {
+	const data = `{"changed":"2021-01-01T00:00:00Z","exports":[{"subjects":["hr.>"],"to":"HR"},{"subjects":["a.>"],"to":"A"}],"live":[{"up":"b"}]}`
+	e := newPlannedEdge(t, `link { deny: "hr.>" }`, false)
+	e.send(data)
+	text, err := os.ReadFile(e.store.path(config.JoinedFile))
+	e.check(err)
+	if _, exports, err := config.Joined("", text); err != nil || len(exports) != 1 || exports[0].To != "A" {
+		t.Errorf("after a downgrade the edge would export %+v, %v", exports, err)
+	}
+
+	e.write(config.PlanFile, "{")
+	if c := e.restart(); !c.PlanUnknown() || len(c.Warnings) != 1 || e.running() != ":a.>=A" {
+		t.Errorf("with a damaged plan it runs %q, and warns %v", e.running(), c.Warnings)
+	}
+	if e.send(data); e.Config().PlanUnknown() || e.running() != ":a.>=A up b" {
+		t.Errorf("after the hub has sent the plan again it runs %q", e.running())
+	}
+
+	e.joinWithoutPlans()
+	if e.restart(); e.running() != ":pos.>=SALES" {
+		t.Errorf("after a join by an older version it runs %q", e.running())
+	}
+
+	e.write(config.LinkFile, "link { deny: [")
+	if c := e.restart(); c.Uplink != nil || !strings.Contains(c.HubUnknown, config.LinkFile) {
+		t.Errorf("with unreadable choices the edge links to %+v", c.Uplink)
+	}
+}
+
+// A plan that cannot be applied is not left in the store, where it would stop the next start.
+func TestPlanIsTakenBack(t *testing.T) {
+	e := newPlannedEdge(t, "", false)
+	e.program.Link = func(*Node) (Link, error) { return nil, os.ErrInvalid }
+	st := e.send(`{"changed":"2021-01-01T00:00:00Z"}`)
+	before := e.running()
+	if e.restart(); st.State != plan.Refused || before != ":pos.>=SALES" || e.running() != before {
+		t.Errorf("%+v; runs %q, and after a restart %q", st, before, e.running())
+	}
+}
