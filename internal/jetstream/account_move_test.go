@@ -67,7 +67,8 @@ func TestMoveIsKilled(t *testing.T) {
 			if got := whose(); got != to {
 				t.Errorf("%v killed after step %d, and done again: the streams are of %s", way, killed, got)
 			}
-			// If the catalog is lost, the accounts in the files decide.
+			// Remove the catalog's records, so that the accounts written in the streams' files
+			// decide.
 			meta = must(metadb.Open(filepath.Join(dir, "meta.db")))
 			if err := errors.Join(meta.Put(catalog.Bucket, metadb.KV{Key: catalog.Key(2)}, metadb.KV{Key: catalog.Key(3)}), meta.Close()); err != nil {
 				t.Fatal(err)

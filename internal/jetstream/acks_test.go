@@ -29,7 +29,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "QUEUE", Subjects: []string{"queue"}, Retention: jetstream.WorkQueuePolicy})
 	const msgs = 4 * ackBacklog
 	for range msgs {
-		must(js.PublishAsync("queue", nil, jetstream.WithStallWait(testwait.Patience))) // a busy machine may stall
+		must(js.PublishAsync("queue", nil, jetstream.WithStallWait(testwait.Patience))) // allow a long stall, because the test machine may be busy
 	}
 	<-js.PublishAsyncComplete()
 	c := must(js.CreateConsumer(context.Background(), "QUEUE", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1}))
@@ -48,7 +48,8 @@ func TestAcknowledgementsWait(t *testing.T) {
 	}
 	s := must2(n.e.Stream("QUEUE"))
 	n.e.applier.mu.Lock() // blocks the applier
-	// A commit must be under way, or the read loop would commit a lone acknowledgement itself and stop.
+	// Start a commit, which blocks in the applier. Otherwise the client's read loop would commit
+	// its first acknowledgement itself, and block there.
 	if err := n.e.order.Propose(s.replica.Group, nil, (&command.DeleteMsg{Seq: msgs + 1}).AppendTo(nil)); err != nil {
 		t.Error(err)
 	}
@@ -82,7 +83,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	publishN(t, js, "s", 3)
 	s := must2(n.e.Stream("S"))
 	eventually(t, "all applied", func() bool { return n.e.order.Backlog() == 0 })
-	if err := nc.FlushTimeout(testwait.Patience); err != nil { // the read loop must not be the one that commits
+	if err := nc.FlushTimeout(testwait.Patience); err != nil { // flush first, so that the client's read loop is not the goroutine that commits
 		t.Fatal(err)
 	}
 	n.e.applier.mu.Lock()
@@ -117,7 +118,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	})
 }
 
-// fullProposer has no room for lazy records while full is set.
+// fullProposer is a log that refuses ProposeLazy for lack of space while full is set.
 type fullProposer struct {
 	ordering.Log
 	full    atomic.Bool
@@ -233,7 +234,7 @@ func testConfirmedWithoutRoom(t *testing.T) {
 		t.Fatalf("answered without a record in the log: %q", got.Data)
 	}
 	full.full.Store(false)
-	ack() // queues after the waiting records
+	ack() // this acknowledgement queues behind the records that wait for space
 	for range 3 {
 		if _, err := nextMsg(answers, time.Minute); err != nil {
 			t.Fatal(err)

@@ -30,13 +30,14 @@ type admin struct {
 	*resources
 	streams *streamSet
 	stores  *stores
-	// wantedHolds returns the holds that exports want on a stream; see Engine.OnKeep.
+	// wantedHolds returns the retention holds that exports want on a stream. A hold keeps messages
+	// until the hub has stored them; see Engine.OnKeep.
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
 	joined      atomic.Pointer[Cluster]    // see Engine.Join
 	planner     atomic.Pointer[Planner]    // see Engine.OnSubjects
-	heir        atomic.Pointer[catalog.ID] // the stream that is taking over subjects in a handover
+	heir        atomic.Pointer[catalog.ID] // the stream that is currently taking over subjects from a capture stream; see handover.go
 
-	placing commitLock // see Engine.Place; taken before mu
+	placing commitLock // blocks clients from creating or updating streams while Engine.Place runs; taken before mu
 
 	mu       sync.Mutex // serializes changes and guards the field below; held while waiting for the log
 	subjects subjectIndex
@@ -52,7 +53,8 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 	return a.createLocal(acc, in, a.plan)
 }
 
-// createLocal is create without a cluster. The caller holds placing.
+// createLocal creates a stream on a server that is not part of a cluster. The caller holds
+// a.placing.
 func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Planner) (s *Stream, created bool, err error) {
 	cfg, refused := requests.Normalize(in)
 	if refused != nil {
@@ -93,7 +95,7 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 		if err := a.proposeCreate(acc, cfg.Name, cfg, [16]byte(newUID()), time.Now()); err != nil {
 			return err
 		}
-		if s, refused = a.streams.lookup(id); s == nil { // the new stream is already offline
+		if s, refused = a.streams.lookup(id); s == nil { // the stream was created, but has already gone offline
 			return cmp.Or(refused, api.ErrStreamNotFound)
 		}
 		a.addHolds(s, cfg)
@@ -148,12 +150,14 @@ func (a *admin) checkAccount(acc *tenant.Account, cfg *api.StreamConfig, old *St
 	return acc.CheckStream(cfg, old == nil, a.streams.configs(func(id catalog.ID) bool { return id.Account == acc.Name() && id.Name != cfg.Name }))
 }
 
-// checkQuota is checkAccount for the server's limits.
+// checkQuota checks cfg against the server's storage limits. old is the stream being updated, or
+// nil.
 func (a *admin) checkQuota(cfg *api.StreamConfig, old *Stream) error {
 	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(id catalog.ID) bool { return old == nil || id != old.replica.ID }))
 }
 
-// addHolds adds the retention holds that exports want on a stream with the configuration cfg.
+// addHolds makes a stream with the configuration cfg keep its messages until its exports have
+// delivered them to the hub.
 func (a *admin) addHolds(s *Stream, cfg *api.StreamConfig) {
 	ask := a.wantedHolds.Load()
 	if ask == nil {
@@ -165,7 +169,7 @@ func (a *admin) addHolds(s *Stream, cfg *api.StreamConfig) {
 		if known || cfg.Retention == api.LimitsPolicy && h.Rules == 0 {
 			continue
 		}
-		if err := s.Hold(&h); err != nil { // the export tries again
+		if err := s.Hold(&h); err != nil { // not fatal: the export adds its hold itself later
 			a.log.Warn("a stream does not keep messages for its export yet", "err", err)
 		}
 	}
@@ -175,7 +179,7 @@ func (a *admin) addHolds(s *Stream, cfg *api.StreamConfig) {
 func (a *admin) update(acc *tenant.Account, in *api.StreamConfig, pedantic bool) (*Stream, error) {
 	s, res, err := a.proposeUpdate(acc, in, pedantic)
 	if err == nil {
-		_, err = a.awaitRemovals(s, &res) // without the lock, so other changes proceed
+		_, err = a.awaitRemovals(s, &res) // wait without the lock, so that other streams can be changed meanwhile
 	}
 	if err != nil {
 		return nil, err
@@ -196,7 +200,8 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	if s.replica.Config().Import != nil {
 		return nil, res, api.ErrImport
 	}
-	// The configuration decides which consumers are logged.
+	// The new configuration can change which consumers have their state in the log, so block
+	// changes to consumers until it is applied.
 	s.consumersMu.Lock()
 	defer s.consumersMu.Unlock()
 	if pedantic {
@@ -245,7 +250,7 @@ func (a *admin) proposeConfig(s *Stream, svc *service.Service, cfg *api.StreamCo
 		return res, err
 	}
 	a.addHolds(s, cfg)
-	res, err = svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)) // through svc, so that it is in the same term as LogConsumers
+	res, err = svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)) // propose through svc, so that the record is in the same leadership term as those of LogConsumers
 	if err == nil && res.Rejected != nil {
 		err = res.Rejected
 	}
@@ -270,7 +275,8 @@ func closesCycle(r *replica.Replica, old, cfg *api.StreamConfig) bool {
 	return false
 }
 
-// reconfigure is update for changes that the server makes itself. It does not check limits.
+// reconfigure changes a stream's configuration on the server's own behalf. Unlike update, which
+// handles client requests, it does not check limits.
 func (a *admin) reconfigure(s *Stream, change func(*api.StreamConfig)) error {
 	if c := a.cluster(); c != nil {
 		return a.reconfigureIn(c, s, change)
@@ -280,7 +286,8 @@ func (a *admin) reconfigure(s *Stream, change func(*api.StreamConfig)) error {
 	return a.reconfigureLocked(s, change, nil)
 }
 
-// reconfigureLocked is reconfigure without a cluster. plan may be nil.
+// reconfigureLocked does the work of reconfigure on a server that is not part of a cluster. plan
+// may be nil.
 func (a *admin) reconfigureLocked(s *Stream, change func(*api.StreamConfig), plan Planner) error {
 	in := s.Config()
 	change(&in)
@@ -302,7 +309,8 @@ func (a *admin) reconfigureLocked(s *Stream, change func(*api.StreamConfig), pla
 	})
 }
 
-// awaitRemovals waits for the removals that a command began, and counts all removed messages.
+// awaitRemovals waits until the background message removals that a command started have finished.
+// It returns the total number of removed messages.
 func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, err error) {
 	removed = res.Removed
 	if len(res.Removals) < len(res.Begun) {
@@ -322,8 +330,9 @@ func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, 
 	return removed, nil
 }
 
-// unfinished returns the error for a removal that was still running when its service ended. In a
-// cluster the next leader finishes the removal, so the request must not be retried.
+// unfinished returns the error for a client whose purge or limit change was still removing messages
+// when this node stopped serving the stream. In a cluster the next leader finishes the removal, so
+// the request must not be retried.
 func (a *admin) unfinished(s *Stream) error {
 	if s.Replicated() || a.cluster() != nil {
 		return ErrUnknown
@@ -331,7 +340,8 @@ func (a *admin) unfinished(s *Stream) error {
 	return a.interruption(s)
 }
 
-// interruption returns why a stream's service ended before a removal did.
+// interruption returns the reason why this node stopped serving a stream while messages were still
+// being removed.
 func (a *admin) interruption(s *Stream) error {
 	now, offline := a.streams.lookup(s.replica.ID)
 	switch {
@@ -381,7 +391,7 @@ func (a *admin) removeLocal(account, name string, imports bool) error {
 	switch d := a.repairs.Find(id); {
 	case s != nil && s.replica.Config().Import != nil && !imports:
 		return api.ErrImport
-	case s != nil: // even without a service: a conversion to a replica may be waiting for disk space
+	case s != nil: // delete it even if it is not being served: its conversion to a replica may be waiting for disk space
 		group = s.replica.Group
 	case d != nil:
 		group = d.Group()

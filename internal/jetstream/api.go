@@ -47,8 +47,8 @@ type request struct {
 // handler serves a request and returns the response document.
 type handler = func(*request) (any, error)
 
-// inline declares an operation that runs on the client's read loop. logged declares an operation
-// that may wait for the log.
+// inline declares an API operation that runs on the client's read loop. Operations that may wait
+// for the log are declared with logged instead.
 func inline(typ string, args int, h handler) requests.Operation[handler] {
 	return requests.Operation[handler]{Type: typ, Args: args, Inline: true, Serve: h}
 }
@@ -142,7 +142,8 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 	acc.Inflight.Add(1)
 	r.reply, r.header, r.data, r.msg = slices.Clone(m.Reply), slices.Clone(m.Header), slices.Clone(m.Data), nil
-	// When all slots are taken, the client's read loop blocks here.
+	// If too many requests are already waiting for the log, this blocks the client's read loop
+	// until one finishes.
 	f.apiSlots <- struct{}{}
 	serve := func(serve handler) {
 		defer func() { <-f.apiSlots }()
@@ -219,7 +220,8 @@ func (r *request) stream() (*Stream, error) {
 	return s, err
 }
 
-// served is stream, but also returns the stream's service.
+// served returns the stream that the first argument names, and the service that handles its
+// clients.
 func (r *request) served() (*Stream, *service.Service, error) {
 	if r.absent {
 		return nil, nil, api.ErrStreamNotFound

@@ -24,8 +24,8 @@ type Cluster interface {
 	Alternates(account, stream string) []string
 	// RequireCopies returns an error until all nodes support mirrors and sources.
 	RequireCopies() error
-	// Reroute routes a message again that had no effect because this node has just lost the
-	// leadership of its stream. It reports whether it has taken the message.
+	// Reroute routes a message again, after this node could not handle it because it has just lost
+	// the leadership of the stream. It reports whether the cluster has taken the message.
 	Reroute(acc *tenant.Account, m *broker.Msg) bool
 	CreateStream(ctx context.Context, account string, cfg *api.StreamConfig) (created bool, err error)
 	UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) error
@@ -63,7 +63,8 @@ func (a *admin) bounded(fn func(context.Context) error) error {
 	return fn(ctx)
 }
 
-// createIn is create in a cluster. It fails if the stream has no replica on this node.
+// createIn creates a stream through the cluster c. It fails if the stream gets no replica on this
+// node.
 func (a *admin) createIn(c Cluster, acc *tenant.Account, in *api.StreamConfig) (s *Stream, created bool, err error) {
 	cfg, refused := requests.NormalizeClustered(in)
 	if refused != nil {
@@ -79,7 +80,7 @@ func (a *admin) createIn(c Cluster, acc *tenant.Account, in *api.StreamConfig) (
 	return s, created, err
 }
 
-// reconfigureIn is reconfigure in a cluster.
+// reconfigureIn changes a stream's configuration through the cluster c.
 func (a *admin) reconfigureIn(c Cluster, s *Stream, change func(*api.StreamConfig)) error {
 	in := s.Config()
 	replicas := in.Replicas
@@ -194,8 +195,9 @@ func ForeignAck(m *broker.Msg, domain string) bool {
 // a broker handler. A Request may block until earlier requests finish.
 func (e *Engine) Serve(acc *tenant.Account, m *broker.Msg) { e.frontend.serve(acc, m) }
 
-// Offer is Serve for a Pull, an Ack or a FlowReply. If no consumer takes the message, Offer reports
-// false and sends nothing to the client.
+// Offer passes a pull request, an acknowledgement or a flow control reply to its consumer on this
+// node. If no consumer takes the message, Offer reports false and, unlike Serve, sends nothing to
+// the client.
 func (e *Engine) Offer(acc *tenant.Account, kind Kind, m *broker.Msg) bool {
 	switch kind {
 	case Pull:
@@ -268,13 +270,13 @@ func (r *request) finish(typ string, doc any, err error) {
 	if errors.Is(err, api.ErrClusterNotAvail) && !r.applied && r.front.reroute(r.acc, &broker.Msg{
 		Subject: []byte(r.subject), Reply: r.reply, Header: r.header, Data: r.data, Client: r.client, Origin: broker.FromClient, Hops: r.hops,
 	}) {
-		err = ErrUnknown // the next leader responds, not this node
+		err = ErrUnknown // send no response from this node: the next leader responds
 	}
 	r.respond(typ, doc, err)
 }
 
-// inCluster translates errors that are not reliable in a cluster. Only the meta group knows which
-// streams exist, and only a stream's leader knows which consumers exist.
+// inCluster replaces "not found" errors that this node cannot be sure of in a cluster. Only the
+// meta group knows which streams exist, and only a stream's leader knows which consumers exist.
 func (r *request) inCluster(err error) error {
 	switch {
 	case errors.Is(err, api.ErrStreamNotFound), errors.Is(err, ErrClosed), errors.Is(err, storage.ErrClosed),

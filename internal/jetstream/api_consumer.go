@@ -80,11 +80,11 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	case fresh && cfg.Direct:
 	case fresh:
 		r.acc.ConsumerAction(api.ConsumerCreateSubject, s.Name(), name, api.ActionCreated)
-	case cfg.Sourcing: // the copy has started over, so repeat what it has not acknowledged
+	case cfg.Sourcing: // the mirror or source has restarted, so redeliver the messages that it has not acknowledged
 		if _, err := svc.Delivery.Reset(name, 0); err != nil {
 			return nil, err
 		}
-	default: // the update may have left messages that no consumer needs
+	default: // after an update some messages may be needed by no consumer, so wait for their removal
 		svc.Sweeper.AwaitSweep()
 	}
 	return r.putDoc(s, name)
@@ -107,7 +107,8 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	return requests.CheckIdentity(r.header, s.Identity())
 }
 
-// identify adds the stream's identity to a successful response.
+// identify adds a header with the stream's identity to a successful response. Mirrors and sources
+// use it to detect that the stream was recreated.
 func (r *request) identify(s *Stream) {
 	r.responseHeader = wire.AppendHeader(nil, api.HeaderStreamIdentity, s.Identity())
 }
@@ -138,8 +139,8 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 	return c, have.Machine.Created()
 }
 
-// putDoc is consumerDoc for a create or update request. It also publishes a pause advisory whenever
-// the consumer is paused.
+// putDoc returns the response to a request that creates or updates a consumer. If the consumer is
+// paused, it also publishes a pause advisory.
 func (r *request) putDoc(s *Stream, name string) (any, error) {
 	info := r.describe(s, name)
 	if info == nil {
@@ -234,7 +235,7 @@ func (r *request) consumerDelete() (any, error) {
 	}
 	s.consumersMu.Lock()
 	err = svc.Delivery.Delete(r.args[1], time.Time{})
-	s.consumersMu.Unlock() // other consumers may change during the sweep
+	s.consumersMu.Unlock() // unlock first, so that other consumers can be changed while unneeded messages are removed
 	if err != nil {
 		return nil, err
 	}

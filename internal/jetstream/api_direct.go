@@ -89,7 +89,7 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 	case err == nil && end != nil:
 		r.send(wire.AppendStatus(nil, 204, "EOB", end...), nil)
 	case err == nil, errors.Is(err, errNoListener):
-	case errors.Is(err, storage.ErrClosed) && r.clustered(): // another replica may have the message
+	case errors.Is(err, storage.ErrClosed) && r.clustered(): // do not respond "not found": another replica may have the message
 		if r.msg == nil || !r.front.reroute(r.acc, r.msg) {
 			r.status(503, "")
 		}

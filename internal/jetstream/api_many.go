@@ -23,9 +23,10 @@ type pacedResponse struct {
 	queued int // bytes sent since the last check that the client keeps up
 }
 
-// many calls serve with a copy of the request on a new goroutine. If the client already has several
-// such responses running, its read loop waits until one ends. In a cluster the calling goroutine
-// serves other clients too, so the new goroutine waits instead.
+// many starts a multi-message response: it calls serve with a copy of the request on a new
+// goroutine. If the client already has several such responses running, its read loop waits until
+// one ends. In a cluster the calling goroutine serves other clients too, so the new goroutine waits
+// instead.
 func (r *request) many(serve func(*request)) {
 	c := *r
 	c.reply, c.header, c.data, c.msg = slices.Clone(r.reply), nil, nil, nil

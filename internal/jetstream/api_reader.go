@@ -16,8 +16,8 @@ func (s *Stream) reader() *requests.Reader {
 	return r
 }
 
-// unreadable returns an error once a replica is damaged. The error names no message, because other
-// replicas still have all of them.
+// unreadable returns an error if this node's replica of the stream is damaged. The error does not
+// report any message as lost, because the other replicas still have all of them.
 func (s *Stream) unreadable() error {
 	if s.replica.Damage() != nil {
 		return storage.ErrCorrupt

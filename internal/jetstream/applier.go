@@ -22,7 +22,7 @@ type applier struct {
 	stores  *stores
 	factory *streamEnv
 	synced  replica.SyncTracker
-	live    bool // the engine serves clients; set before its goroutines start
+	live    bool // recovery is over and the engine serves clients; set before the engine's goroutines start
 
 	// mu guards the fields below. It is held during a commit, during recovery, and while a stream
 	// goes offline or comes back.
@@ -75,7 +75,8 @@ func (a *applier) applyAndAnswer(records []wal.Record) (applied int) {
 	return applied
 }
 
-// applyGroup applies consecutive records of one group. Its error is fatal.
+// applyGroup applies consecutive log records that have the same group ID, which means that they
+// belong to one stream or to the catalog. Its error is fatal.
 func (a *applier) applyGroup(run []wal.Record) error {
 	g := run[0].Group
 	if g == storage.MetaGroup {
@@ -89,7 +90,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 	s := a.groups[g]
 	if s == nil {
 		d, refused := a.repairs.Of(g), api.ErrStreamNotFound
-		if a.catalog.Replicated(uint64(g)) { // proposed just before the stream became a replica
+		if a.catalog.Replicated(uint64(g)) { // these records were proposed just before the stream became a replica, and no longer apply
 			refused = api.ErrClusterNotAvail
 		}
 		for i := range run {
@@ -109,7 +110,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		return nil
 	}
 	n, err := a.applyStream(s, run)
-	if n > 0 && !s.touched { // even if a later record found damage: proposers wait for the first n to be durable
+	if n > 0 && !s.touched { // also after an error: the proposers of the n applied records still wait for them to become durable
 		s.touched = true
 		a.touched = append(a.touched, s)
 	}
@@ -144,7 +145,8 @@ func (a *applier) applyStream(s *Stream, run []wal.Record) (n int, err error) {
 	return len(run), nil
 }
 
-// tag returns a record's tag, or nil during replay.
+// tag returns the value that the proposer attached to a record, which identifies who waits for the
+// result. It returns nil during replay.
 func (a *applier) tag(r *wal.Record) any {
 	if !a.live {
 		return nil
@@ -152,7 +154,8 @@ func (a *applier) tag(r *wal.Record) any {
 	return a.order.Tag(r)
 }
 
-// committed makes a replica's state at lsn its durable state, now or after the next sync.
+// committed makes the replica's state at lsn the one that is reported as durable. If the log is not
+// yet synced through lsn, that happens after the next sync.
 func (a *applier) committed(r *replica.Replica, lsn storage.LSN) {
 	if a.o.SyncInterval <= 0 {
 		r.Durable.Set(r.Store.State())
@@ -171,8 +174,8 @@ func (a *applier) onDurable(lsn storage.LSN) {
 	}
 }
 
-// whileOnline reports whether r is still the replica of an online stream. If so, it calls fn
-// between two commits.
+// whileOnline reports whether r is still the replica of an online stream. If so, it calls fn while
+// no commit is being applied.
 func (a *applier) whileOnline(r *replica.Replica, fn func(*Stream)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -202,7 +205,7 @@ func (a *applier) add(s *Stream, d *repair.Stream) error {
 	return s.leadLocked()
 }
 
-// remove takes a stream out of the set and then calls stop. The caller holds mu.
+// remove takes a stream out of the set of online streams and then calls stop. The caller holds mu.
 func (a *applier) remove(s *Stream, stop func()) {
 	a.streams.remove(s)
 	delete(a.groups, s.replica.Group)

@@ -5,8 +5,9 @@ import (
 	"petiole/internal/jetstream/proposal"
 )
 
-// fence holds back the local log's records from a stream that is becoming a replica. Their outcome
-// is unknown until the store has its replica identity, because a restart before that replays them.
+// fence keeps records of the local log from being applied to a stream that is being converted to a
+// replica. Their proposers get no response yet: until the store is marked as a replica, a restart
+// would still replay these records.
 type fence struct {
 	tags     []any
 	released bool
@@ -20,7 +21,8 @@ func (f *fence) catch(tag any) {
 	f.tags = append(f.tags, tag)
 }
 
-// releaseFence ends the proposals that a stream's fence has held back, with the given outcome.
+// releaseFence reports the given outcome to the proposers whose records were held back while the
+// stream was being converted to a replica.
 func (a *applier) releaseFence(s *Stream, fate proposal.Fate) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -30,8 +32,9 @@ func (a *applier) releaseFence(s *Stream, fate proposal.Fate) {
 	s.fence = &fence{released: true}
 }
 
-// handOver removes a fenced stream from the applier. The stream continues as the replica that rec
-// describes. handOver reports false if the stream is deleted or offline.
+// handOver removes a stream from the applier at the end of its conversion to a replica. The stream
+// continues as the replica that rec describes. handOver reports false if the stream is deleted or
+// offline.
 func (a *applier) handOver(s *Stream, rec *catalog.Record) bool {
 	return a.whileOnline(s.replica, func(s *Stream) {
 		a.catalog.Put(rec, 0)

@@ -13,7 +13,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// applyMeta applies a record of the meta group, which says which streams exist. The caller holds mu.
+// applyMeta applies a record that creates or deletes a stream. Such records form the log's meta
+// group. The caller holds mu.
 func (a *applier) applyMeta(r *wal.Record) error {
 	switch command.KindOf(r.Data) {
 	case command.KindStreamCreate, command.KindStreamOf:
@@ -42,7 +43,7 @@ func (a *applier) applyMeta(r *wal.Record) error {
 func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 	group := storage.GroupID(c.Group)
 	a.catalog.Used(c.Group)
-	if a.catalog.Replicated(c.Group) { // the stream has since become a replica
+	if a.catalog.Replicated(c.Group) { // nothing to create: the stream has since been converted to a replica
 		return nil
 	}
 	if a.groups[group] != nil || a.repairs.Of(group) != nil { // recovery has already restored the stream from its directory
@@ -121,7 +122,7 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 		if s.replica.Erasing() {
 			a.adoptErasure(r.LSN)
 		}
-		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees which records the stream needs
+		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before a.remove, so that a concurrent Trim never drops log records that the stream still needs
 		a.remove(s, s.stopDeleted)
 		if a.live {
 			a.housekeeping.Wake()
@@ -130,7 +131,7 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	} else if d := a.repairs.Of(storage.GroupID(c.Group)); d != nil {
 		held, files := d.Holds(), a.repairs.Files(d)
 		d.Delete()
-		a.adoptErasure(r.LSN) // the stream's file may list unfinished erasures
+		a.adoptErasure(r.LSN) // the stream's file may list deleted messages that still have to be overwritten in the log
 		a.catalog.Remove(c.Group, files, r.LSN, held)
 		a.repairs.Offline.Remove(d) // before the response, after which a client may reuse the name
 		a.housekeeping.Wake()
@@ -144,7 +145,8 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	}
 }
 
-// adoptErasure makes the eraser overwrite the log for the stream that the record at lsn deletes.
+// adoptErasure makes the eraser overwrite a deleted stream's old records in the log. lsn is the
+// record that deleted the stream.
 func (a *applier) adoptErasure(lsn storage.LSN) {
 	a.catalog.AdoptErasure(lsn, false)
 	if a.live { // during recovery there is no need: the eraser checks when it starts

@@ -30,7 +30,7 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 	d.Begin(s.replica.Holds(), a.journal.Applied(), rest)
 	a.log.Error("a stream is out of service until its files are repaired: they are damaged or cannot be opened. Other streams are not affected",
 		"stream", s.replica.ID.String(), "directory", a.dir.Stream(s.replica.Group), "err", cause)
-	a.repairs.Offline.Add(d) // before remove, so that Trim always sees which records the stream needs
+	a.repairs.Offline.Add(d) // before a.remove, so that a concurrent Trim never drops log records that the stream still needs
 	a.remove(s, s.stop)
 	for i := range rest {
 		a.postpone(d, &rest[i])
@@ -74,7 +74,7 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 				m.Respond(nil, api.AppendPubErr(nil, d.Record.Name, d.Refusal()))
 			}
 		})
-		if err == nil { // the subjects were validated when the stream was created
+		if err == nil { // no error is expected: the subjects were validated when the stream was created
 			d.AtEnd(sub.Close)
 		}
 	}
@@ -82,7 +82,7 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 
 // startRepairs starts repairing the streams that recovery found damaged.
 func (a *applier) startRepairs() {
-	a.mu.Lock() // the housekeeper already runs
+	a.mu.Lock() // the lock is needed because the housekeeper goroutine is already running
 	list := a.repairs.Offline.All()
 	for _, d := range list {
 		a.refuseSubjects(d)
@@ -93,7 +93,7 @@ func (a *applier) startRepairs() {
 	}
 }
 
-// isOffline reports, between two commits, whether d is still offline.
+// isOffline reports whether d is still offline. It waits for a commit that is being applied.
 func (a *applier) isOffline(d *repair.Stream) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -128,8 +128,9 @@ func (a *applier) bringOnline(d *repair.Stream, s *Stream) (bool, error) {
 	return true, nil
 }
 
-// waitsForRoom reports whether recovery leaves a new stream offline after its file failed to open
-// with err. A [Replica] fails instead, because it never brings a stream back online.
+// waitsForRoom reports whether recovery should leave a new stream offline until there is disk
+// space, after its file failed to open with err. An engine opened as a [Replica] fails instead,
+// because it never brings a stream back online.
 func (a *applier) waitsForRoom(err error) bool {
 	return !a.live && !a.o.replica && (repair.NoRoomForFile(err) || space.Transient(err))
 }

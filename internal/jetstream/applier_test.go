@@ -35,7 +35,7 @@ func TestIngestBeforeDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// A blocked commit makes the following records share the next one.
+	// Block one commit, so that the following records are committed together in the next one.
 	entered, gate := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(gate) })
 	defer release()
@@ -66,8 +66,9 @@ func TestIngestBeforeDamage(t *testing.T) {
 	}
 }
 
-// A batch is readable when it is acknowledged. Otherwise a key that it overwrites has no value for a
-// moment: the old one is removed, and Range ends before the new one.
+// The messages of an edge's batch are readable by the time the batch is acknowledged. Otherwise a
+// key that the batch overwrites would have no value for a moment: the old message is removed, and
+// Range ends before the new one.
 func TestIngestIsReadableWhenAnswered(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))

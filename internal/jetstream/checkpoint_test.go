@@ -27,7 +27,8 @@ func testCheckpointOpensFileLater(t *testing.T) {
 	n := startInProcess(t, dir, func(o *Options) {
 		o.openStore = func(store string, o msgstore.Options) (filestore.Backing, error) {
 			if full.Load() {
-				// The open is retried after the ballast is removed, if there is one.
+				// If there is a ballast file (reserved disk space), it is removed and the open is
+				// retried at once. So let the disk have space again only when that file is gone.
 				if _, err := os.Stat(filepath.Join(dir, "ballast")); errors.Is(err, os.ErrNotExist) {
 					full.Store(false)
 				}
@@ -44,8 +45,8 @@ func testCheckpointOpensFileLater(t *testing.T) {
 	}
 	s := must2(n.e.Stream("S"))
 	eventually(t, "its file is closed", func() bool { return must(s.replica.CloseIdle()) })
-	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // changes only keyed state, like an acknowledgement
-	synctest.Wait()                                          // a late housekeeper would recreate the ballast
+	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // marks only metadata as changed and no messages, as an acknowledgement does
+	synctest.Wait()                                          // wait for the housekeeper now, or it could recreate the ballast file later
 	full.Store(true)
 	if err := n.e.checkpointer.Checkpoint(s.replica); err != nil {
 		t.Error(err)
@@ -58,7 +59,7 @@ func testCheckpointOpensFileLater(t *testing.T) {
 	}
 }
 
-// The log keeps its budget while the housekeeper is late with the catalog.
+// The log stays within its size budget even if the housekeeper is slow to save the catalog.
 func TestLateCatalogKeepsLogBudget(t *testing.T) { bubble.Test(t, testLateCatalogKeepsLogBudget) }
 
 func testLateCatalogKeepsLogBudget(t *testing.T) {
@@ -68,7 +69,7 @@ func testLateCatalogKeepsLogBudget(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S"})
 	synctest.Wait()
 	group := must2(n.e.Stream("S")).replica.Group
-	n.e.catalog.Put(must2(n.e.catalog.Record(uint64(group))), 1) // does not wake the housekeeper
+	n.e.catalog.Put(must2(n.e.catalog.Record(uint64(group))), 1) // an unsaved catalog change that does not wake the housekeeper
 	for range 64 {
 		must(js.Publish(testContext(t), "S", make([]byte, 16<<10)))
 		synctest.Wait()

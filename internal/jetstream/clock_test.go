@@ -49,7 +49,7 @@ type agesModel struct {
 	savedAt     time.Duration
 	told        int64
 	toldAt      int64
-	doubted     time.Duration // total time that the age clock has not counted
+	doubted     time.Duration // total downtime that the age clock did not count, because it looked like a clock jump
 
 	msgs map[uint64]modelMsg
 }
@@ -164,8 +164,8 @@ func (a *agesModel) expire() {
 		switch gone := err != nil; {
 		case gone && lived < m.age-2*clock.MinJump:
 			a.fatal("message %d was to live for %v and went after %v", seq, m.age, lived)
-		// Messages from edges, and those stored while the clock is behind, share entries of the
-		// time index.
+		// Allow some lateness: messages from edges, and those stored while the clock is behind,
+		// share entries of the time index, so their ages are approximate.
 		case !gone && lived-(a.doubted-m.doubted) > m.age+m.age/16+2*time.Second:
 			a.fatal("message %d was to live for %v and is there after %v, of which %v do not count", seq, m.age, lived, a.doubted-m.doubted)
 		case gone:
@@ -402,7 +402,7 @@ func TestExpiryAfterQuietStart(t *testing.T) {
 // A message is unreadable once its TTL has passed, even if it is removed much later.
 func TestExpiredIsUnreadable(t *testing.T) {
 	full := &fullProposer{}
-	full.full.Store(true) // no expiry reaches the log
+	full.full.Store(true) // the log is full, so no Expire record can remove the message
 	n := startNode(t, t.TempDir(), through(full, &full.Log))
 	_, js := n.connect()
 	ctx := testContext(t)
@@ -429,7 +429,7 @@ func TestExpiredIsUnreadable(t *testing.T) {
 // Reads find the next live message after any number of expired messages that are not removed yet.
 func TestReadBehindExpired(t *testing.T) {
 	full := &fullProposer{}
-	full.full.Store(true) // no expiry reaches the log
+	full.full.Store(true) // the log is full, so no Expire record can remove the messages
 	n := startNode(t, t.TempDir(), through(full, &full.Log))
 	nc, js := n.connect()
 	for _, cfg := range []jetstream.StreamConfig{

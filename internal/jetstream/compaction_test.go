@@ -139,8 +139,8 @@ func TestCompactionThatCannotBe(t *testing.T) {
 	n.srv = nil
 }
 
-// scrubbedBacking is a store that asks for a compaction, and whose scrub runs until it is
-// cancelled.
+// scrubbedBacking is a store that asks for a compaction, and whose check for damage (Scrub) runs
+// until it is cancelled.
 type scrubbedBacking struct {
 	*msgstore.Store
 	scrubs, compacted chan struct{}
@@ -159,7 +159,8 @@ func (b scrubbedBacking) Compact(context.Context, msgstore.CompactOptions) (msgs
 	return msgstore.CompactReport{}, nil
 }
 
-// Files are compacted during a scrub, which can take hours.
+// Files are compacted even while the periodic check for damage (the scrub) is running, which can
+// take hours.
 func TestFilesShrinkWhileScrubbed(t *testing.T) {
 	b := scrubbedBacking{scrubs: make(chan struct{}, 1), compacted: make(chan struct{}, 1)}
 	dir := t.TempDir()

@@ -35,8 +35,8 @@ type talk struct {
 	log  strings.Builder
 }
 
-// request sends a request. Like nextMsg, it avoids the timeouts of nats.go, which pools its timers:
-// a timer made in a synctest bubble must not be used outside it.
+// request sends a request. Like nextMsg, it avoids the timeouts of nats.go, which reuses timers
+// from a pool: a timer made in a synctest bubble must not be used outside it.
 func (c *talk) request(subject string, body []byte) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
@@ -161,7 +161,8 @@ func (c *talk) publish(subjects ...string) {
 	c.note("published %v", subjects)
 }
 
-// listen subscribes; label stands for the subject in the transcript.
+// listen subscribes to a new subject and returns it. The transcript shows label in place of the
+// subject.
 func (c *talk) listen(label string) string {
 	sub, ok := c.in[label]
 	if !ok {

@@ -16,7 +16,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// originRig is a server whose stream C copies its stream O through the consumer feed.
+// originRig is a server whose stream C mirrors or sources its stream O through a consumer.
 type originRig struct{ *copyRig }
 
 func newOriginRig(t *testing.T, o, c jetstream.StreamConfig, tweak ...func(*Options)) originRig {
@@ -67,7 +67,7 @@ func TestMirrorOfLimitsStream(t *testing.T) {
 		r.createCopy()
 		must(r.js.CreateConsumer(testContext(t), "O", jetstream.ConsumerConfig{Durable: "ONLY"}))
 		r.end(false)
-		r.open(t, r.dir) // a start beyond the origin's end is no sign of a restore
+		r.open(t, r.dir) // a start sequence beyond the origin's end must not be mistaken for a restored origin
 		r.publish("a2", "b3", "a4", "b5", "a6")
 		r.expect("4=a4 6=a6")
 		r.expectOrigin("1=a1 2=a2 3=b3 4=a4 5=b5 6=a6", 1)
@@ -111,12 +111,12 @@ func TestCopyConsumesOrigin(t *testing.T) {
 			r.expectOrigin("", 1)
 			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
 			r.publish("a2", "a3")
-			r.expectOrigin("2=a2 3=a3", 1) // delivered, but the copy is full
+			r.expectOrigin("2=a2 3=a3", 1) // the messages were delivered, but stay in O because C is full
 
 			r.end(false)
 			r.open(t, r.dir)
 			r.expectOrigin("2=a2 3=a3", 1)
-			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 2 }) // takes a part of the batch
+			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 2 }) // C now has room for a part of the batch
 			r.end(true)
 			r.open(t, r.dir)
 			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = -1 })
@@ -163,7 +163,7 @@ func TestCopyThroughNamedConsumer(t *testing.T) {
 		r.publish("a2")
 		r.expect("1=a1 2=a2")
 		request("STREAM.DELETE.C", "")
-		r.expectOrigin("", 1) // the consumer is not the copy's to delete
+		r.expectOrigin("", 1) // the user created this consumer, so it must not be deleted with C
 	})
 }
 
@@ -192,11 +192,12 @@ func TestOriginChecksIdentity(t *testing.T) {
 	})
 }
 
-// scriptedOrigin is a client that plays the origin of the source C, below an API prefix.
+// scriptedOrigin is a client that answers JetStream API requests under an API prefix. It stands in
+// for the stream that C sources.
 type scriptedOrigin struct {
 	originRig
 	api, flow *nats.Subscription
-	consumer  api.ConsumerConfig // the latest request's
+	consumer  api.ConsumerConfig // the configuration in the latest request to create a consumer
 }
 
 func newScriptedOrigin(t *testing.T, prefix string, cfg jetstream.StreamConfig) *scriptedOrigin {
@@ -207,7 +208,7 @@ func newScriptedOrigin(t *testing.T, prefix string, cfg jetstream.StreamConfig) 
 	return o
 }
 
-// respond awaits a request within a second, and responds with doc.
+// respond waits up to a second for a request, and responds with doc.
 func (o *scriptedOrigin) respond(op string, doc any) {
 	o.t.Helper()
 	m, err := nextMsg(o.api, time.Second)
@@ -226,7 +227,8 @@ func (o *scriptedOrigin) respond(op string, doc any) {
 	synctest.Wait()
 }
 
-// accept creates a consumer, which must start after through. The origin ends at last.
+// accept answers a request to create a consumer, which must start after the sequence through. last
+// is the origin's last sequence.
 func (o *scriptedOrigin) accept(policy api.AckPolicy, through, last uint64) {
 	o.t.Helper()
 	o.respond("CREATE.FAR", &api.ConsumerInfo{Config: &api.ConsumerConfig{AckPolicy: policy, Heartbeat: time.Second}})
@@ -238,7 +240,7 @@ func (o *scriptedOrigin) accept(policy api.AckPolicy, through, last uint64) {
 	}
 }
 
-// The helpers publish as the server, because a client may not use these reply subjects.
+// deliver and status publish as the server, because a client may not use these reply subjects.
 
 func (o *scriptedOrigin) deliver(consumerSeq, seq int, data string) {
 	reply := fmt.Sprintf("$JS.ACK.FAR.X.1.%d.%d.1.0", seq, consumerSeq)
@@ -267,7 +269,7 @@ func TestFeedReplacesItsConsumer(t *testing.T) {
 		o.accept(api.AckNone, 6, 7)
 		o.expectError(0, "")
 
-		for range 2 { // the error stays although each request succeeds
+		for range 2 { // the reported error stays, although each request to create a consumer succeeds
 			time.Sleep(3500 * time.Millisecond)
 			o.accept(api.AckNone, 6, 7)
 			o.expectError(10045, "sends nothing")
@@ -283,7 +285,8 @@ func TestFeedReplacesItsConsumer(t *testing.T) {
 	})
 }
 
-// answersBeforeStoring reports whether a feed answers flow control while its copy lacks a message.
+// answersBeforeStoring reports whether a flow control request is answered before the delivered
+// messages are stored.
 func answersBeforeStoring(t *testing.T) (early bool) {
 	bubble.Test(t, func(t *testing.T) {
 		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{MaxMsgs: 1, Discard: jetstream.DiscardNew})
@@ -308,7 +311,7 @@ func answersBeforeStoring(t *testing.T) (early bool) {
 		}
 		o.expectError(10228, "stalled")
 
-		o.status("$JS.API.STREAM.DELETE.O", "") // the feed publishes to flow control subjects only
+		o.status("$JS.API.STREAM.DELETE.O", "") // this must get no response: only flow control subjects are answered
 		o.expectOrigin("", 0)
 	})
 	return early
@@ -322,7 +325,7 @@ func TestFeedAnswersFlowControl(t *testing.T) {
 
 func TestFeedBoundsItsQueue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		// The copy skips the large messages, which keeps the test off the disk.
+		// The stream rejects the large messages, so the test writes little to disk.
 		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{MaxMsgs: 1, Discard: jetstream.DiscardNew, MaxMsgSize: 10, Storage: jetstream.MemoryStorage})
 		o.accept(api.AckNone, 0, 0)
 		o.deliver(1, 1, "fits")

@@ -28,7 +28,8 @@ import (
 	"petiole/storage"
 )
 
-// fakeOrigin is an origin in memory and the provider of its feeds. Its batches have two messages.
+// fakeOrigin is an in-memory stream for mirrors and sources to read. It also implements
+// origin.Provider. Each of its batches has two messages.
 type fakeOrigin struct {
 	mu        sync.Mutex
 	identity  string
@@ -41,7 +42,7 @@ type fakeOrigin struct {
 
 func newFakeOrigin() *fakeOrigin { return &fakeOrigin{identity: "first", changed: make(chan struct{})} }
 
-// change calls fn under the lock, and waits until the copies have reacted.
+// change calls fn under the lock, and waits until the mirrors and sources have reacted.
 func (o *fakeOrigin) change(fn func()) {
 	o.mu.Lock()
 	fn()
@@ -51,7 +52,7 @@ func (o *fakeOrigin) change(fn func()) {
 	settleCopies()
 }
 
-// settleCopies waits for longer than a driver pauses.
+// settleCopies waits for longer than a mirror or source pauses before it reconnects.
 func settleCopies() {
 	time.Sleep(time.Second)
 	synctest.Wait()
@@ -266,7 +267,7 @@ func TestSourceHeadersAndPosition(t *testing.T) {
 		r.expect("")
 		r.update(func(c *jetstream.StreamConfig) { c.Sources = sourceOfO().Sources })
 		r.expect("4=three")
-		r.update(func(c *jetstream.StreamConfig) { c.Sources[0].FilterSubject = "b" }) // a new source
+		r.update(func(c *jetstream.StreamConfig) { c.Sources[0].FilterSubject = "b" }) // with another filter it counts as a new source
 		r.expect("4=three 5=two")
 		if err := r.js.DeleteStream(testContext(t), "C"); err != nil {
 			t.Fatal(err)
@@ -331,7 +332,7 @@ func TestCopyOfChangedOrigin(t *testing.T) {
 			r.expectError(10059, "")
 			r.change(func() { r.down = nil; c.change(r.fakeOrigin) })
 			r.add("a x", "a y", "a z")
-			r.restart(false) // the restored origin has overtaken the position by now
+			r.restart(false) // by now the restored origin has more messages than were copied, which hides the restore
 			r.expect(c.want)
 			if c.stop != "" {
 				r.expectError(10029, c.stop)
@@ -362,7 +363,7 @@ func TestMirrorDirect(t *testing.T) {
 		expect("mirrored")
 		r.restart(true, func() { r.down = errors.New("unreachable") })
 		r.expectError(10029, "unreachable")
-		expect(nats.ErrNoResponders.Error()) // it cannot know how far behind it is
+		expect(nats.ErrNoResponders.Error()) // the mirror does not answer, because it cannot know how far behind it is
 		r.change(func() { r.down = nil })
 		createStream(t, r.js, jetstream.StreamConfig{Name: "O", Subjects: []string{"a"}, AllowDirect: true})
 		must(r.js.Publish(testContext(t), "a", []byte("original")))
@@ -370,7 +371,7 @@ func TestMirrorDirect(t *testing.T) {
 	})
 }
 
-// A feed hears of a batch only when it is on disk, even if the log syncs at intervals.
+// A batch is confirmed to the origin only when it is on disk, even if the log syncs at intervals.
 func TestCopyConfirmsAfterSync(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newCopyRig(t, sourceOfO(), func(o *Options) { o.SyncInterval = time.Hour })
@@ -471,7 +472,8 @@ func TestCopyAfterDamage(t *testing.T) {
 	})
 }
 
-// The position reaches followers in entries and in snapshots, so each new leader continues from it.
+// A source's position in its origin reaches followers both in log entries and in snapshots, so each
+// new leader continues from it.
 func TestReplicatedCopy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, o := newTrio(t, api.StreamConfig{Sources: []*api.StreamSource{{Name: "O"}}}), newFakeOrigin()

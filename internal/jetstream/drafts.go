@@ -15,9 +15,10 @@ type draft struct {
 	file *filestore.Store
 }
 
-// drafts collects new files, which are installed together before the saved catalog lists their
-// streams. Durability does not depend on this: the log keeps a stream's records from its creation
-// until its first checkpoint, which also installs the file.
+// drafts collects the files of new streams that have not been synced yet. They are installed
+// (synced and given their final names) together, before the saved catalog lists their streams.
+// Durability does not depend on this: the log keeps a stream's records from its creation until its
+// first checkpoint, which also installs the file.
 type drafts struct {
 	mu   sync.Mutex
 	list []draft
@@ -37,9 +38,9 @@ func (ds *drafts) take() []draft {
 	return list
 }
 
-// install calls first for each draft and then installs it. A draft that lacks disk space or
-// descriptors is kept for the next call, because deletions need the catalog to be saved. A returned
-// error is fatal.
+// install calls first for each new, unsynced file and then makes the file permanent. If disk space
+// or descriptors are lacking, the file is kept for the next call and no error is returned: the
+// catalog must still be saved, or deletions could not free space. A returned error is fatal.
 func (ds *drafts) install(first func(draft) error) error {
 	list := ds.take()
 	return syncTogether(syncsAtOnce, len(list), func(i int) error {

@@ -46,8 +46,8 @@ func expectWhole(t *testing.T, n *node, messages int) {
 	}
 }
 
-// A start without disk space to replace a draft serves the other streams. The new stream's records
-// stay in the log.
+// The server starts on a full disk, and cannot recreate the file of a new stream that was never
+// synced. It still serves the other streams, and the new stream's records stay in the log.
 func TestDraftAtStartOnFullDisk(t *testing.T) {
 	for _, c := range []struct{ others, messages int }{{0, 3}, {1, 0}, {1, 3}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
@@ -91,7 +91,8 @@ func testDraftAtStartOnFullDisk(t *testing.T, others, messages int) {
 	expectWhole(t, n, messages)
 }
 
-// lostDraft is a draft whose sync finds the disk full. Install waits for a signal.
+// lostDraft is a new stream's file whose first sync finds the disk full. Install waits for a
+// signal.
 type lostDraft struct {
 	*msgstore.Store
 	proceed <-chan struct{}
@@ -100,7 +101,8 @@ type lostDraft struct {
 func (d lostDraft) Install() error  { <-d.proceed; return msgstore.ErrDraftLost }
 func (lostDraft) Checkpoint() error { return msgstore.ErrDraftLost }
 
-// A draft whose sync finds the disk full is rebuilt from the log when there is space.
+// If the first sync of a new stream's file finds the disk full, the file is rebuilt from the log
+// when there is space.
 func TestLostDraft(t *testing.T) {
 	for _, by := range []string{"catalog", "checkpoint"} {
 		t.Run(by, func(t *testing.T) { bubble.Test(t, func(t *testing.T) { testLostDraft(t, by) }) })

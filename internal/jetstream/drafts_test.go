@@ -37,7 +37,7 @@ func TestDrafts(t *testing.T) {
 				}
 			}
 			dirs := []string{n.dir}
-			if maxOpen >= streams { // an eviction would install the file
+			if maxOpen >= streams { // with fewer open files allowed, closing a file would already have made it permanent
 				files(fs.ErrNotExist)
 				dirs = append(dirs, copyLive(t, n.dir))
 			}

@@ -51,7 +51,7 @@ func TestKilled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n.e.catalog.Pause() // a deleted stream's files stay until the catalog is saved
+	n.e.catalog.Pause() // block catalog saves, so that the deleted stream's files stay on disk
 	if err := js.DeleteStream(ctx, "GONE"); err != nil {
 		t.Fatal(err)
 	}
@@ -278,7 +278,7 @@ func TestDeletionFails(t *testing.T) {
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
-	n.e.catalog.Pause() // the failure must not happen before the response
+	n.e.catalog.Pause() // delay the removal of the files, so that the failure comes after the response
 	m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, testwait.Patience)
 	n.e.catalog.Resume()
 	if err != nil || !strings.Contains(string(m.Data), `"success":true`) {

@@ -186,8 +186,8 @@ func (e *Engine) recover() error {
 	return r.run()
 }
 
-// openRuns records where the exports of earlier runs ended. It must run before any stream takes a
-// message.
+// openRuns records each stream's last sequence as the most that earlier runs of the server can have
+// exported. It must be called before any stream stores a new message.
 func (e *Engine) openRuns() error {
 	e.applier.mu.Lock()
 	defer e.applier.mu.Unlock()
@@ -199,8 +199,8 @@ func (e *Engine) openRuns() error {
 		return e.space.With(func() error { return e.meta.Put(bucket, kvs...) })
 	})
 	if errors.Is(err, storage.ErrCorrupt) || space.IsFull(err) {
-		// The change is saved with the next export run. Publishing is also blocked until there is
-		// space.
+		// Continue despite the full disk. The change is saved when an export next records its
+		// progress, and no message can be published until there is space.
 		e.log.Error("the export history cannot be saved", "err", err)
 		return nil
 	}
@@ -210,7 +210,8 @@ func (e *Engine) openRuns() error {
 	return nil
 }
 
-// start starts the background work, leads the local streams and subscribes to requests.
+// start starts the background work, begins to serve the local streams and subscribes to API
+// requests.
 func (e *Engine) start() error {
 	var latest clock.Reading
 	for _, s := range e.streams.all() {
@@ -219,12 +220,12 @@ func (e *Engine) start() error {
 		}
 	}
 	e.clock.Start(e.meta, latest)
-	e.refusals.Take() // discard the refusals from replay: an earlier run has counted them
+	e.refusals.Take() // discard the refused publishes counted during replay: they were already counted before the restart
 	e.applier.live = true
 	e.space.Serving.Store(true)
 	e.stores.writes.counting.Store(true)
 	e.life.Run(e.checkpointer.Run)
-	e.checkpointer.Wake() // replay may have exceeded the tables' budget
+	e.checkpointer.Wake() // replay may have filled the memtables beyond their budget
 	e.life.Run(e.housekeeper.run)
 	e.life.Run(e.evictor.run)
 	e.files.Enforce(e.life.Done())
@@ -312,8 +313,8 @@ func (e *Engine) close(checkpoint bool) error {
 	return errors.Join(errs...)
 }
 
-// closeWait bounds how long Close waits for removals. The next start finishes them, unless it runs
-// an older version.
+// closeWait limits how long Close waits for purges and other removals that are still running in the
+// background. The next start finishes them, unless it runs an older version.
 const closeWait = 10 * time.Second
 
 // finishRemovals waits for the running removals, at most for closeWait.
@@ -359,8 +360,9 @@ func (e *Engine) release() error {
 	return errors.Join(errs...)
 }
 
-// AfterRead is the callback for broker.Options.AfterRead. It starts committing the proposals of the
-// last read. A lone publisher's read loop does the commit itself.
+// AfterRead is the callback for broker.Options.AfterRead. It starts committing the commands that
+// were proposed during a client's last socket read. If only one client is publishing, its read loop
+// does the commit itself.
 func (e *Engine) AfterRead() {
 	e.kicks.Kick()
 	e.order.KickOrCommit()

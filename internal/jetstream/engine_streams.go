@@ -61,9 +61,9 @@ func (e *Engine) EnsureStreamOf(account string, cfg api.StreamConfig) (*Stream, 
 // WatchStreams calls fn after a stream is created or deleted, until cancel is called. fn must not block.
 func (e *Engine) WatchStreams(fn func()) (cancel func()) { return e.watchers.watchChanges(fn) }
 
-// OnKeep sets the function that returns the retention holds that exports want on a stream. The
-// engine calls fn when a stream is created or updated, until cancel is called. fn must not call the
-// engine.
+// OnKeep sets the function that returns the retention holds that exports want on a stream. A hold
+// keeps messages until the hub has stored them. The engine calls fn when a stream is created or
+// updated, until cancel is called. fn must not call the engine.
 func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel func()) {
 	e.admin.wantedHolds.Store(&fn)
 	return func() { e.admin.wantedHolds.CompareAndSwap(&fn, nil) }

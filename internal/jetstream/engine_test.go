@@ -43,7 +43,7 @@ func startNode(t *testing.T, dir string, tweak ...func(*Options)) *node {
 	return startNodeOn(t, dir, broker.Options{Host: "127.0.0.1", Port: -1}, tweak...)
 }
 
-// startInProcess is startNode without sockets, for tests in a bubble.
+// startInProcess is startNode without sockets, for tests that run under testing/synctest.
 func startInProcess(t *testing.T, dir string, tweak ...func(*Options)) *node {
 	t.Helper()
 	return startNodeOn(t, dir, broker.Options{NoListen: true}, tweak...)
@@ -55,7 +55,8 @@ func runInBubble(t *testing.T, name string, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { bubble.Test(t, test) })
 }
 
-// nextMsg is sub.NextMsg without a pooled timer.
+// nextMsg is like sub.NextMsg, but avoids the pooled timers of nats.go, which must not cross
+// synctest bubbles.
 func nextMsg(sub *nats.Subscription, wait time.Duration) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
@@ -157,7 +158,7 @@ func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 func (n *node) awaitRepair(name string, old *Stream) {
 	n.t.Helper()
 	eventually(n.t, "the stream serves again", func() bool {
-		n.e.applier.mu.Lock() // the applier holds it until the stream is fully online
+		n.e.applier.mu.Lock() // wait for the applier, which holds this lock until the stream is fully online
 		defer n.e.applier.mu.Unlock()
 		s, ok := n.e.Stream(name)
 		return ok && s != old

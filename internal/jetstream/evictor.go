@@ -62,7 +62,8 @@ func (ev *evictor) run() error {
 	}
 }
 
-// evictWanted does the work of run during recovery, on the caller's goroutine.
+// evictWanted closes surplus files on the caller's goroutine. Recovery calls it, because the
+// evictor's own goroutine is not running yet.
 func (ev *evictor) evictWanted() error {
 	select {
 	case <-ev.files.Wanted():
@@ -124,7 +125,7 @@ func (ev *evictor) closeIdle() error {
 	now := ev.stores.ticks.Load()
 	freed := int64(0) // bytes that the closed files had in memory
 	for _, c := range ev.candidates() {
-		if now-c.usedAt < idleTicks || ev.life.Closing() { // Close checkpoints the rest, in parallel
+		if now-c.usedAt < idleTicks || ev.life.Closing() { // stop early during shutdown: Engine.Close checkpoints the remaining streams in parallel
 			break
 		}
 		memory := c.replica.Table().Bytes() + subjectMemory*int64(c.replica.Store.State().Subjects)
@@ -142,7 +143,7 @@ func (ev *evictor) closeIdle() error {
 	return nil
 }
 
-// evict closes the least recently used files beyond the budget.
+// evict closes the least recently used files while more files are open than the limit allows.
 func (ev *evictor) evict() error {
 	if ev.space.FewFiles.Swap(false) {
 		return ev.relieve()
@@ -152,10 +153,11 @@ func (ev *evictor) evict() error {
 		return nil
 	}
 	open, now := ev.candidates(), ev.stores.ticks.Load()
-	if !urgent { // a file in constant use would reopen at once
+	if !urgent { // skip the files used during this tick: they would be reopened at once
 		open = slices.DeleteFunc(open, func(c candidate) bool { return c.usedAt == now })
 	}
-	// The descriptors of parallel checkpoints must fit beside the budget.
+	// Each checkpoint needs a descriptor in addition to the open files, so limit how many run in
+	// parallel.
 	atOnce := min(max(ev.o.MaxOpenStores/8, 1), syncsAtOnce)
 	closed, err := ev.closeSome(open, over, func(int) int { return atOnce })
 	if urgent && closed == 0 && !ev.space.FewFiles.Load() {
@@ -178,7 +180,7 @@ func (ev *evictor) relieve() error {
 	over, _ := ev.files.Excess()
 	closed, err := ev.closeSome(open, max(over, (len(open)+1)/2), func(closed int) int { return min(closed+1, syncsAtOnce) })
 	if closed > 0 {
-		ev.space.FewFiles.Store(false) // the failures since then had the same cause
+		ev.space.FewFiles.Store(false) // clear the request again: opens that failed meanwhile were caused by the same shortage
 	} else if over > 0 && !ev.space.FewFiles.Load() {
 		ev.files.Stuck()
 	}
@@ -193,7 +195,7 @@ func (ev *evictor) takeSpare() {
 
 func (ev *evictor) releaseSpare() {
 	if ev.spare != nil {
-		_ = ev.spare.Close() // nothing was written
+		_ = ev.spare.Close() // the error does not matter: nothing was written to the file
 		ev.spare = nil
 	}
 }
@@ -247,7 +249,7 @@ func (ev *evictor) close(s *Stream, checkpoint bool) (closed bool, err error) {
 			return false, nil
 		}
 	}
-	if r.Store.Applied() == 0 && !ev.space.Serving.Load() { // the sequences that recovery has skipped are recorded only in memory
+	if r.Store.Applied() == 0 && !ev.space.Serving.Load() { // keep it open: recovery may have skipped sequences, which is recorded only in memory so far
 		return false, nil
 	}
 	if closed, err = r.CloseIdle(); err != nil {
@@ -267,7 +269,7 @@ func (ev *evictor) report(s *Stream, cause error) {
 		return
 	}
 	if vfs.IsNoFiles(cause) {
-		ev.space.FewFiles.Store(true) // set it now, so that no other file is opened meanwhile
+		ev.space.FewFiles.Store(true) // set the flag at once, so that no other file is opened before the repairer sees the error
 	}
 	ev.life.Run(func() error {
 		if err := ev.repairer.contain(s.replica, cause); err != nil {

@@ -106,7 +106,7 @@ func TestMoreStreamsThanFiles(t *testing.T) {
 		const streams = 30
 		dir, system := t.TempDir(), &descriptors{limit: 16}
 		limited := func(o *Options) { o.MaxOpenStores, o.openStore = 8, system.openStore }
-		n := startInProcess(t, dir) // this run keeps all files open, so the next replays into all
+		n := startInProcess(t, dir) // this start keeps all files open, so the next start has to replay records into every stream
 		_, js := n.connect()
 		createNumbered(t, js, streams)
 		if err := n.e.Checkpoint(); err != nil {
@@ -153,7 +153,7 @@ func TestLastDescriptor(t *testing.T) {
 // A burst to more streams than may be open is acknowledged progressively, not only after the last
 // file has opened.
 func TestAnswersBetweenOpenings(t *testing.T) {
-	var slow atomic.Pointer[string] // the directory whose file opens only after a response
+	var slow atomic.Pointer[string] // the directory of the stream whose file is blocked from opening until a response has arrived
 	answered := make(chan struct{})
 	n := startNode(t, t.TempDir(), func(o *Options) {
 		o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {

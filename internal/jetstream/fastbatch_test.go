@@ -404,7 +404,7 @@ var fastDialogues = []struct {
 		want: []string{
 			`b.2.ok.1.0: ack 0, every 2`,
 			`b.2.ok.2.1: error 10071 at 2`,
-			`b.2.ok.2.1: ack 2, every 2`, // without it the client would wait forever
+			`b.2.ok.2.1: ack 2, every 2`, // without this acknowledgement the client would wait forever
 			`b.2.ok.2.4: ack 2, every 2`,
 		},
 		stored: 1,

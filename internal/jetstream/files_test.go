@@ -136,7 +136,7 @@ func expireDespite(t *testing.T, lack error) {
 		var scarce atomic.Bool
 		n := startInProcess(t, t.TempDir(), func(o *Options) {
 			o.FS = unopenedParking{vfs.OS, &scarce, lack}
-			o.IdleClose = time.Hour // a failed open under the stream's lock would stop the fake clock
+			o.IdleClose = time.Hour // files must not close by themselves: retrying a failed open under the stream's lock would stop synctest's fake clock
 			o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
 				if scarce.Load() {
 					return nil, lack

@@ -13,7 +13,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// A store without messages uses little disk space, including its ballast.
+// A store without messages uses little disk space, including the file that reserves space for
+// checkpoints.
 func TestFreshStoreIsSmall(t *testing.T) { bubble.Test(t, testFreshStoreIsSmall) }
 
 func testFreshStoreIsSmall(t *testing.T) {
@@ -22,7 +23,7 @@ func testFreshStoreIsSmall(t *testing.T) {
 	n := startInProcess(t, dir, func(o *Options) { o.SegmentSize = 0 })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
-	if err := n.e.stores.saveCatalog(); err != nil { // renames the stream's file
+	if err := n.e.stores.saveCatalog(); err != nil { // this gives the new stream's file its final name
 		t.Fatal(err)
 	}
 	n.e.housekeeping.Wake()
@@ -31,7 +32,7 @@ func testFreshStoreIsSmall(t *testing.T) {
 			t.Fatal("there is no ballast, or no reserve")
 		}
 	}
-	synctest.Wait() // no file is being renamed
+	synctest.Wait() // wait until no file is being renamed
 	total := int64(0)
 	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

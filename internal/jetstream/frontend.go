@@ -29,7 +29,7 @@ type frontend struct {
 func (f *frontend) subscribe(a *tenant.Account) []*broker.Subscription {
 	var subs []*broker.Subscription
 	for _, subject := range Subjects() {
-		if sub, err := a.Handle(subject, broker.Requests(func(m *broker.Msg) { f.serve(a, m) })); err == nil { // the subjects are valid
+		if sub, err := a.Handle(subject, broker.Requests(func(m *broker.Msg) { f.serve(a, m) })); err == nil { // no error is expected: the subjects are valid
 			subs = append(subs, sub)
 		}
 	}
@@ -65,8 +65,9 @@ func RefuseDisabled(a *tenant.Account, m *broker.Msg) {
 	m.Respond(nil, b)
 }
 
-// ackBacklog is the number of unapplied records at which acknowledging clients must wait. Their
-// records are too small for MaxPending to limit them, and every publish queues after them.
+// ackBacklog is the number of unapplied log records at which clients that send acknowledgements
+// must wait. Acknowledgement records are too small for the log's byte limit (MaxPending) to
+// restrain them, and every publish would have to queue behind them.
 const ackBacklog = 1024
 
 // onAck handles an acknowledgement.
@@ -79,7 +80,7 @@ func (f *frontend) onAck(acc *tenant.Account, m *broker.Msg) {
 // throttle makes an acknowledging client wait while the log is behind.
 func (f *frontend) throttle() {
 	if f.ackCount.Add(1)%64 == 0 && f.order.Backlog() > ackBacklog {
-		_ = f.order.Commit() // the log reports its own failure
+		_ = f.order.Commit() // the error can be ignored: the log reports its failure to the engine itself
 	}
 }
 

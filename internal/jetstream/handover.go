@@ -27,7 +27,7 @@ import (
 // Plan describes what exports need when a stream gets a new configuration.
 type Plan struct {
 	Donors []*Stream      // capture streams that give up the subjects that overlap the configuration
-	Holds  []command.Hold // holds that the stream must have before it takes those subjects
+	Holds  []command.Hold // retention holds of exports, which the stream must have before it takes those subjects
 }
 
 // Planner returns the plan for a configuration, or an error to refuse it. It may read streams, but
@@ -37,17 +37,20 @@ type Planner func(account string, cfg *api.StreamConfig) (Plan, error)
 // OnSubjects sets the planner for the streams that clients create or update.
 func (e *Engine) OnSubjects(p Planner) { e.admin.planner.Store(&p) }
 
-// Placer creates and changes capture streams.
+// Placer creates and changes capture streams, which store an export's subjects while no other
+// stream does.
 type Placer struct{ a *admin }
 
-// Place runs fn while no client creates or updates a stream, so fn sees no handover half done.
+// Place runs fn while no client creates or updates a stream, so fn never sees subjects in the
+// middle of a move between two streams.
 func (e *Engine) Place(fn func(Placer)) {
 	e.admin.placing.Lock()
 	defer e.admin.placing.Unlock()
 	fn(Placer{e.admin})
 }
 
-// Create creates a stream and carries out the plan.
+// Create creates a stream. The stream takes over subjects from the plan's donors, and gets the
+// plan's holds.
 func (p Placer) Create(account string, cfg *api.StreamConfig, plan Plan) (*Stream, error) {
 	acc := p.a.accounts.Get(account)
 	if !acc.Enabled() {
@@ -57,7 +60,8 @@ func (p Placer) Create(account string, cfg *api.StreamConfig, plan Plan) (*Strea
 	return s, err
 }
 
-// Reconfigure changes a stream and carries out the plan.
+// Reconfigure changes a stream. The stream takes over subjects from the plan's donors, and gets the
+// plan's holds.
 func (p Placer) Reconfigure(s *Stream, change func(*api.StreamConfig), plan Plan) error {
 	p.a.mu.Lock()
 	defer p.a.mu.Unlock()
@@ -69,7 +73,8 @@ func (p Plan) planner(string, *api.StreamConfig) (Plan, error) { return p, nil }
 // NoSubjects returns the subjects of a capture stream that takes no more messages.
 func NoSubjects(stream string) []string { return []string{stream} }
 
-// plan asks the planner, if there is one.
+// plan returns what exports need for a stream's new configuration. The plan is empty if no planner
+// is set.
 func (a *admin) plan(account string, cfg *api.StreamConfig) (Plan, error) {
 	if p := a.planner.Load(); p != nil {
 		return (*p)(account, cfg)
@@ -83,12 +88,13 @@ func (a *admin) inherits(id catalog.ID) bool {
 	return heir != nil && *heir == id
 }
 
-// handover carries out a plan. The admin's lock is held throughout.
+// handover moves subjects from capture streams to a new or changed stream, as a Plan describes. The
+// admin's lock is held throughout.
 type handover struct {
 	Plan
 	a   *admin
 	acc *tenant.Account
-	cfg *api.StreamConfig // the heir's configuration
+	cfg *api.StreamConfig // the configuration of the stream that takes over the subjects
 }
 
 // planHandover prepares a handover. It refuses subjects that another stream has and does not give
@@ -112,25 +118,25 @@ func (a *admin) planHandover(acc *tenant.Account, cfg *api.StreamConfig, plan Pl
 	return h, nil
 }
 
-// hold adds the plan's holds to the heir.
+// hold adds the exports' retention holds to the stream that takes over the subjects.
 func (h *handover) hold(s *Stream) {
 	for i := range h.Holds {
-		if err := s.Hold(&h.Holds[i]); err != nil { // the export tries again
+		if err := s.Hold(&h.Holds[i]); err != nil { // not fatal: the export adds its hold itself later
 			h.a.log.Warn("a stream does not keep messages for its export yet", "err", err)
 		}
 	}
 }
 
-// donation holds the subjects that one donor has given up.
+// donation holds the subjects that one capture stream has given up.
 type donation struct {
 	from   *Stream
 	intake *service.Intake
-	had    []string // the donor's subjects before the handover
+	had    []string // the capture stream's subjects before the handover
 	subs   []*broker.Subscription
 }
 
-// run calls configure, which creates or changes the heir, and moves the subjects. If configure
-// fails, the donors get their subjects back.
+// run moves the subjects from the capture streams to the stream that configure creates or changes.
+// If configure fails, the capture streams get their subjects back.
 func (h *handover) run(configure func() error) error {
 	if len(h.Donors) == 0 && len(h.Holds) == 0 {
 		return configure()
@@ -147,7 +153,7 @@ func (h *handover) run(configure func() error) error {
 		a.heir.Store(nil)
 	}
 	if err != nil {
-		if back := h.giveBack(gifts); back != nil { // the export tries again
+		if back := h.giveBack(gifts); back != nil { // not fatal: the export captures its subjects again later
 			a.log.Warn("a capture stream has given up subjects that no stream has taken", "err", back)
 		}
 		return err
@@ -163,13 +169,14 @@ func (h *handover) run(configure func() error) error {
 	for _, g := range gifts {
 		g.intake.Forward(heir)
 	}
-	if err := a.order.Commit(); err != nil { // exports must see the donors' last messages
+	if err := a.order.Commit(); err != nil { // wait until the capture streams have stored their last messages, so that exports see them
 		return err
 	}
 	return a.order.Sync()
 }
 
-// collect takes the overlapping subjects from the donors' configurations.
+// collect removes the subjects that the new configuration overlaps from the capture streams'
+// configurations.
 func (h *handover) collect() (gifts []donation, _ error) {
 	for _, s := range h.Donors {
 		svc := s.serving()
@@ -189,7 +196,7 @@ func (h *handover) collect() (gifts []donation, _ error) {
 	return gifts, nil
 }
 
-// giveBack undoes collect.
+// giveBack returns the subjects that collect has taken to their capture streams.
 func (h *handover) giveBack(gifts []donation) (err error) {
 	for _, g := range gifts {
 		id := g.from.replica.ID
@@ -202,7 +209,8 @@ func (h *handover) giveBack(gifts []donation) (err error) {
 	return err
 }
 
-// inherit gives detached subscriptions to a stream, or closes them.
+// inherit hands the capture streams' subscriptions to the stream id. If that is not possible, it
+// closes them.
 func (h *handover) inherit(id catalog.ID, subs []*broker.Subscription) (*service.Intake, error) {
 	_, svc, err := h.a.streams.serving(id.Account, id.Name)
 	if err == nil {

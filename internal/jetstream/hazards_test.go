@@ -126,7 +126,7 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	}
 	s := must2(n.e.Stream("A"))
 	for range 20 { // each iteration is a chance to deliver
-		s.serving().Delivery.Hold("P")() // the release wakes the pump
+		s.serving().Delivery.Hold("P")() // holding and releasing the consumer wakes the delivery goroutine
 		if q := n.e.async.Bytes(); q != lifecycle.QueueLimit+1 {
 			t.Errorf("%d bytes are queued", q)
 			break
@@ -408,7 +408,7 @@ func TestFailureIsNoDamage(t *testing.T) {
 	}
 }
 
-// refusing is a log that has no space for the first few lazy records.
+// refusing is a log that refuses the first few calls of ProposeLazy for lack of space.
 type refusing struct {
 	ordering.Log
 	left atomic.Int32 // the number of records still to refuse
@@ -451,11 +451,11 @@ func testRepublishedWaits(t *testing.T) {
 		RePublish: &jetstream.RePublish{Source: "fast", Destination: "slow"},
 	})
 	slow := must2(n.e.Stream("SLOW"))
-	synctest.Wait()          // the checkpointer's first round would end the pause
+	synctest.Wait()          // wait for the checkpointer's first pass, which would otherwise undo the Pause
 	n.e.checkpointer.Pause() // as if checkpoints did not keep up
 	const msgs, size = 400, 64 << 10
 	published := make(chan error, 1)
-	conn := must(n.srv.InProcessConn()) // nats.go would wait under a mutex, which stops the bubble
+	conn := must(n.srv.InProcessConn()) // use a raw connection: nats.go would wait while holding a mutex, which stops synctest's fake clock
 	defer func() { _ = conn.Close() }()
 	go func() { _, _ = io.Copy(io.Discard, conn) }()
 	go func() {

@@ -38,11 +38,12 @@ func (h *housekeeper) run() error {
 	}
 }
 
-// pausePerStream is about ten times what a round spends on a stream that needs nothing.
+// pausePerStream is how long the housekeeper pauses between two passes, for each stream. It is
+// about ten times the time that a pass spends on a stream that needs no work.
 const pausePerStream = 20 * time.Microsecond
 
-// pause waits between two rounds, so that work accumulates. A round visits every stream, so one
-// round for each created stream would take quadratic time.
+// pause waits between two passes of the housekeeper, so that work accumulates. A pass visits every
+// stream, so one pass for each created stream would take quadratic time.
 func (h *housekeeper) pause() {
 	n := h.streams.len()
 	if n <= DefaultMaxOpenStores {

@@ -110,7 +110,7 @@ func testIdleStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(n.e.order.Commit(), n.e.Checkpoint()); err != nil { // Commit includes the lazy records
+	if err := errors.Join(n.e.order.Commit(), n.e.Checkpoint()); err != nil { // Commit also writes the records from ProposeLazy, which otherwise wait
 		t.Fatal(err)
 	}
 	none(n)
@@ -206,7 +206,8 @@ func TestLogBudgetWithIdleStreams(t *testing.T) {
 	case <-time.After(testwait.Patience):
 		t.Fatal("publishing takes too long")
 	}
-	// Proposals that are pending when the log is full add to the budget.
+	// Allow half a budget more, because proposals that are pending when the log fills up are still
+	// written.
 	if most > budget+budget/2 {
 		t.Fatalf("the log took %d bytes, its budget is %d", most, budget)
 	}

@@ -70,8 +70,8 @@ func content(t *testing.T, s *Stream) map[uint64]string {
 	return m
 }
 
-// The sequences skipped for a truncated log are recorded in the log. So they stay skipped even if
-// no checkpoint is possible before the next start.
+// The sequences skipped because the log was truncated are recorded in the log itself. So they stay
+// skipped even if no checkpoint is possible before the next start.
 func TestLossIsSettledOnFullDisk(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -108,7 +108,8 @@ func TestLossIsSettledOnFullDisk(t *testing.T) {
 	}
 }
 
-// A stream takes no messages while the log has no space for the Skip record of a loss.
+// After the log has lost records, a stream takes no messages until there is space to log which
+// sequences it skips.
 func TestUnsettledTakesNothing(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -303,8 +304,8 @@ func TestLossOfOneStreamMovesNoOther(t *testing.T) {
 	}
 }
 
-// For idle streams without later records, the next segment's summary shows what they have lost:
-// nothing, if the lost records were another stream's.
+// An idle stream has no records after a gap in the log, so the next segment's summary shows what it
+// has lost. If the lost records were another stream's, it has lost nothing.
 func TestLossOfOthersAtRest(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()

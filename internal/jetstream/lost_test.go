@@ -13,8 +13,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Records of lost messages are dropped from memory and file when retention has passed them, or when
-// there are too many.
+// A stream forgets which messages it has lost to damage, in memory and in its file, once its limits
+// would have removed them anyway, or when the list gets too long.
 func TestLostNotesGo(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir())
@@ -54,7 +54,8 @@ func TestLostNotesGo(t *testing.T) {
 	if got := s.Lost(0); len(got) != 2 || got[0].First != 20 {
 		t.Errorf("remembered are %v", got)
 	}
-	// Lose all remaining messages. That must not count as retention.
+	// Lose all remaining messages. The stream then starts after them, but must not forget the loss
+	// as if its limits had removed them.
 	add(storage.Span{First: 2, Last: 24})
 	for range 2 {
 		if got := keys(); !slices.Equal(got, []string{"2", "14", "50"}) {

@@ -15,7 +15,7 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// nothingLeft makes every salvage find nothing usable.
+// nothingLeft makes every attempt to salvage a damaged file find nothing usable.
 func nothingLeft(o *Options) {
 	o.salvage = func(dir string) (msgstore.RepairReport, error) {
 		return msgstore.RepairReport{}, &storage.CorruptError{File: dir, Reason: "nothing to begin with"}
@@ -35,7 +35,7 @@ func TestLostFiles(t *testing.T) {
 			must(js.Publish(ctx, "s.x", []byte("kept")))
 		}
 		if !trimmed {
-			if err := n.e.stores.saveCatalog(); err != nil { // installs the stream's file
+			if err := n.e.stores.saveCatalog(); err != nil { // this syncs the new stream's file and gives it its final name
 				t.Fatal(err)
 			}
 			n.crash()
@@ -52,7 +52,7 @@ func TestLostFiles(t *testing.T) {
 	}
 	msgs := filepath.Join("streams", catalog.GroupDir(2), "msgs.db")
 	empty := func(path string) error { return os.Truncate(path, 0) }
-	hide := func(path string) error { // as a flipped bit in a bbolt page can
+	hide := func(path string) error { // removes the stream's catalog record, as a flipped bit in a bbolt page can
 		db, err := metadb.Open(path)
 		if err != nil {
 			return err
@@ -165,7 +165,7 @@ func TestLostLogDecidesOnce(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	publishN(t, js, "B", 3) // in the log only
+	publishN(t, js, "B", 3) // these messages are only in the log, not in the stream's file
 	publishN(t, js, "A", 5)
 	if err := must2(n.e.Stream("A")).replica.Checkpoint(); err != nil {
 		t.Fatal(err)

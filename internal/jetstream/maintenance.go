@@ -76,7 +76,8 @@ func (m *maintenance) neededFrom() storage.LSN {
 	for _, d := range offline {
 		below = storage.Earlier(below, d.Holds())
 	}
-	// Check the catalog last: when a stream is deleted, the catalog starts to hold its records.
+	// Ask the catalog last. When a stream is deleted, the catalog takes over keeping its log
+	// records, so a deletion during this call cannot be missed.
 	return storage.Earlier(below, m.catalog.Holds())
 }
 
@@ -113,8 +114,9 @@ func (m *maintenance) checkpointAll() error {
 	return m.Trim()
 }
 
-// checkpointDraft checkpoints a new stream if too many files are open. Closing its file will need a
-// checkpoint anyway, and a draft's checkpoint needs few syncs.
+// checkpointDraft checkpoints a new stream before its file is first synced, if too many files are
+// open. Closing the file will need a checkpoint anyway, and at this point a checkpoint needs few
+// syncs.
 func (m *maintenance) checkpointDraft(d draft) error {
 	s := m.streams.get(d.id)
 	if s == nil || s.replica.File() != d.file || s.replica.Repairing() || m.files.Open() <= m.o.MaxOpenStores {
@@ -146,7 +148,8 @@ func (m *maintenance) lastCheckpoints() error {
 	})
 }
 
-// compact compacts and scrubs files until the engine ends or fails.
+// compact compacts the streams' files and periodically checks them for damage, until the engine
+// ends or fails.
 func (m *maintenance) compact() error {
 	ctx, cancel := context.WithCancel(m.life.Context())
 	defer cancel()

@@ -20,7 +20,7 @@ type membership struct {
 	key     storage.GroupID // identifies the stream to watchers; unlike the local group ID, it survives snapshots
 	log     atomic.Pointer[replication.Log]
 	term    atomic.Pointer[ordering.Term] // the latest term in which this node led; nil if it never did
-	clock   atomic.Pointer[clock.Clock]   // that term's clock, or the node's
+	clock   atomic.Pointer[clock.Clock]   // the clock of that term, or the node's own clock if there was none
 	removed atomic.Bool
 }
 
@@ -32,7 +32,7 @@ func (m *membership) attached() replication.Log {
 	return nil
 }
 
-// endTerm refuses the service's further proposals. It takes no lock.
+// endTerm makes all further proposals of the current leadership term fail. It takes no lock.
 func (m *membership) endTerm() {
 	if t := m.term.Load(); t != nil {
 		t.End()

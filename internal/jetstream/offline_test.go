@@ -63,7 +63,7 @@ func TestQuarantine(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	publishN(t, js, "a", 5) // in the log only
+	publishN(t, js, "a", 5) // these messages are only in the log, not in the stream's file
 	a, _ := n.e.Stream("A")
 	path := n.e.dir.StoreFile(a.replica.Group)
 	n.crash()
@@ -173,7 +173,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	defer answer()
 	n := startNode(t, dir, func(o *Options) {
 		o.salvage = func(dir string) (msgstore.RepairReport, error) {
-			<-answered.Done() // after the repair the update would get another error
+			<-answered.Done() // wait for the response first: after the repair the update would get a different error
 			path := filepath.Join(dir, msgstore.FileName)
 			return msgstore.RepairReport{File: path, Lost: []storage.Span{{First: 1990, Last: 1991}}, Quarantined: "there"},
 				os.WriteFile(path, *saved.Load(), 0o600)
@@ -194,7 +194,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	path := n.e.dir.StoreFile(a.replica.Group)
 	b := must(os.ReadFile(path))
 	saved.Store(&b)
-	ruin(t, path) // the mapping sees this write through the page cache
+	ruin(t, path) // the open store's memory map sees this write through the page cache
 
 	// Applying this update finds the damage.
 	up := must(js.Stream(ctx, "A")).CachedInfo().Config
@@ -209,7 +209,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	if s == a || s.UID() != a.UID() {
 		t.Fatal("not rebuilt")
 	}
-	eventually(t, "the limit is kept", func() bool { return s.State().Msgs == 100 }) // the update was in the log
+	eventually(t, "the limit is kept", func() bool { return s.State().Msgs == 100 }) // the update was in the log, so it is applied after the repair
 	if st := s.State(); st.Last != 2005 {
 		t.Fatalf("%+v", st)
 	}
@@ -417,8 +417,8 @@ func TestRefusedOnceAfterStart(t *testing.T) {
 		t.Errorf("%d answers, %v", got, err)
 	}
 
-	// The same holds for a service's response that goes to the stream's subject, although it is not
-	// a request.
+	// A service's reply that is sent to the stream's subject also gets exactly one error response,
+	// although it is not a request.
 	worker := must(nats.Connect(n.srv.ClientURL(), nats.UserInfo("worker", "p"), nats.Timeout(testwait.Patience)))
 	defer worker.Close()
 	work := must(worker.SubscribeSync("work"))

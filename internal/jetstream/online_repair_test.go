@@ -321,7 +321,8 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 	}
 	s := must2(n.e.Stream("S"))
 	blurBranches(t, n.e.dir.StoreFile(s.replica.Group))
-	// A request for such a message fails at most once. Then the message is found.
+	// A request for a message that the damaged index hides fails at most once. Then the message is
+	// found.
 	for told := false; ; told = true {
 		m, err := str.GetMsg(ctx, msgs-1)
 		if err == nil && m.Sequence == msgs-1 {

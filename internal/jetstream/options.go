@@ -47,8 +47,9 @@ type Options struct {
 	// Publishers wait at six times that. Default 8 MiB.
 	WALBudget   int64
 	TableBudget int64
-	// SweepSlice is the number of messages that one log record examines or removes in an operation
-	// that may cover millions. Default 1024.
+	// SweepSlice is the number of messages that one log record examines or removes. Operations that
+	// may cover millions of messages, such as a purge, are split into records of this size. Default
+	// 1024.
 	SweepSlice  int
 	SegmentSize int64 // size of a log segment in bytes; default 32 MiB
 
@@ -56,8 +57,9 @@ type Options struct {
 	// time after which an unused file is closed even below that number; default 30 s.
 	MaxOpenStores int
 	IdleClose     time.Duration
-	// SpareFiles, if set, returns how many descriptors are meant for clients and unused. Streams
-	// borrow half of them. Call [Engine.AwaitDescriptor] before accepting a client.
+	// SpareFiles, if set, returns how many of the file descriptors reserved for clients are unused.
+	// Streams may use half of them for their files. Call [Engine.AwaitDescriptor] before accepting
+	// a client.
 	SpareFiles func() int
 	// ForceGC lets the engine run the garbage collector when it has freed much memory. A collection
 	// affects the whole process, so an engine inside another program leaves this unset.
@@ -69,19 +71,21 @@ type Options struct {
 	// process must exit and recover.
 	OnFail func(error)
 
-	scrubFirst   time.Duration                                   // delay of the first scrub; compaction.ScrubFirst except in tests
+	scrubFirst   time.Duration                                   // delay before the files are first checked for damage; compaction.ScrubFirst except in tests
 	eraseAfter   time.Duration                                   // how long erasure requests are collected; erasure.After except in tests
 	compactEvery time.Duration                                   // interval of the search for files to compact; compaction.Every except in tests
 	salvage      func(dir string) (msgstore.RepairReport, error) // replaces the real salvage in tests
-	longRepair   int64                                           // the constant longRepair except in tests
+	longRepair   int64                                           // file size at which a repair counts as long; tests override the constant of that name
 	// openStore is msgstore.Open except in tests.
 	openStore func(dir string, o msgstore.Options) (filestore.Backing, error)
-	// worthReturning replaces the constant of that name.
+	// worthReturning lets tests override the constant of that name: the amount of freed memory that
+	// is returned to the system at once.
 	worthReturning int64
-	// openSpare opens the evictor's spare descriptor.
+	// openSpare opens the file descriptor that the evictor keeps in reserve for when the process
+	// has none left.
 	openSpare func() (io.Closer, error)
 	capacity  int64 // msgstore.Capacity except in tests
-	replica   bool  // see Replica
+	replica   bool  // the engine was opened by OpenReplica, and only applies records
 	// wrapLog lets a test intercept the engine's calls to its log.
 	wrapLog func(ordering.Log) ordering.Log
 }
@@ -168,7 +172,7 @@ const maxBorrowedFiles = 2400
 
 // openFileLimit returns how many files of streams may stay open now.
 func (o *Options) openFileLimit() int {
-	if o.SpareFiles == nil || o.capacity > 0 { // a 32-bit process lacks the address space for more
+	if o.SpareFiles == nil || o.capacity > 0 { // capacity is set in a 32-bit process, which lacks the address space to map more files
 		return o.MaxOpenStores
 	}
 	return o.MaxOpenStores + min(max(o.SpareFiles()/2, 0), maxBorrowedFiles)

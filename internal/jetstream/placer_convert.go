@@ -28,8 +28,8 @@ import (
 //
 // A memory stream is copied to a file in step 3, and is a replica once the catalog is saved.
 
-// memoryStart is the Raft index at which a converted memory stream starts. Index 1 stands for an
-// empty stream.
+// memoryStart is the Raft index at which a memory stream starts when it is converted to a replica.
+// Index 1 cannot be used, because it stands for an empty stream.
 const memoryStart = 2
 
 func (p *placer) replicate(s *Stream) (*Replicated, error) {
@@ -46,17 +46,17 @@ func (p *placer) replicate(s *Stream) (*Replicated, error) {
 	}
 	rec, err := p.mark(s)
 	if err != nil {
-		p.applier.releaseFence(s, proposal.Unknown) // a restart may replay the fenced records
+		p.applier.releaseFence(s, proposal.Unknown) // the outcome is unknown, because a restart may still replay the records that were held back
 		return nil, fmt.Errorf("replicating stream %q: %w", id, err)
 	}
 	if !p.applier.handOver(s, rec) {
 		p.applier.releaseFence(s, proposal.Unknown)
 		return nil, p.admin.interruption(s)
 	}
-	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // closing writes nothing
+	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // the error does not matter: closing writes nothing
 	r := p.newReplicated(rec)
 	g := r.open(rec, false)
-	g.time.Observe(p.clock.Aged(p.clock.Now())) // the stream's messages have aged by the node's clock so far
+	g.time.Observe(p.clock.Aged(p.clock.Now())) // so far the messages have aged by this node's clock, so the replica's clock continues from it
 	p.add(r, g)
 	p.applier.releaseFence(s, proposal.NotTaken)
 	if _, err := p.listed(r); err != nil {
@@ -68,7 +68,8 @@ func (p *placer) replicate(s *Stream) (*Replicated, error) {
 	return r, nil
 }
 
-// prepare does the slow work and finds the likely failures while the stream still serves.
+// prepare does the slow parts of a conversion to a replica, and detects likely failures, while the
+// stream still serves clients.
 func (p *placer) prepare(s *Stream) error {
 	r := s.replica
 	switch {
@@ -87,7 +88,8 @@ func (p *placer) prepare(s *Stream) error {
 	return nil
 }
 
-// quiesce carries out steps 1 and 2.
+// quiesce stops serving the stream, waits until its proposals are applied, and holds back its later
+// log records. These are steps 1 and 2 of the conversion to a replica.
 func (p *placer) quiesce(s *Stream) (err error) {
 	s.endService(func(svc *service.Service) {
 		err = s.replica.Consumers.Keep()
@@ -103,13 +105,14 @@ func (p *placer) quiesce(s *Stream) (err error) {
 	return nil
 }
 
-// mark carries out step 3, and returns the replica's record.
+// mark writes the replica identity to the stream's store, and returns the replica's catalog record.
+// This is step 3 of the conversion to a replica.
 func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 	r, spec := s.replica, s.Spec()
 	rec := spec.record()
 	rec.Group, rec.Replicated = uint64(r.Group), true
 	m := &catalog.ReplicaIdentity{UID: rec.UID, Created: rec.Created}
-	if steady, then := r.Machine.Window(); steady != 0 { // nothing changes the machine now
+	if steady, then := r.Machine.Window(); steady != 0 { // no lock is needed: no record is applied to the stream any more
 		aged := p.clock.Aged(p.clock.Now())
 		m.Steady = time.Duration(steady-aged) + p.clock.Since(then, aged)
 	}
@@ -117,7 +120,7 @@ func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 	if r.Memory {
 		return rec, p.writeFile(r)
 	}
-	for range 2 { // the first checkpoint may write only an older frozen memtable
+	for range 2 { // twice, because the first checkpoint may only finish an earlier one and miss the latest changes
 		if err := p.save(r); err != nil || !r.Unsaved() {
 			return rec, err
 		}
@@ -127,7 +130,7 @@ func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 
 // writeFile copies a memory stream to a file in its directory.
 func (p *placer) writeFile(r *replica.Replica) error {
-	if err := filestore.RemoveDir(p.o.FS, p.dir.Stream(r.Group)); err != nil { // left by an earlier attempt
+	if err := filestore.RemoveDir(p.o.FS, p.dir.Stream(r.Group)); err != nil { // remove any files that an earlier attempt has left
 		return p.fatal(err)
 	}
 	from, to := io.Pipe()

@@ -52,7 +52,7 @@ func TestDamagedPosition(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := n.e.dir.StoreFile(s.replica.Group)
-	must(ingestOne(t, n, s, "EDGE", uid, 7, 8)) // in the log only
+	must(ingestOne(t, n, s, "EDGE", uid, 7, 8)) // these messages are only in the log, not in the stream's file
 	n.crash()
 	b := must(os.ReadFile(path))
 	key := []byte(stream.PrefixPos + "EDGE/" + hex.EncodeToString(uid[:]))
@@ -91,7 +91,7 @@ func TestDamagedPosition(t *testing.T) {
 	}
 }
 
-// The copies of positions are removed with their stream.
+// The backups of export positions in the meta database are removed with their stream.
 func TestPositionsOfDeletedStream(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()

@@ -36,7 +36,7 @@ func TestPullTakenBack(t *testing.T) {
 		for pongs := 0; pongs < 2; {
 			switch line := must(r.ReadString('\n')); {
 			case line == "PONG\r\n":
-				if pongs++; pongs == 1 { // requests are served at the end of their read, after its PONG
+				if pongs++; pongs == 1 { // pull requests are served after the whole socket read is parsed, which is after the first PONG
 					must(io.WriteString(conn, "PING\r\n"))
 				}
 			case !strings.HasPrefix(line, "INFO"):

@@ -24,11 +24,11 @@ import (
 type reclaimer struct {
 	*maintenance
 	admin    *admin
-	pressure callbacks // see Engine.OnPressure
+	pressure callbacks // callbacks that run before a message is refused for lack of room; see Engine.OnPressure
 
 	mu commitLock // lets one publisher at a time reclaim space for all; guards the fields below
-	// credit is the number of bytes that may be published before free space is checked again. On a
-	// full disk only the stream in spared may use it.
+	// credit is the number of bytes that may be published before free space is checked again. While
+	// the disk is full, only the stream in the field spared may use it.
 	credit int
 	spared *replica.Replica
 	// failed holds the time of each stream's last failed attempt to make room. The next attempt
@@ -43,23 +43,25 @@ func newReclaimer(m *maintenance, a *admin) *reclaimer {
 }
 
 // OnPressure calls fn before a message is refused for lack of room, until cancel is called. fn
-// should confirm to the streams which messages hubs have stored. It may wait for the log.
+// should tell the streams which of their messages the hubs have stored, so that these can be
+// evicted. It may wait for the log.
 func (e *Engine) OnPressure(fn func()) (cancel func()) { return e.reclaimer.pressure.add(fn) }
 
-// exporting reports whether any stream may have messages to spare.
+// exporting reports whether any stream may have exported messages that can be evicted.
 func (rc *reclaimer) exporting() bool {
 	return rc.admin.planner.Load() != nil || rc.admin.wantedHolds.Load() != nil
 }
 
-// victim is a stream that can spare messages.
+// victim is a stream from which messages can be evicted to make room.
 type victim struct {
 	*Stream
 	expiry *service.Expiry
-	unsent bool  // the stream has no delivered copies, only unsent messages
+	unsent bool  // the stream has no messages that the hub already has, so an eviction drops unsent ones
 	oldest int64 // the time of the stream's first message
 }
 
-// victims returns the selected streams that can spare messages, in eviction order.
+// victims returns the selected streams that have evictable messages, in the order in which to evict
+// from them.
 func (rc *reclaimer) victims(selected func(*replica.Replica) bool) (list []victim) {
 	for _, s := range rc.streams.all() {
 		svc := s.serving()
@@ -145,7 +147,8 @@ const (
 
 // Disk implements [service.Reclaimer]. A file does not shrink when messages are removed, but it
 // reuses their pages. So a stream evicts its own messages to stop growing. Evicting another
-// stream's copies helps only if all are evicted and its file is compacted.
+// stream's already exported messages helps only if all of them are evicted and its file is
+// compacted.
 func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	if !rc.exporting() {
 		return !rc.space.Full.Load()
@@ -182,14 +185,15 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 		return err
 	}
 	want := int64(reusable) + 2*int64(n)
-	if rc.free() < diskLow/2 { // the free pages have not sufficed
+	if rc.free() < diskLow/2 { // the disk has kept filling despite earlier evictions, so free twice as much
 		want *= 2
 	}
 	list := rc.victims(onDisk)
 	own := slices.IndexFunc(list, func(v victim) bool { return v.replica == r })
 	for i := range list {
 		v := &list[i]
-		// Evict the stream's own copies before those of other streams, unless the disk is full.
+		// Evict this stream's own already exported messages before those of other streams, unless
+		// the disk is full.
 		reuses := own >= 0 && !list[own].unsent && !rc.space.Full.Load()
 		if v.unsent || reuses || rc.free() >= diskLow+int64(n) {
 			break
@@ -219,10 +223,10 @@ func (rc *reclaimer) free() int64 {
 // recycle evicts messages so that the stream's file has about want bytes of free pages.
 func (rc *reclaimer) recycle(v *victim, want int64) error {
 	w, saved, err := rc.save(v)
-	if !saved { // an eviction would free no page
+	if !saved { // without a checkpoint, evicting messages would free no page of the file
 		return err
 	}
-	if bytes := v.State().Bytes; w.Free < want && bytes > maxAhead { // a smaller stream frees too little
+	if bytes := v.State().Bytes; w.Free < want && bytes > maxAhead { // evicting from a smaller stream would free too little to help
 		v.evict(min(uint64(want-w.Free)+maxAhead, bytes/4))
 		if _, saved, err = rc.save(v); !saved {
 			return err
@@ -232,8 +236,8 @@ func (rc *reclaimer) recycle(v *victim, want int64) error {
 	return nil
 }
 
-// shrink evicts all copies of a stream and compacts its file, if the disk has space for the new
-// file.
+// shrink evicts all of a stream's messages that the hub already has, and compacts its file if the
+// disk has space for the new file.
 func (rc *reclaimer) shrink(v *victim) error {
 	v.evict(math.MaxUint64)
 	w, saved, err := rc.save(v)
@@ -256,7 +260,7 @@ func (rc *reclaimer) shrink(v *victim) error {
 	return rc.repairer.contain(v.replica, err)
 }
 
-// save checkpoints a stream and describes its file.
+// save checkpoints a stream and returns how much of its file is unused.
 func (rc *reclaimer) save(v *victim) (w msgstore.Waste, saved bool, err error) {
 	if err = v.replica.Checkpoint(); err == nil {
 		err = v.replica.File().With(func(b filestore.Backing) (err error) {

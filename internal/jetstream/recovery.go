@@ -40,8 +40,8 @@ type recovery struct {
 	newest   storage.LSN // the newest checkpoint of any stream
 	end      storage.LSN // the log's last record
 	replayed int         // the number of replayed records
-	// metaLost is set if records of the meta group may be lost. orphans then holds the first LSN of
-	// each group that has no stream.
+	// metaLost is set if the log may have lost records that create or delete streams. orphans then
+	// holds the first LSN of each group ID that belongs to no known stream.
 	metaLost bool
 	orphans  map[storage.GroupID]storage.LSN
 }
@@ -86,7 +86,7 @@ func (rc *recovery) loadStreams() error {
 	local := slices.DeleteFunc(slices.Clone(rc.known.Records), func(r catalog.Record) bool { return r.Replicated })
 	for i := range local {
 		if local[i].InMemory() {
-			local[i].UID = newUID() // the catalog keeps the original UID
+			local[i].UID = newUID() // a memory stream restarts empty and so gets a new UID; the catalog keeps the original one
 		}
 	}
 	// A stream without files starts empty if the log has all its records.
@@ -105,8 +105,8 @@ func (rc *recovery) loadStreams() error {
 	return nil
 }
 
-// creations returns the groups whose creation is in the log. It reads the log only if a stream's
-// file is missing.
+// creations returns the group IDs of the streams whose creation record is still in the log. It
+// reads the log only if a stream's file is missing.
 func (rc *recovery) creations(records []catalog.Record) (map[uint64]bool, error) {
 	missing := false
 	for i := range records {
@@ -192,14 +192,15 @@ func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error)
 	err = s.replica.Recover()
 	if err == nil && s.replica.Holds() != 0 {
 		if err = s.replica.Checkpoint(); space.IsFull(err) {
-			err = nil // the next start recovers the same records again
+			err = nil // a full disk is harmless here: the next start recovers the same records again
 		}
 	}
 	if err != nil {
 		_ = store.Close() // keep the first error
 		return nil, err
 	}
-	// A stream without a checkpoint stays open: it may have to skip sequences first.
+	// Keep the file of a stream without a checkpoint open: replay may still have to skip the
+	// sequences of lost records in it.
 	if store.Applied() > 0 {
 		if err := rc.closeSurplus(s); err != nil {
 			return nil, err
@@ -208,8 +209,9 @@ func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error)
 	return s, nil
 }
 
-// closeSurplus closes a stream's file unless few are open and all can be mapped. Large files are
-// slow to reopen, and the evictor closes the unused ones later.
+// closeSurplus closes a stream's file after loading, unless few files are open and all of them fit
+// in the address space. Large files are slow to reopen, and the evictor closes the unused ones
+// later.
 func (rc *recovery) closeSurplus(s *Stream) error {
 	few := rc.files.Open() <= rc.o.MaxOpenStores/4
 	if most := rc.o.capacity; few && (most == 0 || rc.space.FileBytes.Load() <= most) {
@@ -237,16 +239,16 @@ func (rc *recovery) replayLog() error {
 	return nil
 }
 
-// boundReplay bounds memory and descriptors during replay: it makes the checkpoints that are due
-// before a record, and closes surplus files. It must not trim the log, because streams do not yet
-// hold the records that are still to be replayed.
+// boundReplay limits the memory and descriptors that replay uses: before a record is applied, it
+// makes the checkpoints that are due and closes surplus files. It must not trim the log, because
+// nothing protects the records that are still to be replayed.
 func (rc *recovery) boundReplay(r *wal.Record) error {
 	if err := rc.evictor.evictWanted(); err != nil {
 		return err
 	}
 	list := rc.checkpointer.Replaying(int64(len(r.Data)))
 	if len(list) > 0 {
-		rc.journal.SetApplied(r.LSN - 1) // for takeOffline
+		rc.journal.SetApplied(r.LSN - 1) // takeOffline needs this position if a checkpoint below finds damage
 	}
 	for _, k := range list {
 		err := k.Fits()
@@ -267,7 +269,8 @@ func (rc *recovery) boundReplay(r *wal.Record) error {
 	return nil
 }
 
-// replay applies one record. The saved catalog covers the meta group through metaApplied.
+// replay applies one record. Stream creations and deletions up to the LSN metaApplied are already
+// in the saved catalog.
 func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 	if r.Group == storage.MetaGroup {
 		if r.LSN > metaApplied {
@@ -294,7 +297,8 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 	return err
 }
 
-// putAsideRest quarantines records and directories without a stream, and unreadable state.
+// putAsideRest moves to the quarantine directory the log records and directories that belong to no
+// stream, and any state that cannot be decoded.
 func (rc *recovery) putAsideRest() error {
 	if err := rc.spillOrphans(rc.end); err != nil {
 		return err

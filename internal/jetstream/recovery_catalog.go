@@ -29,17 +29,17 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 		if err == nil {
 			var c *catalog.Contents
 			if c, err = catalog.Read(meta); err == nil {
-				err = meta.Walk() // checks the other buckets
+				err = meta.Walk() // also check the buckets that the catalog does not use
 			}
 			if err == nil {
 				rc.meta, rc.runs = meta, exports.NewHistory(meta, rc.log)
-				meta.OnFail(rc.life.Fail) // also for the link's writes
+				meta.OnFail(rc.life.Fail) // any failed write stops the engine, including the link's writes to this database
 				c.Adopt = adopt || c.Next == 0
 				for _, d := range c.Damage {
 					rc.log.Error("the list of streams is damaged: it is rebuilt from their directories", "err", d)
 				}
 				if len(c.Damage) > 0 || c.Adopt {
-					c.Applied = 0 // replay the whole meta group
+					c.Applied = 0 // replay all stream creations and deletions that the log still has
 				}
 				return c, nil
 			}
@@ -83,11 +83,11 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 		c.Next = max(c.Next, group+1)
 		dir := filepath.Join(rc.dir.Streams(), d.Name())
 		if layout.OnlyDraft(dir) {
-			continue // replay creates the stream if it exists
+			continue // if the stream exists, replay will create it from the log
 		}
 		var r *catalog.Record
 		err := rc.space.With(func() (err error) { r, err = rc.recordOf(group, dir); return err })
-		if space.IsFull(err) { // quarantining the directory would lose the stream's records in the log
+		if space.IsFull(err) { // fail the start: quarantining the directory would lose the stream's records in the log
 			return fmt.Errorf("there is no room to identify the stream in %s; free disk space: %w", dir, err)
 		}
 		if err != nil {
@@ -95,7 +95,7 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 			continue
 		}
 		if r == nil {
-			continue // no checkpoint: replay creates the stream if it exists
+			continue // the store has no checkpoint; if the stream exists, replay will create it from the log
 		}
 		rc.log.Error("a stream that was missing in the list of streams has been restored from its directory", "stream", r.ID().String(), "directory", dir)
 		c.Records = append(c.Records, *r)

@@ -6,7 +6,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// applyNotes passes a segment summary of the log to all streams.
+// applyNotes passes a log segment's summary, which lists the streams' last sequences, to all
+// streams. They use it to work out which sequences lost records had.
 func (rc *recovery) applyNotes(n *wal.SegmentSummary) error {
 	for _, g := range n.Groups {
 		rc.catalog.Used(uint64(g.Group))
@@ -60,7 +61,7 @@ func (rc *recovery) lostRecords(l wal.Lost) error {
 		rc.log.Error("the log may have lost records before its oldest one", "first_lsn", l.First, "last_lsn", l.Last,
 			"file", l.File, "reason", l.Reason)
 	}
-	rc.repairs.LostRecords.Add(uint64(l.Last - l.First + 1)) // package wal has logged it
+	rc.repairs.LostRecords.Add(uint64(l.Last - l.First + 1)) // only count the loss: package wal has already logged it
 	if l.Group == storage.MetaGroup || l.Group == 0 {
 		rc.metaLost = true
 	}

@@ -20,7 +20,7 @@ func (rc *recovery) loadReplicas() error {
 		switch {
 		case !ok || !rec.Replicated:
 		case rc.applier.superseded(rec.ID(), storage.GroupID(rec.Group), &wal.Record{LSN: rc.end}):
-			rc.catalog.Remove(rec.Group, nil, 0, 0) // its removal was not saved
+			rc.catalog.Remove(rec.Group, nil, 0, 0) // a later stream has the same name, so this replica was removed but the removal was not saved
 		default:
 			records = append(records, rec)
 		}

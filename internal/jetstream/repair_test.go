@@ -27,7 +27,7 @@ import (
 )
 
 // A repair that finds the disk full finishes when there is space. Until then the stream responds
-// with "insufficient resources", and its records are spilled from the log.
+// with "insufficient resources", and its records are moved from the log to a spill file.
 func TestRepairWaitsForRoom(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -40,7 +40,7 @@ func TestRepairWaitsForRoom(t *testing.T) {
 	}
 	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	good := must(os.ReadFile(path))
-	publishN(t, js, "s", 3) // in the log only
+	publishN(t, js, "s", 3) // these messages are only in the log, not in the stream's file
 	n.crash()
 	ruin(t, path)
 	var room atomic.Bool
@@ -84,7 +84,8 @@ func TestRepairWaitsForRoom(t *testing.T) {
 	}
 }
 
-// steadyFS hides the room that other processes free, which would restart a waiting repair.
+// steadyFS hides any disk space that other processes free, because that would restart a waiting
+// repair.
 type steadyFS struct{ vfs.FS }
 
 func (steadyFS) Free(string) (int64, error) { return 1 << 30, nil }
@@ -100,9 +101,10 @@ func TestRepairOfOpenStore(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	publishN(t, js, "s", 20) // in the log only
+	publishN(t, js, "s", 20) // these messages are only in the log, not in the stream's file
 	old := must2(n.e.Stream("S"))
-	// Destroy both meta pages: a salvage of the closed file would have only the high-water mark.
+	// Destroy both of bbolt's meta pages. Salvaging the closed file could then recover nothing but
+	// the high-water mark.
 	f := must(os.OpenFile(n.e.dir.StoreFile(old.replica.Group), os.O_RDWR, 0))
 	must(f.WriteAt(make([]byte, 2*4096), 0))
 	if err := f.Close(); err != nil {
@@ -129,7 +131,7 @@ func TestNothingBeginsAfterClose(t *testing.T) {
 	}
 }
 
-// urgentRefusing is a log that has no space for the first few urgent records.
+// urgentRefusing is a log that refuses the first few calls of ProposeUrgent for lack of space.
 type urgentRefusing struct {
 	ordering.Log
 	left atomic.Int32 // the number of records still to refuse
@@ -182,7 +184,7 @@ func TestManyDamagedMessages(t *testing.T) {
 	old := must2(n.e.Stream("S"))
 	f := old.replica.Store.(*filestore.Store)
 	eventually(t, "the file is repaired", func() bool {
-		for i := range uint64(repair.MaxMessages + 1) { // the housekeeper forgets them, as they are not damaged
+		for i := range uint64(repair.MaxMessages + 1) { // these messages are not really damaged, so the housekeeper just forgets the reports
 			n.e.stores.foundDamage(f, 1000+i, &storage.CorruptError{Reason: "test"})
 		}
 		return n.e.Damage().Repairs > 0
@@ -227,7 +229,7 @@ func TestRepairBeforeFirstCheckpoint(t *testing.T) {
 	s := must2(n.e.Stream("S"))
 	want, path := s.State(), n.e.dir.StoreFile(s.replica.Group)
 	n.crash()
-	b := must(os.ReadFile(path)) // the file has only its identity so far
+	b := must(os.ReadFile(path)) // so far the file contains only the stream's identity
 	if err := os.WriteFile(path, bytes.Repeat([]byte{0xA5}, len(b)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -297,14 +299,14 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	must(s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: "C"}))
 	publishN(t, js, "s", 10)
 	old = must2(n.e.Stream("S"))
-	if err := old.replica.File().Install(); err != nil { // the fake salvage creates no file
+	if err := old.replica.File().Install(); err != nil { // make the file permanent now, because the fake salvage creates none
 		t.Fatal(err)
 	}
 	ready.Store(true)
 	n.e.applier.mu.Lock()
 	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
 	n.e.applier.mu.Unlock()
-	<-begun // a repair that sees the engine closing does not begin
+	<-begun // wait until the repair runs: it would not begin once the engine is closing
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -13,9 +13,9 @@ import (
 	"petiole/storage/vfs"
 )
 
-// repairer reacts to damage. It repairs files online, drops single damaged messages, logs which
-// sequences lost records had, and rebuilds offline streams for package repair. It has no state of
-// its own.
+// repairer reacts to damage. It repairs files while their streams keep serving, drops single
+// damaged messages, logs which sequences lost records had, and rebuilds offline streams for package
+// repair. It has no state of its own.
 type repairer struct {
 	*resources
 	streams *streamSet
@@ -57,8 +57,8 @@ func (rp *repairer) repairFound() {
 	}
 }
 
-// repairFile repairs a file that was reported as damaged, unless another repair has covered the
-// report.
+// repairFile repairs a file that was reported as damaged, unless another repair has already fixed
+// that damage.
 func (rp *repairer) repairFile(f *filestore.Store) {
 	r := rp.applier.ownerOf(f)
 	online := r != nil && rp.applier.whileOnline(r, func(s *Stream) {
@@ -72,7 +72,8 @@ func (rp *repairer) repairFile(f *filestore.Store) {
 	}
 }
 
-// repair starts an online repair, or takes the stream offline if that is impossible.
+// repair starts repairing a stream's file while the stream keeps serving. If that is impossible, it
+// takes the stream offline.
 func (rp *repairer) repair(r *replica.Replica, cause error) {
 	rp.applier.whileOnline(r, func(s *Stream) { rp.repairLocked(s, cause) })
 }
@@ -92,7 +93,7 @@ func (rp *repairer) takeOffline(r *replica.Replica, cause error) {
 // caller holds the applier's lock.
 func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause error) bool {
 	if r.Repair.Running() || f.Outdated(cause) { // in this order: a repair marks earlier errors as outdated before it ends
-		return true // this is the same damage again, or it will be found again
+		return true // no new repair is needed: either this damage is already handled, or a later read will find it again
 	}
 	can, long := rp.repairs.Online(r.Group, f, cause)
 	if !rp.applier.live || !can {
@@ -100,7 +101,7 @@ func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause er
 	}
 	ctx, end := r.Repair.Begin(rp.life.Context(), long)
 	if rp.life.Go(func() {
-		defer rp.checkpointer.Wake() // publishers may be waiting for a trim
+		defer rp.checkpointer.Wake() // the repair has blocked trimming the log, and publishers may be waiting for that
 		defer end()
 		rp.repairOnline(ctx, r, f, cause)
 	}) {

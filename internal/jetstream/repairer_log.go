@@ -12,9 +12,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// settleLost logs a Skip record for each stream that may have lost records. The record fixes which
-// sequences the stream skips. settleLost runs before the engine serves. If the log is full,
-// settleLater retries.
+// settleLost logs a Skip record for each stream that may have lost log records. The record
+// permanently decides which sequences the stream skips. settleLost runs before the engine serves
+// clients. If the log is full, settleLater retries.
 func (rp *repairer) settleLost() error {
 	proposed := false
 	rp.logUnsettled()
@@ -78,14 +78,14 @@ func (rp *repairer) settleLater() {
 	}
 }
 
-// settleOffline logs the Skip record for a rebuilt stream that has lost records. The stream is
-// still offline, so the record joins its backlog.
+// settleOffline logs the Skip record for a rebuilt stream that has lost log records. The stream is
+// still offline, so it applies the record when it catches up.
 func (rp *repairer) settleOffline(s *Stream) error {
 	rec := s.replica.Settlement()
 	if rec == nil {
 		return nil
 	}
-	_, err := proposal.Wait(rp.order, rp.life, s.replica.Group, rec) // the call is rejected, but the record is kept in the backlog
+	_, err := proposal.Wait(rp.order, rp.life, s.replica.Group, rec) // the offline stream rejects the call, but applies the record when it catches up
 	if errors.Is(err, api.ErrInsufficientResources) {
 		return fmt.Errorf("settling lost records: %w: %w", wal.ErrNoSpace, err)
 	}

@@ -20,7 +20,7 @@ const dropBatch = 64
 // that they can deliver. If the log has no space, the next call retries.
 func (rp *repairer) giveUpLost() {
 	if rp.o.replica {
-		return // a Replica's streams stop at damage; see replica.Env.Strict
+		return // in an engine opened as a Replica, damage stops the stream instead; see replica.Env.Strict
 	}
 	list := rp.repairs.Found.Messages()
 	if len(list) == 0 {
@@ -55,7 +55,7 @@ func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*
 			rp.repairs.Found.Forget(x)
 			continue
 		}
-		_, err := x.Store.Load(x.Seq) // the first error may have been transient
+		_, err := x.Store.Load(x.Seq) // read the message again, because the first error may have been transient
 		if seq, ok := storage.Damaged(err); !ok || seq != x.Seq {
 			rp.repairs.Found.Forget(x)
 			continue

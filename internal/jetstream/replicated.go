@@ -27,15 +27,15 @@ type Replicated struct {
 	id      catalog.ID
 	member  membership
 	current atomic.Pointer[generation]
-	// mu is held while a generation enters or leaves the set of streams.
+	// mu is held while the replica's Stream is added to or removed from the set of online streams.
 	mu sync.Mutex
 	// outdated holds the error for a format that this version does not know. Only a newer version
 	// can continue.
 	outdated atomic.Pointer[error]
-	erasing  atomic.Bool // the replica's removed log had an unapplied erase command
+	erasing  atomic.Bool // the replica's Raft log was removed with an unapplied command to erase a message
 
-	answers *proposal.Answers             // owned by Apply
-	digest  atomic.Pointer[digestRequest] // see DigestAt
+	answers *proposal.Answers             // responses to the entry being applied; only Apply uses it
+	digest  atomic.Pointer[digestRequest] // the pending request for a hash of the state; see DigestAt
 }
 
 var (
@@ -43,13 +43,14 @@ var (
 	_ replication.Pauser  = (*Replicated)(nil)
 )
 
-// generation is a replica's state in one directory. Each snapshot starts another.
+// generation is a replica's state in one directory. Installing a snapshot replaces it with a new
+// generation in another directory.
 type generation struct {
 	record *catalog.Record
 	stream *Stream               // nil if the files did not open
 	index  atomic.Uint64         // the last entry applied, with or without commands
 	damage atomic.Pointer[error] // why the generation accepts no entries; nil while it is healthy
-	time   clock.Follower        // owned by Apply and Lead
+	time   clock.Follower        // carries the stream's clock across leader changes; only Apply and Lead use it
 
 	suspended atomic.Bool // the file temporarily cannot be opened
 }
@@ -129,7 +130,7 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 	s := g.stream
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	if s.stopped || g.err() != nil { // damage found before this term began has not ended the term, so check here
+	if s.stopped || g.err() != nil { // check for damage here, because damage found before this term began could not end the term
 		return nil
 	}
 	env := s.env.services
@@ -207,7 +208,8 @@ func (r *Replicated) Digest() (index uint64, sum [32]byte, err error) {
 	return uint64(at), sum, cmp.Or(err, g.err())
 }
 
-// fail stops a generation and asks for a snapshot. The store may call it with any lock held.
+// fail takes a replica's damaged files out of service and asks for a snapshot to replace them. The
+// store may call it with any lock held.
 func (r *Replicated) fail(g *generation, cause error) {
 	if errors.Is(cause, storage.ErrFailed) {
 		r.env.life.Fail(cause)

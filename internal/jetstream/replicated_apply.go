@@ -23,7 +23,7 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 		switch _, err := file.Acquire(); {
 		case err == nil:
 			defer file.Release()
-		case space.Transient(err): // the store has called suspend
+		case space.Transient(err): // the store has already called suspend, which retries opening the file
 			abandon(entries, 0)
 			return fmt.Errorf("%w: %w", replication.ErrUnavailable, err)
 		default:
@@ -48,7 +48,7 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 }
 
 // abandon reports an unknown outcome to the proposers of entries that this replica will not apply.
-// It leaves out the first skip tags of the first entry.
+// It leaves out the first skip commands of the first entry.
 func abandon(entries []replication.Entry, skip int) {
 	for _, e := range entries {
 		for _, tag := range e.Tags[min(skip, len(e.Tags)):] {
@@ -58,7 +58,8 @@ func abandon(entries []replication.Entry, skip int) {
 	}
 }
 
-// applyEntry applies and answers an entry. It returns how many commands it applied.
+// applyEntry applies a Raft entry and responds to its proposers. It returns how many commands it
+// applied.
 func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error) {
 	s := g.stream
 	if r.answers == nil {
@@ -77,8 +78,8 @@ func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error
 	return len(e.Commands), nil
 }
 
-// applyCommands holds the lock for the whole entry. Its commands share an index, so no checkpoint
-// may fall between them.
+// applyCommands applies all commands of a Raft entry without releasing the lock. They share one
+// index, so no checkpoint may fall between them.
 func (r *Replicated) applyCommands(g *generation, e *replication.Entry) (int, error) {
 	s := g.stream
 	s.replica.Lock()

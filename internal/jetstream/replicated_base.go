@@ -5,8 +5,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// snapshotBase lets a snapshot reuse the messages of the generation that it replaces. It reads the
-// open store while that is healthy, and the closed file afterwards.
+// snapshotBase lets an incoming snapshot reuse the messages that this node already has in its old
+// files. It reads the open store while that is healthy, and the closed file afterwards.
 type snapshotBase struct {
 	r       *Replicated
 	g       *generation
@@ -14,14 +14,14 @@ type snapshotBase struct {
 	file    *msgstore.FileBase // nil if it does not open
 }
 
-// current returns where the messages are now, or nil.
+// current returns the store or file from which the old messages can be read now, or nil.
 func (b *snapshotBase) current() msgstore.Base {
 	if b.g.err() == nil {
 		return b.g.stream.replica.Store
 	}
 	if !b.retired {
 		b.retired = true
-		b.r.retire(b.g) // releases the lock on the file
+		b.r.retire(b.g) // close the old store, which releases the lock on its file
 		b.file, _ = msgstore.OpenBase(b.r.env.dir.Stream(storage.GroupID(b.g.record.Group)))
 	}
 	if b.file == nil {
@@ -46,6 +46,6 @@ func (b *snapshotBase) Range(seq uint64, fn func(storage.Message) bool) error {
 
 func (b *snapshotBase) close() {
 	if b.file != nil {
-		_ = b.file.Close() // it was only read
+		_ = b.file.Close() // the error does not matter: the file was only read
 	}
 }

@@ -14,7 +14,7 @@ var (
 	errDigestLate  = errors.New("the replica has passed the entry of the digest")
 )
 
-// digestRequest asks Apply to begin a digest right after an entry.
+// digestRequest asks Apply to start hashing the replica's state right after a given entry.
 type digestRequest struct {
 	index  uint64
 	begun  chan struct{} // closed when the fields below are set
@@ -43,7 +43,8 @@ func (r *Replicated) DigestAt(ctx context.Context, entry uint64) (index uint64, 
 	}
 }
 
-// beginDigest serves a request that is due after the entry just applied.
+// beginDigest starts hashing the replica's state if a DigestAt call waits for the entry just
+// applied.
 func (r *Replicated) beginDigest(g *generation, index uint64) {
 	if req := r.digest.Load(); req != nil && index >= req.index && r.digest.CompareAndSwap(req, nil) {
 		req.g, req.finish = g, replica.BeginDigest(g.stream.replica)

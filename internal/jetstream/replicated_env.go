@@ -29,7 +29,7 @@ type replicatedEnv struct {
 	byID map[catalog.ID]*Replicated
 }
 
-// newReplicated returns a replica without a generation.
+// newReplicated returns a replica whose files are not opened yet.
 func (env *replicatedEnv) newReplicated(rec *catalog.Record) *Replicated {
 	r := &Replicated{env: env, id: rec.ID()}
 	r.member.key = storage.GroupID(rec.Group)
@@ -37,7 +37,7 @@ func (env *replicatedEnv) newReplicated(rec *catalog.Record) *Replicated {
 	return r
 }
 
-// add lists a replica with its first generation.
+// add registers a replica with g as its first set of files.
 func (env *replicatedEnv) add(r *Replicated, g *generation) {
 	r.activate(g)
 	env.mu.Lock()
@@ -64,7 +64,8 @@ func (env *replicatedEnv) all() []*Replicated {
 	return slices.SortedFunc(maps.Values(env.byID), func(a, b *Replicated) int { return a.id.Compare(b.id) })
 }
 
-// saveCatalog makes the list of replicas durable. No log records that list.
+// saveCatalog makes the list of replicas durable. The list is in no log, so an unsaved change would
+// be lost in a crash.
 func (env *replicatedEnv) saveCatalog() error {
 	defer env.housekeeping.Wake() // the housekeeper removes replaced files, or retries a failed save
 	return env.space.With(env.stores.saveCatalog)
@@ -73,7 +74,7 @@ func (env *replicatedEnv) saveCatalog() error {
 // save checkpoints everything that a replica has applied, or returns why it cannot.
 func (env *replicatedEnv) save(r *replica.Replica) error {
 	target := r.Applied()
-	for range 2 { // the first checkpoint may write only an older frozen memtable
+	for range 2 { // twice, because the first checkpoint may only finish an earlier one and miss the latest changes
 		if err := env.checkpointer.Checkpoint(r); err != nil {
 			return env.fatal(err)
 		}

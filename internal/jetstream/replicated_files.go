@@ -15,11 +15,12 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// errRetired is the state of a generation that was replaced or removed.
+// errRetired is the error of a replica's files after a snapshot has replaced them or the replica
+// was removed.
 var errRetired = errors.New("the replica has been replaced or removed")
 
-// open restores a generation from its directory, which it creates if create is set. The
-// generation's err method reports a failure.
+// open restores the replica's state from its directory, which it creates if create is set. The err
+// method of the result reports a failure.
 func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	g := &generation{record: rec, time: clock.Follower{Node: r.env.clock}}
 	if rec.Salvaged {
@@ -43,8 +44,8 @@ func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	return g
 }
 
-// files returns the files that the catalog removes with the generation. Nil means the whole
-// directory.
+// files returns the handle through which the catalog later deletes this generation's files. With
+// nil, the whole directory is removed.
 func (g *generation) files() catalog.Files {
 	if g.stream == nil {
 		return nil
@@ -52,7 +53,8 @@ func (g *generation) files() catalog.Files {
 	return g.stream.replica
 }
 
-// activate makes g the current generation. The catalog must already have its record.
+// activate makes the replica use the files of g from now on. The catalog must already have the
+// record of g.
 func (r *Replicated) activate(g *generation) {
 	if !r.enter(g) {
 		r.logDamage(g)
@@ -82,7 +84,7 @@ func (r *Replicated) enter(g *generation) bool {
 	return true
 }
 
-// retire takes a generation out of service and closes its file. It is idempotent.
+// retire takes the replica's files in g out of service and closes them. It is idempotent.
 func (r *Replicated) retire(g *generation) {
 	g.damage.CompareAndSwap(nil, &errRetired)
 	s := g.stream
@@ -97,12 +99,13 @@ func (r *Replicated) retire(g *generation) {
 	s.Follow()
 	s.stop()
 	s.replica.Retire()
-	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // closing writes nothing
+	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // the error does not matter: closing writes nothing
 	r.env.watchers.changed()
 }
 
-// PrepareRemoval must be called before the replica's log is removed, with the log's unapplied
-// commands. It keeps unfinished erasures from being lost with that log.
+// PrepareRemoval must be called before the replica's Raft log is removed, with the log's unapplied
+// commands. If deleted messages still have to be overwritten on disk, it makes sure that this work
+// is not forgotten.
 func (r *Replicated) PrepareRemoval(unapplied [][]byte) {
 	for _, cmd := range unapplied {
 		var c command.DeleteMsg
@@ -111,11 +114,12 @@ func (r *Replicated) PrepareRemoval(unapplied [][]byte) {
 		}
 	}
 	if r.adoptErasure() {
-		_ = r.env.saveCatalog() // Remove tries again
+		_ = r.env.saveCatalog() // the error can be ignored: Remove saves the catalog again
 	}
 }
 
-// adoptErasure gives the replica's unfinished erasures to the catalog, and reports whether it has any.
+// adoptErasure reports whether the replica has deleted messages that still have to be overwritten
+// on disk. If so, the catalog tracks that work from now on.
 func (r *Replicated) adoptErasure() bool {
 	if s := r.current.Load().stream; s != nil && !r.erasing.Load() && !s.replica.Erasing() {
 		return false
@@ -159,7 +163,8 @@ func (r *Replicated) Salvage() error {
 		return errRetired
 	}
 	r.retire(old)
-	// A crash must not bring a half-repaired replica back into its Raft group.
+	// Durably mark the replica as salvaged first, so that a crash cannot bring it back into its
+	// Raft group half repaired.
 	marked, rec := *known, *known
 	marked.Salvaged, rec.Salvaged = true, false
 	r.env.catalog.Put(&marked, 0)
@@ -177,8 +182,9 @@ func (r *Replicated) Salvage() error {
 	return errors.Join(g.err(), r.env.saveCatalog())
 }
 
-// rebuild completes salvaged files, so that they open in strict mode. floor is the index of their
-// last checkpoint. Sequences that this checkpoint had are not reused.
+// rebuild makes a replica's salvaged files consistent, so that they open without any report of
+// damage. floor is the Raft index of their last checkpoint. Sequences that this checkpoint had are
+// not reused.
 func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err error) {
 	o := env.stores.replicaOptions(d.Group(), d.Create, false)
 	o.Accept, o.Damaged = d.Accept, func(*filestore.Store, uint64, error) {}
@@ -188,7 +194,7 @@ func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err erro
 	if err != nil {
 		return err
 	}
-	if err := r.Rebuild(d, env.journal); err != nil { // d has no backlog, so this does not read the log
+	if err := r.Rebuild(d, env.journal); err != nil { // d has no log records to catch up on, so this does not read the log
 		return err
 	}
 	if err := r.CatchUp(d, nil); err != nil {

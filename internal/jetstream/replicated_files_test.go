@@ -29,7 +29,7 @@ func TestReplicatedSnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{FirstSeq: 10})
 		a, b, c := g.found()
-		c.join() // the snapshot of a stream without entries
+		c.join() // c gets a snapshot of a stream that has no log entries yet
 		r := b.r
 		b.attach(nil)
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
@@ -118,7 +118,8 @@ func TestReplicatedDamage(t *testing.T) {
 	}
 }
 
-// Neither a snapshot nor a salvage lets a replica skip what a newer version wrote.
+// If a replica finds data that a newer version wrote, neither a snapshot nor a salvage lets it
+// continue past that data.
 func TestReplicatedNewerVersion(t *testing.T) {
 	for name, meet := range map[string]func(a, b *peer) error{
 		"command": func(a, b *peer) error {
@@ -150,7 +151,8 @@ func TestReplicatedNewerVersion(t *testing.T) {
 	}
 }
 
-// Without meta.db, a snapshot that lacks only its index must not pass for a new replica.
+// After meta.db is lost, the files of a snapshot that is complete except for its Raft index must
+// not be mistaken for a new replica.
 func TestReplicatedUnfinishedSnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -238,7 +240,7 @@ func TestReplicatedNames(t *testing.T) {
 	})
 }
 
-// convert replicates a's local stream, and starts the group with it.
+// convert turns the local stream of peer a into a replica, and starts the replicated log from it.
 func (g *trio) convert(a *peer) {
 	a.attach(must(a.e.Replicate(must2(a.e.Stream("S")))))
 	g.index = must(a.r.Applied())

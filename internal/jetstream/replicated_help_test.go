@@ -28,8 +28,8 @@ import (
 	"petiole/storage/replication"
 )
 
-// trio is one stream on three engines, in a synctest bubble. Its log commits whatever the
-// appointed leader proposes, and keeps all entries.
+// trio runs one replicated stream on three engines, under testing/synctest. Its fake Raft log
+// commits whatever the appointed leader proposes, and keeps all entries.
 type trio struct {
 	t     *testing.T
 	spec  Spec
@@ -37,7 +37,7 @@ type trio struct {
 	wake  lifecycle.Signal
 	sent  bytes.Buffer // the last snapshot
 
-	applying sync.Mutex // held while machines are called; guards entries and peer.r
+	applying sync.Mutex // held while replicas are called; guards entries and peer.r
 	entries  []replication.Entry
 
 	mu      sync.Mutex
@@ -45,7 +45,7 @@ type trio struct {
 	term    uint64
 	index   uint64
 	pending replication.Entry
-	cut     bool        // the leader has no majority
+	cut     bool        // the leader is cut off from the majority, so nothing commits
 	mixed   atomic.Bool // some nodes support only version 1 of the cluster protocol
 }
 
@@ -74,7 +74,7 @@ func newTrio(t *testing.T, cfg api.StreamConfig, skews ...time.Duration) *trio {
 	for i, skew := range append(skews, 0, 0, 0)[:3] {
 		g.peers[i] = &peer{g: g, tweak: []func(*Options){soon, func(o *Options) {
 			o.Now, o.SyncInterval = func() time.Time { return time.Now().Add(skew) }, time.Hour
-			o.compactEvery, o.IdleClose = time.Hour, 10*time.Minute // tests let days pass
+			o.compactEvery, o.IdleClose = time.Hour, 10*time.Minute // use long intervals, because the tests let days of fake time pass
 		}}}
 		g.peers[i].start(t.TempDir())
 	}
@@ -91,7 +91,7 @@ func newTrio(t *testing.T, cfg api.StreamConfig, skews ...time.Duration) *trio {
 	return g
 }
 
-// found creates the stream on all engines, and returns them. The first leads.
+// found creates the stream on all three engines, and returns them. The first one is the leader.
 func (g *trio) found() (a, b, c *peer) {
 	for _, p := range g.peers {
 		p.attach(must(p.e.CreateReplica(g.spec)))
@@ -209,7 +209,8 @@ func (g *trio) commands() (n int) {
 	return n
 }
 
-// elect makes p the leader, and returns the tags that its predecessor could not commit.
+// elect makes p the leader. It returns the tags of the proposals that the previous leader could not
+// commit.
 func (g *trio) elect(p *peer) []any {
 	synctest.Wait()
 	g.mu.Lock()

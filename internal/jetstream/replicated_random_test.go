@@ -60,7 +60,7 @@ func (p *peer) act(rnd *rand.Rand) {
 		p.check(p.nc.PublishMsg(&nats.Msg{Subject: subject, Header: nats.Header{key: {value}}}))
 	case n < 28:
 		ack := pick("+ACK", "+ACK", "-NAK", "-NAK 2s", "+WPI", "+TERM", "ignored")
-		sub := must(p.nc.Subscribe(nats.NewInbox(), func(m *nats.Msg) { _ = m.Respond([]byte(ack)) })) // responding to a status message fails
+		sub := must(p.nc.Subscribe(nats.NewInbox(), func(m *nats.Msg) { _ = m.Respond([]byte(ack)) })) // ignore the error: responding to a status message fails
 		p.check(p.nc.PublishRequest(nextPrefix+"S."+name, sub.Subject, []byte(`{"batch":3,"expires":6000000000}`)))
 	case n < 36:
 		cfg := must(json.Marshal(jetstream.ConsumerConfig{

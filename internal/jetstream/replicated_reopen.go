@@ -6,8 +6,8 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// suspend ends the term, and keeps the replica busy until its file opens. The store may call it
-// with any lock held.
+// suspend handles a replica's file that temporarily cannot be opened. It stops leading, and the
+// replica reports Busy until the file opens. The store may call it with any lock held.
 func (r *Replicated) suspend(g *generation, cause error) {
 	if !space.Transient(cause) || r.current.Load() != g {
 		return
@@ -38,7 +38,7 @@ func (r *Replicated) reopen(g *generation) {
 			file.Release()
 			r.env.log.Info("a stream's replica has opened its file, and continues", "stream", r.id.String())
 		}
-		if !space.Transient(err) { // the next entry reports any other error
+		if !space.Transient(err) { // stop retrying; if the error is permanent, applying the next entry reports it
 			return
 		}
 	}

@@ -29,7 +29,7 @@ func TestReplicatedRulesRise(t *testing.T) {
 		g.mu.Unlock()
 		time.Sleep(time.Minute)
 		rollUp(a)
-		b.restart(false) // replays entries of both rules
+		b.restart(false) // replays entries of both versions of the rules
 		g.expectEqual(2)
 
 		b.restart(true)

@@ -36,17 +36,18 @@ func (r *Replicated) Ship(ctx context.Context, conn io.ReadWriter) (uint64, erro
 	return uint64(index), err
 }
 
-// snapshot is a received generation, in the directory of a new local group ID. The catalog decides
-// which directory is current, so one transaction installs the snapshot and nothing is renamed.
+// snapshot holds the files received from the leader, in the directory of a new local group ID. The
+// catalog decides which directory is current, so one transaction installs the snapshot and nothing
+// is renamed.
 type snapshot struct {
 	r       *Replicated
 	g       *generation
-	settled atomic.Bool // installed or discarded
+	settled atomic.Bool // the snapshot has been installed or discarded
 }
 
 // Receive implements [replication.Machine].
 func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replication.Snapshot, error) {
-	if err := r.outdated.Load(); err != nil { // this version would apply later entries differently from the other replicas
+	if err := r.outdated.Load(); err != nil { // refuse the snapshot: this version is too old to apply later entries as the other replicas do
 		return nil, *err
 	}
 	base := &snapshotBase{r: r, g: r.current.Load()}
@@ -78,7 +79,7 @@ func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replicati
 	return snap, nil
 }
 
-// fileLength returns the length of a generation's file, or 0.
+// fileLength returns the length in bytes of the message file in g, or 0.
 func (env *replicatedEnv) fileLength(g *generation) int64 {
 	fi, err := os.Stat(env.dir.StoreFile(storage.GroupID(g.record.Group)))
 	if err != nil {
@@ -99,7 +100,7 @@ func (s *snapshot) Install() error {
 	damage := old.err()
 	r.retire(old)
 	r.env.catalog.Replace(old.record.Group, old.files(), s.g.record)
-	if err := r.env.saveCatalog(); err != nil { // a restart may find either generation
+	if err := r.env.saveCatalog(); err != nil { // after a failed save, a restart may find either the old or the new files
 		r.fail(s.g, fmt.Errorf("installing a copy of stream %q: %w", r.id, err))
 	}
 	r.activate(s.g)
@@ -117,7 +118,7 @@ func (s *snapshot) Discard() error {
 	return s.r.env.discard(s.g)
 }
 
-// discard removes a generation that never entered the catalog.
+// discard removes received snapshot files that were never installed.
 func (env *replicatedEnv) discard(g *generation) error {
 	if g.stream != nil {
 		g.stream.replica.Retire()

@@ -22,14 +22,15 @@ import (
 	"petiole/storage/simbolt"
 )
 
-// The damage is known before the snapshot, or the snapshot finds it.
+// A snapshot reuses the intact messages of a damaged file, whether the damage was known before or
+// is found during the transfer.
 func TestReplicatedSnapshotReusesDamagedFile(t *testing.T) {
 	for _, name := range []string{"known", "unknown"} {
 		runInBubble(t, name, func(t *testing.T) {
 			g := newTrio(t, api.StreamConfig{})
 			a, b, _ := g.found()
 			a.put("the damaged message")
-			for range 3 { // they fill the first slice
+			for range 3 { // these fill the first slice of messages that the snapshot transfers
 				must(a.js.Publish(testContext(t), "s.a", make([]byte, 700<<10)))
 			}
 			a.put("the intact message")
@@ -134,7 +135,7 @@ func TestReplicatedReaderNeedsTheFile(t *testing.T) {
 	})
 }
 
-// closeFile closes the file of a stream in a bubble.
+// closeFile closes a stream's file, in a test that runs under testing/synctest.
 func closeFile(t *testing.T, s *Stream) {
 	t.Helper()
 	synctest.Wait()
@@ -149,8 +150,8 @@ func withoutDescriptors(scarce *atomic.Bool) func(*Options) {
 	return failingOpen(scarce, syscall.EMFILE)
 }
 
-// withoutRoomToOpen is withoutDescriptors for an error that is not retried. Retries under a
-// stream's lock would stop a bubble's clock.
+// withoutRoomToOpen lets no stream's file open while scarce is set, with an error that is not
+// retried. Retries under a stream's lock would stop synctest's fake clock.
 func withoutRoomToOpen(scarce *atomic.Bool) func(*Options) {
 	return failingOpen(scarce, syscall.ENOSPC)
 }
@@ -166,7 +167,8 @@ func failingOpen(scarce *atomic.Bool, err error) func(*Options) {
 	}
 }
 
-// A replica has a message in its log, and a snapshot takes it past the command that erases it.
+// A replica has a message in its log, and a snapshot lets it skip the command that erases the
+// message. The log must still be overwritten.
 func TestReplicatedSnapshotErasesTheLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})

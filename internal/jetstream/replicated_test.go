@@ -145,8 +145,8 @@ func TestReplicatedClocks(t *testing.T) {
 	}
 }
 
-// A leader that has seen no live entry expires messages a little late at worst, whatever its wall
-// clock says.
+// A leader that has received no entry since it started expires messages a little late at worst,
+// whatever its wall clock says.
 func TestReplicatedAgesSurvive(t *testing.T) {
 	for name, forget := range map[string]func(*peer){
 		"replay":   func(p *peer) { p.restart(false) },
@@ -253,7 +253,7 @@ func TestReplicatedHandOverTellsClients(t *testing.T) {
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
 		svc := a.r.Stream().serving()
 		must(a.srv.Account().Handle("racing", func(m *broker.Msg) {
-			svc.Delivery.Pull("C", m) // served after this handler
+			svc.Delivery.Pull("C", m) // the pull request is served only after this handler returns
 			a.r.Follow()
 			if svc.Delivery.Pull("C", m) {
 				t.Error("the resigned service takes a pull request")
@@ -270,7 +270,8 @@ func TestReplicatedHandOverTellsClients(t *testing.T) {
 	})
 }
 
-// A purge that has begun is never reported as not taken, and the next leader finishes it.
+// A purge that has begun is never reported to the client as having had no effect, and the next
+// leader finishes it.
 func TestReplicatedPurgeOutlastsTerm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})

@@ -44,13 +44,13 @@ type resources struct {
 	feeds        origin.Feeds
 	mirrors      service.Mirrors
 	refusals     replica.Refusals
-	kicks        ordering.Kicks                                                    // replicated logs with new proposals
+	kicks        ordering.Kicks                                                    // the replicated logs that have new proposals to commit
 	exportFilter atomic.Pointer[func(account, stream string, subject []byte) bool] // see Engine.OnExport
 
 	// Opened by recovery.
 	meta  *metadb.DB
 	runs  *exports.History // how far streams have been exported
-	order ordering.Log     // the only way into the local log
+	order ordering.Log     // all proposals to the local log go through this
 }
 
 // kick starts committing the pending proposals of all logs.

@@ -9,22 +9,23 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// role holds a replica, and its service while this node leads.
+// role holds this node's copy of a stream and, while the node leads the stream, the service that
+// handles its clients.
 type role struct {
 	acc     *tenant.Account
 	replica *replica.Replica
-	// service is nil while the stream follows. A stopped stream keeps its closed service. It
-	// changes under the replica's lock.
+	// service is nil while this node is a follower of the stream. A stopped stream keeps its closed
+	// service. The field changes under the replica's lock.
 	service atomic.Pointer[service.Service]
 	leading atomic.Bool // the service is open and not paused
-	led     atomic.Bool // the stream has had a service
+	led     atomic.Bool // this node has served the stream at least once
 	stopped bool        // stopped permanently; guarded by the replica's lock
 
-	roles callbacks // see WatchRole
+	roles callbacks // callbacks for changes of leadership; see WatchRole
 }
 
-// Lead starts a service for a local stream. The engine leads local streams from the start. Lead
-// ignores a replicated stream, whose log decides who leads.
+// Lead starts serving clients for an unreplicated stream. The engine does so for all such streams
+// when it starts. Lead ignores a replicated stream, whose Raft log decides who leads.
 func (s *Stream) Lead() error {
 	if s.Replicated() {
 		return nil
@@ -46,7 +47,7 @@ func (s *Stream) leadLocked() error {
 	if s.stopped || s.service.Load() != nil {
 		return nil
 	}
-	if !s.led.Swap(true) { // no record is in flight
+	if !s.led.Swap(true) { // the first time only: no record is in flight yet, so the current state can be taken as durable
 		st := s.replica.MeasureLocked()
 		s.replica.Durable.Set(st)
 		s.env.order.SetLast(s.replica.Group, st.Last)
@@ -61,17 +62,17 @@ func (s *role) startLocked(env *service.Env) error {
 	return err
 }
 
-// Follow discards the service, so that the stream only applies records. Waiting clients get a
-// status that makes them retry, and unlogged consumers end. A memory stream has no other copy and
-// keeps serving.
+// Follow stops serving clients, so that the stream only applies records. Waiting clients get a
+// status that makes them retry, and consumers whose state is not in the log are deleted. A memory
+// stream has no other copy and keeps serving.
 func (s *role) Follow() {
 	if !s.replica.Memory {
 		s.Suspend()
 	}
 }
 
-// Suspend is Follow, but also for a memory stream, which keeps its messages and loses its
-// consumers.
+// Suspend stops serving clients as Follow does, but also works for a memory stream, which keeps its
+// messages and loses its consumers.
 func (s *role) Suspend() { s.endService((*service.Service).ResignLocked) }
 
 // setPaused pauses the consumers for a leadership transfer, or resumes them. A paused stream does
@@ -110,7 +111,7 @@ func (s *role) stop() {
 	s.leading.Store(false)
 }
 
-// stopDeleted is stop for a deleted stream. It also ends the consumers.
+// stopDeleted permanently stops serving a deleted stream. Unlike stop, it also ends the consumers.
 func (s *role) stopDeleted() {
 	defer s.roles.call()
 	s.replica.Lock()
@@ -123,8 +124,8 @@ func (s *role) stopDeleted() {
 	s.replica.Consumers.Clear()
 }
 
-// serving returns the service, which may be closed, or nil if the stream follows. It waits for a
-// service that is starting.
+// serving returns the stream's service, which may be closed, or nil if this node is a follower. It
+// waits for a service that is starting.
 func (s *role) serving() *service.Service {
 	if svc := s.service.Load(); svc != nil {
 		return svc

@@ -69,8 +69,8 @@ func TestRole(t *testing.T) {
 	}
 }
 
-// A consumer's state that is applied in a later term than it was proposed in results in a working
-// consumer.
+// A ConsumerState record that is applied in a later term than it was proposed in still results in a
+// working consumer.
 func TestStateOfEarlierTerm(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -95,7 +95,7 @@ func TestStateOfEarlierTerm(t *testing.T) {
 // forgetful is a log that loses proposals, like a deposed leader.
 type forgetful struct {
 	ordering.Log
-	fate atomic.Int32 // the fate of the next proposals; negative: they are committed
+	fate atomic.Int32 // the proposal.Fate with which the next proposals are lost; negative: they are committed
 }
 
 func (p *forgetful) lose(tag any) bool {
@@ -120,8 +120,8 @@ func (p *forgetful) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) e
 	return p.Log.ProposeUrgent(g, tag, parts...)
 }
 
-// No caller waits forever for a lost proposal. A "not taken" error is reliable, and a publisher
-// gets no response if the outcome is unknown.
+// No caller waits forever for a lost proposal. An error always means that the proposal had no
+// effect, and a publisher gets no response if the outcome is unknown.
 func TestLostProposals(t *testing.T) { bubble.Test(t, testLostProposals) }
 
 func testLostProposals(t *testing.T) {

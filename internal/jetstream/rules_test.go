@@ -19,8 +19,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// Records are replayed by the rules that first applied them: the current rules if the meta database
-// says so, and the first rules if the store is older.
+// Records are replayed by the version of the rules that first applied them: the current version if
+// the meta database says so, and version 1 if the store is older.
 func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 	for name, older := range map[string]bool{"of this version": false, "of the first": true} {
 		t.Run(name, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 			for range 4 {
 				must(js.Publish(ctx, "s", nil))
 			}
-			cfg.MaxMsgs = 2 // the first rules remove two messages for this limit
+			cfg.MaxMsgs = 2 // version 1 of the replay rules removes two messages for this limit
 			must(js.UpdateStream(ctx, cfg))
 			if info := must(s.Info(ctx)); info.State.Msgs != 4 {
 				t.Fatalf("%d messages", info.State.Msgs)
@@ -53,7 +53,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for range 2 { // the second start knows where the rules changed
+			for range 2 { // the second start reads from the meta database where the version of the rules changed
 				n = startNode(t, dir)
 				st, _ := n.e.Stream("S")
 				if got := st.State().Msgs; got != want {
@@ -69,7 +69,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 // seen the result.
 func TestSecondRulesAreReplayed(t *testing.T) {
 	for name, c := range map[string]struct {
-		entry []byte // where the third rules begin
+		entry []byte // the saved LSN at which version 3 of the replay rules begins
 		want  uint64
 	}{"this release": {[]byte("1"), 2}, "no entry": {nil, 1}, "an outdated entry": {[]byte("0"), 1}} {
 		t.Run(name, func(t *testing.T) {
@@ -123,8 +123,8 @@ func TestCleanStopLeavesRulesOpen(t *testing.T) {
 	}
 }
 
-// The spilled records of an offline stream are replayed by their original rules, even after clean
-// stops.
+// The records in an offline stream's spill file are replayed by the version of the rules that first
+// applied them, even after clean stops.
 func TestParkedRecordsKeepTheirRules(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -136,7 +136,7 @@ func TestParkedRecordsKeepTheirRules(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	cfg.MaxMsgs = 2 // the first rules remove two messages for this limit
+	cfg.MaxMsgs = 2 // version 1 of the replay rules removes two messages for this limit
 	must(js.UpdateStream(ctx, cfg))
 	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	n.crash()

@@ -11,8 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// An export run ends at the stream's last sequence at the next start, even if later runs without a
-// link have stored more.
+// The export history records that a run of the server ended at the sequence which the stream has at
+// the next start. That stays so even if later runs without a link store more messages.
 func TestRunsEnd(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)

@@ -45,7 +45,7 @@ func TestDamagedParkedLog(t *testing.T) {
 			if err := n.e.Checkpoint(); err != nil {
 				t.Fatal(err)
 			}
-			publishN(t, js, "a", 5) // in the log only
+			publishN(t, js, "a", 5) // these messages are only in the log, not in the stream's file
 			a, _ := n.e.Stream("A")
 			path := n.e.dir.StoreFile(a.replica.Group)
 			n.crash()
@@ -80,7 +80,7 @@ func TestDamagedParkedLog(t *testing.T) {
 			case test.hit == -1:
 				b[3] ^= 1
 			case test.hit == -2:
-				b[len(spill.Magic)] ^= 3 // 1 becomes 2
+				b[len(spill.Magic)] ^= 3 // changes the file's version from 1 to 2
 			case test.cut:
 				b = b[:at[test.hit]+spill.HeaderSize/2]
 			default:
@@ -131,8 +131,8 @@ func TestDamagedParkedLog(t *testing.T) {
 	}
 }
 
-// A stream that is coming back online is always visible to a trim, as either offline or online.
-// Otherwise the log would drop records that it needs.
+// While a stream comes back online, a concurrent trim of the log always finds it among either the
+// offline or the online streams. Otherwise the log would drop records that the stream needs.
 func TestEveryoneSeesTheMoved(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()

@@ -28,7 +28,7 @@ type stores struct {
 	writes *writeCounter
 	ticks  atomic.Int64 // the coarse clock that measures how long files are idle; the evictor advances it
 	drafts drafts
-	// beforeInstall is called for each draft. Its error is fatal.
+	// beforeInstall is called for each new stream's file before its first sync. Its error is fatal.
 	beforeInstall func(draft) error
 
 	mu       sync.Mutex                        // guards the maps
@@ -40,7 +40,8 @@ func newStores(res *resources, writes *writeCounter) *stores {
 	return &stores{resources: res, writes: writes, prepared: map[storage.GroupID]storage.Store{}, deleted: map[uint64]catalog.Files{}}
 }
 
-// open returns a group's store. Its file opens on first use, and may be missing if create is set.
+// open returns the store of the stream with group ID g. Its file opens on first use, and may be
+// missing if create is set.
 func (st *stores) open(g storage.GroupID, t api.StorageType, create bool) storage.Store {
 	if t == api.MemoryStorage {
 		return memstore.New()
@@ -67,17 +68,17 @@ func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options 
 // openFile opens the files in a stream's directory.
 func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, error) {
 	o.Log, o.Wrote, o.ForceGC = st.log, st.writes.file, st.o.ForceGC
-	if o.WALOldest == 0 && !o.AcceptStale { // if either is set, it is already known that the log cannot complete the file
+	if o.WALOldest == 0 && !o.AcceptStale { // if either is set, the caller already knows that replaying the log cannot bring the file up to date
 		o.WALOldest = st.journal.Oldest()
 		if floor, err := msgstore.ReadHighWaterMark(dir); err == nil && floor.Applied > st.journal.Written() {
-			o.WALOldest = 0 // the log is new or an older copy
+			o.WALOldest = 0 // the log ends before the file's checkpoint, so it is a new log or an older copy
 		}
 	}
 	return st.o.openStore(dir, o)
 }
 
-// replicaOptions is fileOptions for a replicated stream. The local log has no records for such a
-// stream.
+// replicaOptions returns the file options for a replicated stream. They differ from fileOptions
+// because the local log has no records for such a stream.
 func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filestore.Options {
 	o := st.fileOptions(g, create)
 	o.Open = func(dir string, o msgstore.Options) (filestore.Backing, error) {
@@ -87,7 +88,7 @@ func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filesto
 	return o
 }
 
-// receive creates a group's files from a snapshot.
+// receive creates the files of the stream with group ID g from a snapshot.
 func (st *stores) receive(ctx context.Context, from io.Reader, g storage.GroupID, o msgstore.ReceiveOptions) error {
 	o.Log, o.Wrote = st.log, st.writes.file
 	_, err := msgstore.Receive(ctx, from, st.dir.Stream(g), o)
@@ -145,7 +146,8 @@ func (st *stores) prepare(id catalog.ID, g storage.GroupID, t api.StorageType) e
 	return nil
 }
 
-// takePrepared removes and returns a group's prepared store, or returns nil.
+// takePrepared returns the store that prepare created for a new stream, and forgets it. It returns
+// nil if there is none.
 func (st *stores) takePrepared(g storage.GroupID) storage.Store {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -232,7 +234,8 @@ func (st *stores) removeDeleted() error {
 	return nil
 }
 
-// dropPositions removes a deleted stream's export runs and copies of positions.
+// dropPositions removes a deleted stream's export history, and the backups of its positions, from
+// the meta database.
 func (st *stores) dropPositions(g storage.GroupID) error {
 	if err := st.runs.Drop(g); err != nil {
 		return err

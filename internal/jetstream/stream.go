@@ -16,18 +16,19 @@ import (
 	"petiole/storage"
 )
 
-// Stream is one stream on this node: a replica and, while the node leads, a service. A repair
-// or a snapshot replaces it with a new Stream.
+// Stream is one stream on this node. It consists of a replica, which holds the data, and, while the
+// node leads, a service, which handles clients. A repair or a snapshot replaces it with a new
+// Stream.
 type Stream struct {
 	role
 	env    *streamEnv
-	member *membership // nil for a local stream
+	member *membership // the connection to the stream's Raft group; nil for an unreplicated stream
 
 	consumersMu commitLock // serializes requests that change consumers
 
 	touched bool   // the current commit has changed the stream; owned by the applier
-	fence   *fence // set while the stream becomes a replica; owned by the applier
-	savedAt int64  // the tick of the last idle checkpoint; owned by the evictor
+	fence   *fence // holds back log records while the stream is converted to a replica; only the applier uses it
+	savedAt int64  // the evictor's tick at which it last checkpointed the idle stream; only the evictor uses it
 }
 
 // streamEnv creates Streams and holds what they share.

@@ -27,7 +27,8 @@ func answerRecord(s *Stream, svc *service.Service, tag any, out *proposal.Answer
 	out.Applied(tag, s.acc, res)
 }
 
-// settleRun finishes a batch of consecutive records for one stream.
+// settleRun does the work that is needed once after a batch of consecutive records has been applied
+// to one stream.
 func settleRun(r *replica.Replica, svc *service.Service) {
 	if svc != nil {
 		svc.SettleLocked()

@@ -16,11 +16,13 @@ import (
 
 // This file has the engine's part of mirrors and sources. Package service runs them.
 
-// SetLinkFeed makes copies ask p for their feeds first. It returns [origin.ErrNotServed] for those
-// that the consumer feed serves. All feeds are opened again. p may be nil.
+// SetLinkFeed makes mirrors and sources try p first for reading their origin streams. p returns
+// [origin.ErrNotServed] for origins that must be read through a consumer instead. All mirrors and
+// sources reconnect. p may be nil.
 func (e *Engine) SetLinkFeed(p origin.Provider) { e.feeds.SetLink(p) }
 
-// Identity returns the text by which copies tell the stream from an earlier one of the same name.
+// Identity returns a hash of the stream's UID. Mirrors and sources use it to tell this stream from
+// an earlier one of the same name.
 func (s *Stream) Identity() string { return api.ShortHash(string(s.replica.UID[:])) }
 
 // CopyStatus describes the progress of a mirror or a source.
@@ -46,7 +48,7 @@ func (s *Stream) copies(cfg *api.StreamConfig) (list []CopyStatus) {
 	return list
 }
 
-// CopyPosition returns how far the stream has copied one of its origins.
+// CopyPosition returns how far the stream has copied its mirror or source src.
 func (s *Stream) CopyPosition(src *api.StreamSource) command.CopyPosition {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -80,14 +82,16 @@ func (set *streamSet) configOf(account string) requests.Lookup {
 	}
 }
 
-// directMirror returns a mirror on this node that answers direct gets for an origin, or nil.
+// directMirror returns a mirror on this node that answers direct gets on behalf of the named
+// stream, or nil.
 func (f *frontend) directMirror(account, name string) *Stream {
 	s, _ := f.streams.find(account, f.mirrors.Direct(catalog.ID{Account: account, Name: name}))
 	return s
 }
 
-// ServeFromMirror answers a DirectGet from a mirror of its stream, and reports whether this node
-// leads one that has mirror_direct and has caught up. It must be called from a broker handler.
+// ServeFromMirror answers a direct get from a mirror of the requested stream. It reports false
+// unless this node leads such a mirror, which has mirror_direct set and has caught up. It must be
+// called from a broker handler.
 func (e *Engine) ServeFromMirror(acc *tenant.Account, t *Target, m *broker.Msg) bool {
 	s := e.frontend.directMirror(acc.Name(), t.Stream)
 	if s != nil && len(m.Reply) > 0 {

@@ -15,7 +15,8 @@ import (
 // MetaExport is [api.MetaExport].
 const MetaExport = api.MetaExport
 
-// Hold makes the stream keep messages for an export. It returns when the hold is applied.
+// Hold makes the stream keep messages until an export has delivered them to the hub. It returns
+// when the command is applied.
 func (s *Stream) Hold(h *command.Hold) error {
 	s.markDelivery(h)
 	if err := proposal.Err(s.propose(h.AppendTo(nil))); err != nil {
@@ -24,7 +25,8 @@ func (s *Stream) Hold(h *command.Hold) error {
 	return nil
 }
 
-// Confirm is Hold without waiting. The record is written with the next commit.
+// Confirm updates an export's hold on the stream's messages, like Hold, but does not wait. The
+// record is written with the next commit.
 func (s *Stream) Confirm(h *command.Hold) error {
 	if s.replica.Memory || s.Replicated() {
 		return s.Hold(h)
@@ -36,7 +38,8 @@ func (s *Stream) Confirm(h *command.Hold) error {
 	return nil
 }
 
-// markDelivery logs the current time, from which the hold's keep period is counted.
+// markDelivery logs the current time. If the export keeps messages for a period after the hub has
+// stored them, that period counts from this time.
 func (s *Stream) markDelivery(h *command.Hold) {
 	if svc := s.serving(); svc != nil && h.Rules.Keep() > 0 {
 		svc.Expiry.LogClocks()
@@ -53,7 +56,8 @@ func (s *Stream) PendingSubjects(after uint64, fn func(subject string)) {
 	})
 }
 
-// Holds returns the holds of all exports.
+// Holds returns each export's hold, which says how far the hub has stored the stream and which
+// messages must be kept.
 func (s *Stream) Holds() []command.Hold {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -108,11 +112,13 @@ func (s *Stream) Keeps() bool { return s.replica.Config().Retention != api.Limit
 // Opened returns the last sequence that the stream had when this process started.
 func (s *Stream) Opened() uint64 { return s.env.runs.OpenedAt(s.replica.Group) }
 
-// Runs returns the known runs of the stream's exports. The caller owns the slice.
+// Runs returns how far the stream was exported during each known run of the server. The caller owns
+// the slice.
 func (s *Stream) Runs() []exports.Run { return s.env.runs.List(s.replica.Group, s.replica.UID) }
 
-// NoteRuns adds runs or replaces those of the same incarnation, and returns when the change is
-// durable. The runs of a memory stream are kept only in memory.
+// NoteRuns records how far the stream was exported during runs of the server, replacing entries
+// with the same incarnation number. It returns when the change is durable. For a memory stream the
+// entries are kept only in memory.
 func (s *Stream) NoteRuns(list ...exports.Run) error {
 	if err := s.env.runs.Note(s.replica.Group, s.replica.UID, !s.replica.Memory, list...); err != nil {
 		return fmt.Errorf("saving the export history of stream %q: %w", s.Name(), err)

@@ -63,11 +63,11 @@ func (s *Stream) Positions() map[string]command.Position {
 	return list
 }
 
-// Own reports whether the stream has ever stored a message that did not come from an export, that
-// is, whether it has used more sequences than its positions count. Delete markers and the messages
-// of evicted positions count as such messages.
+// Own reports whether the stream has ever stored a message that did not come from an edge's export.
+// It compares the sequences used with the message counts of the export positions. So delete
+// markers, and messages whose export position has been evicted, also count.
 func (s *Stream) Own() bool {
-	var lost uint64 // a repair skips sequences
+	var lost uint64 // sequences lost to damage, which must not be mistaken for local messages
 	for _, span := range s.Lost(0) {
 		lost += span.Len()
 	}
@@ -88,8 +88,9 @@ func (s *Stream) Fits(n stream.Need) bool {
 	return s.stopped || s.replica.Machine.Fits(n)
 }
 
-// Lives returns the number of positions that the stream keeps for an edge. At the limit, a new
-// position evicts the least recently used one.
+// Lives returns the number of export positions that the stream keeps for an edge: one for each
+// stream UID that the edge has exported from. At the limit, a new position evicts the least
+// recently used one.
 func (s *Stream) Lives(edge string) int {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -102,7 +103,7 @@ func (s *Stream) Keep(edge string, uid [16]byte) error {
 	if !ok {
 		return nil
 	}
-	// Repeating an empty batch at the current position has no other effect.
+	// An empty batch at the current position marks the position as used and changes nothing else.
 	again := command.Ingest{Edge: edge, UID: uid, Incarnation: p.Incarnation, Base: p.Through, First: p.Through, Through: p.Through}
 	_, err := s.propose(again.AppendTo(nil))
 	return err

@@ -38,7 +38,7 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	}
 	t.State, t.Removed = s.replica.Store.State(), m.Removed()
 	t.Lost, _ = m.LostBy(to)
-	switch st := &t.State; { // the first two cases leave an idle stream's file closed
+	switch st := &t.State; { // the first two cases get the count without opening an idle stream's file
 	case skip || st.Msgs == 0 || after >= st.Last:
 	case t.Hold.Subjects == nil && st.Deleted == 0:
 		t.Pending = st.Last - max(after, st.First-1)

@@ -20,13 +20,14 @@ import (
 // adds and removes itself.
 type streamSet struct {
 	offline  *repair.Offline
-	restores atomic.Uint64 // counts changes that bypass the admin: repaired streams and replicas
+	restores atomic.Uint64 // counts the streams that appear without the admin's checks: repaired streams and replicas
 
 	mu     sync.RWMutex // guards online, and makes restore atomic
 	online map[catalog.ID]*Stream
 	// reserved names the replicated streams. They exist even while they are not online.
 	reserved map[catalog.ID]bool
-	// shared is set when a snapshot has returned the online map, so the next change must copy it.
+	// shared is set once the online map has been returned to a caller, so the next change must copy
+	// the map first.
 	shared atomic.Bool
 }
 

@@ -14,7 +14,7 @@ import (
 type subjectIndex struct {
 	index    *subject.Index[struct{}] // nil until first use
 	limit    int                      // the size at which the index is rebuilt
-	restores uint64                   // streamSet.restores when the index was built
+	restores uint64                   // the value of streamSet.restores when the index was built
 }
 
 // indexKey is the form of a subject in the index. The account is encoded to make one token.
@@ -22,7 +22,7 @@ func indexKey(account, subj string) string { return hex.EncodeToString([]byte(ac
 
 // claim reports whether the stream may take the subjects. If so, it adds them to the index.
 func (c *subjectIndex) claim(set *streamSet, id catalog.ID, subjects []string) bool {
-	// A repair may bring an earlier configuration back.
+	// Also rebuild the index after a repair, which may have restored a stream's earlier subjects.
 	if restores := set.restores.Load(); c.index == nil || c.index.Len() > c.limit || restores != c.restores {
 		c.index, c.restores = new(subject.Index[struct{}]), restores
 		for other, taken := range set.subjects {
@@ -43,6 +43,6 @@ func (c *subjectIndex) claim(set *streamSet, id catalog.ID, subjects []string) b
 
 func (c *subjectIndex) add(account string, subjects []string) {
 	for _, s := range subjects {
-		_ = c.index.Insert(indexKey(account, s), "", struct{}{}) // the subjects of streams are valid
+		_ = c.index.Insert(indexKey(account, s), "", struct{}{}) // cannot fail: the subjects of streams are valid
 	}
 }

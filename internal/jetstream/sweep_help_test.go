@@ -37,7 +37,7 @@ func sweeping(s *Stream) bool {
 	return ok
 }
 
-// noPieces is a log that has no space for the sweeper's records until open is set.
+// noPieces is a log that refuses Sweep records for lack of space until open is set.
 type noPieces struct {
 	ordering.Log
 	open atomic.Bool

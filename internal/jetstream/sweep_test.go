@@ -38,8 +38,9 @@ func TestSweep(t *testing.T) {
 			interested(t, js, 300, "s.b")
 			s := must2(n.e.Stream("S"))
 			if end != "" {
-				// Apply the deletion and the start of the sweep, but no more.
-				s.Follow() // a follower does not continue the sweep
+				// Apply the consumer's deletion and the first step of removing its messages, but no
+				// more.
+				s.Follow() // a follower proposes no Sweep records, so the removal stops here
 				cmd := consumerDelete("A")
 				must(s.propose(cmd))
 				must(s.propose(sweepRecord(7)))

@@ -96,7 +96,7 @@ func TestRemovalRestart(t *testing.T) {
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 			fillSubjects(t, js, 600)
 			s := must2(n.e.Stream("S"))
-			s.Follow() // a follower does not continue the removal
+			s.Follow() // a follower proposes no Sweep records, so the removal stops here
 			must(s.propose((&command.Purge{Subject: "s.*.0"}).AppendTo(nil)))
 			must(s.propose((&command.Purge{Keep: 100}).AppendTo(nil)))
 			must(s.propose((&command.Sweep{Removal: 1, Remove: 20, Subjects: []string{"s.0.0"}}).AppendTo(nil)))
@@ -140,10 +140,10 @@ func testRemovalOfStreamTakenOffline(t *testing.T) {
 	fillSubjects(t, js, 100)
 	s := must2(n.e.Stream("S"))
 	begun, ended := make(chan proposal.Result, 1), make(chan error, 1)
-	synctest.Wait()        // a running commit would take the first record alone
+	synctest.Wait()        // wait until no commit is running, or it would take the first record without the second
 	if err := errors.Join( // in one commit
 		n.e.order.ProposeLazy(s.replica.Group, &proposal.Call{Done: func(r proposal.Result) { begun <- r }}, (&command.Purge{Subject: "s.*.0"}).AppendTo(nil)),
-		n.e.order.ProposeLazy(s.replica.Group, nil, []byte{byte(command.KindPurge)}), // counts as damage
+		n.e.order.ProposeLazy(s.replica.Group, nil, []byte{byte(command.KindPurge)}), // this malformed record counts as damage, and takes the stream offline
 	); err != nil {
 		t.Fatal(err)
 	}
@@ -244,7 +244,7 @@ func TestLongWorkCheckpoints(t *testing.T) {
 
 // A damaged key in a branch page hides subjects. The purge waits for the repair and removes them.
 func TestPurgeOverDamagedBranch(t *testing.T) {
-	const subjects = 4600 // with this many, a start leaves the subjects on disk
+	const subjects = 4600 // with this many subjects, a start does not load them into memory
 	for name, c := range map[string]struct {
 		key, purge string
 		removes    uint64
@@ -310,7 +310,7 @@ func TestSweeperWaitsForDescriptors(t *testing.T) {
 			} else if err := stream.DeleteConsumer(testContext(t), "A"); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(space.Retry / 2) // between two attempts
+			time.Sleep(space.Retry / 2) // stop halfway between two retries
 			if err := s.replica.Checkpoint(); err != nil || !must(s.replica.CloseIdle()) || s.State().Msgs == 0 {
 				t.Fatalf("the file is open, or no work is left: %v", err)
 			}

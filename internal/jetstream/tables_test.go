@@ -50,7 +50,7 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 	if oldest := e.journal.Oldest(); oldest != 1 {
 		t.Errorf("the log begins with record %d before the streams serve", oldest)
 	}
-	// Opening a large store's file is slow.
+	// The files must still be open after replay, because reopening a large store's file is slow.
 	if open := e.files.Open(); open != streams {
 		t.Errorf("%d stores are open, want all %d, so that none is opened twice", open, streams)
 	}
@@ -87,8 +87,8 @@ func TestTablesShareBudget(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				// Allow the burst limit, plus the share of streams with small memtables, plus each
-				// stream's messages in flight.
+				// Allow the total size at which publishers wait, plus the extra growth that streams
+				// with small memtables are granted, plus each stream's messages in flight.
 				if held, most := n.e.checkpointer.TableBytes(), checkpointer.Burst*budget+budget/4+looked(n.e)+2*streams*size; held > most {
 					t.Errorf("tables of %d bytes, want %d at most", held, most)
 				}
@@ -99,7 +99,7 @@ func TestTablesShareBudget(t *testing.T) {
 	eventually(t, "tables within the budget", func() bool { return n.e.checkpointer.TableBytes() <= budget })
 	sum := int64(0)
 	for _, s := range n.e.Streams() {
-		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // a checkpoint updates the count last
+		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // wait for a running checkpoint, which updates the count as its last step
 			s.replica.Lock()
 			if held := s.replica.Store.TableBytes(); s.replica.Table().Bytes() != held {
 				t.Errorf("stream %s is counted with %d bytes and has %d", s.Name(), s.replica.Table().Bytes(), held)

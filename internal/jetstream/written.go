@@ -47,7 +47,7 @@ type writeCounter struct {
 	counting        atomic.Bool // off during recovery, whose messages are already counted
 	messages, files atomic.Uint64
 
-	base   Written    // the total of earlier processes
+	base   Written    // the bytes written before this process started
 	saveMu sync.Mutex // serializes saves; total does not take it
 	saved  Written    // guarded by saveMu
 }

@@ -13,7 +13,8 @@ import (
 // upstream is the name of the export that holds messages.
 const upstream = "UP"
 
-// hold starts, advances or ends an export's hold, as a hub's acknowledgements would.
+// hold starts, advances or ends the retention of messages for an export, as a hub's
+// acknowledgements would.
 func (s *sim) hold() {
 	st := s.pick(func(st *mstream) bool { return slices.Contains([]string{"KEEP", "WORK", "WANT"}, st.cfg.Name) })
 	if st == nil {
@@ -82,7 +83,7 @@ func (s *mstream) release() {
 	s.remove(func(m *storage.Message) bool { return s.consumed[m.Seq] && !s.lacks(m.Seq) })
 }
 
-// heldAs describes how the observed holds differ from the model's.
+// heldAs describes how the engine's retention holds for exports differ from the model's.
 func (s *mstream) heldAs(got []command.Hold) string {
 	var want []command.Hold
 	if s.hold != nil {

@@ -18,14 +18,14 @@ import (
 	"petiole/storage/wal"
 )
 
-// journal holds the records that a node has committed, and images of its streams at some of these
-// records.
+// journal holds the records that a node has committed, and copies of its streams' checkpoints
+// (images) at some of these records.
 type journal struct {
 	t       *testing.T
 	rng     *rand.Rand
 	records []wal.Record
 	images  []*image
-	slice   int                    // Options.SweepSlice, which must be the same on node and twin
+	slice   int                    // Options.SweepSlice, which must be the same on the node and on the twin that replays its records
 	newest  map[string]storage.LSN // LSN of the newest image, by stream directory
 	mixer   mixer
 }
@@ -73,7 +73,7 @@ func (m *machine) archive(t *testing.T, name string) {
 	}
 }
 
-// read collects the records of all lives.
+// read collects the log records from all runs of the node.
 func (j *journal) read(m *machine) error {
 	for _, name := range m.wal.Names(segmentSuffix) {
 		m.archive(j.t, name)
@@ -85,7 +85,7 @@ func (j *journal) read(m *machine) error {
 	return err
 }
 
-// capture occasionally runs a checkpoint and saves the resulting images.
+// capture occasionally runs a checkpoint and saves a copy of each stream's checkpointed state.
 func (s *sim) capture() {
 	if s.journal == nil || s.journal.rng.IntN(5) > 0 || s.m.full.Load() {
 		return
@@ -98,7 +98,7 @@ func (s *sim) capture() {
 	}
 }
 
-// look returns the images of the streams that have changed since the last call.
+// look returns the checkpointed state of each stream that has changed since the last call.
 func (j *journal) look(m *machine) []*image {
 	var list []*image
 	dirs, err := os.ReadDir(filepath.Join(m.dir, "streams"))

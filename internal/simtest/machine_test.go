@@ -28,30 +28,30 @@ type machine struct {
 	wal      *simfs.FS
 	bolt     *simbolt.Disk
 
-	broken string // see router
+	broken string // the file system call that is deliberately broken; see router.broken
 
 	off atomic.Bool // the power is cut or the process is killed
 
 	mu     sync.Mutex
-	ops    int // operations on the log's disk in this life
+	ops    int // operations on the log's disk since the node last started
 	cutAt  int // operation at which the power is cut; 0: none
 	failAt int // operation that fails
 	failOp func(simfs.Op) bool
 	err    error // error of that operation
 	fault  bool  // an operation has failed or is going to fail
 	lazy   int   // number of times that an operation yields the processor
-	callAt int   // operation at which call runs
+	callAt int   // the number of the disk operation at which the function in call runs
 	call   func()
 	what   string // description of the last injected fault
 
-	// The disk is full from workload operation fullAt until roomAt; 0 means not in this life.
-	// wasFull stays set until the next life.
+	// The disk is full from workload operation fullAt until roomAt; 0 means that it does not fill
+	// up in this run of the node. wasFull stays set until the next start.
 	fullAt, roomAt int
 	full, wasFull  atomic.Bool
 	roomSince      time.Time
 }
 
-// fillUp decides whether, and when, the disk is full in this life.
+// fillUp decides whether, and when, the disk is full during this run of the node.
 func (m *machine) fillUp() {
 	m.full.Store(false)
 	m.wasFull.Store(false)
@@ -123,7 +123,7 @@ func (m *machine) fs() vfs.FS {
 	return &router{dir: m.dir, mem: m.wal, real: vfs.OS, bolt: m.bolt, broken: m.broken}
 }
 
-// boot begins a life.
+// boot prepares the machine for a new run of the node.
 func (m *machine) boot() {
 	m.off.Store(false)
 	m.mu.Lock()
@@ -162,7 +162,7 @@ func (m *machine) hook(op simfs.Op, name string) error {
 	if slow && call != nil {
 		call()
 	}
-	if slow && op == simfs.OpWrite { // during other operations the log holds contended locks
+	if slow && op == simfs.OpWrite { // sleep only in writes: during other operations the log holds locks that other goroutines wait for
 		time.Sleep(time.Millisecond) // let the called function run until it needs this disk
 	}
 	if cut {
@@ -188,7 +188,7 @@ func (m *machine) powerOff() {
 	m.bolt.Off()
 }
 
-// plan schedules the fault that ends this life.
+// plan schedules the fault that ends this run of the node.
 func (m *machine) plan(kind string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -235,7 +235,8 @@ func (m *machine) callWithin(n int, f func()) (stop func()) {
 	}
 }
 
-// next puts the disk into the state that the next life finds. The old life must no longer use it.
+// next puts the disk into the state that the node finds at its next start. The previous run must no
+// longer use the disk.
 func (m *machine) next(power bool) error {
 	m.powerOff()
 	m.wal.SetHook(nil)

@@ -14,23 +14,24 @@ import (
 	"petiole/internal/jetstream/origin"
 )
 
-// This file adds a workload that the model does not cover, but that a twin must still reproduce: a
-// stream whose retention policy changes, that is a mirror or has a source at times, and consumers of
-// all kinds that are updated while they deliver. The responses are not checked.
+// This file adds a workload that the model does not cover, but that a second node (the twin) must
+// still reproduce from the log records. It uses a stream whose retention policy changes and that is
+// sometimes a mirror or has a source, with consumers of all kinds that are updated while they
+// deliver. The responses are not checked.
 
-// mixed is the name of that stream.
+// mixed is the name of the stream whose workload the model does not cover.
 const mixed = "MIX"
 
 var mixedConsumers = []string{"M1", "M2", "M3", "M4"}
 
-// mixer is the client of that stream.
+// mixer is the client of the stream named by mixed.
 type mixer struct {
 	inbox   *broker.Subscription
 	pushed  map[string]*broker.Subscription // by deliver subject
 	replies []string                        // reply subjects of unacknowledged deliveries
 }
 
-// mix runs a few random operations on the stream.
+// mix runs a few random operations on the stream named by mixed.
 func (s *sim) mix() {
 	x, rng := &s.journal.mixer, s.journal.rng
 	if x.inbox == nil || x.inbox != s.inboxes[mixed] {
@@ -153,14 +154,15 @@ func (s *sim) mixedStream() *api.StreamConfig {
 	}
 	switch far := (&api.StreamSource{Name: "FAR"}); rng.IntN(6) {
 	case 0:
-		cfg.Mirror, cfg.Subjects = far, nil // a later update promotes it
+		cfg.Mirror, cfg.Subjects = far, nil // a later update turns the mirror into an ordinary stream
 	case 1, 2, 3:
 		cfg.Sources = []*api.StreamSource{far}
 	}
 	return cfg
 }
 
-// farOrigin feeds batches to the mixed stream. A message's Seq is its distance from the previous one.
+// farOrigin is the fake origin that the stream MIX mirrors or sources. In the batches sent on the
+// channel, a message's Seq is its distance from the previous message.
 type farOrigin chan []command.CopyMsg
 
 type farFeed struct {
@@ -189,7 +191,7 @@ func (f *farFeed) Next(ctx context.Context) (*origin.Batch, error) {
 	}
 }
 
-// mixOrigin offers the stream a batch of its origin.
+// mixOrigin offers the stream MIX a batch of messages to copy from its origin.
 func (s *sim) mixOrigin() {
 	rng := s.journal.rng
 	msgs := make([]command.CopyMsg, 1+rng.IntN(5))

@@ -21,14 +21,14 @@ type world struct {
 
 type mstream struct {
 	cfg       api.StreamConfig
-	life      int // distinguishes streams that had the same name
+	life      int // a creation counter that distinguishes streams of the same name
 	msgs      []storage.Message
 	last      uint64
 	lastTime  int64
 	stored    map[uint64]int64 // store time of each published message, on the age clock
 	ids       map[string]idEntry
 	window    clocks                      // time of the last message ID lookup
-	began     clocks                      // clocks at the start of this life
+	began     clocks                      // the clocks when the node last started
 	positions map[string]command.Position // by edge
 	consumers map[string]map[uint64]bool  // acknowledged sequences, by consumer name
 	hold      *command.Hold               // nil: none
@@ -40,7 +40,8 @@ type idEntry struct {
 	time int64 // by the steady clock
 }
 
-// clocks is one instant on the steady clock and on the wall clock.
+// clocks is one instant on the steady clock, which the duplicate window uses, and on the wall
+// clock.
 type clocks struct{ steady, wall int64 }
 
 // begin sets the steady clocks at a start of the node. Each advances by the wall clock time that
@@ -405,7 +406,7 @@ type ostream struct {
 	holds     []command.Hold
 }
 
-// anybody stands for all consumers that a stream has ever had.
+// anybody is a consumer name that stands for any consumer that a stream has ever had.
 const anybody = ""
 
 // slack describes the permitted differences from the model.
@@ -532,7 +533,7 @@ func (s *mstream) mayBeGone(m *storage.Message, oldest bool, sl *slack) bool {
 		return false
 	}
 	if s.cfg.Retention == api.WorkQueuePolicy {
-		return sl.maybe(s.cfg.Name, s.life, anybody, m.Seq) // the consumer that acknowledged it may be deleted
+		return sl.maybe(s.cfg.Name, s.life, anybody, m.Seq) // accept any consumer's acknowledgement, because that consumer may have been deleted since
 	}
 	if s.cfg.Retention == api.InterestPolicy {
 		for name, acked := range s.consumers {

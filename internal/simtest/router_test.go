@@ -53,7 +53,7 @@ func (r *router) SyncDir(dir string) error {
 func (r *router) Lock(name string) (io.Closer, error) { return r.of(name).Lock(name) }
 
 // Free reports less than the true free space. Otherwise the engine would spend most of the test's
-// time creating a large ballast file on the real disk.
+// time creating a large file on the real disk to reserve space.
 func (r *router) Free(string) (int64, error) {
 	n, err := r.mem.Free(r.dir)
 	return min(n, 64<<20), err

@@ -39,7 +39,7 @@ func runSeeds(t *testing.T, few uint64, simulate func(seed uint64) (counts, []st
 			if *flagSeed < 0 {
 				trace = trace[max(0, len(trace)-150):]
 			}
-			if err != nil { // the seed comes first: a shortened log loses the end
+			if err != nil { // print the seed first, because long test output may be cut off at the end
 				t.Fatalf("seed %d (after %d seeds in %v): %v\n%s", seed, seed-first, time.Since(start).Round(time.Millisecond), err, strings.Join(trace, "\n"))
 			}
 			if *flagSeed >= 0 && *flagTries == 1 {

@@ -57,10 +57,10 @@ type counts struct {
 	Lost                              int // unacknowledged operations that were lost
 	Read                              int // messages compared after a start
 	Delivered, Acks                   int
-	Full                              int // lives in which the disk was full for a while
+	Full                              int // runs of the node in which the disk was full for a while
 	Sweeps                            int // consumer deletions that left many messages to remove
-	InSweep                           int // lives that ended during a sweep
-	Compared                          int // states of streams compared with a twin
+	InSweep                           int // runs of the node that ended while a deleted consumer's messages were being removed
+	Compared                          int // stream states compared with a second node that replayed the same records
 }
 
 func (c *counts) add(o *counts) {
@@ -87,16 +87,16 @@ type sim struct {
 	t       *testing.T
 	rng     *rand.Rand
 	m       *machine
-	journal *journal  // for a twin; nil if there is none
-	far     farOrigin // the origin of the mixed stream in this life
+	journal *journal  // the records for a second node to replay; nil if there is none
+	far     farOrigin // the origin that the stream MIX copies during this run of the node
 	counts  counts
 	trace   []string
-	relaxed time.Duration // SyncInterval
+	relaxed time.Duration // Options.SyncInterval of the engine
 	err     error
 
-	// base is the model of the durable state, and tail of the acknowledged state. They differ only
-	// with a sync interval. ops lists the operations since base; the first done of them are in
-	// tail.
+	// base is the model of the durable state, and tail is the model of the acknowledged state. They
+	// differ only with a sync interval. ops lists the operations since base, and done is the number
+	// of them that tail includes.
 	base, tail *world
 	ops        []*op
 	done       int
@@ -105,17 +105,17 @@ type sim struct {
 	count   int // source of unique numbers
 	life    int // counter of stream creations
 	now     int64
-	spans   []span          // lives from which the node's saved clock may date
+	spans   []span          // the earlier runs of the node in which its saved clock reading may have been taken
 	lead    int64           // upper bound of the age clock's lead over the wall clock
 	oldIDs  int             // message IDs up to this one may or may not be in the duplicate window
-	started int64           // start of this life, Unix ns
-	sent    map[string]bool // acknowledgements sent, by stream, life, consumer, sequence
+	started int64           // when the node last started, Unix ns
+	sent    map[string]bool // acknowledgements sent; the keys come from ackKey
 	durable map[string]durable
 	edges   map[string]*edge
 
-	// State of the current life.
-	slice    int  // Options.SweepSlice
-	midSweep bool // cut the power during a sweep
+	// State of the node's current run.
+	slice    int  // Options.SweepSlice of the engine
+	midSweep bool // cut the power while a deleted consumer's messages are being removed
 	srv      *broker.Server
 	e        *jetstream.Engine
 	pub      *broker.Publisher // a single client, so that operations stay in order
@@ -146,7 +146,7 @@ type op struct {
 	refused func()                           // called if the operation is refused; may be nil
 	void    bool                             // known not to have reached the log
 	meta    bool                             // creates or deletes a stream
-	ran     bool                             // applied to tail
+	ran     bool                             // the operation has been applied to the model in sim.tail
 	replied bool
 	want    result
 }
@@ -189,7 +189,8 @@ func simulate(t *testing.T, seed uint64, broken string) (c counts, trace []strin
 	return simulateFor(t, seed, broken, nil)
 }
 
-// simulateFor is like simulate. If j is not nil, it also fills j for a twin.
+// simulateFor is like simulate. If j is not nil, it also collects the committed records in j, for a
+// second node to replay.
 func simulateFor(t *testing.T, seed uint64, broken string, j *journal) (c counts, trace []string, err error) {
 	s := &sim{
 		t: t, rng: rand.New(rand.NewPCG(seed, 1)), m: newMachine(t, seed, 0), journal: j,
@@ -237,16 +238,17 @@ func (s *sim) fail(format string, args ...any) {
 	}
 }
 
-// over reports whether this life has to end.
+// over reports whether the node's current run has to end.
 func (s *sim) over() bool { return s.err != nil || s.broken || s.m.off.Load() }
 
-// runLife runs the node from start to end. Each life has its own bubble, which resets the clock.
+// runLife runs the node once, from start to end. Each run has its own synctest bubble, which resets
+// the clock.
 func (s *sim) runLife(last bool) {
 	s.counts.Lives++
 	end := []string{"", "", "cut", "cut", "cut", "cut", "bolt", "bolt", "bolt", "eio", "sync", "bolteio", "sweep", "sweep", "sweep"}[s.rng.IntN(15)]
 	power := s.rng.IntN(4) > 0 // otherwise the process is killed
-	// A failed sync is rare, and the next checkpoint usually covers the loss. Without forcing this
-	// end, only one seed in several hundred would detect the bug.
+	// Force this run to end with a failed sync. That is otherwise rare, and the next checkpoint
+	// usually hides the loss, so only one seed in several hundred would detect the bug.
 	if s.m.broken == "retryfsync" {
 		end, power = "sync", true
 	}
@@ -258,14 +260,14 @@ func (s *sim) runLife(last bool) {
 	synctest.Test(s.t, func(*testing.T) {
 		s.m.boot()
 		if s.rng.IntN(4) == 0 {
-			time.Sleep(time.Duration(s.rng.Int64N(int64(200 * time.Hour)))) // the clock may be earlier than in the last life
+			time.Sleep(time.Duration(s.rng.Int64N(int64(200 * time.Hour)))) // start at a random time, which may be earlier than in the previous run
 		} else {
 			time.Sleep(time.Until(time.Unix(0, s.now)) + time.Duration(s.rng.Int64N(int64(time.Hour))))
 		}
 		s.turn(time.Now().UnixNano())
 		early := end != "" && end != "sweep" && s.rng.IntN(3) == 0
 		if early {
-			s.m.plan(end) // may happen during recovery
+			s.m.plan(end) // plan the fault before the start, so that it may hit recovery
 		}
 		s.logf("life %d at %s, ends by %q, power cut: %v, sync interval %v", s.counts.Lives, time.Now().UTC().Format(time.DateTime), end, power, s.relaxed)
 		if s.open() {
@@ -300,11 +302,11 @@ func (s *sim) runLife(last bool) {
 	case clean:
 		s.counts.Clean++
 		s.takeAll()
-		power = s.rng.IntN(2) == 0 // makes no difference
+		power = s.rng.IntN(2) == 0 // after a clean stop, a power cut must make no difference
 		s.sure = 0
 	case !power:
 		s.counts.Kills++
-		if opened { // otherwise sure stays unchanged
+		if opened { // if the store did not open, no more operations are known to be on disk than before
 			s.sure = s.done
 		}
 	default:
@@ -319,7 +321,7 @@ func (s *sim) runLife(last bool) {
 	}
 }
 
-// takeAcked advances base to the acknowledged state.
+// takeAcked makes the model of the durable state (base) include all acknowledged operations.
 func (s *sim) takeAcked() {
 	if s.base != s.tail {
 		s.base = s.tail.clone()
@@ -327,7 +329,8 @@ func (s *sim) takeAcked() {
 	s.ops, s.done = slices.Clone(s.ops[s.done:]), 0
 }
 
-// takeAll advances base past all issued operations, which must be known to be durable.
+// takeAll makes the model of the durable state (base) include all issued operations, which must be
+// known to be durable.
 func (s *sim) takeAll() {
 	for _, o := range s.ops {
 		if !o.void {
@@ -338,7 +341,7 @@ func (s *sim) takeAll() {
 	s.takeAcked()
 }
 
-// run applies an operation to tail.
+// run applies an operation to the model of the acknowledged state (tail).
 func (s *sim) run(o *op) {
 	if !o.ran {
 		o.ran = true
@@ -355,7 +358,7 @@ func (s *sim) open() bool {
 	s.failed = make(chan error, 1)
 	failed := s.failed
 	s.broken = false
-	if s.slice == 0 { // it must be the same in every replay of the log
+	if s.slice == 0 { // choose SweepSlice only once, because it must be the same in every replay of the log
 		s.slice = 1 + s.rng.IntN(3)
 	}
 	o := jetstream.Options{
@@ -409,7 +412,7 @@ func (s *sim) onReply(m *broker.Msg) {
 
 // recovered compares what the store holds after a start with the model.
 func (s *sim) recovered(last bool) bool {
-	// Acknowledgements that only a checkpoint has kept are logged again.
+	// Give the engine time to log again the acknowledgements that survived only in a checkpoint.
 	time.Sleep(time.Second)
 	if s.settle(); s.over() {
 		return false
@@ -450,8 +453,8 @@ func (s *sim) recovered(last bool) bool {
 	return s.err == nil
 }
 
-// match finds the prefix of ops that produces the observed state, and makes the result the new base
-// and tail.
+// match finds the prefix of the issued operations that produces the observed state. The result
+// becomes the model of both the durable and the acknowledged state.
 func (s *sim) match(o *observed) bool {
 	w, first, previous := s.base, "", ""
 	for i := 0; ; i++ {
@@ -509,12 +512,13 @@ func (s *sim) ahead(w *world, o *observed, ops []*op) *world {
 	return nil
 }
 
-// span is a life's wall clock interval, with an upper bound of the age clock at its start.
+// span is the wall clock interval of one run of the node, with an upper bound of the age clock at
+// its start.
 type span struct{ begin, end, aged int64 }
 
-// turn updates the bound of the age clock after a restart. The node may continue from any moment
-// since its last clean stop, because a power cut can lose later clock values. Downtime counts only
-// if it is at most a day.
+// turn updates the upper bound of the age clock after a restart. The node may continue from any
+// moment since its last clean stop, because a power cut can lose later clock values. Downtime
+// counts only if it is at most a day.
 func (s *sim) turn(wall int64) {
 	const day = int64(24 * time.Hour)
 	aged := int64(0)
@@ -733,7 +737,7 @@ func (s *sim) refusal(a *answer) int {
 	return unknown
 }
 
-// faulty reports whether a disk error was injected in this life.
+// faulty reports whether a disk error was injected since the node last started.
 func (m *machine) faulty() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -761,8 +765,8 @@ func (s *sim) resumes() {
 	s.settle()
 }
 
-// stop ends the life, with a clean shutdown if clean is set. It reports whether the shutdown was
-// clean.
+// stop ends the node's current run, with a clean shutdown if clean is set. It reports whether the
+// shutdown was clean.
 func (s *sim) stop(clean bool) bool {
 	if clean {
 		s.quiesce()
@@ -793,7 +797,7 @@ func (s *sim) sweeping() (yes bool) {
 	}
 	m := &mstream{cfg: es.Config()}
 	infos := es.ConsumerInfos()
-	_ = es.Range(0, func(msg storage.Message) bool { // best effort, because the life may have ended
+	_ = es.Range(0, func(msg storage.Message) bool { // ignore errors, because the node may already have lost power or failed
 		yes = !slices.ContainsFunc(infos, func(c *api.ConsumerInfo) bool { return m.wants(c.Name, msg.Subject) })
 		return !yes
 	})
@@ -822,7 +826,7 @@ func (s *sim) inbox(stream, consumer string) string {
 	if s.inboxes[subject] == nil {
 		sub, err := s.srv.Account().Handle(subject, func(m *broker.Msg) {
 			if len(m.Reply) == 0 || s.m.off.Load() {
-				return // a status
+				return // ignore status messages
 			}
 			d := delivery{stream: stream, consumer: consumer, reply: string(m.Reply)}
 			d.msg = storage.Message{Subject: string(m.Subject), Header: slices.Clone(m.Header), Data: slices.Clone(m.Data)}

@@ -70,15 +70,15 @@ func simulateTwin(t *testing.T, seed uint64, misses bool) *twin {
 	return w
 }
 
-// twin is a replica that gets the records of a journal.
+// twin is a second node that applies the records which the simulated node has committed.
 type twin struct {
 	t       *testing.T
 	j       *journal
 	rng     *rand.Rand
 	m       *machine
 	r       *jetstream.Replica
-	left    []wal.Record    // not applied yet
-	damaged map[string]bool // streams, by directory
+	left    []wal.Record    // the records that are not applied yet
+	damaged map[string]bool // the streams whose files the test has damaged, by directory name
 	counts  counts
 	trace   []string
 	err     error
@@ -136,8 +136,9 @@ func (w *twin) open() {
 	}
 }
 
-// together returns how many of the next images can be compared after one checkpoint. Up to the last
-// of them, no record may change the stream of an earlier image.
+// together returns how many of the node's next stream checkpoints (images) can be compared after a
+// single checkpoint of the twin. Up to the last of them, no record may change the stream of an
+// earlier one.
 func (w *twin) together(images []*image) int {
 	n := 0
 	for _, r := range w.left {
@@ -189,7 +190,8 @@ func (w *twin) apply(last storage.LSN) {
 			err = nil
 		}
 	}
-	// The log accepts what fits into its reserve, and frees more space in the meantime.
+	// On a full disk the log accepts only what fits into its reserved space, and frees more
+	// meanwhile. So retry with the rest.
 	for tries, more := 0, 0; errors.Is(err, wal.ErrNoSpace) && tries < 50; tries++ {
 		time.Sleep(resumeWithin)
 		more, err = w.r.Apply(list[n:])
@@ -257,7 +259,7 @@ func (w *twin) stopped(group string) bool {
 	return slices.ContainsFunc(w.r.OfflineStreams(), func(d jetstream.OfflineStream) bool { return catalog.GroupDir(d.Group) == group })
 }
 
-// compare checks one of the twin's streams against the node's image.
+// compare checks one of the twin's streams against the node's checkpoint of that stream.
 func (w *twin) compare(want *image) {
 	damaged := w.damaged[want.group]
 	if w.stopped(want.group) {
@@ -296,7 +298,7 @@ func (w *twin) compare(want *image) {
 	keys := maps.Clone(got.kvs)
 	maps.Copy(keys, want.kvs)
 	delete(keys, "erase") // erasure progress is local to a node
-	// The TTL index depends on when a node started.
+	// Ignore the TTL index, whose layout depends on when a node started.
 	maps.DeleteFunc(keys, func(key string, _ []byte) bool {
 		return key == stream.KeyTTLs || strings.HasPrefix(key, stream.PrefixTTLs)
 	})

@@ -462,7 +462,7 @@ func (s *sim) consumer() {
 func (s *sim) createConsumer(st *mstream, name string) {
 	stream := st.cfg.Name
 	if stream == "WANT" && s.m.wasFull.Load() {
-		return // a new consumer could inherit messages that a sweep has not removed yet
+		return // skip it: a new consumer could receive messages that are still waiting to be removed, which the model cannot predict
 	}
 	cfg := api.ConsumerConfig{Durable: name, AckPolicy: api.AckExplicit}
 	if !st.wants(name, "want.f") {
@@ -485,8 +485,8 @@ func (s *sim) deleteConsumer(st *mstream, name string) {
 		"CONSUMER.DELETE."+stream+"."+name, nil, "delete consumer %s of %s", name, stream)
 }
 
-// sweep deletes a consumer that retains many messages, which must then all be removed. A checkpoint
-// or the end of the life may interrupt the sweep.
+// sweep deletes a consumer that retains many messages, which must then all be removed. A
+// checkpoint, a crash or a stop may interrupt the removal.
 func (s *sim) sweep() {
 	want := func() *mstream { return s.tail.streams["WANT"] }
 	if want() == nil {
@@ -507,7 +507,7 @@ func (s *sim) sweep() {
 		return
 	}
 	s.counts.Sweeps++
-	n := 4 + 2*len(want().msgs)/s.slice // disk operations in the sweep: a write and a sync per slice
+	n := 4 + 2*len(want().msgs)/s.slice // disk operations of the removal: a write and a sync for each Sweep record
 	if s.midSweep {
 		s.m.cutWithin(n)
 	}
@@ -593,7 +593,7 @@ func (s *sim) sleep() {
 
 // pass sleeps for d, but briefly while the disk is full.
 func (s *sim) pass(d time.Duration) {
-	if s.m.full.Load() { // a full disk causes retries every second
+	if s.m.full.Load() { // sleep only briefly, because the engine retries every second while the disk is full
 		d = min(d, 3*time.Second)
 	}
 	s.logf("%v pass", d)
@@ -607,7 +607,7 @@ func (s *sim) verify() {
 		return
 	}
 	s.running.Wait()
-	time.Sleep(2 * s.relaxed) // reads return only durable data
+	time.Sleep(2 * s.relaxed) // wait for the next sync, because reads return only durable data
 	o := s.observe()
 	if o == nil {
 		return

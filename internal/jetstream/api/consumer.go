@@ -182,8 +182,8 @@ type ConsumerConfig struct {
 
 	Replicas      int  `json:"num_replicas"`
 	MemoryStorage bool `json:"mem_storage,omitempty"` // state does not survive a restart
-	Direct        bool `json:"direct,omitempty"`      // for a mirror or a source; unlisted, with memory storage
-	Sourcing      bool `json:"sourcing,omitempty"`    // for a mirror or a source; each create request resets it
+	Direct        bool `json:"direct,omitempty"`      // the consumer feeds a mirror or a source; it is not listed, and its state is in memory only
+	Sourcing      bool `json:"sourcing,omitempty"`    // the consumer feeds a mirror or a source; each create request resets it
 
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	PauseUntil *time.Time        `json:"pause_until,omitempty"`

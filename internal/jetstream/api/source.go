@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// Headers that a copy exchanges with its origin.
+// Headers that a mirror or a source exchanges with the stream that it copies, its origin.
 const (
 	// HeaderStreamIdentity is the expected identity of the origin in a request for a consumer, and
 	// the actual one in the response.
 	HeaderStreamIdentity = "Nats-Stream-Identity"
 	// HeaderLastConsumer and HeaderLastStream are a consumer's position in a heartbeat, and the
-	// copy's position in a flow control response.
+	// position of a mirror or source in a flow control response.
 	HeaderLastConsumer = "Nats-Last-Consumer"
 	HeaderLastStream   = "Nats-Last-Stream"
 )
@@ -36,7 +36,8 @@ type ExternalStream struct {
 	DeliverPrefix string `json:"deliver"`
 }
 
-// SourceConsumer names an existing durable consumer of the origin, through which the copy reads.
+// SourceConsumer names an existing durable consumer through which a mirror or a source reads its
+// origin stream.
 type SourceConsumer struct {
 	Name           string `json:"name,omitempty"`
 	DeliverSubject string `json:"deliver_subject,omitempty"`
@@ -73,7 +74,7 @@ func (c *StreamConfig) Origins() []*StreamSource {
 // IsCopy reports whether the stream has a mirror or sources.
 func (c *StreamConfig) IsCopy() bool { return c.Mirror != nil || len(c.Sources) > 0 }
 
-// Filters returns the subjects that the copy selects at the origin, or nil for all.
+// Filters returns the subjects to copy from the origin stream, or nil for all.
 func (s *StreamSource) Filters() []string {
 	if s.FilterSubject != "" {
 		return []string{s.FilterSubject}

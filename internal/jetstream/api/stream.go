@@ -364,6 +364,6 @@ type StreamDamagedAdvisory struct {
 	Quarantined bool      `json:"quarantined,omitempty"` // the repair failed and the stream is offline
 	LostMsgs    uint64    `json:"lost_msgs"`
 	Lost        []SeqSpan `json:"lost,omitempty"`
-	LostKeys    []string  `json:"lost_keys,omitempty"` // lost keys of the stream's keyed state
+	LostKeys    []string  `json:"lost_keys,omitempty"` // keys lost from the state stored beside the messages, such as consumers
 	Parked      []string  `json:"parked,omitempty"`    // paths of the quarantined files on the server
 }

@@ -42,7 +42,8 @@ var fastSuffix = []byte(".$FI")
 // IsFast reports whether a message with that reply subject belongs to a fast batch.
 func IsFast(reply []byte) bool { return bytes.HasSuffix(reply, fastSuffix) }
 
-// Message is a message of a fast batch. It also serves as the tag of its log proposal.
+// Message is a message of a fast batch. It is also attached to its log proposal, so that the result
+// can be matched to it.
 type Message struct {
 	Reply       []byte    // reply subject
 	Head        []byte    // head of the log record; the buffer is reused
@@ -143,14 +144,14 @@ type fastBatch struct {
 	slot    int // index in Fast.slots
 	last    time.Time
 	waiting []*Message    // messages that await their response, oldest first
-	marked  bool          // the batch is in Fast.touched
+	marked  bool          // the batch is listed in Fast.touched
 	idle    chan struct{} // closed when waiting becomes empty; nil if no caller waits
 
 	in struct { // state of the incoming messages
 		open   bool
 		gaps   bool
 		seq    uint64 // batch sequence of the last message
-		number uint64 // see command.Fast
+		number uint64 // the number that identifies the batch in log records; see command.Fast
 	}
 	out struct { // state of the responses
 		open   bool
@@ -159,7 +160,7 @@ type fastBatch struct {
 		stored uint64 // stream sequence of the last stored message
 		acked  uint64 // batch sequence of the last acknowledgement
 		every  uint64 // current acknowledgement interval, in messages
-		most   uint64 // upper bound of every
+		most   uint64 // upper bound of the acknowledgement interval
 	}
 }
 
@@ -183,9 +184,9 @@ func NewFast(stream string, total *atomic.Int64, say func(reply, doc []byte)) *F
 	return &Fast{stream: stream, total: total, send: say}
 }
 
-// Undecided returns a channel if m reuses the ID of an open batch whose records are still in flight.
-// If one of those records is refused, m starts a new batch; otherwise m is a client error. The
-// channel closes when the outcome is known. In all other cases Undecided returns nil.
+// Undecided returns a channel if m starts a batch with the ID of an open batch whose records are
+// not applied yet. The caller must wait on it: if one of those records is refused, m starts a new
+// batch, and otherwise m is a client error. In all other cases Undecided returns nil.
 func (f *Fast) Undecided(m *Message) <-chan struct{} {
 	if m.seq != 1 || m.op == fastPing {
 		return nil
@@ -221,7 +222,7 @@ func (f *Fast) Take(m *Message, now time.Time) (number uint64, store bool, refus
 	if store = m.store; !b.in.gaps {
 		number = m.number
 	}
-	f.advance(b) // may release m
+	f.advance(b) // this may return m to its pool, so do not use m afterwards
 	return number, store, nil
 }
 
@@ -275,7 +276,7 @@ func (b *fastBatch) classify(m *Message) {
 	}
 }
 
-// Fail settles a message that the log did not accept. Unless the client accepts gaps, the later
+// Fail responds to a message that the log did not accept. Unless the client accepts gaps, the later
 // messages of the batch are not stored either.
 func (f *Fast) Fail(m *Message, refused *api.Error) {
 	f.mu.Lock()
@@ -368,7 +369,7 @@ func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 		out.open, out.gaps, out.seq, out.stored, out.acked = true, m.gaps, 0, 0, 0
 		out.most = min(m.flow, fastPace)
 		if out.every = out.most; len(f.byID) > 1 {
-			out.every = 1 // pace raises the interval gradually to the batch's share
+			out.every = 1 // other batches are open, so acknowledge every message at first; pace then raises the interval
 		}
 	}
 	switch {

@@ -26,23 +26,23 @@ const (
 	prefixConsumerRecord = "consumer/"
 )
 
-// Catalog is the state of the meta group: which streams exist. Changes are saved to the meta
-// database later, on another goroutine, so commits do not wait for that. The log keeps the records
-// until then.
+// Catalog records which streams exist, as the log's create and delete records (the meta group) say.
+// Changes are saved to the meta database later, on another goroutine, so commits do not wait for
+// that. The log keeps the records until then.
 type Catalog struct {
 	saveMu sync.Mutex // serializes saves
 
 	mu      sync.Mutex
 	records map[uint64]*Record  // by group; a record is replaced, never modified
 	next    uint64              // the group ID for the next stream
-	applied storage.LSN         // the last applied record of the meta group
+	applied storage.LSN         // the LSN of the last applied record that creates or deletes a stream
 	from    storage.LSN         // the first record that the log must keep because it is not saved; 0: none
-	saving  storage.LSN         // like from, for the changes that are being saved
+	saving  storage.LSN         // the first record that the log must keep for the changes that are being saved; 0: none
 	dirty   map[uint64]struct{} // groups whose record changed
 	// consumers holds the consumers whose state is in their stream's store, by group and name.
 	consumers map[uint64]map[string]*Consumer
 	changed   map[consumerKey]struct{}
-	deleting  map[uint64]Files    // deleted streams' files; nil if they were not opened in this run
+	deleting  map[uint64]Files    // files of deleted streams, by group ID; a value is nil if this process never opened them
 	removed   map[uint64]struct{} // groups whose tombstones the next save removes
 	orphans   orphans
 }
@@ -107,7 +107,7 @@ func (b *Catalog) Removed(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.removed[group] = struct{}{}
-	b.next = max(b.next, group+1) // a group ID from Scratch may be recorded nowhere else
+	b.next = max(b.next, group+1) // never reuse the ID: if it came from Scratch, it may be recorded nowhere else
 }
 
 // Pause blocks saves until Resume. It is for tests.
@@ -161,7 +161,7 @@ func (b *Catalog) Swap(r *Record, group uint64, s Files, lsn, held storage.LSN) 
 
 func (b *Catalog) remove(group uint64, s Files) {
 	if _, ok := b.records[group]; ok {
-		delete(b.removed, group) // an unsaved Replace may have set it
+		delete(b.removed, group) // a Replace that is not saved yet may have scheduled the tombstone's removal
 		delete(b.records, group)
 		for name := range b.consumers[group] {
 			b.changed[consumerKey{group, name}] = struct{}{}

@@ -30,7 +30,7 @@ type Contents struct {
 	used    uint64      // the highest group ID known to have been used
 	Applied storage.LSN // the last record of the meta group that the database reflects
 	Deleted []uint64    // deleted groups whose directories may still exist
-	erasure string      // see keyErasure
+	erasure string      // the value of keyErasure: which logs may still contain erased messages of removed streams
 	// consumers is keyed by group and name.
 	consumers map[uint64]map[string]*Consumer
 	Missing   map[uint64]bool // groups of streams whose records are lost
@@ -61,7 +61,7 @@ func Read(meta *metadb.DB) (*Contents, error) {
 	} else if len(values) > 0 && len(c.Damage) == 0 {
 		bad(keyNextGroup, fmt.Errorf("%w: it is missing", storage.ErrCorrupt))
 	}
-	// Ignore damage to this key: it only backs up keyNextGroup.
+	// Ignore an unreadable value: this key is only a backup of keyNextGroup.
 	if last, err := strconv.ParseUint(string(values[keyLastGroup]), 10, 64); err == nil {
 		c.used = last
 	}

@@ -7,11 +7,12 @@ import "petiole/storage"
 const (
 	keyErasure      = "erasure"
 	erasureLocal    = "local"
-	erasureReplicas = "replicas" // the cluster's log as well as the local one
+	erasureReplicas = "replicas" // both the cluster's log and the local log must be overwritten
 )
 
-// orphans tracks the erasures that removed streams have left unfinished. A stream normally tracks
-// these in its own file, which is removed with the stream.
+// orphans tracks deleted messages that still have to be overwritten in the logs although their
+// streams have been removed. A stream normally tracks these in its own file, which is removed with
+// the stream.
 type orphans struct {
 	logs    string      // the value of keyErasure; empty if nothing is left to do
 	through storage.LSN // the last record of the local log that may contain the messages
@@ -19,9 +20,9 @@ type orphans struct {
 	unsaved bool
 }
 
-// AdoptErasure takes over the unfinished erasures of a stream. Call it before Remove, so that no
-// save records the removal without them. lsn is a record of the local log after all of the stream's
-// messages.
+// AdoptErasure records that a stream which is about to be removed has deleted messages that still
+// have to be overwritten in the logs. Call it before Remove, so that the removal is never saved
+// without this record. lsn is a record of the local log after all of the stream's messages.
 func (b *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -34,8 +35,9 @@ func (b *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
 	}
 }
 
-// Erasure returns the adopted erasure. done is nil if there is none. Calling done clears the
-// erasure, unless another has been adopted since.
+// Erasure returns how far the logs must be overwritten for removed streams. done is nil if there is
+// nothing to overwrite. Calling done clears the request, unless AdoptErasure has been called again
+// since.
 func (b *Catalog) Erasure() (through storage.LSN, replicated bool, done func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -110,7 +110,7 @@ func (r *Record) conflict(o *Record) string {
 // writeOwner writes the account to a stream's file. An empty account removes the key.
 func writeOwner(dir, account string) (err error) {
 	if _, err := os.Stat(filepath.Join(dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
-		return nil // Open would create the file
+		return nil // there is no file to update, and Open would create one
 	}
 	s, err := msgstore.Open(dir, msgstore.Options{})
 	if err != nil {

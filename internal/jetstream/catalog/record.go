@@ -43,9 +43,10 @@ type Record struct {
 	LastAt uint64 `json:"last_at,omitempty"`
 }
 
-// version returns the record's version in the meta database, which locks out older programs. One
-// without copies would neither fill the stream nor keep an import from expiring. One without accounts
-// would show the stream to all clients, and one without replicas would serve it alone.
+// version returns the format version under which the record is saved. It locks out older programs
+// that would mishandle the stream. A program without mirrors and sources would neither fill the
+// stream nor keep an import from expiring. One without accounts would show the stream to all
+// clients, and one without replicas would serve it alone.
 func (r *Record) version() byte {
 	switch {
 	case r.Config.IsCopy():

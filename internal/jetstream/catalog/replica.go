@@ -19,7 +19,8 @@ const KeyReplica = "replica"
 type ReplicaIdentity struct {
 	UID     []byte `json:"uid"`
 	Created int64  `json:"created"` // Unix nanoseconds
-	// Steady is how far the deduplication clock is ahead of the age clock.
+	// Steady is how far the clock of the duplicate window is ahead of the clock by which messages
+	// age.
 	Steady time.Duration `json:"steady,omitempty"`
 	// Rules is the version of the replay rules by which the replicas apply their entries.
 	Rules uint8 `json:"rules"`

@@ -8,7 +8,8 @@ import (
 	"petiole/storage"
 )
 
-// This file has the pure calculations. checkpointer.go carries out their results.
+// This file calculates when and what to checkpoint. It uses no locks or files; checkpointer.go acts
+// on the results.
 
 // Budget limits the data that is not checkpointed yet, in bytes.
 type Budget struct {
@@ -19,9 +20,9 @@ type Budget struct {
 	Tables int64
 }
 
-// Burst is the multiple of Budget.Tables at which publishers wait. A small budget keeps memory use
-// low while checkpoints keep up, and memory is reused before it is returned to the system. Burst
-// gives headroom for the times when checkpoints fall behind.
+// Burst is the factor by which the memtables may exceed Budget.Tables before publishers must wait.
+// A small budget keeps memory use low while checkpoints keep up, and memory is reused before it is
+// returned to the system. Burst gives headroom for the times when checkpoints fall behind.
 const Burst = 6
 
 // On a nearly full disk, checkpoints start when the memtables take 1/tablePart of the free space,
@@ -39,9 +40,9 @@ func (b Budget) limits(free int64) (tables, burst int64) {
 		min(Burst*b.Tables, max(free/burstPart, 2*space.MinBallast))
 }
 
-// besideRecord returns the part of burst that is left for memtables while records of the given size
-// arrive, so that the record which shuts the gate still fits. It does not reduce burst below twice
-// limit.
+// besideRecord lowers burst, the total memtable size at which publishers wait, by the size of one
+// record. So even the last record that is admitted stays within burst. It does not reduce burst
+// below twice limit.
 func besideRecord(limit, burst, record int64) int64 {
 	return max(burst-record, min(burst, 2*limit))
 }
@@ -52,14 +53,14 @@ func (b Budget) CheckEvery() int64 { return min(1<<20, b.Log/64, b.Tables/16) }
 // long reports whether a log of that size should be shortened.
 func (b Budget) long(log int64) bool { return log > b.Log/2 }
 
-// overloaded reports whether long repairs must be cancelled. They keep the log and the memtables
-// from shrinking.
+// overloaded reports whether the log or the memtables are so large that slow file repairs must be
+// cancelled. A stream cannot be checkpointed during a repair, so neither could shrink.
 func (b Budget) overloaded(log, tables, limit int64) bool {
 	return b.long(log) || tables > Burst*limit/2
 }
 
-// fairShare returns how much a small memtable may grow while the table gate is shut, before its
-// publishers wait. So one busy stream does not block the others.
+// fairShare returns how much a small memtable may still grow, while the total size is over the
+// limit, before its publishers must wait. So one busy stream does not block the others.
 func fairShare(limit int64, streams int) int64 { return limit / 4 / int64(streams+1) }
 
 // load describes a stream's data that is not checkpointed yet.
@@ -96,7 +97,7 @@ func oldest(all []load, n int) []load {
 	return all[:min(n, len(all))]
 }
 
-// union returns a, followed by the loads of b whose streams are not in a.
+// union returns a, followed by the entries of b whose streams are not in a.
 func union(a, b []load) []load {
 	n := len(a)
 	for _, l := range b {
@@ -107,8 +108,8 @@ func union(a, b []load) []load {
 	return a
 }
 
-// need returns the disk space that checkpointing all loads takes, plus the space that must stay
-// free.
+// need returns the disk space that checkpointing all listed streams takes, plus the space that must
+// stay free.
 func need(all []load) int64 {
 	n := int64(space.LowWater)
 	for _, l := range all {

@@ -79,7 +79,7 @@ func TestLargest(t *testing.T) {
 		{[]int{5, 5}, 10, ""},               // the total is within the limit
 		{[]int{2, 9}, 10, "b"},              // one is enough
 		{[]int{4, 3, 5}, 10, "ca"},          // down to half of the limit
-		{[]int{1, 1, 1, 1, 1}, 4, "?3"},     // any three
+		{[]int{1, 1, 1, 1, 1}, 4, "?3"},     // any three of the streams, because their sizes are equal
 		{[]int{0, 100, 0, 100, 0}, 1, "?2"}, /* those without a table never */
 	} {
 		got := names(largest(named(test.tables, nil), test.limit))

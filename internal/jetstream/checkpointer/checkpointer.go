@@ -28,8 +28,8 @@ type Stream interface {
 	Table() *Table
 	// Holds returns the first log record that the stream needs, or 0 if it needs none.
 	Holds() storage.LSN
-	// Unsaved reports whether the stream has changes to write. A replicated stream may have some
-	// although Holds returns 0.
+	// Unsaved reports whether the stream has changes that no checkpoint has written. A replicated
+	// stream may have some although it needs no record of the local log.
 	Unsaved() bool
 	// Busy reports whether a long repair of the stream's file is running. The stream cannot be
 	// checkpointed meanwhile. Yield cancels such a repair.
@@ -61,7 +61,7 @@ type Options struct {
 	// that are fatal for the store.
 	Settle          func(Stream, error) error
 	Kick            func()          // starts a commit of the pending proposals
-	WakeHousekeeper func()          // must not block
+	WakeHousekeeper func()          // wakes the goroutine that saves the catalog; must not block
 	Done            <-chan struct{} // closed when the engine shuts down
 	Broken          <-chan struct{} // closed when the storage has failed
 }
@@ -74,7 +74,7 @@ type Checkpointer struct {
 
 	tables atomic.Int64 // total size of all memtables in bytes
 	limit  atomic.Int64 // the current limit of that total, which depends on free disk space
-	record atomic.Int64 // record size in bytes; see Expect
+	record atomic.Int64 // size in bytes of the records for which Regulate leaves room; see Expect
 	// Publishers wait at these gates for the log and the memtables to shrink.
 	logGate, tableGate gate
 }
@@ -119,7 +119,7 @@ func (c *Checkpointer) keepBudget() error {
 	kept, size := false, c.o.Log.Size()
 	defer func() {
 		c.cancelLongRepairs(size)
-		if !kept { // Nothing helps now, so do not block publishers. The next commit or space retry tries again.
+		if !kept { // Checkpoints cannot help now, so do not block publishers. The next commit or disk space retry tries again.
 			c.logGate.set(false)
 			c.tableGate.set(false)
 		}
@@ -143,11 +143,11 @@ func (c *Checkpointer) keepBudget() error {
 				err = c.o.Log.Trim()
 			}
 			c.Regulate()
-			kept = !c.logGate.shut.Load() // use the gate, not size: another trim may have changed the size since
+			kept = !c.logGate.shut.Load() // do not rely on size here: another trim may have shortened the log since it was read
 			return err
 		}
 		gained, err := c.shorten(list, size)
-		if err != nil || c.o.Space.Full.Load() || c.ends() { // package space retries soon if the disk is full
+		if err != nil || c.o.Space.Full.Load() || c.ends() { // if the disk is full, package space soon triggers another attempt
 			return err
 		}
 		if !gained {
@@ -196,8 +196,8 @@ func (c *Checkpointer) checkpoint(list []load) error {
 	return errors.Join(errs...)
 }
 
-// Checkpoint checkpoints a stream. If the disk is full, it releases the ballast and tries again. It
-// returns only errors that are fatal for the store.
+// Checkpoint checkpoints a stream. If the disk is full, it deletes the ballast (a file that
+// reserves disk space) and tries again. It returns only errors that are fatal for the store.
 func (c *Checkpointer) Checkpoint(s Stream) error {
 	err := attempt(s)
 	if space.IsFull(err) {
@@ -242,9 +242,10 @@ func (c *Checkpointer) holders(n int) []load {
 	return oldest(all, n)
 }
 
-// cancelLongRepairs cancels long repairs if the log or the memtables are still too large after the
-// other streams' checkpoints. size is the log's size when those checkpoints were chosen. Later
-// growth does not count, because no checkpoint has been tried against it.
+// cancelLongRepairs cancels slow file repairs, which block their streams' checkpoints, if the log
+// or the memtables are still too large after the other streams were checkpointed. size is the log's
+// size when those checkpoints were chosen. Later growth does not count, because checkpoints may
+// still make up for it.
 func (c *Checkpointer) cancelLongRepairs(size int64) {
 	if !c.o.Budget.overloaded(min(size, c.o.Log.Size()), c.tables.Load(), c.limit.Load()) && !c.tableGate.shut.Load() {
 		return
@@ -276,7 +277,7 @@ func (c *Checkpointer) whileFull() error {
 	var failed error
 	for i, l := range list {
 		if failed == nil && c.fits(list[i:]) {
-			c.o.Space.Found() // the remaining checkpoints fit, so publishers need not wait for them
+			c.o.Space.Found() // the remaining checkpoints fit on the disk, so let publishers continue now
 		}
 		err := attempt(l.stream)
 		if space.IsFull(err) {

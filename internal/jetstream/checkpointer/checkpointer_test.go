@@ -242,7 +242,7 @@ func TestPass(t *testing.T) {
 func TestLargeRecordsShutTheGateEarlier(t *testing.T) {
 	for _, test := range []struct {
 		record int
-		most   int64 // the largest memtable total at which the gate stays open
+		most   int64 // the largest total size of the memtables at which publishers do not wait
 	}{{0, 60}, {1, 59}, {10, 50}, {1000, 20}} {
 		r := newRig(t, 1)
 		s := r.add("a", 0, 0)
@@ -268,7 +268,7 @@ func TestReplaying(t *testing.T) {
 	if list := r.Replaying(1); len(list) != 1 || list[0] != Stream(a) {
 		t.Errorf("%d streams after 10 bytes", len(list))
 	}
-	a.table.Set(960) // exactly the burst limit
+	a.table.Set(960) // exactly the total size at which publishers would wait
 	if list := r.Replaying(10); list != nil {
 		t.Errorf("%d streams with small tables", len(list))
 	}
@@ -306,8 +306,9 @@ func (l *racingLog) Size() int64 {
 	return size
 }
 
-// The eraser and the housekeeper trim without waking the checkpointer. Whenever they do,
-// keepBudget leaves the gate open: waiting publishers commit nothing that could wake it again.
+// The eraser and the housekeeper trim the log without waking the checkpointer. Whenever they do,
+// keepBudget must not leave publishers blocked: blocked publishers commit nothing, so nothing would
+// wake it again.
 func TestConcurrentTrimLeavesGateOpen(t *testing.T) {
 	for calls := 1; ; calls++ {
 		r := newRig(t, 200)

@@ -29,7 +29,8 @@ func (c *Checkpointer) Applied(bytes int64, largest int) {
 // Expect sets the size of the records that Regulate leaves room for.
 func (c *Checkpointer) Expect(bytes int) { c.record.Store(int64(bytes)) }
 
-// Regulate shuts and opens the gates, so that publishers cannot outrun the checkpoints.
+// Regulate blocks or unblocks publishers according to the sizes of the log and the memtables, so
+// that publishers cannot outrun the checkpoints.
 func (c *Checkpointer) Regulate() {
 	free, err := c.o.Space.Free()
 	if err != nil {
@@ -59,9 +60,9 @@ func (c *Checkpointer) Pass(t *Table) {
 // Crowded reports whether a stream has to wait for checkpoints before its memtable may grow.
 func (c *Checkpointer) Crowded(t *Table) bool { return c.tableGate.shut.Load() && c.overShare(t) }
 
-// overShare reports whether a stream's publishers wait while the table gate is shut. A small
-// memtable is judged by its growth, not its size: checkpoints skip it, so even a slow stream would
-// exceed a size limit in time.
+// overShare reports whether a stream's publishers must wait while the memtables in total are over
+// their limit. A small memtable is judged by its growth, not its size: checkpoints skip it, so even
+// a slow stream would exceed a size limit in time.
 func (c *Checkpointer) overShare(t *Table) bool {
 	limit := c.limit.Load()
 	return t.Bytes() > limit || t.growth(c.tableGate.shuttings.Load()) > fairShare(limit, c.o.Count())
@@ -73,7 +74,7 @@ func (c *Checkpointer) await(g *gate) {
 	if open == nil {
 		return
 	}
-	c.o.Kick() // this publisher's earlier proposals must not wait with it
+	c.o.Kick() // start committing this publisher's earlier proposals, so that they are not delayed while it waits
 	select {
 	case <-open:
 	case <-c.o.Broken:
@@ -81,9 +82,9 @@ func (c *Checkpointer) await(g *gate) {
 	}
 }
 
-// Replaying counts bytes that are about to be replayed. If the memtables have reached the burst
-// limit, it returns the streams to checkpoint first. So a start needs no more memory than
-// publishing does, however long the log is.
+// Replaying counts bytes that are about to be replayed. If the memtables have reached the size at
+// which publishers would wait, it returns the streams to checkpoint first. So a start needs no more
+// memory than publishing does, however long the log is.
 func (c *Checkpointer) Replaying(bytes int64) []Stream {
 	if !c.Due(bytes) || c.tables.Load() <= Burst*c.o.Budget.Tables {
 		return nil

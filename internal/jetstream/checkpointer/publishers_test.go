@@ -2,11 +2,11 @@ package checkpointer
 
 import "testing"
 
-// A slow stream passes the shut gate whatever its memtable held before, until it has grown by its
-// share.
+// While the memtables are over their limit, a slow stream's publishers may continue until its
+// memtable has grown by its fair share, however large it was before.
 func TestSmallTablesAreJudgedByGrowth(t *testing.T) {
 	r := newRig(t, 1)
-	r.o.Budget.Tables = 12 << 20 // a share is 1 MiB
+	r.o.Budget.Tables = 12 << 20 // each stream's fair share is then 1 MiB
 	busy, slow := &r.add("busy", 0, 0).table, &r.add("slow", 3<<20, 0).table
 	for range 2 {
 		busy.Set(40 << 20)

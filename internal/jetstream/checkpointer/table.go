@@ -7,8 +7,8 @@ import "sync/atomic"
 type Table struct {
 	total *atomic.Int64 // nil if the memtable is not counted
 	bytes atomic.Int64
-	// base is the size when a publisher first found the table gate shut. shutting is gate.shuttings
-	// at that time.
+	// base is the memtable's size when a publisher first found the memtables over their limit.
+	// shutting identifies that occasion: it is the value of gate.shuttings at the time.
 	base, shutting atomic.Int64
 }
 
@@ -18,7 +18,8 @@ func (c *Checkpointer) Count(t *Table) { t.total = &c.tables }
 // Bytes returns the memtable's size.
 func (t *Table) Bytes() int64 { return t.bytes.Load() }
 
-// growth returns how much the memtable has grown since the table gate shut for the given time.
+// growth returns how much the memtable has grown since the memtables went over their limit.
+// shutting identifies that occasion; see gate.shuttings.
 func (t *Table) growth(shutting int64) int64 {
 	if t.shutting.Load() != shutting {
 		t.base.Store(t.Bytes())

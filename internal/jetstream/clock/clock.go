@@ -39,7 +39,8 @@ const (
 	// not as slewing. A jump of warnJump or more is logged.
 	MinJump  = 100 * time.Millisecond
 	warnJump = 10 * time.Second
-	// MaxDowntime is the longest time between two runs that counts towards the age of messages.
+	// MaxDowntime is the longest time between a stop and the next start that counts towards the age
+	// of messages.
 	MaxDowntime = 24 * time.Hour
 	// SaveEvery is the interval at which a clock reading is saved for the next start.
 	SaveEvery = 6 * time.Hour
@@ -50,7 +51,8 @@ const (
 	maxOffsets = 16
 )
 
-// Ages is the age clock.
+// Ages is the age clock, by which messages expire. It follows the monotonic clock, so jumps of the
+// wall clock do not affect it.
 type Ages struct {
 	ahead atomic.Int64 // the age clock minus the wall clock; changed under mu
 	base  int64        // the age clock's reading at monotonic time 0
@@ -144,9 +146,9 @@ func (c *Ages) Now(wall int64, mono time.Duration) (aged int64, leapt time.Durat
 	return wall + c.ahead.Load(), leapt
 }
 
-// Since returns the time that has elapsed on the age clock from the wall time then until aged. A
-// power cut can lose up to LogEvery of the time before an offset changes, and then may lie in that
-// period.
+// Since returns how much the age clock has advanced between the wall time then and the age clock
+// time aged. It tolerates a wall time up to LogEvery after the recorded end of an offset's period,
+// because a power cut can lose that much of the period.
 func (c *Ages) Since(then, aged int64) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,7 +170,7 @@ type Clock struct {
 	log    *slog.Logger
 	onJump func()        // called when a jump needs saving; must not block
 	begun  time.Time     // the time of Start
-	shift  time.Duration // added to Moment in the clock of a replicated stream
+	shift  time.Duration // offset that Moment adds to its result; nonzero only in the clock of a replicated stream
 	ages   Ages
 }
 

@@ -19,8 +19,9 @@ type Follower struct {
 // being opened.
 func (f *Follower) Observe(aged int64) { f.newest, f.arrived = aged, f.Node.Now() }
 
-// Lead returns the stream's clock for a term of this node. Its Moment equals its age clock. last is
-// the latest reading in the stream's state.
+// Lead returns the clock that the stream uses while this node leads it. In that clock, timers
+// (Moment) and message ages use the same time. last is the latest clock reading in the stream's
+// state.
 func (f *Follower) Lead(last Reading) *Clock {
 	now := f.Node.Now()
 	wall := now.UnixNano()
@@ -31,18 +32,19 @@ func (f *Follower) Lead(last Reading) *Clock {
 	if same := wall + last.Aged - last.Wall; time.Duration(same-aged).Abs() < MinJump {
 		aged = same // the wall clocks agree, so ignore the entry's transit time
 	}
-	c := New(f.Node.read, slog.New(slog.DiscardHandler), func() {}) // the node's clock reports leaps
+	c := New(f.Node.read, slog.New(slog.DiscardHandler), func() {}) // no logger is needed: the node's own clock already reports jumps
 	c.begun, c.shift = now, time.Duration(aged-wall)
 	c.ages.Start(Saved{}, Reading{aged, wall}, wall)
 	return c
 }
 
-// MinReadingGap is the minimum time between two clock readings that a leader logs for the same
-// wait.
+// MinReadingGap is the minimum time between two clock readings that a leader logs while one
+// timeout, such as a message's TTL, is pending.
 const MinReadingGap = 5 * time.Second
 
-// NextReading returns when a leader next logs the time during a wait that lasts from since until
-// due. The gap limits how much of the wait a restarted successor can miss.
+// NextReading returns when a leader should next log the time, while a timeout that started at since
+// and ends at due is pending. A new leader that has restarted continues from the last logged time,
+// so the interval limits how much the timeout is extended.
 func NextReading(since, due int64) int64 {
 	return since + min(max((due-since)/8, int64(MinReadingGap)), int64(SaveEvery))
 }

@@ -17,7 +17,8 @@ const (
 )
 
 // Annotation is the subject prefix and origin headers that a hub adds to an export's messages. The
-// chain hash does not cover it, so changing it does not make the edge resend anything.
+// hash by which edge and hub compare their histories does not cover it, so changing it does not
+// make the edge resend anything.
 type Annotation struct {
 	Prefix string // prepended to each subject with a dot; empty: none
 	Edge   string // name of the edge; empty: no headers

@@ -20,7 +20,8 @@ func TestAnnotation(t *testing.T) {
 	}
 }
 
-// An annotated record keeps the edge's original messages, so that the chain hash can be recomputed.
+// A record with an Annotation keeps the edge's original messages, so that the hash of the export's
+// history can be recomputed.
 func TestAnnotatedRecord(t *testing.T) {
 	c := Ingest{
 		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, Gaps: []Gap{{First: 2, Last: 2, Reason: GapOther}},

@@ -31,11 +31,11 @@ const (
 	KindBatch     Kind = 8  // stream: store several messages, or none
 	KindLost      Kind = 9  // stream: drop a damaged message
 	KindSkip      Kind = 10 // stream: skip sequences that lost records may have used
-	KindSweep     Kind = 11 // stream: continue a long removal or sweep
+	KindSweep     Kind = 11 // stream: do the next part of a long removal of messages
 	KindFast      Kind = 12 // stream: store a message of a fast batch
-	KindHold      Kind = 13 // stream: update or end an export's hold
+	KindHold      Kind = 13 // stream: update or end the retention of messages for an export
 	KindAnnotated Kind = 14 // stream: like KindIngest, with an Annotation
-	KindRules     Kind = 15 // stream: newer rules apply from here on
+	KindRules     Kind = 15 // stream: apply later records by a newer version of the replay rules
 	KindCopy      Kind = 16 // stream: append messages of the stream that it copies
 	KindEpoch     Kind = 17 // stream: a new run of the service begins
 	kindStreamEnd Kind = 18
@@ -376,7 +376,7 @@ func (c *Lost) Decode(b []byte) error {
 type Skip struct {
 	To   uint64 // last sequence that is used or skipped
 	More uint64 // number of further sequences to skip after To or the stream's last sequence
-	Time int64  // when the loss was settled, Unix nanoseconds
+	Time int64  // when recovery decided to skip the sequences, Unix nanoseconds
 }
 
 // AppendTo appends the record to dst.
@@ -400,11 +400,12 @@ func (c *Skip) Decode(b []byte) error {
 // Expire removes expired messages and logs the current time. An Expire that removes nothing is also
 // used to log the clocks for the records that follow.
 type Expire struct {
-	// Now is the only field that older versions read and write. They remove the messages whose
-	// timestamps have expired by then. It is 0 if the timestamps do not reflect the messages' ages.
+	// Now is the only field that older versions read and write. These versions remove the messages
+	// whose timestamps have expired by Now. It is 0 if the timestamps do not reflect the messages'
+	// ages.
 	Now  int64
 	Time int64 // wall clock, Unix nanoseconds
-	Aged int64 // age clock; 0: the record has only Now
+	Aged int64 // time on the clock by which messages age; 0: the record has only Now
 	// Below is the first sequence that has not reached the maximum age. It is 0 if no message has
 	// reached it.
 	Below uint64
@@ -468,9 +469,9 @@ func (c *Acked) Decode(b []byte) error {
 	return nil
 }
 
-// Sweep is one piece of a long operation that an earlier record started. With Max, it examines the
+// Sweep is one step of a long operation that an earlier record started. With Max, it examines the
 // next messages of a stream and removes the ones that no consumer needs. With Removal, it continues
-// a removal.
+// a purge or another large removal.
 type Sweep struct {
 	Max uint64 // number of messages to examine
 

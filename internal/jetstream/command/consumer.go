@@ -19,7 +19,7 @@ const (
 	KindConsumerTerm                             // ConsumerEvent: Seq must not be redelivered
 	KindConsumerExhausted                        // ConsumerEvent: Seq has reached max_deliver
 	KindConsumerReset                            // ConsumerEvent: start over at Seq
-	KindConsumerState                            // ConsumerState: start logging a consumer from a snapshot
+	KindConsumerState                            // ConsumerState: create a consumer from a snapshot, and log its state from then on
 	kindConsumerEnd
 )
 

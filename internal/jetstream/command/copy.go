@@ -10,7 +10,8 @@ import (
 // MaxCopyMsgs is the highest number of messages in a [Copy].
 const MaxCopyMsgs = 1 << 16
 
-// Copy stores messages of another stream, the origin, and moves the copy's position atomically.
+// Copy stores messages that a mirror, a source or an import has read from another stream, the
+// origin. It also updates the position in the origin, atomically.
 type Copy struct {
 	Key      string       // the origin's key in the stream's configuration; see api.StreamSource.Key
 	From, To CopyPosition // the position before and after
@@ -31,8 +32,8 @@ type Copy struct {
 type CopyMsg struct {
 	Seq  uint64 // sequence in the origin
 	Time int64  // when the origin stored the message, Unix nanoseconds
-	// Floor is the first sequence that the subject has in the origin, at most Seq. It is 0 except
-	// for imports.
+	// Floor is the lowest sequence that the origin still has on this subject. It is at most Seq,
+	// and is 0 except for imports.
 	Floor   uint64
 	Subject string
 	Header  []byte // aliases the record after Decode
@@ -42,7 +43,7 @@ type CopyMsg struct {
 // CopyStop says why a mirror has stopped for good.
 type CopyStop uint8
 
-// The reasons for a stop. The zero value means that the copy runs.
+// The reasons why a mirror stops. The zero value means that it is still running.
 const (
 	StopRecreated CopyStop = 1 // the origin was deleted and created again
 	StopRestored  CopyStop = 2 // the origin was restored to an older state
@@ -51,15 +52,17 @@ const (
 // CopyPosition records how far a stream has copied an origin.
 type CopyPosition struct {
 	Origin  string // the origin's identity; empty if the origin does not reveal one
-	Through uint64 // the origin's last sequence that is covered
-	// Epoch and Version describe the origin's state. Only the link feed sets them.
+	Through uint64 // the last sequence of the origin that has been copied or skipped
+	// Epoch and Version describe the origin's state. They are set only if the origin is read over
+	// the link between edge and hub.
 	Epoch, Version uint64
 
-	// Feeds leave the following fields alone.
+	// The following fields are maintained by the copying stream. The origin.Feed that reads the
+	// origin does not set them.
 
 	Stop    CopyStop
 	Step    uint64 // number of records applied
-	Skipped uint64 // number of messages that the copy's settings rejected
+	Skipped uint64 // number of messages that the copying stream's settings rejected
 }
 
 // Started reports whether any record has set the position.

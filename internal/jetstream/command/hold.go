@@ -7,8 +7,8 @@ import (
 	"petiole/internal/varint"
 )
 
-// Hold updates or ends an export's hold on a stream. It records how far the hub has stored the
-// stream, which decides the messages that may be removed.
+// Hold updates or ends an export's hold, which makes a stream keep messages until the hub has
+// stored them. It records how far the hub has got, which decides the messages that may be removed.
 type Hold struct {
 	To       string // identifies the export: the name of its stream at the hub
 	Through  uint64 // the hub has durably stored all messages up to this sequence
@@ -23,7 +23,7 @@ const (
 	// HoldLimits keeps limits and max_age from removing messages that the hub lacks. A full stream
 	// then refuses new messages.
 	HoldLimits HoldRules = 1 << 0
-	// HoldFrees removes a message once all holds of the stream have released it.
+	// HoldFrees removes a message as soon as no export of the stream needs it any more.
 	HoldFrees HoldRules = 1 << 1
 	// HoldEnds ends the hold, because the export no longer exists.
 	HoldEnds HoldRules = 1 << 2
@@ -59,11 +59,11 @@ func (r HoldRules) Keep() time.Duration {
 // Evict frees space by removing the oldest messages that exports allow to be dropped.
 type Evict struct {
 	Bytes  uint64 // number of bytes to free
-	Unsent bool   // also drop unsent messages of a drop_oldest export, not only kept copies
+	Unsent bool   // also drop unsent messages of a drop_oldest export, not only messages that the hub already has
 }
 
-// AppendTo appends the record to dst. It is encoded as the end of an unnamed hold, so an older
-// version replays it as a no-op.
+// AppendTo appends the record to dst. It is encoded as a Hold record that ends a hold without a
+// name, so an older version replays it as a no-op.
 func (c Evict) AppendTo(dst []byte) []byte {
 	h := Hold{Through: c.Bytes, Rules: HoldEnds | holdEvicts}
 	if c.Unsent {

@@ -19,7 +19,7 @@ var (
 	ErrDiverged = errors.New("history of the exported stream differs")
 )
 
-// HistorySize is the number of chain points that a [Position] keeps.
+// HistorySize is the number of recent batch ends (see [ChainPoint]) that a [Position] keeps.
 const HistorySize = 32
 
 // Reasons of a [Gap].
@@ -39,8 +39,8 @@ type Ingest struct {
 	Base        uint64   // first sequence of the incarnation
 	First       uint64   // first sequence covered by the batch
 	Through     uint64   // last sequence covered
-	PrevChain   [16]byte // chain hash before First
-	Chain       [16]byte // chain hash after Through
+	PrevChain   [16]byte // running hash of the export's history before First
+	Chain       [16]byte // running hash of the export's history through Through
 	Gaps        []Gap    // covered sequences that have no message, ascending
 	Msgs        []IngestMsg
 	Annotation  Annotation // subject prefix and headers that the hub adds to the messages

@@ -19,7 +19,7 @@ type Stream interface {
 	String() string         // the stream's name in log messages
 	File() *filestore.Store // nil for a memory stream
 	Repairing() bool        // the stream's file is being repaired
-	Removing() bool         // a long removal is running, which would make a compacted copy stale
+	Removing() bool         // many messages are being removed, so a compacted copy would soon be out of date
 	Checkpoint() error
 	// Postponed receives the reason why the file cannot be compacted yet, or nil if no compaction
 	// is waiting.
@@ -29,7 +29,7 @@ type Stream interface {
 // Options configure a Compactor. All are required.
 type Options struct {
 	Every      time.Duration // interval of the search for files worth compacting
-	ScrubFirst time.Duration // delay from the start to the first scrub
+	ScrubFirst time.Duration // delay from the start until the files are first read to check for damage
 
 	Streams iter.Seq[Stream]
 	Serves  func(Stream) bool // reports whether the stream is neither deleted nor offline

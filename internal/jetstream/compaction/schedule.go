@@ -28,7 +28,7 @@ func (s *schedule) due(x Stream, st storage.State, now time.Time) bool {
 	return !(known && fine == st) && !now.Before(s.later[x])
 }
 
-// small records that a file needs no compaction.
+// small records that the stream's file needs no compaction while the stream stays in state st.
 func (s *schedule) small(x Stream, st storage.State) { s.fine[x] = st }
 
 // done records that a file has been compacted.

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// scrubEvery is the time from the end of one scrub to the start of the next.
+	// scrubEvery is the time from the end of one scrub to the start of the next. A scrub reads all
+	// files to check them for damage.
 	scrubEvery = 7 * 24 * time.Hour
 	// scrubRate is the number of bytes that a scrub reads per second.
 	scrubRate = 2 << 20

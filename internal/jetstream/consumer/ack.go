@@ -76,8 +76,8 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 			return
 		}
 		if m.retain {
-			// Retention needs to see every acknowledged message, so each earlier pending message
-			// gets its own record.
+			// The stream's retention policy must be told of each acknowledged message, so write a
+			// separate record for each earlier pending message.
 			m.expired = m.expired[:0]
 			for _, s := range m.order.q[m.order.head:] {
 				if _, ok := m.pend[s]; ok && s < seq {
@@ -100,14 +100,14 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 	m.ackOne(kind, t, seq, replyTo)
 }
 
-// delivered reports whether a message at or after sseq was delivered. That is possible for a
-// last-per-subject consumer.
+// delivered reports whether a message at or after m.sseq, where the search for new messages starts,
+// has already been delivered. That is possible for a last-per-subject consumer.
 func (m *Machine) delivered(seq uint64) bool { _, ok := m.pend[seq]; return ok }
 
 func (m *Machine) ackOne(kind command.Kind, t int64, seq uint64, replyTo string) {
 	dseq := m.pend[seq].dseq
 	m.setAcked(seq, t)
-	// Apply ignores a record whose consumer sequence is 0.
+	// Use a consumer sequence of at least 1, because Apply ignores a record in which it is 0.
 	m.record(kind, seq, max(dseq, 1), t, replyTo)
 	if m.retain && !m.durable {
 		m.env.Sink.Acked(seq, false)

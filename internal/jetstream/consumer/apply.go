@@ -7,10 +7,12 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// This file holds the transitions of the logged state. The live machine calls the same functions
-// immediately and emits a record. The logged machine calls them when it applies that record.
+// This file holds the changes to the part of a consumer's state that is in the log. The machine
+// that serves clients makes each change immediately and emits a record. The replica's machine calls
+// the same functions when it applies that record.
 
-// record sends an event to the log. An unlogged consumer responds to ackReply immediately instead.
+// record sends an event to the log. A consumer whose state is not logged responds to ackReply
+// immediately instead.
 func (m *Machine) record(kind command.Kind, seq, dseq uint64, t int64, ackReply string) {
 	m.dirty = true
 	if !m.durable {
@@ -36,7 +38,7 @@ func (m *Machine) Apply(cmd []byte) error {
 			return fmt.Errorf("consumer %q: %w", m.name, err)
 		}
 		m.applyDelivered(c)
-		c.Ranges = c.Ranges[:0] // m.run must hold only unrecorded deliveries
+		c.Ranges = c.Ranges[:0] // c is m.run, which must hold only deliveries that have no record yet
 		return nil
 	}
 	e := &m.event
@@ -125,7 +127,8 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	m.dseq = dseq + 1
 	m.lastDlv = t
 	if m.skip.len() > 0 && attempt == 1 {
-		// Also drop earlier list entries: their messages were removed and skipped.
+		// Also drop the earlier entries of the last-per-subject list: their messages were removed
+		// from the stream and never delivered.
 		if m.skip.removeThrough(seq); m.skip.len() == 0 {
 			m.sseq = max(m.resume, seq+1)
 		} else {
@@ -142,7 +145,7 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	}
 	var p pending
 	known := false
-	if !ahead { // a sequence above lastS cannot be pending
+	if !ahead { // a message beyond the highest delivered sequence cannot already be pending
 		p, known = m.pend[seq]
 	}
 	if attempt > 1 {
@@ -160,13 +163,14 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	m.rearm(seq, p)
 }
 
-// forget removes a message from pend, and advances the ack floor if it was the lowest.
+// forget removes a message from the unacknowledged ones, and advances the ack floor if it was the
+// lowest.
 func (m *Machine) forget(seq uint64) bool {
 	m.rdq.remove(seq)
 	if _, ok := m.pend[seq]; !ok {
 		return false
 	}
-	first := m.order.peek() == seq // nearly always
+	first := m.order.peek() == seq // nearly always true, because clients mostly acknowledge in order
 	if !first {
 		low, _ := m.lowest()
 		first = low == seq
@@ -181,7 +185,7 @@ func (m *Machine) forget(seq uint64) bool {
 	return true
 }
 
-// settle moves the ack floor to the last delivery. Nothing may be pending.
+// settle moves the ack floor to the last delivery. Call it only when no message is unacknowledged.
 func (m *Machine) settle() {
 	m.order.reset()
 	m.dues = m.dues[:0]
@@ -277,7 +281,7 @@ func (m *Machine) applyReset(seq uint64) {
 	m.sseq, m.dseq, m.lastS = seq, 1, seq-1
 	m.floorD, m.floorS = 0, seq-1
 	m.lastDlv, m.lastAck = 0, 0
-	if m.cfg.AckPolicy == api.AckFlowControl { // the client that owed a response has started over
+	if m.cfg.AckPolicy == api.AckFlowControl { // the client has restarted, so it will not answer the outstanding flow control request
 		m.fcID, m.fcSize, m.out, m.maxOut = "", 0, 0, fcStart
 	}
 	if m.live {

@@ -9,7 +9,7 @@ import (
 	"petiole/storage"
 )
 
-// maxCutRead is the longest removed span whose subjects a Backlog reads.
+// maxCutRead is the longest range of removed messages that a Backlog reads to learn their subjects.
 const maxCutRead = 4096
 
 // Backlog counts a new consumer's pending messages before the consumer exists. Search visits the
@@ -19,7 +19,8 @@ type Backlog struct {
 	filter storage.Filter
 	from   uint64
 
-	// Search writes these. Hashes stand for the names, of which there may be millions.
+	// Search writes the following fields. They hold hashes in place of subject names, of which
+	// there may be millions.
 	seed   maphash.Seed
 	counts map[uint64]uint64
 	total  uint64
@@ -30,8 +31,9 @@ type Backlog struct {
 	invalid  bool // messages of unknown subjects were removed
 }
 
-// NewBacklog returns the backlog of a consumer that is about to be created. It returns nil if the
-// consumer counts quickly by itself: it starts near the stream's end, or searches no subjects.
+// NewBacklog returns a counter for the pending messages of a consumer that is about to be created.
+// It returns nil if counting is quick anyway: the consumer starts near the stream's end, or its
+// filter needs no search of the subjects.
 func NewBacklog(msgs Messages, cfg *api.ConsumerConfig, stream *api.StreamConfig) *Backlog {
 	patterns := cfg.Filters()
 	if !slices.ContainsFunc(patterns, storage.HasWildcard) || selectsStream(patterns[0], stream) || NeedsLasts(cfg, stream) {
@@ -54,8 +56,9 @@ func NewBacklog(msgs Messages, cfg *api.ConsumerConfig, stream *api.StreamConfig
 	return b
 }
 
-// selectsStream reports whether pattern is a literal prefix of all the stream's subjects and ">",
-// as the filter of a whole bucket is. The store counts such a filter without a search.
+// selectsStream reports whether pattern consists of a literal prefix that all the stream's subjects
+// share, followed by ">". The filter for a whole key-value bucket is an example. The store counts
+// the messages of such a filter without a search.
 func selectsStream(pattern string, stream *api.StreamConfig) bool {
 	prefix, ok := strings.CutSuffix(pattern, ">")
 	return ok && !storage.HasWildcard(prefix) &&
@@ -111,8 +114,8 @@ func (b *Backlog) RangeRemoving(msgs Messages, name string, span storage.Span) {
 // Invalidate records that messages of unknown subjects were removed.
 func (b *Backlog) Invalidate() { b.invalid = true }
 
-// count returns the number of messages from sequence from on that f selects. It reports false if b
-// counted something else.
+// count returns the number of messages that f selects, starting at the sequence from. It reports
+// false if b cannot be used, for example because it was made for another filter or start.
 func (b *Backlog) count(msgs Messages, f storage.Filter, from uint64) (n uint64, ok bool) {
 	first := msgs.State().First
 	if b == nil || !b.complete || b.invalid || !sameSet(f.Patterns, b.filter.Patterns) || max(from, first) != max(b.from, first) {

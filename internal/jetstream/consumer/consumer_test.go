@@ -193,7 +193,7 @@ func TestNakTermProgress(t *testing.T) {
 	r.ack(4, "-NAK 500ms", "")
 	r.pass(500 * time.Millisecond)
 	r.want("in:1x3")
-	r.ack(2, "+WPI", "") // at 3.5 s
+	r.ack(2, "+WPI", "") // the time is now 3.5 s
 	r.pass(9 * time.Second)
 	r.want("in:2x3")
 	r.pass(time.Second)
@@ -488,7 +488,7 @@ func TestRateLimit(t *testing.T) {
 }
 
 func TestReplayOriginal(t *testing.T) {
-	r := newRig(t, "a", "b", "c") // a second apart
+	r := newRig(t, "a", "b", "c") // the messages are stored a second apart
 	r.start(api.ConsumerConfig{DeliverSubject: "d", ReplayPolicy: api.ReplayOriginal})
 	r.want("d:1")
 	r.pass(999 * time.Millisecond)
@@ -505,7 +505,7 @@ func TestReplayOriginal(t *testing.T) {
 // A late timer does not delay the next message, unless it is very late.
 func TestReplayOriginalMakesUpForLateTimers(t *testing.T) {
 	for late, gap := range map[time.Duration]time.Duration{3 * time.Millisecond: 997 * time.Millisecond, 300 * time.Millisecond: time.Second} {
-		r := newRig(t, "a", "b", "c") // a second apart
+		r := newRig(t, "a", "b", "c") // the messages are stored a second apart
 		r.start(api.ConsumerConfig{DeliverSubject: "d", ReplayPolicy: api.ReplayOriginal})
 		r.want("d:1")
 		r.now = r.now.Add(time.Second + late)
@@ -522,7 +522,7 @@ func TestReplayOriginalMakesUpForLateTimers(t *testing.T) {
 func TestReplayOriginalRedelivers(t *testing.T) {
 	cfg := explicit
 	cfg.ReplayPolicy, cfg.AckWait = api.ReplayOriginal, 400*time.Millisecond
-	r := newRig(t, "a", "b", "c").start(cfg) // a second apart
+	r := newRig(t, "a", "b", "c").start(cfg) // the messages are stored a second apart
 	r.next("in", "10")
 	r.want("in:1")
 	r.pass(950 * time.Millisecond)
@@ -670,8 +670,9 @@ func TestMemoryConsumer(t *testing.T) {
 	}
 }
 
-// Retention follows the log. A message is needed until its ack record is applied, even if the live
-// machine has seen the acknowledgement. Snapshots from older versions may be ahead of the log.
+// Retention follows the log. A message is needed until its ack record is applied, even if the
+// machine that serves clients has already seen the acknowledgement. Snapshots from older versions
+// may be ahead of the log.
 func TestNeededUntilLogged(t *testing.T) {
 	for _, tc := range []struct {
 		policy api.AckPolicy
@@ -813,7 +814,7 @@ func TestReset(t *testing.T) {
 	if err != nil || seq != 2 {
 		t.Fatal(seq, err)
 	}
-	r.ack(1, "", "") // recorded before the reset is applied, but void
+	r.ack(1, "", "") // this record is emitted before the reset is applied, but must have no effect
 	before := len(r.sink.records)
 	r.sink.records = append(r.sink.records, cmd)
 	if err := r.m.Apply(cmd); err != nil {

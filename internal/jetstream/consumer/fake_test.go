@@ -204,7 +204,7 @@ func (s *fakeSink) Acked(seq uint64, logged bool) {
 
 // rig is a consumer "C" of stream "S" with a clock.
 type rig struct {
-	skew  func() time.Duration // of the wall clock; nil: none
+	skew  func() time.Duration // offset of the wall clock from the rig's clock; nil: none
 	t     testing.TB
 	st    *fakeStore
 	sink  *fakeSink

@@ -11,14 +11,15 @@ import "petiole/internal/jetstream/command"
 //
 // Clients have seen the live machine's floor, so the live machine records it.
 
-// floorTime marks a Progress record whose Seq and DSeq are the floor. Older versions
-// ignore the record, because the message at the floor is not pending.
+// floorTime is the special Time value of a Progress record that sets the ack floor to its Seq and
+// DSeq. Older versions ignore the record, because the message at the floor is not pending.
 const floorTime = 0
 
-// SyncFloor records the live machine's floor if the logged machine has caught up but has a
-// different floor. Call it after logged has applied a record or a purge.
+// SyncFloor writes m's ack floor to the log if logged, the machine that applies m's records, has
+// caught up but has a different floor. Call it after logged has applied a record or a purge.
 func (m *Machine) SyncFloor(logged *Machine) {
-	// During a long removal m may drop a pending message before logged does.
+	// Also compare the pending counts: during a long removal of messages, m may drop a pending
+	// message before logged does.
 	caughtUp := m.rev == logged.rev && len(m.pend) == len(logged.pend)
 	if caughtUp && (m.floorS != logged.floorS || m.floorD != logged.floorD) {
 		m.record(command.KindConsumerProgress, m.floorS, m.floorD, floorTime, "")

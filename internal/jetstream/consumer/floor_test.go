@@ -7,7 +7,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// follower is a logged machine that applies a rig's records with a delay.
+// follower is a machine that only applies a rig's log records, and does so with a delay.
 type follower struct {
 	r       *rig
 	m       *Machine
@@ -35,7 +35,7 @@ func (f *follower) catchUp() {
 	}
 }
 
-// remove removes a message ahead of the records that are not applied yet.
+// remove removes a message from the stream before the outstanding records are applied.
 func (f *follower) remove(seq uint64) {
 	if subject, ok := f.r.st.remove(seq); ok {
 		f.m.MsgRemoved(seq, subject)
@@ -60,7 +60,7 @@ func (f *follower) reload() {
 	}
 }
 
-// takeOver applies all records and serves from the result, as a restart does.
+// takeOver applies all records and makes the resulting machine serve clients, as a restart does.
 func (f *follower) takeOver() {
 	f.catchUp()
 	f.r.m = f.m.Clone()
@@ -68,7 +68,8 @@ func (f *follower) takeOver() {
 	f.r.pump()
 }
 
-// A restart keeps the ack floor that clients saw, even if a removal overtook records.
+// A restart keeps the ack floor that clients saw, even if a message was removed before earlier
+// consumer records were applied.
 func TestFloorAfterOvertakingRemoval(t *testing.T) {
 	for _, tc := range []struct {
 		name   string

@@ -24,8 +24,9 @@ func (m *Machine) needsFlowAck() bool {
 	return m.cfg.AckPolicy == api.AckFlowControl && m.active && m.fcID == "" && len(m.pend) > 0
 }
 
-// flowDelivered follows a delivery. It asks at half of max_ack_pending, so that deliveries continue
-// while the client stores the first half.
+// flowDelivered is called after each delivery, and decides when to send a flow control request. It
+// sends one at half of max_ack_pending, so that deliveries continue while the client stores the
+// first half.
 func (m *Machine) flowDelivered(now int64) {
 	switch {
 	case !m.needsFlowAck():
@@ -36,7 +37,8 @@ func (m *Machine) flowDelivered(now int64) {
 	}
 }
 
-// flowAck acknowledges the deliveries through seq. After a reset, a client may be ahead of them.
+// flowAck acknowledges the deliveries through seq. After a consumer reset, seq may lie beyond the
+// last delivery.
 func (m *Machine) flowAck(now int64, seq uint64) {
 	if m.cfg.AckPolicy == api.AckFlowControl {
 		m.ack(command.KindConsumerAck, now, min(seq, m.lastS), "")
@@ -63,8 +65,8 @@ func validateFlowAck(cfg *api.ConsumerConfig) *api.Error {
 	return nil
 }
 
-// interrupt shows a mirror or a source a gap in the consumer's sequences. It then replaces the
-// consumer at once, instead of waiting for missed heartbeats.
+// interrupt sends a mirror or a source a heartbeat that shows a gap in the consumer's sequences.
+// The receiver then replaces the consumer at once, instead of waiting for missed heartbeats.
 func (m *Machine) interrupt() {
 	if m.active && m.cfg.FlowControl && (m.cfg.ForCopy() || m.cfg.AckPolicy == api.AckFlowControl) {
 		m.dseq++

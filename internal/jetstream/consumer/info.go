@@ -21,7 +21,7 @@ func (m *Machine) Info(now time.Time) *api.ConsumerInfo {
 		PushBound:      m.cfg.Push() && m.active,
 	}
 	if m.cfg.MaxDeliver == 1 {
-		in.NumRedelivered = 0 // redeliv holds only exhausted messages
+		in.NumRedelivered = 0 // these are not redeliveries: redeliv holds only messages that have reached max_deliver
 	}
 	if m.paused {
 		in.Paused, in.PauseRemaining = true, m.cfg.PauseUntil.Sub(m.wall(now))

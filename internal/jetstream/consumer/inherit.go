@@ -27,17 +27,18 @@ func (h *inheritance) covers(now int64, ref AckRef) bool {
 	return now <= h.until && ref.Seq <= h.last && ref.ConsumerSeq >= h.dseq && ref.ConsumerSeq-h.dseq < maxInherited
 }
 
-// Inherit tells the machine that another leader may have served the consumer before. Call it after
-// Start. A consumer with max_deliver 1 inherits nothing, because it delivers only after the record
-// commits.
+// Inherit tells the machine that another leader may have served the consumer before, so that it
+// accepts acknowledgements of deliveries that never reached the log. Call it after Start. A
+// consumer with max_deliver 1 accepts none, because it delivers only after the record commits.
 func (m *Machine) Inherit(now time.Time) {
 	if m.durable && m.cfg.MaxDeliver != 1 {
 		m.inherited = inheritance{m.dseq, m.env.Messages.State().Last, now.UnixNano() + max(m.ackWait(0), int64(time.Minute))}
 	}
 }
 
-// adopt records the unrecorded delivery that ref refers to, and the deliveries that must have
-// preceded it. They then become ordinary pending messages.
+// adopt handles an acknowledgement of a delivery that the previous leader made but never logged. It
+// logs that delivery and those that must have preceded it. They then become ordinary pending
+// messages.
 func (m *Machine) adopt(now int64, ref AckRef) {
 	if ref.Seq < m.sseq || !m.inherited.covers(now, ref) {
 		return
@@ -45,7 +46,8 @@ func (m *Machine) adopt(now int64, ref AckRef) {
 	if msg, err := m.env.Messages.Load(ref.Seq); err != nil || msg.Time != ref.Time {
 		return
 	}
-	// Each first delivery uses one consumer sequence, so ref limits their number.
+	// Each first delivery uses one consumer sequence, so ref.ConsumerSeq limits how many deliveries
+	// can be missing from the log.
 	seqs := m.undelivered(ref.Seq, int(ref.ConsumerSeq-m.inherited.dseq)+1)
 	if !slices.Contains(seqs, ref.Seq) {
 		return

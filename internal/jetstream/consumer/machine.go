@@ -30,9 +30,9 @@ const (
 	// errorWait is the retry delay after a store read error.
 	errorWait = int64(time.Second)
 
-	// resetRevs is the amount by which a reset advances the record counter. Apply then ignores
-	// records that were emitted before the reset but logged after it. No consumer emits this many
-	// records while a reset is in flight.
+	// resetRevs is the amount by which a consumer reset advances Machine.rev, which numbers the
+	// consumer's records. Apply then ignores records that were emitted before the reset but logged
+	// after it. No consumer emits this many records while a reset is in flight.
 	resetRevs = 1 << 32
 
 	defaultInactive = 5 * time.Second
@@ -61,11 +61,11 @@ type Machine struct {
 	filter    storage.Filter // zero if everything is selected
 	likely    bool           // the filter equals the stream's subjects, so most messages match
 	durable   bool           // the machine emits log records
-	retain    bool           // the stream's retention needs Sink.Acked calls
+	retain    bool           // the stream has interest or work-queue retention, so Sink.Acked must be called
 	ackPrefix []byte         // "$JS.ACK.<stream>.<consumer>."
 	inactive  int64          // inactive threshold with jitter, ns; 0: none
 
-	// Logged state.
+	// The following state is logged and checkpointed.
 	rev     uint64             // number of records emitted or applied
 	sseq    uint64             // stream sequence at which the search for the next message starts
 	dseq    uint64             // consumer sequence of the next delivery
@@ -73,13 +73,13 @@ type Machine struct {
 	floorD  uint64             // acknowledgement floor, consumer sequence
 	floorS  uint64             // acknowledgement floor, stream sequence
 	pend    map[uint64]pending // by stream sequence
-	redeliv map[uint64]uint64  // redeliveries by stream sequence; kept when exhausted
-	rdq     rdqueue            // queue of messages due for redelivery, a subset of pend
+	redeliv map[uint64]uint64  // number of redeliveries by stream sequence; an entry stays after max_deliver is reached
+	rdq     rdqueue            // unacknowledged messages that are due for redelivery
 	skip    seqList            // last-per-subject: the sequences to deliver first, ascending
-	resume  uint64             // stream sequence at which delivery continues once skip is empty
+	resume  uint64             // last-per-subject: the stream sequence at which delivery continues after the list in skip
 	// unsettled holds messages that a snapshot from an older version shows as acknowledged,
-	// although their ack record is not applied yet. The stream must keep them until it is. It is
-	// used only if retain is set.
+	// although their ack record is not applied yet. The stream must keep them until that record is
+	// applied. The field is used only with interest or work-queue retention.
 	unsettled map[uint64]struct{}
 	lastDlv   int64   // time of the last delivery, Unix ns; 0: never
 	lastAck   int64   // time of the last acknowledgement
@@ -87,10 +87,10 @@ type Machine struct {
 	order     fifo    // the sequences in pend, ascending; may include stale ones
 	dues      dueHeap // pend ordered by due time; may include stale entries
 
-	// Live state.
+	// The following state exists only in a machine that serves clients. It is not logged.
 	live     bool
 	npc      int64  // number of messages that await their first delivery
-	npf      uint64 // last sequence included in npc
+	npf      uint64 // last stream sequence that the count in npc includes
 	active   bool   // push: the deliver subject has a subscriber
 	idle     int64  // push: when the last subscriber left; pull: last activity
 	paused   bool
@@ -99,7 +99,7 @@ type Machine struct {
 	hold     int64 // no delivery before this time, for example because of a rate limit
 	maxOut   int   // flow control window; 0: none
 	out      int   // bytes sent that flow control has not confirmed
-	fcSize   int   // bytes that the response to fcID confirms
+	fcSize   int   // bytes that the response to the outstanding flow control request will confirm
 	fcID     string
 	fcCount  uint64
 	fcAt     int64 // when to ask for acknowledgements; see needsFlowAck
@@ -116,12 +116,12 @@ type Machine struct {
 	pinUntil     int64
 	inherited    inheritance
 
-	// Scratch space. A run is one call of deliver.
+	// Buffers and counters that are reused. A "run" here is one call of deliver.
 	run      command.ConsumerDelivered
 	event    command.ConsumerEvent
 	runs     uint64
-	runBytes int // bytes delivered in this run
-	asked    int // push: runBytes at the last congestion check
+	runBytes int // bytes delivered in the current call of deliver
+	asked    int // push: the value of runBytes when the subscriber was last checked for congestion
 	ahead    []storage.Message
 	aheadAt  int
 	// aheadSize is the size in bytes of the last read-ahead.
@@ -131,7 +131,7 @@ type Machine struct {
 	buf       []byte // reply subject
 	hdr       []byte // header blocks of status messages
 	msgHdr    []byte // header block of a message
-	cmd       []byte // records
+	cmd       []byte // buffer for encoding log records
 	acked     []uint64
 	expired   []uint64
 }
@@ -213,8 +213,9 @@ func New(name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Mach
 	return NewFrom(nil, name, cfg, created, env)
 }
 
-// NewFrom is New with a precomputed list, or nil. The machine takes ownership of the list. A replay
-// would compute a different list, so the machine must be unlogged or be logged as a snapshot.
+// NewFrom is like New, but takes the list of each subject's last message from lasts, unless that is
+// nil. The machine takes ownership of the list. A replay would compute a different list, so the
+// consumer must either not be logged or be logged as a snapshot.
 func NewFrom(lasts *Lasts, name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Machine {
 	m := newMachine(name, cfg, created, env)
 	m.sseq = m.start(lasts)
@@ -268,13 +269,13 @@ func (m *Machine) start(lasts *Lasts) uint64 {
 	return max(min(seq, st.Last+1), first)
 }
 
-// Start makes the machine live. It drops references to removed messages, counts the backlog and
-// sets the timers. Call it once, after replay or right after New. Then call Pump, and call Tick no
-// later than Deadline.
+// Start prepares the machine to serve clients. It drops references to removed messages, counts the
+// undelivered ones and sets the timers. Call it once, after replay or right after New. Then call
+// Pump, and call Tick no later than Deadline.
 func (m *Machine) Start(now time.Time) { m.StartFrom(nil, now) }
 
-// StartFrom is Start with a backlog that was counted earlier, or nil. It ignores a backlog of
-// another filter or start position.
+// StartFrom is like Start, but takes the number of undelivered messages from b, unless that is nil.
+// It ignores a b that was counted for another filter or start position.
 func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.live = true
 	m.idle = now.UnixNano()
@@ -283,7 +284,8 @@ func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.recountFrom(b)
 	m.schedule()
 	m.pause(now)
-	// The checkpoint was ahead of the log, and the log lost these records. Emit them again.
+	// The checkpoint contains these acknowledgements, but the log has lost their records. Emit the
+	// records again.
 	for _, seq := range slices.Sorted(maps.Keys(m.unsettled)) {
 		m.record(command.KindConsumerAck, seq, 1, now.UnixNano(), "")
 	}
@@ -314,8 +316,9 @@ func (m *Machine) rewindTimes(now int64) {
 	m.dirty = true
 }
 
-// followClock is rewindTimes for a logged machine, which sees a clock change only in the times of
-// records. It tolerates one minute, because records are not strictly ordered by time.
+// followClock shifts the consumer's timestamps back if a record's time t shows that the clock was
+// set back. A machine that only applies records has no other way to notice that. It tolerates one
+// minute, because records are not strictly ordered by time.
 func (m *Machine) followClock(t int64) {
 	if max(m.lastDlv, m.lastAck)-t > int64(time.Minute) {
 		m.rewindTimes(t)
@@ -355,10 +358,10 @@ func (m *Machine) Created() time.Time { return m.created }
 // Config returns the current configuration, which must not be changed.
 func (m *Machine) Config() *api.ConsumerConfig { return m.cfg }
 
-// Kept reports whether a consumer's state belongs in the log. In addition to [Logged], that
-// includes a replicated stream's durable consumers with memory storage, which must survive a leader
-// change. Replay depends on Logged, so it cannot change; these consumers enter the log as a
-// snapshot instead.
+// Kept reports whether a consumer's state must be written to the log. That is true if [Logged] is,
+// and also for a replicated stream's durable consumers with memory storage, which must survive a
+// leader change. Logged cannot include those, because replay of old records depends on its result.
+// They enter the log as a snapshot instead.
 func Kept(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
 	return Logged(cfg, stream, replicated) || replicated && cfg.Durable != ""
 }
@@ -375,7 +378,8 @@ func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) 
 // after a restart; its creation need not be logged.
 func (m *Machine) Durable() bool { return m.durable }
 
-// Keep makes the machine emit records from now on. The owner must have logged a Snapshot first.
+// Keep makes the machine emit log records from now on. The caller must have logged a Snapshot
+// first.
 func (m *Machine) Keep() { m.durable = true }
 
 // Update replaces the configuration with one that [ValidateUpdate] has accepted. The machine takes

@@ -29,7 +29,7 @@ func (m *Machine) MsgsAppended(first, last uint64, n int64) {
 	switch {
 	case !m.live:
 		return
-	case m.npf >= first || m.sseq > first: // some are already counted, or lie before the start
+	case m.npf >= first || m.sseq > first: // some of the messages are already counted, or lie before the consumer's position
 		m.recount()
 		return
 	}
@@ -88,7 +88,8 @@ func (m *Machine) RangeRemoved(name string, span storage.Span) {
 	m.purged(span)
 }
 
-// backlogIn counts a live consumer's backlog in span, of one stored subject unless name is empty.
+// backlogIn counts the consumer's undelivered messages in span. If name is not empty, it counts
+// only that subject.
 func (m *Machine) backlogIn(name string, span storage.Span) int64 {
 	span.First = max(span.First, m.backlogFrom())
 	if !m.live || span.First > span.Last || name != "" && !m.Wants(name) {
@@ -111,8 +112,8 @@ func (m *Machine) purged(span storage.Span) {
 	}
 }
 
-// Recount recounts a live consumer's backlog. It is used during a long removal, which is reported
-// only when it ends.
+// Recount counts the consumer's undelivered messages again. It keeps the count current during a
+// long removal of messages, of which consumers are notified only at the end.
 func (m *Machine) Recount() {
 	if m.live {
 		m.recount()

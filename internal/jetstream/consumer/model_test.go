@@ -112,7 +112,7 @@ func (m *model) observe() {
 				m.fatalf("gave %d up after %d attempts of %d", a.StreamSeq, a.Deliveries, m.attempts[a.StreamSeq])
 			}
 			m.given[a.StreamSeq] = true
-			delete(m.pend, a.StreamSeq) // the floor stays
+			delete(m.pend, a.StreamSeq) // the ack floor does not move
 		}
 	}
 	m.advised = len(m.sink.advisories)
@@ -252,7 +252,7 @@ func TestModel(t *testing.T) {
 			},
 			"snapshot": func(*rapid.T) { log.reload() },
 			"restart": func(*rapid.T) {
-				m.asked = 0 // requests are lost
+				m.asked = 0 // waiting pull requests do not survive a restart
 				log.takeOver()
 			},
 			"": func(*rapid.T) { m.check() },

@@ -24,9 +24,9 @@ type request struct {
 	hb       int64 // heartbeat interval, ns; 0: none
 	hbAt     int64 // next heartbeat
 	group    api.PriorityGroup
-	grouped  bool   // the request was JSON, so group is valid
-	listened uint64 // last run that found interest in reply
-	asked    int    // runBytes at the last congestion check in that run
+	grouped  bool   // the request body was JSON, so its priority group fields are valid
+	listened uint64 // identifies the last call of deliver that found a subscriber on the reply subject
+	asked    int    // the value of runBytes when that call last checked the client for congestion
 }
 
 func (r *request) priority() int {
@@ -293,9 +293,9 @@ func (m *Machine) checkGroup(now int64, g *api.PriorityGroup) string {
 	return ""
 }
 
-// prune removes expired requests and sends due heartbeats. If eos is set, no messages are left, and
-// it also ends no_wait requests. If listen is set, it also drops requests whose reply subject has
-// no interest.
+// prune removes expired pull requests and sends due heartbeats. eos means that no messages are left
+// to deliver: prune then also ends no_wait requests. If listen is set, it also drops requests whose
+// reply subject has no subscriber.
 func (m *Machine) prune(now int64, eos, listen bool) {
 	if m.wait.len() == 0 {
 		m.wait.next = 0
@@ -355,7 +355,8 @@ func (m *Machine) pick(now int64, size int) *request {
 		if m.cfg.PriorityPolicy == api.PriorityPinnedClient {
 			switch {
 			case m.pinID != "" && r.group.ID == "":
-				// Clients without the pin are on standby.
+				// Only the pinned client gets messages, so move this request to the end of the
+				// queue.
 				m.wait.cycle()
 				if cycled++; cycled >= m.wait.len() {
 					return nil
@@ -415,8 +416,8 @@ func (m *Machine) pick(now int64, size int) *request {
 	return nil
 }
 
-// serve accounts for a message sent to the request at the head of the queue. It reports whether the
-// request is complete.
+// serve updates the counts of the pull request at the head of the queue after a message was sent to
+// it. It reports whether the request is complete.
 func (m *Machine) serve(now int64, r *request, size int) (done bool) {
 	m.wait.account(r, -1)
 	if r.bytes > 0 {

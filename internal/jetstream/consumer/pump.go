@@ -62,10 +62,10 @@ const (
 	stopEnd      = iota // no messages are left
 	stopPending         // max_ack_pending is reached
 	stopReceiver        // no client can take another message
-	stopHold            // delivery pauses until Machine.hold
+	stopHold            // delivery is paused until the time in Machine.hold
 	stopBudget          // this Pump has reached its limit
 	stopError           // the store failed
-	stopExpired         // the next message is about to be removed
+	stopExpired         // the next message has expired and is about to be removed
 )
 
 // deliver sends messages until it has to stop, and returns the reason.
@@ -264,8 +264,8 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	}
 	size := len(msg.Subject) + len(b) + len(msg.Header) + len(msg.Data)
 
-	// Check the replay pace and the rate limit before picking a request, so that a pick never has
-	// to be undone.
+	// Check the replay pace and the rate limit before choosing a pull request, so that the choice
+	// never has to be undone.
 	if m.pace && m.paceLast != 0 && attempt == 1 {
 		if gap := msg.Time - m.paceLast; gap > int64(time.Millisecond) && now < m.paceAt+gap {
 			m.hold = m.paceAt + gap
@@ -335,7 +335,7 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	return max(size, 1), 0
 }
 
-// addToRun adds a delivery to the current run's record.
+// addToRun adds a delivery to the log record that the current call of deliver is building.
 func (m *Machine) addToRun(seq, attempt uint64) {
 	if !m.durable {
 		return
@@ -349,7 +349,7 @@ func (m *Machine) addToRun(seq, attempt uint64) {
 	m.run.Ranges = append(m.run.Ranges, command.Range{First: seq, Count: 1, Attempt: attempt})
 }
 
-// flush records what the run has delivered so far.
+// flush writes one log record for the deliveries that have none yet.
 func (m *Machine) flush(now int64) {
 	clear(m.ahead)
 	m.ahead, m.aheadAt = m.ahead[:0], 0
@@ -413,10 +413,10 @@ func (m *Machine) heartbeat(subject string) {
 // askFlow sends a flow control request.
 func (m *Machine) askFlow() {
 	m.fcCount++
-	id := m.fcCount // it only has to differ from earlier ones
+	id := m.fcCount // the ID only has to differ from those of earlier requests
 	if m.cfg.AckPolicy == api.AckFlowControl {
-		// The response may also reach a consumer of the same name in another account or domain,
-		// where it must acknowledge nothing.
+		// Add the creation time to make the ID unique. The response may also reach a consumer of
+		// the same name in another account or domain, where it must acknowledge nothing.
 		id += uint64(m.created.UnixNano())
 	}
 	m.fcID = "$JS.FC." + m.env.Stream.Name + "." + m.name + "." + strconv.FormatUint(id, 36)

@@ -52,7 +52,7 @@ func (f *fifo) filter(keep func(uint64) bool) {
 type rdqueue struct {
 	q    []rdentry
 	head int
-	in   map[uint64]uint64 // maps a sequence to the number of its valid entry
+	in   map[uint64]uint64 // maps each queued sequence to the number of its current entry; other entries are stale
 	n    uint64
 }
 

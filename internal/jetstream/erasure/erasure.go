@@ -48,11 +48,12 @@ type Stream interface {
 	// Holds returns the first log record that the stream needs, or 0 if it needs none.
 	Holds() storage.LSN
 	// ToErase returns the sequences to erase from the stream's file (see List.InFile), and the last
-	// record that the stream has applied. Erased records that the first n have been erased.
+	// record that the stream has applied. The method Erased reports that the first n of them have
+	// been erased.
 	ToErase() (seqs []uint64, applied storage.LSN)
 	Erased(n int)
-	// Logged records that the log has been erased through upTo. It reports whether that changed the
-	// stream's list, and whether the list has entries left.
+	// Logged tells the stream that the log has been overwritten through upTo. It reports whether
+	// that changed the stream's list of messages to erase, and whether the list has entries left.
 	Logged(upTo storage.LSN) (changed, more bool)
 }
 
@@ -88,8 +89,9 @@ type Eraser struct {
 	o     Options
 	now   chan struct{}
 	limit *rate.Limiter
-	// upTo is the record through which the log is being erased, or 0. It stays fixed while a stream
-	// still needs those records, because each later target would seal another segment.
+	// upTo is the record through which the log is being erased, or 0. It is not raised while a
+	// stream still needs those records, because each higher target would force the log to start
+	// another segment.
 	upTo   storage.LSN
 	warned bool // the warning about a delayed erasure has been logged
 }
@@ -206,7 +208,7 @@ var errHeld = errors.New("a stream that is offline, or being repaired, needs the
 
 // checkpointed checkpoints the stream until it needs no log record through upTo.
 func (e *Eraser) checkpointed(s Stream, upTo storage.LSN) error {
-	for range 2 { // the first checkpoint may write only an older frozen memtable
+	for range 2 { // twice, because the first checkpoint may only finish an earlier one and miss the latest changes
 		if from := s.Holds(); from == 0 || from > upTo {
 			return nil
 		}
@@ -234,15 +236,16 @@ func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
 }
 
 func (e *Eraser) eraseSegments(upTo storage.LSN, pace func(bytes int) error) error {
-	// The next segment reuses a spare file, which must not have old messages after the segment's
-	// end.
+	// Overwrite the log's recycled files first. The next segment reuses one of them, and erased
+	// messages must not survive in the part that it does not fill.
 	if err := e.o.Log.ClearSpares(pace); err != nil {
 		return err
 	}
 	if err := e.o.Log.Seal(upTo); err != nil {
 		return err
 	}
-	// Only whole segments are trimmed, so the records written before the seal must go too.
+	// Only whole segments can be trimmed, so erase through the end of the segment that was just
+	// closed.
 	end := e.o.Log.Newest() - 1
 	if err := e.o.Log.Commit(); err != nil {
 		return err

@@ -19,9 +19,9 @@ import (
 // log reuses it, which it does while it is busy.
 type fakeLog struct {
 	first, newest storage.LSN
-	spare         storage.LSN // the last record whose data a spare file contains; 0 if the spares are clean
+	spare         storage.LSN // the last record whose data a recycled file still contains; 0 if they are all overwritten
 	busy          bool
-	reused        storage.LSN // the same for the current segment's file, after the segment's end
+	reused        storage.LSN // the last old record that the current segment's file still contains after the segment's end
 }
 
 func (l *fakeLog) Oldest() storage.LSN { return l.first }
@@ -49,7 +49,7 @@ func (l *fakeLog) ClearSpares(pace func(int) error) error {
 // fake is a stream without a file.
 type fake struct {
 	holds  storage.LSN
-	pinned int32 // 1: checkpoints do not release the log; accessed atomically
+	pinned int32 // if 1, checkpoints do not free the stream's log records; accessed atomically
 	list   List
 }
 
@@ -106,8 +106,8 @@ func TestEraseLog(t *testing.T) {
 	}
 }
 
-// While a stream needs the log, the erasure is retried without sealing a segment each time, and
-// logs one warning. Afterwards the message leaves the list.
+// While a stream needs the log's old records, the erasure is retried without starting a new segment
+// each time, and logs one warning. Afterwards the message leaves the list.
 func TestTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, s := &fakeLog{first: 1, newest: 11}, &fake{holds: 3, pinned: 1}

@@ -16,7 +16,8 @@ const Key = "erase"
 // List holds a stream's deleted messages that files may still contain, in the order of deletion.
 // The stream's lock guards it.
 type List struct {
-	// Lasting keeps Key, with an empty value, after the list becomes empty. See [List.Repeat].
+	// Lasting makes the store keep Key, with an empty value, after the list becomes empty. That
+	// shows that the stream has erased messages before; see [List.Repeat].
 	Lasting bool
 
 	used  bool // the list has had an entry
@@ -27,21 +28,21 @@ type List struct {
 
 type message struct {
 	seq uint64
-	at  storage.LSN // the deletion's record or a later one; only earlier records contain the message
+	at  storage.LSN // the LSN of the deletion, or a later one; only earlier log records contain the message
 }
 
-// Add adds a message that the record at has deleted.
+// Add adds a message that was deleted by the log record with the LSN at.
 func (l *List) Add(seq uint64, at storage.LSN) {
 	l.msgs, l.dirty, l.used = append(l.msgs, message{seq, at}), true, true
 }
 
-// Repeat requests that the log be erased through at, if a lasting list has ever had an entry. It
-// reports whether the list has changed.
+// Repeat requests that the log be overwritten again, through the LSN at. It does so only if Lasting
+// is set and the list has ever had an entry. It reports whether the list has changed.
 func (l *List) Repeat(at storage.LSN) bool {
 	if !l.used || len(l.msgs) > 0 {
 		return false
 	}
-	l.Add(0, at) // no message has this sequence
+	l.Add(0, at) // a placeholder entry: no message has sequence 0
 	return true
 }
 
@@ -121,7 +122,7 @@ func (l *List) Changes(kvs []storage.KV) []storage.KV {
 // Saved records that the next checkpoint includes the current list.
 func (l *List) Saved() { l.dirty = false }
 
-// Touch undoes Saved.
+// Touch marks the list as changed, so that the next checkpoint writes it.
 func (l *List) Touch() { l.dirty = true }
 
 // Settled reports whether the list is empty and a checkpoint has recorded that.

@@ -13,7 +13,8 @@ type Replica interface {
 	Stream
 	// Save checkpoints everything applied before the call, or fails.
 	Save() error
-	// EraseLog overwrites the entries through a saved index.
+	// EraseLog overwrites the Raft log's entries through upTo, which a checkpoint must already
+	// cover.
 	EraseLog(ctx context.Context, upTo storage.LSN) error
 }
 

@@ -25,7 +25,7 @@ import (
 // The valid copy is the newest one whose LSN the store's checkpoint has reached.
 const bucketPositions = "positions"
 
-// posCopy is the copy of a position as of a checkpoint.
+// posCopy is the meta database's backup of an export position, as of one checkpoint.
 type posCopy struct {
 	lsn   storage.LSN
 	value []byte // encoded as in the store
@@ -71,8 +71,8 @@ func positionKey(g storage.GroupID, key string) string {
 	return strconv.FormatUint(uint64(g), 10) + "/" + strings.TrimPrefix(key, stream.PrefixPos)
 }
 
-// CopyPositions saves copies of the positions that the coming checkpoint at lsn will write. applied
-// is the LSN of the store's current checkpoint.
+// CopyPositions backs up, in the meta database, the export positions that the coming checkpoint at
+// lsn will write. applied is the LSN of the store's current checkpoint.
 func CopyPositions(meta *metadb.DB, g storage.GroupID, lsn, applied storage.LSN, positions []storage.KV) error {
 	var kvs []metadb.KV
 	for _, kv := range positions {
@@ -103,8 +103,8 @@ func CopyPositions(meta *metadb.DB, g storage.GroupID, lsn, applied storage.LSN,
 	return nil
 }
 
-// EachPosition calls fn for the copy of each of a stream's positions as of at. It calls damaged for
-// unreadable copies.
+// EachPosition calls fn with the backup of each of a stream's export positions, as of the
+// checkpoint at. It calls damaged for unreadable backups.
 func EachPosition(meta *metadb.DB, g storage.GroupID, at storage.LSN, fn func(export string, value []byte), damaged func(key string, err error)) error {
 	prefix := positionKey(g, "")
 	return meta.ForEachIntact(bucketPositions, prefix, func(key string, value []byte) error {
@@ -117,7 +117,7 @@ func EachPosition(meta *metadb.DB, g storage.GroupID, at storage.LSN, fn func(ex
 	}, damaged)
 }
 
-// DropPositions removes the copies of a deleted stream's positions.
+// DropPositions removes the backups of a deleted stream's export positions.
 func DropPositions(meta *metadb.DB, g storage.GroupID) error {
 	var kvs []metadb.KV
 	drop := func(key string) { kvs = append(kvs, metadb.KV{Key: key}) }

@@ -29,7 +29,8 @@ import (
 //	       └───┴────────┘└────────────────────┴───────────────┴──────────────┘
 const bucketRuns = "runs"
 
-// Run describes a stream's exports under one incarnation.
+// Run describes how far a stream was exported during one run of the server. The incarnation number
+// identifies the run.
 type Run struct {
 	Incarnation uint64
 	Acked       uint64 // a sequence that the hub is known to have reached
@@ -39,10 +40,10 @@ type Run struct {
 // Running is the value of Run.Last for the current run, which has no end yet.
 const Running = math.MaxUint64
 
-// MaxRuns limits the number of runs kept for one stream.
+// MaxRuns limits the number of server runs whose export progress is kept for one stream.
 const MaxRuns = 1024
 
-// History holds the export runs of all streams.
+// History records how far each stream was exported during each run of the server.
 type History struct {
 	meta *metadb.DB
 	log  *slog.Logger
@@ -52,12 +53,12 @@ type History struct {
 	groups map[storage.GroupID]*runs
 }
 
-// runs holds the runs of one stream.
+// runs holds one stream's export progress for each run of the server.
 type runs struct {
 	uid  [16]byte
 	list []Run // in the order of their last update
-	// unsettled is set if the stream has been offline since the start, so that earlier runs in the
-	// list may still be marked Running.
+	// unsettled is set if the stream has been offline since the server started. Its last sequence
+	// is then unknown, so entries for earlier server runs may still be marked Running.
 	unsettled bool
 }
 
@@ -90,8 +91,8 @@ func decodeRuns(b []byte) (*runs, error) {
 	return r, nil
 }
 
-// settle ends the listed runs at opened, the stream's last sequence at the start. It reports
-// whether any run has changed.
+// settle marks the earlier server runs as ended at opened, the stream's last sequence when this
+// server started. It reports whether any entry has changed.
 func (r *runs) settle(opened uint64) (changed bool) {
 	r.unsettled = false
 	for i := range r.list {
@@ -105,9 +106,9 @@ func (r *runs) settle(opened uint64) (changed bool) {
 // NewHistory returns the history kept in a meta database. Call Open before using it.
 func NewHistory(meta *metadb.DB, log *slog.Logger) *History { return &History{meta: meta, log: log} }
 
-// Open loads the history and ends the earlier runs. Call it before any stream takes a message.
-// opened holds the last sequence of each online stream. waiting reports whether an offline stream
-// may come online later. put writes to the meta database.
+// Open loads the history and marks the earlier server runs as ended. Call it before any stream
+// stores a new message. opened holds the last sequence of each online stream. waiting reports
+// whether an offline stream may come online later. put writes to the meta database.
 func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.GroupID) bool, put func(bucket string, kvs ...metadb.KV) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -158,7 +159,7 @@ func (b *History) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
 	}
 }
 
-// of returns a stream's runs. The caller holds mu.
+// of returns a stream's export history. The caller holds mu.
 func (b *History) of(g storage.GroupID, uid [16]byte) *runs {
 	r := b.groups[g]
 	if r == nil || r.uid != uid {
@@ -168,23 +169,25 @@ func (b *History) of(g storage.GroupID, uid [16]byte) *runs {
 	return r
 }
 
-// OpenedAt returns a stream's last sequence at the start of the current run.
+// OpenedAt returns the last sequence that a stream had when the server started.
 func (b *History) OpenedAt(g storage.GroupID) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.opened[g]
 }
 
-// List returns a stream's runs. The caller owns the slice.
+// List returns how far a stream was exported during each run of the server. The caller owns the
+// slice.
 func (b *History) List(g storage.GroupID, uid [16]byte) []Run {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Clone(b.of(g, uid).list)
 }
 
-// Note adds runs of a stream, replacing those with the same incarnations. If durable is set, it
-// also writes them to the meta database. The most recently saved runs are kept longest, because a
-// hub's run matters however many later runs have sent nothing.
+// Note adds entries to a stream's export history, replacing those with the same incarnation
+// numbers. If durable is set, it also writes them to the meta database. The most recently updated
+// entries are kept longest: the run in which a hub last received messages stays relevant, however
+// many later runs have sent nothing.
 func (b *History) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -55,7 +55,7 @@ type Options struct {
 	Dir    string
 	FS     vfs.FS
 	Create bool // the file may not exist yet
-	Draft  bool // with Create: see msgstore.Options.Draft
+	Draft  bool // with Create: put off syncing the new file; see msgstore.Options.Draft
 	Accept bool // open the file even if it is a stale copy
 	Open   func(dir string, o msgstore.Options) (Backing, error)
 	// WithRoom calls fn. If the disk was full, it frees space and calls fn again.
@@ -136,7 +136,8 @@ func (f *Store) ensureOpen() error {
 			return f.checkDamage(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
 		}
 	}
-	// Each attempt waits for the budget, so that retries leave a scarce descriptor to the evictor.
+	// Each attempt waits until the limit on open files allows it, so that a retry does not take a
+	// descriptor that the evictor needs.
 	err := f.o.WithRoom(func() error { return f.open(o) })
 	if err != nil && f.o.Unopened != nil {
 		f.o.Unopened(err)
@@ -180,7 +181,7 @@ func (f *Store) Rest() (bool, error) {
 	if f.st == nil || f.refs.Load() != 0 {
 		return false, nil
 	}
-	f.remember() // State and Applied may read the cache as soon as refs is negative
+	f.remember() // fill the cache first: State and Applied may read it as soon as refs is negative
 	if !f.refs.CompareAndSwap(0, -closedBias) {
 		return false, nil
 	}
@@ -209,7 +210,8 @@ func (f *Store) checkDamage(err error) error {
 	return err
 }
 
-// damageError is damage, with the number of repairs that preceded it.
+// damageError wraps an error about damage with the file's repair count at that time. Outdated
+// compares the count.
 type damageError struct {
 	error
 	repairs uint64
@@ -343,7 +345,7 @@ func (f *Store) NumPending(filter storage.Filter, seq uint64) uint64 {
 	switch s := f.State(); {
 	case s.Last < seq:
 		return 0
-	case s.Deleted == 0 && len(filter.Patterns) == 0: // a closed file stays closed
+	case s.Deleted == 0 && len(filter.Patterns) == 0: // answer from the cached state, so that a closed file need not be opened
 		return min(s.Last-max(seq, 1)+1, s.Msgs)
 	}
 	st, err := f.Acquire()
@@ -518,7 +520,8 @@ func (f *Store) Peek(fn func(Maintainable) error) error {
 	return fn(t)
 }
 
-// Install installs the file if it is an open draft. It reports a lost draft to Options.Damaged.
+// Install makes a new file permanent if it is open and has never been synced. If the new file turns
+// out to be lost, Install reports that to Options.Damaged.
 func (f *Store) Install() error { return f.checkDamage(f.Peek(Maintainable.Install)) }
 
 // RemoveDir durably removes a directory and its contents. A missing directory is not an error.
@@ -530,7 +533,8 @@ func RemoveDir(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// Remove the message file first: without it the rest is not taken for a store.
+	// Remove the message file first, so that after a crash the remaining files are not mistaken for
+	// a store.
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int {
 		switch {
 		case a.Name() == msgstore.FileName:

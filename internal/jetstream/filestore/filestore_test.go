@@ -8,7 +8,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Expiry removes all messages below the result, so a file that does not open must not raise it.
+// Expiry removes all messages below the result of SeqAtTime. So if the file does not open, the
+// result must not be too high.
 func TestSeqAtTimeWithoutFile(t *testing.T) {
 	f := New(Options{
 		Dir: t.TempDir(), Create: true, // the directory stays empty, so the second open fails

@@ -34,7 +34,7 @@ type Journal struct {
 	lost        loss.Records
 	rulesFrom   ruleStarts
 
-	rulesSaved bool // owned by the caller of SaveRules
+	rulesSaved bool // the starts of the replay rules have been saved; only the caller of SaveRules uses it
 	applied    atomic.Uint64
 
 	trimMu sync.Mutex // held to block trimming; guards start after recovery
@@ -52,7 +52,7 @@ func (j *Journal) Open(meta *metadb.DB, o wal.Options) (ordering.Log, error) {
 	if err := j.loadRules(); err != nil {
 		return nil, err
 	}
-	o.MaxPending = min(64<<20, j.budget/8) // on top of the budget
+	o.MaxPending = min(64<<20, j.budget/8) // proposals that are not written yet may take this many bytes in addition to the log's budget
 	o.OnSpace, o.KeepFree, o.OnTrim, o.Log = j.space.OnLog, space.LowWater, j.saveStart, j.log
 	if err := j.space.With(func() (err error) { j.wal, err = wal.Open(o); return err }); err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (j *Journal) Size() int64 { return j.wal.Size() }
 // Stats returns the log's counters.
 func (j *Journal) Stats() wal.Stats { return j.wal.Stats() }
 
-// Segments returns the view that the eraser needs.
+// Segments returns the log as the interface through which the eraser overwrites segments.
 func (j *Journal) Segments() erasure.Log { return j.wal }
 
 // Applied returns the last record that the engine has applied.
@@ -102,7 +102,7 @@ func (j *Journal) Applied() storage.LSN { return storage.LSN(j.applied.Load()) }
 // SetApplied sets the value that Applied returns.
 func (j *Journal) SetApplied(lsn storage.LSN) { j.applied.Store(uint64(lsn)) }
 
-// Trim recycles the records below the one that needed returns.
+// Trim recycles the log's records below the LSN that the function needed returns.
 func (j *Journal) Trim(needed func() storage.LSN) error {
 	j.trimMu.Lock()
 	defer j.trimMu.Unlock()
@@ -116,8 +116,8 @@ func (j *Journal) Hold(fn func(oldest storage.LSN)) {
 	fn(j.wal.Oldest())
 }
 
-// Scan calls fn for a group's records from from through upTo, lost for gaps, and note for segment
-// summaries.
+// Scan reads the log between the LSNs from and upTo. It calls fn for each record of group g, lost
+// for each gap, and note for each segment summary.
 func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.SegmentSummary)) error {
 	missing := j.lost.Of(g, from)
 	j.trimMu.Lock()

@@ -18,7 +18,7 @@ func (j *Journal) report(l wal.Lost, lost func(wal.Lost) error) error {
 	case l.Before && j.start.Replaced(j.wal.ID()):
 		return nil // CheckEnd reports the whole log as lost
 	case l.Before && j.start.From == 0:
-		l.Room = 0 // the records may have been trimmed, not lost
+		l.Room = 0 // do not assume lost messages: the records may just have been trimmed
 	case l.Room == wal.RoomSegment:
 		l.Room = j.segmentSize
 	case l.Room == wal.RoomLog:
@@ -27,7 +27,7 @@ func (j *Journal) report(l wal.Lost, lost func(wal.Lost) error) error {
 	return lost(l)
 }
 
-// Preview reads the intact records before Replay.
+// Preview calls fn for each intact record of the log. Recovery uses it to look ahead before Replay.
 func (j *Journal) Preview(fn func(wal.Record) error) error {
 	return j.wal.ReplayLossy(fn, func(wal.Lost) error { return nil })
 }
@@ -53,7 +53,8 @@ func (j *Journal) CheckEnd(newest storage.LSN, lost func(wal.Lost) error) error 
 	return j.wal.SkipTo(l.Last + 1)
 }
 
-// Recovered ends recovery. It saves the rules and the log's start.
+// Recovered ends recovery. It saves which version of the replay rules applies to new records, and
+// where the log must begin.
 func (j *Journal) Recovered() error {
 	j.rulesFrom.begin(j.Applied() + 1)
 	if err := j.SaveRules(); err != nil {

@@ -21,13 +21,14 @@ import (
 // may run next.
 const bucketRules = "rules"
 
-// noRules is the start of rules that have applied no record.
+// noRules is the start LSN of a version of the replay rules that has not been used for any record.
 const noRules = ^storage.LSN(0)
 
-// ruleStarts holds the first LSN of each version of the rules. The first version has no entry.
+// ruleStarts holds the first LSN of each version of the replay rules. The first version has no
+// entry.
 type ruleStarts [stream.RulesCurrent + 1]storage.LSN
 
-// begin sets next as the start of all rules that have not applied a record yet.
+// begin sets next as the start LSN of every version of the replay rules that has not been used yet.
 func (s *ruleStarts) begin(next storage.LSN) {
 	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
 		s[r] = min(s[r], next)
@@ -36,7 +37,8 @@ func (s *ruleStarts) begin(next storage.LSN) {
 
 func rulesKey(r stream.Rules) string { return strconv.Itoa(int(r)) }
 
-// loadRules reads where the rules begin. A new or older store lacks entries.
+// loadRules reads the LSN at which each version of the replay rules begins. A new store, or one of
+// an older version, lacks entries.
 func (j *Journal) loadRules() error {
 	j.rulesSaved = true
 	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
@@ -45,8 +47,8 @@ func (j *Journal) loadRules() error {
 			return fmt.Errorf("reading the log's replay rules: %w", err)
 		}
 		from, err := strconv.ParseUint(string(b), 10, 64)
-		// An older version's clean stop removes only the entries that it knows. The remaining
-		// entries then start before their predecessors, and are invalid.
+		// An older program removes only the entries that it knows when it stops cleanly. The entry
+		// of a newer rules version then starts before its predecessor, and is invalid.
 		if j.rulesFrom[r] = storage.LSN(from); err != nil || j.rulesFrom[r] < j.rulesFrom[r-1] {
 			j.rulesFrom[r], j.rulesSaved = noRules, false
 		}
@@ -54,7 +56,8 @@ func (j *Journal) loadRules() error {
 	return nil
 }
 
-// SaveRules saves where the rules begin, once. On a full disk the next call retries.
+// SaveRules saves the LSN at which each version of the replay rules begins, unless that is already
+// done. On a full disk the next call retries.
 func (j *Journal) SaveRules() error {
 	if j.rulesSaved {
 		return nil
@@ -80,7 +83,7 @@ func (j *Journal) forgetRules() error {
 	return j.meta.Put(bucketRules, entries...)
 }
 
-// Rules returns the rules by which a record was first applied.
+// Rules returns the version of the replay rules by which a record was first applied.
 func (j *Journal) Rules(lsn storage.LSN) stream.Rules {
 	r := stream.RulesCurrent
 	for r > stream.RulesFirst && lsn < j.rulesFrom[r] {

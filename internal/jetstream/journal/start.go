@@ -36,8 +36,9 @@ func (j *Journal) saveStart(next storage.LSN) error {
 	return err
 }
 
-// MarkClean records before a clean stop that no log record is needed, if needed confirms that.
-// anyParked reports whether spilled records may still need their rules.
+// MarkClean is called before a clean stop. If needed reports that no log record is needed,
+// MarkClean saves that fact. anyParked reports whether offline streams have records in spill files,
+// whose versions of the replay rules must then stay recorded.
 func (j *Journal) MarkClean(needed func() storage.LSN, anyParked func() bool) error {
 	j.trimMu.Lock()
 	defer j.trimMu.Unlock()

@@ -106,7 +106,8 @@ func (d Dir) Write(path string, b []byte) error {
 	return errors.Join(err, f.Close(), d.FS.SyncDir(filepath.Dir(path)))
 }
 
-// OnlyDraft reports whether a stream's directory holds at most a draft. It changes nothing.
+// OnlyDraft reports whether a stream's directory holds nothing but a new file that was never
+// synced, if that. It changes nothing.
 func OnlyDraft(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, msgstore.FileName))
 	return errors.Is(err, fs.ErrNotExist) && NeverUsed(dir)
@@ -127,13 +128,13 @@ func NeverUsed(dir string) bool {
 	}
 	for _, f := range entries {
 		if f.Name() != msgstore.FileName && f.Name() != msgstore.HighWaterFile {
-			return false // such as a spill file
+			return false // the directory has another file, such as an offline stream's spilled records
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		return len(entries) == 0
 	}
-	s, err := msgstore.Open(dir, msgstore.Options{Strict: true}) // a damaged store may only look empty
+	s, err := msgstore.Open(dir, msgstore.Options{Strict: true}) // open strictly, because a damaged store might otherwise look empty
 	if err != nil {
 		return false
 	}

@@ -25,7 +25,7 @@ type span struct {
 	Time  int64  `json:"time"` // when the loss was found, Unix ns
 	// Until is the stream's first sequence at the first checkpoint after the loss was found, or
 	// Last+1 if that is higher. Once the stream starts above Until, its limits would have removed
-	// the messages anyway.
+	// the lost messages anyway, so the span is forgotten.
 	Until uint64 `json:"until"`
 }
 

@@ -45,7 +45,7 @@ func TestMessages(t *testing.T) {
 		{1, storage.Span{}, "20 3 7"},
 		{7, storage.Span{}, "20 7"},
 		{0x25, storage.Span{}, "20"},
-		{0x25, storage.Span{First: 2, Last: 0x24}, "2 20"}, // everything before first is lost, so no limit has passed the span
+		{0x25, storage.Span{First: 2, Last: 0x24}, "2 20"}, // the stream starts after the span only because of the loss, so the span is kept
 		{0x25, storage.Span{}, "2 20"},
 		{0x26, storage.Span{}, "20"},
 		{0x26, storage.Span{First: 7, Last: 0x90}, "20 7"}, // reuses the key of a dropped span

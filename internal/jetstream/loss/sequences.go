@@ -21,11 +21,12 @@ import (
 // The zero value means that nothing is lost.
 type Sequences struct {
 	skip uint64      // the number of sequences that may be lost after the stream's last one
-	open bool        // records may be lost before the next one
+	open bool        // the log may have lost records between the last applied record and the next one
 	from storage.LSN // the first record that may be lost
 }
 
-// Open reports whether records may be lost before the next one.
+// Open reports whether the log may have lost records between the last applied record and the next
+// one.
 func (q *Sequences) Open() bool { return q.open }
 
 // Missing returns the number of sequences that lost records may have used and that are not skipped
@@ -49,8 +50,8 @@ func (q *Sequences) Lose(l *wal.Lost, from storage.LSN, last uint64, configs ...
 	q.skip += most
 }
 
-// Note refines the estimate with a segment summary. last is the last sequence of group g. A later
-// record may refine it further.
+// Note uses a log segment's summary to refine the estimate of how many sequences were lost. last is
+// the last sequence of the stream with group ID g. A later record may refine the estimate further.
 func (q *Sequences) Note(n *wal.SegmentSummary, g storage.GroupID, last uint64) {
 	if !q.open {
 		return

@@ -8,8 +8,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// Local is the Log of a single node. It wraps the write-ahead log, and keeps the tags of lazy
-// records, which that log does not carry.
+// Local is the Log of a single node. It wraps the write-ahead log. That log does not carry the
+// proposer's tag for records from ProposeLazy, so Local keeps those tags itself.
 type Local struct {
 	log     *wal.Log
 	waiting atomic.Int64 // the number of entries in tags; lets Tag skip the lock when it is 0

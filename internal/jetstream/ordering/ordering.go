@@ -27,7 +27,8 @@ type Proposer interface {
 // Log orders the records of groups. All methods may be called from any goroutine.
 type Log interface {
 	Proposer
-	// KickOrCommit is Kick for a goroutine that may wait for the disk.
+	// KickOrCommit starts committing the pending proposals, like Kick. It may do the commit on the
+	// calling goroutine, so the caller must be able to wait for the disk.
 	KickOrCommit()
 	// ProposeEntry appends a record that was committed elsewhere. It does not wait, and may use the
 	// log's reserved space, so that one slow node does not stall the others.

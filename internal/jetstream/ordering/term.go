@@ -20,7 +20,7 @@ type Term struct {
 	number uint64
 	kicks  *Kicks
 
-	queued    atomic.Bool // the term is listed in kicks
+	queued    atomic.Bool // the term has new proposals and is already listed in kicks
 	ended     atomic.Bool
 	abandoned chan struct{}
 }
@@ -89,7 +89,8 @@ func (t *Term) Backlog() uint64 { return t.log.Backlog() }
 // Abandoned implements [Proposer].
 func (t *Term) Abandoned() <-chan struct{} { return t.abandoned }
 
-// Kicks collects the terms that have new proposals. The zero value is ready for use.
+// Kicks collects the replicated streams' Terms that have new proposals, so that one call can start
+// all their commits. The zero value is ready for use.
 type Kicks struct {
 	waiting atomic.Bool // terms is not empty
 	mu      sync.Mutex
@@ -105,7 +106,7 @@ func (k *Kicks) add(t *Term) {
 	}
 }
 
-// Kick kicks the collected terms.
+// Kick starts committing the proposals of all collected Terms.
 func (k *Kicks) Kick() {
 	if !k.waiting.Load() {
 		return

@@ -19,7 +19,7 @@ const (
 	msgOverhead = int(unsafe.Sizeof(command.CopyMsg{}))
 )
 
-// batch is a Batch of deliveries, with what the feed needs to confirm it.
+// batch is a Batch of deliveries, with the details needed to acknowledge it to the origin stream.
 type batch struct {
 	Batch
 	size int
@@ -30,7 +30,7 @@ type batch struct {
 	free   []byte // the unused end of the last block
 }
 
-// An idle feed keeps no buffers.
+// The buffers are pooled, so that an idle mirror or source keeps none.
 var (
 	batches = sync.Pool{New: func() any { return new(batch) }}
 	blocks  = sync.Pool{New: func() any { return new([blockSize]byte) }}

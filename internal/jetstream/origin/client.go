@@ -27,13 +27,14 @@ var (
 	errRerouted     = errors.New("the route to the origin has changed")
 )
 
-// client sends a copy's requests to the JetStream API of its origin.
+// client sends the requests of a mirror or a source to the JetStream API of the stream that it
+// copies, its origin.
 type client struct {
 	req      *Request
 	self     *broker.ClientInfo
 	prefix   string        // the origin's API prefix
 	domain   bool          // the origin is in another JetStream domain
-	rerouted chan struct{} // signals that the interest in prefix has changed; nil unless domain is set
+	rerouted chan struct{} // signals that the origin's API has gained or lost subscribers; nil unless domain is set
 	timeout  time.Duration
 }
 
@@ -45,7 +46,7 @@ func newClient(req *Request) client {
 	if x := req.Source.External; x != nil && x.APIPrefix != "" {
 		c.prefix = strings.TrimSuffix(x.APIPrefix, ".")
 	}
-	t := strings.Split(req.Account.Mapped(c.prefix+".INFO"), ".") // the server's own domain is a mapping
+	t := strings.Split(req.Account.Mapped(c.prefix+".INFO"), ".") // resolve subject mappings first: one of them turns this server's own domain into the local API prefix
 	if len(t) == 4 && t[0] == "$JS" && t[2] == "API" && !req.Account.Asks(c.prefix+".>") {
 		c.domain, c.timeout = true, maxTimeout
 	}
@@ -106,15 +107,16 @@ func (c *client) request(ctx context.Context, timeout time.Duration, op string, 
 // consumerInfo describes a consumer that is ready to deliver.
 type consumerInfo struct {
 	*api.ConsumerInfo
-	subject  string // where the deliveries arrive in the copy's account
-	identity string // the origin's
+	subject  string // the subject on which the deliveries arrive in the account of the copying stream
+	identity string // the identity of the origin stream
 }
 
 // validIdentity matches an identity that fits into a position and into Nats-Stream-Source.
 var validIdentity = regexp.MustCompile(`^[!-~]{0,64}$`)
 
-// startConsumer creates a consumer that starts after pos, or resets the one that the copy names.
-// The copy subscribes only afterwards, because a reset restarts the consumer's sequences.
+// startConsumer creates a consumer on the origin stream that starts after pos, or resets the
+// existing consumer that the configuration names. The caller must subscribe only afterwards,
+// because a reset restarts the consumer's sequences.
 func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (*consumerInfo, error) {
 	var res api.ConsumerInfoResponse
 	var info consumerInfo
@@ -128,7 +130,7 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 		cfg := c.consumerConfig(pos)
 		info.subject = cfg.DeliverSubject
 		header, err = c.createConsumer(ctx, cfg, wire.WithHeader(nil, expect, api.HeaderRequiredLevel, "4"), &res)
-		if errors.Is(err, api.ErrRequiredApiLevel) || errors.Is(err, api.ErrInvalidJSON) { // nats-server before 2.14
+		if errors.Is(err, api.ErrRequiredApiLevel) || errors.Is(err, api.ErrInvalidJSON) { // nats-server before 2.14 rejects the request with one of these errors
 			res, cfg.Sourcing, cfg.Name = api.ConsumerInfoResponse{}, false, cfg.Name+"_"+rand.Text()[:8]
 			header, err = c.createConsumer(ctx, cfg, nil, &res)
 		}
@@ -142,7 +144,7 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	info.ConsumerInfo, info.identity = res.ConsumerInfo, cmp.Or(string(identity), pos.Origin)
 	switch {
 	case errors.Is(err, api.ErrConsumerStreamIdentityMismatch) && pos.Origin != "":
-		return nil, &Diverged{} // the next consumer reveals the new identity
+		return nil, &Diverged{} // the origin was recreated; the response to the next request will have its new identity
 	case err != nil:
 		return nil, err
 	case info.ConsumerInfo == nil || info.Config == nil || !validIdentity.MatchString(info.identity):
@@ -159,7 +161,7 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 
 func (c *client) createConsumer(ctx context.Context, cfg *api.ConsumerConfig, header []byte, res *api.ConsumerInfoResponse) ([]byte, error) {
 	op := "CONSUMER.CREATE." + c.req.Source.Name
-	if cfg.FilterSubject != "" { // permissions and exports can then limit the filter
+	if cfg.FilterSubject != "" { // put the filter in the request's subject, so that permissions and account exports can restrict it
 		op += "." + cfg.Name + "." + cfg.FilterSubject
 	}
 	body, err := json.Marshal(&api.CreateConsumerRequest{Stream: c.req.Source.Name, Config: *cfg})
@@ -169,8 +171,8 @@ func (c *client) createConsumer(ctx context.Context, cfg *api.ConsumerConfig, he
 	return c.request(ctx, c.timeout, op, header, body, res)
 }
 
-// consumerName returns the name of the copy's consumer. It derives from the copy's UID, because
-// many edges have copies of the same name.
+// consumerName returns the name of the consumer to create on the origin stream. It derives from the
+// UID of the copying stream, because many edges may have streams of the same name.
 func (c *client) consumerName() string {
 	kind := "JS_SRC_"
 	if c.req.Mirror {
@@ -192,7 +194,7 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 		AckPolicy: api.AckNone, FlowControl: true, Heartbeat: heartbeat, Direct: true, Sourcing: true,
 		Metadata: map[string]string{metadata + "stream": c.req.Config.Name, metadata + "acc": c.self.Account},
 	}
-	if c.domain { // the subscription may take long to reach the origin
+	if c.domain { // in another domain, the subscription to the deliveries may take long to reach the origin's server
 		cfg.Heartbeat, cfg.InactiveThreshold = domainHeartbeat, domainHeartbeat
 	}
 	if filters := src.Filters(); len(filters) == 1 {
@@ -211,9 +213,9 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	return cfg
 }
 
-// checkHistory returns [Diverged] if the origin's last sequence is below the copy's position. The
-// copy may lack the permission to ask, so the check is skipped unless the response comes about as
-// fast as the last one, which took rtt.
+// checkHistory returns [Diverged] if the origin stream's last sequence is below pos. The request
+// may be denied without any response, so the check is skipped unless a response comes about as fast
+// as the previous one, which took rtt.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
 	if pos.Through == 0 || info.NumPending > 0 && info.Delivered.Stream >= pos.Through {
 		return nil
@@ -229,14 +231,16 @@ func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *comm
 	return ctx.Err()
 }
 
-// deleteConsumer reports whether the origin has deleted the copy's consumer, or has none.
+// deleteConsumer deletes the consumer on the origin stream. It reports whether the consumer is
+// gone, which includes that it never existed.
 func (c *client) deleteConsumer(ctx context.Context) bool {
 	_, err := c.request(ctx, c.timeout, "CONSUMER.DELETE."+c.req.Source.Name+"."+c.consumerName(), nil, nil, new(api.SuccessResponse))
 	return err == nil || errors.Is(err, api.ErrConsumerNotFound) || errors.Is(err, api.ErrStreamNotFound)
 }
 
-// isFlowControl reports whether subject answers flow control. The origin chooses the subject, and
-// the feed publishes with all permissions, so it must not publish to any other.
+// isFlowControl reports whether subject is a reply subject for flow control. The origin's server
+// chooses the subject, and the reply is published without permission checks, so any other subject
+// must be refused.
 func isFlowControl(subject []byte) bool {
 	return bytes.HasPrefix(broker.InnerReply(subject), []byte("$JS.FC."))
 }

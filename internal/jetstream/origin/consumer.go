@@ -12,12 +12,14 @@ import (
 )
 
 const (
-	// A feed pauses between two consumers. The pause doubles from minPause to maxPause. Requests to
-	// another domain may cross a metered line, so there it doubles up to maxDomainPause.
+	// After a consumer fails, the feed pauses before it creates the next one. The pause doubles
+	// from minPause to maxPause. Requests to another domain may cross a metered connection, so
+	// there it doubles up to maxDomainPause.
 	minPause       = 25 * time.Millisecond
 	maxPause       = 500 * time.Millisecond
 	maxDomainPause = 30 * time.Second
-	// heartbeat and domainHeartbeat are the intervals that a feed asks for.
+	// heartbeat and domainHeartbeat are the heartbeat intervals requested from an origin in the
+	// same domain and in another domain.
 	heartbeat       = time.Second
 	domainHeartbeat = 30 * time.Second
 	// The wait for a response doubles from minTimeout to maxTimeout while none arrives.
@@ -32,19 +34,19 @@ type Consumers struct {
 	queued atomic.Int64 // bytes that all feeds have received and not yet confirmed
 }
 
-// consumerFeed replaces its consumer after each failure, and reports the failure. The only errors
-// of Next are [Diverged] and the context's.
+// consumerFeed reads an origin stream through a consumer. After each failure it reports the error
+// and creates a new consumer. So Next returns only [Diverged] or the context's error.
 type consumerFeed struct {
 	client
 	all     *Consumers
 	pos     command.CopyPosition // the last confirmed position
 	unwatch func()
 
-	session *session // nil between two consumers
+	session *session // the current consumer's deliveries; nil while there is no consumer
 	current *batch   // the batch that awaits Confirm
 	pause   time.Duration
-	// doubtful is set while the last consumer has failed without sending anything. Creating another
-	// one then does not show that the origin is reachable, so the copy's error stays.
+	// doubtful is set if the last consumer failed without sending anything. Creating another one
+	// then does not prove that deliveries can arrive, so the reported error is not cleared yet.
 	doubtful bool
 }
 
@@ -59,13 +61,14 @@ func (c *Consumers) Open(_ context.Context, req *Request) (Feed, error) {
 	return f, nil
 }
 
-// watchRoute signals each change of the interest in the origin's API. Heartbeats are rare across a
-// domain, but a link withdraws that interest while it is down.
+// watchRoute signals whenever the origin's API gains or loses subscribers. That detects a broken
+// link quickly: heartbeats from another domain are rare, but a link withdraws its subscriptions
+// when it goes down.
 func (f *consumerFeed) watchRoute() error {
 	rerouted := make(chan struct{}, 1)
-	watcher := f.req.Account.NewLeaf(broker.LeafOptions{Name: f.self.Name}) // it never subscribes
+	watcher := f.req.Account.NewLeaf(broker.LeafOptions{Name: f.self.Name}) // this leaf only watches the subscriptions of others, and has none of its own
 	if _, err := watcher.Watch(f.prefix+".CONSUMER.>", func(in broker.Interest, _ bool) {
-		if strings.HasPrefix(in.Subject, f.prefix) { // wider wildcards belong to observers
+		if strings.HasPrefix(in.Subject, f.prefix) { // ignore wider wildcards such as ">": their subscribers only listen, and do not serve the API
 			notify(rerouted)
 		}
 	}); err != nil {
@@ -73,7 +76,7 @@ func (f *consumerFeed) watchRoute() error {
 		return err
 	}
 	select {
-	case <-rerouted: // the present interest is no change
+	case <-rerouted: // discard the signal for the subscriptions that already exist
 	default:
 	}
 	f.rerouted, f.unwatch = rerouted, watcher.Close
@@ -144,10 +147,10 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 func (f *consumerFeed) start(c *consumerInfo) command.CopyPosition {
 	src := f.req.Source
 	if !f.pos.Started() && (src.OptStartSeq > 0 || src.OptStartTime != nil) {
-		return command.CopyPosition{} // the start options count until the first message arrives
+		return command.CopyPosition{} // return no position, so that the configured start options apply until the first message arrives
 	}
 	at := command.CopyPosition{Origin: c.identity, Through: f.pos.Through}
-	if c.Delivered.Consumer == 0 { // the origin has no message for the copy before the consumer's start
+	if c.Delivered.Consumer == 0 { // nothing was delivered yet, so no message before the consumer's start is missing
 		at.Through = max(at.Through, c.Delivered.Stream)
 	}
 	return at
@@ -167,8 +170,8 @@ func (f *consumerFeed) fail(ctx context.Context, err error) {
 	if f.pause = min(max(2*f.pause, minPause), limit); worked {
 		f.pause = minPause
 	}
-	// A consumer that has worked ends at each change of the origin's leader. That is no problem
-	// unless the next one fails.
+	// A working consumer ends whenever the origin's leader changes. So report an error only if the
+	// consumer never worked.
 	if !worked && !errors.Is(err, errRerouted) {
 		f.req.Report(err)
 	}

@@ -17,30 +17,31 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Request describes a copy that wants to read its origin. Feeds must not modify it.
+// Request describes a mirror, source or import that wants to read its origin stream. Feeds must not
+// modify it.
 type Request struct {
-	Account *broker.Account   // the copy's account
-	Config  *api.StreamConfig // the copy's configuration when the feed is opened
-	UID     [16]byte          // the copy's UID
+	Account *broker.Account   // the account of the copying stream
+	Config  *api.StreamConfig // the configuration of the copying stream when the feed is opened
+	UID     [16]byte          // the UID of the copying stream
 	Source  *api.StreamSource // Config.Mirror, or one of Config.Sources
 	Mirror  bool              // Source is a mirror; in Release, Config may no longer have it
-	// Position is where the copy stands. The start options of Source count only if the position is
-	// not [command.CopyPosition.Started].
+	// Position is how far the origin has been copied. The start options of Source apply only while
+	// [command.CopyPosition.Started] is false.
 	Position command.CopyPosition
 	// Report sets the error that STREAM.INFO and the status show until the next batch. A feed calls
 	// it if it has a problem and keeps waiting. It may be called from any goroutine.
 	Report func(error)
 }
 
-// Provider opens feeds.
+// Provider opens feeds, through which mirrors, sources and imports read their origin streams.
 type Provider interface {
 	// Open starts reading after the request's position. It may block until the origin is
 	// reachable, but must return when ctx ends. ctx lasts as long as the feed. After an error the
 	// driver calls Open again within a second, so a provider that must not ask so often waits in
 	// Open.
 	Open(ctx context.Context, req *Request) (Feed, error)
-	// Release frees what the origin keeps for the copy, such as a durable consumer. The driver calls
-	// it after Close if the stream was deleted or no longer has this origin.
+	// Release frees what the origin keeps for the copying stream, such as a durable consumer. It is
+	// called after Close if the copying stream was deleted or no longer has this origin.
 	Release(ctx context.Context, req *Request)
 }
 
@@ -48,7 +49,7 @@ type Provider interface {
 type Feed interface {
 	// Next waits for the next batch, which continues the previous one. A batch without changes
 	// shows that the origin is alive, and writes nothing. A feed should return one as soon as it is
-	// open, because the first batch clears the copy's error.
+	// open, because the first batch clears the error that STREAM.INFO shows.
 	Next(ctx context.Context) (*Batch, error)
 	// Confirm reports that the copy has stored the last batch and all earlier ones. They are
 	// durable, unless the batch is Repeatable. The feed may then reuse the batch's memory.
@@ -57,26 +58,29 @@ type Feed interface {
 	Close()
 }
 
-// Batch is a run of the origin's changes. The driver may modify it.
+// Batch holds consecutive changes of the origin stream. The caller of Feed.Next may modify it.
 type Batch struct {
-	// Copy holds To and the changes. The messages are as the origin stores them, in ascending order.
-	// The driver applies the transforms and headers, and sets the other fields. A batch has at most
-	// [command.MaxCopyMsgs] messages, and should have at most a few MiB. Any To but the zero value
-	// starts the position, after which the start options no longer count.
+	// Copy holds the changes and, in its field To, the position after them. The messages are as the
+	// origin stores them, in ascending order. The caller of Next applies the transforms and
+	// headers, and sets the other fields. A batch has at most [command.MaxCopyMsgs] messages, and
+	// should have at most a few MiB. Once a batch has a nonzero To, the configured start options no
+	// longer apply.
 	command.Copy
-	// Pending is the number of messages that the origin has for the copy after this batch.
+	// Pending is the number of messages that remain to be copied after this batch.
 	Pending uint64
-	// Repeatable is set if the origin keeps the messages after Confirm. On a server with a
-	// sync_interval, the driver then does not force a sync.
+	// Repeatable is set if the origin keeps the messages after Confirm, so that they could be
+	// fetched again. A server with a sync_interval then need not force a sync before it confirms
+	// the batch.
 	Repeatable bool
 }
 
-// ErrNotServed is returned by the link's provider for a copy that the consumer feed must serve.
+// ErrNotServed means that an origin cannot be read over the link between edge and hub, and must be
+// read through a consumer instead.
 var ErrNotServed = errors.New("the link does not serve this origin")
 
-// Diverged is the error of Open or Next for an origin that no longer has the history which the copy
-// has read. A mirror then stops for good, and a source continues at Resume. The feed of an import
-// must not return it.
+// Diverged is the error of Open or Next if the origin stream no longer has the history that was
+// already copied. A mirror then stops permanently, and a source continues at Resume. The feed of an
+// import must not return it.
 type Diverged struct {
 	// Resume has the origin's current identity, and the last sequence that both histories share.
 	// An identity other than the position's means that the origin was recreated. The same identity
@@ -86,13 +90,14 @@ type Diverged struct {
 
 func (d *Diverged) Error() string { return "the origin was recreated or restored to an older state" }
 
-// Feeds chooses the provider for each copy: the link if it serves the origin, else Consumer.
+// Feeds chooses how each mirror or source reads its origin: over the link if the link's provider
+// accepts the origin, and otherwise through Consumer.
 type Feeds struct {
 	Consumer Provider
 
 	mu      sync.Mutex
 	link    Provider
-	replace context.Context // ends when link is replaced
+	replace context.Context // cancelled when SetLink replaces the link's provider
 	cancel  context.CancelFunc
 }
 

@@ -19,13 +19,14 @@ import (
 )
 
 const (
-	// Flow control lets an origin send 2 MiB ahead at first, and up to 32 MiB later. Once all feeds
-	// hold maxQueued bytes, a session that holds more than ownQueue stops taking messages. The next
-	// consumer starts with a small window again.
+	// Flow control lets an origin send 2 MiB ahead at first, and up to 32 MiB later. To bound
+	// memory, once all feeds together have queued maxQueued bytes, a session with more than
+	// ownQueue bytes stops taking messages. The consumer that replaces it starts with a small
+	// window again.
 	maxQueued = 64 << 20
 	ownQueue  = 4 << 20
-	// maxStalls is how often an origin may repeat an answered flow control request before the copy
-	// reports it.
+	// maxStalls is how often an origin may repeat a flow control request that was already answered,
+	// before that is reported as an error.
 	maxStalls = 3
 )
 
@@ -45,9 +46,9 @@ type session struct {
 
 	// Owned by the feed's goroutine.
 	answered string // the flow control subject that was answered last
-	stalls   int    // how often the origin has repeated it
+	stalls   int    // how often the origin has repeated that flow control request
 
-	mu     sync.Mutex // guards the fields below; the handler takes it under the origin's lock
+	mu     sync.Mutex // guards the fields below; receive may take it while the origin stream's lock is held
 	queue  []*batch
 	queued int // bytes in the queue and in the batch that awaits its confirmation
 	at     command.CopyPosition
@@ -56,8 +57,8 @@ type session struct {
 	err    error
 }
 
-// newSession subscribes to a consumer's deliveries, which continue the position at. With greet,
-// the first batch does not wait for a delivery or a heartbeat.
+// newSession subscribes to a consumer's deliveries, which continue from the position at. If greet
+// is set, the session yields an empty first batch without waiting for a delivery or a heartbeat.
 func newSession(c *client, total *atomic.Int64, info *consumerInfo, at command.CopyPosition, greet bool) (s *session, err error) {
 	s = &session{client: c, info: info, total: total, at: at, arrived: make(chan struct{}, 1)}
 	if s.last.Pending = info.NumPending; greet {
@@ -95,7 +96,7 @@ func (s *session) deliver(m *broker.Msg, ref consumer.AckRef) error {
 		return errOverflow
 	}
 	s.last, s.worked = ref, true
-	if ref.Seq <= s.at.Through { // a durable consumer repeats what was stored but not acknowledged
+	if ref.Seq <= s.at.Through { // skip it: a durable consumer redelivers messages that were stored here but not acknowledged
 		s.tail()
 		return nil
 	}
@@ -119,7 +120,7 @@ func (s *session) control(m *broker.Msg) error {
 		}
 		flow, _ = wire.HeaderValue(m.Header, "Nats-Consumer-Stalled")
 		if len(flow) == 0 && s.info.Config.AckPolicy == api.AckNone && s.info.Config.PauseUntil == nil {
-			s.last.Pending = 0 // the consumer is idle, so the origin has removed what was pending
+			s.last.Pending = 0 // the consumer is idle, so any messages that were pending have been removed from the origin
 		}
 		s.worked = true
 	}
@@ -157,8 +158,8 @@ func (s *session) take() (*batch, error) {
 	return b, nil
 }
 
-// next waits for a batch. It handles repeated flow control requests itself, because a batch would
-// clear the copy's error.
+// next waits for a batch. It answers repeated flow control requests itself and returns no batch for
+// them, because any batch would clear the reported error.
 func (s *session) next(ctx context.Context) (*batch, error) {
 	for {
 		b, err := s.take()
@@ -181,7 +182,7 @@ func (s *session) next(ctx context.Context) (*batch, error) {
 }
 
 // wait waits until something arrives. It gives up after three missed heartbeats, or soon after the
-// first if no slow line can lie between the copy and its origin.
+// first if the origin cannot be behind a slow connection.
 func (s *session) wait(ctx context.Context) error {
 	interval := min(max(s.info.Config.Heartbeat, heartbeat), domainHeartbeat)
 	patience := interval + interval/2
@@ -212,8 +213,8 @@ func (s *session) confirm(b *batch) {
 	b.recycle()
 }
 
-// answer answers a batch's flow control request, if it has one. For a durable consumer that
-// acknowledges all deliveries up to the batch's end, and the origin may remove them.
+// answer responds to a batch's flow control request, if it has one. For a durable consumer, the
+// response acknowledges all deliveries up to the batch's end, so the origin may then remove them.
 func (s *session) answer(b *batch) {
 	if b.flow == "" {
 		return

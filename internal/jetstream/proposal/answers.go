@@ -20,7 +20,8 @@ type answer struct {
 	res  Result
 }
 
-// Applied queues the response for the tag of an applied record. acc is the stream's account.
+// Applied queues the response to the proposer of an applied record. tag identifies that proposer,
+// and acc is the stream's account.
 func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 	switch tag := tag.(type) {
 	case *Publish:
@@ -43,7 +44,7 @@ func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 	}
 }
 
-// Reject queues an error response for the tag of a record whose stream is deleted or offline.
+// Reject queues an error response to the proposer of a record whose stream is deleted or offline.
 func (a *Answers) Reject(tag any, refused *api.Error) {
 	switch tag := tag.(type) {
 	case *Publish:

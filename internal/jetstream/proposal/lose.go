@@ -12,7 +12,7 @@ import (
 // it saw the outcome.
 var ErrUnknown = errors.New("it is not known whether the command has been carried out")
 
-// Fate is what is known about a proposal that does not come back as a record.
+// Fate is what is known about a proposal whose committed record this node will never see.
 type Fate int
 
 // The fates of a lost proposal.
@@ -21,9 +21,9 @@ const (
 	Unknown              // the proposal may still be applied
 )
 
-// Lose ends the wait for a proposal that will not come back to this node. A publisher gets an error
-// only if the outcome is certain. For an unknown outcome it gets no response, as after a lost
-// connection.
+// Lose ends the wait for a proposal whose committed record this node will never see. A publisher
+// gets an error only if the proposal certainly has no effect. For an unknown outcome it gets no
+// response, as after a lost connection.
 func Lose(tag any, f Fate) {
 	answer := func(a *tenant.Account, reply []byte) {
 		if f == NotTaken && len(reply) > 0 {

@@ -19,7 +19,8 @@ import (
 	"petiole/storage"
 )
 
-// Publish is the tag of a published message. Usually one CPU core writes it and another reads it.
+// Publish is attached to the proposal of a published message, and says where to send the PubAck.
+// Usually one CPU core writes it and another reads it.
 type Publish struct {
 	Account *tenant.Account
 	Reply   []byte
@@ -55,7 +56,7 @@ func AppendAck(dst []byte, name string, r *stream.Result) []byte {
 	return api.AppendPubAck(dst, name, r.Seq, r.Duplicate)
 }
 
-// Batch is the tag of an atomic batch.
+// Batch is attached to the proposal of an atomic batch, and says where to send the response.
 type Batch struct {
 	Account *tenant.Account
 	Reply   []byte
@@ -71,11 +72,12 @@ func (b *Batch) AppendAck(dst []byte, name string, r *stream.Result) []byte {
 	return batch.AppendAck(dst, name, b.ID, r.Seq, uint64(b.Msgs), false)
 }
 
-// Ack is the tag of an acknowledgement. Reply gets an empty message when it is applied.
+// Ack is attached to the proposal of an acknowledgement. Reply gets an empty message when the
+// record is applied.
 type Ack struct{ Reply string }
 
-// Call is the tag of a command whose caller wants the result. Done may run under the stream's
-// lock and must not block.
+// Call is attached to the proposal of a command whose caller wants the result. Done may run under
+// the stream's lock and must not block.
 type Call struct{ Done func(Result) }
 
 // Result is the outcome of a [Call].
@@ -86,8 +88,9 @@ type Result struct {
 	Replica  *replica.Replica
 	Rejected *api.Error // why the command never reached its stream
 	Unknown  error      // ErrUnknown, or nil
-	// Removals has a channel for each entry of Begun, if the stream has a service. Each channel
-	// yields the number of removed messages, or is closed when the service ends.
+	// Removals has a channel for each background removal of messages that the command started (see
+	// Begun), if this node serves the stream. Each channel yields the number of removed messages,
+	// or is closed when the node stops serving.
 	Removals []<-chan uint64
 }
 

@@ -73,8 +73,8 @@ func (b *Backlog) All() (from, upTo storage.LSN, records []wal.Record) {
 	return b.from, b.upTo, slices.Clip(b.records)
 }
 
-// Parked records that the log range and the first n records of All are in the spill file. The log
-// need not keep them.
+// Parked records that the log range and the first n records that All returned have been written to
+// the stream's spill file. The log need not keep them any more.
 func (b *Backlog) Parked(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -39,7 +39,7 @@ func TestBacklog(t *testing.T) {
 				t.Errorf("%s: record %d would be answered again", name, r.LSN)
 			}
 		}
-		b.Add(&wal.Record{LSN: 30}) // arrives during the spill
+		b.Add(&wal.Record{LSN: 30}) // this record arrives while the backlog is being written to the spill file
 		b.Parked(len(all))
 		if from, upTo, all := b.All(); from != 30 || upTo != 29 || len(all) != 1 {
 			t.Errorf("%s: after parking %d to %d, and %d records", name, from, upTo, len(all))

@@ -10,7 +10,7 @@ type Stats struct {
 	Quarantines uint64 // streams that could not be repaired
 	LostRecords uint64 // log records lost
 	Parked      uint64 // directories and files moved to the quarantine directory
-	Positions   uint64 // export positions restored from their copies
+	Positions   uint64 // export positions restored from their backups in the meta database
 }
 
 // Counters holds the live values of Stats.

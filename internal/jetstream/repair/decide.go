@@ -48,7 +48,7 @@ const (
 type wait struct {
 	why   string
 	free  int64     // free bytes at the time of the failure
-	freed uint64    // Space.Freed before the attempt
+	freed uint64    // the value of Space.Freed before the attempt; a change means that space has become available
 	until time.Time // the latest time for the retry
 }
 

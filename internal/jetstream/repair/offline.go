@@ -61,12 +61,13 @@ type Stream struct {
 	Served func(fn func(storage.Store) error) error
 	// Refuses is set once handlers respond to the stream's publishers with an error.
 	Refuses bool
-	// Unanswered has the tags of publishes that were committed and not applied.
+	// Unanswered identifies, by LSN, the publishers whose messages were committed but not applied.
+	// They get their responses when the stream has caught up.
 	Unanswered map[storage.LSN]any
 
-	repairing sync.Mutex                         // held during a repair, and while the backlog is spilled
+	repairing sync.Mutex                         // held during a repair, and while the stream's log records are written to its spill file
 	end       atomic.Pointer[context.CancelFunc] // cancels the repair
-	last      error                              // the error that the next salvage has to fix
+	last      error                              // the error that the next attempt to salvage the files has to fix
 	whole     bool                               // the files form a valid store again
 	logged    bool                               // the lack of disk space has been logged
 

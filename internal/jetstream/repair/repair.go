@@ -84,7 +84,8 @@ type Repairs struct {
 // New returns a Repairs with no offline streams.
 func New(o Options) *Repairs { return &Repairs{o: o} }
 
-// attempts limits how often a salvage is repeated when the rebuild finds more damage.
+// attempts limits how often the files are salvaged again because rebuilding the stream has found
+// more damage.
 const attempts = 3
 
 // firstRepairs is the longest that a start waits for repairs. Most finish quickly, and then clients
@@ -147,11 +148,12 @@ func (r *Repairs) Repair(d *Stream) {
 func (r *Repairs) stopping(d *Stream) bool { return r.o.Stopping() || d.Deleted() }
 
 func (r *Repairs) try(ctx context.Context, d *Stream) error {
-	if d.Served != nil { // keep the whole log: only an older state of the file may be intact
+	if d.Served != nil { // keep the whole log: if only an older state of the file is intact, replay must start from there
 		r.o.Records.Hold(d.Hold)
 	}
 	if long, err := r.TakesLong(d.Group()); err == nil && long {
-		// Spill the records, so that the shared log can be trimmed during the repair.
+		// Move the stream's records to its spill file, so that the shared log can be trimmed during
+		// the repair.
 		err := r.spillBacklog(d)
 		r.o.Checkpoint()
 		if err != nil {
@@ -164,7 +166,8 @@ func (r *Repairs) try(ctx context.Context, d *Stream) error {
 	return r.restore(ctx, d, r.o.Streams.Rebuild)
 }
 
-// restore salvages closed files until rebuild accepts them.
+// restore salvages a stream's closed files and calls rebuild. It repeats both if rebuild finds more
+// damage.
 func (r *Repairs) restore(ctx context.Context, d *Stream, rebuild func(*Stream) error) error {
 	err := d.Cause
 	if undamaged(err) {
@@ -251,7 +254,7 @@ func (r *Repairs) salvageFile(ctx context.Context, dir string, replicated bool) 
 	}
 	o := msgstore.SalvageOptions{Context: ctx, Log: r.o.Log, LogFrom: r.o.Records.Oldest()}
 	if floor, err := msgstore.ReadHighWaterMark(dir); replicated || err == nil && floor.Applied > r.o.Records.Written() {
-		o.LogFrom = 0 // the log is not the stream's, or is new or an older copy
+		o.LogFrom = 0 // replay cannot help: the stream is replicated, or the log is new or an older copy
 	}
 	return msgstore.Salvage(dir, o)
 }
@@ -288,8 +291,9 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 	return nil
 }
 
-// accept continues with a file that is intact but stale. If the file belongs to another stream,
-// accept quarantines it and continues without one.
+// accept handles a file that is intact but older than expected: the stream continues with it. If
+// the file belongs to another stream, accept quarantines it, and the stream continues without a
+// file.
 func (r *Repairs) accept(d *Stream, stale *msgstore.StaleError) (err error) {
 	d.Accept = true
 	rep := msgstore.RepairReport{File: stale.File, KeysDoubtful: true, Damage: []string{stale.Error()}}
@@ -324,7 +328,7 @@ func (r *Repairs) wait(d *Stream, err error, freed uint64) {
 		d.logged = true
 		r.o.Log.Error("a stream is offline until there is room to repair or open its files; free disk space", "stream", d.ID().String(), "err", err)
 	}
-	r.o.WakeHousekeeper() // the housekeeper spills the stream's records meanwhile, if they fit
+	r.o.WakeHousekeeper() // meanwhile the housekeeper moves the stream's log records to its spill file, if there is space
 	r.o.Space.Try()
 }
 
@@ -355,7 +359,7 @@ func (r *Repairs) quarantine(d *Stream, err error) {
 		". Stop the server and try `storage salvage`, restore the directory from a backup, or delete the stream. Other streams are not affected",
 		"stream", d.ID().String(), "directory", r.o.Dir.Stream(d.Group()), "err", err)
 	r.o.Streams.Announce(d.ID(), &api.StreamDamagedAdvisory{Stream: d.Record.Name, Reason: err.Error(), Quarantined: true})
-	r.o.WakeHousekeeper() // the housekeeper spills the stream's records
+	r.o.WakeHousekeeper() // the housekeeper moves the stream's log records to its spill file
 }
 
 // Report counts, logs and announces a successful repair.

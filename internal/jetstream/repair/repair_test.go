@@ -175,8 +175,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// The records of a stream that cannot be repaired are spilled, with a Skip for the log's losses.
-// The log then no longer needs them.
+// The records of a stream that cannot be repaired are moved to its spill file, with a Skip record
+// for any that the log has lost. The log then no longer needs them.
 func TestParkBacklogs(t *testing.T) {
 	e := newTestEngine(t)
 	e.salvages = []error{syscall.EIO}

@@ -12,8 +12,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// SpillBacklogs writes the backlogs of streams that are quarantined or waiting for disk space to
-// their spill files. The log then need not keep those records.
+// SpillBacklogs moves the unapplied log records of streams that are quarantined or waiting for disk
+// space to files in the streams' directories. The log then need not keep those records.
 func (r *Repairs) SpillBacklogs() error {
 	for _, d := range r.All() {
 		if !d.Quarantined() && !d.Waiting() || d.Holds() == 0 || !d.repairing.TryLock() {
@@ -26,8 +26,8 @@ func (r *Repairs) SpillBacklogs() error {
 	return nil
 }
 
-// spillIdle spills a stream's backlog, unless the stream has been repaired meanwhile. It unlocks
-// d.repairing.
+// spillIdle moves an offline stream's unapplied log records to its spill file, unless the stream
+// has been repaired meanwhile. It unlocks d.repairing.
 func (r *Repairs) spillIdle(d *Stream) error {
 	defer d.repairing.Unlock()
 	if !d.Quarantined() && !d.Waiting() {
@@ -36,7 +36,8 @@ func (r *Repairs) spillIdle(d *Stream) error {
 	return r.spillBacklog(d)
 }
 
-// spillBacklog spills a stream's records if there is disk space. The caller holds d.repairing.
+// spillBacklog moves an offline stream's unapplied log records to its spill file, if there is disk
+// space. The caller holds d.repairing.
 func (r *Repairs) spillBacklog(d *Stream) error {
 	if NoRoomForFile(d.Cause) && !d.Quarantined() {
 		return nil // the log must keep the stream's creation, or a start would report the file as lost
@@ -53,8 +54,9 @@ func (r *Repairs) spillBacklog(d *Stream) error {
 	return err
 }
 
-// write spills a stream's log records from from through upTo, and then those in after. Where the
-// log may have lost records, it adds a Skip with the number of sequences to skip.
+// write copies a stream's log records between the LSNs from and upTo to its spill file, followed by
+// the records in after. Where the log may have lost records, it adds a Skip record with the number
+// of sequences to skip.
 func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) error {
 	w := &backlogWriter{Writer: spill.NewWriter(r.o.Dir.FS, r.o.Dir.Stream(d.Group())), group: d.Group()}
 	if from <= upTo {
@@ -76,7 +78,8 @@ func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) e
 	return w.Finish()
 }
 
-// backlogWriter spills records, and adds a Skip for the losses between them.
+// backlogWriter writes records to a spill file, and adds a Skip record wherever the log has lost
+// records between them.
 type backlogWriter struct {
 	*spill.Writer
 	group storage.GroupID

@@ -31,7 +31,7 @@ func (r *Replica) Begin(lsn storage.LSN) {
 }
 
 // ApplyLocked applies a committed record. It writes to res because a Result is too large to return
-// for every message. Call MeasureLocked after the last record of a run.
+// for every message. Call MeasureLocked after the last of a batch of records.
 func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
 	r.applied = rec.LSN
 	if r.dirtyFrom == 0 {
@@ -47,8 +47,8 @@ func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
 	return err
 }
 
-// ExecuteLocked runs a command without advancing the position in the log. Streams in memory and
-// unlogged consumers change this way.
+// ExecuteLocked applies a command that is not in the log, so the applied LSN does not change.
+// Memory streams, and consumers whose state is not logged, change this way.
 func (r *Replica) ExecuteLocked(cmd []byte) (res stream.Result, err error) {
 	err = r.execute(cmd, &res)
 	return res, err
@@ -69,7 +69,8 @@ func (r *Replica) execute(cmd []byte, res *stream.Result) error {
 	return r.propagate(cmd, res)
 }
 
-// propagate applies a stream command to the state outside the machine.
+// propagate carries out the effects that a stream command has outside the stream's state machine,
+// for example on the consumers.
 func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 	switch res.Kind {
 	case command.KindPublish, command.KindFast, command.KindBatch:

@@ -19,8 +19,8 @@ import (
 
 // frozenSet describes the changes that a checkpoint is writing.
 type frozenSet struct {
-	from, through storage.LSN  // range of records covered; from is 0 if no set is frozen
-	positions     []storage.KV // export positions in the set
+	from, through storage.LSN  // range of log records that the checkpoint covers; from is 0 if no checkpoint is in progress
+	positions     []storage.KV // the export positions that the checkpoint writes
 }
 
 // markDirty requests a checkpoint for a change that no record made. The caller holds the lock.
@@ -30,8 +30,8 @@ func (r *Replica) markDirty() {
 	}
 }
 
-// markAllDirty makes the next checkpoint write all keyed state, because a repaired file may lack
-// any of it. The caller holds the lock.
+// markAllDirty makes the next checkpoint write all of the stream's metadata keys, because a
+// repaired file may lack any of them. The caller holds the lock.
 func (r *Replica) markAllDirty() {
 	r.markDirty()
 	r.Machine.Touch()
@@ -43,7 +43,7 @@ func (r *Replica) markAllDirty() {
 
 // Sync waits until all applied records are durable.
 func (r *Replica) Sync() error {
-	if r.Memory || r.Replicated { // a replicated log applies only synced entries
+	if r.Memory || r.Replicated { // nothing to wait for: a memory stream has no log, and a replicated log applies only synced entries
 		return nil
 	}
 	return r.env.SyncLog()
@@ -67,8 +67,9 @@ func (r *Replica) Checkpoint() error {
 	if set.from == 0 {
 		return nil
 	}
-	// The store must not get ahead of the log: after a power cut the log would reuse the
-	// numbers of lost records. A replicated log applies only synced entries.
+	// Sync the log first. If the checkpoint got ahead of the log, a power cut would make the log
+	// reuse LSNs that the checkpoint already covers. A replicated log needs no sync, because it
+	// applies only synced entries.
 	if !r.Replicated {
 		err = r.env.SyncLog()
 	}
@@ -92,7 +93,7 @@ func (r *Replica) Checkpoint() error {
 func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.destroyed || r.torn || r.missing.Missing() > 0 { // a checkpoint would hide the loss from the next start
+	if r.destroyed || r.torn || r.missing.Missing() > 0 { // do not checkpoint: that would hide the failed or lost records from the next start
 		return set, nil, nil
 	}
 	if r.frozen.from != 0 || r.dirtyFrom == 0 {
@@ -130,8 +131,8 @@ func (r *Replica) changes() (_ []storage.KV, undo func()) {
 	return r.Consumers.changes(kvs)
 }
 
-// endCheckpoint clears the frozen set. It returns the spill file that the checkpoint made obsolete,
-// or nil.
+// endCheckpoint records that the running checkpoint has finished. It returns the spill file that
+// the checkpoint made obsolete, or nil.
 func (r *Replica) endCheckpoint() (covered *spillFile) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,7 +142,8 @@ func (r *Replica) endCheckpoint() (covered *spillFile) {
 	return covered
 }
 
-// positionsOf selects the positions of exports and in origins from keyed state.
+// positionsOf returns the entries of kvs that hold the position of an edge's export, or the
+// position of a mirror or source in its origin.
 func positionsOf(kvs []storage.KV) (list []storage.KV) {
 	for _, kv := range kvs {
 		if strings.HasPrefix(kv.Key, stream.PrefixPos) || strings.HasPrefix(kv.Key, stream.PrefixOrigin) {

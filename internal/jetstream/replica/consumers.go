@@ -41,13 +41,13 @@ type Consumers struct {
 	deleted  map[string]struct{} // logged consumers deleted since the last checkpoint
 	acked    []uint64            // sequences acknowledged by the command being applied
 	sweep    sweep
-	observer Observer          // nil unless the stream is served
-	lasts    *consumer.Lasts   // see WithLasts
-	backlog  *consumer.Backlog // see Track
+	observer Observer          // nil unless this node serves the stream's clients
+	lasts    *consumer.Lasts   // precomputed list of last messages for the consumer being created; see WithLasts
+	backlog  *consumer.Backlog // count of pending messages for a consumer about to be created; see Track
 
 	// unseenFrom is the first sequence stored since the last consumer command, or 0. No consumer's
-	// applied state refers to messages from that sequence on, so removing one of them need not
-	// visit the consumers.
+	// logged state refers to messages from that sequence on, so the consumers need not be notified
+	// when one of them is removed.
 	unseenFrom uint64
 }
 
@@ -105,13 +105,13 @@ func (cs *Consumers) envOf(c *Consumer) consumer.Env {
 	return consumer.Env{
 		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew, Replicated: cs.replicated,
 		LegacyFilters: func() bool { return !cs.m.DropsUnneeded() },
-		Expired:       func() func(*storage.Message) bool { return cs.observer.Expired() }, // only live machines call this
+		Expired:       func() func(*storage.Message) bool { return cs.observer.Expired() }, // only machines that serve clients call this, so the observer is never nil
 	}
 }
 
 func (cs *Consumers) add(c *Consumer) {
 	cs.byName[c.Machine.Name()] = c
-	if cfg := c.Machine.Config(); cfg.ForCopy() { // no update changes that
+	if cfg := c.Machine.Config(); cfg.ForCopy() { // an update cannot change whether the consumer feeds a mirror or a source
 		if cs.forCopy == nil {
 			cs.forCopy = map[string]bool{}
 		}
@@ -180,14 +180,14 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 		c = cs.newConsumer()
 		m := consumer.NewFrom(cs.lasts, name, cfg, created, cs.envOf(c))
 		c.Machine, c.decides, c.logged = m, m, m.Durable()
-		if c.logged || !cs.replicated || cs.observer != nil { // a follower would never see an unlogged consumer's deletion
+		if c.logged || !cs.replicated || cs.observer != nil { // a follower does not add an unlogged consumer, because it would never learn of its deletion
 			cs.add(c)
 		}
 		return false
 	}
 	refiltered = !slices.Equal(c.Machine.Config().Filters(), cfg.Filters())
 	if cs.drives(c) {
-		c.Machine.Update(time.Time{}, cfg) // only a live machine uses the time
+		c.Machine.Update(time.Time{}, cfg) // the zero time is enough: only a machine that serves clients uses it
 	}
 	if cs.observer != nil {
 		cs.observer.ConsumerUpdated(name, cfg)
@@ -204,23 +204,25 @@ func (cs *Consumers) recreate(name string, cfg *api.ConsumerConfig, created time
 	cs.add(c)
 }
 
-// WithLasts calls apply, which must apply one unlogged command. If that command creates a consumer
-// and lasts is not nil, the consumer starts with lasts.
+// WithLasts calls apply, which must apply one command that is not logged. If that command creates a
+// last-per-subject consumer, the consumer uses the list in lasts, unless that is nil, instead of
+// searching for it.
 func (cs *Consumers) WithLasts(lasts *consumer.Lasts, apply func()) {
 	cs.lasts = lasts
 	defer func() { cs.lasts = nil }()
 	apply()
 }
 
-// Track reports the stream's changes to the backlog of a consumer that is about to be created,
-// until it is called with nil.
+// Track reports the stream's changes to b, which counts the pending messages of a consumer that is
+// about to be created. Track(nil) ends that.
 func (cs *Consumers) Track(b *consumer.Backlog) {
 	cs.backlog = b
 	cs.observe()
 }
 
-// Backlog returns the tracked backlog, or nil. A work queue that hides consumed messages has none,
-// because the backlog includes them.
+// Backlog returns the count of pending messages that was passed to Track, or nil. It also returns
+// nil for a work queue that keeps consumed messages for an export, because the count would include
+// them.
 func (cs *Consumers) Backlog() *consumer.Backlog {
 	if cs.backlog == nil || len(cs.m.ConsumedIn(0)) > 0 {
 		return nil
@@ -233,15 +235,16 @@ func (cs *Consumers) Draft(lasts *consumer.Lasts, name string, cfg *api.Consumer
 	return consumer.NewFrom(lasts, name, cfg, created, cs.envOf(cs.newConsumer())).Snapshot()
 }
 
-// applyState creates a logged consumer, or converts an unlogged one. If the consumer is served, its
-// old machine continues as the live machine.
+// applyState applies a ConsumerState command: it creates a consumer from a snapshot, or starts
+// logging the state of an existing one. If the consumer already serves clients, its old machine
+// continues to do so.
 func (cs *Consumers) applyState(cmd []byte) error {
 	var state command.ConsumerState
 	if err := state.Decode(cmd); err != nil {
 		return err
 	}
 	c, known := cs.byName[state.Name]
-	if !known { // it is new, or was unlogged on another node or in an earlier term
+	if !known { // the consumer is new, or existed without being logged on another node or in an earlier term
 		c = cs.newConsumer()
 	}
 	if c.logged {
@@ -279,8 +282,8 @@ func (cs *Consumers) applyDelete(cmd []byte) (refused *api.Error, err error) {
 	return nil, cs.beginSweep()
 }
 
-// applyEvent applies a delivery, an acknowledgement or a reset. It passes only resets to the live
-// machine, which emitted the other records itself.
+// applyEvent applies a delivery, an acknowledgement or a reset. Only resets are also passed to the
+// machine that serves clients: that machine emitted the other records itself.
 func (cs *Consumers) applyEvent(cmd []byte) error {
 	name, err := command.ConsumerName(cmd)
 	if err != nil {
@@ -310,7 +313,7 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 	}
 	cs.acked = cs.acked[:0]
 	cs.advanced(c)
-	if reset { // the reset may have skipped messages
+	if reset { // the reset may have skipped messages, which no consumer may need any more
 		return cs.loseInterest()
 	}
 	return nil
@@ -360,7 +363,7 @@ func (cs *Consumers) changes(kvs []storage.KV) (_ []storage.KV, undo func()) {
 	}
 }
 
-// saved clears the change flags after a checkpoint has frozen the changes.
+// saved clears the change flags after a checkpoint has taken the changes.
 func (cs *Consumers) saved() {
 	clear(cs.deleted)
 	cs.sweep.dirty = false

@@ -35,10 +35,11 @@ func Digest(r *Replica) (at storage.LSN, sum [32]byte, err error) {
 var ErrOvertaken = errors.New("messages were removed before the digest had read them")
 
 const (
-	// headStart is the total weight of the messages that BeginDigest reads immediately. It reads
-	// the oldest ones, because limits and work queues remove these first.
+	// headStart is roughly how many bytes of messages BeginDigest hashes immediately. It takes the
+	// oldest messages, because limits and work queues remove these first.
 	headStart = 2 << 20
-	// messageWeight is the fixed overhead added to a message's size to get its weight.
+	// messageWeight is the fixed overhead in bytes that each message counts against headStart, in
+	// addition to its size.
 	messageWeight = 64
 )
 
@@ -94,7 +95,8 @@ func newDigest(r *Replica) *digest {
 	return d
 }
 
-// addMessages hashes the next messages until their total weight reaches weight.
+// addMessages hashes the next messages until their total size, including messageWeight for each,
+// reaches weight.
 func (d *digest) addMessages(store storage.Store, weight int64) error {
 	if d.left == 0 {
 		return nil

@@ -5,7 +5,7 @@ import "petiole/storage"
 // Compactable is the compactor's view of a replica.
 type Compactable struct{ *Replica }
 
-// Removing reports whether a removal in pieces is unfinished.
+// Removing reports whether a purge or another large removal of messages is still in progress.
 func (r Compactable) Removing() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,9 +46,9 @@ func (r Erasable) Erased(n int) {
 	r.erasures.Erased(n)
 }
 
-// Repeat durably requests another erasure of the logs, if the stream has ever erased a message. An
-// installed snapshot may have skipped the delete command while this node's logs still contain the
-// message.
+// Repeat durably requests that this node's logs be overwritten again, if the stream has ever erased
+// a message. Call it after installing a snapshot: the snapshot may have skipped an erase command
+// while the logs still contain the message.
 func (r Erasable) Repeat() error {
 	r.mu.Lock()
 	changed := r.erasures.Repeat(r.applied)

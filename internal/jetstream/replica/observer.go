@@ -7,14 +7,14 @@ import (
 	"petiole/storage"
 )
 
-// Observer receives a replica's changes and keeps the live consumers current. It cannot influence
-// the effect of a record. All methods are called under the replica's lock.
+// Observer is notified of a replica's changes, and updates the consumers that serve clients. It
+// cannot influence the effect of a record. All methods are called under the replica's lock.
 type Observer interface {
 	// These methods are called only while the stream has consumers.
 	stream.Observer
 
-	// ConsumerAdded must call [Consumer.Fork]. The next three methods repeat a command on the live
-	// machine.
+	// ConsumerAdded must call [Consumer.Fork] to get the machine that serves the consumer's
+	// clients. The next three methods repeat an applied command on that machine.
 	ConsumerAdded(c *Consumer)
 	ConsumerUpdated(name string, cfg *api.ConsumerConfig)
 	ConsumerReset(name string, cmd []byte) error
@@ -46,7 +46,8 @@ func (cs *Consumers) Detach() {
 	cs.observe()
 }
 
-// observe subscribes to the stream's machine while there are consumers or a backlog.
+// observe makes the stream's state machine report stored and removed messages to cs, but only while
+// there are consumers or Track is active.
 func (cs *Consumers) observe() {
 	cs.unseenFrom = 0
 	if len(cs.byName) == 0 && cs.backlog == nil {
@@ -56,11 +57,12 @@ func (cs *Consumers) observe() {
 	cs.m.Observe(cs)
 }
 
-// drives reports whether the replica updates c's machine itself. A served, unlogged consumer has
-// only one machine, which the observer updates.
+// drives reports whether the replica notifies c's machine of stored and removed messages itself. On
+// the leader, a consumer whose state is not logged has only one machine, which the observer
+// notifies instead.
 func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer == nil }
 
-// Appended is called by the stream's machine.
+// Appended notifies the consumers that the stream has stored a message.
 func (cs *Consumers) Appended(seq uint64, subject string) {
 	if cs.backlog != nil {
 		cs.backlog.Changed(subject)
@@ -77,7 +79,7 @@ func (cs *Consumers) Appended(seq uint64, subject string) {
 	}
 }
 
-// Removed is called by the stream's machine.
+// Removed notifies the consumers that the stream has removed a message.
 func (cs *Consumers) Removed(seq uint64, subject string) {
 	if cs.backlog != nil {
 		cs.backlog.Changed(subject)
@@ -95,7 +97,7 @@ func (cs *Consumers) Removed(seq uint64, subject string) {
 	}
 }
 
-// Purged is called by the stream's machine.
+// Purged notifies the consumers that the stream has removed an unspecified set of messages.
 func (cs *Consumers) Purged() {
 	if cs.backlog != nil {
 		cs.backlog.Invalidate()
@@ -111,7 +113,8 @@ func (cs *Consumers) Purged() {
 	}
 }
 
-// RangeRemoving is called by the stream's machine. Only live consumers count their backlog.
+// RangeRemoving announces that the messages in span are about to be removed. Only the consumers
+// that serve clients need this, to update their pending counts.
 func (cs *Consumers) RangeRemoving(name string, span storage.Span) {
 	if cs.backlog != nil {
 		cs.backlog.RangeRemoving(cs.store, name, span)
@@ -121,7 +124,7 @@ func (cs *Consumers) RangeRemoving(name string, span storage.Span) {
 	}
 }
 
-// RangeRemoved is called by the stream's machine.
+// RangeRemoved notifies the consumers that the messages in span have been removed.
 func (cs *Consumers) RangeRemoved(name string, span storage.Span) {
 	if cs.observer != nil {
 		cs.observer.RangeRemoved(name, span)
@@ -140,8 +143,9 @@ func (cs *Consumers) advanced(c *Consumer) {
 	}
 }
 
-// Fork returns the consumer's live machine, which sends its effects to out until Detach. For a
-// logged consumer it is a clone, which runs ahead of the log.
+// Fork returns the machine that serves the consumer's clients. It sends its effects to out until
+// Detach. If the consumer's state is logged, it is a clone, which changes before its records are
+// applied.
 func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
 	c.sink.Sink = out
 	if !c.logged {
@@ -154,8 +158,8 @@ func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
 	return fork
 }
 
-// sink is shared by a consumer's logged and live machines. It collects logged acknowledgements and
-// forwards all other effects.
+// sink is shared by a consumer's two machines: the one that applies log records and the one that
+// serves clients. It collects logged acknowledgements and forwards all other effects.
 type sink struct {
 	consumer.Sink
 	acked *[]uint64
@@ -169,7 +173,8 @@ func (k *sink) Acked(seq uint64, logged bool) {
 	k.Sink.Acked(seq, false)
 }
 
-// discard is the sink of a consumer that is not served.
+// discard is a consumer.Sink that drops all effects. It is used while this node does not serve the
+// consumer's clients.
 type discard struct{}
 
 func (discard) Deliver(string, []byte, *storage.Message) {}

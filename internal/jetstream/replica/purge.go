@@ -22,5 +22,5 @@ func (r *Replica) PlanPurge(c command.Purge) *command.Purge {
 	case errors.Is(err, storage.ErrNotFound): // nothing to remove, but the stream must still check deny_purge
 		c = command.Purge{Seq: 1}
 	}
-	return &c // Apply will hit any other error again
+	return &c // ignore any other error here: Apply will hit it again and handle it
 }

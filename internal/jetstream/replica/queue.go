@@ -50,7 +50,7 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 }
 
 func (q workQueueView) NumPending(f storage.Filter, seq uint64) uint64 {
-	consumed := q.m.ConsumedIn(seq) // up to one span for every second message
+	consumed := q.m.ConsumedIn(seq) // the list can be long: up to one span for every two messages
 	n := q.Store.NumPending(f, seq)
 	if len(consumed) > 0 && consumed[0].First < seq {
 		n += q.Store.NumIn(f, []storage.Span{{First: consumed[0].First, Last: seq - 1}})

@@ -21,8 +21,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// Recover restores the state kept outside the store: copies of export positions and spilled
-// records. Call it before replaying the log.
+// Recover restores the state that is kept outside the stream's store: the backups of export
+// positions, and the records that were saved in a spill file while the stream was offline. Call it
+// before replaying the log.
 func (r *Replica) Recover() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -38,7 +39,7 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	defer r.mu.Unlock()
 	if err := r.File().With(func(st filestore.Backing) error {
 		if m, ok := st.(*msgstore.Store); ok && m.Stale() != nil {
-			r.applied = max(r.applied, m.Stale().HighWater.Applied) // the high-water mark covers earlier records
+			r.applied = max(r.applied, m.Stale().HighWater.Applied) // the file is a stale copy: continue after the last checkpoint that its high-water mark records
 		}
 		return nil
 	}); err != nil {
@@ -145,8 +146,8 @@ func (r *Replica) QuarantineUnreadable() error {
 	return nil
 }
 
-// restorePositions replaces lost or outdated export positions with their copies. The caller holds
-// the lock.
+// restorePositions replaces lost or outdated export positions with their backups in the meta
+// database. The caller holds the lock.
 func (r *Replica) restorePositions() error {
 	if r.Memory {
 		return nil
@@ -173,8 +174,8 @@ func (r *Replica) restorePositions() error {
 	return err
 }
 
-// restoreCopyPosition is restorePositions for the position in an origin. It reports whether value is
-// such a position.
+// restoreCopyPosition restores the position of a mirror or source in its origin from a backup. It
+// reports false if value is not that kind of position.
 func (r *Replica) restoreCopyPosition(key string, value []byte) bool {
 	var p command.CopyPosition
 	if p.Decode(value) != nil {
@@ -244,7 +245,8 @@ func (r *Replica) readSpilled() error {
 	return nil
 }
 
-// spillFile is a file of spilled records that have been applied.
+// spillFile is a file of records that were saved while the stream was offline, and have now been
+// applied.
 type spillFile struct {
 	path    string
 	damaged bool // part of the file was unreadable

@@ -18,7 +18,8 @@ type Refusal struct {
 // maxRefusals limits the number of distinct subjects that Refusals counts.
 const maxRefusals = 1024
 
-// Refusals counts refused publishes until the exports' ledgers collect them. The zero value is ready.
+// Refusals counts refused publishes until the exports collect the counts for their loss accounting.
+// The zero value is ready for use.
 type Refusals struct {
 	mu     sync.Mutex
 	counts map[Refusal]uint64
@@ -47,15 +48,15 @@ func (rs *Refusals) Take() map[Refusal]uint64 {
 	return counts
 }
 
-// Refused counts a refused publish, if the reason is one that the ledger tracks.
+// Refused counts a refused publish, if the exports' loss accounting tracks that reason.
 func (r *Replica) Refused(subject string, reason *api.Error) {
 	if r.counts(reason) {
 		r.env.Refusals.Add(r.ID, subject, 1)
 	}
 }
 
-// counts reports whether a refusal belongs in the ledger. A failed publish condition, such as a
-// wrong expected sequence, does not.
+// counts reports whether a publish that was refused for this reason counts in the exports' loss
+// accounting. A failed publish condition, such as a wrong expected sequence, does not.
 func (r *Replica) counts(reason *api.Error) bool {
 	if r.env.Refusals == nil || r.Replicated {
 		return false

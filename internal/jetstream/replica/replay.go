@@ -44,9 +44,10 @@ func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
 	return r.ApplyLocked(rec, res)
 }
 
-// keepsSequences reports whether lost records before one of this kind need no skipped sequences. A
-// mirror's sequences are its origin's, so they are never given to other messages, and the mirror
-// fetches the lost ones again. A publish shows that the mirror's promotion was lost.
+// keepsSequences reports whether the stream need not skip any sequences for lost log records, given
+// that the next intact record is of kind next. That holds for a mirror: its sequences are its
+// origin's, so it just fetches the lost messages again. But if the next record is a publish, the
+// stream stopped being a mirror in one of the lost records.
 func (r *Replica) keepsSequences(next command.Kind) bool {
 	return r.Machine.Config().Mirror != nil && (next == command.KindCopy || !loss.StoresMessages(next))
 }
@@ -76,7 +77,8 @@ func (r *Replica) ApplySummaryLocked(n *wal.SegmentSummary) {
 // no lock.
 func (r *Replica) Unsettled() bool { return r.unsettled.Load() }
 
-// Settlement returns the Skip command that settles lost records, or nil.
+// Settlement returns the Skip command that permanently records which sequences lost log records may
+// have used. It returns nil if none is needed.
 func (r *Replica) Settlement() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -41,7 +41,7 @@ type Env struct {
 	CatalogChanged func()
 	// SyncLog returns when all applied records are durable.
 	SyncLog func() error
-	// Rules returns the rules by which a record was first applied.
+	// Rules returns the version of the replay rules by which a record was first applied.
 	Rules func(storage.LSN) stream.Rules
 	// Skew and MaxPayload go into [consumer.Env].
 	Skew       func() time.Duration
@@ -65,7 +65,7 @@ type Replica struct {
 	// Replicated is set if the LSNs are indexes of a replicated log. The stream then does not use
 	// the local log.
 	Replicated     bool
-	Steady         time.Duration // offset of the steady clock, from the replica's identity
+	Steady         time.Duration // how far the clock of the duplicate window is ahead of the age clock; from the replica identity
 	CountsAsMemory bool          // counts against memory limits, although a replicated stream has a file
 	env            *Env
 
@@ -87,14 +87,14 @@ type Replica struct {
 	table        checkpointer.Table
 	usage        usage
 	applied      storage.LSN
-	dirtyFrom    storage.LSN // the first record that is in no frozen set; 0: none
+	dirtyFrom    storage.LSN // the first applied record that no finished or running checkpoint covers; 0: none
 	frozen       frozenSet
 	identity     *catalog.ReplicaIdentity // nil for a local stream
 	accountDirty bool                     // the account name is not checkpointed yet
 	torn         bool                     // a record failed halfway, so this state must never be saved
 	destroyed    bool
-	unreadable   []storage.KV // keyed state that passes its checksum but does not decode
-	spilled      *spillFile   // applied spill file that awaits a checkpoint; nil: none
+	unreadable   []storage.KV // stored keys whose values pass their checksum but cannot be decoded
+	spilled      *spillFile   // a spill file whose records are applied but not checkpointed yet; nil: none
 }
 
 // Open restores a replica from its store's last checkpoint. resized is called under the lock
@@ -143,7 +143,7 @@ func (r *Replica) restore() error {
 		{erasure.Key, func(value []byte) error { return r.erasures.Restore(value, r.applied) }},
 	} {
 		err := r.Store.KVs(part.prefix, func(key string, value []byte) error {
-			if err := part.decode(value); err != nil { // the stream can serve without it
+			if err := part.decode(value); err != nil { // not fatal: the stream can serve without this key
 				r.unreadable = append(r.unreadable, storage.KV{Key: key, Value: value})
 				if name, ok := strings.CutPrefix(key, prefixConsumer); ok {
 					r.env.Log.Error("a consumer's state cannot be read and is quarantined", "stream", r.ID.String(), "consumer", name, "err", err)
@@ -178,7 +178,7 @@ func (r *Replica) restoreAccount() error {
 		}
 		r.accountDirty = true // not checkpointed yet
 		if r.dirtyFrom == 0 && r.applied > 0 {
-			r.dirtyFrom = r.applied + 1 // the stream changed accounts while stopped: force a checkpoint
+			r.dirtyFrom = r.applied + 1 // the stream was moved to another account while the server was stopped, so force a checkpoint
 		}
 	}
 	return nil
@@ -231,7 +231,7 @@ type usage struct {
 	report   func(replicas int, delta int64)
 }
 
-// scale moves the usage to the tier of a new replica count.
+// scale moves the stream's usage to the account's limit tier for a new replica count.
 func (u *usage) scale(replicas int) {
 	if bytes := u.bytes; replicas != u.replicas {
 		u.set(0)

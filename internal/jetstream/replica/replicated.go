@@ -44,7 +44,7 @@ func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
 func (r *Replica) SetIdentity(m *catalog.ReplicaIdentity) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	m.Rules = uint8(stream.RulesSecond) // the first leader upgrades the rules
+	m.Rules = uint8(stream.RulesSecond) // start with version 2 of the replay rules; the first leader upgrades them
 	r.identity = cmp.Or(r.identity, m)
 	r.markAllDirty()
 }
@@ -76,7 +76,8 @@ func withIdentity(kvs []storage.KV, m *catalog.ReplicaIdentity) []storage.KV {
 	return append(kvs, storage.KV{Key: catalog.KeyReplica, Value: m.Encode()})
 }
 
-// Damage returns the first damage found in a strict replica's file, or nil. It takes no lock.
+// Damage returns the first damage found in the replica's file if Env.Strict is set, and otherwise
+// nil. It takes no lock.
 func (r *Replica) Damage() error {
 	if !r.env.Strict || r.File() == nil {
 		return nil
@@ -84,7 +85,7 @@ func (r *Replica) Damage() error {
 	return r.File().Damage()
 }
 
-// ShipMemory writes a snapshot of a stopped memory stream. Call Mark first.
+// ShipMemory writes a snapshot of a stopped memory stream to w. Call SetIdentity first.
 func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN) error {
 	r.mu.Lock()
 	kvs, _ := r.changes()
@@ -92,8 +93,8 @@ func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN)
 	return msgstore.ShipFrom(ctx, w, r.Store, index, kvs)
 }
 
-// Keep marks a memory stream's consumers as logged if a replicated stream would log them. They then
-// outlive the service.
+// Keep starts logging those consumers of a memory stream that a replicated stream would log. They
+// then survive the stream's conversion to a replica.
 func (cs *Consumers) Keep() error {
 	for _, c := range cs.byName {
 		if !c.logged && consumer.Kept(c.Machine.Config(), cs.m.Config(), true) {

@@ -14,10 +14,12 @@ import (
 // following Sweep record examines one slice of the stream. The progress is checkpointed. A consumer
 // created during the sweep keeps the messages that still exist.
 
-// keySweep is the key of an unfinished sweep. Its value is two uvarints: next and last.
+// keySweep is the key under which the progress of an unfinished scan for unneeded messages is
+// saved. Its value is two uvarints: next and last.
 const keySweep = "sweep"
 
-// sweep is the range of sequences left to examine. last is 0 if there is none.
+// sweep is the progress of a scan for messages that no consumer needs: the range of sequences left
+// to examine. last is 0 if no scan is running.
 type sweep struct {
 	next, last uint64
 	dirty      bool // changed since the last checkpoint
@@ -50,12 +52,14 @@ func (w *sweep) changes(kvs []storage.KV) []storage.KV {
 	return append(kvs, kv)
 }
 
-// Sweeping reports whether a sweep is unfinished, and the next sequence that it examines.
+// Sweeping reports whether a scan for messages that no consumer needs is unfinished, and the next
+// sequence that it examines.
 func (cs *Consumers) Sweeping() (next uint64, ok bool) { return cs.sweep.next, cs.sweep.last != 0 }
 
-// loseInterest starts a sweep after a consumer was refiltered or reset.
+// loseInterest starts removing the messages that no consumer needs any more, after a consumer's
+// filter was changed or the consumer was reset.
 func (cs *Consumers) loseInterest() error {
-	if !cs.m.DropsUnneeded() { // older rules did not sweep
+	if !cs.m.DropsUnneeded() { // older versions did not remove messages here, and their records must replay the same way
 		return nil
 	}
 	return cs.beginSweep()
@@ -78,7 +82,8 @@ func (cs *Consumers) beginSweep() error {
 	return nil
 }
 
-// release sweeps the messages that an export no longer holds.
+// release removes the messages in span, which an export no longer needs, unless a consumer still
+// needs them.
 func (cs *Consumers) release(span storage.Span) error {
 	if span.First > span.Last || cs.m.Config().Retention == api.LimitsPolicy {
 		return nil
@@ -142,7 +147,8 @@ func (cs *Consumers) needed(seq uint64, subject string) bool {
 	return false
 }
 
-// awaited is like needed, for an outbox stream. It ignores consumers that a replay would not see.
+// awaited reports whether a consumer needs a message of a work queue that an export empties. Unlike
+// needed, it ignores consumers that a replay would not see.
 func (cs *Consumers) awaited(seq uint64, subject string) bool {
 	replayed := cs.m.Config().Storage == api.FileStorage
 	for _, c := range cs.byName {
@@ -173,15 +179,15 @@ func (cs *Consumers) Unwanted(seq uint64) bool {
 	return cs.m.Config().Retention != api.InterestPolicy || !cs.needed(seq, msg.Subject)
 }
 
-// dropsAfterStore reports whether the first rules apply. Under them, an interest stream stored
-// every message and then removed the unneeded ones.
+// dropsAfterStore reports whether an interest stream stores every message first and then removes
+// the unneeded ones. It does so only under version 1 of the replay rules.
 func (cs *Consumers) dropsAfterStore() bool {
 	return !cs.m.DropsUnneeded() && cs.m.Config().Retention == api.InterestPolicy
 }
 
 // dropUnwanted removes the unwanted messages from first through last.
 func (cs *Consumers) dropUnwanted(first, last uint64) error {
-	for seq := first; first <= seq && seq <= last; seq++ { // seq may wrap around
+	for seq := first; first <= seq && seq <= last; seq++ { // the test of first ends the loop if seq wraps around
 		if !cs.Unwanted(seq) {
 			continue
 		}

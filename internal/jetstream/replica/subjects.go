@@ -29,7 +29,7 @@ func (r *Replica) Subjects(pattern string, fn func(string, storage.SubjectState)
 				return err
 			}
 			b.Subjects(pattern, func(name string, st storage.SubjectState) bool { add(name, st); return true })
-			_, err = b.LoadLast(pattern, 1) // Subjects skips damage silently
+			_, err = b.LoadLast(pattern, 1) // look for damage separately, because Subjects skips damaged data silently
 			if errors.Is(err, storage.ErrCorrupt) {
 				return err
 			}

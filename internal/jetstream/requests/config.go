@@ -158,8 +158,9 @@ func CheckPedantic(cfg *api.StreamConfig, find Lookup) *api.Error {
 	return checkPedanticMirror(cfg, find)
 }
 
-// republishesMapped reports whether r implicitly follows the subject transform. That is the case if
-// r maps ">" to ">" and the transform's source is the stream's only subject.
+// republishesMapped reports whether the republish setting r implicitly uses the stream's subject
+// transform. That is the case if r maps ">" to ">" and the transform's source is the stream's only
+// subject.
 func republishesMapped(cfg *api.StreamConfig, r *api.RePublish) bool {
 	t := cfg.SubjectTransform
 	return r.Source == ">" && r.Destination == ">" && t != nil && len(cfg.Subjects) == 1 && t.Source == cfg.Subjects[0]
@@ -304,7 +305,7 @@ func CheckUpdate(old, cfg *api.StreamConfig) *api.Error {
 		return Invalid("stream configuration update can not cancel deny message deletes")
 	case !cfg.DenyPurge && old.DenyPurge:
 		return Invalid("stream configuration update can not cancel deny purge")
-	case cfg.Mirror != nil && !sameMirror(cfg.Mirror, old.Mirror): // removing it promotes the mirror
+	case cfg.Mirror != nil && !sameMirror(cfg.Mirror, old.Mirror): // removing the mirror setting is allowed, and turns the mirror into an ordinary stream
 		return api.ErrStreamMirrorNotUpdatable
 	case old.AllowMsgTTL && !cfg.AllowMsgTTL:
 		return Invalid("message TTL status can not be disabled")

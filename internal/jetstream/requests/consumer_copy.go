@@ -17,8 +17,9 @@ func CheckIdentity(header []byte, identity string) error {
 // AdaptToOrigin adapts the consumer that a mirror or a source asks for to the stream that it reads.
 // old is the existing consumer of that name, or nil.
 //
-// A limits stream keeps its messages anyway, so each request gets a new consumer. Other streams
-// must keep them until the copy has them, so their consumer is durable and takes acknowledgements.
+// A stream with limits retention keeps its messages anyway, so each request gets a new consumer.
+// Other streams must keep them until they are copied, so their consumer is durable and takes
+// acknowledgements.
 func AdaptToOrigin(cfg, old *api.ConsumerConfig, stream *api.StreamConfig) {
 	resumes := old != nil && old.Sourcing && old.Durable != ""
 	switch {
@@ -30,8 +31,8 @@ func AdaptToOrigin(cfg, old *api.ConsumerConfig, stream *api.StreamConfig) {
 		cfg.Direct, cfg.Durable, cfg.AckPolicy = false, cfg.Name, api.AckFlowControl
 		cfg.AckWait, cfg.MaxDeliver, cfg.InactiveThreshold = 0, 0, 0
 	}
-	if resumes && cfg.Sourcing && cfg.Durable != "" { // it continues at its ack floor
+	if resumes && cfg.Sourcing && cfg.Durable != "" { // the existing consumer continues at its ack floor
 		cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime = old.DeliverPolicy, old.OptStartSeq, old.OptStartTime
-		cfg.Heartbeat = old.Heartbeat // cannot be updated; the copy reads it from the response
+		cfg.Heartbeat = old.Heartbeat // the heartbeat cannot be updated; the requester reads the actual value from the response
 	}
 }

@@ -73,7 +73,7 @@ func checkMirror(cfg *api.StreamConfig) *api.Error {
 		return refused
 	}
 	switch {
-	case cfg.SubjectDeleteMarkerTTL > 0: // a marker would take one of the origin's sequences
+	case cfg.SubjectDeleteMarkerTTL > 0: // a delete marker would use a sequence that belongs to a message of the mirrored stream
 		return Invalid("subject delete markers forbidden on mirrors")
 	case overlapping(cfg.Mirror, subject.Overlaps):
 		return mirrorErrors.overlap
@@ -216,7 +216,8 @@ func CheckOrigins(cfg *api.StreamConfig, find Lookup) *api.Error {
 // cycles reports whether a message of the stream could come back to it through its origins. Two
 // streams may source each other if their filters keep their messages apart.
 func cycles(cfg *api.StreamConfig, find Lookup) bool {
-	// A path says that the messages of a stream which match filter can reach cfg.
+	// A path records that messages of the named stream which match filter can be copied, directly
+	// or indirectly, into the stream being checked.
 	type path struct{ stream, filter string }
 	seen := map[path]bool{}
 	for paths := []path{{cfg.Name, ">"}}; len(paths) > 0; paths = paths[1:] {
@@ -244,8 +245,9 @@ func cycles(cfg *api.StreamConfig, find Lookup) bool {
 	return false
 }
 
-// passing returns filters for the messages of a local origin that may match wanted once they are
-// copied. It may select too many, never too few.
+// passing returns the filters that select those messages of the origin src which may match wanted
+// after they are copied and transformed. The filters may select too many messages, but never too
+// few.
 func passing(src *api.StreamSource, wanted string) (filters []string) {
 	selections := src.SubjectTransforms
 	switch {

@@ -82,7 +82,7 @@ func TestCopyConfig(t *testing.T) {
 	}
 }
 
-// Stores have their positions under these keys.
+// A source's key must never change, because existing stores have saved their positions under it.
 func TestSourceKeyIsPermanent(t *testing.T) {
 	src := api.StreamSource{Name: "O", External: &api.ExternalStream{APIPrefix: "$JS.hub.API"}, FilterSubject: "a.>"}
 	if name, _, _ := src.Identity(); name != "O:bTMUkJQk" || src.Key() != "b0e01e333206b828fac390649d0af3d5" {

@@ -23,7 +23,7 @@ type ResponseLimiter struct {
 	mu       sync.Mutex
 	ended    sync.Cond // L is mu
 	active   map[Client]int
-	admitted map[Client]int // weight of the requests that have not begun
+	admitted map[Client]int // for each client, the total weight of its requests that still wait for a response slot
 }
 
 // NewResponseLimiter returns an empty limiter.

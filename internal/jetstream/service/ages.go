@@ -9,10 +9,11 @@ import (
 	"petiole/internal/jetstream/replica"
 )
 
-// ages writes the node's clock values into the stream's records, so that Apply never reads a clock.
+// ages writes readings of the node's clocks into the stream's records, so that Apply never has to
+// read a clock.
 type ages struct {
 	*term
-	steadyBase int64 // steady clock value at the engine's start
+	steadyBase int64 // value of the duplicate window's clock when the engine started
 	// The last logged clock values: the age clock's lead over the wall clock, and the age clock.
 	ahead, loggedAt atomic.Int64
 }
@@ -21,7 +22,7 @@ type ages struct {
 func startAges(t *term) (*ages, error) {
 	c, m := t.env.Clock, t.r.Machine
 	now := c.Now()
-	if t.r.Replicated { // one clock serves for ages and message IDs; the first record logs it
+	if t.r.Replicated { // a replicated stream uses one clock for message ages and the duplicate window; its first record logs it
 		s := &ages{term: t, steadyBase: c.Aged(now) + int64(t.r.Steady-c.Running(now))}
 		s.ahead.Store(m.Ahead())
 		return s, nil
@@ -69,7 +70,7 @@ func (a *ages) logClocks(now time.Time, always bool) {
 			a.env.Life.Fail(err)
 		}
 	} else if a.env.Order.ProposeLazy(a.r.Group, nil, rec) != nil {
-		return // the next record fails the same way
+		return // the error can be ignored: the caller's next record fails the same way
 	}
 	a.ahead.Store(aged - wall)
 	a.loggedAt.Store(aged)

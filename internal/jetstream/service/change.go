@@ -24,7 +24,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	logged := consumer.Logged(cfg, d.r.Config(), d.r.Replicated)
 	release, err := d.r.Pin() // creating the consumer reads the store to find its start
 	switch {
-	case err != nil && logged: // the applier opens the file, or the record waits for it
+	case err != nil && logged: // propose the command anyway: the applier opens the file later, or delays the record until it can
 		return proposal.Err(d.propose(cmd))
 	case err != nil:
 		return api.ErrInsufficientResources
@@ -33,7 +33,8 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	lasts, done := d.searchAhead(name, cfg)
 	defer done()
 	if logged {
-		// A snapshot carries the list, so that no replica searches while it applies.
+		// Log the consumer as a snapshot that includes its list of last messages, so that no
+		// replica has to search for them while it applies the record.
 		if lasts != nil && lasts.Len() <= maxLoggedLasts {
 			if state := d.draft(lasts, name, cfg, created); state != nil {
 				cmd = state
@@ -50,7 +51,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	if err := d.change(name, cmd, nil); err != nil {
 		return err
 	}
-	if err := d.LogConsumers(d.r.Config()); err != nil { // the update may have made it durable
+	if err := d.LogConsumers(d.r.Config()); err != nil { // after the update the consumer's state may have to be logged
 		return err
 	}
 	if d.env.Order.Commit() != nil {
@@ -139,7 +140,8 @@ func (d *Delivery) Reset(name string, to uint64) (uint64, error) {
 	return seq, nil
 }
 
-// change runs a consumer command, through the log if the consumer is logged.
+// change carries out a consumer command. The command goes through the log if the consumer's state
+// is logged, and is applied directly otherwise.
 func (d *Delivery) change(name string, cmd []byte, lasts *consumer.Lasts) error {
 	if done, err := d.changeUnlogged(name, cmd, lasts); done {
 		return err

@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	// A driver pauses before it opens its feed again. The pause doubles from minPause to maxPause,
-	// so a copy resumes within a second of its origin's return.
+	// After an error, a mirror or source pauses before it reconnects to its origin. The pause
+	// doubles from minPause to maxPause, so copying resumes within a second of the origin's return.
 	minPause = 25 * time.Millisecond
 	maxPause = 800 * time.Millisecond
-	// releaseWait bounds the attempt to free what an origin keeps for a removed copy.
+	// releaseWait is the timeout for deleting what an origin keeps for a removed mirror or source,
+	// such as a durable consumer.
 	releaseWait = 10 * time.Second
 	// directLag is the lag below which a mirror starts to answer direct gets for its origin.
 	directLag = 10
@@ -27,7 +28,8 @@ const (
 	warnEvery = time.Minute
 )
 
-// Copier runs a driver for the stream's mirror or for each of its sources.
+// Copier copies messages into a mirror or a stream with sources. It runs one goroutine, a driver,
+// for each origin stream.
 type Copier struct {
 	*term
 	intake *Intake
@@ -36,8 +38,8 @@ type Copier struct {
 	drivers map[string]*driver
 }
 
-// driver copies one origin. It has one record in flight at most, and the feed collects the next
-// batch meanwhile.
+// driver copies the messages of one origin stream. It has at most one log record in flight, and its
+// feed collects the next batch meanwhile.
 type driver struct {
 	*Copier
 	key    string
@@ -52,7 +54,7 @@ type driver struct {
 	pos        command.CopyPosition
 	unsynced   bool // applied records may not be durable yet
 	unfinished bool // the last record has left some of its removals undone
-	direct     bool // the mirror is listed in Env.Mirrors
+	direct     bool // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
@@ -62,7 +64,8 @@ type driver struct {
 	warned   bool // the current failure has been logged
 }
 
-// errRemoved is the cause with which a driver is cancelled when its copy is gone for good.
+// errRemoved is the cause with which a driver is cancelled when its stream is deleted or no longer
+// has that mirror or source.
 var errRemoved = errors.New("the copy has been removed")
 
 // configure starts and stops drivers to match the stream's configuration. The caller holds the lock.
@@ -87,7 +90,8 @@ func (c *Copier) configure() {
 	}
 }
 
-// start starts a driver, which first waits for its predecessor, if any. The caller holds the lock.
+// start starts copying an origin. The new driver first waits until previous, the origin's earlier
+// driver, has ended; previous may be nil. The caller holds the lock.
 func (c *Copier) start(key string, src *api.StreamSource, previous *driver) {
 	d := &driver{Copier: c, key: key, source: src, mirror: c.r.Config().Mirror != nil, done: make(chan struct{})}
 	d.rename = newRenamer(src, d.mirror)
@@ -115,7 +119,8 @@ func (c *Copier) stop(cause error) {
 	}
 }
 
-// run opens the feed again after each error, until the driver is cancelled or a mirror has stopped.
+// run copies the origin, and reconnects after each error. It returns when the driver is cancelled
+// or a mirror has stopped permanently.
 func (d *driver) run() {
 	for pause := minPause; d.ctx.Err() == nil; pause = min(2*pause, maxPause) {
 		d.r.Lock()
@@ -127,7 +132,7 @@ func (d *driver) run() {
 			<-d.ctx.Done()
 			return
 		}
-		d.unsynced = true // a predecessor may have written the position
+		d.unsynced = true // the previous driver may have written the position without syncing it
 		step := d.pos.Step
 		err := d.follow()
 		if diverged, ok := errors.AsType[*origin.Diverged](err); ok {
@@ -139,7 +144,7 @@ func (d *driver) run() {
 		if err != nil && !errors.Is(err, context.Canceled) {
 			d.report(err)
 		}
-		_ = sleep(d.ctx, pause, nil) // the loop's condition sees a cancellation
+		_ = sleep(d.ctx, pause, nil) // the error can be ignored: the loop's condition detects a cancellation
 	}
 }
 
@@ -213,8 +218,8 @@ func (d *driver) follow() error {
 	}
 }
 
-// diverge handles an origin that no longer has the history which the copy has read. A mirror stops,
-// because the origin has given its sequences to other messages. A source continues at resume.
+// diverge handles an origin that no longer has the history that was already copied. A mirror stops,
+// because the origin has reused sequences for other messages. A source continues at resume.
 func (d *driver) diverge(resume command.CopyPosition) error {
 	reason := command.StopRecreated
 	if resume.Origin == d.pos.Origin {
@@ -256,7 +261,7 @@ func (d *driver) answerDirect(on bool) {
 	}
 }
 
-// progress records that the origin has been heard, and clears the error.
+// progress records that a batch has arrived from the origin, and clears the error.
 func (d *driver) progress(lag uint64) {
 	d.mu.Lock()
 	recovered := d.warned
@@ -267,7 +272,8 @@ func (d *driver) progress(lag uint64) {
 	}
 }
 
-// report records why the copy makes no progress, and logs it unless it has just warned.
+// report records why copying makes no progress. It also logs the error, unless it has logged a
+// warning recently.
 func (d *driver) report(err error) {
 	d.mu.Lock()
 	changed := d.err == nil || err == nil || d.err.Error() != err.Error()
@@ -319,7 +325,7 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	return st
 }
 
-// IdleStatus describes a copy whose driver does not run on this node.
+// IdleStatus describes a mirror or source on a node that is not copying it, such as a follower.
 func IdleStatus(src *api.StreamSource, pos command.CopyPosition) CopyStatus {
 	st := CopyStatus{Position: pos, StreamSourceInfo: api.StreamSourceInfo{
 		Name: src.Name, External: src.External, Active: -1, FilterSubject: src.FilterSubject, SubjectTransforms: src.SubjectTransforms,

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/wire"
 )
 
-// renamer gives an origin's messages the subjects and headers that they have in the copy. It runs
-// before the log, so a replay does not depend on it.
+// renamer gives an origin's messages the subjects and headers that they get in the copying stream.
+// It runs before the messages are logged, so a replay does not depend on it.
 type renamer struct {
 	transforms []*stream.Transform
 	// name and selection are the constant parts of Nats-Stream-Source. They are empty for a mirror.
@@ -24,8 +24,8 @@ type renamer struct {
 
 func newRenamer(src *api.StreamSource, mirror bool) (r renamer) {
 	for _, t := range src.SubjectTransforms {
-		// A transform without a destination only selects. The others were validated with the
-		// configuration.
+		// Skip transforms without a destination, which only select messages. No error is expected
+		// for the others: they were validated with the configuration.
 		if mapping, err := stream.NewTransform(cmp.Or(t.Source, ">"), t.Destination); t.Destination != "" && err == nil {
 			r.transforms = append(r.transforms, mapping)
 		}
@@ -37,10 +37,10 @@ func newRenamer(src *api.StreamSource, mirror bool) (r renamer) {
 	return r
 }
 
-// apply changes the messages in place. The new headers are valid until the next call. identity is
-// the origin's.
+// apply rewrites the subjects and headers of msgs in place. The new headers are valid until the
+// next call. identity is the origin stream's identity.
 func (r *renamer) apply(msgs []command.CopyMsg, identity string) {
-	if r.headers = r.headers[:0]; len(msgs) == 0 { // an idle copy keeps no buffer
+	if r.headers = r.headers[:0]; len(msgs) == 0 { // an idle mirror or source should not keep its buffer
 		r.headers = nil
 	}
 	for i := range msgs {
@@ -55,8 +55,9 @@ func (r *renamer) apply(msgs []command.CopyMsg, identity string) {
 	}
 }
 
-// header returns a message's header block without the conditions that its origin has checked. For
-// a source it adds Nats-Stream-Source, in place of any that an earlier source has added.
+// header returns a message's header block without the publish conditions, such as an expected
+// sequence, which the origin has already checked. For a source it adds Nats-Stream-Source, in place
+// of any that an earlier source has added.
 func (r *renamer) header(m *command.CopyMsg, identity string) []byte {
 	block := m.Header
 	for key := range wire.Headers(m.Header) {

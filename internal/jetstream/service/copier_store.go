@@ -64,7 +64,7 @@ func (d *driver) fitting(b *command.Copy) (*command.Copy, *api.Error) {
 		case refused != nil:
 		case n == len(b.Msgs):
 			return b, d.intake.admit()
-		default: // removals describe the state after the whole batch, so they wait for its last part
+		default: // leave the removals to the last part, because they describe the state after the whole batch
 			part := &command.Copy{To: b.To, Msgs: b.Msgs[:n], Epochs: b.Epochs}
 			part.To.Through = b.Msgs[n-1].Seq
 			return part, d.intake.admit()
@@ -72,8 +72,8 @@ func (d *driver) fitting(b *command.Copy) (*command.Copy, *api.Error) {
 	}
 }
 
-// fullGrace is how long a stream may be full before its copy counts as failing. A work queue with
-// discard new is often full for a moment.
+// fullGrace is how long a stream may be full before its mirror or source reports an error. A work
+// queue with discard new is often full for a moment.
 const fullGrace = time.Second
 
 // awaitRoom waits until the stream's limits admit a message. full is the error to report meanwhile.
@@ -122,8 +122,8 @@ func (d *driver) proposeCopy(ctx context.Context, c *command.Copy) error {
 	return res.Err
 }
 
-// await is term.propose for a record that must not use the log's reserved space. It returns when
-// ctx ends, and does not retain the record.
+// await proposes a record and waits until it is applied or ctx ends. Unlike term.propose, it never
+// uses the log's reserved space. It does not retain the record.
 func (d *driver) await(ctx context.Context, record []byte) (proposal.Result, error) {
 	if err := ctx.Err(); err != nil {
 		return proposal.Result{}, err

@@ -14,7 +14,7 @@ import (
 	"petiole/storage/memstore"
 )
 
-// recounting counts how often a whole backlog is counted.
+// recounting is a store that counts how often all of a consumer's pending messages are counted.
 type recounting struct {
 	storage.Store
 	recounts int

@@ -9,14 +9,14 @@ import (
 	"petiole/storage"
 )
 
-// Delivery runs the live consumers of a stream. It is the replica's observer. The replica's lock
-// guards all its fields.
+// Delivery runs the consumers of a stream on its leader, and delivers their messages to clients.
+// The replica notifies it of changes. The replica's lock guards all its fields.
 type Delivery struct {
 	*term
 	expiry    *Expiry
 	consumers map[string]*liveConsumer
 	held      map[string]struct{} // new consumers whose create response is not sent yet
-	unlogged  []uint64            // messages that unlogged consumers have acknowledged
+	unlogged  []uint64            // messages acknowledged by consumers whose state is not logged; their removal must be proposed
 	tallies   tallies
 	acks      atomic.Uint32
 	paused    bool // set during a leadership transfer
@@ -25,9 +25,9 @@ type Delivery struct {
 	pumping bool
 	active  map[string]*liveConsumer // consumers that may have a waiting client
 	ready   readyConsumers
-	pumped  storage.State // stream state when the pump was last woken
+	pumped  storage.State // the stream's state when the delivery goroutine was last woken
 
-	countedAt time.Time     // end of the last recount
+	countedAt time.Time     // when the consumers' pending messages were last recounted
 	countTime time.Duration // duration of the last recount
 }
 
@@ -35,18 +35,18 @@ type Delivery struct {
 type liveConsumer struct {
 	m            *consumer.Machine
 	watched      listener
-	cancel       func() // stops watching; nil if not watching
+	cancel       func() // stops watching the deliver subject for subscribers; nil if it is not watched
 	deleted      bool
-	ready        bool            // queued for the pump
+	ready        bool            // the consumer is queued for the delivery goroutine
 	waiting      []waitingRecord // records that wait for space in the log
 	waitingBytes int             // total size of waiting
-	active       bool            // in Delivery.active
+	active       bool            // the consumer is listed in Delivery.active
 	outbox       *outbox         // nil until a delivery has to wait for its record
 	withheld     *outboxBatch    // deliveries that wait for the consumer's next record
 
 	tally      *tally
 	countedSeq uint64 // last sequence included in m's pending count
-	countedN   int64  // tally.n at countedSeq
+	countedN   int64  // the tally's count when countedSeq was set
 }
 
 // listener is the destination of a push consumer.
@@ -79,8 +79,8 @@ func (d *Delivery) inherit() {
 	}
 }
 
-// PauseLocked stops or resumes deliveries, timers and acknowledgements. Their records would not
-// reach the log during a leadership transfer.
+// PauseLocked stops or resumes deliveries, timers and acknowledgements. They are stopped during a
+// leadership transfer, because their records would not reach the log.
 func (d *Delivery) PauseLocked(paused bool) {
 	if d.paused = paused; !paused {
 		d.wakePump(nil)
@@ -88,7 +88,8 @@ func (d *Delivery) PauseLocked(paused bool) {
 	}
 }
 
-// MachineLocked returns a consumer's live machine, or nil. The caller must not modify it.
+// MachineLocked returns the state machine that serves a consumer's clients, or nil. The caller must
+// not modify it.
 func (d *Delivery) MachineLocked(name string) *consumer.Machine {
 	if c := d.consumers[name]; c != nil {
 		d.tallies.catchUp(c)
@@ -113,7 +114,8 @@ func (d *Delivery) consumer(name string) *liveConsumer {
 	return d.consumers[name]
 }
 
-// withConsumer feeds an input to a consumer and delivers the resulting messages.
+// withConsumer calls input under the lock to change a consumer, and then delivers any messages that
+// have become available.
 func (d *Delivery) withConsumer(c *liveConsumer, input func(now time.Time)) {
 	d.r.Lock()
 	defer d.r.Unlock()
@@ -155,7 +157,8 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 	}
 	c.watched = to
 	listens := func() bool { return d.acc.Listens(to.subject, to.group) }
-	// The callback may run under any stream's lock, including this one.
+	// The callback may run under any stream's lock, including this one's, so it must leave the work
+	// to a queue.
 	c.cancel = d.acc.WatchListeners(to.subject, to.group, func(bool) {
 		d.env.Interest.Add(0, func() {
 			d.withConsumer(c, func(now time.Time) {

@@ -22,8 +22,8 @@ type Expiry struct {
 	acks     ackReading
 }
 
-// applied allows the next Expire command. After many delete markers it runs a checkpoint first. The
-// caller holds the lock.
+// applied is called when an Expire command has been applied, and allows the next one. After many
+// delete markers it runs a checkpoint first. The caller holds the lock.
 func (e *Expiry) applied(removed uint64) {
 	e.proposed = false
 	if e.r.Machine.Config().SubjectDeleteMarkerTTL <= 0 || !e.checkpointDue(&e.pace, int(removed)) {
@@ -95,14 +95,15 @@ func (e *Expiry) expire(now time.Time) {
 	e.env.Order.Kick()
 }
 
-// Fresh reports whether m is certainly younger than life. now is an age clock time. Fresh takes no
-// lock.
+// Fresh reports whether m has certainly been stored for less than the duration life. now is a time
+// on the clock by which messages age. Fresh takes no lock.
 func (e *Expiry) Fresh(m *storage.Message, life time.Duration, now int64) bool {
 	return m.Time+e.ages.ahead.Load() > now-int64(life)
 }
 
-// overdue returns a predicate for expired messages, or nil if there are none. A match arms the
-// timer that removes them. The caller holds the lock.
+// overdue returns a function that reports whether a message has expired, or nil if none has. When
+// that function finds an expired message, it also arms the timer that removes it. The caller holds
+// the lock.
 func (e *Expiry) overdue() func(*storage.Message) bool {
 	at, ok := e.r.Machine.NextExpiry()
 	if !ok {

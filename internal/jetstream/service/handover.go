@@ -48,15 +48,16 @@ func (in *Intake) Inherit(detached []*broker.Subscription) error {
 	return err
 }
 
-// Forward sends late messages on transferred subjects to heir from now on. It returns once all
-// earlier messages are proposed.
+// Forward makes this stream pass messages that still arrive on its former subjects to heir, the
+// stream that has taken them over. It returns once all earlier messages are proposed.
 func (in *Intake) Forward(heir *Intake) {
 	in.handover.mu.Lock()
 	defer in.handover.mu.Unlock()
 	in.handover.heir = heir
 }
 
-// publishOrForward proposes a message and returns nil, or returns the heir that must propose it.
+// publishOrForward proposes a message and returns nil. If another stream has taken over the
+// subject, it instead returns that stream's Intake, which must propose the message.
 func (in *Intake) publishOrForward(subj, reply, header, data []byte) *Intake {
 	in.handover.mu.RLock()
 	defer in.handover.mu.RUnlock()

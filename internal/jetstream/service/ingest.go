@@ -48,7 +48,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	if splitPosition(in, b, finish) {
 		return
 	}
-	in.ages.logClocks(in.env.Clock.Now(), true) // the messages' age counts from their arrival
+	in.ages.logClocks(in.env.Clock.Now(), true) // log the time, because the messages age from their arrival here
 	buf := ingestPool.Get().(*[]byte)
 	defer ingestPool.Put(buf)
 	*buf = b.AppendTo((*buf)[:0])
@@ -82,7 +82,7 @@ func (in *Intake) logLeftOut(sender, name string, n uint64) {
 	if before != 0 && now-before < int64(leftOutEvery) || !in.leftOutAt.CompareAndSwap(before, now) {
 		return
 	}
-	in.env.Life.Go(func() { // a slow logger must not delay Apply
+	in.env.Life.Go(func() { // log on another goroutine, because a slow logger must not delay Apply
 		in.env.Log.Warn("the stream's settings reject messages from an "+sender+"; see max_msg_size and discard_new_per_subject",
 			"stream", in.r.ID.String(), sender, name, "messages", in.leftOut.Swap(0))
 	})

@@ -35,7 +35,7 @@ func (d *Delivery) request(c *liveConsumer, reply string, data []byte) (serve fu
 		d.tallies.catchUp(c)
 		c.m.Next(d.env.Clock.Moment(), reply, data)
 		d.pub.Flush()
-		return func() { // use the pump, because Later does not defer requests from other nodes
+		return func() { // leave the delivery to the pump goroutine, because Later does not defer requests from other nodes
 			d.r.Lock()
 			defer d.r.Unlock()
 			d.wakePump(c)
@@ -50,8 +50,8 @@ func (d *Delivery) request(c *liveConsumer, reply string, data []byte) (serve fu
 	}
 }
 
-// served returns a consumer, or nil during and after a leadership transfer. The caller holds the
-// lock.
+// served returns the named consumer, or nil during and after a leadership transfer. The caller
+// holds the lock.
 func (d *Delivery) served(name string) *liveConsumer {
 	if d.paused || d.resigned() {
 		return nil
@@ -62,8 +62,8 @@ func (d *Delivery) served(name string) *liveConsumer {
 // leadershipChange is the status that makes a client repeat its pull request.
 var leadershipChange = []byte("NATS/1.0 409 Leadership Change\r\n\r\n")
 
-// redirect reports whether the service has resigned. If so, it tells the client to repeat its pull
-// request at the next leader. The caller holds the lock.
+// redirect reports whether this node has given up the stream's leadership. If so, it tells the
+// client to repeat its pull request at the next leader. The caller holds the lock.
 func (d *Delivery) redirect(reply string) bool {
 	if d.resigned() && reply != "" {
 		d.pub.Publish(reply, "", leadershipChange, nil)
@@ -79,13 +79,14 @@ func (d *Delivery) Ack(name string, ref consumer.AckRef, m *broker.Msg) bool {
 		m.Later(serve)
 	}
 	if d.r.Replicated && d.acks.Add(1)%64 == 0 && d.env.Order.Backlog() > ackBacklog {
-		_ = d.env.Order.Commit() // fails only when the term ends
+		_ = d.env.Order.Commit() // the error can be ignored: Commit fails only when the leadership term ends
 	}
 	return c != nil
 }
 
 // ackBacklog is the number of unapplied commands of a replicated stream above which acknowledging
-// clients must wait. Acknowledgements are proposed lazily, so they have no other backpressure.
+// clients must wait. Proposing an acknowledgement never blocks, so nothing else slows these clients
+// down.
 const ackBacklog = 16 << 10
 
 // tryAck finds the consumer and applies the acknowledgement. If m is also a pull request (+NXT),
@@ -102,7 +103,7 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *l
 	}
 	data, reply := m.Data, string(m.Reply)
 	if next, pulls := bytes.CutPrefix(data, []byte("+NXT")); pulls {
-		if !d.closed { // do not pump yet: the request must count against max_waiting with the waiting ones
+		if !d.closed { // do not deliver yet: the new request must be checked against max_waiting while the others still wait
 			d.tallies.catchUp(c)
 			c.m.Ack(d.env.Clock.Moment(), ref, nil, "")
 		}
@@ -118,8 +119,9 @@ func (d *Delivery) ambiguous(m *broker.Msg) bool {
 	return d.acc.Clustered() && !d.r.Replicated || m.Client != nil && m.Client.Account != d.acc.Name() || d.acc.Asks(unsafe.String(unsafe.SliceData(m.Subject), len(m.Subject)))
 }
 
-// matches compares an acknowledgement's timestamp with the stored message. An explicit
-// acknowledgement of a removed message is harmless and matches. The caller holds the lock.
+// matches reports whether the timestamp in an acknowledgement's subject is that of the stored
+// message. An explicit acknowledgement of a removed message is harmless, so it counts as a match.
+// The caller holds the lock.
 func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
 	m, err := d.r.Store.Load(ref.Seq)
 	if err != nil {

@@ -46,7 +46,7 @@ func newIntake(t *term, ages *ages) *Intake {
 // falls in between. The caller holds the lock.
 func (in *Intake) subscribe() (err error) {
 	in.handover.possible.Store(in.r.Machine.Config().Metadata[api.MetaExport] != "")
-	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // Inherit will subscribe
+	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // a handover of subjects is in progress, and Inherit will subscribe at its end
 		return nil
 	}
 	if in.subs, err = in.acc.ResubscribeLeader(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
@@ -55,9 +55,9 @@ func (in *Intake) subscribe() (err error) {
 	return nil
 }
 
-// rank orders the leader subscriptions for one stream name in a cluster: the newer stream wins,
-// then the higher term. So a node that has not yet seen a deletion receives no messages meant for
-// the recreated stream.
+// rank returns the priority of a leader's subscriptions among those for the same stream name in a
+// cluster: the newer stream wins, then the higher term. So a node that has not yet seen a deletion
+// receives no messages meant for the recreated stream.
 func rank(created time.Time, term uint64) uint64 { return uint64(created.Unix())<<32 + term }
 
 func (in *Intake) close() {
@@ -78,7 +78,7 @@ func (in *Intake) onPublish(m *broker.Msg) {
 	if !m.Capture(in.r.ID.Name, in.exports) {
 		return
 	}
-	if m.Origin == broker.FromServer && !m.Relayed { // the sender may hold a lock or be applying records
+	if m.Origin == broker.FromServer && !m.Relayed { // handle the server's own messages later, because the sender may hold a lock or be applying records
 		c := cloneMsg(m)
 		in.env.Async.Add(msgSize(m), func() {
 			in.Publish(c.Subject, c.Reply, c.Header, c.Data)
@@ -143,7 +143,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 		refused = in.admit()
 	}
 	if refused != nil {
-		if !in.answerDuplicate(reply, header) { // acknowledging a duplicate needs no space
+		if !in.answerDuplicate(reply, header) { // a duplicate is acknowledged instead of refused, because it needs no space
 			in.r.Refused(string(subj), refused)
 			in.refuse(reply, refused)
 		}
@@ -197,7 +197,7 @@ func (in *Intake) admit() *api.Error {
 	}
 	in.env.Checkpointer.Pass(in.r.Table())
 	if f := in.r.File(); !f.IsOpen() {
-		in.env.Order.Kick() // apply earlier messages while their files are still open
+		in.env.Order.Kick() // commit earlier messages now, while their streams' files are still open
 		if _, err := f.Acquire(); err == nil {
 			f.Release()
 		} else if !in.r.Replicated && space.Transient(err) && !space.NoAddresses(err) {
@@ -222,7 +222,7 @@ func (in *Intake) checkSpace(n int) *api.Error {
 	if in.r.Unsettled() {
 		return api.ErrInsufficientResources
 	}
-	if !in.r.Memory && (in.env.Space.Short.Load() || in.env.Space.Full.Load()) && !in.reclaimDisk(n) { // no checkpoint could move the message out of the log
+	if !in.r.Memory && (in.env.Space.Short.Load() || in.env.Space.Full.Load()) && !in.reclaimDisk(n) { // on a full disk no checkpoint could move the message from the log to the stream's file
 		return api.ErrInsufficientResources
 	}
 	return nil
@@ -261,7 +261,7 @@ func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, b
 	in.r.Lock()
 	defer in.r.Unlock()
 	if in.closed {
-		if in.resigned() { // the stream continues as a replicated stream
+		if in.resigned() { // the service ended because the stream is being converted to a replicated one
 			in.refuse(reply, in.refusal)
 		}
 		return stream.Result{}, false

@@ -9,8 +9,9 @@ import (
 	"petiole/storage"
 )
 
-// NotifyEach is the largest number of consumers that are each notified of every stored message.
-// Above it, consumers share tallies, because the notifications would delay all streams.
+// NotifyEach is the largest number of consumers that a stream notifies individually of every stored
+// message. With more consumers, new messages are counted once per filter instead (see tallies),
+// because the notifications would delay all streams.
 const NotifyEach = 32
 
 // Appended implements [replica.Observer].
@@ -39,7 +40,7 @@ func (d *Delivery) Purged() {
 	d.tallies.flush()
 	last := d.r.Store.State().Last
 	for _, c := range d.consumers {
-		c.m.MsgsPurged() // recounts the backlog
+		c.m.MsgsPurged() // this also recounts the consumer's undelivered messages
 		c.markCounted(last)
 	}
 }
@@ -62,7 +63,7 @@ func (d *Delivery) RangeRemoved(name string, span storage.Span) {
 
 // ConsumerAdded implements [replica.Observer].
 func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
-	d.tallies.flush() // the new consumer counts these messages, so it must be told of their removal
+	d.tallies.flush() // count the latest messages now: the new consumer includes them, so it must be told if they are removed
 	d.crossNotifyEach()
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
@@ -87,7 +88,8 @@ func (d *Delivery) ConsumerUpdated(name string, cfg *api.ConsumerConfig) {
 	d.resume(c)
 }
 
-// joinTally gives a consumer the tally of its filter. Its pending count must be current.
+// joinTally attaches a consumer to the shared count of new messages for its filter. The consumer's
+// own pending count must be current.
 func (d *Delivery) joinTally(c *liveConsumer) {
 	c.tally = d.tallies.acquire(c.m.Filter())
 	c.markCounted(d.r.Store.State().Last)
@@ -122,8 +124,9 @@ func (d *Delivery) ConsumerDeleted(name string) {
 	d.crossNotifyEach()
 }
 
-// crossNotifyEach updates all consumers' counts when they are about to start or stop using the
-// tallies. Otherwise each would have to recount its whole backlog.
+// crossNotifyEach brings all consumers' pending counts up to date when the number of consumers is
+// about to cross NotifyEach, where the way of counting changes. Otherwise each would have to
+// recount all its undelivered messages.
 func (d *Delivery) crossNotifyEach() {
 	if len(d.consumers) != NotifyEach {
 		return
@@ -155,17 +158,18 @@ func (d *Delivery) reconfigure() {
 	d.wakePump(nil)
 }
 
-// settle ends a run of records that left the stream in state st. The caller holds the lock.
+// settle is called after a batch of records has been applied and has left the stream in state st.
+// It wakes the consumers if the stream's messages have changed. The caller holds the lock.
 func (d *Delivery) settle(st storage.State) {
 	d.tallies.flush()
-	if st != d.pumped { // consumer records alone do not require waking the other consumers
+	if st != d.pumped { // if the stream's messages have not changed, the other consumers need not be woken
 		d.pumped = st
 		d.wakePump(nil)
 	}
 }
 
-// recount refreshes the pending counts during a long removal. It uses at most 2 % of the time, and
-// does nothing above NotifyEach consumers. The caller holds the lock.
+// recount refreshes the consumers' pending counts while many messages are being removed. It uses at
+// most 2 % of the time, and does nothing above NotifyEach consumers. The caller holds the lock.
 func (d *Delivery) recount() {
 	if len(d.consumers) > NotifyEach || time.Since(d.countedAt) < 50*d.countTime {
 		return

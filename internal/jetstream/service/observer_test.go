@@ -19,7 +19,7 @@ import (
 	"petiole/storage/memstore"
 )
 
-// One run of records stores messages, creates a last-per-subject consumer and deletes one of its
+// One batch of records stores messages, creates a last-per-subject consumer and deletes one of its
 // messages. Leader and follower agree on that consumer's state, regardless of the number of other
 // consumers.
 func TestRemovalReachesConsumerOfSameRun(t *testing.T) {
@@ -86,7 +86,7 @@ func replicaOn(t *testing.T, store storage.Store) *replica.Replica {
 	return r
 }
 
-// deliveryOf attaches a Delivery without a pump to r.
+// deliveryOf attaches a Delivery to r, without starting its delivery goroutine.
 func deliveryOf(t *testing.T, r *replica.Replica) *Delivery {
 	t.Helper()
 	srv, err := broker.New(broker.Options{NoListen: true})

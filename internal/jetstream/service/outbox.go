@@ -9,7 +9,8 @@ import (
 	"petiole/storage"
 )
 
-// maxOutbox is the number of withheld bytes at which a consumer stops delivering.
+// maxOutbox limits the bytes of deliveries that wait for their log record. At the limit the
+// consumer stops delivering.
 const maxOutbox = 8 << 20
 
 // outbox holds back a consumer's deliveries until their record is applied. Everything that the
@@ -82,8 +83,8 @@ func (o *outbox) full() bool {
 	return o.bytes >= maxOutbox
 }
 
-// settle stores the outcome of a batch's record. It then releases all settled batches at the front
-// of the queue.
+// settle stores whether a batch's record was applied. It then releases all batches at the front of
+// the queue whose outcome is known.
 func (o *outbox) settle(p *outboxBatch, applied bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -96,8 +97,8 @@ func (o *outbox) settle(p *outboxBatch, applied bool) {
 	o.pub.Flush()
 }
 
-// release sends a settled batch. If its record was lost, it drops the messages and tells each pull
-// request to retry.
+// release sends the messages of a batch whose record was applied. If the record was lost, it drops
+// the messages and tells each pull request to retry.
 func (o *outbox) release(p *outboxBatch) {
 	notified := map[string]bool{}
 	for i := range p.msgs {

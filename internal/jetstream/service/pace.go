@@ -13,7 +13,7 @@ const checkpointSlices = 32
 // pacer inserts checkpoints into a long removal or expiry. A changed subject stays in memory until
 // the next checkpoint, and delete markers would fill the memtable until publishers block.
 type pacer struct {
-	since   storage.LSN // checkpoint at which changed was last reset
+	since   storage.LSN // the LSN of the checkpoint since which changed subjects are counted
 	changed int
 }
 

@@ -18,8 +18,9 @@ func (d *Delivery) wakePump(c *liveConsumer) {
 	d.wake.Wake()
 }
 
-// setActive sets whether new messages wake a consumer. Every input activates the consumer, and the
-// pump deactivates it once it is idle. The caller holds the lock.
+// setActive sets whether new messages wake a consumer. Every client request or other event
+// activates the consumer, and the delivery goroutine deactivates it once no client waits. The
+// caller holds the lock.
 func (d *Delivery) setActive(c *liveConsumer, active bool) {
 	if c.active == active || c.deleted {
 		return
@@ -59,7 +60,8 @@ func (d *Delivery) pump() {
 	}
 }
 
-// pumpRound is one pass over the ready consumers.
+// pumpRound is one pass of the delivery goroutine over the consumers that may have messages to
+// deliver.
 type pumpRound struct {
 	list, left []*liveConsumer
 	more       bool // some consumers have more to deliver
@@ -98,18 +100,19 @@ func (r *readyConsumers) take(list []*liveConsumer, consumers map[string]*liveCo
 	return list
 }
 
-// pumpTime limits how long the pump holds the lock. A commit may wait that long for each run of the
-// stream's records.
+// pumpTime limits how long the delivery goroutine holds the stream's lock. A commit may have to
+// wait that long for each batch of the stream's records.
 const pumpTime = time.Millisecond
 
-// deliver continues or begins a round. It reports false once the service is closed.
+// deliver continues or begins a pass over the consumers that may have messages to deliver. It
+// reports false once the service is closed.
 func (d *Delivery) deliver(r *pumpRound) bool {
 	d.r.Lock()
 	defer d.r.Unlock()
 	if d.closed {
 		return false
 	}
-	if d.paused { // resuming wakes all consumers
+	if d.paused { // it is safe to skip the consumers: all of them are woken when the pause ends
 		r.left, r.more = nil, false
 		return true
 	}

@@ -13,14 +13,15 @@ import (
 // message expiry, the duplicate window or an ack wait. It logs a final reading after the wait ends.
 // Consumer pauses use the wall clock and need no readings.
 
-// ackReading describes the clock reading that pending acknowledgements need. The zero value means
-// that none is needed.
+// ackReading decides when the leader must next log the time for the sake of running ack waits. The
+// zero value means that no ack wait needs that.
 type ackReading struct {
-	since int64 // start of the first ack wait since the last reading
+	since int64 // start of the first ack wait since the time was last logged
 	due   int64 // earliest end of an ack wait
 }
 
-// nextWithReadings returns the earlier of a replicated stream's next expiry and its next reading.
+// nextWithReadings returns when a replicated stream needs its next Expire command: at the next
+// expiry, or earlier if the leader has to log the time before then.
 func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 	m, at := e.r.Machine, int64(math.MaxInt64)
 	logged, _ := m.LastClock()
@@ -28,7 +29,8 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 		at = min(expiry, clock.NextReading(logged, expiry))
 	}
 	if steady, _ := m.Window(); steady != 0 {
-		// The state also stores the time of the newest message ID.
+		// The time of the newest message ID is part of the stream's state too, so it counts as a
+		// logged time.
 		newest, window := steady-int64(e.r.Steady), int64(min(m.Config().Duplicates, century))
 		if since := max(logged, newest); since-newest < window {
 			at = min(at, clock.NextReading(since, since+window))
@@ -43,8 +45,9 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 // century caps a duration, so that adding it to a time cannot overflow.
 const century = 100 * 365 * 24 * time.Hour
 
-// awaitAcks plans a reading if a live consumer waits for an acknowledgement. The wait counts from
-// since, or from now if that is 0. The caller holds the lock, and calls schedule afterwards.
+// awaitAcks makes the leader log the time later if a consumer waits for an acknowledgement, so that
+// a new leader can continue the ack wait. The wait counts from since, or from now if that is 0. The
+// caller holds the lock, and calls schedule afterwards.
 func (e *Expiry) awaitAcks(c *consumer.Machine, since int64) {
 	if !e.r.Replicated || !c.Durable() {
 		return
@@ -60,8 +63,8 @@ func (e *Expiry) awaitAcks(c *consumer.Machine, since int64) {
 	}
 }
 
-// planReading plans the consumers' next reading, when a term begins and after each reading. The
-// caller holds the lock.
+// planReading decides when the time must next be logged for the consumers' ack waits. It runs when
+// a term begins and after each logged time. The caller holds the lock.
 func (d *Delivery) planReading() {
 	if !d.r.Replicated {
 		return
@@ -72,8 +75,8 @@ func (d *Delivery) planReading() {
 	}
 }
 
-// dropReading cancels the consumers' reading once it is due, if all their messages are
-// acknowledged. So a consumer that keeps up causes none. The caller holds the lock.
+// dropReading cancels a due record of the time if all consumers' messages have been acknowledged
+// meanwhile. So a consumer that keeps up causes no such records. The caller holds the lock.
 func (d *Delivery) dropReading() {
 	r := &d.expiry.acks
 	if r.due == 0 || d.env.Clock.Moment().UnixNano() < clock.NextReading(r.since, r.due) {

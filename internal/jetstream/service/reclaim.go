@@ -6,8 +6,8 @@ import (
 	"petiole/internal/jetstream/replica"
 )
 
-// Reclaimer removes messages that exports can spare, so that a new message fits. Its methods wait
-// for the log, and report whether the message may be stored.
+// Reclaimer makes room for a new message by evicting messages that exports allow to be dropped. Its
+// methods wait for the log, and report whether the new message may be stored.
 type Reclaimer interface {
 	// Quota frees space for n bytes in the streams of one account, or of all accounts if account is
 	// empty. fits reports whether the message fits after freed more bytes are removed.

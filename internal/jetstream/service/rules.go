@@ -7,11 +7,13 @@ import (
 	"petiole/internal/jetstream/stream"
 )
 
-// rulesRetry is the interval at which a leader retries the upgrade to the current rules.
+// rulesRetry is the interval at which a leader retries switching its stream to the newest version
+// of the replay rules.
 const rulesRetry = 10 * time.Second
 
-// raiseRules moves the stream to the newest rules. A replicated stream needs an entry for that,
-// which the cluster refuses until all nodes are upgraded. The caller holds the lock.
+// raiseRules switches the stream to the newest version of the replay rules. A replicated stream
+// needs a log entry for that, which the cluster refuses until all nodes are upgraded. The caller
+// holds the lock.
 func (t *term) raiseRules() {
 	if !t.r.Replicated {
 		t.r.Machine.SetRules(stream.RulesCurrent)

@@ -83,7 +83,7 @@ type Service struct {
 	Sweeper  *Sweeper
 	Expiry   *Expiry
 
-	cfg *api.StreamConfig // configuration that the parts currently use; guarded by the lock
+	cfg *api.StreamConfig // the stream configuration that the service's components currently use; guarded by the lock
 }
 
 // Start begins to serve a replica. The caller holds the replica's lock.
@@ -132,7 +132,7 @@ func (s *Service) ResignLocked() {
 
 // CloseLocked closes the service because the stream stops on this node.
 func (s *Service) CloseLocked() {
-	s.Delivery.retryRecords() // the log may have room now
+	s.Delivery.retryRecords() // last attempt to propose the consumers' waiting records: the log may have room now
 	s.close(api.ErrStreamNotFound)
 }
 
@@ -163,7 +163,7 @@ func (s *Service) close(refusal *api.Error) {
 func (s *Service) Propose(cmd []byte) (proposal.Result, error) { return s.propose(cmd) }
 
 // ApplyLocked applies a committed record to the replica and carries out its effects. The service
-// must be open. Call SettleLocked after the last record of a run.
+// must be open. Call SettleLocked after the last of a batch of records.
 func (s *Service) ApplyLocked(rec *wal.Record, res *stream.Result, out *tenant.Replies) error {
 	began := pieceStart(rec.Data)
 	err := s.r.ApplyLocked(rec, res)
@@ -176,7 +176,8 @@ func (s *Service) ApplyLocked(rec *wal.Record, res *stream.Result, out *tenant.R
 	return err
 }
 
-// applyUnlogged implements term.applyNow.
+// applyUnlogged applies a command that bypasses the log, and carries out its effects. It is the
+// function in term.applyNow.
 func (s *Service) applyUnlogged(cmd []byte) (stream.Result, error) {
 	began := pieceStart(cmd)
 	res, err := s.r.ExecuteLocked(cmd)
@@ -202,7 +203,7 @@ func pieceStart(cmd []byte) time.Time {
 	return time.Time{}
 }
 
-// react tells the parts about an applied command.
+// react notifies the service's components of an applied command.
 func (s *Service) react(cmd []byte, res *stream.Result, began time.Time) error {
 	switch res.Kind {
 	case command.KindDeleteMsg:
@@ -232,21 +233,24 @@ func (s *Service) reconfigure() error {
 	if err := s.Intake.subscribe(); err != nil {
 		return err
 	}
-	// Exports select streams by subject, and hold messages depending on retention.
+	// Notify the exports of changes that concern them: they select streams by subject, and how they
+	// keep messages depends on the retention policy.
 	if !slices.Equal(old.Subjects, cfg.Subjects) || old.Retention != cfg.Retention || (old.SubjectTransform == nil) != (cfg.SubjectTransform == nil) {
 		s.env.Async.Add(0, s.env.StreamsChanged)
 	}
 	return nil
 }
 
-// SettleLocked starts the work that follows from a run of applied records.
+// SettleLocked starts the follow-up work, such as deliveries, after a batch of records has been
+// applied.
 func (s *Service) SettleLocked() {
 	s.Delivery.settle(s.r.MeasureLocked())
 	s.Expiry.schedule()
 	s.Sweeper.start()
 }
 
-// tick implements term.onTimer.
+// tick runs the work that is due when the service's timer fires. It is the function in
+// term.onTimer.
 func (s *Service) tick() {
 	s.r.Lock()
 	defer s.r.Unlock()

@@ -16,7 +16,8 @@ import (
 	"petiole/storage/memstore"
 )
 
-// A service that resigns drops its subjects, its unlogged consumers and their watches.
+// When a node gives up a stream's leadership, its service drops its subscriptions, the consumers
+// whose state is not logged, and their watches for subscribers.
 func TestResignLeavesNothing(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
@@ -46,7 +47,7 @@ func TestResignLeavesNothing(t *testing.T) {
 	s.ResignLocked()
 	after := state()
 	r.Unlock()
-	env.Life.Wait() // for the pump
+	env.Life.Wait() // wait for the delivery goroutine to end
 	if before != [3]bool{true, true, true} || after != [3]bool{} {
 		t.Errorf("subject, consumer, watch: %v before, %v after", before, after)
 	}

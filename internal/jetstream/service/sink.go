@@ -31,7 +31,8 @@ func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
 	}
 }
 
-// Withhold delays only a replicated stream's deliveries. A local stream does not wait for its disk.
+// Withhold makes the next deliveries of a replicated stream wait until their record is applied. An
+// unreplicated stream delivers without waiting for its disk.
 func (k *sink) Withhold() {
 	c := k.entry
 	if !k.d.r.Replicated || c.withheld != nil {
@@ -53,13 +54,13 @@ func (k *sink) Status(subject, reply string, header []byte) {
 // queue after it.
 func (k *sink) Record(cmd []byte, ackReply string) {
 	c := k.entry
-	if p := c.withheld; p != nil { // a replicated log always has room for it
+	if p := c.withheld; p != nil { // deliveries wait for this record; it is never queued, because a replicated log always has room
 		c.withheld = nil
 		k.d.recordWithheld(cmd, c.outbox, p)
 		return
 	}
 	if len(c.waiting) == 0 && !space.IsFull(k.d.record(cmd, ackReply)) {
-		return // proposed, or the log has failed or closed, which is reported elsewhere
+		return // either the record was proposed, or the log has failed or closed, which is reported elsewhere
 	}
 	c.waiting = append(c.waiting, waitingRecord{bytes.Clone(cmd), ackReply})
 	c.waitingBytes += len(cmd) + len(ackReply)
@@ -113,7 +114,8 @@ func (d *Delivery) record(cmd []byte, ackReply string) error {
 	return err
 }
 
-// recordWithheld proposes the record of the deliveries in p, and settles p with its outcome.
+// recordWithheld proposes the record for the deliveries that wait in p. They are sent when the
+// record is applied, and dropped if it is lost.
 func (d *Delivery) recordWithheld(cmd []byte, o *outbox, p *outboxBatch) {
 	tag := &proposal.Call{Done: func(res proposal.Result) { o.settle(p, res.Rejected == nil && res.Unknown == nil) }}
 	if d.env.Order.ProposeLazy(d.r.Group, tag, cmd) != nil {
@@ -140,8 +142,8 @@ func (d *Delivery) retryRecords() {
 	}
 }
 
-// settleUnlogged proposes the removal of messages that unlogged consumers have acknowledged. The
-// caller holds the lock and must not be inside a call from a machine.
+// settleUnlogged proposes the removal of messages that were acknowledged by consumers whose state
+// is not logged. The caller holds the lock and must not be inside a callback from a state machine.
 func (d *Delivery) settleUnlogged() {
 	for len(d.unlogged) > 0 {
 		seqs := d.unlogged
@@ -159,7 +161,7 @@ func (d *Delivery) settleUnlogged() {
 				continue
 			}
 			if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.IsFull(err) {
-				d.unlogged = seqs[i:] // retried by the timer
+				d.unlogged = seqs[i:] // the log is full; the timer retries the remaining ones
 				d.arm(d.env.Clock.Moment().Add(space.Retry))
 				return
 			} // any other error is a failure of the log, which is reported elsewhere

@@ -14,22 +14,26 @@ import (
 )
 
 const (
-	// pieceTime is the target duration for applying one piece.
+	// pieceTime is the target duration for applying one Sweep record, which does one piece of a
+	// long removal.
 	pieceTime = 5 * time.Millisecond
-	// maxSteps limits the size of a piece, as a multiple of Env.SweepSlice.
+	// maxSteps limits the messages that one Sweep record removes, as a multiple of Env.SweepSlice.
 	maxSteps = 64
-	// maxSubjectBytes is the approximate limit on the total length of the subjects in one piece.
+	// maxSubjectBytes is the approximate limit on the total length of the subjects in one Sweep
+	// record.
 	maxSubjectBytes = 256 << 10
-	// SweepWait limits how long a request waits for its sweep. Clients time out after five seconds.
+	// SweepWait limits how long a request waits for the removal of the messages that no consumer
+	// needs any more. It is short because clients time out after five seconds.
 	SweepWait = 2 * time.Second
 )
 
-// Sweeper continues removals and sweeps that one record began. It proposes one bounded piece at a
-// time, so that other streams' records are applied in between. The replica's lock guards it.
+// Sweeper carries out long operations that one record began: large removals, such as purges, and
+// scans for messages that no consumer needs. It proposes one small Sweep record at a time, so that
+// other streams' records are applied in between. The replica's lock guards it.
 type Sweeper struct {
 	*term
 	done chan struct{} // closed when the goroutine ends; nil if none runs
-	step uint64        // number of messages that the next piece removes
+	step uint64        // number of messages that the next Sweep record removes
 }
 
 func newSweeper(t *term) *Sweeper { return &Sweeper{term: t, step: uint64(t.env.SweepSlice)} }
@@ -47,7 +51,8 @@ func (s *Sweeper) Removing() <-chan struct{} {
 	return s.done
 }
 
-// AwaitSweep waits for the running sweep, at most for SweepWait.
+// AwaitSweep waits until the running scan for unneeded messages has ended, but at most for
+// SweepWait.
 func (s *Sweeper) AwaitSweep() {
 	s.r.Lock()
 	done := s.done
@@ -79,7 +84,8 @@ func (s *Sweeper) start() {
 	s.removals.abandon()
 }
 
-// work is the sweeper's next job: a removal or, if that is nil, a slice of the sweep.
+// work is the sweeper's next job: continuing a large removal or, if that is nil, examining the next
+// n messages for ones that no consumer needs.
 type work struct {
 	removal *stream.Removal
 	from, n uint64
@@ -96,11 +102,12 @@ func (s *Sweeper) next(quit bool) (work, bool) {
 		s.removals.abandon()
 		return work{}, false
 	}
-	// Every consumer is checked for every message, so the slice shrinks as consumers are added.
+	// Every consumer is checked for every message, so examine fewer messages per record the more
+	// consumers there are.
 	return work{removal, from, uint64(max(s.env.SweepSlice/(1+s.r.Consumers.Len()/16), 1))}, true
 }
 
-// run proposes pieces until none is left.
+// run proposes Sweep records until no work is left.
 func (s *Sweeper) run(done chan struct{}) {
 	defer close(done)
 	for quit := false; ; {
@@ -115,14 +122,15 @@ func (s *Sweeper) run(done chan struct{}) {
 			case <-time.After(space.Retry):
 			case <-s.env.Life.Done():
 			}
-		case err != nil: // closing, failed or deleted
+		case err != nil: // give up: the engine is closing or has failed, or the stream is deleted
 			quit = true
 		}
 	}
 }
 
 func (s *Sweeper) do(w work) error {
-	// The file stays open until the pieces are applied, because Apply cannot wait for it.
+	// Keep the file open until the Sweep records are applied, because Apply cannot wait for it to
+	// open.
 	release, err := s.r.Pin()
 	if err != nil {
 		return err
@@ -131,14 +139,15 @@ func (s *Sweeper) do(w work) error {
 	if w.removal != nil {
 		return s.remove(w.removal)
 	}
-	// Read ahead, so that Apply does not wait for the disk. Apply will hit any error again.
+	// Read the messages now, so that Apply does not wait for the disk. Errors can be ignored here,
+	// because Apply will hit them again.
 	left := w.n
 	_ = storage.RangeIntact(s.r.Store, w.from, func(storage.Message) bool { left--; return left > 0 })
 	_, err = s.proposePiece(&command.Sweep{Max: w.n})
 	return err
 }
 
-// proposePiece proposes one piece and waits until it is applied.
+// proposePiece proposes one Sweep record and waits until it is applied.
 func (s *Sweeper) proposePiece(c *command.Sweep) (proposal.Result, error) {
 	r, err := s.propose(c.AppendTo(nil))
 	if err == nil && r.Rejected != nil {
@@ -210,8 +219,8 @@ func (s *Sweeper) readAhead(subject string) error {
 	return nil
 }
 
-// current reports whether this service should continue a removal. A late piece from the previous
-// term may have ended it.
+// current reports whether this service should continue a removal. A Sweep record from the previous
+// term may have committed late and ended it.
 func (s *Sweeper) current(removal *stream.Removal) bool {
 	s.r.Lock()
 	defer s.r.Unlock()
@@ -225,8 +234,8 @@ func (s *Sweeper) removalStep() uint64 {
 	return s.step
 }
 
-// applied notifies the waiters of the removals that a piece ended, and sizes the next piece by how
-// long this one took. The caller holds the lock.
+// applied is called after a Sweep record. It notifies the requests that wait for removals which
+// have now ended, and sizes the next record by how long this one took. The caller holds the lock.
 func (s *Sweeper) applied(r *stream.Result, took time.Duration) {
 	for _, e := range r.Ended {
 		s.removals.finish(e.ID, e.Removed)

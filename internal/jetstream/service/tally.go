@@ -14,15 +14,16 @@ type tally struct {
 	lookup   uint64 // last lookup that matched this tally, so overlapping patterns count once
 }
 
-// tallies counts stored messages by filter, so that a commit visits no consumer. A consumer
-// reads its tally when it is next used.
+// tallies counts newly stored messages once per distinct consumer filter, so that a commit need not
+// visit each consumer. A consumer reads the count for its filter when it is next used.
 type tallies struct {
 	byFilter map[string]*tally
 	index    subject.Index[*tally]
 	last     uint64 // the last sequence counted
 
-	// The current run of records, which is not counted yet.
-	runFirst, runLast uint64           // 0: the run has stored no message
+	// Messages from the batch of records that is being applied. They are not in the per-filter
+	// counts yet.
+	runFirst, runLast uint64           // first and last sequence; 0: the batch has stored no message
 	run               map[string]int64 // messages by subject
 
 	found   subject.Result[*tally]
@@ -43,7 +44,7 @@ func (ts *tallies) acquire(patterns []string) *tally {
 		t = &tally{patterns: patterns}
 		ts.byFilter[key] = t
 		for _, p := range patterns {
-			_ = ts.index.Insert(p, "", t) // a consumer's filter is valid
+			_ = ts.index.Insert(p, "", t) // cannot fail: a consumer's filter is valid
 		}
 	}
 	t.users++
@@ -60,7 +61,7 @@ func (ts *tallies) release(t *tally) {
 	}
 }
 
-// add adds a message to the current run.
+// add notes a newly stored message, which the next flush counts.
 func (ts *tallies) add(seq uint64, subj string) {
 	if ts.runFirst == 0 {
 		ts.runFirst = seq
@@ -69,7 +70,8 @@ func (ts *tallies) add(seq uint64, subj string) {
 	ts.run[subj]++
 }
 
-// remove takes a message out of the current run, and reports whether it was part of it.
+// remove forgets a message that flush has not counted yet, and reports whether it was such a
+// message.
 func (ts *tallies) remove(seq uint64, subj string) bool {
 	if ts.runFirst == 0 || seq < ts.runFirst {
 		return false
@@ -78,7 +80,7 @@ func (ts *tallies) remove(seq uint64, subj string) bool {
 	return true
 }
 
-// flush counts the current run.
+// flush adds the messages stored since the last flush to the counts of the filters that match them.
 func (ts *tallies) flush() {
 	if ts.runFirst == 0 {
 		return

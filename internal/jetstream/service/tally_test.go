@@ -11,8 +11,9 @@ import (
 	"petiole/storage/memstore"
 )
 
-// Pending counts equal the store's under random records, while the number of consumers crosses
-// NotifyEach both ways. Idle consumers are not woken, and deleted ones leave no tally.
+// The consumers' pending counts match the store under random records, while the number of consumers
+// crosses NotifyEach in both directions. Idle consumers are not woken, and deleted ones leave no
+// per-filter counter behind.
 func TestTalliesMatchTheStore(t *testing.T) {
 	r := loggedReplica(t)
 	d := deliveryOf(t, r)

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// term holds what the parts of a service share: the replica, one publisher, one timer and access to
-// the log.
+// term holds what the components of a service share during one term of leadership: the replica, one
+// publisher, one timer and access to the log.
 type term struct {
 	env *Env
 	r   *replica.Replica
@@ -55,7 +55,7 @@ func (t *term) arm(at time.Time) {
 // propose proposes a command and waits until it is applied.
 func (t *term) propose(cmd []byte) (proposal.Result, error) {
 	if !t.r.Memory {
-		if !t.r.Replicated { // a replicated stream's Apply can wait for the file itself
+		if !t.r.Replicated { // open the file first, except for a replicated stream, whose Apply can wait for the file itself
 			release, err := t.r.Pin()
 			if err != nil {
 				return proposal.Result{}, api.ErrInsufficientResources

@@ -6,28 +6,29 @@ import (
 )
 
 const (
-	// maxSpare limits the space, beyond LowWater, that a copy must leave free for other streams.
+	// maxSpare caps the free space, beyond LowWater, that an incoming snapshot must leave for other
+	// streams.
 	maxSpare = 64 << 20
 	// emptyStore is enough space for the files of a store without messages.
 	emptyStore = 256 << 10
 )
 
-// Reservation is disk space promised to an incoming copy of a stream, so that concurrent copies do
-// not count on the same space. Other writers ignore it, so a copy renews its reservation before
-// each write.
+// Reservation is disk space promised to an incoming snapshot of a stream, so that concurrent
+// snapshots do not count on the same space. Other writers ignore it, so the receiver renews its
+// reservation before each write.
 type Reservation struct {
 	s        *Space
 	replaces int64
 	bytes    int64
 }
 
-// Claim returns an empty reservation for a copy that replaces a file of the given length.
+// Claim returns an empty reservation for a snapshot that replaces a file of the given length.
 func (s *Space) Claim(replaces int64) *Reservation { return &Reservation{s: s, replaces: replaces} }
 
-// Renew reserves more bytes for a copy that has already written some. The copy must leave as much
-// space free as it takes, up to maxSpare. A copy that halves its stream's file may use all space,
-// because it may be the way out of a full disk. On failure Renew returns ENOSPC and releases the
-// reservation.
+// Renew reserves more bytes for a snapshot that has already written some. The snapshot must leave
+// as much space free as it takes, up to maxSpare. One that halves the size of its stream's file may
+// use all space, because it may be the way out of a full disk. On failure Renew returns ENOSPC and
+// releases the reservation.
 func (c *Reservation) Renew(written, more int64) error {
 	free, err := c.s.Free()
 	if err != nil {

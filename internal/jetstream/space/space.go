@@ -27,21 +27,24 @@ import (
 
 const (
 	ballastName = "ballast"
-	// FirstBallast is the ballast's size until the streams have stored that many bytes of messages.
-	// It only has to cover the data that is not checkpointed.
+	// FirstBallast is the initial size of the ballast, the file that reserves disk space for
+	// checkpoints. It applies until the streams have stored that many bytes of messages, because
+	// the ballast only has to cover the data that is not checkpointed.
 	FirstBallast = 2 << 20
 	maxBallast   = 32 << 20
 	MinBallast   = 1 << 20
 	// LowWater is the space that publishing leaves free. Without it, a purge could not be
 	// checkpointed.
 	LowWater = 2 << 20
-	// Margin is the free space below which messages that exports can spare are evicted.
+	// Margin is the free space below which the engine evicts messages that exports allow to be
+	// dropped.
 	Margin = 16 << 20
-	// The ballast takes at most 1/ballastPart of the free space.
+	// The ballast, a file that reserves disk space, takes at most 1/ballastPart of the free space.
 	ballastPart = 16
 	// Retry is the delay before work that found the disk full is retried.
 	Retry = time.Second
-	// ballastRetry is the delay before the housekeeper tries to recreate a removed ballast.
+	// ballastRetry is the delay before the housekeeper tries to recreate the file that reserves
+	// disk space, after it was removed.
 	ballastRetry = 15 * time.Second
 )
 
@@ -51,7 +54,7 @@ type Options struct {
 	Dir             string
 	Log             *slog.Logger
 	Capacity        int64       // limit of the bytes in use in all streams' files; 0: no limit
-	Stored          func() bool // reports whether the store has had enough messages for a large ballast
+	Stored          func() bool // reports whether enough messages have been stored to reserve more disk space than FirstBallast
 	WakeHousekeeper func()
 	Retry           func() // retries all work that needs disk space
 	Closing         func() bool
@@ -65,7 +68,8 @@ type Space struct {
 	LogFull atomic.Bool // the log has no space for another segment
 	Full    atomic.Bool // a checkpoint or a catalog save found the disk full
 	Short   atomic.Bool // less than Margin is free
-	// Unsettled is set if the log had no space for a Skip record after a loss.
+	// Unsettled is set if a Skip record, which records the sequences of lost log records, could not
+	// be written because the log was full.
 	Unsettled atomic.Bool
 	Freed     atomic.Uint64 // the number of times that space has become available again
 	FileBytes atomic.Int64  // bytes in use in the streams' files; counted only with a Capacity
@@ -115,7 +119,8 @@ func (s *Space) OnLog(full bool) {
 	s.o.Retry()
 }
 
-// Lacks records that a write found the disk full. It removes the ballast and schedules a retry.
+// Lacks records that a write found the disk full. It frees the reserved disk space (the ballast
+// file) and schedules a retry.
 func (s *Space) Lacks(err error) {
 	s.Full.Store(true)
 	if !NoAddresses(err) {
@@ -128,8 +133,8 @@ func (s *Space) Lacks(err error) {
 // Free returns the number of free bytes on the file system.
 func (s *Space) Free() (int64, error) { return s.o.FS.Free(s.o.Dir) }
 
-// Tight returns an error if publishing must stop because the remaining space is needed to free
-// space.
+// Tight returns an error if publishing must stop, because the little disk space that is left is
+// needed to checkpoint purges and deletions.
 func (s *Space) Tight() error {
 	if free, err := s.o.FS.Free(s.o.Dir); err == nil && free < LowWater {
 		return fmt.Errorf("%w: less than %d bytes are left", syscall.ENOSPC, LowWater)
@@ -140,7 +145,8 @@ func (s *Space) Tight() error {
 	return nil
 }
 
-// Low stops publishing, but keeps the ballast. why is the error from Tight.
+// Low stops publishing because the disk is nearly full. Unlike Lacks, it does not give up the
+// reserved disk space. why is the error from Tight.
 func (s *Space) Low(why error) {
 	s.Full.Store(true)
 	s.changed(why)
@@ -197,7 +203,7 @@ type Stats struct {
 	Since   time.Time // when the disk became full; zero if it is not full
 	Reason  string    // the error of the operation that lacked space
 	Free    int64     // free space as the file system reports it; -1 if unknown
-	Ballast int64     // size of the ballast file; 0 if there is none
+	Ballast int64     // size of the file that reserves disk space for checkpoints; 0 if there is none
 }
 
 // Stats describes the free space on the store's file system.
@@ -216,7 +222,8 @@ func (s *Space) Stats() Stats {
 
 func (s *Space) ballastPath() string { return filepath.Join(s.o.Dir, ballastName) }
 
-// MakeBallast creates the ballast, or grows it from FirstBallast, if there is enough free space.
+// MakeBallast creates the file that reserves disk space for checkpoints, or grows it beyond
+// FirstBallast, if there is enough free space.
 func (s *Space) MakeBallast() {
 	most := int64(maxBallast)
 	if !s.o.Stored() {
@@ -252,7 +259,7 @@ func (s *Space) preallocate(path string, size int64) error {
 	return errors.Join(f.Preallocate(size), f.Close())
 }
 
-// dropBallast removes the ballast to free its space.
+// dropBallast deletes the file that reserves disk space, so that checkpoints can use that space.
 func (s *Space) dropBallast() {
 	size := s.ballast.Swap(0)
 	if err := s.o.FS.Remove(s.ballastPath()); err != nil {
@@ -262,7 +269,7 @@ func (s *Space) dropBallast() {
 		return
 	}
 	if err := s.o.FS.SyncDir(s.o.Dir); err != nil && !IsFull(err) { // the sync makes the space available
-		s.o.Fail(fmt.Errorf("giving up the ballast: %w", err)) // the directory's other entries may be lost
+		s.o.Fail(fmt.Errorf("giving up the ballast: %w", err)) // a failed sync is fatal, because the directory's other entries may be lost
 		return
 	}
 	s.o.Log.Warn("the disk is full: the ballast file was removed to free its reserved space", "file", s.ballastPath(), "bytes", size)
@@ -276,8 +283,8 @@ const (
 	FilesRetry = 5 * time.Millisecond
 )
 
-// With calls fn. If the disk is full, it removes the ballast and calls fn once more. If too many
-// files are open or mapped, it retries while the evictor closes others.
+// With calls fn. If the disk is full, it frees the reserved disk space and calls fn once more. If
+// too many files are open or mapped, it retries while the evictor closes others.
 func (s *Space) With(fn func() error) error {
 	err := fn()
 	wait := filesWait
@@ -298,5 +305,6 @@ func (s *Space) With(fn func() error) error {
 	return err
 }
 
-// Ballast returns the size of the ballast file, or 0 if there is none.
+// Ballast returns the size of the file that reserves disk space for checkpoints, or 0 if there is
+// none.
 func (s *Space) Ballast() int64 { return s.ballast.Load() }

@@ -235,7 +235,8 @@ func record(b []byte, last storage.LSN) (n int, ok bool) {
 	if data > int64(len(b)-HeaderSize) || data > wal.MaxRecord {
 		return 0, false
 	}
-	// An implausible LSN rules out most false starts without computing a checksum.
+	// Check the LSN first: that rules out most offsets at which no record starts, without computing
+	// a checksum.
 	lsn := storage.LSN(binary.LittleEndian.Uint64(b[8:]))
 	if lsn == 0 || last != 0 && (lsn > last+1<<32 || last > lsn+1<<32) {
 		return 0, false

@@ -37,8 +37,8 @@ type ages struct {
 	dirty   bool             // changed since the last checkpoint
 	kept    bool             // the index was loaded from a checkpoint
 	from    uint64           // first sequence stored after the clocks were first logged
-	// through is the last sequence that the last entry's Until covered at the last checkpoint;
-	// 0 if it had no Until.
+	// through is the stream's last sequence at the last checkpoint if the newest entry had an Until
+	// time then, and otherwise 0. After a restart it shows which messages that entry covers.
 	through uint64
 }
 
@@ -61,8 +61,9 @@ func (m *Machine) FirstIndexed() uint64 {
 	return m.store.State().Last + 1
 }
 
-// BackfillAges adds the entries in old for the messages below next. The newest of these messages was
-// stored at last.
+// BackfillAges adds the time index entries in old for the messages below the sequence next, which
+// the index does not cover yet. last is the age clock time at which the newest of these messages
+// was stored.
 func (m *Machine) BackfillAges(old []TimeIndexEntry, next uint64, last int64) {
 	a := &m.ages
 	if len(old) == 1 && old[0].Ahead == a.entries[0].Ahead {
@@ -76,7 +77,8 @@ func (m *Machine) BackfillAges(old []TimeIndexEntry, next uint64, last int64) {
 	m.scheduleTTLs()
 }
 
-// reach returns the value of through for a stream whose last sequence is last.
+// reach returns the value that a checkpoint saves in a.through, if the stream's last sequence is
+// last.
 func (a *ages) reach(last uint64) uint64 {
 	if a.entries[len(a.entries)-1].Until == 0 {
 		return 0
@@ -84,8 +86,8 @@ func (a *ages) reach(last uint64) uint64 {
 	return last
 }
 
-// adopt starts a new entry if the store has messages after through. An older version stored these
-// without indexing them, so their timestamps give their ages.
+// adopt starts a new time index entry if the store has messages after a.through. An older version
+// stored these without indexing them, so their timestamps give their ages.
 func (a *ages) adopt(last uint64) {
 	if m := a.entries[len(a.entries)-1]; a.through >= max(m.First, 1) && last > a.through {
 		a.push(TimeIndexEntry{First: a.through + 1, Begin: m.Until, Ahead: m.Ahead})
@@ -116,7 +118,7 @@ func (a *ages) tick(wall, now int64, next uint64, time int64) {
 	}
 	a.now, a.wall, a.dirty = now, wall, true
 	turned := a.entries[len(a.entries)-1].Ahead != now-wall
-	if turned || a.stored(next-1, time) > now+int64(maxLate) { // a power cut set the age clock back
+	if turned || a.stored(next-1, time) > now+int64(maxLate) { // the second case means that a power cut has set the age clock back
 		a.push(TimeIndexEntry{First: next, Begin: now, Ahead: now - wall})
 	}
 }
@@ -218,10 +220,11 @@ func (a *ages) below(t int64, st storage.State, seqAtTime func(int64) uint64) ui
 	return st.Last + 1
 }
 
-// even reports whether the timestamps alone give the messages' ages.
+// even reports whether the messages' ages follow from their timestamps alone, with one constant
+// offset.
 func (a *ages) even() bool { return len(a.entries) == 1 && a.entries[0].Until == 0 }
 
-// agesVersion is the first byte of the encoded time index. Version 1 lacks through.
+// agesVersion is the first byte of the encoded time index. Version 1 lacks the field ages.through.
 const agesVersion = 2
 
 func (a *ages) appendTo(dst []byte, through uint64) []byte {

@@ -13,7 +13,8 @@ import (
 // messages may count on replacing or pushing out the same old message. admitSum checks the batch as
 // a whole to catch that.
 
-// maxPushedOut bounds the old messages that admitSum reads. A batch that pushes out more is admitted.
+// maxPushedOut limits how many old messages admitSum reads. A batch that would displace more old
+// messages than this is accepted without a full check.
 const maxPushedOut = 16 << 10
 
 // growth is a change in a stream's size. It may be negative.
@@ -23,8 +24,8 @@ func (g *growth) add(sign int64, size uint64) {
 	g.msgs, g.bytes = g.msgs+sign, g.bytes+sign*int64(size)
 }
 
-// admitSum returns the limit that a batch exceeds as a whole. It applies only if the stream may not
-// remove old messages to make space. RulesSecond and earlier lack this check.
+// admitSum returns the limit that an atomic batch exceeds as a whole. It applies only if the stream
+// may not remove old messages to make space. Replay rules up to RulesSecond lack this check.
 func (m *Machine) admitSum(list []prepared) (limit, error) {
 	discardsOld := m.cfg.Discard != api.DiscardNew
 	if m.rules <= RulesSecond || len(list) < 2 || m.cfg.MaxMsgs <= 0 && m.cfg.MaxBytes <= 0 ||
@@ -48,8 +49,8 @@ func (m *Machine) admitSum(list []prepared) (limit, error) {
 	if err != nil {
 		return "", fmt.Errorf("reading the messages that a batch pushes out: %w", err)
 	}
-	// With no old messages left, the batch pushes out its own first messages, unless an export
-	// holds them.
+	// Once no old messages are left, limits would remove the batch's own first messages. That is
+	// not allowed if an export protects them.
 	if blocked || read < maxPushedOut && slices.ContainsFunc(list, func(p prepared) bool { return m.guardsNew(p.msg.Subject) }) {
 		return m.outgrows(g), nil
 	}

@@ -9,7 +9,8 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Limits apply to a batch as a whole. RulesSecond accepts each of these batches.
+// Limits apply to an atomic batch as a whole. Version 2 of the replay rules lacks that check, and
+// accepts each of these batches.
 func TestBatchSum(t *testing.T) {
 	const overhead = 31 // bytes of overhead for a message on "s"
 	for _, c := range []struct {

@@ -22,8 +22,9 @@ const PrefixOrigin = "origin:"
 // ErrNoOrigin reports that the stream's configuration does not have the origin of a Copy.
 var ErrNoOrigin = errors.New("the stream no longer copies this origin")
 
-// origins holds the stream's positions in the streams that it copies. A position outlives its
-// source, so a source that is added again continues where it was.
+// origins holds how far the stream has copied each of its mirror or source streams. A position is
+// kept when its source is removed from the configuration, so a source that is added again continues
+// where it was.
 type origins struct {
 	positions  map[string]command.CopyPosition
 	dirty      map[string]struct{}
@@ -82,7 +83,8 @@ func (m *Machine) CopyPositions() iter.Seq2[string, command.CopyPosition] {
 	return maps.All(m.origins.positions)
 }
 
-// RestoreCopyPosition is [Machine.RestorePosition] for the position in an origin.
+// RestoreCopyPosition restores the position of a mirror or source from a backup, as
+// [Machine.RestorePosition] does for an export.
 func (m *Machine) RestoreCopyPosition(key string, p command.CopyPosition) bool {
 	if m.CopyPosition(key).Step >= p.Step {
 		return false
@@ -97,7 +99,7 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	if r.Err = m.checkCopy(c, &pos); r.Err != nil {
 		return nil
 	}
-	if m.cfg.Mirror != nil && c.From != pos { // the lost records had these sequences
+	if m.cfg.Mirror != nil && c.From != pos { // the log has lost records before this one, and their sequences become a gap
 		r.Skipped = storage.Span{First: m.store.State().Last + 1, Last: c.From.Through}
 	}
 	next := c.To
@@ -134,8 +136,9 @@ func (m *Machine) checkCopy(c *command.Copy, pos *command.CopyPosition) error {
 	case m.cfg.Sealed:
 		return api.ErrStreamSealed
 	case c.From != *pos && c.From.Step <= pos.Step:
-		// A driver starts each record from an applied position. So a later step means that damage
-		// has destroyed the records in between. Refusing this one would lose all later ones too.
+		// Refuse a record that does not continue the position, unless it starts from a later step.
+		// The leader starts each record from an applied position, so a later step means that damage
+		// has destroyed the records in between. Refusing that record would lose all later ones too.
 		return command.ErrOutOfOrder
 	case c.From.Stop != 0, c.To.Through > MaxFirstSeq:
 		return command.ErrOutOfOrder
@@ -162,7 +165,7 @@ func (m *Machine) skipThrough(seq uint64) error {
 // message in r.LeftOut, and sets r.Err if the stream is full.
 func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error {
 	mirror := m.cfg.Mirror != nil
-	if mirror && in.Seq <= m.store.State().Last { // a purge or a repair has moved the mirror past it
+	if mirror && in.Seq <= m.store.State().Last { // skip the message: a purge or a repair has already moved the mirror past its sequence
 		return nil
 	}
 	p := prepared{

@@ -58,7 +58,7 @@ func (d *dedup) load(saved []ddEntry) {
 	for _, e := range saved {
 		d.byID[e.id] = e.seq
 	}
-	if n := len(saved); n > 0 && saved[n-1].time > d.at { // KeyWindow was lost
+	if n := len(saved); n > 0 && saved[n-1].time > d.at { // the window's saved clock (KeyWindow) was lost, so use the newest entry's time
 		d.at, d.wall = saved[n-1].time, saved[n-1].time
 	}
 }

@@ -13,7 +13,8 @@ import (
 // limits evict copies while a publish is applied. For account, server and disk limits, the engine
 // proposes an Evict record.
 
-// maxCopySearch bounds how many messages of an interest stream are read to find a copy.
+// maxCopySearch limits how many messages of an interest stream are read in search of an evictable
+// one that the hub already has.
 const maxCopySearch = 64
 
 // Spare reports whether an Evict record would remove anything, and returns the timestamp of the
@@ -27,7 +28,7 @@ func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 
 // evict removes evictable messages, at most one removal batch.
 func (m *Machine) evict(c command.Evict, r *Result) error {
-	r.Released = storage.Span{First: 1} // none
+	r.Released = storage.Span{First: 1} // an empty span: no messages are released
 	before := m.store.State().Bytes
 	for r.Removed < m.removalBatch() && before-m.store.State().Bytes < c.Bytes {
 		seq, ok := m.nextCopy(m.ages.wall)
@@ -46,7 +47,8 @@ func (m *Machine) evict(c command.Evict, r *Result) error {
 	return nil
 }
 
-// yieldCopies removes copies until the stream's limits have room for a message.
+// yieldCopies makes room for a new message within the stream's limits. It removes messages that the
+// hub already has and that stay only for an export's keep duration.
 func (m *Machine) yieldCopies(p *prepared, b *staged) error {
 	cfg := &m.cfg
 	if cfg.MaxMsgs <= 0 && cfg.MaxBytes <= 0 || cfg.MaxBytes > 0 && p.msg.Size() > uint64(cfg.MaxBytes) {
@@ -71,8 +73,9 @@ func (m *Machine) yieldCopies(p *prepared, b *staged) error {
 	}
 }
 
-// nextCopy returns the oldest message that only a keep duration retains. It uses wall clock times
-// for ages, because a replay must decide the same way and a restart may revise the time index.
+// nextCopy returns the oldest message that the hub already has and that stays only for an export's
+// keep duration. It uses wall clock times for ages, because a replay must decide the same way and a
+// restart may revise the time index.
 func (m *Machine) nextCopy(now int64) (uint64, bool) {
 	st := m.store.State()
 	if st.Msgs == 0 || m.firstRules() || !slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules.Keep() > 0 }) {
@@ -94,7 +97,7 @@ func (m *Machine) firstUnused(st *storage.State) (seq uint64, ok bool) {
 		return m.holds.consumed[0].First, true
 	case m.cfg.Retention == api.InterestPolicy && m.needed != nil:
 		left := maxCopySearch
-		_ = storage.RangeIntact(m.store, st.First, func(msg storage.Message) bool { // the store reports its failures
+		_ = storage.RangeIntact(m.store, st.First, func(msg storage.Message) bool { // the error can be ignored: the store reports its failures itself
 			seq, ok = msg.Seq, !m.needed(msg.Seq, msg.Subject)
 			left--
 			return !ok && left > 0
@@ -103,8 +106,8 @@ func (m *Machine) firstUnused(st *storage.State) (seq uint64, ok bool) {
 	return seq, ok
 }
 
-// nextUnsent returns the oldest message of a capture stream, unless an export guards it against
-// limits.
+// nextUnsent returns the oldest message of a capture stream, unless an export forbids limits to
+// remove it.
 func (m *Machine) nextUnsent() (uint64, bool) {
 	st := m.store.State()
 	return st.First, st.Msgs > 0 && m.captures() && !m.guarded(st.First)

@@ -101,7 +101,8 @@ func (m *Machine) scanTTLs() error {
 	return m.readTTLs(0)
 }
 
-// findTTLs is scanTTLs for the next n messages. It returns the number of messages read.
+// findTTLs reads the next n messages to find those with a time to live. It returns the number of
+// messages read.
 func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 	next := rm.keep + 1
 	err = storage.RangeIntact(m.store, rm.below, func(msg storage.Message) bool {
@@ -151,8 +152,9 @@ func (m *Machine) NextExpiry() (int64, bool) {
 	return next, ok
 }
 
-// nextTTL drops removed messages from the top of the heap. A purge can leave millions, so it
-// drops only some. The rest at worst cause records that expire nothing.
+// nextTTL drops the entries of removed messages from the top of the TTL heap. A purge can leave
+// millions of them, so it drops only some. At worst, the remaining ones cause Expire records that
+// remove nothing.
 func (m *Machine) nextTTL() {
 	h := &m.ttls.heap
 	for n := 0; n < maxExpire && len(*h) > 0 && !m.store.Has((*h)[0].seq); n++ {
@@ -198,8 +200,9 @@ const (
 	// maxExpire limits the messages that one record names or examines. Each may cost several file
 	// lookups, during which other streams wait.
 	maxExpire = 512
-	// maxAged limits the messages that one record removes as a range, which only need to be
-	// counted. Removing all messages is cheap and has no limit.
+	// maxAged limits the messages that one record removes as a range. It is higher than maxExpire,
+	// because these messages only need to be counted. Removing all of a stream's messages is cheap
+	// and has no limit.
 	maxAged = 8 * maxExpire
 )
 
@@ -237,7 +240,8 @@ func (m *Machine) due(now int64, most int) *command.Expire {
 	return c
 }
 
-// cutAged lowers below until one record can remove all messages between first and below.
+// cutAged returns a sequence, at most below, such that one record can remove all messages from
+// first up to it.
 func (m *Machine) cutAged(first, below uint64) uint64 {
 	st, most := m.store.State(), uint64(maxAged)
 	if m.agesUniformly() && below > st.Last {
@@ -252,15 +256,15 @@ func (m *Machine) cutAged(first, below uint64) uint64 {
 	return below
 }
 
-// agesUniformly reports whether maximum age treats all messages alike. The result must be the same
-// after a restart, which drops removed messages from ttls.never and finds the TTLs that findTTLs
-// has not reached.
+// agesUniformly reports whether max_age applies to all messages alike, with none exempt. The result
+// must be the same after a restart, although a restart drops removed messages from ttls.never and
+// finds the TTLs that findTTLs has not reached.
 func (m *Machine) agesUniformly() bool {
 	if m.cfg.SubjectDeleteMarkerTTL > 0 || m.removing(findTTLs) {
 		return false
 	}
 	for seq := range m.ttls.never {
-		if m.firstRules() || m.store.Has(seq) { // the first rules also count removed messages
+		if m.firstRules() || m.store.Has(seq) { // version 1 of the replay rules also counts messages that have been removed
 			return false
 		}
 		delete(m.ttls.never, seq)
@@ -386,7 +390,7 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 		}
 		msg, err := m.store.LoadNext(storage.Filter{}, seq)
 		if bad, damaged := storage.Damaged(err); damaged {
-			// Its timestamp is unreadable, so it expires with its neighbours.
+			// The damaged message's timestamp is unreadable, so it expires with its neighbours.
 			msg, err = storage.Message{Seq: bad}, nil
 		}
 		if errors.Is(err, storage.ErrEOF) || err == nil && msg.Seq >= c.Below {

@@ -8,9 +8,10 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// ended holds the fast batches that a refused message has ended. Later messages of such a batch may
-// already be in the log, and must not be stored after the gap. A batch keeps its slot while any of
-// its messages is in flight, so one entry per slot is enough.
+// ended lists the fast batches that were ended because one of their messages was refused. Later
+// messages of such a batch may already be in the log, and must not be stored after the gap. A batch
+// keeps its slot (see [command.FastSlots]) while any of its messages is in flight, so one entry per
+// slot is enough.
 type ended struct {
 	batches map[uint64]uint64 // batch number by slot
 	dirty   bool              // changed since the last checkpoint

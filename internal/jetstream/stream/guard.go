@@ -13,7 +13,8 @@ import (
 
 func guards(h *hold) bool { return h.Rules&command.HoldLimits != 0 }
 
-// guarded reports whether limits may not remove a message.
+// guarded reports whether an export forbids limits to remove a message, because the hub does not
+// have it yet.
 func (m *Machine) guarded(seq uint64) bool { return len(m.holds.list) > 0 && m.held(seq, guards) }
 
 // guardedFrom returns the first sequence that an export protects from maximum age, or
@@ -28,7 +29,7 @@ func (m *Machine) guardedFrom() uint64 {
 	return from
 }
 
-// firstHeld returns the first message that an export has not released.
+// firstHeld returns the first message that the stream still keeps for an export.
 func (m *Machine) firstHeld(h *hold) uint64 {
 	released := h.released()
 	if len(h.Subjects) == 0 {
@@ -52,8 +53,8 @@ func (m *Machine) firstHeld(h *hold) uint64 {
 	return msg.Seq
 }
 
-// full returns the limit that a new message exceeds, if making space for it would remove a guarded
-// message. A stream may exceed its limit by one message.
+// full returns the limit that a new message exceeds, if making space for it would remove a message
+// that an export protects. A stream may exceed its limit by one message.
 func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
 	if len(m.holds.list) == 0 || m.firstRules() {
 		return "", nil

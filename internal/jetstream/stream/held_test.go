@@ -32,8 +32,8 @@ func reopen(t *testing.T, m *Machine) *Machine {
 	return again
 }
 
-// Released messages are removed in pieces. A restart between pieces resumes that removal and any
-// other.
+// Messages that exports no longer need are removed over several records. A restart in between
+// resumes that removal, and any other unfinished one.
 func TestFreeingOutlastsRestart(t *testing.T) {
 	m := newMachine(t, nil)
 	m.SetRemovalBatch(2)
@@ -53,8 +53,8 @@ func TestFreeingOutlastsRestart(t *testing.T) {
 	}
 }
 
-// An older version ignores holds. Replaying its records must accept and remove the same messages as
-// it did.
+// An older version does not keep messages for exports. Replaying its records must accept and remove
+// the same messages as it did.
 func TestOlderRecordsIgnoreHolds(t *testing.T) {
 	for name, c := range map[string]struct {
 		retention api.RetentionPolicy
@@ -129,7 +129,8 @@ func TestReplacingNeedsRoom(t *testing.T) {
 	}
 }
 
-// A rebuilt file keeps the consumed marks, even if the last export has just ended.
+// A rebuilt file still records which work-queue messages are consumed, even if the last export has
+// just ended.
 func TestConsumedOutlastsRepair(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Retention = api.WorkQueuePolicy })
 	apply(t, m, holdOf("A", 0, 0))
@@ -145,8 +146,8 @@ func TestConsumedOutlastsRepair(t *testing.T) {
 	}
 }
 
-// While one hub lags far behind, progress at another hub must not restart the sweep from the
-// beginning. Otherwise the sweep would never finish.
+// While one hub lags far behind, progress at another hub must not restart the scan for removable
+// messages from the beginning. Otherwise the scan would never finish.
 func TestReleaseGoesOn(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Retention = api.WorkQueuePolicy })
 	apply(t, m, holdOf("A", 0, 0))
@@ -161,8 +162,8 @@ func TestReleaseGoesOn(t *testing.T) {
 	}
 }
 
-// If the retention policy changes to one that consumers control, the removal of released messages
-// stops.
+// If the retention policy changes to one that consumers control, the removal of messages that
+// exports no longer need stops.
 func TestFreeingEndsWithRetention(t *testing.T) {
 	m := newMachine(t, nil)
 	m.SetRemovalBatch(2)
@@ -187,8 +188,8 @@ func TestFreeingEndsWithRetention(t *testing.T) {
 	}
 }
 
-// The hub's annotation does not count against max_msg_size. Otherwise the hub would drop a message
-// that the edge then removes.
+// The subject prefix and headers that the hub adds do not count against max_msg_size. Otherwise the
+// hub would drop a message that the edge then removes.
 func TestAnnotationIsExemptFromMaxMsgSize(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgSize = 10 })
 	c := command.Ingest{

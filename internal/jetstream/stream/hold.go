@@ -24,15 +24,15 @@ import (
 //
 //	hub has stored it ── Hold, one record for many ──► removable, once consumers agree
 
-// KeyHolds is the key of the holds in the keyed state.
+// KeyHolds is the store key under which the exports' holds on messages are saved.
 const KeyHolds = "holds"
 
-// holds is the state of all of a stream's holds.
+// holds records which messages the stream keeps for each of its exports.
 type holds struct {
 	list     []hold
 	consumed spans // work queue: consumed messages that an export still holds
 	dirty    bool  // changed since the last checkpoint
-	counted  bool  // a taken count changed since the last checkpoint
+	counted  bool  // an export's count of stored messages (hold.taken) changed since the last checkpoint
 }
 
 type hold struct {
@@ -40,12 +40,12 @@ type hold struct {
 	// lost counts the messages that limits removed before the hub had them. lostAt is the sequence
 	// of the last one.
 	lost, lostAt uint64
-	taken        uint64 // see tally.go
-	// begins and found cache the result of firstHeld. No message below begins is held, and found is
-	// set if the message at begins is. Neither is saved.
+	taken        uint64 // the number of the export's messages that the stream has stored; see tally.go
+	// begins and found cache the result of firstHeld. The export needs no message below begins, and
+	// found is set if it needs the message at begins. Neither field is saved.
 	begins uint64
 	found  bool
-	copies copies // used if the export has a keep duration
+	copies copies // tracks delivered messages that stay for the export's keep duration, if it has one
 }
 
 // covers reports whether the export includes a subject.
@@ -56,8 +56,8 @@ func (h *hold) covers(subj string) bool {
 // filter selects the messages of the export.
 func (h *hold) filter() storage.Filter { return storage.Filter{Patterns: h.Subjects} }
 
-// Holds returns the stream's holds, sorted by the name of their stream at the hub. The caller must
-// not modify them. Under the first rules there are no holds.
+// Holds returns the exports' holds on the stream's messages, sorted by the name of their stream at
+// the hub. The caller must not modify them. Under version 1 of the replay rules there are no holds.
 func (m *Machine) Holds() []command.Hold {
 	if m.firstRules() {
 		return nil
@@ -86,7 +86,8 @@ func (m *Machine) Consumed(seq uint64) bool { return m.holds.consumed.has(seq) }
 // ConsumedIn returns the ascending spans of consumed messages that end at or after seq.
 func (m *Machine) ConsumedIn(seq uint64) []storage.Span { return m.holds.consumed.from(seq) }
 
-// Outbox reports whether the stream is a work queue that an export empties.
+// Outbox reports whether the stream is a work queue whose messages count as consumed once an export
+// has delivered them to the hub.
 func (m *Machine) Outbox() bool {
 	return m.cfg.Retention == api.WorkQueuePolicy && slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules&command.HoldOutbox != 0 })
 }
@@ -103,9 +104,9 @@ func (m *Machine) holdsNew(subj string) bool {
 	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.covers(subj) })
 }
 
-// held reports whether an export that f selects holds a message. It returns false under the first
-// rules, which had no holds: replay must remove and accept the same messages as the older version
-// did.
+// held reports whether the stream keeps a message for one of the exports that f selects. It returns
+// false under version 1 of the replay rules, which had no holds: replay must remove and accept the
+// same messages as the older version did.
 func (m *Machine) held(seq uint64, f func(*hold) bool) bool {
 	return !m.firstRules() && m.lacks(seq, f)
 }
@@ -154,7 +155,7 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	hs := &m.holds
 	i, found := slices.BinarySearchFunc(hs.list, c.To, func(h hold, to string) int { return strings.Compare(h.To, to) })
 	st := m.store.State()
-	from, to := c.Through, min(c.Through, st.Last) // the range that this record releases
+	from, to := c.Through, min(c.Through, st.Last) // the range of sequences that the export no longer needs after this record
 	switch {
 	case c.Rules&command.HoldEnds != 0:
 		if !found {
@@ -194,7 +195,7 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	for i := range hs.list {
 		low = min(low, hs.list[i].released())
 	}
-	if s := hs.consumed.from(0); len(s) > 0 && s[0].First <= low { // an older version may have left released messages behind
+	if s := hs.consumed.from(0); len(s) > 0 && s[0].First <= low { // start earlier: an older version may have left messages behind that the export no longer needs
 		from = min(from, s[0].First-1)
 	}
 	r.Released = storage.Span{First: max(from+1, st.First), Last: to}
@@ -204,16 +205,17 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	return m.enforceTotals(0, r)
 }
 
-// free removes the messages that all exports have released, if the stream is a capture stream.
+// free removes the messages that no export needs any more, if the stream is a capture stream, which
+// exists only for its exports.
 func (m *Machine) free(r *Result) error {
 	frees, below := false, uint64(math.MaxUint64)
-	limits := m.cfg.Retention == api.LimitsPolicy // otherwise consumers also decide
+	limits := m.cfg.Retention == api.LimitsPolicy // with any other retention policy, consumers may still need the messages
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
 		frees = frees || h.Rules&command.HoldFrees != 0
 		below = min(below, h.released()+1)
 	}
-	for i := range m.removals.list { // update a running removal: a hub's position may have moved back
+	for i := range m.removals.list { // update a removal that is already running, because a hub's position may have moved back
 		if rm := &m.removals.list[i]; rm.kind == removeFreed {
 			if !frees || !limits {
 				below = 0
@@ -254,8 +256,8 @@ func (m *Machine) keeps(seq uint64) bool {
 	return true
 }
 
-// drop clears the consumed mark of a message that is being removed. It reports whether the mark was
-// set.
+// drop forgets that a work-queue message was consumed and kept for an export, because the message
+// is being removed. It reports whether it was such a message.
 func (m *Machine) drop(seq uint64) bool {
 	if len(m.holds.consumed) == 0 || !m.holds.consumed.remove(seq) {
 		return false
@@ -264,8 +266,9 @@ func (m *Machine) drop(seq uint64) bool {
 	return true
 }
 
-// pruneConsumed drops the consumed marks below the stream's first sequence, which a purge leaves
-// behind. It runs in Apply, because replicas checkpoint at different records.
+// pruneConsumed forgets the consumed messages below the stream's first sequence, whose entries a
+// purge leaves behind. It runs in Apply and not at a checkpoint, because replicas checkpoint at
+// different records and must keep the same state.
 func (m *Machine) pruneConsumed() {
 	if hs := &m.holds; len(hs.consumed) > 0 && hs.consumed.forget(m.store.State().First) {
 		hs.dirty = true

@@ -19,7 +19,7 @@ import (
 // much of the batch was stored.
 var ErrFull = errors.New("stream is full")
 
-// posKey is the key of an edge's stream, without PrefixPos.
+// posKey returns the key for the position of an edge's exported stream, without PrefixPos.
 func posKey(edge string, uid [16]byte) string { return edge + "/" + hex.EncodeToString(uid[:]) }
 
 // Position returns how far this stream has stored an edge's stream. The position is immutable.
@@ -31,7 +31,8 @@ func (m *Machine) Position(edge string, uid [16]byte) (*command.Position, bool) 
 // HasPositions reports whether the stream has received a batch from any edge.
 func (m *Machine) HasPositions() bool { return len(m.positions) > 0 }
 
-// Past returns the ends of an export's earlier incarnations, oldest first. The slice is immutable.
+// Past returns the last sequence received under each of an export's earlier incarnation numbers,
+// oldest first. The slice is immutable.
 func (m *Machine) Past(edge string, uid [16]byte) []command.IncarnationEnd {
 	return m.past[posKey(edge, uid)]
 }
@@ -224,8 +225,8 @@ func (m *Machine) Fits(n Need) bool {
 // rollsUp reports whether the stream honours rollup headers in messages from edges.
 func (m *Machine) rollsUp() bool { return m.cfg.AllowRollup && !m.cfg.DenyPurge }
 
-// overfull reports whether a batch exceeds the limits under the first rules, which check it as a
-// whole.
+// overfull reports whether a batch from an edge exceeds the limits under version 1 of the replay
+// rules, which checks the batch as a whole.
 func (m *Machine) overfull(c *command.Ingest) bool {
 	if m.cfg.Discard != api.DiscardNew {
 		return false

@@ -18,26 +18,29 @@ import (
 // A Hold record moves Through, and an Expire record moves released. Copies are evicted when new
 // messages need the space; see evict.go.
 
-// KeyCopies is the key of the delivery times in the keyed state.
+// KeyCopies is the store key under which the times of deliveries to the hub are saved, for exports
+// with a keep duration.
 const KeyCopies = "copies"
 
-// keepSteps is the number of delivery times that an export stores per keep duration. A copy stays
-// for up to one step longer than configured.
+// keepSteps is the number of delivery times that an export stores per keep duration. Times are
+// rounded to these steps, so a delivered message stays for up to one step longer than configured.
 const keepSteps = 64
 
 // copies tracks when the hub received the messages that an export keeps.
 type copies struct {
 	released   uint64
-	deliveries []delivery // after released, ascending
+	deliveries []delivery // deliveries whose keep duration has not passed yet, oldest first
 }
 
-// delivery records that the hub had all messages up to through by the age clock time at.
+// delivery records that the hub had all messages up to the sequence through at the time at, on the
+// age clock.
 type delivery struct {
 	through uint64
 	at      int64
 }
 
-// released returns the highest sequence that the export no longer holds.
+// released returns the sequence up to which the export no longer needs the stream to keep its
+// messages.
 func (h *hold) released() uint64 {
 	if h.Rules.Keep() > 0 {
 		return h.copies.released
@@ -68,7 +71,8 @@ func (k *copies) deliver(c *command.Hold, now int64) {
 	}
 }
 
-// nextRelease returns the age clock time at which the next copies are released.
+// nextRelease returns the age clock time at which the keep duration of the next delivered messages
+// ends.
 func (m *Machine) nextRelease() (next int64, ok bool) {
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
@@ -82,7 +86,7 @@ func (m *Machine) nextRelease() (next int64, ok bool) {
 	return next, ok
 }
 
-// releaseCopies releases the copies whose keep duration has passed.
+// releaseCopies stops keeping the delivered messages whose keep duration has passed.
 func (m *Machine) releaseCopies(r *Result) error {
 	var span storage.Span
 	for i := range m.holds.list {
@@ -104,11 +108,11 @@ func (m *Machine) releaseCopies(r *Result) error {
 	return m.free(r)
 }
 
-// copiesVersion is the first byte of the encoded copies.
+// copiesVersion is the first byte of the value under KeyCopies.
 const copiesVersion = 1
 
-// appendCopies encodes the copies of each export that has a keep duration, as below. It appends
-// nothing if there is no such export.
+// appendCopies encodes the delivery times of each export that has a keep duration, as below. It
+// appends nothing if there is no such export.
 //
 //	name released count {through at}…
 func (hs *holds) appendCopies(dst []byte) []byte {
@@ -130,8 +134,8 @@ func (hs *holds) appendCopies(dst []byte) []byte {
 	return dst
 }
 
-// decodeCopies adds the copies to the decoded holds. It skips holds that an older version has
-// changed.
+// decodeCopies decodes the output of appendCopies into the holds, which must already be decoded. It
+// skips holds that an older version has changed.
 func (hs *holds) decodeCopies(b []byte) bool {
 	b, ok := b[1:], b[0] == copiesVersion
 	next := func() uint64 {

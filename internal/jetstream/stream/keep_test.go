@@ -10,7 +10,7 @@ import (
 	"petiole/storage"
 )
 
-// keeper drives a machine as its service does.
+// keeper applies records to a machine and expires its messages, as a stream's service does.
 type keeper struct {
 	*Machine
 	t   *testing.T
@@ -107,8 +107,8 @@ func TestKeepRemembersFewDeliveries(t *testing.T) {
 	}
 }
 
-// The stream's own limits evict kept copies, but not messages that a consumer or the hub still
-// needs.
+// To stay within its own limits, a stream evicts messages that it keeps only for an export's keep
+// duration, but not messages that a consumer or the hub still needs.
 func TestCopiesGiveWay(t *testing.T) {
 	for name, discard := range map[string]api.DiscardPolicy{"new": api.DiscardNew, "old": api.DiscardOld} {
 		t.Run(name, func(t *testing.T) {
@@ -132,8 +132,8 @@ func TestCopiesGiveWay(t *testing.T) {
 	}
 }
 
-// A copy past the maximum age that only the keep duration retains is evicted. A younger message is
-// not.
+// A delivered message that is past the maximum age, and stays only for the export's keep duration,
+// can be evicted. A younger message cannot.
 func TestAgedCopiesGiveWay(t *testing.T) {
 	k := newKeeper(t, func(c *api.StreamConfig) { c.MaxAge, c.MaxMsgs, c.Discard = time.Minute, 3, api.DiscardNew })
 	k.publish(1)

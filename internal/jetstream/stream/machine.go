@@ -16,14 +16,14 @@ import (
 	"petiole/storage"
 )
 
-// Keys of the machine's keyed state in its store.
+// The keys under which the machine saves its state in the store, beside the messages.
 const (
 	KeyConfig   = "config"    // JSON of api.StreamConfig
 	KeyUID      = "uid"       // 16 bytes
 	KeyLastID   = "lastid"    // message id of the last message
 	KeyWindow   = "window"    // latest time of the duplicate window: varint steady clock, varint wall clock
-	KeyAges     = "ages"      // the time index; see ages
-	KeyEnded    = "ended"     // uvarints: fast batches that a refused message has ended
+	KeyAges     = "ages"      // the index of when messages were stored; see type ages
+	KeyEnded    = "ended"     // uvarints: the fast batches that ended because one of their messages was refused
 	PrefixDedup = "d/"        // + message id: uvarint sequence, varint time by the steady clock
 	PrefixPos   = "i/"        // + edge "/" uid in hex: command.Position
 	PrefixPast  = "p/"        // + edge "/" uid in hex: list of command.IncarnationEnd
@@ -38,15 +38,15 @@ type Result struct {
 	Refused   *api.Error // the command was refused; nothing changed
 	Before    uint64     // Batch: number of messages stored directly before Seq
 	Removed   uint64     // DeleteMsg, Purge, Expire, Sweep: messages removed
-	Begun     []uint64   // IDs of the removals that this record started
+	Begun     []uint64   // IDs of the long removals that this record started, which Sweep records continue
 	Ended     []Ended    // Sweep: removals that finished
 	Through   int        // Sweep: number of subjects completed, or of messages checked for a TTL
-	// Skipped is the range that a Skip skipped, or that a Copy found lost in a mirror. It is empty if
-	// First is 0 or Last is below First.
+	// Skipped is the range of sequences that a Skip command skipped, or that a Copy command found
+	// to be lost in a mirror. It is empty if First is 0 or Last is below First.
 	Skipped storage.Span
 
-	// Released is the range in which exports released messages. The caller must remove the ones
-	// that no consumer needs. It is empty if Last is below First.
+	// Released is the range of sequences whose messages exports no longer need. The caller must
+	// remove the ones that no consumer needs. It is empty if Last is below First.
 	Released storage.Span
 
 	// Stored lists the stored messages if the stream republishes.
@@ -57,7 +57,8 @@ type Result struct {
 	// ErrDiverged or ErrFull.
 	Position *command.Position
 	Err      error
-	// Copied is the position after a Copy, or nil if Err refused the whole record.
+	// Copied is the position in the origin stream after a Copy command, or nil if the whole record
+	// was refused with Err.
 	Copied *command.CopyPosition
 	// Unfinished is set if a Copy has left some of its removals for another record.
 	Unfinished bool
@@ -84,7 +85,8 @@ type Observer interface {
 	// Purged reports that an unspecified set of messages was removed.
 	Purged()
 	// RangeRemoving reports that at least one message in span, and none outside it, is about to be
-	// removed. If name is not empty, they all have that subject. Cut follows instead of Purged.
+	// removed. If name is not empty, they all have that subject. After the removal, RangeRemoved is
+	// called instead of Purged.
 	RangeRemoving(name string, span storage.Span)
 	RangeRemoved(name string, span storage.Span)
 }
@@ -124,7 +126,7 @@ type Machine struct {
 	dirtyPos, dirtyPast      map[string]struct{}
 
 	unreadable []string
-	scanned    bool // see Scanned
+	scanned    bool // New had to read messages to find their TTLs; see Scanned
 }
 
 // New restores a machine from the state in store. It skips keys that it cannot decode; see
@@ -329,7 +331,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			err = m.Acked(c.Seq)
 		}
-	case command.KindSweep: // the caller sweeps unneeded messages, because it knows the consumers
+	case command.KindSweep: // only continue removals here; the caller removes messages that no consumer needs, because it knows the consumers
 		var c command.Sweep
 		if err = c.Decode(record); err == nil {
 			err = m.sweep(&c, &r)
@@ -394,7 +396,8 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	if err := m.setTransform(); err != nil {
 		return err
 	}
-	// Until now the stream refused messages with a TTL, except from edges and origins.
+	// Scan the stored messages for TTLs. The stream has refused published messages with a TTL so
+	// far, but not those from edges, mirrors or sources.
 	if cfg.AllowMsgTTL && !old.AllowMsgTTL && (m.HasPositions() || len(m.origins.positions) > 0) {
 		if st := m.store.State(); st.Msgs > m.removalBatch() {
 			m.ttls = ttls{}
@@ -430,7 +433,8 @@ func (m *Machine) setTransform() (err error) {
 // zeros if it has none yet.
 func (m *Machine) Window() (steady, wall int64) { return m.ids.at, m.ids.wall }
 
-// Changes returns the keyed state that changed since the last [Machine.Saved].
+// Changes returns the keys and values of the machine's state that have changed since the last
+// [Machine.Saved].
 func (m *Machine) Changes() []storage.KV {
 	var kvs []storage.KV
 	if m.dirtyConfig {
@@ -448,7 +452,7 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
-	if m.removals.dirty { // even if the list is empty: the ID counter must persist
+	if m.removals.dirty { // also save an empty list, because the counter for removal IDs must persist
 		kvs = append(kvs, storage.KV{Key: KeyRemovals, Value: m.removals.appendTo(nil)})
 	}
 	if m.holds.dirty {
@@ -475,7 +479,7 @@ func (m *Machine) Changes() []storage.KV {
 	return m.ids.changes(m.index.changes(m.origins.changes(m.epochs.changes(kvs)), m.ttlHead()))
 }
 
-// Touch makes the next Changes return all keyed state.
+// Touch marks the machine's whole state as changed, so that the next Changes returns all of it.
 func (m *Machine) Touch() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = true, true, true, len(m.ended.batches) > 0
 	m.removals.dirty = m.removals.last > 0
@@ -497,7 +501,7 @@ func (m *Machine) Touch() {
 // checksums were valid.
 func (m *Machine) Unreadable() []string { return m.unreadable }
 
-// Saved clears the change flags. Call it once the store has frozen the result of Changes.
+// Saved clears the change flags. Call it once a checkpoint has taken the result of Changes.
 func (m *Machine) Saved() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = false, false, false, false
 	m.removals.dirty, m.holds.dirty, m.holds.counted = false, false, false

@@ -349,7 +349,7 @@ func TestFastBatchEnds(t *testing.T) {
 		}
 		return apply(t, m, c.AppendTo(nil)).Refused
 	}
-	const other, next = 8, 7 + command.FastSlots // next uses the same slot as batch 7
+	const other, next = 8, 7 + command.FastSlots // the batch number in next uses the same slot as batch 7
 	for i, c := range []struct {
 		batch  uint64
 		hdr    []string
@@ -457,10 +457,10 @@ func TestExpiry(t *testing.T) {
 		}
 	}
 	next(0)
-	apply(t, m, pub(1*sec, "a", ""))                      // 1, expires at 11 s
-	apply(t, m, pub(2*sec, "a", "", "Nats-TTL", "3s"))    // 2, expires at 5 s
-	apply(t, m, pub(3*sec, "a", "", "Nats-TTL", "never")) // 3
-	apply(t, m, pub(4*sec, "a", ""))                      // 4, expires at 14 s
+	apply(t, m, pub(1*sec, "a", ""))                      // sequence 1, expires at 11 s
+	apply(t, m, pub(2*sec, "a", "", "Nats-TTL", "3s"))    // sequence 2, expires at 5 s
+	apply(t, m, pub(3*sec, "a", "", "Nats-TTL", "never")) // sequence 3, never expires
+	apply(t, m, pub(4*sec, "a", ""))                      // sequence 4, expires at 14 s
 	next(5 * sec)
 	if r := expire(5*sec - 1); r.Removed != 0 {
 		t.Errorf("removed %d too early", r.Removed)
@@ -484,7 +484,7 @@ type batch struct {
 	inc, base, first uint64
 	msgs             []uint64
 	gaps             []command.Gap
-	prev, chain      byte // 0: the chain seed for inc and base
+	prev, chain      byte // history hashes before and after the batch; 0: the initial hash for inc and base
 }
 
 func (b batch) command() *command.Ingest {

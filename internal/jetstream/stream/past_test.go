@@ -8,7 +8,8 @@ import (
 	"petiole/storage/memstore"
 )
 
-// The end of each incarnation of an export survives later incarnations and restarts.
+// The hub remembers the last sequence of each earlier incarnation of an export, across later
+// incarnations and restarts.
 func TestIngestKeepsPast(t *testing.T) {
 	store := memstore.New()
 	uid := [16]byte{9}

@@ -19,7 +19,7 @@ type prepared struct {
 	h   headers
 	ttl time.Duration
 	cmd command.Publish // a copy: a pointer would move every command to the heap
-	// trial forbids any change of state; see [Machine.Try].
+	// trial is set if the message is only being checked, so no state may change; see [Machine.Try].
 	trial bool
 	// fast marks a message of a fast batch. Its atomic batch headers are ignored.
 	fast bool
@@ -34,7 +34,7 @@ type staged struct {
 	bytes    uint64
 }
 
-// next returns the next message's offset from the stream's last sequence.
+// next returns how far the next message's sequence will be beyond the stream's last sequence.
 func (b *staged) next() uint64 {
 	if b == nil {
 		return 1
@@ -131,8 +131,8 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 	return err
 }
 
-// mapped applies the subject transform. places is the message's offset from the stream's last
-// sequence. It seeds any random tokens, so that every replay produces the same subject.
+// mapped applies the subject transform. places is how far the message's sequence will be beyond the
+// stream's last one. It seeds any random tokens, so that every replay produces the same subject.
 func (m *Machine) mapped(subject string, at int64, places uint64) string {
 	if m.transform != nil {
 		if to, ok := m.transform.ApplySeeded(subject, uint64(at)^(m.store.State().Last+places)<<40); ok {
@@ -182,7 +182,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 			subject = h.expectedSubj
 		}
 		if b != nil && !m.firstRules() {
-			if _, written := b.subjects[subject]; written { // the client cannot know that message's sequence
+			if _, written := b.subjects[subject]; written { // refuse: an earlier message of the batch has this subject, and the client cannot know its sequence
 				r.Refused = api.ErrStreamWrongLastSequenceConstant
 				return nil
 			}
@@ -246,7 +246,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		case h.rollup != "sub" && h.rollup != "all":
 			r.Refused = api.ErrStreamRollupFailed.With("err", fmt.Sprintf("rollup value invalid: %q", h.rollup))
 		case b == nil || m.firstRules():
-		case h.rollup == "all" && b.seqs > 0, h.rollup == "sub" && b.subjects[p.msg.Subject].msgs > 0: // it would remove earlier messages of the batch
+		case h.rollup == "all" && b.seqs > 0, h.rollup == "sub" && b.subjects[p.msg.Subject].msgs > 0: // refuse: the rollup would remove earlier messages of the same batch
 			r.Refused = api.ErrStreamRollupFailed.With("err", "batch rollup "+h.rollup+" invalid")
 		}
 	}
@@ -268,7 +268,7 @@ func (m *Machine) outliveMarker(p *prepared) {
 // pattern is the message's own subject and is matched literally.
 func (m *Machine) lastOf(pattern string, own bool, b *staged) (uint64, error) {
 	if own && storage.HasWildcard(pattern) && !m.treatsAsPattern(pattern) {
-		s, _ := m.store.Subject(pattern) // a batch that wrote to the subject was already refused
+		s, _ := m.store.Subject(pattern) // the store's answer is enough: if the batch had written to this subject, it was already refused
 		return s.Last, nil
 	}
 	var last uint64
@@ -370,7 +370,7 @@ func (m *Machine) put(p *prepared, r *Result) error {
 		return err
 	}
 	r.Seq = p.msg.Seq
-	if p.h.msgID != "" && m.cfg.Duplicates > 0 { // a stream with sources may have no window
+	if p.h.msgID != "" && m.cfg.Duplicates > 0 { // a stream with sources may have no duplicate window
 		m.ids.add(dedupID(p.h.msgID), p.msg.Seq, m.ids.at)
 	}
 	if m.lastID != p.h.msgID {

@@ -11,9 +11,9 @@ import (
 )
 
 // A purge or a lowered limit may remove millions of messages. One goroutine applies the records of
-// all streams, and must not block for that long. So a record removes at most one removal batch. For
-// more, it starts a removal, which Sweep records continue. Each of them states how many messages it
-// removes.
+// all streams, and must not block for that long. So one record removes only a limited number of
+// messages (see SetRemovalBatch). For more, it starts a removal, which Sweep records continue. Each
+// of them states how many messages it removes.
 //
 //	Purge, SetConfig, Publish ── starts ──► removal ◄── continues ── Sweep, Sweep, …
 //
@@ -21,7 +21,7 @@ import (
 // way, and a restart resumes it. Until a removal ends, the stream may exceed its limit by the
 // remaining messages, but never by more than before.
 
-// KeyRemovals is the key of the unfinished removals in the keyed state.
+// KeyRemovals is the store key under which unfinished removals of messages are saved.
 const KeyRemovals = "removals"
 
 // DefaultRemovalBatch is the default limit on the messages that one record removes.
@@ -36,17 +36,18 @@ const (
 	removeTotals   removalKind = 3 // messages above max_msgs or max_bytes
 	// findTTLs removes nothing. It scans for messages with a TTL.
 	findTTLs removalKind = 4
-	// removeFreed removes the messages that all exports have released.
+	// removeFreed removes the messages of a capture stream that no export needs any more.
 	removeFreed removalKind = 5
 )
 
-// Removal is an unfinished removal.
+// Removal is a removal of many messages, such as a purge, that is not finished yet. Sweep records
+// continue it.
 type Removal struct {
 	ID      uint64
 	kind    removalKind
 	subject string // purge: subject filter, or empty
 	below   uint64 // purge: first sequence to keep; findTTLs: next sequence to scan
-	keep    uint64 // purge: number of messages to keep below that; findTTLs: last sequence to scan
+	keep    uint64 // purge: number of matching messages to keep before the sequence in below; findTTLs: last sequence to scan
 	removed uint64
 }
 
@@ -65,8 +66,8 @@ type removals struct {
 // must be the same in every replay of a log.
 func (m *Machine) SetRemovalBatch(slice int) { m.removals.batchSize = uint64(slice) }
 
-// removalBatch returns the limit on the messages that one record removes. The first rules have no
-// limit.
+// removalBatch returns the limit on the messages that one record removes. Version 1 of the replay
+// rules has no limit.
 func (m *Machine) removalBatch() uint64 {
 	if m.firstRules() {
 		return math.MaxUint64
@@ -100,7 +101,7 @@ func (r *Removal) Takes(cfg *api.StreamConfig, s storage.SubjectState) uint64 {
 	return 0
 }
 
-// begin starts a removal, which later Sweep records carry out.
+// begin starts a long removal of messages, which later Sweep records carry out.
 func (m *Machine) begin(r *Result, rm Removal) {
 	rs := &m.removals
 	rs.last++
@@ -120,7 +121,7 @@ func (m *Machine) removing(kind removalKind) bool {
 	return false
 }
 
-// sweep continues a removal.
+// sweep applies a Sweep record, which continues a long removal of messages.
 func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 	at := -1
 	for i := range m.removals.list {
@@ -152,7 +153,7 @@ func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 		m.removed.deleted(r.Removed, rm.below-1)
 	}
 	if ended && rm.removed > 0 && m.obs != nil {
-		m.obs.Purged() // only at the end, because each consumer then checks all its pending messages
+		m.obs.Purged() // notify the consumers only at the end of the removal, because each then checks all its pending messages
 	}
 	m.removals.dirty = true
 	if ended {
@@ -202,7 +203,8 @@ func (m *Machine) cutPurged(subject string, below, keep, most uint64) (n uint64,
 	return m.trim(subject, below, have-keep, most)
 }
 
-// below is like count, but reproduces how older rules treat wildcard tokens in stored subjects.
+// below counts a subject's messages below a sequence, like count. Under older replay rules it
+// treats wildcard tokens in a stored subject as wildcards, as older versions did.
 func (m *Machine) below(name string, seq uint64) uint64 {
 	if !m.treatsAsPattern(name) {
 		return m.count(name, seq)

@@ -35,8 +35,8 @@ func goOn(t *testing.T, m *Machine, by uint64) bool {
 	return m.Removal() != nil
 }
 
-// Removing in pieces has the same result as removing at once, despite concurrent publishes,
-// removals and restarts.
+// Removing messages over several records has the same result as removing them at once, despite
+// concurrent publishes, removals and restarts.
 func TestPieces(t *testing.T) {
 	for seed := range uint64(400) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
@@ -131,7 +131,7 @@ func TestFindTTLs(t *testing.T) {
 			}
 			in.Msgs = append(in.Msgs, msg)
 		}
-		apply(t, m, (&command.Expire{Time: 100, Aged: 100}).AppendTo(nil)) // logs their arrival time
+		apply(t, m, (&command.Expire{Time: 100, Aged: 100}).AppendTo(nil)) // logs the time at which the edge's messages arrive
 		if r := apply(t, m, in.AppendTo(nil)); r.Err != nil {
 			t.Fatal(r.Err)
 		}
@@ -220,7 +220,7 @@ func TestRemovalsAfterRestart(t *testing.T) {
 	}
 }
 
-// After a purge, the entries of removed messages leave the TTL heap in pieces, and the
+// After a purge, the entries of removed messages leave the TTL heap a few at a time, and the
 // remaining message still expires.
 func TestPurgedTTLsGoInPieces(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL = true })

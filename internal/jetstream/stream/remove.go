@@ -19,7 +19,7 @@ func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 	if most := m.cfg.MaxMsgsPer; most > 0 {
 		left := m.removalBatch()
 		if m.removing(removeSubjects) {
-			left = 2 // a running removal handles the rest; just keep the subject from growing
+			left = 2 // an unfinished removal handles the older excess; only keep the subject from growing here
 		}
 		for ; left > 0; left-- {
 			ss, ok := m.store.Subject(msg.Subject)
@@ -36,7 +36,7 @@ func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 
 // enforceSubjects removes the excess messages after the per-subject limit was lowered.
 func (m *Machine) enforceSubjects(r *Result) error {
-	if m.store.State().Msgs > m.removalBatch() { // even scanning the subjects may take long
+	if m.store.State().Msgs > m.removalBatch() { // in a large stream even scanning the subjects takes too long for one record
 		m.begin(r, Removal{kind: removeSubjects})
 		return nil
 	}
@@ -76,7 +76,7 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 	}
 	var msgs, bytes uint64
 	under := m.removing(removeTotals)
-	if under && size > 0 { // a running removal handles the earlier excess
+	if under && size > 0 { // an unfinished removal handles the older excess; only make room for this message here
 		st := m.store.State()
 		msgs, bytes = st.Msgs-1, st.Bytes-size
 	}
@@ -105,7 +105,7 @@ func (m *Machine) remove(seq uint64) error {
 	silent := m.drop(seq) || m.obs == nil
 	if !silent {
 		msg, err := m.store.Load(seq)
-		// The message may be damaged. Store.Remove handles that case.
+		// Continue if the message is damaged: Store.Remove can remove it anyway.
 		if damaged = errors.Is(err, storage.ErrCorrupt); err != nil && !damaged {
 			return fmt.Errorf("removing message %d: %w", seq, err)
 		}
@@ -147,7 +147,8 @@ func (m *Machine) keepLast(name string, keep uint64) error {
 	return err
 }
 
-// purged tells the observer that n messages were removed, and passes its arguments on.
+// purged notifies the observer if n is not 0, which means that messages were removed. It returns
+// its arguments unchanged.
 func (m *Machine) purged(n uint64, err error) (uint64, error) {
 	if n > 0 && m.obs != nil {
 		m.obs.Purged()
@@ -160,8 +161,8 @@ func (m *Machine) purged(n uint64, err error) (uint64, error) {
 // removeRange reports the affected range to the observer, and consumers need not recount their
 // whole backlog.
 func (m *Machine) removeRange(name string, upto, keep uint64, remove func() (uint64, error)) (uint64, error) {
-	// The consumers' counts do not yet reflect a running removal, and they exclude consumed
-	// messages.
+	// Fall back to a full recount if the consumers' counts cannot be adjusted by range: they do not
+	// yet reflect an unfinished removal, and they exclude consumed work-queue messages.
 	if m.obs == nil || len(m.removals.list) > 0 || len(m.holds.consumed) > 0 {
 		return m.purged(remove())
 	}
@@ -190,7 +191,8 @@ func (m *Machine) rangeSpan(name string, upto, keep uint64) (storage.Span, bool)
 		s, _ := m.store.Subject(name)
 		return storage.Span{First: s.First, Last: min(s.Last, upto-1)}, true
 	}
-	// With keep the span ends too late if the stream has gaps. That only costs some counting.
+	// If keep is set and the stream has gaps, this span ends later than necessary. That is
+	// harmless: it only costs some counting.
 	return storage.Span{First: st.First, Last: upto - 1 - keep}, have-keep <= maxAged && have-keep < st.Msgs
 }
 
@@ -281,8 +283,9 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	return nil
 }
 
-// isLongPurge reports whether a purge must run as a removal. That is the case if it may exceed the
-// removal batch, or must scan the subjects of a large stream. Removing all messages is cheap.
+// isLongPurge reports whether a purge must be split over several records. That is the case if it
+// may remove more messages than one record is allowed to, or must scan the subjects of a large
+// stream. Removing all messages is cheap.
 func (m *Machine) isLongPurge(c *command.Purge) bool {
 	st, most := m.store.State(), m.removalBatch()
 	switch {

@@ -34,8 +34,8 @@ func restarted(t *testing.T, m *Machine) *Machine {
 	return again
 }
 
-// Consumers move their ack floor further after a purge than after single removals, so every replica
-// must send the same notifications.
+// Consumers move their ack floor further after a purge than after single removals. So a restarted
+// replica must notify its consumers of an expiry in the same way as one that kept running.
 func TestExpiryIgnoresRestart(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
@@ -98,8 +98,8 @@ func TestAgesIgnoreRestart(t *testing.T) {
 	}
 }
 
-// Under the first rules, a removed message with TTL "never" still makes expiry remove messages one
-// by one.
+// Under version 1 of the replay rules, a message with TTL "never" makes expiry remove messages one
+// by one, even after that message has been removed.
 func TestExpiryByFirstRules(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
 	m.SetRules(RulesFirst)

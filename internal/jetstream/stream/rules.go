@@ -29,25 +29,28 @@ const (
 	RulesCurrent Rules = 3
 )
 
-// SetRules selects the rules for the following records. After a replay, set [RulesCurrent].
+// SetRules selects the version of the rules by which the following records are applied. After a
+// replay, set [RulesCurrent].
 func (m *Machine) SetRules(by Rules) { m.rules = by }
 
-// Rules returns the rules by which the next record is applied.
+// Rules returns the version of the rules by which the next record is applied.
 func (m *Machine) Rules() Rules { return m.rules }
 
-// raise applies a command that starts newer rules.
+// raise applies a command that switches the stream to a newer version of the rules.
 func (m *Machine) raise(c *command.Rules) error {
 	if Rules(c.Number) > RulesCurrent {
 		return fmt.Errorf("rules %d are %w", c.Number, storage.ErrFormat)
 	}
 	if Rules(c.Number) > m.rules {
-		// The replica identity stores the rules, and is saved together with the configuration.
+		// Mark the configuration as changed: the rules version is saved in the replica identity,
+		// which is written together with it.
 		m.rules, m.dirtyConfig = Rules(c.Number), true
 	}
 	return nil
 }
 
-// treatsAsPattern reports whether older rules apply that treat this stored subject as a pattern.
+// treatsAsPattern reports whether this stored subject must be treated as a wildcard pattern,
+// because the record is replayed by older rules that did so.
 func (m *Machine) treatsAsPattern(name string) bool {
 	return m.rules <= RulesSecond && name != "" && storage.HasWildcard(name)
 }
@@ -55,6 +58,6 @@ func (m *Machine) treatsAsPattern(name string) bool {
 // firstRules reports whether the current record is replayed under RulesFirst.
 func (m *Machine) firstRules() bool { return m.rules == RulesFirst }
 
-// DropsUnneeded reports whether Apply itself removes new messages that no consumer needs. Under the first
-// rules, the caller must do that.
+// DropsUnneeded reports whether Apply itself removes new messages that no consumer needs. Under
+// RulesFirst, the caller must do that.
 func (m *Machine) DropsUnneeded() bool { return !m.firstRules() }

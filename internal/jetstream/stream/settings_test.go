@@ -124,7 +124,8 @@ func TestIngestTakesWhatFits(t *testing.T) {
 	}
 }
 
-// The chain hash in the middle of a batch includes the gaps before that point.
+// If only part of an edge's batch is stored, the history hash at that point includes the gaps
+// before it.
 func TestIngestCutAfterAGap(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs, c.Discard = 1, api.DiscardNew })
 	seed := frame.Seed(frame.UID{7}, 1, 1)
@@ -212,8 +213,8 @@ func TestLoweredLimitsKeepWhatIsStored(t *testing.T) {
 	}
 }
 
-// Messages acknowledged under the first rules survive a replay, although the current rules would
-// refuse them.
+// Messages acknowledged under version 1 of the replay rules survive a replay, although the current
+// rules would refuse them.
 func TestReplayByTheFirstRules(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Discard = api.DiscardNew })
 	m.SetRules(RulesFirst)

@@ -9,8 +9,8 @@ import (
 // for the export with the number that remain. For an export of a whole stream, the last sequence is
 // that count. For an export of some subjects, the machine keeps a counter.
 
-// KeyTaken is the key of these counters in the keyed state. Each entry is a uvarint length, the
-// export's name and a uvarint count.
+// KeyTaken is the store key under which each export's count of accepted messages is saved. Each
+// entry is a uvarint length, the export's name and a uvarint count.
 const KeyTaken = "taken"
 
 // Removed holds hints about why messages were removed. It is not saved, so it starts at zero with
@@ -44,7 +44,7 @@ func (m *Machine) Taken(to string) uint64 {
 	return m.store.State().Last
 }
 
-// take counts a new message.
+// take counts a new message for each export that selects its subject.
 func (hs *holds) take(subject string) {
 	for i := range hs.list {
 		if h := &hs.list[i]; len(h.Subjects) > 0 && h.covers(subject) {
@@ -65,7 +65,8 @@ func (hs *holds) encodeTaken() (b []byte) {
 	return b
 }
 
-// decodeTaken gives the holds their counts, and reports whether b was well-formed.
+// decodeTaken restores each export's count of accepted messages, and reports whether b was
+// well-formed.
 func (hs *holds) decodeTaken(b []byte) bool {
 	for len(b) > 0 {
 		size, n := binary.Uvarint(b)

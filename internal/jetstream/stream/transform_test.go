@@ -114,13 +114,13 @@ func TestMarkers(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) {
 		c.MaxAge, c.SubjectDeleteMarkerTTL, c.AllowMsgTTL, c.AllowRollup = 10*time.Second, 5*time.Second, true, true
 	})
-	apply(t, m, pub(1*sec, "a", ""))                   // 1
-	apply(t, m, pub(2*sec, "a", ""))                   // 2: the last of its subject
+	apply(t, m, pub(1*sec, "a", ""))                   // sequence 1
+	apply(t, m, pub(2*sec, "a", ""))                   // sequence 2: the last message of its subject
 	apply(t, m, pub(2*sec, "b", "", "Nats-TTL", "1s")) // its TTL is raised to the marker TTL
 	if r := apply(t, m, (&command.Expire{Now: 6 * sec}).AppendTo(nil)); r.Removed != 0 {
 		t.Errorf("removed %d before a marker would be", r.Removed)
 	}
-	apply(t, m, (&command.Expire{Now: 7 * sec}).AppendTo(nil)) // b expires and gets marker 4
+	apply(t, m, (&command.Expire{Now: 7 * sec}).AppendTo(nil)) // b expires and gets a delete marker with sequence 4
 	apply(t, m, (&command.Expire{Now: 12 * sec}).AppendTo(nil))
 	var subjects []string
 	for _, seq := range seqs(t, m) {

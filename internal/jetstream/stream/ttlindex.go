@@ -11,10 +11,11 @@ import (
 	"petiole/storage"
 )
 
-// The TTL index saves a start from reading all messages. It is derived from the messages, so
-// replicas need not agree on it. An older version ignores it. So the index's head records the last
-// sequence covered, and a start reads the messages after that. If head and blocks disagree, or a
-// repair has restored messages, the start reads all messages and rebuilds the index.
+// The TTL index spares the server from reading all messages at a start. It is derived from the
+// messages, so replicas need not agree on it. An older version does not update it. So the index's
+// head records the last sequence covered, and a start reads the messages after that. If head and
+// blocks disagree, or a repair has restored messages, the start reads all messages and rebuilds the
+// index.
 const (
 	// KeyTTLs is the key of the index's head: a version, then uvarints of the store's last
 	// sequence, its number of messages and the sum of the blocks' checksums.
@@ -80,7 +81,7 @@ func ttlRecords(data []byte) iter.Seq[ttlRecord] {
 type ttlIndex struct {
 	blocks  []*ttlBlock
 	next    uint64   // number of the next block
-	look    int      // the block that is reviewed next
+	look    int      // the block that is checked next for entries of removed messages
 	dropped []string // keys that the next checkpoint deletes
 	head    []byte   // the head as of the last checkpoint
 }
@@ -127,7 +128,8 @@ func (x *ttlIndex) encodeHead(st storage.State) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint([]byte{ttlsVersion}, st.Last), st.Msgs), sum)
 }
 
-// add adds a message. Each new block triggers the review of twice as many old entries.
+// add adds a message to the index. Whenever it starts a new block, it checks two blocks' worth of
+// old entries for removed messages, so that the index stays small.
 func (x *ttlIndex) add(r ttlRecord, exists func(seq uint64) bool) {
 	if n := len(x.blocks); n == 0 || x.blocks[n-1].n >= ttlBlockLen {
 		x.review(2*ttlBlockLen, exists)
@@ -137,7 +139,7 @@ func (x *ttlIndex) add(r ttlRecord, exists func(seq uint64) bool) {
 	x.blocks[len(x.blocks)-1].add(r)
 }
 
-// review compacts the next blocks, covering about n entries.
+// review drops the entries of removed messages from the next blocks. It looks at about n entries.
 func (x *ttlIndex) review(n int, exists func(seq uint64) bool) {
 	for left := len(x.blocks); left > 0 && n > 0; left-- {
 		x.look %= len(x.blocks)
@@ -193,7 +195,7 @@ func (x *ttlIndex) changes(kvs []storage.KV, head []byte) []storage.KV {
 	return kvs
 }
 
-// saved clears the change flags after a checkpoint has frozen the changes.
+// saved clears the change flags after a checkpoint has taken the changes.
 func (x *ttlIndex) saved(head []byte) {
 	for _, b := range x.blocks {
 		if b.dirty {
@@ -209,7 +211,7 @@ func (x *ttlIndex) touch() {
 		b.dirty = true
 	}
 	if x.head != nil {
-		x.head = []byte{0} // differs from every valid head and from nil
+		x.head = []byte{0} // this differs from every valid head and from nil, so the next checkpoint rewrites the head
 	}
 }
 
@@ -265,6 +267,6 @@ func (m *Machine) addTTL(msg *storage.Message, stored int64, ttl time.Duration) 
 	m.index.add(ttlRecord{msg.Seq, msg.Time, ttl}, m.store.Has)
 }
 
-// Scanned reports whether New had to read messages to find TTLs. A checkpoint saves the next start
-// from repeating that.
+// Scanned reports whether New had to read messages to find their TTLs. After a checkpoint, the next
+// start need not do that again.
 func (m *Machine) Scanned() bool { return m.scanned }

@@ -36,7 +36,7 @@ type Account struct {
 	limits       atomic.Pointer[Limits] // nil if the account has no JetStream
 	used, remote counters               // usage on this node, and on the other nodes of a cluster
 
-	// Owned by Replies.
+	// Only Replies uses the following fields.
 	replies   *broker.Publisher
 	unflushed bool
 }
@@ -161,7 +161,7 @@ func unlimited[T int | int64](limit T) T {
 // applying goroutine uses.
 type Replies struct {
 	accounts []*Account
-	own      *broker.Publisher // see NewReplies
+	own      *broker.Publisher // if set, the only publisher used; see NewReplies
 }
 
 // NewReplies returns a Replies for this account only, for a stream that applies records on its own

@@ -43,7 +43,7 @@ func (r *refusal) limit() string {
 	return "max_file"
 }
 
-// refusalTTL is how long a refusal is reported.
+// refusalTTL is how long Exceeded keeps reporting a limit after it has refused a message.
 const refusalTTL = time.Hour
 
 // Set changes the limits.
@@ -113,7 +113,8 @@ func (q *Quota) CheckStream(cfg *api.StreamConfig, others iter.Seq[*api.StreamCo
 	return api.ErrStorageResourcesExceeded
 }
 
-// reserve adds a stream's max_bytes to sum. It saturates, because clients choose any value.
+// reserve adds a stream's max_bytes to sum. The sum is capped instead of overflowing, because
+// clients can choose any value.
 func reserve(sum int64, cfg *api.StreamConfig) int64 {
 	return sum + min(max(cfg.MaxBytes, 0), math.MaxInt64-sum)
 }

@@ -103,7 +103,7 @@ func (a *Account) RoomAfter(memory bool, replicas int, n int64) bool {
 			used += a.used.of(memory, r).Load() + a.remote.of(memory, r).Load()
 		}
 	}
-	// This node has at most one replica of each stream, so its own count is a lower bound even
-	// while other nodes are down or report late.
+	// Count at least this node's own usage. It has at most one replica of each stream, so that is a
+	// valid lower bound even while other nodes are down or report late.
 	return max(used/int64(payer), a.used.of(memory, payer).Load())+n <= limit
 }
