@@ -28,7 +28,7 @@ type outage struct {
 }
 
 // Outage runs an edge and a hub, and kills the hub while messages flow. It returns nil only if
-// both hold exactly what was published, in order.
+// both hold exactly what was published, in order, and the edge answers a command from the hub.
 func Outage(ctx context.Context, o Options) error {
 	return run(ctx, o, time.Minute, func(d *demo) scenario { return &outage{demo: d, hubAddr: "127.0.0.1:-1"} })
 }
@@ -107,14 +107,44 @@ func (d *outage) show(ctx context.Context) error {
 	}
 	d.say("first replayed message %s after the hub was back; %d replayed in %s, %.0f a second",
 		r.first.Round(time.Millisecond), r.msgs, r.took.Round(time.Millisecond), float64(r.msgs)/r.took.Seconds())
+	if err := d.command(ctx, nc); err != nil {
+		return err
+	}
 	d.say("took %s in all", time.Since(began).Round(100*time.Millisecond))
 	return nil
+}
+
+// commandSubject is the subject of the demonstration's command at the hub. The edge removes the prefix.
+const commandSubject = "demo-edge.cmd.stop"
+
+// command sends a request from the hub to a client of the edge, and shows the answer.
+func (d *outage) command(ctx context.Context, edge *nats.Conn) error {
+	_, err := edge.Subscribe("cmd.>", func(m *nats.Msg) {
+		_ = m.Respond(fmt.Appendf(nil, "%s: done for %s", m.Subject, m.Data)) // the requester notices a failure
+	})
+	if err != nil {
+		return err
+	}
+	hub, err := d.connect(ctx, "hub")
+	if err != nil {
+		return err
+	}
+	// The hub answers "no responders" until it has learned of the subscription.
+	return retry(ctx, func() error {
+		began := time.Now()
+		m, err := hub.RequestWithContext(ctx, commandSubject, []byte("press 7"))
+		if err != nil {
+			return fmt.Errorf("send a command to the edge: %w", err)
+		}
+		d.say("a client of the hub sent the command %s; the edge's client answered %q after %s", commandSubject, m.Data, time.Since(began).Round(10*time.Microsecond))
+		return nil
+	})
 }
 
 // startHub writes the hub's configuration and starts it. The system chooses the ports. A restart
 // reuses the port for edges.
 func (d *outage) startHub(ctx context.Context) (time.Duration, error) {
-	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-hub\njetstream { store_dir: %q }\nedges {\n  listen: %q\n  users: [ { user: demo, password: %q, streams: \"PLANT_*\" } ]\n}\n",
+	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-hub\njetstream { store_dir: %q }\nedges {\n  listen: %q\n  users: [ { user: demo, password: %q, streams: \"PLANT_*\", permissions { subscribe: \"{name}.cmd.>\" } } ]\n}\n",
 		d.store("hub"), d.hubAddr, d.password)
 	p, took, err := d.start(ctx, config.Hub, "hub", conf)
 	if err != nil {
@@ -143,7 +173,7 @@ func (d *outage) startEdge(ctx context.Context) (time.Duration, error) {
 	for _, e := range exports {
 		fmt.Fprintf(&list, "  { stream: %s, to: %s }\n", e.stream, e.to)
 	}
-	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-edge\njetstream { store_dir: %q }\nhub {\n  urls: [\"quic://%s\"]\n  user: demo, password: %q\n  tls { pinned: %q }\n}\nexports: [\n%s]\n",
+	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-edge\njetstream { store_dir: %q }\nhub {\n  urls: [\"quic://%s\"]\n  user: demo, password: %q\n  tls { pinned: %q }\n}\nlive: [{ down: \"cmd.>\", prefix: demo-edge }]\nexports: [\n%s]\n",
 		d.store("edge"), d.hubAddr, d.password, d.pin, list.String())
 	p, took, err := d.start(ctx, config.Edge, "edge", conf)
 	d.edge = p
@@ -190,6 +220,7 @@ func (d *outage) lookAround() {
 		"nats -s " + st.ClientURL + " pub plant.test hello",
 		"nats -s " + hub + " stream view PLANT_READINGS",
 		"nats -s " + hub + " stream info PLANT_SALES",
+		"nats -s " + hub + " request " + commandSubject + " 'press 8'",
 		d.Edge + " status -sd " + d.store("edge"),
 		d.Edge + " export ls -sd " + d.store("edge"),
 		d.Hub + " status -sd " + d.store("hub"),
