@@ -44,7 +44,7 @@ rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub
 rig diskfull 150 -size 128 -hold 300ms -rounds 1 -edge "$bin/edge"
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"
 rig rollback 150 -rounds 1 -rows 500 "${programs[@]}"
-rig upgrade 240 -rows 300 "${programs[@]}" # builds the released programs
+rig upgrade 360 -rows 300 "${programs[@]}" # builds the released programs
 rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
 rig badinput 150 -noise 1s -conns 300 "${programs[@]}"
 rig quiet 150 -short "${programs[@]}"

@@ -16,7 +16,7 @@ import (
 // disk compares the edge's disk writes for the same messages with and without a hub. The hub's
 // acknowledgements must not cause writes to the meta database.
 func (o options) disk(ctx context.Context, s *rig.Site) error {
-	_, nc, stop, err := linked(ctx, s)
+	_, nc, stop, err := linked(ctx, s, "")
 	defer stop()
 	if err != nil {
 		return err

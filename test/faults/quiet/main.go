@@ -5,7 +5,10 @@
 //
 // Cases:
 //
-//	idle      bytes a month of a link on which nothing happens, over IPv4 and IPv6
+//	fleet     a request to each of 400 invited edges reaches only its own, a broadcast reaches
+//	          each once, and how soon a changed plan works at all; takes 3 GB of disk
+//	idle      bytes a month of a link on which nothing happens, over IPv4 and IPv6; it has live
+//	          entries and 100 subscriptions on each side
 //	messages  bytes on the link for a message of 90 B, one a second
 //	linger    the same if messages may wait for others
 //	memory    what an idle edge with one export takes in the hub's memory
@@ -22,6 +25,7 @@
 //	go run ./test/faults/quiet
 //	go run ./test/faults/quiet -short
 //	go run ./test/faults/quiet -cases return -edges 2000
+//	go run ./test/faults/quiet -cases fleet
 package main
 
 import (
@@ -38,12 +42,13 @@ import (
 )
 
 type options struct {
-	cases  []string
-	count  int // number of messages
-	edges  int
-	pings  int
-	short  bool
-	sample time.Duration // duration of an idle hub's measurement
+	cases   []string
+	count   int // number of messages
+	edges   int
+	invited int // number of edges in the case "fleet"
+	pings   int
+	short   bool
+	sample  time.Duration // duration of an idle hub's measurement
 }
 
 // measured lists the cases in order.
@@ -51,6 +56,7 @@ var measured = []struct {
 	name string
 	run  func(options, context.Context, *rig.Site) error
 }{
+	{"fleet", options.fleet},
 	{"idle", options.idle},
 	{"messages", options.messages},
 	{"linger", options.linger},
@@ -73,23 +79,24 @@ func run(ctx context.Context, args []string) error {
 	cmd := rig.NewCommand("quiet")
 	cmd.NeedsHub, cmd.Timeout = true, 10*time.Minute
 	cmd.Choice(&o.cases, "cases", names, "which cases to run")
-	edges := cmd.Int("edges", 0, "how many edges there are in the cases that have many (default 500, 200 in the short form)")
+	edges := cmd.Int("edges", 0, "how many edges there are in the cases that have many (default 500, in fleet 400; 200 and 16 in the short form)")
 	cmd.BoolVar(&o.short, "short", false, "short form: fewer messages, pings and edges")
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
-	o.count, o.edges, o.pings, o.sample = 60, 500, 4, 30*time.Second
+	o.count, o.edges, o.invited, o.pings, o.sample = 60, 500, 400, 4, 30*time.Second
 	if o.short {
-		o.count, o.edges, o.pings, o.sample = 10, 200, 1, 2*time.Second
+		o.count, o.edges, o.invited, o.pings, o.sample = 10, 200, 16, 1, 2*time.Second
 	}
 	if *edges > 0 {
-		o.edges = *edges
+		o.edges, o.invited = *edges, *edges
 	}
 	cmd.Mounts = slices.Contains(o.cases, "card")
 	return cmd.Work(ctx, o.measure)
 }
 
-// measure runs the cases. They mostly wait, so they run at the same time.
+// measure runs the cases. They mostly wait, so they run at the same time. Only "fleet" runs alone:
+// its stores keep the disk busy.
 func (o options) measure(ctx context.Context, dir string, p rig.Programs) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(measured))
@@ -108,6 +115,9 @@ func (o options) measure(ctx context.Context, dir string, p rig.Programs) error 
 				errs[i] = fmt.Errorf("%s: %w", c.name, err)
 			}
 		})
+		if c.name == "fleet" {
+			wg.Wait()
+		}
 	}
 	wg.Wait()
 	return errors.Join(errs...)

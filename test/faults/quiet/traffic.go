@@ -82,15 +82,15 @@ func (m *meter) quiet(ctx context.Context, d time.Duration) error {
 }
 
 // linked starts hub and edge with a relay between them, and returns when a message has
-// got through.
-func linked(ctx context.Context, s *rig.Site) (*meter, *nats.Conn, func(), error) {
+// got through. more is added to the edge's configuration.
+func linked(ctx context.Context, s *rig.Site, more string) (*meter, *nats.Conn, func(), error) {
 	relay, err := udprelay.New("127.0.0.1:9") // nothing is sent before the target is known
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	stop := func() { relay.Close() }
 	s.Uplink = relay.Addr()
-	if err := s.Prepare(); err != nil {
+	if err := errors.Join(s.Prepare(), s.WriteEdgeConfig(more)); err != nil {
 		return nil, nil, stop, err
 	}
 	if err := relay.SetTarget(s.LinkAddr); err != nil {
@@ -133,11 +133,37 @@ func publishTo(ctx context.Context, nc *nats.Conn, subject string, i int) error 
 	return err
 }
 
+// subscribe makes 100 subscriptions below a subject, and returns when the other end of the link
+// reaches each of them.
+func subscribe(ctx context.Context, at, other *nats.Conn, below string) error {
+	const subscriptions = 100
+	for i := range subscriptions {
+		if err := rig.Respond(at, fmt.Sprint(below, ".", i)); err != nil {
+			return err
+		}
+	}
+	for i := range subscriptions {
+		if err := rig.AwaitResponder(ctx, other, fmt.Sprint(below, ".", i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // idle measures one ping cycle, from one quiet period to the next.
 func (o options) idle(ctx context.Context, s *rig.Site) error {
-	m, _, stop, err := linked(ctx, s)
+	s.Permissions = `publish: "alarm.>", subscribe: "cmd.>"`
+	m, edge, stop, err := linked(ctx, s, `live: [{ up: "alarm.>" }, { down: "cmd.>" }]`)
 	defer stop()
 	if err != nil {
+		return err
+	}
+	hub, err := nats.Connect(s.HubURL(), nats.Timeout(rig.StartTimeout))
+	if err != nil {
+		return err
+	}
+	defer hub.Close()
+	if err := errors.Join(subscribe(ctx, edge, hub, "cmd"), subscribe(ctx, hub, edge, "alarm")); err != nil {
 		return err
 	}
 	const pause = 2 * time.Second // longer than any one exchange of packets
@@ -184,7 +210,7 @@ func (o options) linger(ctx context.Context, s *rig.Site) error {
 // oneASecond publishes one message per second after a warm-up, and counts the traffic between two
 // quiet periods.
 func (o options) oneASecond(ctx context.Context, s *rig.Site, what string, most float64) error {
-	m, nc, stop, err := linked(ctx, s)
+	m, nc, stop, err := linked(ctx, s, "")
 	defer stop()
 	if err != nil {
 		return err

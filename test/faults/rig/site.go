@@ -54,6 +54,8 @@ type Site struct {
 	Linger time.Duration
 	// SyncInterval sets the edge's sync_interval; default always.
 	SyncInterval time.Duration
+	// Permissions is the content of the hub's `permissions` block for EdgeUser; default none.
+	Permissions string
 
 	EdgeAddr, HubAddr string // client ports
 	LinkAddr          string // the hub's UDP port for edges
@@ -96,7 +98,12 @@ func (s *Site) Prepare() error {
 	if err := s.WriteEdgeConfig(""); err != nil {
 		return err
 	}
-	_, err = WriteFile(s.Dir, "hub.conf", fmt.Sprintf(`listen: %q
+	return s.WriteHubConfig()
+}
+
+// WriteHubConfig writes the hub's configuration file.
+func (s *Site) WriteHubConfig() error {
+	_, err := WriteFile(s.Dir, "hub.conf", fmt.Sprintf(`listen: %q
 server_name: rig-hub
 jetstream { store_dir: %q, sync_interval: always }
 %s`, s.HubAddr, s.HubStore, s.edgesBlock(s.LinkAddr)))
@@ -105,15 +112,19 @@ jetstream { store_dir: %q, sync_interval: always }
 
 // edgesBlock configures a hub to take the site's edge on an address.
 func (s *Site) edgesBlock(listen string) string {
+	var permissions string
+	if s.Permissions != "" { // older hubs do not know the key
+		permissions = ", permissions { " + s.Permissions + " }"
+	}
 	return fmt.Sprintf(`edges {
   listen: %q
   tls { cert_file: %q, key_file: %q }
   users: [
-    { user: %s, password: %q, streams: "*" }
+    { user: %s, password: %q, streams: "*"%s }
     { user: %s, password: %q, streams: %s }
   ]
 }
-`, listen, s.cert, s.key, EdgeUser, EdgePassword, LimitedUser, LimitedPassword, LimitedStream)
+`, listen, s.cert, s.key, EdgeUser, EdgePassword, permissions, LimitedUser, LimitedPassword, LimitedStream)
 }
 
 // WriteEdgeConfig writes the edge's configuration file with further text at its

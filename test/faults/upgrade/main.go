@@ -6,10 +6,14 @@
 // store becomes the first node of a cluster.
 //
 // After each step no acknowledged message may be missing, duplicated or changed at either end.
-// Streams, consumers and buckets must be unchanged.
+// Streams, consumers and buckets must be unchanged. The new programs have a live entry, which must
+// work between them; with an old hub, `edge status` must ask for its upgrade.
+//
+// The case "plans" starts from the last release without plans. Its edge joins its hub, both are
+// upgraded, the edge gets a plan, and both are downgraded and upgraded again.
 //
 //	go run ./test/faults/upgrade
-//	go run ./test/faults/upgrade -from COMMIT
+//	go run ./test/faults/upgrade -from COMMIT -cases 'hub first'
 package main
 
 import (
@@ -30,6 +34,11 @@ import (
 // released is the oldest commit whose stores and links have to go on working.
 const released = "7a37432"
 
+// beforePlans is the last release without plans. Unlike the oldest one, it has invitations.
+const beforePlans = "b1a2fc5"
+
+const casePlans = "plans"
+
 const (
 	exported = "READINGS" // at the edge
 	arrived  = "PLANT"    // the same at the hub
@@ -44,12 +53,19 @@ func main() { rig.Main("upgrade", run) }
 
 func run(ctx context.Context, args []string) error {
 	var o options
-	var old rig.Programs
+	var old, last rig.Programs
+	var names, chosen []string
+	for _, way := range ways {
+		names = append(names, way.name)
+	}
 	c := rig.NewCommand("upgrade")
 	from := c.String("from", released, "commit of the old programs")
 	c.IntVar(&o.rows, "rows", 2000, "publishes acknowledged in each step, at least")
 	c.StringVar(&old.Edge, "old-edge", "", "old edge binary (default: built from -from)")
 	c.StringVar(&old.Hub, "old-hub", "", "old hub binary (default: built from -from)")
+	c.StringVar(&last.Edge, "last-edge", "", "old edge binary for the case plans (default: built from "+beforePlans+")")
+	c.StringVar(&last.Hub, "last-hub", "", "old hub binary for the case plans (default: built from "+beforePlans+")")
+	c.Choice(&chosen, "cases", append(slices.Clone(names), casePlans), "which cases to run")
 	c.DurationVar(&o.linking, "linking", time.Minute, "how long the hub may take to get everything")
 	if err := c.Parse(args); err != nil {
 		return err
@@ -59,14 +75,16 @@ func run(ctx context.Context, args []string) error {
 	}
 	c.NeedsHub = true
 	return c.Work(ctx, func(ctx context.Context, dir string, now rig.Programs) error {
-		if err := buildOld(ctx, &old, *from, filepath.Join(dir, "old")); err != nil {
-			return err
-		}
-		names := make([]string, len(ways))
-		for i, way := range ways {
-			names[i] = way.name
-		}
-		return rig.Cases("upgrade", names, func(name string) error {
+		return rig.Cases("upgrade", chosen, func(name string) error {
+			if name == casePlans {
+				if err := buildOld(ctx, &last, beforePlans, filepath.Join(dir, "last")); err != nil {
+					return err
+				}
+				return runPlans(ctx, last, now, filepath.Join(dir, name))
+			}
+			if err := buildOld(ctx, &old, *from, filepath.Join(dir, "old")); err != nil {
+				return err
+			}
 			r := &roll{o: o, old: old, now: now, ledger: rig.NewLedger()}
 			return r.run(ctx, ways[slices.Index(names, name)], filepath.Join(dir, strings.ReplaceAll(name, " ", "-")))
 		})

@@ -25,7 +25,7 @@ type way struct {
 
 var ways = []way{
 	{"hub first", "hub", "edge", false},
-	{"edge first, killed", "edge", "hub", true},
+	{"edge first and killed", "edge", "hub", true},
 }
 
 // roll is one upgrade.
@@ -52,15 +52,20 @@ func (r *roll) run(ctx context.Context, w way, dir string) error {
 	}
 	defer r.site.Close()
 	if err := r.steps(ctx, w); err != nil {
-		var logs strings.Builder
-		for _, p := range []*rig.Process{r.site.Edge, r.site.Hub} {
-			if p != nil {
-				fmt.Fprintf(&logs, "\n%s's log ends with:\n%s", p.Name(), p.Log(3000))
-			}
-		}
-		return fmt.Errorf("%w%s", err, logs.String())
+		return withLogs(err, r.site)
 	}
 	return nil
+}
+
+// withLogs adds the ends of the site's logs to an error.
+func withLogs(err error, s *rig.Site) error {
+	var logs strings.Builder
+	for _, p := range []*rig.Process{s.Edge, s.Hub} {
+		if p != nil {
+			fmt.Fprintf(&logs, "\n%s's log ends with:\n%s", p.Name(), p.Log(3000))
+		}
+	}
+	return fmt.Errorf("%w%s", err, logs.String())
 }
 
 func (r *roll) steps(ctx context.Context, w way) error {
@@ -223,7 +228,7 @@ func (r *roll) replace(ctx context.Context, program string, kill bool, by rig.Pr
 	} else {
 		r.site.Programs.Edge = by.Edge
 	}
-	if err := start(); err != nil {
+	if err := errors.Join(r.configure(), start()); err != nil {
 		return err
 	}
 	after, err := look(ctx, r.site.EdgeURL())
@@ -233,7 +238,10 @@ func (r *roll) replace(ctx context.Context, program string, kill bool, by rig.Pr
 	if err := before.same(after); err != nil {
 		return err
 	}
-	return r.settle(ctx, "with another "+program)
+	if err := r.settle(ctx, "with another "+program); err != nil {
+		return err
+	}
+	return r.checkLive(ctx)
 }
 
 // begin starts publishers; the returned function ends them.

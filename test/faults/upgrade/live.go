@@ -1,0 +1,71 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/test/faults/rig"
+)
+
+// hubTooOld is what `edge status` says about live entries while the hub is a released one.
+const hubTooOld = "the hub is too old for live subjects; upgrade it"
+
+// configure gives the new programs a live entry and the right to it. The released programs would
+// refuse these keys.
+func (r *roll) configure() error {
+	var live string
+	if r.site.Programs.Edge == r.now.Edge {
+		live = `live: [{ down: "cmd.>", prefix: rig-edge }]`
+	}
+	r.site.Permissions = ""
+	if r.site.Programs.Hub == r.now.Hub {
+		r.site.Permissions = `subscribe: "{name}.cmd.>"`
+	}
+	return errors.Join(r.site.WriteEdgeConfig(live), r.site.WriteHubConfig())
+}
+
+// checkLive checks that a new edge's live entry works, or that its status names the old hub.
+func (r *roll) checkLive(ctx context.Context) error {
+	switch {
+	case r.site.Programs.Edge != r.now.Edge:
+		return nil
+	case r.site.Programs.Hub != r.now.Hub:
+		return awaitOutput(ctx, hubTooOld, r.site.EdgeCommand, "status")
+	}
+	return withResponder(r.site, func(hub *nats.Conn) error { return rig.AwaitResponder(ctx, hub, "rig-edge.cmd.open") })
+}
+
+// withResponder calls fn with a client of the hub, while a client of the edge answers on cmd.open.
+func withResponder(s *rig.Site, fn func(hub *nats.Conn) error) error {
+	edge, err := nats.Connect(s.EdgeURL(), nats.Timeout(rig.StartTimeout))
+	if err != nil {
+		return err
+	}
+	defer edge.Close()
+	hub, err := nats.Connect(s.HubURL(), nats.Timeout(rig.StartTimeout))
+	if err != nil {
+		return err
+	}
+	defer hub.Close()
+	if err := errors.Join(rig.Respond(edge, "cmd.open"), edge.Flush()); err != nil {
+		return err
+	}
+	return fn(hub)
+}
+
+// awaitOutput repeats a command until its output contains want.
+func awaitOutput(ctx context.Context, want string, command func(context.Context, ...string) (string, error), args ...string) error {
+	return rig.Retry(ctx, func(ctx context.Context) error {
+		out, err := command(ctx, args...)
+		if err == nil && !strings.Contains(out, want) {
+			err = fmt.Errorf("`%s` does not say %q:\n%s", strings.Join(args, " "), want, out)
+		}
+		return err
+	})
+}
