@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 
 	"petiole/internal/config"
@@ -143,5 +144,9 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 
 // withPlan returns the contents of joined.conf for an edge that follows plan.conf.
 func withPlan(head string, exports []plan.Export) []byte {
+	exports = slices.Clone(exports)
+	for i := range exports {
+		exports[i].Outbox = false // versions without plans refuse that key
+	}
 	return []byte(strings.TrimRight(head, "\n") + "\n" + followsPlan + invite.ExportsConfig(exports))
 }
