@@ -199,7 +199,7 @@ type Store interface {
 	// Applied returns the LSN of the last record that the durable state reflects. A restart finds
 	// that state before it replays the log.
 	Applied() LSN
-	// TableBytes returns the memory held by messages not yet checkpointed.
+	// TableBytes returns the bytes of memory used by messages that no checkpoint has written yet.
 	TableBytes() int64
 	// Freeze makes everything applied so far the content of the next checkpoint, in constant time
 	// and without I/O. lsn is the last record applied, and kvs is the keyed state changed since the
@@ -212,7 +212,8 @@ type Store interface {
 	// means that a write or sync failed. Other errors are recoverable: ErrCorrupt by a repair, and
 	// syscall.ENOSPC by freeing space.
 	Checkpoint() error
-	// KVs calls fn for the durable keyed state with the prefix, in key order.
+	// KVs calls fn, in key order, for each checkpointed key-value entry (see KV) whose key has the
+	// prefix.
 	KVs(prefix string, fn func(key string, value []byte) error) error
 	// Close releases the files without a checkpoint. Replaying the log restores the unsaved
 	// changes.

@@ -70,7 +70,7 @@ var (
 type backupHead struct {
 	Petiole string `json:"petiole"` // "store backup"
 	Format  int    `json:"format"`
-	CRC32C  string `json:"crc32c"` // see sum; these three fields are the same in all formats
+	CRC32C  string `json:"crc32c"` // checksum from the sum method; every backup format has these three fields
 }
 
 const headText = "store backup"
@@ -257,7 +257,7 @@ func (p *patchedReader) Read(b []byte) (int, error) {
 	}
 	n, err := p.r.ReadAt(b, p.off)
 	if n == 0 && vfs.IsMediaError(err) {
-		// The unit in which a disk fails.
+		// A bad sector makes a whole block of this many bytes unreadable.
 		const block = 4096
 		b = b[:min(int64(len(b)), block-p.off%block)]
 		clear(b)
@@ -265,7 +265,7 @@ func (p *patchedReader) Read(b []byte) (int, error) {
 	}
 	p.off += int64(n)
 	if n > 0 {
-		err = nil // a lasting error recurs at the next read
+		err = nil // return the data now; a lasting error comes back at the next read
 	}
 	return n, err
 }
@@ -287,7 +287,7 @@ func (s *Store) backupFiles() ([]string, error) {
 		case (name == "parked" || name == "streams/parked") && fi.IsDir():
 			return fs.SkipDir
 		case !fi.Mode().IsRegular():
-			// The program recreates its sockets.
+			// Skip sockets: the program recreates them when it starts.
 		case leftOut(name):
 		default:
 			files = append(files, name)
@@ -498,7 +498,8 @@ func moveUp(tmp, dir string) error {
 	return errors.Join(os.Remove(tmp), vfs.OS.SyncDir(dir))
 }
 
-// storeOrder ranks the files by which Open recognizes a store after all others.
+// storeOrder is the sort key for moving files into place. "wal" and "meta.db" come last, because
+// Open recognizes a store by them.
 func storeOrder(name string) int { return slices.Index([]string{"wal", "meta.db"}, name) }
 
 // makeFor creates dir with the same owner as the directory owner.
@@ -625,7 +626,8 @@ func unpack(ctx context.Context, r backupReader, put func(name string, size int6
 		name, size, data, err := r.next()
 		if first {
 			if err := isHead(name, size, data, err); err != nil {
-				// Damage can make a backup look like another kind of file.
+				// Damage can make a backup look like another kind of file. Read it to the end, so
+				// that damage is reported in preference to "not a backup".
 				if bad := r.rest(); damaged(bad) {
 					if early(bad) {
 						return nil, fmt.Errorf("%w: %w", ErrBadBackup, errEarly)
@@ -819,7 +821,8 @@ type dirReader struct {
 	cur   *os.File
 }
 
-// damaged reports whether err comes from a file that does begin as a zstd stream.
+// damaged reports whether err, from decompressing a file, means a damaged zstd stream rather than a
+// file that is not zstd at all.
 func damaged(err error) bool { return err != nil && !errors.Is(err, zstd.ErrMagicMismatch) }
 
 func newDirReader(root string) (*dirReader, error) {

@@ -172,8 +172,8 @@ func TestBadBackups(t *testing.T) {
 		want       error
 	}
 	var cases []test
-	// In a small backup even the head may become unreadable or look like another format. The first
-	// bytes are zstd's magic number.
+	// Damage to a small backup may make even backup.json unreadable, or make the file look like
+	// another format. The first four bytes are zstd's magic number.
 	const magic = 4
 	for i := range 16 {
 		flipped := bytes.Clone(b)

@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// Files of a cluster's node. The hub's replication owns their contents.
+// Names of files in the store of a cluster node. The hub's replication code defines their contents.
 const (
 	clusterDir = "cluster"
 	// stateFile appears once the node has founded or joined a cluster.
 	stateFile = "state"
-	// restoredMark makes the next start declare all replicas lost.
+	// restoredMark is an empty file that Restore creates. It makes the next start treat all of the
+	// node's replicas as lost.
 	restoredMark = clusterDir + "/restored"
 )
 
@@ -35,7 +36,7 @@ func markRestored(w *dirWriter) error {
 		return nil
 	}
 	err := w.add(restoredMark, 0, 0o600, time.Time{}, strings.NewReader(""))
-	if errors.Is(err, fs.ErrExist) { // the backup of a restored store
+	if errors.Is(err, fs.ErrExist) { // the store had been restored before, so its backup has the file already
 		return nil
 	}
 	return err

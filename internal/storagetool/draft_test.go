@@ -11,7 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Drafts that a kill has left are no damage. The log has the creation of group 2, and not of 3.
+// Unsynced new stream files (drafts) that a killed process left are no damage. The log has the
+// creation record of group 2, but not that of group 3.
 func TestKilledWithDrafts(t *testing.T) {
 	dir := fill(t, nil)
 	for _, g := range []storage.GroupID{2, 3} {

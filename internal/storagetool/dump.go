@@ -36,13 +36,13 @@ var errEnough = errors.New("enough records")
 func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 	known := map[storage.GroupID]string{}
 	if records, err := s.streams(); err == nil {
-		known = names(records) // on an error show only group IDs; Verify reports the cause
+		known = names(records) // if meta.db is unreadable, the dump shows only group IDs
 	}
 	n := 0
 	info, err := wal.ScanSummaries(s.path("wal"), func(r wal.Record) error {
 		var c command.StreamCreate
 		if r.Group == storage.MetaGroup && c.Decode(r.Data) == nil {
-			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // this also names streams that were deleted later
+			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // take names from creation records too, to cover deleted streams
 				known[storage.GroupID(c.Group)] = c.Account + "/" + c.Name
 			}
 		}

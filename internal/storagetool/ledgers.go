@@ -11,7 +11,8 @@ import (
 	"petiole/sync/export"
 )
 
-// markLedgers marks the export ledgers in an edge's unpacked backup as restored.
+// markLedgers marks the export ledgers (an edge's accounting of what it has exported) in an
+// unpacked backup as restored.
 func markLedgers(store string) error {
 	path := filepath.Join(store, "meta.db")
 	for _, needed := range []string{path, filepath.Join(store, auth.DeviceFile)} {

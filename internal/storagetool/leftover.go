@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// The temporary name of an unfinished backup or restore contains one of these marks.
+// The temporary name of an unfinished backup or restore contains one of these strings.
 const (
 	partialMark   = ".partial-"
 	restoringMark = ".restoring-"
@@ -29,7 +29,7 @@ func (l Leftover) String() string {
 func Leftovers(path string) (found []Leftover) {
 	path = abs(path)
 	if real, err := filepath.EvalSymlinks(path); err == nil {
-		path = real // as Restore does
+		path = real // Restore follows symbolic links too, so its leftovers are at the target
 	}
 	// Restore unpacks inside path if that is a mount point.
 	for _, dir := range []string{filepath.Dir(path), path} {

@@ -32,15 +32,16 @@ type Positions struct {
 	Damage []string        `json:"damage,omitempty"` // damage found by chance; Verify searches for it
 }
 
-// GroupPosition holds the positions of one group: the list of streams, or a stream.
+// GroupPosition holds the log positions of one group. A group is either a stream or the meta group,
+// which keeps the list of streams.
 type GroupPosition struct {
 	Group   storage.GroupID `json:"group"`
 	Stream  string          `json:"stream"`      // "(meta)" for the list; "" if no longer known
 	Written storage.LSN     `json:"written_lsn"` // its last record in the log; 0 without any
 	Durable storage.LSN     `json:"durable_lsn"` // its last record known to be synced
-	// Applied is the group's last checkpoint. The next start replays later records. Floor is the
-	// high-water mark of that checkpoint, or 0 for the list of streams. A file below its mark is an
-	// older copy that replaced a newer one.
+	// Applied is the LSN of the group's last checkpoint. The next start replays later records.
+	// Floor is the LSN in the stream's high-water mark file, or 0 for the meta group. If Applied is
+	// below Floor, the stream's file has been replaced by an older copy.
 	Applied storage.LSN `json:"applied_lsn"`
 	Floor   storage.LSN `json:"floor_lsn"`
 	// Pending counts the group's records after Applied.
@@ -67,7 +68,7 @@ func (s *Store) Positions() (*Positions, error) {
 			return nil, err
 		}
 	}
-	missing := map[storage.GroupID]error{} // not damage if the log still has the stream's creation
+	missing := map[storage.GroupID]error{} // streams without a file; no damage if the log still has their creation
 	for _, r := range records {
 		g := &GroupPosition{Group: r.Group, Stream: r.Name}
 		at[r.Group] = g
@@ -83,7 +84,7 @@ func (s *Store) Positions() (*Positions, error) {
 		g.Applied = info.Applied
 		floor, err := msgstore.ReadHighWaterMark(s.path(r.Dir))
 		if errors.Is(err, fs.ErrNotExist) && g.Applied == 0 {
-			err = nil // the first checkpoint writes it
+			err = nil // the high-water mark file does not exist before the first checkpoint
 		}
 		if err := met(err); err != nil {
 			return nil, err

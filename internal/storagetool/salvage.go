@@ -110,7 +110,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 		case err == nil:
 		case errors.Is(err, fs.ErrNotExist):
 			if created[d.group] {
-				continue // the next start rebuilds it from the log
+				continue // the next start rebuilds the missing file from the log
 			}
 			if d.name == "" && layout.OnlyDraft(d.path) {
 				continue // an interrupted creation; the next start removes it
@@ -161,7 +161,7 @@ func (s *Store) logReach() (oldest storage.LSN, created map[storage.GroupID]bool
 		oldest = info.Segments[0].First
 	}
 	if err == nil && len(info.Damage) > 0 {
-		oldest = 0 // a damaged log cannot be relied on
+		oldest = 0 // report the log's start as unknown, so that no repair relies on a damaged log
 	}
 	return oldest, created, err
 }

@@ -27,7 +27,7 @@ func TestSalvageAndCompact(t *testing.T) {
 	if _, err := s.Salvage(t.Context(), SalvageOptions{Stream: "T"}); !errors.Is(err, ErrNoStream) {
 		t.Errorf("no such stream: %v", err)
 	}
-	// One byte of one message, and a meta page.
+	// Damage one byte of one message, and a meta page.
 	file := filepath.Join(dir, "streams", "0000000000000002", "msgs.db")
 	b := must(os.ReadFile(file))
 	hurt := 0

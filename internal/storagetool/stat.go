@@ -177,7 +177,7 @@ func (s *Store) Stat() (*Stat, error) {
 // parked returns the number and size of the files that repairs have quarantined.
 func (s *Store) parked() (files int, n int64, err error) {
 	err = s.walk(func(name string, fi fs.FileInfo) error {
-		name = strings.TrimPrefix(name, "streams/") // they are quarantined there if that is another file system
+		name = strings.TrimPrefix(name, "streams/") // streams/ has its own parked/ if it is on another file system
 		if fi.Mode().IsRegular() && (strings.HasPrefix(name, "parked/") || strings.Contains(path.Base(name), ".damaged-")) {
 			files++
 			n += fi.Size()

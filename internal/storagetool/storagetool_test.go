@@ -91,7 +91,7 @@ func fillIn(t *testing.T, dir string, then func(dir string)) {
 		t.Fatal(err)
 	}
 	must(s.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
-	for len(must(catalog.Streams(e.Meta()))) == 0 { // it is saved in the background, after the stream's file
+	for len(must(catalog.Streams(e.Meta()))) == 0 { // wait for the catalog, which is saved in the background
 		if ctx.Err() != nil {
 			t.Fatal("the catalog does not list the stream")
 		}
@@ -112,7 +112,7 @@ func open(t *testing.T, dir string) *Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = s.Close() }) // only a lock
+	t.Cleanup(func() { _ = s.Close() }) // Close only releases the lock, so its error does not matter
 	return s
 }
 
@@ -244,7 +244,7 @@ func TestFlippedBytes(t *testing.T) {
 	msgs := filepath.Join(dir, "streams", "0000000000000002", "msgs.db")
 	floor := filepath.Join(filepath.Dir(msgs), "floor")
 	meta := filepath.Join(dir, "meta.db")
-	// The segment that holds the messages.
+	// Find the log segment that holds the messages.
 	var seg string
 	for _, name := range must(filepath.Glob(filepath.Join(dir, "wal", "*.wal"))) {
 		if bytes.Contains(must(os.ReadFile(name)), []byte("payload number 3")) {
@@ -314,7 +314,7 @@ func TestFlippedBytes(t *testing.T) {
 	}
 }
 
-// TestLostFiles names the files that are gone.
+// TestLostFiles checks that Verify names the files that are missing.
 func TestLostFiles(t *testing.T) {
 	for name, remedy := range map[string]string{"meta.db": remedyMeta, "wal": remedyLog} {
 		dir := fill(t, nil)
@@ -358,7 +358,7 @@ func TestDump(t *testing.T) {
 	if l := all[0]; l.Group != storage.MetaGroup || l.Stream != "(meta)" || !strings.HasPrefix(l.Fields, `name "S" group 2 `) {
 		t.Errorf("first: %+v", l)
 	}
-	got := dump(DumpOptions{From: 2, Limit: 3, Group: 2}) // the clocks come before the first message
+	got := dump(DumpOptions{From: 2, Limit: 3, Group: 2}) // a record of the clocks precedes the first message
 	if len(got) != 3 || got[0].Kind != "expire" || got[1].LSN < 2 || got[1].Stream != "S" || got[1].Group != 2 ||
 		!strings.Contains(got[1].Fields, `subject "s.0" header 0 data 16 `) {
 		t.Errorf("some: %+v", got)
@@ -403,7 +403,7 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
-// A closed log has a note with its groups' positions.
+// The dump of a closed log shows a segment summary (a "note") with each group's last sequence.
 func TestDumpNote(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "wal")
 	l, err := wal.Open(wal.Options{FS: vfs.OS, Dir: dir, SegmentSize: 64 << 10, Messages: func([]byte) int { return 1 }})

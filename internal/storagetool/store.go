@@ -56,7 +56,7 @@ func Open(dir string) (*Store, error) {
 	}
 	var err error
 	s.lock, err = vfs.OS.Lock(lock)
-	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) { // a snapshot, or another user's store
+	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) { // a read-only file system snapshot, or another user's store
 		s.readOnly = err
 		s.lock, err = vfs.LockRead(lock)
 	}

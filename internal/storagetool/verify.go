@@ -28,7 +28,7 @@ type Report struct {
 	Damage     []Damage `json:"damage"`
 	Notes      []string `json:"notes,omitempty"` // findings that are not damage
 
-	salvage string // remedy for streams' files
+	salvage string // the remedy text to show for a damaged stream file
 }
 
 // Damage describes one damaged place.
@@ -95,7 +95,7 @@ func (s *Store) Verify() (*Report, error) {
 		case errors.Is(err, storage.ErrCorrupt):
 			r.add(rec.Name, s.file(rec), err)
 		case errors.Is(err, fs.ErrNotExist):
-			if !created[rec.Group] { // otherwise the next start rebuilds it from the log
+			if !created[rec.Group] { // if the log has the stream's creation, the next start rebuilds the file
 				r.Damage = append(r.Damage, Damage{
 					File: s.file(rec), Stream: rec.Name,
 					Problem: "the file is gone, and the log does not reach back to the stream's creation", Remedy: remedyMissing,
@@ -218,7 +218,7 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 	})
 	if errors.Is(err, os.ErrNotExist) {
 		r.Damage = append(r.Damage, Damage{File: dir, Problem: "the log is gone", Remedy: remedyLog})
-		return 0, ^storage.LSN(0), created, nil // already reported; avoid follow-up errors
+		return 0, ^storage.LSN(0), created, nil // claim the highest LSN, so that no stream is also reported as ahead of the log
 	}
 	if err != nil {
 		return 0, 0, nil, err
@@ -234,7 +234,7 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 		}
 	}
 	if len(info.Damage) > 0 {
-		newest = ^storage.LSN(0) // the log's end is uncertain
+		newest = ^storage.LSN(0) // the log's end is uncertain, so do not report any stream as ahead of it
 	}
 	if err := s.verifyBegin(r, info); err != nil {
 		return 0, 0, nil, err

@@ -48,7 +48,8 @@ func (s *Store) verifyClusterLog(r *Report) error {
 	return nil
 }
 
-// replaceRemedies sets the remedy for replicas on r.Damage[from:].
+// replaceRemedies changes the remedy of the findings in r.Damage[from:] to the one for replicas.
+// Findings about the high-water mark file keep their own remedy.
 func (r *Report) replaceRemedies(from int) {
 	for i := from; i < len(r.Damage); i++ {
 		if d := &r.Damage[i]; d.Remedy != remedyFloor {

@@ -13,7 +13,8 @@ import (
 	"petiole/storage/replication"
 )
 
-// A replica's index may be far beyond the local log, and its storage may be memory.
+// Verify accepts a replica whose Raft index is far beyond the local log's last LSN, even if the
+// stream is configured for memory storage.
 func TestVerifyReplica(t *testing.T) {
 	dir := t.TempDir()
 	srv := must(broker.New(broker.Options{NoListen: true}))

@@ -37,7 +37,7 @@ func (s *Store) Applied() storage.LSN {
 	return s.applied
 }
 
-// Freeze stores the keyed state. It always succeeds while the store is open.
+// Freeze stores the state machine's key-value entries. It always succeeds while the store is open.
 func (s *Store) Freeze(lsn storage.LSN, kvs []storage.KV) bool {
 	if s.Closed() {
 		return false
@@ -66,7 +66,7 @@ func (s *Store) Checkpoint() error {
 	return nil
 }
 
-// KVs calls fn for the keyed state with the prefix, in key order.
+// KVs calls fn, in key order, for each key-value entry stored by Freeze whose key has the prefix.
 func (s *Store) KVs(prefix string, fn func(key string, value []byte) error) error {
 	if s.Closed() {
 		return storage.ErrClosed

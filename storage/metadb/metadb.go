@@ -184,7 +184,7 @@ func (d *DB) ForEach(bucket, prefix string, fn func(key string, value []byte) er
 // Close releases the file. Later calls fail with storage.ErrClosed.
 func (d *DB) Close() error {
 	if d.stuck.Load() {
-		return nil // the file is closed when the process exits
+		return nil // bbolt's Close would block for ever; the file is closed when the process exits
 	}
 	if err := d.db.Close(); err != nil {
 		return fmt.Errorf("close %s: %w", d.path, err)

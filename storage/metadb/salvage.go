@@ -62,7 +62,7 @@ func (d *DB) Walk() error {
 		if err != nil {
 			return err
 		}
-		if fi.Size() < tx.Size() { // even if only free pages are missing: the next write uses them
+		if fi.Size() < tx.Size() { // also damage if only free pages are cut off, because the next write uses them
 			return &storage.CorruptError{File: d.path, Reason: fmt.Sprintf("the file is truncated to %d of %d bytes", fi.Size(), tx.Size())}
 		}
 		return boltfile.CheckLengths(tx)

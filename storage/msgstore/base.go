@@ -41,7 +41,7 @@ func OpenBase(dir string) (*FileBase, error) {
 	return b, nil
 }
 
-// State returns the summary of the last checkpoint.
+// State returns the store's counters and sequence range as of its last checkpoint.
 func (b *FileBase) State() storage.State { return b.st }
 
 // Range calls fn for the messages from seq on. It may include deleted ones and omit damaged ones.

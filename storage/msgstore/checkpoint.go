@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// blockPosts is the maximum number of postings in a block.
+	// blockPosts is the maximum number of sequences in one value of the subject index (a block of
+	// postings).
 	blockPosts = 256
 	// arenaSize is the unit in which a checkpoint allocates encoded values;
 	// bbolt keeps them until the transaction ends.
@@ -200,12 +201,12 @@ func (w *writer) begin(tx *bbolt.Tx) error {
 	}
 	ck, err := parseChunk(w.ds.msgs, k, v)
 	if err != nil || ck.last() < w.st.First {
-		return nil // the chunk is damaged or obsolete, so leave it
+		return nil // do not append to a chunk that is damaged or holds only deleted messages
 	}
 	return w.fillUp(tx, ck)
 }
 
-// fillUp adds messages to the last chunk as long as they fit.
+// fillUp appends new messages to ck, the file's last chunk of messages, as long as they fit.
 func (w *writer) fillUp(tx *bbolt.Tx, ck chunk) error {
 	w.b.reset(ck.base)
 	for i := range ck.n {
@@ -243,7 +244,8 @@ func (ds *diskStore) cutMessages(tx *bbolt.Tx, last uint64) error {
 		drop = append(drop, bytes.Clone(k))
 	}
 	if k != nil {
-		// The unfinished checkpoint may have filled up this chunk.
+		// The unfinished checkpoint may have appended messages to this older chunk. If so, rewrite
+		// the chunk without them.
 		if ck, err := parseChunk(ds.msgs, k, v); err == nil && ck.last() > last {
 			w := chunkBuilder{seal: ds.msgs, max: chunkMax}
 			w.reset(ck.base)
@@ -365,7 +367,7 @@ func decodeState(c []byte) (lsn storage.LSN, st storage.State, nextID uint64, sp
 	return storage.LSN(l), st, nextID, spans, err
 }
 
-// Checkpoint writes the frozen set; see storage.Store.
+// Checkpoint writes the changes that Freeze set aside; see storage.Store.
 func (s *Store) Checkpoint() error {
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
@@ -379,8 +381,8 @@ func (s *Store) Checkpoint() error {
 	ds := s.disk
 	fail := func(err error) error {
 		if err = asFailed(err); errors.Is(err, storage.ErrFailed) {
-			// After a failed fsync the kernel may mark unwritten pages clean, so a retry would
-			// falsely succeed.
+			// Refuse all later writes. After a failed fsync the kernel may mark unwritten pages
+			// clean, so a retry would falsely succeed.
 			ds.failed.Store(true)
 		}
 		return fmt.Errorf("checkpoint %s: %w", ds.path, err)
@@ -401,7 +403,8 @@ func (s *Store) Checkpoint() error {
 		if err != nil {
 			return fail(err)
 		}
-		// The file has the frozen set, even if a later step fails.
+		// Remember that the file has these changes, so that a retry after a later error does not
+		// write them again.
 		s.written = f
 	}
 	// Commit one more transaction, so that both meta pages lead to this state or an equivalent one.
@@ -451,13 +454,14 @@ func stillWritable(err error) bool {
 	return err == nil || errors.Is(err, storage.ErrCorrupt) || isNoSpace(err)
 }
 
-// writeRepairing is like writeFrozen, but rebuilds damaged postings.
+// writeRepairing is like writeFrozen, but also rebuilds the index of each subject's sequences (the
+// postings) if that is damaged.
 func (s *Store) writeRepairing(f memtable.Frozen) error {
 	ds := s.disk
 	bad := ds.badPosts.Load()
 	err := s.writeFrozen(f)
 	if err != nil && !bad && ds.badPosts.Load() {
-		// The write found damaged postings. Retry, which rebuilds them.
+		// The write found the subject index damaged. Retry: the second attempt rebuilds the index.
 		bad = true
 		err = s.writeFrozen(f)
 	}
@@ -468,7 +472,8 @@ func (s *Store) writeRepairing(f memtable.Frozen) error {
 	return err
 }
 
-// writeFrozen writes the frozen set to the store's file, or to a new file that replaces it.
+// writeFrozen writes the changes that Freeze set aside to the store's file, or to a new file that
+// replaces it.
 func (s *Store) writeFrozen(f memtable.Frozen) error {
 	if err := s.disk.strict.damage(); err != nil {
 		return err
@@ -481,14 +486,15 @@ func (s *Store) writeFrozen(f memtable.Frozen) error {
 		err = s.writeInto(f)
 	}
 	if f.Purged() && errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, storage.ErrFailed) {
-		// After a purge, only the keyed state is needed from the damaged file.
+		// The store was purged, so the only data still needed from the damaged file is the state
+		// machine's key-value entries. Write a new file.
 		s.log.Warn("A damaged message store that has been purged is replaced by a new one.", "file", s.disk.path, "error", err)
 		return s.writeFresh(f)
 	}
 	return err
 }
 
-// writeInto writes the frozen set to the existing file, in one or more transactions.
+// writeInto writes the changes in f to the existing file, in one or more transactions.
 func (s *Store) writeInto(f memtable.Frozen) error {
 	ds := s.disk
 	if err := ds.sweep(); err != nil {

@@ -78,7 +78,8 @@ func uvarintLen(n int) int {
 	return l
 }
 
-// appendRecord appends the record of m, a message of the chunk with that base.
+// appendRecord appends the encoding of m to v. base is the key of the chunk that will hold it; the
+// record stores its sequence as an offset from base.
 func appendRecord(v []byte, s sealer, base uint64, m *storage.Message) []byte {
 	at := len(v)
 	v = append(v, 0, 0, 0, 0)
@@ -170,7 +171,7 @@ type chunkBuilder struct {
 	recs  []byte
 }
 
-// reset begins the chunk with that base, which is its key.
+// reset starts a new chunk. base is the chunk's key, at or below its first sequence.
 func (b *chunkBuilder) reset(base uint64) {
 	b.base, b.last, b.n = base, 0, 0
 	b.table, b.recs = b.table[:0], b.recs[:0]
@@ -362,14 +363,14 @@ func rescueChunk(s sealer, key, v []byte, fn func(m storage.Message, rec []byte)
 	}
 	sums := crcspan.New(v)
 	for _, base := range bases {
-		// The first record follows the table, so with a damaged count it may start anywhere. The
-		// same holds for the record after a damaged one.
+		// Try every offset. The first record follows the table, whose length may be damaged, so the
+		// record may start anywhere. So may the record after a damaged one.
 		found := false
 		last := uint64(0)
 		end := len(v)
 		if end > chunkHeader+chunkEntry+chunkMax {
-			// This is a single message, too large to try every offset. Its record has a fixed
-			// position.
+			// A chunk this large holds a single message, whose record has a fixed position. Try no
+			// later offsets.
 			end = chunkHeader + chunkEntry + 1
 		}
 		for at := chunkHeader + chunkEntry; at < end; {

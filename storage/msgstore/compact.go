@@ -115,7 +115,7 @@ func (s *Store) Waste() (Waste, error) {
 	m := p.Metas()[0]
 	free, err := p.FreeCount(m)
 	if err != nil {
-		free = 0 // the list may be in the middle of a write; the next call will see it
+		free = 0 // the free list may be half written; assume no free pages until the next call
 	}
 	size := int64(p.PageSize())
 	w.Used = max(min(int64(m.HighWater)*size, w.File)-int64(free)*size, 0)
@@ -196,7 +196,7 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	path := ds.path + compactSuffix
 	fail = func(err error) (CompactReport, error) {
 		switch {
-		case s.Closed(): // the store's directory may have been deleted, with the new file
+		case s.Closed(): // report the close: deleting the store also removes the new file, causing err
 			err = fmt.Errorf("%w: %w", storage.ErrClosed, err)
 		case errors.Is(err, storage.ErrFailed):
 			ds.failed.Store(true)
@@ -225,7 +225,8 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 		return fail(err)
 	}
 	r := c.report
-	// The copy includes messages whose removal no checkpoint had saved yet.
+	// Record the result for later estimates. Use the copied size if it is larger, because the copy
+	// includes messages whose removal no checkpoint had saved yet.
 	s.compacted.Store(&compacted{size: r.After, live: int64(max(c.bytes, s.State().Bytes))})
 	r.Copied = w.total
 	r.Duration = time.Since(begin)
@@ -239,17 +240,18 @@ type compaction struct {
 	w      *rewriter
 	ctx    context.Context
 	limit  *rate.Limiter
-	erased []uint64 // see erasures
+	erased []uint64 // sequences erased during the compaction, which the new file must not keep
 	report CompactReport
 	next   uint64 // first sequence not examined yet
 	bytes  uint64 // size of the copied messages, as limits count it
 	closed bool   // the new file has been closed
-	// had holds, for each deletion bitmap, the number of bits set when the first message in its
-	// range was copied.
+	// had holds, for each deletion bitmap, the number of bits that were set when the first message
+	// in its range was copied. A higher number later shows that copied messages have been deleted
+	// since.
 	had  map[uint64]int
 	page uint64 // 1 + the number of the bitmap last recorded in had
 
-	buf  []byte // the current slice's records
+	buf  []byte // the records read in the current step
 	recs []located
 }
 
@@ -259,7 +261,8 @@ type located struct {
 }
 
 func (c *compaction) run() error {
-	// A writer faster than the rate limit would keep the copy from ever finishing.
+	// patience is the number of bytes to copy under the rate limit. Without such a bound, a writer
+	// faster than the limit would keep the copy from ever finishing.
 	patience := 2*c.report.After + 64<<20
 	for copied := int64(0); ; {
 		n, end, err := c.slice()
@@ -299,8 +302,8 @@ func (c *compaction) wait(n int) error {
 	return c.ctx.Err()
 }
 
-// slice copies and syncs one slice of messages. It returns the number of bytes read, and whether it
-// reached the end.
+// slice copies and syncs the next SliceBytes of messages. It returns the number of bytes read, and
+// whether it reached the end.
 func (c *compaction) slice() (n int, end bool, err error) {
 	ds := c.s.disk
 	err = ds.view(func(tx *bbolt.Tx) error {
@@ -340,7 +343,8 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 	c.next = max(c.next, live.st.First)
 	cur := tx.Bucket(bucketMsgs).Cursor()
 	for k, v := seekChunk(cur, c.next); k != nil; k, v = cur.Next() {
-		// Chunks without live messages also take time to read.
+		// End the step when the buffer is full. Also limit the bytes read, because chunks of
+		// deleted messages take time without filling the buffer.
 		if int64(len(c.buf)) >= c.o.SliceBytes || int64(n) >= 8*c.o.SliceBytes {
 			return n, false, nil
 		}
@@ -356,7 +360,7 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 			return n, false, ds.corruptIndex(fmt.Sprintf("messages from %d on", base), err)
 		}
 		if ck.last() < c.next {
-			continue // the previous slice ended with this chunk
+			continue // the previous step already copied all of this chunk
 		}
 		n += len(v)
 		for i, _ := ck.find(c.next); i < ck.n && ck.seq(i) <= live.st.Last; i++ {
@@ -457,7 +461,8 @@ func (c *compaction) finish() error {
 	return nil
 }
 
-// remember records in c.had the number of bits set in live's current bitmap.
+// remember records in c.had how many bits are set in the deletion bitmap that live has loaded,
+// unless c.had has that bitmap already.
 func (c *compaction) remember(live *liveness) {
 	if c.page == live.no+1 {
 		return
@@ -476,8 +481,9 @@ func ones(b []byte) (n int) {
 	return n
 }
 
-// noteSparse lists the new file's chunks with messages that were deleted after being copied. The
-// old file's list cannot be used, because its chunks may already have been rewritten there.
+// noteSparse lists, for later space reclamation, the new file's chunks with messages that were
+// deleted after being copied. The old file's list cannot be used, because its chunks may already
+// have been rewritten there.
 func (c *compaction) noteSparse() error {
 	b, err := c.w.bucket(bucketStore)
 	if err != nil {
@@ -526,7 +532,7 @@ func (c *compaction) noteSparse() error {
 	return ds.putSparse(tx, keys)
 }
 
-// bucket copies a bucket unchanged, in slices.
+// bucket copies a bucket to the new file unchanged, in steps of bounded size.
 func (c *compaction) bucket(name []byte, seal sealer) error {
 	ds := c.s.disk
 	var kvs []storage.KV

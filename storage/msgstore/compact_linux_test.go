@@ -16,7 +16,7 @@ func TestCompactKeepsOldFileUntilRenameIsDurable(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	fillMessages(t, s, 48, 64<<10, "old")
 	checkpoint(t, s, 1)
-	old, err := os.OpenFile(s.disk.path, unix.O_PATH, 0) // does not count as a reader
+	old, err := os.OpenFile(s.disk.path, unix.O_PATH, 0) // an O_PATH descriptor does not count as having the file open
 	if err != nil {
 		t.Fatal(err)
 	}

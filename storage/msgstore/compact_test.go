@@ -165,7 +165,7 @@ func TestNewFileFails(t *testing.T) {
 						return
 					}
 					switch {
-					case op == boltfile.OpRemove: // removal of a leftover file
+					case op == boltfile.OpRemove: // the failed step only removed a leftover file, so any result is accepted
 					case fault == syscall.EIO, (op == boltfile.OpSyncDir || op == boltfile.OpSync) && errors.Is(err, storage.ErrFailed):
 						if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, fault) {
 							t.Errorf("change %d, %v: %v", at, op, err)

@@ -12,16 +12,18 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// Checksums only verify the values that are found. A flipped bit in a page's count or in a page
-// number can hide values or expose old ones. The summary reveals that for messages, subjects and
-// deletions. Every store checks the counts in the pages of its keyed state. A strict store also
-// checks that its keyed state and its postings are complete.
+// Checksums only verify the values that are found. A flipped bit in a page's entry count or in a
+// page number can hide values or expose old ones. For messages, subjects and deletions, the store's
+// counters reveal that. For the state machine's key-value entries, every store checks the entry
+// counts of their pages. A store with Options.Strict also checks that no such entry is missing, and
+// that the subject index lists every message.
 
-// eagerPosts is the number of messages up to which Open waits for the check of the postings.
+// eagerPosts is the number of messages up to which Open itself checks that the subject index lists
+// every message. Larger stores are checked in the background.
 const eagerPosts = 1 << 16
 
-// share returns a keyed value's contribution to the total: a count of one in the low half, and its
-// checksum in the high half.
+// share returns what one key-value entry adds to the recorded total, which reveals missing or
+// outdated entries: a count of one in the low half, and the entry's checksum in the high half.
 func share(v []byte) uint64 {
 	if len(v) < overhead {
 		return 0
@@ -29,7 +31,7 @@ func share(v []byte) uint64 {
 	return 1 + uint64(binary.LittleEndian.Uint32(v[1:]))<<32
 }
 
-// readTotal returns the recorded total of the keyed state, if the file has one.
+// readTotal returns the recorded sum of share over all key-value entries, if the file has one.
 func (ds *diskStore) readTotal(tx *bbolt.Tx) (total uint64, ok bool, err error) {
 	v := tx.Bucket(bucketStore).Get(keyTotal)
 	if v == nil {
@@ -45,7 +47,7 @@ func (ds *diskStore) readTotal(tx *bbolt.Tx) (total uint64, ok bool, err error) 
 	return total, true, nil
 }
 
-// addKeys verifies the keyed values and returns their total.
+// addKeys verifies the state machine's key-value entries, and returns the sum of share over them.
 func (ds *diskStore) addKeys(tx *bbolt.Tx) (total uint64, err error) {
 	err = tx.Bucket(bucketKV).ForEach(func(k, v []byte) error {
 		if _, err := ds.kv.open(k, v); err != nil {
@@ -57,8 +59,8 @@ func (ds *diskStore) addKeys(tx *bbolt.Tx) (total uint64, err error) {
 	return total, err
 }
 
-// updateTotal adds the transaction's change to the recorded total. A store that is not strict
-// deletes the total.
+// updateTotal adds change to the recorded total of the key-value entries (see share). A store
+// without Options.Strict does not maintain the total, and deletes it.
 func (ds *diskStore) updateTotal(tx *bbolt.Tx, change uint64) error {
 	b := tx.Bucket(bucketStore)
 	if ds.strict == nil {
@@ -74,7 +76,8 @@ func (ds *diskStore) updateTotal(tx *bbolt.Tx, change uint64) error {
 	return b.Put(keyTotal, ds.store.finish(keyTotal, appendNumbers(make([]byte, overhead), total)))
 }
 
-// copyTotal passes the recorded total, if any, to put, for a file that receives the keyed state.
+// copyTotal passes the recorded total of the key-value entries (see share), if any, to put. It is
+// used when those entries are copied to a new file.
 func (ds *diskStore) copyTotal(put func(v []byte) error) error {
 	var v []byte
 	if err := ds.view(func(tx *bbolt.Tx) error {
@@ -86,7 +89,8 @@ func (ds *diskStore) copyTotal(put func(v []byte) error) error {
 	return put(v)
 }
 
-// checkKeys compares the keyed state with its recorded total.
+// checkKeys detects missing or outdated key-value entries, by comparing their total (see share)
+// with the recorded one.
 func (ds *diskStore) checkKeys(tx *bbolt.Tx) error {
 	want, ok, err := ds.readTotal(tx)
 	if !ok {
@@ -99,13 +103,14 @@ func (ds *diskStore) checkKeys(tx *bbolt.Tx) error {
 	return err
 }
 
-// checkPosts verifies that every message has a posting. It gives up once stop is true.
+// checkPosts verifies that the subject index lists every message. It gives up once stop returns
+// true.
 func (ds *diskStore) checkPosts(tx *bbolt.Tx, stop func() bool) error {
 	_, st, _, spans, err := ds.readState(tx)
 	if err != nil {
 		return err
 	}
-	pages, _ := ds.readPages(tx, nil) // Open has verified them
+	pages, _ := ds.readPages(tx, nil) // ignore the count of damaged bitmaps: Open has verified them
 	gone := memtable.NewGapSet(pages, spans)
 	var seqs []uint64
 	var found uint64
@@ -126,7 +131,8 @@ func (ds *diskStore) checkPosts(tx *bbolt.Tx, stop func() bool) error {
 	return nil
 }
 
-// checkComplete checks for hidden values when a process first opens the store.
+// checkComplete checks that damage to bbolt's pages has not hidden any values. It runs when a
+// process first opens the store.
 func (s *Store) checkComplete(strict bool) error {
 	ds, eager := s.disk, s.State().Msgs <= eagerPosts
 	return ds.view(func(tx *bbolt.Tx) error {
@@ -140,9 +146,9 @@ func (s *Store) checkComplete(strict bool) error {
 	})
 }
 
-// auditPosts checks the postings of a large store in the background.
+// auditPosts checks in the background that the subject index of a large store lists every message.
 func (s *Store) auditPosts() {
-	_ = s.disk.view(func(tx *bbolt.Tx) error { // reports damage itself
+	_ = s.disk.view(func(tx *bbolt.Tx) error { // view reports any damage, so the error is not needed
 		return s.disk.checkPosts(tx, func() bool { return !s.auditing.Load() })
 	})
 }

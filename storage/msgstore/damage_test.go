@@ -338,7 +338,7 @@ func TestOpenFailures(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, err := Open(dir, Options{Log: quiet()})
-		if err == nil { // the summary is still there, the messages are not
+		if err == nil { // Open reads no messages, so the damage may show only in Load
 			t.Cleanup(func() { _ = s.Close() })
 			_, err = s.Load(1000)
 		}
@@ -468,7 +468,8 @@ func TestCrashInCheckpoint(t *testing.T) {
 		default:
 		}
 		if len(crashed) < 6 {
-			// A copy takes time, unlike a crash. The transaction keeps its pages from being reused.
+			// Copy the file to simulate a crash. Copying takes time, so do it in a read
+			// transaction, which keeps the file's pages from being reused.
 			var raw []byte
 			if err := s.disk.view(func(*bbolt.Tx) (err error) {
 				raw, err = os.ReadFile(s.disk.path)

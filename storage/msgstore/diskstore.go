@@ -38,10 +38,11 @@ type diskStore struct {
 	failed atomic.Bool
 	slice  int   // sliceBytes, except in tests
 	fresh  int64 // freshBytes, except in tests
-	// cut is the sequence from which postings are ignored, because they belong to an unfinished
-	// staging. It is 0 if there is none.
+	// cut is the sequence from which entries of the subject index are ignored, because an
+	// unfinished checkpoint wrote them (see subjects.go). It is 0 if there are none.
 	cut atomic.Uint64
-	// badPosts is set if postings are damaged. The next checkpoint rebuilds them.
+	// badPosts is set if the index of each subject's sequences (the postings) is damaged. The next
+	// checkpoint rebuilds it.
 	badPosts atomic.Bool
 	wrote    func(nbytes int64) // Options.Wrote; may be nil
 	strict   *strictness
@@ -68,7 +69,7 @@ func newDiskStore(path string, db *bbolt.DB) *diskStore {
 
 func (ds *diskStore) seals(uid [16]byte) {
 	if ds.uid == uid && ds.store != 0 {
-		return // avoid a write: other goroutines read these fields
+		return // do not reassign equal values: that would race with readers of these fields
 	}
 	ds.uid = uid
 	ds.store = newSealer(uid, bucketStore)
@@ -116,7 +117,8 @@ func (ds *diskStore) corruptIndex(what string, err error) error {
 	return ce
 }
 
-// noteChunk reports to a strict store a damaged chunk whose messages are being rescued.
+// noteChunk reports a damaged chunk to a store with Options.Strict. The caller does not fail,
+// because it recovers the chunk's intact messages.
 func (ds *diskStore) noteChunk(err error) { _ = ds.corruptIndex("chunk of messages", err) }
 
 // update runs a write transaction. storage.ErrCorrupt means that the file's structure is damaged
@@ -155,7 +157,7 @@ var errStuck = errors.New("it was found damaged before")
 
 // rawRecord is the undecoded record of a message.
 type rawRecord struct {
-	base uint64 // base of the record's chunk
+	base uint64 // key of the record's chunk; the record stores its sequence relative to it
 	seq  uint64
 	rec  []byte
 }
@@ -202,7 +204,7 @@ func (r *rawRecords) release() {
 	rawRecordsPool.Put(r)
 }
 
-// seekChunk moves the message cursor c to the last chunk whose base is at or below seq, or to the
+// seekChunk moves the message cursor c to the last chunk whose key is at or below seq, or to the
 // first chunk if there is no such chunk. If any chunk holds seq, it is this one.
 func seekChunk(c *bbolt.Cursor, seq uint64) (k, v []byte) {
 	var key [8]byte
@@ -219,7 +221,7 @@ func seekChunk(c *bbolt.Cursor, seq uint64) (k, v []byte) {
 	return c.First()
 }
 
-// chunkKey decodes a chunk's key into its base.
+// chunkKey decodes a chunk's key, which is a sequence at or below the chunk's first message.
 func (ds *diskStore) chunkKey(k []byte) (uint64, error) {
 	if len(k) != 8 {
 		return 0, ds.corruptIndex("bucket of messages", errLayout)
@@ -443,7 +445,8 @@ func (ds *diskStore) Metas(from, to uint64, max int, dst []memtable.Meta) ([]mem
 	return dst, through, nil
 }
 
-// block is a cursor over the blocks of postings of one subject.
+// block is a cursor over one subject's entries in the subject index. Each entry (a block of
+// postings) lists some of the subject's sequences.
 type block struct {
 	c    *bbolt.Cursor
 	id   uint64
@@ -507,7 +510,7 @@ func (ds *diskStore) posts(b *block, dst []uint64) ([]uint64, error) {
 	return dst, err
 }
 
-// allPosts is like posts, but includes the postings of an unfinished staging.
+// allPosts is like posts, but includes the sequences that an unfinished checkpoint wrote.
 func (ds *diskStore) allPosts(b *block, dst []uint64) ([]uint64, error) {
 	c, err := ds.post.open(b.k, b.v)
 	if err == nil {
@@ -520,8 +523,8 @@ func (ds *diskStore) allPosts(b *block, dst []uint64) ([]uint64, error) {
 	return dst, nil
 }
 
-// checkSeek verifies the blocks on both sides of where a search for seq ends. If a damaged key
-// misled the search, it is one of these two.
+// checkSeek verifies the index entries on both sides of where a search for seq ends. If a damaged
+// key misled the search, it is one of these two.
 func (ds *diskStore) checkSeek(b *block, seq uint64) error {
 	if b.k, b.v = b.c.Seek(postKey(b.id, seq)); b.k == nil {
 		b.k, b.v = b.c.Last()

@@ -22,7 +22,8 @@ import (
 // owner must close the store, reopen it and replay the log.
 var ErrDraftLost = boltfile.ErrDraftLost
 
-// canDraft reports whether a store in dir can start as a draft. Windows cannot rename an open file.
+// canDraft reports whether a store in dir can be created unsynced under a temporary name (see
+// Options.Draft). Windows cannot, because it cannot rename an open file.
 func canDraft(dir string) bool {
 	_, err := os.Stat(dir)
 	return errors.Is(err, fs.ErrNotExist) && runtime.GOOS != "windows"

@@ -5,11 +5,12 @@ import (
 	"testing"
 )
 
-// A checkpoint empties every page of the postings before it comes to a new subject, as in a
-// work queue that has caught up. bbolt's Cursor.Last never returns from such a bucket.
+// A checkpoint deletes all entries of the subject index before it adds a new subject, as in a work
+// queue that has caught up. It must not hang, although bbolt's Cursor.Last never returns from a
+// bucket emptied that way.
 func TestCheckpointAfterAllSubjectsDrained(t *testing.T) {
 	t.Parallel()
-	const n = 400 // postings of several pages
+	const n = 400 // enough subjects for the index to take several pages
 	for _, sliced := range []bool{false, true} {
 		t.Run(fmt.Sprint("sliced=", sliced), func(t *testing.T) {
 			s := openFast(t, t.TempDir())

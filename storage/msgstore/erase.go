@@ -130,7 +130,7 @@ func (c *compaction) erase() error {
 	if err := c.w.flush(); err != nil {
 		return err
 	}
-	for again := true; again; { // with one extra transaction, as in the store's file
+	for again := true; again; { // commit once more at the end, so that neither meta page leads to the erased data
 		again = len(seqs) > 0
 		b, err := c.w.bucket(bucketMsgs)
 		if err == nil {
@@ -199,7 +199,7 @@ func (ds *diskStore) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq ui
 			return nil, err
 		}
 		ck, err := parseChunk(ds.msgs, k, v)
-		if err != nil { // a repair rewrites the live messages
+		if err != nil { // the chunk is damaged: fail, and let a repair drop the deleted messages
 			return nil, ds.corruptIndex(fmt.Sprintf("messages around %d", left[0]), err)
 		}
 		w := chunkBuilder{seal: ds.msgs, max: len(v)}

@@ -99,7 +99,7 @@ func eraseKilled(t *testing.T, seed uint64) {
 			erasable, gone = append(erasable, gone...), nil
 		}
 	}
-	for range 2 { // the file was just created
+	for range 2 { // the file is new, so give both of its meta pages a checkpoint
 		lsn++
 		checkpoint(t, s, lsn)
 	}

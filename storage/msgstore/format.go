@@ -84,7 +84,8 @@ var buckets = [][]byte{bucketStore, bucketMsgs, bucketSubj, bucketPost, bucketGo
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sealer computes and verifies the checksums of one bucket's values.
+// sealer computes and verifies the checksums of one bucket's values. Its value is their seed,
+// derived from the store's identity and the bucket's name.
 type sealer uint32
 
 func newSealer(uid [16]byte, bucket []byte) sealer {
@@ -128,7 +129,8 @@ func (s sealer) open(key, v []byte) ([]byte, error) {
 	return v[overhead:], nil
 }
 
-// openKV returns a keyed value, and the LSN of the checkpoint that wrote it.
+// openKV verifies one of the state machine's key-value entries. It returns the value, and the LSN
+// of the checkpoint that wrote it.
 func (ds *diskStore) openKV(key, v []byte) ([]byte, storage.LSN, error) {
 	c, err := ds.kv.open(key, v)
 	if err != nil {
@@ -155,7 +157,8 @@ func uvarint(b []byte) (uint64, []byte, bool) {
 	return v, b[n:], true
 }
 
-// appendPosts appends the content of a block of postings from base on.
+// appendPosts encodes an entry of the subject index: seqs as deltas, the first one relative to
+// base.
 func appendPosts(v []byte, base uint64, seqs []uint64) []byte {
 	for _, q := range seqs {
 		v = binary.AppendUvarint(v, q-base)
@@ -164,7 +167,7 @@ func appendPosts(v []byte, base uint64, seqs []uint64) []byte {
 	return v
 }
 
-// decodePosts appends the sequences in a block of postings to dst.
+// decodePosts decodes an entry of the subject index, and appends its sequences to dst.
 func decodePosts(c []byte, base uint64, dst []uint64) ([]uint64, error) {
 	for len(c) > 0 {
 		d, rest, ok := uvarint(c)

@@ -19,7 +19,8 @@ import (
 // freshBytes is the size from which a file without live messages is replaced rather than emptied.
 const freshBytes = 8 << 20
 
-// freeTime bounds how long a checkpoint frees the replaced file in steps.
+// freeTime bounds how long a checkpoint spends freeing a replaced file's blocks gradually (see
+// vfs.Pin). The rest is then freed at once.
 const freeTime = 2 * time.Second
 
 // minSubject is the approximate minimum number of bytes written for a subject.
@@ -27,13 +28,13 @@ const minSubject = 64
 
 func (ds *diskStore) freshPath() string { return ds.path + ".fresh" }
 
-// shouldReplace reports whether f leaves nothing alive in the file, so that writing a new file is
-// faster and frees the space.
+// shouldReplace reports whether the changes in f delete every message in the file, so that writing
+// a new file is faster and frees the space.
 func (s *Store) shouldReplace(f memtable.Frozen) (ok bool, err error) {
 	ds := s.disk
 	err = ds.view(func(tx *bbolt.Tx) error {
 		if ok = f.Purged() && (tx.Size() >= ds.fresh || f.Dirty()*minSubject > ds.slice); ok {
-			return nil // many subjects need staging, which does not work in buckets that are being emptied
+			return nil // replace it: in the old file, all subjects after a purge must go into one transaction
 		}
 		if tx.Size() < ds.fresh {
 			return nil
@@ -50,8 +51,8 @@ func (s *Store) shouldReplace(f memtable.Frozen) (ok bool, err error) {
 	return ok, err
 }
 
-// writeFresh writes the frozen set and the keyed state to a new file, which replaces the store's
-// file. If there is no space for that, it writes the set to the old file.
+// writeFresh writes the changes in f and the state machine's key-value entries to a new file, which
+// replaces the store's file. If there is no space for that, it writes f to the old file.
 func (s *Store) writeFresh(f memtable.Frozen) error {
 	ds := s.disk
 	path := ds.freshPath()
@@ -104,7 +105,8 @@ func (s *Store) makeFresh(path string, f memtable.Frozen) (err error) {
 	return nil
 }
 
-// copyKVs copies the keyed state to another file of the same store, in slices.
+// copyKVs copies the state machine's key-value entries to another file of the same store, in
+// transactions of bounded size.
 func (ds *diskStore) copyKVs(to *diskStore) error {
 	var from []byte
 	for more := true; more; {

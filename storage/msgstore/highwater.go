@@ -49,7 +49,8 @@ const (
 
 var highWaterMagic = []byte("PTFL")
 
-// HighWaterMark is the content of one slot of the [HighWaterFile].
+// HighWaterMark records the position that a store is known to have reached. It is the content of
+// one of the two slots in the [HighWaterFile].
 type HighWaterMark struct {
 	Store       [16]byte    // identity of the store
 	File        uint64      // ID of the store's file; see keyFile
@@ -116,7 +117,7 @@ func ReadHighWaterMark(dir string) (HighWaterMark, error) {
 	}
 	var newest HighWaterMark
 	var bad error
-	fresh := false // a slot has never been written
+	fresh := false // set if one of the two slots has never been written
 	for i := range 2 {
 		var f HighWaterMark
 		err := errLayout
@@ -139,7 +140,8 @@ func ReadHighWaterMark(dir string) (HighWaterMark, error) {
 	case newest.Generation > 0:
 		return newest, nil
 	case fresh:
-		// The first checkpoint writes both slots, one after the other.
+		// One slot is torn and the other unused, so the power failed during the very first write.
+		// That is not damage.
 		return HighWaterMark{}, fmt.Errorf("read floor: %s: the first write was cut short: %w", path, fs.ErrNotExist)
 	}
 	return HighWaterMark{}, &storage.CorruptError{File: path, Reason: "neither slot: " + bad.Error()}
@@ -167,8 +169,8 @@ func createHighWater(dir string) error {
 	return boltfile.SyncDir(dir)
 }
 
-// writeHighWater writes the store's current position to the next slot. The first call writes both
-// slots.
+// writeHighWater records the store's current position in the older of the two slots of the
+// HighWaterFile. The first call writes both slots.
 func (s *Store) writeHighWater() error {
 	first := s.highWater.Generation == 0
 	err := s.writeSlot()
@@ -341,7 +343,7 @@ func (s *Store) checkHighWater(o Options, missing bool) error {
 		return e
 	}
 	s.stale = e
-	// Never assign a sequence twice.
+	// Skip the sequences of the lost messages, so that none is assigned twice.
 	if err := s.Skip(s.highWater.Last); err != nil {
 		return err
 	}
@@ -351,5 +353,6 @@ func (s *Store) checkHighWater(o Options, missing bool) error {
 	return s.Checkpoint()
 }
 
-// Stale returns the loss that Open accepted, or nil if the store was up to date.
+// Stale returns the data loss that Open accepted because of Options.AcceptStale, or nil if the
+// store was up to date.
 func (s *Store) Stale() *StaleError { return s.stale }

@@ -171,7 +171,7 @@ func TestStale(t *testing.T) {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s, e := open(dir, Options{}) // no loss can be detected
+		s, e := open(dir, Options{}) // without the newer slot, Open cannot detect that the file is outdated
 		if e != nil || s.Applied() != 1 {
 			t.Fatal(e)
 		}

@@ -268,7 +268,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 	}
 	missing(st.Last + 1)
 	if !v.whole || v.lost > 0 {
-		return nil // the totals cannot be compared
+		return nil // some data was unreadable, so the sums cannot match the stored counters
 	}
 	if msgs != st.Msgs || bytes != st.Bytes {
 		v.found(ds.corruptIndex("summary of the store", fmt.Errorf("it says %d messages of %d bytes, there are %d of %d", st.Msgs, st.Bytes, msgs, bytes)))
@@ -292,7 +292,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 	return nil
 }
 
-// postings checks that every message is found under its subject.
+// postings checks that the subject index lists every message under its subject.
 func (v *verification) postings(tx *bbolt.Tx) error {
 	posted := map[uint64]uint64{} // messages found, by subject
 	last := map[uint64]uint64{}

@@ -41,7 +41,8 @@ func TestWrongLengths(t *testing.T) {
 			binary.NativeEndian.PutUint32(file[at:], n)
 			dir := p.damaged(t, file)
 			if q == list {
-				// The high-water mark would detect a damaged free list by its checksum.
+				// Remove the high-water mark, whose checksum of the free list would detect the
+				// damage first.
 				if err := os.Remove(filepath.Join(dir, HighWaterFile)); err != nil {
 					t.Fatal(err)
 				}
@@ -52,7 +53,8 @@ func TestWrongLengths(t *testing.T) {
 			put := func(round uint64) {
 				lsn := c.grow(t, s, 60, false)
 				for seq := range maps.Clone(c.msgs) {
-					// Sparse chunks are rewritten, which frees their pages.
+					// Select messages to delete. That leaves chunks mostly empty, so they are
+					// rewritten and their pages freed.
 					if seq%50 != round && (round != 1 || !slices.Contains(c.places[seq], q) || seq%8 == 0) {
 						continue
 					}

@@ -111,16 +111,16 @@ type Store struct {
 	forceGC    bool // Options.ForceGC
 	noSync     bool // tests only
 	applied    atomic.Uint64
-	draft      atomic.Bool // not installed yet; changes only while checkpoint is held
+	draft      atomic.Bool // the file is still unsynced, under its temporary name; changed under checkpoint
 	draftLost  bool        // see ErrDraftLost; guarded by checkpoint
 	checkpoint sync.Mutex  // serialises checkpoints and other writes to the file
-	// written is the frozen set if the file already has it, but a later step of its checkpoint
-	// failed. Guarded by checkpoint.
+	// written is the pending checkpoint's set of changes, if the file already has them but a later
+	// step of the checkpoint failed. Guarded by checkpoint.
 	written memtable.Frozen
-	after   *writer // checkpoint whose staging still needs cleanup, or nil
+	after   *writer // the last checkpoint, if it has left obsolete subject entries to delete
 
 	audits   sync.WaitGroup
-	auditing atomic.Bool // cleared to stop the background audits
+	auditing atomic.Bool // cleared to stop the background checks of the indexes
 
 	compacting sync.Mutex // allows one compaction at a time
 	compacted  atomic.Pointer[compacted]
@@ -148,7 +148,7 @@ func Open(dir string, o Options) (*Store, error) {
 	path := filepath.Join(dir, FileName)
 	_, statErr := os.Stat(path)
 	missing := errors.Is(statErr, fs.ErrNotExist)
-	if missing { // a draft may have left the directory, unsynced
+	if missing { // sync the parent even if dir exists: Options.Draft creates it without a sync
 		if err := errors.Join(vfs.OS.MkdirAll(dir), boltfile.SyncDir(filepath.Dir(dir))); err != nil {
 			return nil, fmt.Errorf("open message store: %w", asFailed(err))
 		}
@@ -395,7 +395,7 @@ func (s *Store) loadPages(tx *bbolt.Tx) error {
 // Applied returns the LSN that the file reflects; see storage.Store.
 func (s *Store) Applied() storage.LSN { return storage.LSN(s.applied.Load()) }
 
-// KVs calls fn for the durable keyed state; see storage.Store.
+// KVs calls fn for the state machine's checkpointed key-value entries; see storage.Store.
 func (s *Store) KVs(prefix string, fn func(key string, value []byte) error) error {
 	if s.Closed() {
 		return storage.ErrClosed

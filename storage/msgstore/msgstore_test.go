@@ -21,7 +21,7 @@ func TestStore(t *testing.T) {
 	var n, opened atomic.Int64
 	storetest.Run(t, storetest.Harness{
 		Open: func(dir string) (storage.Store, error) {
-			// Every other store loads its subjects on demand.
+			// Alternate between stores that load their subjects on opening and on demand.
 			return Open(dir, Options{
 				noSync: true, lazy: opened.Add(1)%2 == 0, slice: []int{0, 100}[opened.Load()/2%2],
 				Inherited: true, Strict: opened.Load()%3 > 0, Damaged: func(err error) { t.Errorf("an intact store reports %v", err) },

@@ -7,9 +7,10 @@ import (
 	"petiole/storage"
 )
 
-// An offer describes messages that the receiver may already have. It lists their sequences, and has
-// the length and SHA-256 of their encoding. The receiver encodes its own messages with those
-// sequences, and uses them only if the hash matches. So nothing in a base is trusted.
+// An offer describes messages that the receiver of a snapshot may already have. It lists their
+// sequences, and has the length and SHA-256 of their encoding. The receiver encodes its own
+// messages with those sequences, and uses them only if the hash matches. So the receiver's old data
+// need not be trusted.
 type offer struct {
 	length uint64
 	sum    []byte

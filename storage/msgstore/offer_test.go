@@ -93,7 +93,7 @@ func TestShipToAnyBase(t *testing.T) {
 				w, _ := old.Waste()
 				noError(t, old.Close())
 				file, err := os.ReadFile(old.disk.path)
-				for range 12 { // half of them hit the headers of pages
+				for range 12 { // flip 12 bits, about half of them near the start of a page, where its header is
 					file[rng.Int64N(w.Used/pageSize)*pageSize+rng.Int64N(pageSize>>(7*rng.IntN(2)))] ^= 1 << rng.IntN(8)
 				}
 				noError(t, errors.Join(err, os.WriteFile(old.disk.path, file, 0o600)))

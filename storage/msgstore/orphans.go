@@ -16,14 +16,15 @@ const (
 	adoptTries = 1 << 30
 )
 
-// orphan records a chunk whose base is unknown.
+// orphan records the location of a chunk whose key and header are destroyed, so that its sequences
+// are unknown.
 func (s *salvage) orphan(off int64, size int) {
 	if len(s.orphans) < maxOrphans {
 		s.orphans = append(s.orphans, extent{off: off, size: uint32(size)})
 	}
 }
 
-// adopt recovers lost messages from the orphaned chunks.
+// adopt searches the chunks whose sequences are unknown (see orphan) for the lost messages.
 func (s *salvage) adopt(lost []storage.Span) {
 	left := adoptTries
 	var buf []byte
@@ -39,8 +40,8 @@ func (s *salvage) adopt(lost []storage.Span) {
 	}
 }
 
-// baseOf finds a chunk's base from one of its records whose sequence lies in spans. left is the
-// remaining budget of bytes to checksum.
+// baseOf recovers a chunk's key (its base sequence), by finding a record whose checksum fits one of
+// the sequences in spans. left is the remaining budget of bytes to checksum.
 func baseOf(seal sealer, v []byte, spans []storage.Span, left *int) (base uint64, ok bool) {
 	end := len(v)
 	if end > chunkHeader+chunkEntry+chunkMax {

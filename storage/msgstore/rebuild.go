@@ -56,7 +56,8 @@ func (ds *diskStore) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m 
 	return nil
 }
 
-// postingsWriter collects postings by subject, and writes each block when it is full.
+// postingsWriter builds the subject index. It collects the sequences of each subject, and writes
+// them whenever they fill an entry.
 type postingsWriter struct {
 	ds   *diskStore
 	b    *bbolt.Bucket
@@ -94,7 +95,8 @@ func (p *postingsWriter) flush() error {
 	return nil
 }
 
-// rebuildPosts rebuilds the postings. The subject summaries must be intact.
+// rebuildPosts rebuilds the index of each subject's sequences from the messages. The subject
+// summaries must be intact.
 func (ds *diskStore) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
 	ids := make(map[string]uint64)
 	c := tx.Bucket(bucketSubj).Cursor()
@@ -195,7 +197,7 @@ func (s *Store) rebuild(cause error) error {
 			}
 		}
 		st.Subjects = len(subs)
-		if err := tx.Bucket(bucketStore).Delete(keyStaged); err != nil { // no summary is staged any more
+		if err := tx.Bucket(bucketStore).Delete(keyStaged); err != nil { // the rebuilt summaries are final, so drop the multi-step write's progress record
 			return err
 		}
 		return ds.putState(tx, lsn, st, nextID, spans)
@@ -216,7 +218,8 @@ func (s *Store) rebuild(cause error) error {
 // pageSeqs is the number of sequences that one deletion bitmap covers.
 const pageSeqs = len(memtable.Page{}.Bits) * 64
 
-// deletions holds the deletion bitmaps and the state's spans.
+// deletions records which sequences hold no message: the deletion bitmaps, and the long gaps that
+// the store's state lists.
 type deletions struct {
 	pages map[uint64]*memtable.Page
 	spans []memtable.Span

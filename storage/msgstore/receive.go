@@ -108,8 +108,8 @@ func (rc *receiver) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// accept checks that there is space for the announced size, and responds with the base's last
-// sequence.
+// accept checks that there is space for the size that the sender announced, and responds with the
+// last sequence in ReceiveOptions.Base.
 func (rc *receiver) accept(c []byte) error {
 	size, _, ok := uvarint(c)
 	if !ok || size > math.MaxInt64/2 {
@@ -125,7 +125,8 @@ func (rc *receiver) accept(c []byte) error {
 	return rc.out.respond(rc.o.Base.State().Last)
 }
 
-// room asks Options.Room for the rest of the estimated size, or for the next write if that is more.
+// room asks ReceiveOptions.Room whether the disk has space for the rest of the estimated size, or
+// for the next write if that is more.
 func (rc *receiver) room(next int64) error {
 	if rc.o.Room == nil {
 		return nil
@@ -137,7 +138,8 @@ func (rc *receiver) room(next int64) error {
 	return rc.o.Room(w.Used, max(rc.size-w.Used, next))
 }
 
-// reuse responds to an offer. It then writes the messages, while the sender reads its next slice.
+// reuse tells the sender whether ReceiveOptions.Base already has the offered messages. If so, it
+// then copies them from there, while the sender reads its next messages.
 func (rc *receiver) reuse(c []byte) error {
 	o, err := decodeOffer(c)
 	if err != nil || rc.o.Base == nil {
@@ -229,7 +231,7 @@ func (rc *receiver) checkpoint(lsn storage.LSN) error {
 	if err := rc.room(rc.s.TableBytes() + rc.kvBytes); err != nil {
 		return err
 	}
-	rc.s.Freeze(lsn, rc.kvs) // no set is pending, because a failed checkpoint ends Receive
+	rc.s.Freeze(lsn, rc.kvs) // cannot be refused: a failed checkpoint ends Receive, so none is pending
 	rc.kvs, rc.kvBytes = nil, 0
 	return rc.s.Checkpoint()
 }
@@ -242,7 +244,8 @@ func (rc *receiver) end(ctx context.Context, c []byte) error {
 	}
 	memtable.EndAt(rc.s.Table, want.Last, want.LastTime)
 	got := rc.s.State()
-	// An earlier repair may have left the sender with estimates for Bytes and FirstTime.
+	// Do not compare Bytes and FirstTime: after a repair the sender may have only estimates of
+	// them.
 	if got.Msgs != want.Msgs || got.First != want.First || got.Last != want.Last {
 		return badSnapshot(fmt.Errorf("its messages add up to %+v, its summary says %+v", got, want))
 	}

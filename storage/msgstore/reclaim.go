@@ -73,7 +73,8 @@ func (l *liveness) exists(seq uint64) (bool, error) {
 	return i == len(l.spans) || l.spans[i].First > seq, nil
 }
 
-// readSparse returns the keys of the chunks to examine.
+// readSparse returns the stored list of chunks that have lost messages, and so may be worth
+// rewriting.
 func (ds *diskStore) readSparse(tx *bbolt.Tx) (keys []uint64, err error) {
 	v := tx.Bucket(bucketStore).Get(keySparse)
 	if v == nil {
@@ -97,7 +98,8 @@ func (ds *diskStore) putSparse(tx *bbolt.Tx, keys []uint64) error {
 	return b.Put(keySparse, ds.store.finish(keySparse, appendPosts(make([]byte, overhead, overhead+4*len(keys)), 0, keys)))
 }
 
-// noteSparse adds to the sparse list the chunks that the frozen set removes messages from.
+// noteSparse adds the chunks that f removes messages from to the stored list of chunks that may be
+// worth rewriting.
 func (ds *diskStore) noteSparse(tx *bbolt.Tx, f memtable.Frozen) error {
 	removed := slices.Clone(f.Removed())
 	if len(removed) == 0 {
@@ -106,7 +108,7 @@ func (ds *diskStore) noteSparse(tx *bbolt.Tx, f memtable.Frozen) error {
 	slices.Sort(removed)
 	keys, err := ds.readSparse(tx)
 	if err != nil {
-		keys = nil // losing the list only wastes space
+		keys = nil // ignore a damaged list: without it, some space is just not reclaimed
 	}
 	had := len(keys)
 	c := tx.Bucket(bucketMsgs).Cursor()
@@ -180,7 +182,7 @@ func (r *reclaimer) run(tx *bbolt.Tx) error {
 	}
 	keys, err := ds.readSparse(tx)
 	if err != nil {
-		return tx.Bucket(bucketStore).Delete(keySparse) // losing the list only wastes space
+		return tx.Bucket(bucketStore).Delete(keySparse) // drop a damaged list: without it, some space is just not reclaimed
 	}
 	left, err := r.sparse(b, live, keys)
 	if err != nil {
@@ -235,7 +237,8 @@ func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 	return nil
 }
 
-// sparse plans the rewrites of the chunks in keys, and returns the keys that it did not reach.
+// sparse plans to rewrite those chunks in keys whose messages are mostly deleted. It returns the
+// keys that it did not reach in this transaction.
 func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left []uint64, err error) {
 	c := b.Cursor()
 	w := chunkBuilder{seal: r.ds.msgs, max: r.ds.chunkBytes()}
@@ -259,7 +262,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 		if !adjacent || len(k) != 8 || binary.BigEndian.Uint64(k) != key {
 			flush()
 			if key < live.st.First {
-				continue // front drops the chunk, now or once the first sequence passes it
+				continue // reclaimer.front drops this chunk once all of it is below the first message
 			}
 			k, v = c.Seek(seqKey(key))
 			if len(k) != 8 || binary.BigEndian.Uint64(k) != key {

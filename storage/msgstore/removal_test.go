@@ -243,7 +243,7 @@ func TestSumsOverDamage(t *testing.T) {
 		at     int  // offset of the damage from the start of the message's data
 		hidden bool // the damage hides the message's size
 		remove []uint64
-		left   []int // indexes
+		left   []int // indexes of the messages that must remain
 	}{
 		{"data, its subject has others", 1, false, []uint64{2}, []int{0, 2, 3}},
 		{"data, as the first", 1, false, []uint64{1, 2}, []int{2, 3}},

@@ -120,7 +120,7 @@ func Salvage(dir string, o SalvageOptions) (RepairReport, error) {
 	return *r, nil
 }
 
-// at lets tests stop a repair.
+// at calls the tests' hook, if any, which may abort a repair at the named step.
 func (o *SalvageOptions) at(step string) error {
 	if o.step == nil {
 		return nil
@@ -234,7 +234,8 @@ func quarantineName(path string, now func() time.Time) (string, error) {
 			n, err = strconv.Atoi(strings.TrimPrefix(rest, "-"))
 		}
 		if err == nil && n > highest {
-			// Do not reuse a freed number: names must sort by time.
+			// Continue after the highest number in use, not at the first free one, so that the
+			// names sort by time.
 			highest = n
 			name = fmt.Sprintf("%s-%d", base, n+1)
 		}

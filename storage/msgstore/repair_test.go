@@ -38,7 +38,7 @@ func spoil(t fataler, p *sample, dir string, n int) (pages map[uint64]bool) {
 				of = p.places[seq]
 			}
 		}
-		q := of[0] // the leaf
+		q := of[0] // the leaf page that holds the message
 		pages[q] = true
 		if _, err := f.WriteAt(bytes.Repeat([]byte{0xA5}, pageSize), int64(q)*pageSize); err != nil {
 			t.Fatalf("%v", err)
@@ -236,7 +236,7 @@ func TestCompact(t *testing.T) {
 	if err != nil || before.File < before.Used || before.Used+before.Free != before.File || before.Live != int64(s.State().Bytes) || before.After > before.File/2 {
 		t.Fatalf("%+v, %v", before, err)
 	}
-	// With a concurrent writer, the file may have grown since.
+	// Compact without a concurrent writer first, so that the reported sizes can be checked exactly.
 	alone, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1})
 	if err != nil || alone.Before != before.File || alone.After > before.File/2 || alone.After != fileSize(t, s) {
 		t.Fatalf("%+v, %v", alone, err)

@@ -42,7 +42,7 @@ func TestRescueTakesNoLonger(t *testing.T) {
 		return best
 	}
 	short := rescue([]byte{1})
-	long := rescue([]byte{1, 1, 0xff, 0xff, 2}) // as many three-byte lengths as possible
+	long := rescue([]byte{1, 1, 0xff, 0xff, 2}) // this pattern makes the most offsets parse as a record of about 48 KiB
 	t.Logf("%v, %v", short, long)
 	if long > 60*short {
 		t.Errorf("with long records %v, with short ones %v", long, short)

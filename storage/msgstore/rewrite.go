@@ -48,7 +48,7 @@ type rewriter struct {
 	size  int // bytes added to the current transaction
 	total int64
 	cb    chunkBuilder
-	open  bool // cb has messages
+	open  bool // the chunk being built in cb has messages
 	tail  tail
 	key   [8]byte
 }
@@ -200,7 +200,7 @@ func (w *rewriter) abort() error {
 	return errors.Join(w.ds.close(), os.Remove(w.ds.path))
 }
 
-// putState stores the summary, which makes the file a valid store.
+// putState stores the counters and sequence range, which makes the file a valid store.
 func (w *rewriter) putState(lsn storage.LSN, st storage.State, nextID uint64, spans []memtable.Span) error {
 	return w.putOwned(bucketStore, bytes.Clone(keyState), w.ds.store.finish(keyState, encodeState(lsn, st, nextID, spans)))
 }

@@ -39,14 +39,14 @@ type salvage struct {
 	logFrom   storage.LSN
 	hint      *hints
 
-	ds   diskStore // used only for its sealers
+	ds   diskStore // used only to compute and verify checksums
 	meta int       // index in f.Metas() of the tree in use; -1 for none
 
 	lsn    storage.LSN
 	st     storage.State
 	nextID uint64
 	spans  []memtable.Span
-	whole  bool // the state comes from the tree of the last commit
+	whole  bool // the store's state was read from the tree of the last commit, not reconstructed
 	pages  map[uint64]*memtable.Page
 	gone   *memtable.GapSet
 
@@ -58,9 +58,9 @@ type salvage struct {
 	extents []extent
 	most    int // maxExtents, except in tests
 	orphans []extent
-	// walk is set if the tree is read a second time for writing. That saves the memory for a large
-	// file's extents, and works while the tree is in order. extents then holds only the chunks
-	// found outside the tree.
+	// walk is set if there are too many chunks to remember their locations, so that the tree is
+	// read a second time when the new file is written. That works only if the tree is in sequence
+	// order. extents then holds only the chunks found outside the tree.
 	walk    bool
 	ordered bool   // the tree is in sequence order so far
 	highest uint64 // highest sequence read from the tree

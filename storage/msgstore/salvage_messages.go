@@ -13,9 +13,11 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// Steps 4 and 5: the messages, their subjects and the keyed state.
+// This file has steps 4 and 5 of a salvage (see salvage.go): it recovers the messages, their
+// subjects and the state machine's key-value entries.
 
-// maxExtents is the most extents kept in memory for a tree that is in order.
+// maxExtents is the most chunk locations that a salvage keeps in memory. With more it reads the
+// tree twice instead, provided that the tree is in sequence order.
 const maxExtents = 1 << 17
 
 // extent locates a chunk in the file that holds all existing messages in [first, last]. Extents do
@@ -55,7 +57,8 @@ func (s *salvage) subjects() error {
 	}
 	s.each(bucketSubj, func(k, v []byte, e boltpages.Entry) bool {
 		x, err := s.ds.parseSubject(k, v)
-		// Staging does not matter here, because the messages are recounted.
+		// An entry may hold an old and a new summary. Either will do: only the ID is needed,
+		// because the messages are recounted.
 		sub := x.now
 		if sub.Msgs == 0 {
 			sub = x.old
@@ -96,7 +99,7 @@ func (s *salvage) records(key, v []byte, fn func(m storage.Message, rec []byte))
 	return whole
 }
 
-// exists reports whether there is a message at seq in the state.
+// exists reports whether the recovered state and deletion bitmaps say that seq holds a message.
 func (s *salvage) exists(seq uint64) bool {
 	return seq >= s.st.First && seq <= s.st.Last && !s.gone.Contains(seq)
 }
@@ -111,7 +114,8 @@ func (s *salvage) take(key, v []byte, off int64) (whole bool) {
 		}
 		s.have.add(m.Seq)
 		if x.first != 0 {
-			// Extend the extent only if no other existing message lies in between.
+			// Extend the previous entry of s.extents to this message only if no other existing
+			// message lies in between.
 			if next, ok := s.gone.Next(x.last+1, m.Seq); ok && next == m.Seq {
 				x.last = m.Seq
 				return
@@ -158,7 +162,7 @@ func (s *salvage) messages() error {
 			if _, err := parseChunk(s.ds.msgs, k, v); err != nil {
 				s.orphan(e.Offset(), len(v))
 			}
-			return true // left by an unfinished checkpoint
+			return true // a chunk above the last sequence is left by an unfinished checkpoint
 		}
 		n := len(s.extents)
 		if !s.take(k, v, e.Offset()) && !again {
@@ -179,7 +183,8 @@ func (s *salvage) messages() error {
 	s.ordered = true
 	s.each(bucketMsgs, chunk)
 	if s.walk && !s.ordered {
-		// The tree is out of order, so read it again and keep all extents.
+		// The tree is out of sequence order, so it cannot be copied as it is read. Read it again
+		// and remember every chunk's location.
 		s.walk, s.extents, s.have, again = false, nil, seqSet{}, true
 		hidden := s.hidden[string(bucketMsgs)]
 		s.each(bucketMsgs, chunk)
@@ -228,14 +233,15 @@ func (s *salvage) messages() error {
 	return nil
 }
 
-// keyedValue is a value of the keyed state, with the LSN of the checkpoint that wrote it.
+// keyedValue is the value of one of the state machine's key-value entries, with the LSN of the
+// checkpoint that wrote it.
 type keyedValue struct {
 	value []byte // encoded as in the file
 	lsn   storage.LSN
 	stale bool
 }
 
-// keys finds the machine's keyed state.
+// keys recovers the state machine's key-value entries.
 func (s *salvage) keys() error {
 	s.each(bucketKV, func(k, v []byte, e boltpages.Entry) bool {
 		_, lsn, err := s.ds.openKV(k, v)

@@ -13,7 +13,8 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// Steps 1 to 3: the store's identity, its state and its deletions.
+// This file has steps 1 to 3 of a salvage (see salvage.go): it recovers the store's identity, its
+// state and its deletions.
 
 // identity determines which store the file belongs to.
 func (s *salvage) identity() error {
@@ -133,7 +134,7 @@ func (s *salvage) state() error {
 			for _, d := range damage {
 				s.damaged("bucket of buckets: %v", &d)
 			}
-			// Use this tree's messages even if its state is lost.
+			// Read messages from the newest tree, even if the store's state is unreadable in it.
 			s.meta, s.buckets = i, buckets
 		}
 		if ok && (!found || got.lsn > sum.lsn) {
@@ -195,7 +196,8 @@ func (s *salvage) state() error {
 		s.lsn = s.highWater.Applied
 		s.st = storage.State{First: max(s.highWater.First, 1), Last: s.highWater.Last, LastTime: s.highWater.LastTime}
 		if found {
-			// Only the state records long jumps in the numbering.
+			// The high-water mark lacks the long gaps in the sequences and the next subject ID, so
+			// take them from the outdated state.
 			s.spans, s.nextID = sum.spans, sum.nextID
 		}
 	default:

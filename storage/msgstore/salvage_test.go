@@ -33,7 +33,7 @@ type sample struct {
 	places  map[uint64][]uint64 // pages that hold each message or lead to it
 	gone    map[uint64]bool     // pages that hold deletion bitmaps or lead to them
 	kinds   map[uint64]boltpages.Kind
-	// postings lists the leaves that hold postings.
+	// postings lists the leaf pages of the subject index.
 	postings []uint64
 }
 
@@ -337,7 +337,7 @@ func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []u
 		subject := fmt.Sprintf("s.%d", i)
 		n := perSubject[subject]
 		got, _ := s.Subject(subject)
-		// Start after the first sequence, so that the postings are read.
+		// Start after the first sequence, so that the count must read the subject index.
 		pending := s.NumPending(storage.Filter{Patterns: []string{subject}}, got.First+1)
 		if got.Msgs != n || n > 0 && pending != n-1 {
 			t.Errorf("subject %q: %+v, %d pending behind the first, there are %d", subject, got, pending, n)
@@ -424,7 +424,7 @@ func TestSalvageFlippedKeys(t *testing.T) {
 	if at < 0 {
 		t.Fatal("there are no notes of deletions")
 	}
-	for i := range 96 { // name, root, header, two elements, the first key
+	for i := range 96 { // covers the bucket's name, root, page header, two elements and first key
 		file := bytes.Clone(p.file)
 		file[at+i] ^= 1 << (i % 5)
 		dir := p.damaged(t, file)
@@ -478,7 +478,8 @@ func TestSalvageRandomPages(t *testing.T) {
 		}
 		dir := p.damaged(t, file)
 		defer os.RemoveAll(dir)
-		// Test both strategies: keeping all extents, and reading the tree twice.
+		// Test both strategies of a salvage: remembering every chunk's location, and reading the
+		// tree twice.
 		most := rapid.SampledFrom([]int{1, 20, maxExtents}).Draw(t, "extents")
 		report, err := Salvage(dir, SalvageOptions{Log: quiet(), extents: most})
 		if err != nil {
@@ -563,7 +564,7 @@ func TestSalvageStates(t *testing.T) {
 	p := newSample(t, 1500)
 	older := p.file
 	wasApplied, wasLast := p.applied, p.state.Last
-	// 300 messages more.
+	// Add 300 more messages.
 	s := p.open(t, p.dir)
 	lsn := p.grow(t, s, 300, false)
 	freezeAt(t, s, lsn)
@@ -610,7 +611,7 @@ func TestSalvageStates(t *testing.T) {
 	if names, _ := os.ReadDir(dir); len(names) != 1 {
 		t.Errorf("left are %v", names)
 	}
-	// Too little room.
+	// The disk has too little free space for the new file.
 	dir = p.damaged(t, p.file[:len(p.file)/2])
 	_, err = Salvage(dir, SalvageOptions{Log: quiet(), free: func(string) (int64, error) { return 4096, nil }})
 	if !errors.Is(err, syscall.ENOSPC) {

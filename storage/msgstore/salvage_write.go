@@ -31,7 +31,7 @@ func (s *salvage) fill(w *rewriter) error {
 	subs := map[string]*memtable.Subject{}
 	pages := map[uint64]*memtable.Page{}
 	var spans []memtable.Span
-	open := map[uint64][]uint64{} // postings not written yet, by subject ID
+	open := map[uint64][]uint64{} // sequences not yet written to the subject index, by subject ID
 	posts := func(id uint64, seqs []uint64) error {
 		key := postKey(id, seqs[0])
 		v := appendPosts(make([]byte, overhead, overhead+3*len(seqs)+8), seqs[0], seqs)
@@ -89,7 +89,7 @@ func (s *salvage) fill(w *rewriter) error {
 			x := found[0]
 			v, err := s.f.ReadAt(buf, x.off, int(x.size))
 			if err != nil {
-				continue // it was readable earlier; its messages are reported as lost
+				continue // the chunk has become unreadable; its messages are reported as lost
 			}
 			buf = v
 			s.records(x.key[:], v, func(m storage.Message, rec []byte) {
@@ -131,7 +131,8 @@ func (s *salvage) fill(w *rewriter) error {
 		spans = memtable.AddGap(pages, spans, last+1, st.Last)
 	}
 	s.report.Lost = s.lost(st, memtable.NewGapSet(pages, spans))
-	// The state's time of the last message stays valid even if that message is lost.
+	// Keep the recorded time of the last message even if that message is lost, so that later
+	// messages get no earlier time.
 	st.LastTime = max(st.LastTime, s.st.LastTime)
 	for _, id := range slices.Sorted(maps.Keys(open)) {
 		if seqs := open[id]; len(seqs) > 0 {

@@ -18,8 +18,9 @@ func (s *Store) ScanSubjects(pattern, cursor string, fn func(string, storage.Sub
 	return s.Table.ScanSubjects(pattern, cursor, fn)
 }
 
-// checkSummaries reports missing summaries. Between checkpoints each key is normally one
-// subject, and counting keys is much faster than decoding them.
+// checkSummaries reports damage if the file lacks the summary of any subject. Between checkpoints
+// each key is normally one subject, so it first counts the keys, which is much faster than decoding
+// them.
 func (s *Store) checkSummaries() error {
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
@@ -45,6 +46,6 @@ func (s *Store) checkSummaries() error {
 		}
 		return ds.addUp(tx, s.Closed)
 	})
-	memtable.Break(s.Table, err) // Break ignores errors other than damage
+	memtable.Break(s.Table, err) // if err is damage, the table refuses changes from now on
 	return err
 }

@@ -118,7 +118,7 @@ func (sc *scrub) messages() error {
 		})
 		for _, d := range damage {
 			if d.seq != 0 {
-				// It may have been deleted meanwhile.
+				// Do not report a message that has been deleted since it was read.
 				if q, still := memtable.NextSeq(sc.s.Table, d.seq); !still || q != d.seq {
 					continue
 				}
@@ -153,7 +153,8 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 			if ok, err := live.exists(q); err != nil {
 				return err
 			} else if ok {
-				// No Seq, as in a reader's error: only the path to the message may be damaged.
+				// Leave CorruptError.Seq unset, as reads do: the message itself may be intact, with
+				// only the tree's path to it damaged.
 				damage = append(damage, finding{q, &storage.CorruptError{File: ds.path, Reason: fmt.Sprintf("message %d should be there and is not", q)}})
 			}
 			seq = q + 1
@@ -178,7 +179,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 			damage = append(damage, finding{err: ds.corruptIndex(fmt.Sprintf("messages from %d on", base), err)})
 			rescueChunk(ds.msgs, k, v, func(m storage.Message, _ []byte) {
 				if m.Seq >= next && m.Seq <= live.st.Last {
-					_ = missing(m.Seq) // a later call returns the same error
+					_ = missing(m.Seq) // ignore the error here: a later call of missing returns it again
 					next = m.Seq + 1
 					sc.report.Messages++
 				}

@@ -16,7 +16,7 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// shipMessages bounds the messages of one slice.
+// shipMessages is the most messages that Ship reads in one transaction.
 const shipMessages = 8192
 
 // Ship writes a snapshot of a checkpoint for [Receive], and returns its LSN, which is at least what
@@ -46,9 +46,10 @@ type sender struct {
 	base    uint64     // the last sequence that the receiver may have
 	shipped uint64     // number of messages sent or reused
 	next    uint64     // the first sequence not read yet
-	records rawRecords // the current slice
+	records rawRecords // the messages read in the latest transaction
 
-	// The checkpoint that the latest slice saw. Only the last slice sets gone and kvs.
+	// The following fields describe the checkpoint that the latest read transaction saw. Only the
+	// final one sets gone and kvs.
 	lsn  storage.LSN
 	st   storage.State
 	gone *memtable.GapSet
@@ -62,7 +63,7 @@ func (sh *sender) run(s *Store) error {
 	if err != nil {
 		return err
 	}
-	sh.out.item(frameSize, uint64(min(waste.Used, 2*waste.After))) // some sizes of messages fill only half of each page
+	sh.out.item(frameSize, uint64(min(waste.Used, 2*waste.After))) // double the estimate: messages of some sizes fill only half of each page
 	if sh.base, err = sh.request(); err != nil {
 		return err
 	}
@@ -105,7 +106,7 @@ func (sh *sender) request() (uint64, error) {
 	return n, nil
 }
 
-// read copies the next slice out of the file.
+// read copies the next batch of messages out of the file.
 func (sh *sender) read(tx *bbolt.Tx) error {
 	ds := sh.ds
 	lsn, st, _, spans, err := ds.readState(tx)
@@ -163,7 +164,8 @@ func (l *liveness) next(seq uint64) (uint64, error) {
 	return seq, nil
 }
 
-// readEnd copies the deletions and the keyed state. An open stream holds both in memory anyway.
+// readEnd copies the deletions and the state machine's key-value entries. Their size is no concern,
+// because an open stream holds both in memory anyway.
 func (sh *sender) readEnd(tx *bbolt.Tx, spans []memtable.Span) error {
 	ds := sh.ds
 	pages, bad := ds.readPages(tx, nil)
@@ -184,8 +186,8 @@ func (sh *sender) readEnd(tx *bbolt.Tx, spans []memtable.Span) error {
 	})
 }
 
-// sendSlice sends the current slice. It first sends the removals below the first sequence, so that
-// the receiver's copy stays within the stream's limits.
+// sendSlice sends the messages that read has copied. It first sends the removals below the first
+// sequence, so that the receiver's copy stays within the stream's limits.
 func (sh *sender) sendSlice() error {
 	sh.out.item(frameGaps, 0, sh.st.First-1)
 	msgs := make([]storage.Message, 0, len(sh.records.rs))
@@ -211,7 +213,8 @@ func (sh *sender) sendSlice() error {
 	return nil
 }
 
-// sendGaps sends all interior gaps if any message was deleted after it was shipped.
+// sendGaps sends all ranges of deleted sequences between the first and the last message, if any
+// message was deleted after it was sent.
 func (sh *sender) sendGaps() error {
 	var msgs uint64
 	for seq := sh.st.First; seq <= sh.st.Last; {
@@ -253,7 +256,7 @@ func ShipFrom(ctx context.Context, w io.Writer, s storage.Store, lsn storage.LSN
 	return nil
 }
 
-// mergeKVs returns the keyed state of s after the changes.
+// mergeKVs returns the key-value entries of s with the changes applied.
 func mergeKVs(s storage.Store, changes []storage.KV) (all []storage.KV, err error) {
 	values := map[string][]byte{}
 	err = s.KVs("", func(key string, value []byte) error {

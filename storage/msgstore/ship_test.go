@@ -19,7 +19,8 @@ import (
 	"petiole/storage/simbolt"
 )
 
-// sliced returns options that make small stores use many slices and checkpoints.
+// sliced returns options that make even small stores split their work into many transactions and
+// checkpoints.
 func sliced() Options { return Options{Log: quiet(), Strict: true, noSync: true, slice: 2048} }
 
 func noError(t *testing.T, err error) {
@@ -107,7 +108,8 @@ func received(t *testing.T, r io.Reader, want storage.LSN) *Store {
 	return s
 }
 
-// The changes run inside Write, so a transaction or lock held there would block the compaction.
+// The store changes and is compacted while Ship is in a Write. That would hang if Ship held a
+// transaction or lock there.
 func TestShipBesideChanges(t *testing.T) {
 	for seed := range uint64(5) {
 		rng, s := rand.New(rand.NewPCG(seed, 0)), openSliced(t, t.TempDir())

@@ -149,8 +149,8 @@ func checkedOnDisk(t *testing.T, s *Store) {
 	}
 }
 
-// twoStates creates a store with one finished checkpoint and a frozen set of several slices. It
-// returns the contents before and after that set.
+// twoStates creates a store with one finished checkpoint, and frozen changes whose checkpoint will
+// take several transactions. It returns the contents before and after those changes.
 func twoStates(t *testing.T, purge bool) (s *Store, before, after map[uint64]string) {
 	t.Helper()
 	s = openFast(t, t.TempDir())
@@ -208,8 +208,8 @@ func TestCrashBetweenSlices(t *testing.T) {
 					want = after
 				}
 				holds(t, c, want)
-				// The replayed records may be sliced differently, or be other messages if the log's
-				// end was lost.
+				// After the restart, the replayed records may be split into other transactions, or
+				// be other messages if the log's end was lost.
 				if c.Applied() == 1 {
 					fillMessages(t, c, 100+i*150, 300, "other")
 					again := map[uint64]string{}

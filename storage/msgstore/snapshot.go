@@ -94,7 +94,7 @@ func (w *snapshotWriter) respond(n uint64) error {
 	return w.err
 }
 
-// end writes the keyed state and the summary.
+// end finishes the snapshot with the state machine's key-value entries and the store's state.
 func (w *snapshotWriter) end(lsn storage.LSN, st storage.State, kvs []storage.KV) error {
 	for _, kv := range kvs {
 		w.item(frameKeys)

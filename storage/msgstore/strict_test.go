@@ -52,7 +52,8 @@ func TestStrictRebuildsNoIndex(t *testing.T) {
 	noError(t, mustOpen(t, dir).Close())
 }
 
-// The tail chunks after a large message can lie in a gap, and are not damage.
+// The empty chunks written after a large message can lie among deleted sequences. A strict store
+// must not report them as damage.
 func TestStrictReadsOverLargeMessages(t *testing.T) {
 	s := openSliced(t, t.TempDir())
 	s.Append(storage.Message{Time: 1, Subject: "s", Data: make([]byte, tailBytes)})
@@ -91,7 +92,8 @@ func TestStrictFindsHiddenValues(t *testing.T) {
 			old = bytes.Clone(tx.Bucket(bucketKV).Get([]byte("<key>")))
 			return nil
 		})
-		// The total has to survive both ways of replacing the file.
+		// The recorded total of the key-value entries must survive both ways of replacing the file:
+		// after a purge, and by compaction.
 		s.disk.fresh = 1
 		s.Purge("", 0, 0)
 		s.Append(storage.Message{Time: 1, Subject: "s"})

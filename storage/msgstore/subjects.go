@@ -34,8 +34,9 @@ import (
 // messages. If the staging or this cleanup is interrupted, the next checkpoint first sweeps all
 // subjects.
 
-// staging is the value of the key "staged": the numbers of the last staging begun, done and cleaned
-// up.
+// staging is the value of the key "staged". A staging is a checkpoint's write of subjects over
+// several transactions, and each has a number. The fields hold the number of the last one begun,
+// done and cleaned up.
 type staging struct{ begun, done, swept uint64 }
 
 func (ds *diskStore) readStaging(tx *bbolt.Tx) (s staging, err error) {
@@ -63,12 +64,13 @@ func (ds *diskStore) putStaging(tx *bbolt.Tx, s staging) error {
 
 // subjEntry is the value stored under a subject's name. A subject without messages has none.
 type subjEntry struct {
-	tag uint64           // number of the staging; 0 if not staged
-	now memtable.Subject // the summary once the staging is done
-	old memtable.Subject // the summary before the staging
+	tag uint64           // number of the multi-transaction write (staging) that stored the entry, or 0
+	now memtable.Subject // the summary that is valid once the write numbered tag has finished
+	old memtable.Subject // the summary that is valid until then
 }
 
-// at returns the summary that is valid when staging number done has finished.
+// at returns the entry's valid summary. done is the number of the last finished multi-transaction
+// write (see staging).
 func (e *subjEntry) at(done uint64) memtable.Subject {
 	if e.tag > done {
 		return e.old
@@ -160,15 +162,15 @@ func (c *changed) cost() int { return len(c.Name) + 64 + 3*len(c.seqs) }
 type subjectWriter struct {
 	ready  bool
 	sliced bool       // the subjects do not fit one transaction
-	tag    uint64     // number of the staging; 0: there is none
+	tag    uint64     // number of this write if it takes several transactions (see staging), or 0
 	order  []*changed // subjects whose summaries remain to be written
-	posts  []*changed // subjects whose postings remain to be added; nil before the first slice
-	drops  []*changed // subjects whose postings are trimmed afterwards
+	posts  []*changed // subjects whose new sequences remain to be indexed; nil until writing starts
+	drops  []*changed // subjects whose deleted sequences are removed from the index afterwards
 	empty  []*changed // subjects whose summaries are deleted last, sorted by name
-	seqs   []uint64   // scratch
+	seqs   []uint64   // reusable buffer
 	// firstNew is the lowest ID of the subjects that are new to the file.
 	firstNew uint64
-	steps    int // calls of pace
+	steps    int // number of calls of pace so far
 }
 
 // pace is called before the work on each subject. It reports whether tx has changed enough pages:
@@ -217,12 +219,13 @@ func (w *writer) prepareSubjects() error {
 		}
 		return cmp.Compare(a.ID, b.ID)
 	})
-	// After a purge, or when damaged postings are rebuilt, the old file needs a single transaction.
+	// Split a large write over several transactions. The exception is an existing file after a
+	// purge, or one whose subject index is being rebuilt: it must change in a single transaction.
 	u.sliced = size > w.ds.slice && (w.newFile || !w.f.Purged() && !w.ds.badPosts.Load())
 	return nil
 }
 
-// byID returns subs sorted by ID, which is the order of their postings.
+// byID returns subs sorted by ID, which is their order in the subject index.
 func byID(subs []*changed) []*changed {
 	subs = slices.Clone(subs)
 	slices.SortFunc(subs, func(a, b *changed) int { return cmp.Compare(a.ID, b.ID) })
@@ -282,7 +285,8 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 	return true, nil
 }
 
-// stage stores a summary that takes effect when the staging is done.
+// stage stores a subject's new summary next to its current one. The new one takes effect when the
+// checkpoint's last transaction commits.
 func (w *writer) stage(c *bbolt.Cursor, s memtable.Subject, done uint64) error {
 	ds, b, key := w.ds, c.Bucket(), []byte(s.Name)
 	if w.newFile {
@@ -347,16 +351,16 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 	return nil
 }
 
-// dropSubjects does one transaction of the cleanup after a finished staging. It drops the subjects
-// without messages and the postings of deleted messages, and reports whether the cleanup is
-// complete.
+// dropSubjects does one transaction of the cleanup after a checkpoint that wrote its subjects in
+// several transactions. It drops the subjects without messages and the index entries of deleted
+// messages, and reports whether the cleanup is complete.
 func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 	u, ds := &w.subs, w.ds
 	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost).Cursor()
 	n := 0
 	for ; len(u.drops) > 0; u.drops = u.drops[1:] {
 		if s := u.drops[0]; s.Msgs > 0 && s.ID >= u.firstNew {
-			continue // this checkpoint wrote all of its postings
+			continue // the subject is new in this checkpoint, so it has no obsolete index entries
 		}
 		if n++; n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
@@ -365,7 +369,8 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 			return false, err
 		}
 	}
-	// Summaries go last: after a crash, sweep finds the postings through them.
+	// Delete the summaries last: after a crash, sweep needs them to find the subjects' remaining
+	// index entries.
 	for ; len(u.empty) > 0; u.empty = u.empty[1:] {
 		if n++; n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
@@ -396,7 +401,8 @@ func (ds *diskStore) dropSummary(subj *bbolt.Bucket, s memtable.Subject) error {
 	return subj.Delete(key)
 }
 
-// sweep cleans up after an interrupted staging.
+// sweep cleans up after a checkpoint that was interrupted while it wrote subjects over several
+// transactions, or during the cleanup after that.
 func (ds *diskStore) sweep() error {
 	var st staging
 	var last uint64
@@ -427,7 +433,7 @@ func (ds *diskStore) sweep() error {
 		if err := slice(func(tx *bbolt.Tx) (err error) {
 			from, err = ds.sweepPosts(tx, from, last, mem)
 			return err
-		}); err != nil && !ds.badPosts.Load() { // damaged postings are rebuilt anyway
+		}); err != nil && !ds.badPosts.Load() { // ignore damage to the subject index, which is rebuilt anyway
 			return err
 		}
 	}
@@ -464,7 +470,7 @@ func (ds *diskStore) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *
 		if s := e.at(done); s.Msgs > 0 {
 			err = ds.putSubject(subj, s, mem)
 		} else if e.tag > done {
-			err = subj.Delete([]byte(s.Name)) // its postings are above the last sequence
+			err = subj.Delete([]byte(s.Name)) // the unfinished checkpoint added this subject; sweepPosts drops its index entries
 		} else if err = ds.dropSummary(subj, s); err == nil {
 			err = ds.writePosts(posts, s, nil, false, mem, &scratch)
 		}
@@ -475,7 +481,7 @@ func (ds *diskStore) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *
 	return next, nil
 }
 
-// sweepPosts is like sweepSubjects, but removes the postings above last.
+// sweepPosts is like sweepSubjects, but removes the sequences above last from the subject index.
 func (ds *diskStore) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) (next []byte, err error) {
 	posts := tx.Bucket(bucketPost)
 	type cut struct {
@@ -512,8 +518,8 @@ func (ds *diskStore) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *are
 	return next, nil
 }
 
-// writePosts appends seqs to a subject's postings. Unless keep is set, it drops the blocks below
-// the subject's first message.
+// writePosts appends seqs to a subject's sequences in the index. Unless keep is set, it drops the
+// index entries below the subject's first message.
 func (ds *diskStore) writePosts(c *bbolt.Cursor, s memtable.Subject, seqs []uint64, keep bool, mem *arena, scratch *[]uint64) error {
 	first := s.First
 	switch {
@@ -538,8 +544,8 @@ func (ds *diskStore) writePosts(c *bbolt.Cursor, s memtable.Subject, seqs []uint
 		if err != nil {
 			return err
 		}
-		// Drop the postings below the first message, so that a subject with few messages keeps few
-		// postings.
+		// Drop the sequences below the subject's first message, so that a subject with few messages
+		// keeps a small index entry.
 		n, _ := slices.BinarySearch(old, first)
 		if kept := old[n:]; len(kept) < blockPosts {
 			n := min(len(seqs), blockPosts-len(kept))

@@ -33,7 +33,7 @@ func (s *Store) swapFile(newPath, park string) error {
 		return fail(err)
 	}
 	if _, err := os.Stat(newPath); err != nil {
-		return fail(err) // openFile would create it
+		return fail(err) // check first, because openFile would create a missing file
 	}
 	db, err := openFile(newPath, s.noSync, ds.mapping, nil)
 	if err != nil {

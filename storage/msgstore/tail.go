@@ -19,12 +19,14 @@ import (
 // Readers ignore it, and a program that does not know tails drops it.
 
 const (
-	// tailBytes is the message size from which a tail is written.
+	// tailBytes is the message size from which three empty chunks (a tail) are written after a
+	// message, to make bbolt split its leaf.
 	tailBytes = 64 << 10
 	// tailSize is the size of a tail chunk, whose only record is one byte. No chunk with a message
 	// is that small.
 	tailSize = chunkHeader + chunkEntry + 1
-	// tailEnd is the key of the second tail chunk. The second and third stay in place.
+	// tailEnd is the key of the second of the three empty chunks after a large message. Only the
+	// first one moves as messages are added.
 	tailEnd = math.MaxUint64 - chunkSpan - 2
 	// pairBytes is the message size up to which two messages share a transaction; see tail.single.
 	pairBytes = 16 << 20
@@ -41,14 +43,14 @@ func lastChunk(c *bbolt.Cursor) (k, v []byte) {
 
 // tail describes the empty chunks after a large message.
 type tail struct {
-	next uint64 // key of the first tail chunk, which the next message takes; 0 if there is no tail
+	next uint64 // key of the first empty chunk, which the next message replaces; 0 if there is none
 	// single is set if the large message is alone in its leaf. The next message then rewrites it,
 	// so both should go into one transaction. The first tail chunk stores this flag in its one
 	// byte.
 	single bool
 }
 
-// tailOf returns the tail of the bucket of messages.
+// tailOf finds the empty chunks that follow a large last message in the message bucket b.
 func tailOf(b *bbolt.Bucket) (t tail) {
 	c := b.Cursor()
 	for k, v := c.Last(); isTail(v); k, v = c.Prev() {
@@ -59,8 +61,8 @@ func tailOf(b *bbolt.Bucket) (t tail) {
 	return t
 }
 
-// base returns the key for a chunk that begins with seq. That chunk replaces the first tail chunk,
-// if there is one.
+// base returns the key for a new chunk that begins with seq. If empty chunks follow the last
+// message, the new chunk replaces the first of them.
 func (t *tail) base(b *bbolt.Bucket, seq uint64) (uint64, error) {
 	key := t.next
 	t.next = 0
@@ -73,7 +75,7 @@ func (t *tail) base(b *bbolt.Bucket, seq uint64) (uint64, error) {
 	return key, nil
 }
 
-// put writes a tail after a large message. next is the sequence that follows the message.
+// put writes the empty chunks that follow a large message. next is the sequence after that message.
 func (t *tail) put(b *bbolt.Bucket, s sealer, next uint64) error {
 	t.next, t.single = next, !t.single
 	for _, base := range []uint64{next, tailEnd, tailEnd + 1} {

@@ -80,7 +80,8 @@ func TestLargeMessageWrittenOnce(t *testing.T) {
 	}
 }
 
-// TestTailProvesNothing checks that no search of the file mistakes a tail chunk for a message.
+// TestTailProvesNothing checks that no search of the file mistakes one of the empty chunks after a
+// large message for a message.
 func TestTailProvesNothing(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, t.TempDir())
@@ -95,7 +96,7 @@ func TestTailProvesNothing(t *testing.T) {
 			keys++
 			c, err := parseChunk(s.disk.msgs, k, v)
 			if err != nil {
-				return err // a verification would report it
+				return err // even an empty chunk must parse, or Verify would report it as damage
 			}
 			if _, err := c.message(s.disk.msgs, 0); err == nil {
 				return errors.New("it proves to be a message")

@@ -24,7 +24,7 @@ func TestSeqAtTimeOverDamage(t *testing.T) {
 		for at := uint64(1); at <= n; at++ {
 			want := at
 			if bad.first <= at && at <= bad.last+1 {
-				want = bad.first // nothing proves that the damaged ones are older
+				want = bad.first // the damaged messages' times are unknown, so the result must not pass them
 			}
 			if got := s.SeqAtTime(int64(at)); got != want {
 				t.Errorf("damage in %v: time %d is at sequence %d, want %d", bad, at, got, want)

@@ -44,7 +44,8 @@ const (
 	Lazy                // never waits, may use the reserve, and commits without a Kick
 )
 
-// Fate is the outcome of a proposal whose tag is not returned in an [Entry].
+// Fate says what became of a proposal whose tag is handed back through [Machine.Lose] instead of in
+// an [Entry].
 type Fate uint8
 
 // The fates of a lost proposal.
@@ -94,9 +95,11 @@ type Machine interface {
 	// Lose hands back the tag of a proposal that Apply will not receive.
 	Lose(tag any, fate Fate)
 
-	// Lead starts serving. The machine has applied all entries of earlier terms.
+	// Lead tells the machine that this replica is now the leader, and should handle clients. The
+	// machine has applied all entries of earlier terms.
 	Lead(term uint64)
-	// Follow ends serving. It is called between any two calls of Lead, and before Install.
+	// Follow tells the machine that this replica is no longer the leader, and must stop handling
+	// clients. It is called between any two calls of Lead, and before Install.
 	Follow()
 
 	// Saved returns the index through which the state survives a power cut. It need not advance for
@@ -115,9 +118,10 @@ type Machine interface {
 	Receive(ctx context.Context, conn io.ReadWriter) (Snapshot, error)
 }
 
-// Pauser is a [Machine] whose service acts before its proposals commit. A leadership transfer
-// pauses it first, so that the new leader learns of all its actions. The log calls these methods
-// between Lead and Follow, never concurrently with Apply. They must not wait for the log.
+// Pauser is a [Machine] that, as leader, acts before the proposals that record its actions commit.
+// A leadership transfer pauses it first, so that the new leader learns of all its actions. The log
+// calls these methods between Lead and Follow, never concurrently with Apply. They must not wait
+// for the log.
 type Pauser interface {
 	// Pause stops the machine from acting ahead of the log. The transfer includes all earlier
 	// proposals.

@@ -205,7 +205,7 @@ func (d *Disk) Off() {
 	d.off = true
 	for name, f := range d.names {
 		f.cut = f.busy
-		if f.dirty { // written, and about to be synced
+		if f.dirty { // the file has unsynced writes, so record its current contents
 			if im, err := d.capture(name, f.cur, false); err == nil {
 				f.cur = im
 			}
@@ -629,7 +629,7 @@ func (d *Disk) update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	noSync := db.NoSync || d.noSync
 	path := d.nameOf(f)
 	if path == "" {
-		return err // replaced meanwhile
+		return err // the file was replaced or removed during the update
 	}
 	after, cerr := d.capture(path, f.cur, true)
 	if cerr != nil {
@@ -637,12 +637,14 @@ func (d *Disk) update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	}
 	switch {
 	case f.cut:
-		// The power failed meanwhile, or the process was killed.
+		// The power failed or the process was killed during this commit, so only a random part of
+		// it takes effect.
 		f.cut, f.stale = false, true
 		f.cur, f.durable = d.within(f.durable, f.cur, after, noSync)
 		return err
 	case fail != nil && how == FailSync:
-		// The first sync, of the data pages, succeeded.
+		// Simulate a failure of the commit's second sync: the data pages are durable, and the meta
+		// pages are not.
 		f.durable = d.mix(f.cur, after, func(page int) bool { return page >= after.meta })
 		f.cur, f.failed = after, true
 		if err == nil {
@@ -749,7 +751,8 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.off {
-		// rebuild must restore both names.
+		// The power is off, so this change must not last. Mark the files under both names for
+		// Disk.rebuild to restore.
 		for _, name := range []string{name, newname} {
 			if f := d.names[name]; f != nil {
 				f.stale = true
@@ -799,7 +802,7 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 		if f == nil {
 			return
 		}
-		if !f.failed { // Refresh syncs the earlier writes
+		if !f.failed { // Refresh makes earlier writes durable, unless their sync has failed before
 			f.durable = f.cur
 			return
 		}

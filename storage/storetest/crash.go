@@ -105,7 +105,7 @@ func (c *crashing) life() {
 	case at > c.safe:
 		c.ends["ahead"]++
 	}
-	c.safe = at // the log could be trimmed up to here
+	c.safe = at // a real engine could now trim its log, so the store must never fall behind this LSN
 	image.checkAll(c.t, s)
 	image.checkKVs(c.t, s, "")
 	c.cur = image.clone()

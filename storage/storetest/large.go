@@ -91,7 +91,8 @@ func manySubjects(t *testing.T, h Harness) {
 	p.n.checkAll(t, p.s)
 }
 
-// sparse overwrites one key thousands of times, between other keys that remain.
+// sparse overwrites one key thousands of times between other keys that remain, so that most
+// sequences hold no message.
 func sparse(t *testing.T, h Harness) {
 	p, rnd := newPair(t, h), rand.New(rand.NewPCG(3, 4))
 	for range 40 {

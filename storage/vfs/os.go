@@ -134,7 +134,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		if err := f.Close(); err != nil {
 			return nil, err
 		}
-	} // otherwise the file exists, or lock reports the error
+	} // ignore an error of Create: either the file exists, or lock fails too
 	return lock(name, os.O_RDWR|os.O_CREATE)
 }
 

@@ -99,7 +99,7 @@ func control(f *os.File, fn func(fd int) error) error {
 		}
 	})
 	if err != nil {
-		return os.ErrClosed // the only possible cause; package os does not export the error itself
+		return os.ErrClosed // Control fails only on a closed file, with an error that os does not export
 	}
 	return ferr
 }

@@ -32,8 +32,8 @@ const (
 	pageSize = 4096
 	// windowSize is the number of bytes mapped at a time.
 	windowSize = 1 << 20
-	// After oftenWritten writes between two syncs, sync expects the same load again. It prepares as
-	// many pages as were written, up to mostAhead.
+	// If there were oftenWritten writes between two syncs, sync expects the same load again. It
+	// marks as many following pages dirty in advance as were written, up to mostAhead.
 	oftenWritten = 8
 	mostAhead    = 16
 )
@@ -53,7 +53,7 @@ func (m *pages) write(f *os.File, p []byte, off int64) error {
 				return nil
 			}
 		}
-		m.never = true // write(2) below reports the error, if there is one
+		m.never = true // stop using the mapping; if the file is at fault, write(2) below reports that
 	}
 	_, err := f.WriteAt(p, off)
 	m.changed()

@@ -39,11 +39,11 @@ func TestWritePageKilled(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		_, err = out.Read(make([]byte, 1)) // it has begun
+		_, err = out.Read(make([]byte, 1)) // wait until the child process has started writing
 		if kerr := cmd.Process.Kill(); err != nil || kerr != nil {
 			t.Fatal(err, kerr)
 		}
-		_ = cmd.Wait() // killed
+		_ = cmd.Wait() // the error only says that the process was killed
 		if _, err := f.ReadAt(page, 4096); err != nil {
 			t.Fatal(err)
 		}

@@ -18,11 +18,11 @@ const freeStep = 2 << 20
 func Pin(ctx context.Context, path string, remove func() error) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
-		return remove() // the removal frees it
+		return remove() // the file cannot be held open, so its blocks are freed all at once
 	}
-	defer f.Close() // frees the rest
+	defer f.Close() // closing frees the file's remaining blocks
 	if err := remove(); err != nil {
-		return err // a power cut may bring the name back
+		return err // leave the contents alone: the file may still be in use after a restart
 	}
 	for size := orphanSize(f) - freeStep; size > 0 && ctx.Err() == nil; size -= freeStep {
 		began := time.Now()

@@ -7,8 +7,8 @@ import (
 	"petiole/storage"
 )
 
-// Appending copies a record once, into the buffer of the open batch, which is then written as it
-// is.
+// Appending copies a record only once, into the buffer of the batch being filled. That buffer is
+// later written to the file as it is.
 
 // Append adds one record, the concatenation of parts, to the open batch and returns its LSN. It
 // copies the parts. It starts no commit, unless it must wait because MaxPending is exceeded.
@@ -136,8 +136,8 @@ type batch struct {
 }
 
 // reserve returns the batch for a record of need bytes, and the record's buffer in it. makeRoom
-// must have succeeded. Batches are cut consecutively from a slab, so they waste no memory except
-// padding. A large record gets its own buffer.
+// must have succeeded. Batches are consecutive parts of one large buffer (the slab), so they waste
+// no memory except padding. A large record gets its own buffer.
 func (l *Log) reserve(need int) (*batch, []byte) {
 	p := l.pend
 	if l.open {
@@ -161,18 +161,19 @@ func (l *Log) reserve(need int) (*batch, []byte) {
 	p.batches = append(p.batches, batch{buf: buf[:batchHeaderSize+need], first: l.next})
 	b := &p.batches[len(p.batches)-1]
 	if !l.open {
-		b.buf = buf // the batch is closed, so include its padding
+		b.buf = buf // no more records will join this batch, so include its padding
 		return b, buf[batchHeaderSize : batchHeaderSize+need]
 	}
 	return b, b.buf[batchHeaderSize:]
 }
 
-// slabLen returns the slab size. Any batch cut from a slab must fit a segment.
+// slabLen returns the size of the buffer that batches are carved from. It is small enough that any
+// such batch fits a segment.
 func (l *Log) slabLen() int {
 	return int(min(slabSize, l.o.SegmentSize-minSegmentFor(0)))
 }
 
-// closeBatch pads the open batch.
+// closeBatch pads the batch being filled to whole sectors. Later records start a new batch.
 func (l *Log) closeBatch() {
 	if !l.open {
 		return

@@ -18,7 +18,7 @@ type liveFile struct {
 	size   int64
 }
 
-// chain is the result of linking the live files into a log.
+// chain is the result of ordering a directory's segment files into one log.
 type chain struct {
 	segs   []*segment // the log's segments, oldest first
 	out    []liveFile // files that are unusable or belong to another log
@@ -29,8 +29,8 @@ type chain struct {
 	after *Lost
 }
 
-// link joins live files, sorted by number, into a chain. It sets each segment's gap, and the end of
-// a segment that should have been sealed.
+// link joins segment files, sorted by number, into a chain. For each segment it records any records
+// missing before it, and it works out the end of a segment whose footer is missing.
 func link(files []liveFile) chain {
 	c := chain{}
 	c.logID = majority(files)
@@ -83,7 +83,8 @@ func (c *chain) join(f, missing *liveFile) error {
 	if len(c.segs) == 0 {
 		switch {
 		case missing != nil && s.hdr.first > 1:
-			// The first LSN of the missing file is unknown.
+			// The file before this segment is unusable and its first LSN is unknown, so report all
+			// earlier LSNs as possibly lost.
 			s.gap = &Lost{First: 1, Last: s.hdr.first - 1, Uncertain: true, Before: true, Room: RoomLog, File: missing.path, Reason: reason(missing.damage)}
 		case s.hdr.first > s.hdr.prev:
 			s.gap = &Lost{First: s.hdr.prev, Last: s.hdr.first - 1, Uncertain: true, Before: true, Room: RoomSegment, File: s.path, Offset: 72, Reason: earlierLoss}
@@ -105,7 +106,8 @@ func (c *chain) join(f, missing *liveFile) error {
 		last.missingFooter, last.next, last.end = true, next, batchLimit(last.size, &last.hdr)
 	}
 	if s.hdr.first > next {
-		// The log skips LSNs on purpose only after a loss of unknown size.
+		// LSNs are missing between the two segments. If the header shows that the log skipped them
+		// on purpose, it did so after a loss of unknown size, so the gap is uncertain.
 		s.gap = &Lost{First: next, Last: s.hdr.first - 1, Uncertain: s.hdr.prev == next, File: s.path, Offset: 72, Reason: earlierLoss}
 		if s.gap.Uncertain {
 			s.gap.Room = RoomSegment
@@ -145,7 +147,8 @@ func (l *Log) Expect(from storage.LSN) {
 	gap := Lost{Last: s.hdr.first - 1, Room: RoomLog, File: s.path, Offset: 32, Reason: "the oldest files of the log are missing"}
 	if s.gap != nil {
 		gap = *s.gap
-		// If only the start of the gap was unknown, its size is now certain.
+		// from gives the gap's start. So its size is now certain, unless the log skipped LSNs on
+		// purpose after an earlier loss.
 		gap.Uncertain = s.hdr.prev < s.hdr.first
 	}
 	gap.Before, gap.First = true, from

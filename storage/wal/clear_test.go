@@ -37,7 +37,7 @@ func testClearAhead(t *testing.T) {
 		for before := l.Stats().Segments; l.Stats().Segments == before; commits++ {
 			put(t, l, record(commits, 100))
 		}
-		commits-- // the last one is in the next segment
+		commits-- // the last commit went to the next segment
 		mu.Lock()
 		defer mu.Unlock()
 		return writes[name] - commits - 1
@@ -49,7 +49,7 @@ func testClearAhead(t *testing.T) {
 		t.Fatal(err)
 	}
 	fill(dir + "/0000000000000002.wal")
-	// One commit is in it already.
+	// Subtract the commit that the previous fill already wrote to this segment.
 	if got := fill(dir+"/0000000000000003.wal") - 1; got != 0 {
 		t.Errorf("a file that has been written before got %d writes beside the commits", got)
 	}

@@ -43,7 +43,7 @@ func (l *Log) Close() error {
 	defer l.fileMu.Unlock()
 	l.watch.stop()
 	if failed == nil {
-		failed = l.syncErr // the syncer may have failed meanwhile
+		failed = l.syncErr // the background sync goroutine may have failed meanwhile
 	}
 	if failed != nil || err != nil {
 		return errors.Join(failed, l.active.closeFile())
@@ -87,19 +87,19 @@ func (l *Log) trimAll() error {
 	l.mu.Unlock()
 	switch {
 	case !room:
-		return nil // harmless: the next start reads some unneeded records
+		return nil // no file for a new segment; the next start just reads some unneeded records
 	case err != nil:
 		return err
 	}
 	return l.trim(l.trimBelow)
 }
 
-// closeActive ends the active segment with a closing mark, if there is room. Without the mark, the
-// next start recovers as after a crash.
+// closeActive ends the active segment with a closing mark (an empty batch that shows a clean stop),
+// if there is room. Without the mark, the next start recovers as after a crash.
 func (l *Log) closeActive() error {
 	s := l.active
 	if s.sealed {
-		return nil // there was no space for another segment
+		return nil // a sealed segment takes no mark; it is active only because the disk was full
 	}
 	// The mark states that everything before it is durable, so sync first.
 	if l.durable.Load() < uint64(l.activeNext-1) {

@@ -25,9 +25,9 @@ type commitGroup struct {
 	bytes   int64
 	last    storage.LSN
 	state   groupState
-	kicked  bool      // the log's workers must commit the group
+	kicked  bool      // Kick was called, so the log's own goroutines must commit the group
 	waiters int       // goroutines waiting on cond
-	cond    sync.Cond // uses Log.mu; signalled when state is done or a waiter must take over a role
+	cond    sync.Cond // uses Log.mu; signalled when the group is done, or a waiter must write or apply it
 }
 
 func (l *Log) newGroup() *commitGroup {
@@ -109,7 +109,8 @@ func (l *Log) commit() error {
 	return nil
 }
 
-// worker commits kicked groups, and applies the groups that no goroutine waits for.
+// worker is one of the log's own goroutines. It commits the records for which Kick was called, and
+// runs OnCommit for commit groups that no caller waits for.
 func (l *Log) worker() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,8 +130,8 @@ func (l *Log) worker() {
 	}
 }
 
-// lead takes the writer's role and commits the pending group. It is called
-// and returns with mu held.
+// lead makes the calling goroutine the log's only writer, and commits the pending records. It is
+// called and returns with mu held.
 func (l *Log) lead() {
 	g := l.pend
 	l.closeBatch()
@@ -154,7 +155,7 @@ func (l *Log) lead() {
 	l.closeWait()
 	if err != nil {
 		l.fail(err)
-		g.cond.Broadcast() // fail did not wake its waiters, because no list holds g any more
+		g.cond.Broadcast() // l.fail cannot wake g's waiters, because the log no longer refers to g
 		return
 	}
 	if !ackEarly {
@@ -166,8 +167,8 @@ func (l *Log) lead() {
 	l.passOnWriter()
 }
 
-// passOnWriter wakes a goroutine to write the pending group, if the group has waiters or was
-// kicked.
+// passOnWriter wakes a goroutine to write the pending records, if a caller waits for them or Kick
+// was called.
 func (l *Log) passOnWriter() {
 	switch p := l.pend; {
 	case len(p.recs) == 0 || l.writing:
@@ -178,13 +179,13 @@ func (l *Log) passOnWriter() {
 	}
 }
 
-// queue hands a group to the applier.
+// queue adds a commit group to those that wait for OnCommit.
 func (l *Log) queue(g *commitGroup) {
 	g.state = written
 	l.applyQ = append(l.applyQ, g)
 }
 
-// passOnApplier wakes a goroutine to apply the next group.
+// passOnApplier wakes a goroutine to run OnCommit for the next commit group.
 func (l *Log) passOnApplier() {
 	switch {
 	case len(l.applyQ) == 0 || l.applying:
@@ -195,8 +196,8 @@ func (l *Log) passOnApplier() {
 	}
 }
 
-// apply takes the applier's role and runs OnCommit for the oldest written
-// group. It is called and returns with mu held.
+// apply runs OnCommit for the oldest written commit group, while no other goroutine may do so. It
+// is called and returns with mu held.
 func (l *Log) apply() {
 	g := l.applyQ[0]
 	l.applying = true
@@ -231,7 +232,7 @@ func (l *Log) apply() {
 	}
 }
 
-// closeWait wakes Close and Seal after a role has been released.
+// closeWait wakes Close and Seal after a goroutine has finished writing or applying a commit group.
 func (l *Log) closeWait() {
 	l.free.Broadcast()
 	if l.closing {

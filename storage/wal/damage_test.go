@@ -121,7 +121,7 @@ func TestFlippedBits(t *testing.T) {
 					}
 					switch {
 					case lost == 0 && len(got.lost) == 0:
-						none++ // unused space, padding, a copy
+						none++ // the bit was in unused space, padding or a redundant copy
 					case lost == 1 && len(got.lost) == 1:
 						one++
 						x := got.lost[0]
@@ -322,7 +322,7 @@ func TestSkipTo(t *testing.T) {
 				disk.Lose(name)
 			}
 		}
-		for range 2 { // nothing was written after the first
+		for range 2 { // nothing is written after SkipTo, so the second round repeats it
 			l = open(t, disk, nil)
 			before := survey(t, l)
 			if err := l.SkipTo(500); err != nil {
@@ -464,7 +464,7 @@ func testLargeBatchHeaderDamaged(t *testing.T) {
 	put(t, l, "last")
 	disk = disk.Kill()
 	name := disk.Names(".wal")[0]
-	disk.Flip(name, (4096+512+512+20)*8) // "before", the mark, the batch
+	disk.Flip(name, (4096+512+512+20)*8) // skip the segment header, the batch "before" and the mark, to hit the large batch's header
 	l = open(t, disk, size)
 	got := survey(t, l)
 	if len(got.lost) != 1 || got.lost[0].First != large || got.lost[0].Last != large || got.recs[large+1] != "after" || got.next != large+3 {

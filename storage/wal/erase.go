@@ -49,8 +49,9 @@ func (l *Log) Seal(upTo storage.LSN) error {
 			l.free.Wait()
 			continue
 		case len(l.pend.recs) > 0 && (l.pend.recs[0].LSN <= upTo || len(l.plan.files) > 0):
-			// Commit first: pending records must be sealed in, or are planned for the active
-			// segment.
+			// Commit the pending records first. Either they must be in the segment that is being
+			// sealed, or space for them has already been assigned on the assumption that this
+			// segment stays active.
 			if err := l.commit(); err != nil {
 				return err
 			}
@@ -64,7 +65,7 @@ func (l *Log) Seal(upTo storage.LSN) error {
 		}
 		l.writing = true
 		l.mu.Unlock()
-		l.active.begun = l.active.begun.Add(-shortLife) // the segment was not full, so do not grow the next one
+		l.active.begun = l.active.begun.Add(-shortLife) // backdate it, so that the early rollover does not enlarge later segments
 		err := l.rollover()
 		l.mu.Lock()
 		l.writing = false
@@ -77,8 +78,8 @@ func (l *Log) Seal(upTo storage.LSN) error {
 	}
 }
 
-// planNext plans all pending batches into a new segment. If there is no spare file outside the
-// reserve, it releases mu, allocates one and returns false.
+// planNext assigns all pending batches to a new segment. If the only spare files are those reserved
+// for urgent records, it releases mu, allocates one and returns false.
 func (l *Log) planNext() (planned bool, err error) {
 	l.closeBatch()
 	end := int64(segmentHeaderSize)
@@ -149,8 +150,8 @@ func (l *Log) ClearSpares(pace func(bytes int) error) error {
 	}
 }
 
-// clearFile overwrites a spare that the caller has taken. A write error fails the log, because the
-// file would also fail as a segment.
+// clearFile overwrites a spare file that the caller has removed from l.spares. A write error fails
+// the log, because the file would also fail as a segment.
 func (l *Log) clearFile(spare spareFile, pace func(bytes int) error) error {
 	f, err := l.o.FS.Open(spare.path, false)
 	if err != nil {

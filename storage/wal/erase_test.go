@@ -37,7 +37,7 @@ func TestErase(t *testing.T) {
 	l := open(t, disk, func(o *wal.Options) { o.Reserve = 2 })
 	text := []byte("what nobody is to read")
 	holders := func() int { return holders(t, disk, text) }
-	for range 3 { // the second time in a file that has been overwritten
+	for range 3 { // later rounds reuse a file that has already been overwritten
 		lsn, err := l.Append(1, nil, text)
 		if err := errors.Join(err, l.Commit()); err != nil {
 			t.Fatal(err)

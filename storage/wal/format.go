@@ -239,7 +239,7 @@ func decodeSegmentHeader(name string, b []byte) (h segmentHeader, err error) {
 // batchHeader is the header of a batch, or a footer.
 type batchHeader struct {
 	kind    uint8
-	flags   uint8 // flags of a mark
+	flags   uint8 // markClosing or markLarge, if the batch is a mark (has no records)
 	epoch   uint64
 	first   storage.LSN // footer: the LSN that follows
 	durable storage.LSN
@@ -252,7 +252,8 @@ type batchHeader struct {
 
 func (h *batchHeader) last() storage.LSN { return h.first + storage.LSN(h.count) - 1 }
 
-// batchRoom returns the space that a batch of that size takes in a segment, including its mark.
+// batchRoom returns the space that a batch of that size takes in a segment, including the marker
+// sector that precedes a large batch.
 func batchRoom(size int64) int64 {
 	if size > largeBatch {
 		return size + sectorSize
@@ -291,8 +292,8 @@ func decodeBatchHeader(b []byte, epoch, num uint64) (h batchHeader, ok bool) {
 	return decodeAnyBatchHeader(b, num)
 }
 
-// decodeAnyBatchHeader is like decodeBatchHeader, for a segment whose epoch is unknown. Segment
-// numbers are never reused, so the number alone identifies the segment's batches.
+// decodeAnyBatchHeader is like decodeBatchHeader, for a segment whose random ID (epoch) is unknown.
+// Segment numbers are never reused, so the number alone identifies the segment's batches.
 func decodeAnyBatchHeader(b []byte, num uint64) (h batchHeader, ok bool) {
 	le := binary.LittleEndian
 	if len(b) < batchHeaderSize || !bytes.Equal(b[:4], []byte(batchMagic)) || le.Uint64(b[48:]) != num ||
@@ -383,7 +384,7 @@ func recordLen(b []byte) (int, bool) {
 // order. The records' Data aliases payload. The entries in lost have no file or offset.
 func decodeRecords(recs []Record, lost []Lost, payload []byte, h *batchHeader, seed uint32) ([]Record, []Lost) {
 	whole := payload
-	var sums *crcspan.Sums         // prefix checksums of whole
+	var sums *crcspan.Sums         // checksums of the payload's prefixes, for searching it after damage
 	trusted, asked := false, false // whether the record headers are intact, and whether that was checked
 	end := h.first + storage.LSN(h.count)
 	for lsn := h.first; lsn < end; lsn++ {
@@ -435,7 +436,7 @@ func headersIntact(payload []byte, h *batchHeader) bool {
 // forge a record inside a message, because the epoch is unknown to it. Nor can it slow down the
 // search, which takes constant time per offset, whatever length is stored there.
 func findRecord(payload []byte, sums *crcspan.Sums, from int, lo, end storage.LSN, seed uint32) (storage.LSN, int) {
-	sum := func(at, n int) uint32 { // like recordSum, but extracts the LSN term
+	sum := func(at, n int) uint32 { // stored XOR computed checksum: LSN × lsnMix for an intact record
 		return binary.LittleEndian.Uint32(payload[at:]) ^ sums.Update(seed, at+4, at+n)
 	}
 	for at := from + 1; lo < end && at+recordHeaderSize <= len(payload); at++ {

@@ -18,7 +18,7 @@ type SegmentInfo struct {
 	File    string      // path
 	First   storage.LSN // LSN of the first record that it holds or would hold
 	Next    storage.LSN // LSN after the last record
-	Durable storage.LSN // highest LSN that a batch or mark records as synced
+	Durable storage.LSN // highest LSN that any batch header in the segment records as synced
 	Size    int64       // file size in bytes
 	Used    int64       // bytes of header and batches; the rest is preallocated
 	Batches int         // number of batches, excluding marks
@@ -94,7 +94,7 @@ func ScanSummaries(dir string, fn func(Record) error, summary func(*SegmentSumma
 		fi, err := e.Info()
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			// The log is in use, and has renamed the spare to a segment.
+			// Skip the file: a running log has just renamed this spare file to a segment.
 		case err != nil:
 			return nil, fmt.Errorf("scan log: %w", err)
 		case spare:
@@ -116,8 +116,8 @@ func ScanSummaries(dir string, fn func(Record) error, summary func(*SegmentSumma
 		}
 		si.First, si.Next, si.Created = f.s.hdr.first, f.s.hdr.first, time.Unix(0, f.s.hdr.created)
 		si.Used, si.Sealed = segmentHeaderSize, f.s.sealed
-		// The power may fail between the creation of a segment and the footer
-		// of the one before.
+		// A missing footer is no damage if the next segment is the last one and empty: the power
+		// may have failed between creating that segment and writing this footer.
 		fresh := at == len(c.segs)-2 && c.after == nil && in.isEmpty(c.segs[at+1])
 		err := in.segment(f.s, &si, fresh)
 		in.info.Segments = append(in.info.Segments, si)

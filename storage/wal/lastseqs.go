@@ -2,12 +2,12 @@ package wal
 
 import "petiole/storage"
 
-// lastSeqs tracks each group's last sequence. Every record carries that value, so that the records
-// after damage reveal how many sequences were lost. A record with a destroyed header leaves no
-// other trace.
+// lastSeqs tracks the last message sequence of each stream (group). Every record carries that
+// value, so that the records after damage reveal how many sequences were lost. A record with a
+// destroyed header leaves no other trace.
 type lastSeqs struct {
 	groups map[storage.GroupID]*lastSeq
-	recent *lastSeq // cached entry of group
+	recent *lastSeq // the most recently used entry, which belongs to the group in the field group
 	group  storage.GroupID
 	// lastUnknown is the LSN of the last record whose group is not tracked, or that was written
 	// before Open.

@@ -52,7 +52,7 @@ func TestLastSequences(t *testing.T) {
 	put("1") // appended before the refusal is known
 	commit()
 	l.CorrectLast(&committed[4], 1<<32+14)
-	l.CorrectLast(&committed[5], 1<<32+15) // appended before the correction
+	l.CorrectLast(&committed[5], 1<<32+15) // no effect: this record was appended before the previous correction
 	put("1")
 	commit()
 	l.CorrectLast(&committed[6], 1<<32+16)

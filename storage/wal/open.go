@@ -177,7 +177,7 @@ func (l *Log) endSegment(s *segment) error {
 		l.o.Log.Error("the log is damaged and continues with its readable records", "err",
 			&CorruptError{s.path, sc.pos, fmt.Sprintf("the records from LSN %d to %d cannot be read, and the footer is missing", sc.next, s.next-1)})
 		s.damaged = true
-		return nil // leave the damaged file unchanged
+		return nil // write no footer into a damaged file
 	}
 	s.pos, s.batches = sc.pos, batches
 	return l.seal(s, s.next, false)
@@ -212,7 +212,7 @@ func (l *Log) begin(c *chain) error {
 			last.damaged = true
 			c.after = &Lost{Uncertain: true, File: last.path, Offset: last.size, Reason: fmt.Sprintf("the file is truncated, %d bytes are missing", missing)}
 			if t.torn || t.end+sectorSize > last.size {
-				c.after.Room = last.hdr.length - t.end // otherwise the batches ended before the truncation
+				c.after.Room = last.hdr.length - t.end // the truncation may have cut off batches, of at most this many bytes
 			}
 			l.o.Log.Error("the log is damaged and continues with its readable records", "err", &CorruptError{last.path, last.size, c.after.Reason})
 		}
@@ -258,7 +258,8 @@ func (l *Log) begin(c *chain) error {
 	case last == nil:
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	case last.sealed:
-		// The sealed segment can only be read. The next segment will record the gap.
+		// The disk is too full for a new segment, and the last one is sealed and takes no writes.
+		// Remember the lost records, so that the next segment records them.
 		l.nextGap = c.after
 		return nil
 	default:
@@ -284,14 +285,15 @@ func (l *Log) begin(c *chain) error {
 	return l.seal(last, last.next, !last.damaged)
 }
 
-// resume continues in a segment that ends in a closing mark. It writes another mark before anything
-// else.
+// resume continues writing in a segment that was closed cleanly. It first writes a mark (a batch
+// without records) after the closing one.
 func (l *Log) resume(s *segment, t *tail) error {
 	l.active, l.activeNext = s, t.next
 	if err := l.writeMark(uint64(t.next-1), 0); err != nil {
 		return err
 	}
-	// The closing mark may be only in the page cache, marked clean after a failed sync.
+	// Rewrite the closing mark: if its sync failed, it may be only in the page cache, where no
+	// later sync would write it.
 	return l.rewrite(s, t.end-sectorSize, t.end)
 }
 
@@ -356,7 +358,7 @@ func (l *Log) reuseSegment(s *segment, next storage.LSN) error {
 	s.end, s.next = s.pos, next
 	l.active, l.activeNext = s, next
 	if !s.fitsMark(true) {
-		s.full = true // the segment can only be read
+		s.full = true // no room for even a closing mark, so the next record needs a new segment
 		return nil
 	}
 	if err := l.writeMark(uint64(next-1), 0); err != nil {
@@ -371,7 +373,7 @@ func (l *Log) quarantineAll(files []liveFile) error {
 	for _, f := range files {
 		switch err := l.quarantine(f.path); {
 		case vfs.IsNoSpace(err):
-			// The next start finds the file and tries again.
+			// Only warn: the next start finds the file and tries again.
 			l.o.Log.Warn("no space to quarantine a damaged file of the log", "file", f.path, "err", err)
 		case err != nil:
 			return err
@@ -393,14 +395,16 @@ func (l *Log) quarantine(path string) error {
 	return l.o.FS.Rename(path, name)
 }
 
-// adoptSpare keeps a spare of a fitting size for reuse and removes others.
+// adoptSpare keeps a spare file found at the start for reuse if its size fits, and removes it
+// otherwise.
 func (l *Log) adoptSpare(path string) error {
 	fi, err := l.o.FS.Stat(path)
 	if err != nil {
 		return err
 	}
 	if size := fi.Size(); l.keepsSpare(size) {
-		// A copy of the directory may have holes in place of the zeros.
+		// Preallocate the file again: if the directory was copied, the file may have holes in place
+		// of its zeros.
 		f, err := l.o.FS.Open(path, false)
 		if err != nil {
 			return err

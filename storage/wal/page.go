@@ -28,8 +28,8 @@ const (
 	busyTime    = time.Second / 2
 )
 
-// page is the log's last page, while further records may join its batch. It is used in the writer's
-// role, with fileMu held.
+// page is the log's last 4 KiB page, while further records may join its batch. Only the goroutine
+// that is writing the log uses it, with fileMu held.
 type page struct {
 	seg     *segment // nil if there is no shared page
 	pos     int64    // file offset of the batch
@@ -42,13 +42,14 @@ type page struct {
 	crc     uint32 // checksum of the record headers
 
 	busy  bool
-	since time.Time // start of the period in which seen groups arrived; decides busy
+	since time.Time // start of the period in which seen counts commits, to decide whether the log is busy
 	seen  int
 }
 
-// sharesPage reports whether writePage must write g, and if so updates the plan. The records join
-// the last batch or start a new shared one. On true it returns with fileMu held, so that no sync
-// overlaps writePage. The caller holds mu and is taking the writer's role.
+// sharesPage reports whether g is to be written with writePage, into a page that several commits
+// share. If so, it updates the planned write position: the records join the last batch or start a
+// new shared one. On true it returns with fileMu held, so that no sync overlaps writePage. The
+// caller holds mu and is about to become the log's writer.
 func (l *Log) sharesPage(g *commitGroup) bool {
 	s, p, plan := l.active, &l.page, &l.plan
 	if p.seen++; p.seen == busyBatches {
@@ -76,8 +77,8 @@ func (l *Log) sharesPage(g *commitGroup) bool {
 	return true
 }
 
-// writePage writes a batch to the shared page, after sharesPage returned true. The caller has the
-// writer's role.
+// writePage writes a batch into the page that several commits share, after sharesPage returned
+// true. The caller is the log's current writer.
 func (l *Log) writePage(b *batch) error {
 	defer l.fileMu.Unlock()
 	s, p := l.active, &l.page

@@ -237,7 +237,7 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 	var recs []Record
 	var lost []Lost
 	large := false                     // a large batch follows
-	looked, behind := false, t.durable // behind is the highest durable LSN recorded after the first bad batch
+	looked, behind := false, t.durable // behind is the highest LSN that headers after the first bad batch record as synced
 	for {
 		pos, next := s.pos, s.next
 		b, payload, bad, err := s.step()
@@ -246,7 +246,8 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 		}
 		complete := bad == ""
 		if complete && b.kind == kindFooter {
-			// Sealed, but the file was not shortened to the footer.
+			// The log ends in a footer before the end of the file: the segment was sealed, but the
+			// file was not shortened.
 			t.durable = b.durable
 			t.end, t.next, t.redo = s.pos, s.next, s.pos
 			return t, nil
@@ -300,7 +301,8 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 			if found && (s.next <= behind+1 || gone) {
 				continue
 			}
-			// Later batches are not known to be durable, and must not follow a gap.
+			// End the log here. Later batches are not known to be durable, and must not be replayed
+			// after a gap.
 			if next = max(next, behind+1); gone && !found {
 				t.more = (size - pos) / recordHeaderSize
 			}

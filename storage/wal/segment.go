@@ -22,8 +22,8 @@ const (
 	damagedSuffix = ".damaged-" // quarantined; followed by Unix seconds
 )
 
-// segment is one live file of the log. Once it is sealed, only pos, batches, damaged and file
-// change.
+// segment is one file of the log. Once it is sealed (has its footer), only pos, batches, damaged
+// and file change.
 type segment struct {
 	hdr           segmentHeader
 	path          string
@@ -41,11 +41,11 @@ type segment struct {
 	damaged bool
 	// copyOnWrite is set if overwriting the file needs new space. Such a file is not recycled.
 	copyOnWrite bool
-	// held is spareFile.holds of the file when the segment was created. Parts that were not
-	// overwritten since may still hold those records.
+	// held is the LSN of the oldest record from the file's earlier use that may remain in it, in
+	// parts not overwritten since. It is copied from spareFile.holds.
 	held storage.LSN
 
-	// These fields belong to the active segment, and are used only in the writer's role.
+	// These fields are used only for the active segment, and only by the log's current writer.
 	file    vfs.File
 	pos     int64 // where the next batch goes
 	batches uint32
@@ -66,8 +66,8 @@ func parseSegmentName(name, suffix string) (uint64, bool) {
 	return n, err == nil && n > 0
 }
 
-// tailRoom is the space kept free at the end of a segment, for the mark written at a start, the
-// closing mark and the footer.
+// tailRoom is the space kept free at the end of a segment: a sector each for the marker batch
+// written at a start, the one written on close, and the footer.
 const tailRoom = 3 * sectorSize
 
 // room returns the offset that batches must not go past.
@@ -81,7 +81,8 @@ func (s *segment) room() int64 {
 // fits reports whether a batch of the given size can be written.
 func (s *segment) fits(size int64) bool { return s.pos+size <= s.room() }
 
-// fitsMark reports whether a mark can be written.
+// fitsMark reports whether the segment has room for a mark, which is a one-sector batch without
+// records.
 func (s *segment) fitsMark(closing bool) bool {
 	end := s.room() + sectorSize
 	if closing {
@@ -106,10 +107,10 @@ func batchLimit(size int64, h *segmentHeader) int64 {
 // retried.
 var errDirFull = errors.New("no room in the log's directory")
 
-// createSegment turns a spare into a segment. It syncs the header before the file gets its live
-// name, so every live segment has one. The header has a new epoch, so the spare's old contents
-// cannot be mistaken for records. prev is the LSN that follows the previous segment. A summary that
-// is not nil is written with the header.
+// createSegment turns a preallocated spare file into a segment. It syncs the header before the file
+// gets its ".wal" name, so every segment has one. The header has a new random ID (epoch), so the
+// file's old contents cannot be mistaken for records. prev is the LSN that follows the previous
+// segment. A summary that is not nil is written with the header.
 func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN, summary *SegmentSummary) (*segment, error) {
 	s := &segment{
 		hdr: segmentHeader{
@@ -161,7 +162,7 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 		return nil, err
 	}
 	if s.copyOnWrite = !s.file.InPlace(); s.copyOnWrite {
-		s.blank = s.size // nothing is gained by writing zeros ahead
+		s.blank = s.size // disable clearAhead: writing zeros ahead gains nothing with copy-on-write
 	}
 	return s, nil
 }
@@ -183,7 +184,7 @@ func (l *Log) seal(s *segment, next storage.LSN, shorten bool) error {
 		}
 		s.size = s.pos + sectorSize
 	}
-	s.size = max(s.size, s.pos+sectorSize) // the file may have been truncated after the last batch
+	s.size = max(s.size, s.pos+sectorSize) // make room for the footer if the file was truncated after the last batch
 	s.end, s.next = s.pos, next
 	b := make([]byte, sectorSize)
 	footer := batchHeader{

@@ -393,7 +393,7 @@ func TestSyncNotTriedAgain(t *testing.T) {
 		if err := l.Commit(); err != nil {
 			t.Fatal(err)
 		}
-		// Do not fail the sync of a spare that is allocated meanwhile.
+		// Fail only the sync of a segment, not that of a spare file that is allocated meanwhile.
 		fail := simfs.FailNth(simfs.OpSync, 1, syscall.EIO)
 		disk.SetHook(func(op simfs.Op, name string) error {
 			if !strings.HasSuffix(name, ".wal") {

@@ -64,18 +64,18 @@ func (c class) waits() bool { return c == plain || c == urgent }
 
 // plan records where the appended records will be written. It is guarded by mu.
 type plan struct {
-	files    []spareFile // files for batches that do not fit the active segment; the writer takes them in order
+	files    []spareFile // files for the batches that do not fit the active segment, in order of use
 	pos, end int64       // offset of the next batch, and its limit, in the last of files or else the active segment
-	reserve  bool        // that file was taken from the reserve
+	reserve  bool        // the last of files is one of those reserved for urgent records
 }
 
-// restart begins the plan at the end of the active segment.
+// restart makes the next batch go to the current end of the active segment s.
 func (p *plan) restart(s *segment) {
 	*p = plan{pos: s.pos, end: max(s.room(), s.pos)}
 }
 
-// makeRoom plans space for a record of need bytes, including its header, and reports whether there
-// is any. If a batch is still open afterwards, the record extends it.
+// makeRoom assigns a place in a segment to a record of need bytes, including its header, and
+// reports whether there is one. If a batch is still open afterwards, the record extends it.
 func (l *Log) makeRoom(need int, c class) bool {
 	if c == plain && l.unwritten != nil {
 		return false
@@ -117,7 +117,7 @@ func (l *Log) waitRoom(need int, c class) error {
 	large := func() bool { return slices.ContainsFunc(l.spares, func(f spareFile) bool { return f.size >= size }) }
 	switch {
 	case size > min(minAutoSegment, l.o.SegmentSize) && size > l.segmentSize() && !large():
-		// The record does not fit a segment of the usual size.
+		// The record does not fit a segment of the usual size, so allocate a larger file for it.
 		l.mu.Unlock()
 		spare, err := l.allocate(size, l.o.KeepFree)
 		l.mu.Lock()
@@ -141,8 +141,9 @@ func (l *Log) waitRoom(need int, c class) error {
 	return nil
 }
 
-// takeSpare takes the smallest spare of at least the given size. Among equals it prefers recycled
-// files, and among those cleared ones. It is called from Open, or with mu held.
+// takeSpare takes the smallest spare file of at least the given size. Among equals it prefers
+// recycled files, and among those the ones whose old records have been overwritten. It is called
+// from Open, or with mu held.
 func (l *Log) takeSpare(size int64) (spareFile, bool) {
 	best := -1
 	for i, f := range l.spares {
@@ -176,7 +177,8 @@ func (l *Log) fitsSpare(size int64) bool {
 		size >= min(minAutoSegment, l.o.SegmentSize) && size >= l.usual/2
 }
 
-// takeFresh takes a fresh spare of at most the given size, so that a recycled one can replace it.
+// takeFresh takes a never-written spare file of at most the given size, so that a recycled one,
+// which syncs faster, can replace it.
 func (l *Log) takeFresh(size int64) (spareFile, bool) {
 	for i, f := range l.spares {
 		if f.fresh && f.size <= size {
@@ -264,8 +266,9 @@ func (l *Log) fill(path string, size int64, durable bool) error {
 	return errors.Join(err, f.Close())
 }
 
-// wantsSpares reports whether the allocator has work. One file beyond the reserve is needed once
-// the active segment is half full, and whenever the disk is known to be full.
+// wantsSpares reports whether the allocator should create another spare file. Besides the files
+// reserved for urgent records, one is needed once the active segment is half full, and whenever the
+// disk is known to be full.
 func (l *Log) wantsSpares() bool {
 	want := l.o.Reserve
 	if l.full != nil || l.plan.pos > l.plan.end/2 || l.starved > 0 {

@@ -75,7 +75,7 @@ func TestFullDisk(t *testing.T) {
 				if !errors.Is(err, wal.ErrNoSpace) || errors.Is(err, storage.ErrFailed) {
 					t.Fatalf("the disk is full, but Append says %v", err)
 				}
-				synctest.Wait() // Append fails before OnSpace is called
+				synctest.Wait() // wait for OnSpace, which is called only after Append has failed
 				s := l.Space()
 				if !s.Full || !vfs.IsNoSpace(s.Err) || s.Reserve < 2*(smallSeg-8192) || s.Room > 2000 {
 					t.Fatalf("state: %+v", s)
@@ -268,7 +268,7 @@ func TestAllocationFails(t *testing.T) {
 				}
 				l.Commit()
 			}
-			synctest.Wait() // Append fails before OnSpace is called
+			synctest.Wait() // wait for OnSpace, which is called only after Append has failed
 			if got := space.get(); len(got) != 1 || !got[0] {
 				t.Fatalf("operation %d: OnSpace was told %v", op, got)
 			}
@@ -329,7 +329,7 @@ func TestRealFullDisk(t *testing.T) {
 	if !errors.Is(err, wal.ErrNoSpace) || n < 300 || !<-changes {
 		t.Fatalf("after %d records: %v", n, err)
 	}
-	// Not even a byte is left.
+	// Fill the rest of the disk, so that not even a byte is left.
 	ballast, err := os.Create(filepath.Join(mnt, "ballast"))
 	if err != nil {
 		t.Fatal(err)

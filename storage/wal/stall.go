@@ -6,12 +6,13 @@ import (
 	"time"
 )
 
-// watchRole identifies a role that writes or syncs. Each role makes one call at a time.
+// watchRole identifies whose file operation the watchdog times: the log's writer or the background
+// sync goroutine. Each makes one call at a time.
 type watchRole uint8
 
 const (
-	watchWrite watchRole = iota // writer's role
-	watchSync                   // the syncer
+	watchWrite watchRole = iota // the goroutine that is writing batches
+	watchSync                   // the background sync goroutine
 	watchTrim
 	watchAlloc
 	watchers

@@ -113,13 +113,13 @@ func readSummary(r io.ReaderAt, h *segmentHeader) (*SegmentSummary, error) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, nil // an unreadable summary loses no records
+		return nil, nil // ignore the read error: no record is lost with a summary
 	}
 	return decodeSummary(b[:n], h), nil
 }
 
-// summary returns the summary as of the last written batch. All written batches must be durable.
-// The caller has the writer's role and does not hold mu.
+// summary returns the segment summary as of the last written batch. All written batches must be
+// durable. The caller is the log's current writer and does not hold mu.
 func (l *Log) summary() *SegmentSummary {
 	type known struct {
 		GroupLast
@@ -132,7 +132,8 @@ func (l *Log) summary() *SegmentSummary {
 		list = append(list, known{GroupLast{g, s.seq}, s.used})
 	}
 	quiet := l.lastSeqs.lastUnknown + 1
-	// These records do not change while the writer's role is held.
+	// Collect the records that are not written yet. They can be read after mu is released, because
+	// no other goroutine writes the log meanwhile.
 	unwritten := [][]Record{l.pend.recs[:len(l.pend.recs):len(l.pend.recs)]}
 	if l.inflight != nil {
 		unwritten = append(unwritten, l.inflight.recs)
@@ -161,7 +162,7 @@ func (l *Log) summary() *SegmentSummary {
 }
 
 // writeSummary overwrites the active segment's summary. It needs no sync, because losing it loses
-// no records. The caller has the writer's role and does not hold mu.
+// no records. The caller is the log's current writer and does not hold mu.
 func (l *Log) writeSummary() error {
 	s := l.active
 	defer l.watch.end(l.watch.begin(watchWrite, "write", s.path))
@@ -193,7 +194,7 @@ func (l *Log) summaryDue() {
 		return
 	}
 	if l.recorded >= d || l.active.sealed {
-		return // already recorded, or the next segment will record it
+		return // a header already records this durable LSN, or the next segment's summary will
 	}
 	l.writing = true
 	l.mu.Unlock()

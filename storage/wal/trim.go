@@ -16,7 +16,7 @@ func (l *Log) Trim(below storage.LSN) error {
 	l.trimMu.Lock()
 	defer l.trimMu.Unlock()
 	l.mu.Lock()
-	l.trimBelow = max(l.trimBelow, min(below, l.next)) // future records are still needed
+	l.trimBelow = max(l.trimBelow, min(below, l.next)) // cap it at l.next, so that records appended later are not trimmed
 	err := l.usable()
 	l.mu.Unlock()
 	if err != nil {
@@ -38,7 +38,8 @@ func (l *Log) Horizon(keep int64) storage.LSN {
 }
 
 func (l *Log) trim(below storage.LSN) error {
-	// Choose the trim point once. A segment sealed later must stay, because the owner expects it.
+	// Choose the trim point once, before reporting it to OnTrim. A segment sealed later must stay,
+	// because the owner expects all records from the reported LSN on.
 	below = l.trimPoint(min(below, l.Applied()+1))
 	if err := l.reportTrim(below); vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed) {
 		return nil // retried in the next call
@@ -52,7 +53,8 @@ func (l *Log) trim(below storage.LSN) error {
 			return l.err
 		}
 		s := l.segs[0]
-		// A segment is sealed before its successor is listed.
+		// Stop at the active segment, or at one with needed records. Any segment that has a
+		// successor is sealed, so its s.next is final.
 		if len(l.segs) == 1 || s.next > below {
 			l.mu.Unlock()
 			return nil

@@ -187,19 +187,19 @@ type Log struct {
 	writing   bool
 	applying  bool
 	unapplied int64     // bytes appended for which OnCommit has not returned
-	blocked   int       // appends waiting on space because of MaxPending
+	blocked   int       // number of appends that wait because MaxPending is exceeded
 	space     sync.Cond // signalled when unapplied falls or files have room
 	work      sync.Cond // signalled when a worker has work
-	free      sync.Cond // signalled when a role is released; Seal waits on it
-	slab      []byte    // buffer that batches are cut from; free from slabOff on
+	free      sync.Cond // signalled when writing or applying becomes false; Seal waits on it
+	slab      []byte    // large buffer that holds consecutive batches; unused from slabOff on
 	slabOff   int
-	open      bool // the last batch of pend can still grow in slab
+	open      bool // more records can still join the last pending batch
 	freeRecs  [][]Record
 	lazy      *time.Timer
 	lazyArmed bool
 	idle      *time.Timer
 	idleArmed bool
-	idleSeen  uint64     // value of durable when idle was armed
+	idleSeen  uint64     // value of durable when the idle timer was set
 	segs      []*segment // oldest first; the last is the active one
 	lastSeqs  lastSeqs
 
@@ -214,7 +214,7 @@ type Log struct {
 	fullSince time.Time
 	noRetry   bool // the allocator pauses until tryAgain
 
-	// Used only in the writer's role.
+	// Only the log's current writer uses the following fields.
 	active     *segment
 	activeNext storage.LSN // LSN that follows the last batch written
 	recorded   uint64      // highest durable LSN in a header of the active segment
@@ -222,7 +222,7 @@ type Log struct {
 	pristine   bool        // nothing has been written since Open
 	page       page
 
-	fileMu  sync.Mutex // held to sync the active file outside the writer's role, and to replace it
+	fileMu  sync.Mutex // held to replace the active file, and to sync it without being the log's writer
 	syncErr error      // under fileMu: a sync has failed, and a retry would falsely succeed
 	trimMu  sync.Mutex
 	// trimBelow is the highest LSN passed to Trim. It is guarded by trimMu.

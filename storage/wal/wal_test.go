@@ -857,7 +857,7 @@ func TestKickOrCommit(t *testing.T) {
 		disk.SetHook(func(op simfs.Op, _ string) error { <-gate; return nil })
 		one("two")
 		lsn = one("at a time")
-		l.KickOrCommit() // the disk is blocked, so a commit would not return
+		l.KickOrCommit() // must not commit here: the disk is blocked, so that would hang
 		synctest.Wait()
 		lsn = max(lsn, one("while one is on its way"))
 		l.KickOrCommit()

@@ -9,10 +9,11 @@ import (
 	"petiole/storage/vfs"
 )
 
-// The writer's role writes batches to the active segment, and rolls over to the next one.
+// This file writes batches to the active segment, and rolls over to the next one. One goroutine at
+// a time does this; it is called the log's writer.
 
 // writeGroup writes batches up to the given LSN and, unless SyncInterval is set, syncs them. The
-// caller has the writer's role.
+// caller is the log's current writer.
 func (l *Log) writeGroup(batches []batch, last storage.LSN) error {
 	for i := range batches {
 		b := &batches[i]
@@ -64,8 +65,8 @@ func (l *Log) setWritten(last storage.LSN) {
 	}
 }
 
-// writeMark writes a mark that records the given durable LSN. The segment must have room for it.
-// The caller has the writer's role.
+// writeMark writes a mark, which is a batch without records, that records the given durable LSN.
+// The segment must have room for it. The caller is the log's current writer.
 func (l *Log) writeMark(durable uint64, flags uint8) error {
 	s := l.active
 	b := make([]byte, sectorSize)
@@ -81,7 +82,7 @@ func (l *Log) writeMark(durable uint64, flags uint8) error {
 	return nil
 }
 
-// write appends a batch to the active segment. The caller has the writer's role.
+// write appends a batch to the active segment. The caller is the log's current writer.
 func (l *Log) write(s *segment, b []byte) error {
 	defer l.watch.end(l.watch.begin(watchWrite, "write", s.path))
 	if err := l.writeAt(s.file, b, s.pos); err != nil {
@@ -143,9 +144,9 @@ const clearAhead = 64 << 10
 
 var zeros [clearAhead]byte
 
-// rollover starts the next segment in its planned file and seals the active one, which makes all
-// its records durable. The footer is written last, because it states that a next segment exists.
-// The caller has the writer's role.
+// rollover starts the next segment in the file assigned to it and seals the active one, which makes
+// all its records durable. The footer is written last, because it states that a next segment
+// exists. The caller is the log's current writer.
 func (l *Log) rollover() error {
 	defer l.watch.end(l.watch.begin(watchWrite, "next segment after", l.active.path))
 	l.fileMu.Lock()
@@ -171,7 +172,8 @@ func (l *Log) rollover() error {
 	summary := l.summary()
 	n, err := l.createSegment(spare, s.hdr.num+1, prev, l.activeNext, summary)
 	for told := false; errors.Is(err, errDirFull) && l.mayWait(); told = true {
-		// The file has its blocks, but the directory has to grow.
+		// The file's space is allocated, but the disk is too full for its new directory entry. Warn
+		// once, and retry.
 		if !told {
 			l.o.Log.Warn("no room for the name of a log segment, appended records wait; make room on the file system", "err", err)
 		}

@@ -77,8 +77,9 @@ func open(path string, o bbolt.Options) (db *bbolt.DB, err error) {
 	}
 	defer func() {
 		if err != nil && file != nil {
-			// A panic in bbolt leaves the file open and mapped, and the mapping keeps the lock.
-			// After an ordinary error the file is already closed.
+			// If bbolt panicked, the file is still open and mapped, and the mapping keeps the file
+			// lock, so release the lock explicitly. After an ordinary error bbolt has already
+			// closed the file.
 			unlock(file)
 			_ = file.Close()
 		}
@@ -125,7 +126,7 @@ func create(path string, o bbolt.Options, init func(*bbolt.Tx) error) error {
 	o.OpenFile = func(name string, flag int, perm os.FileMode) (*os.File, error) {
 		f, err := openFile(name, flag, perm)
 		if err == nil {
-			err = vfs.Inherit(f) // tmp is a new file
+			err = vfs.Inherit(f) // a newly created file must get the owner of its directory
 		}
 		return f, err
 	}

@@ -102,7 +102,7 @@ func TestCheckBranchesReadsBranches(t *testing.T) {
 func TestCheckBranchesFindsLoops(t *testing.T) {
 	for _, where := range []struct {
 		name     string
-		at, down int // index in the root, and in its child unless down is negative
+		at, down int // the child pointer to corrupt: at in the root, then down in that child if not negative
 	}{
 		{"the root leads to itself", 0, -1},
 		{"the root leads to itself, at its end", 1, -1},

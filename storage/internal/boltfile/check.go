@@ -73,7 +73,7 @@ func Scan(path string, v Visitor) error {
 				damaged("bucket %.64q on page %d: %v", e.Key, e.Page, err)
 				return nil
 			}
-			if bucket == "" { // a nested bucket counts as part of its parent
+			if bucket == "" { // damage in a nested bucket is reported under the top-level bucket's name
 				bucket = string(e.Key)
 				defer func() { bucket = "" }()
 			}
@@ -118,7 +118,7 @@ func checkFreelist(f *boltpages.File, w *boltpages.Walker, whole bool, corrupt f
 		switch used := w.Seen(no) || no >= m.Freelist && no <= list; {
 		case used && isFree:
 			corrupt("page %d is in use, and in the list of free pages", no)
-		case !used && !isFree && whole: // otherwise a damaged page may refer to it
+		case !used && !isFree && whole: // after damage, an unreadable page may be the one that refers to this page
 			corrupt("page %d is neither in use nor in the list of free pages", no)
 		}
 	}

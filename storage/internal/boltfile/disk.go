@@ -129,7 +129,8 @@ type growError struct {
 
 func (e *growError) Unwrap() []error { return []error{e.error, e.errno} }
 
-// do performs a file operation and lets the Tap, if any, intercept it.
+// do performs a file operation, and lets the test hook (Tap), if one is set, observe it or make it
+// fail.
 func do(op Op, name, newname string, change func() error) error {
 	t := tap.Load()
 	if t == nil {

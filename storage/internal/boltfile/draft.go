@@ -16,16 +16,16 @@ import (
 // DraftSuffix marks a database that may be incomplete on disk. No later process reads it.
 const DraftSuffix = ".new"
 
-// ErrDraftLost means that syncing a draft failed on a full disk. The draft's contents cannot be
-// trusted, so the error wraps storage.ErrCorrupt.
+// ErrDraftLost means that the first sync of a draft (a new database created by OpenDraft) failed on
+// a full disk. The file's contents cannot be trusted, so the error wraps storage.ErrCorrupt.
 var ErrDraftLost = fmt.Errorf("%w: the disk had no room for a new file", storage.ErrCorrupt)
 
-// draftPages is the size of a draft, in pages. A small database fits in it, and so avoids the sync
-// that growing costs. The unused pages are a hole in the file.
+// draftPages is the initial size, in pages, of a file that OpenDraft creates. A small database fits
+// in it, and so avoids the sync that growing costs. The unused pages are a hole in the file.
 const draftPages = 16
 
-// OpenDraft creates a database that Install will move to path. Until then nothing is synced.
-// o.PageSize is required.
+// OpenDraft creates a draft: a database under a temporary name, whose writes are not synced.
+// Install makes it durable and moves it to path. o.PageSize is required.
 func OpenDraft(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt.DB, error) {
 	o.Timeout, o.NoSync, o.NoGrowSync = LockTimeout, true, true
 	o.OpenFile = func(name string, _ int, perm os.FileMode) (*os.File, error) {
@@ -33,7 +33,8 @@ func OpenDraft(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt
 		if err != nil {
 			return nil, err
 		}
-		// bbolt would write the same pages into an empty file, but it always syncs them.
+		// Write the initial pages here. bbolt would write the same pages into an empty file, but it
+		// would also sync them.
 		if _, err = f.WriteAt(boltpages.EmptyDatabase(o.PageSize), 0); err == nil {
 			err = errors.Join(f.Truncate(int64(draftPages*o.PageSize)), vfs.Inherit(f))
 		}
@@ -92,8 +93,9 @@ func syncDirAfter(dir string, change func() error) error {
 	return nil
 }
 
-// draftSyncFailed does not wrap the cause, so that no caller retries after ENOSPC: the kernel may
-// have dropped the pages, and nothing writes them again.
+// draftSyncFailed returns the error for a failed sync of a new database. The error does not wrap
+// the cause, so that no caller retries after ENOSPC: the kernel may have dropped the pages, and
+// nothing writes them again.
 func draftSyncFailed(path string, cause error) error {
 	kind := storage.ErrFailed
 	if vfs.IsNoSpace(cause) {

@@ -105,7 +105,8 @@ func Commit(tx *bbolt.Tx) error {
 	return tx.Commit()
 }
 
-// lengths checks page lengths in the memory map, within a transaction.
+// lengths checks that each page's overflow count matches its content. It reads the pages from the
+// memory map, within a transaction.
 type lengths struct {
 	path  string
 	data  []byte
@@ -184,8 +185,8 @@ func (p *lengthPage) children() []uint64 {
 	return list
 }
 
-// small reports whether a branch may itself be merged after losing a few children to merges with a
-// changed neighbour.
+// small reports whether a branch page is so small that bbolt may merge it with a neighbour if it
+// loses a few children, which happens when those children are merged themselves.
 func (p *lengthPage) small(size uint64) bool {
 	if p.Flags != boltpages.FlagBranch {
 		return false // a leaf shrinks only through its own deletions
@@ -270,9 +271,9 @@ func (c *lengths) bucket(b reflect.Value) error {
 	return nil
 }
 
-// siblings checks the neighbours of all hot pages on each level of the tree, because bbolt merges a
-// small page with a neighbour. Their parents may have been merged first, so neighbours under
-// another parent count too.
+// siblings checks the lengths of the neighbours of every page in hot (the pages with a deletion in
+// or below them), because bbolt merges a page that has become small with a neighbour. The parents
+// may have been merged first, so neighbours under another parent are checked too.
 func (c *lengths) siblings(root uint64, hot map[uint64]bool) error {
 	level := []uint64{root}
 	for depth := 0; len(level) > 0; depth++ {

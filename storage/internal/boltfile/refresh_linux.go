@@ -19,7 +19,7 @@ func dropCache(f *os.File) error {
 	if err == nil && !errors.Is(dropErr, unix.ENOSYS) {
 		err = dropErr
 	}
-	if errors.Is(err, unix.EPERM) { // not wrapped: it would look like a file permission error
+	if errors.Is(err, unix.EPERM) { // do not wrap EPERM: callers would take it for a file permission error
 		return fmt.Errorf("a system call filter refuses fadvise, without which %s could be read from a cache that the disk lacks; "+
 			"allow the call (systemd: SystemCallFilter=arm_fadvise64_64 fadvise64)", f.Name())
 	}

@@ -69,8 +69,8 @@ const (
 	// scanFactor bounds the work that a crafted file can cause in Scan: the bytes of keys read, as
 	// a multiple of the file size.
 	scanFactor = 4
-	// vainFactor bounds walks likewise: the pages examined in overlapping overflow ranges, as a
-	// multiple of all pages.
+	// vainFactor bounds the work that a crafted file can cause in a Walker: the pages examined in
+	// vain because overflow ranges overlap, as a multiple of the file's pages.
 	vainFactor = 16
 )
 
@@ -231,7 +231,8 @@ func (f *File) read(b []byte, off int64) error {
 	if n == 0 {
 		return nil
 	}
-	// A caller that wants only the meta pages does not pay for the window.
+	// Read large ranges and the meta pages directly, bypassing the read buffer (f.window). A caller
+	// that wants only the meta pages then reads nothing else.
 	if n > windowSize/2 || off <= f.pageSize {
 		return f.readAt(b, off)
 	}
@@ -336,7 +337,7 @@ type Walker struct {
 	seen   []uint64 // a bit per page
 	entry  func(Entry) error
 	damage func(Damage)
-	vain   uint64 // pages examined in overlapping overflow ranges
+	vain   uint64 // pages examined in vain, because overflow ranges overlapped; see vainFactor
 	first  []byte // the key under which the parent lists the current page, until that is checked
 }
 
@@ -354,7 +355,7 @@ func (w *Walker) Seen(page uint64) bool {
 // none and returns false.
 func (w *Walker) see(page, n uint64) bool {
 	if w.vain > vainFactor*w.f.Pages() {
-		return false // the file is crafted to waste time
+		return false // give up: only a crafted file has this many overlapping pages
 	}
 	for p := page; p < page+n; p++ {
 		if w.Seen(p) {
@@ -373,7 +374,7 @@ func (w *Walker) see(page, n uint64) bool {
 // Walk calls entry for all readable entries of b. It stops at entry's first error and returns it.
 // Entries come in key order, except where there is damage.
 func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
-	outer := w.entry // entry may call Walk itself
+	outer := w.entry // the callback may call Walk itself, so restore the outer callback afterwards
 	w.entry = entry
 	defer func() { w.entry = outer }()
 	if b.root != 0 {
@@ -568,7 +569,8 @@ func (w *Walker) branch(no uint64, off, end int64, h Header, low, high []byte, d
 		children = append(children, c)
 	}
 	if !sound {
-		// The children's key ranges are unknown, but the children may be intact.
+		// The children's key ranges are unknown. Report that, but still walk the children, which
+		// may be intact.
 		report("its keys are invalid")
 	} else if w.misfiled(children[0].key) {
 		w.damage(Damage{Kind: KindBranch, Page: no, Whole: true, Reason: reasonMisfiled})
@@ -692,7 +694,8 @@ func (f *File) Scan(ctx context.Context, progress func(int), entry func(Entry) e
 				return errSpent
 			}
 			if e.IsBucket {
-				// A small bucket is stored inline and nowhere else.
+				// A small bucket has no page of its own: its entries are inside this value, so read
+				// them here.
 				return f.inline(e, entry)
 			}
 			return entry(e)

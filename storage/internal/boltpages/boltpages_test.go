@@ -98,7 +98,7 @@ func walk(t testing.TB, b []byte) (content, []Damage) {
 	w := f.NewWalker(func(d Damage) { damage = append(damage, d) })
 	err := w.Walk(f.Root(f.Metas()[0]), func(e Entry) error {
 		if !e.IsBucket {
-			return nil // caused by damage
+			return nil // only damage can put a plain value at the top level
 		}
 		name := string(e.Key)
 		b, err := f.Bucket(e)
@@ -209,7 +209,7 @@ func TestDestroyedPages(t *testing.T) {
 					t.Errorf("meta %d: %v", p, damage)
 				}
 				if p == m.Page {
-					continue // the previous meta page describes a different state
+					continue // the walk fell back to the older commit, whose entries differ
 				}
 			case !w.Seen(p):
 				if len(damage) > 0 {

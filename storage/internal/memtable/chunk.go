@@ -6,7 +6,8 @@ import (
 	"sync"
 )
 
-// chunkShift: a chunk covers 256 consecutive sequences.
+// A chunk covers 256 consecutive sequences. Shifting a sequence right by chunkShift gives its
+// chunk's number.
 const (
 	chunkShift = 8
 	chunkLen   = 1 << chunkShift
@@ -79,7 +80,7 @@ type chunkRef struct {
 // seq returns the sequence of the i-th slot.
 func (r chunkRef) seq(i int) uint64 { return r.no<<chunkShift + r.c.place(i) }
 
-// messages yields the set's messages in order.
+// messages yields the sequence and slot of each message in the set, in ascending order.
 func (s *set) messages() iter.Seq2[uint64, *slot] {
 	return func(yield func(uint64, *slot) bool) {
 		for _, r := range s.chunks {

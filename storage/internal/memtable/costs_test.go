@@ -47,7 +47,7 @@ func TestSparseMemory(t *testing.T) {
 	}
 }
 
-// A pattern with a prefix examines few of the resident subjects, once they are sorted.
+// A pattern with a literal prefix examines few of the subjects in memory, once they are sorted.
 func TestPrefixLooksAtFew(t *testing.T) {
 	const n = 3*maxRun + 1000
 	tb := New(nil, "")

@@ -8,8 +8,9 @@ import (
 
 // Removals work around damage in the disk store. Otherwise limits could not free space in a damaged
 // stream. The lost information is recovered from another source, exactly or not at all, so that the
-// counters stay correct. The postings give the subject of an unreadable message. The messages give
-// the sequences of a subject with unreadable postings.
+// counters stay correct. The postings (each subject's list of sequences) give the subject of an
+// unreadable message. If a subject's postings are unreadable, scanning the messages gives its
+// sequences.
 
 // OnDamage sets the callback for damage that a removal finds in the disk store. fn is called once,
 // until the next repair. It runs with the table locked, so it must not use the table or block.
@@ -42,14 +43,14 @@ func (t *Table) noteDamage(err error) bool {
 }
 
 const (
-	// metasRead is the number of messages read in one call of Metas. backRead is the number of
-	// sequences in one step of a backward scan.
+	// metasRead is the number of messages read in one call of DiskStore.Metas. backRead is the
+	// number of sequences in one step of a backward scan.
 	metasRead = 256
 	backRead  = 4096
 )
 
-// posts calls DiskStore.Posts for the writer. If the postings are damaged, it scans the messages in
-// [from, to] instead.
+// posts returns the sequences of subject s from the disk store's subject index, for the table's
+// writer. If that index is damaged, it scans the messages in [from, to] instead.
 func (t *Table) posts(s *subj, from, to uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had := len(dst)
 	if dst, through, err = t.disk.Posts(s.id, from, n, dst); err == nil || !t.noteDamage(err) {
@@ -58,8 +59,8 @@ func (t *Table) posts(s *subj, from, to uint64, n int, dst []uint64) (seqs []uin
 	return t.scanFor(s, from, to, n, dst[:had])
 }
 
-// postsBefore calls DiskStore.PostsBefore for the writer. If the postings are damaged, it scans the
-// messages instead.
+// postsBefore returns the highest sequences of subject s up to upto from the disk store's subject
+// index, for the table's writer. If that index is damaged, it scans the messages instead.
 func (t *Table) postsBefore(s *subj, upto uint64) (seqs []uint64, down uint64, err error) {
 	if seqs, down, err = t.disk.PostsBefore(s.id, upto, nil); err == nil || !t.noteDamage(err) {
 		return seqs, down, err
@@ -78,8 +79,8 @@ func (t *Table) postsBefore(s *subj, upto uint64) (seqs []uint64, down uint64, e
 	return nil, 0, nil
 }
 
-// scanFor appends to dst the existing sequences of s in [from, to], at least n if there are that
-// many. The result is complete up to through.
+// scanFor finds the sequences of subject s in [from, to] by reading the messages, and appends them
+// to dst: at least n if there are that many. No sequence up to through is left out.
 func (t *Table) scanFor(s *subj, from, to uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had := len(dst)
 	var buf []Meta
@@ -94,7 +95,7 @@ func (t *Table) scanFor(s *subj, from, to uint64, n int, dst []uint64) (seqs []u
 			}
 			switch {
 			case len(seen) == 0 || seen[0].Seq != seq:
-				return dst[:had], 0, t.errMissing(seq) // its subject is unknown
+				return dst[:had], 0, t.errMissing(seq) // the unreadable message may belong to s, so the result would be unreliable
 			case seen[0].Err != nil:
 				return dst[:had], 0, seen[0].Err
 			case seen[0].Subject == s.name:
@@ -121,7 +122,7 @@ func (t *Table) hiddenSize(s *subj) uint64 {
 		if s.msgs <= hiddenRead {
 			h = t.findHidden(s)
 		}
-		if h.msgs == 0 { // use the average; a repair corrects it
+		if h.msgs == 0 { // the size cannot be derived, so use the subject's average; a repair corrects it
 			return s.bytes / s.msgs
 		}
 	}
@@ -152,7 +153,7 @@ func (t *Table) findHidden(s *subj) (h hidden) {
 		if size == 0 {
 			h.msgs++
 		} else if h.bytes -= size; h.bytes > s.bytes {
-			return hidden{} // the counters are damaged
+			return hidden{} // the subtraction wrapped around, so the subject's counters are damaged
 		}
 	}
 	return h

@@ -4,7 +4,8 @@ import (
 	"petiole/storage"
 )
 
-// Freeze makes the active set the frozen one; see storage.Store.
+// Freeze sets aside the changes made since the last Freeze for the next checkpoint, and starts
+// collecting new changes; see storage.Store.
 func (t *Table) Freeze(lsn storage.LSN, kvs []storage.KV) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -13,7 +14,7 @@ func (t *Table) Freeze(lsn storage.LSN, kvs []storage.KV) bool {
 	}
 	a := t.active
 	a.lsn, a.kvs, a.state, a.nextID = lsn, kvs, t.state(), t.nextID
-	a.spans = t.gaps.spans // never changed in place
+	a.spans = t.gaps.spans // no copy is needed, because existing spans are never changed in place
 	t.frozen = a
 	t.gen++
 	t.active = t.newSet(t.last + 1)
@@ -27,7 +28,8 @@ type Frozen struct {
 	s *set
 }
 
-// FrozenOf returns the frozen set of t; false if there is none.
+// FrozenOf returns the changes that the last Freeze set aside for a checkpoint. It returns false if
+// none are pending.
 func FrozenOf(t *Table) (Frozen, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -37,10 +39,10 @@ func FrozenOf(t *Table) (Frozen, bool) {
 // LSN returns the last log record that the set reflects.
 func (f Frozen) LSN() storage.LSN { return f.s.lsn }
 
-// KVs returns the keyed state that has changed.
+// KVs returns the state machine's key-value entries that were passed to Freeze.
 func (f Frozen) KVs() []storage.KV { return f.s.kvs }
 
-// State returns the summary.
+// State returns the store's counters and sequence range as of the Freeze.
 func (f Frozen) State() storage.State { return f.s.state }
 
 // NextID returns the lowest unassigned subject ID.
@@ -49,7 +51,8 @@ func (f Frozen) NextID() uint64 { return f.s.nextID }
 // Spans returns all spans of sequences without messages.
 func (f Frozen) Spans() []Span { return f.s.spans }
 
-// Pages returns the changed pages; a nil page has been dropped.
+// Pages returns the changed bitmaps of deleted sequences, by page number. A nil page has been
+// dropped.
 func (f Frozen) Pages() map[uint64]*Page { return f.s.pages }
 
 // Purged reports whether everything in the disk store was deleted before this set's changes.
@@ -59,7 +62,7 @@ func (f Frozen) Purged() bool { return f.s.purged }
 // State().First.
 func (f Frozen) Removed() []uint64 { return f.s.removed }
 
-// Count returns how many messages there are to add.
+// Count returns the number of messages that the checkpoint must add to the disk store.
 func (f Frozen) Count() int {
 	n := 0
 	for _, r := range f.s.chunks {
@@ -101,7 +104,8 @@ func (c *Cursor) Next() (m storage.Message, ok bool) {
 // has seqs[ends[i-1]:ends[i]], in ascending order. Added must not be called concurrently.
 func (f Frozen) Added() (seqs []uint64, ends []int) {
 	dirty := f.s.dirty
-	// dirty contains the subject of every added message. Only this method uses mark.
+	// Number the changed subjects, which include the subject of every added message. No lock is
+	// needed, because only this method uses subj.mark.
 	for i, s := range dirty {
 		s.mark = int32(i)
 	}
@@ -204,7 +208,8 @@ func Restore(t *Table, st storage.State, nextID uint64, spans []Span) {
 	t.active = t.newSet(t.last + 1)
 }
 
-// AddPage adds a page of sequences without messages.
+// AddPage adds a bitmap of deleted sequences, read from the disk store, to a table after Restore.
+// no is the bitmap's page number.
 func AddPage(t *Table, no uint64, p *Page) {
 	if t.gaps.pages == nil {
 		t.gaps.pages = make(map[uint64]*Page)
@@ -216,8 +221,9 @@ func AddPage(t *Table, no uint64, p *Page) {
 	t.gaps.pages[no] = p
 }
 
-// AddGap records in pages and spans, as passed to AddPage and Restore, that [from, to] holds no
-// messages. The range must lie above all ranges recorded before.
+// AddGap records that [from, to] holds no messages, either as bits in pages or as a new span, and
+// returns the updated spans. Both have the form that AddPage and Restore take. The range must lie
+// above all ranges recorded before.
 func AddGap(pages map[uint64]*Page, spans []Span, from, to uint64) []Span {
 	if from > to {
 		return spans

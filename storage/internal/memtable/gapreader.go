@@ -28,7 +28,8 @@ func NextSeq(t *Table, seq uint64) (uint64, bool) {
 	return t.gaps.next(max(seq, t.first), t.last)
 }
 
-// EndAt skips to last and sets the time of the last appended message, which may have been removed.
+// EndAt advances t's last sequence to last, and sets the time of the last appended message, which
+// may have been removed since.
 func EndAt(t *Table, last uint64, lastTime int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -19,8 +19,8 @@ func (t *Table) Gaps(from, to uint64) []storage.Span {
 	return t.gaps.runs(from, to)
 }
 
-// runs returns the gaps in [from, to], in ascending order. Its cost depends on the number of pages,
-// not of sequences.
+// runs returns the ranges of sequences without messages in [from, to], in ascending order. Its cost
+// depends on the number of bitmap pages, not of sequences.
 func (g *gapSet) runs(from, to uint64) (runs []storage.Span) {
 	add := func(first, last uint64) {
 		if first, last = max(first, from), min(last, to); first > last {
@@ -35,8 +35,8 @@ func (g *gapSet) runs(from, to uint64) (runs []storage.Span) {
 	i, _ := g.span(from)
 	for _, no := range slices.Sorted(maps.Keys(g.pages)) {
 		base := no << pageShift
-		// A span is at least as long as a page, so it lies entirely before or after the page's
-		// bits.
+		// Add the spans that start before this bitmap page. A span is at least as long as a page,
+		// so it lies entirely before or after the page's set bits.
 		for ; i < len(g.spans) && g.spans[i].First < base; i++ {
 			add(g.spans[i].First, g.spans[i].Last)
 		}

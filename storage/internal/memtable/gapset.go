@@ -21,7 +21,7 @@ import (
 // generation shows when that is the case.
 type gapSet struct {
 	pages map[uint64]*Page
-	spans []Span // ascending and disjoint; except in fold, only appended to and cut at the head
+	spans []Span // long gaps, ascending and disjoint; only fold changes an entry in place
 	low   uint64 // no page has a smaller number
 }
 
@@ -88,7 +88,7 @@ func (g *gapSet) next(seq, last uint64) (uint64, bool) {
 			w++
 			word = ^p.Bits[w]
 		}
-		found := seq&^(pageBits-1) + w*64 + uint64(bits.TrailingZeros64(word)) // 64 if none: the next page
+		found := seq&^(pageBits-1) + w*64 + uint64(bits.TrailingZeros64(word)) // if no bit is free, this is the first sequence of the next page
 		if word != 0 {
 			if _, in := g.span(found); !in {
 				if found > last {
@@ -220,9 +220,9 @@ func (p *Page) full(seq uint64) bool {
 	return p.Bits[seq%pageBits/64] == math.MaxUint64 && slices.Min(p.Bits[:]) == math.MaxUint64
 }
 
-// fold replaces a full page with a span, and merges that with adjacent spans. Otherwise a memory
-// stream would keep a bit for every sequence since its oldest message. A table with a disk store
-// must not fold, because its frozen set shares the spans.
+// fold replaces a bitmap page whose bits are all set with a span, and merges that with adjacent
+// spans. Otherwise a memory stream would keep a bit for every sequence since its oldest message. A
+// table with a disk store must not call fold, because a running checkpoint reads the same spans.
 func (g *gapSet) fold(no uint64) {
 	delete(g.pages, no)
 	s := Span{no << pageShift, no<<pageShift + pageBits - 1}

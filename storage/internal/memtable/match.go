@@ -8,15 +8,16 @@ import (
 )
 
 const (
-	// matchBytes bounds each of a table's three caches of matches.
+	// matchBytes is the size limit, in bytes, of each of the three caches in a matchCache.
 	matchBytes = 8 << 20
 	// wordBytes is the size of a sequence, and at least that of a pointer.
 	wordBytes = 8
 )
 
-// matchCache caches the subjects that a pattern selects, and the next sequences of a filter. A
-// stale list of resident subjects or of sequences has extra items but lacks none. Callers skip
-// subjects without messages and sequences that no longer exist.
+// matchCache caches the subjects that match a pattern, and the next sequences that match a filter.
+// A cached list of in-memory subjects or of sequences may contain items that were removed since,
+// but never lacks one. So callers must skip subjects without messages and sequences that no longer
+// exist.
 type matchCache struct {
 	mu sync.Mutex
 
@@ -34,17 +35,18 @@ type matchCache struct {
 }
 
 type matched struct {
-	upto int // length of the searched prefix of the list
+	upto int // number of entries of the table's subject list that have been searched
 	subs []*subj
 }
 
 type upcoming struct {
-	from, through uint64 // seqs is complete for [from, through]
+	from, through uint64 // seqs includes every matching sequence in [from, through]
 	seqs          []uint64
 	loaded        *softRun // prefetched messages for some of seqs
 }
 
-// selected returns the subjects in list that pattern selects. gen is the list's generation.
+// selected returns the subjects in list that match pattern. gen is the list's generation, which
+// changes whenever the table rebuilds the list.
 func (c *matchCache) selected(pattern string, list []*subj, gen uint64) []*subj {
 	if pattern == "" || pattern == ">" {
 		return list
@@ -64,7 +66,8 @@ func (c *matchCache) selected(pattern string, list []*subj, gen uint64) []*subj 
 	if e.upto < len(list) {
 		e = matched{len(list), appendMatching(e.subs, pattern, list[e.upto:])}
 	}
-	// A memory stream has any number of subjects, and each may appear in a few cache entries.
+	// Let the cache limit grow with the subject list: a memory stream has any number of subjects,
+	// and each may appear in a few cache entries.
 	c.patterns.put(pattern, e, wordBytes*cap(e.subs), matchBytes/8+4*wordBytes*len(list))
 	return slices.Clip(e.subs)
 }
@@ -78,7 +81,8 @@ func appendMatching(dst []*subj, pattern string, subs []*subj) []*subj {
 	return dst
 }
 
-// byPrefix advances e using the sorted index, if few names share the pattern's prefix.
+// byPrefix speeds up the search for a pattern with a literal prefix. If few names share that
+// prefix, it finds the matches in the sorted index and records them in e.
 func (c *matchCache) byPrefix(e *matched, pattern string, list []*subj) {
 	prefix := Prefix(pattern)
 	if prefix == "" || len(list)-e.upto < minRun {
@@ -95,7 +99,8 @@ func (c *matchCache) byPrefix(e *matched, pattern string, list []*subj) {
 	}
 }
 
-// byEnding advances e by comparing name suffixes, if the pattern's last token is literal.
+// byEnding speeds up the search for a pattern whose last token is literal. It compares the ends of
+// the names, and records the matches in e.
 func (c *matchCache) byEnding(e *matched, pattern string, list []*subj) {
 	token, literal := lastToken(pattern)
 	if !literal || len(list)-e.upto < minNameScan || len(c.names.ends) < len(list) && !c.names.extend(list) {
@@ -105,7 +110,8 @@ func (c *matchCache) byEnding(e *matched, pattern string, list []*subj) {
 	e.upto = len(list)
 }
 
-// follow drops the caches for older generations of the list. The caller holds c.mu.
+// follow empties the caches if they were built for a generation of the table's subject list older
+// than gen. The caller holds c.mu.
 func (c *matchCache) follow(gen uint64) {
 	if gen > c.listGen {
 		c.listGen, c.patterns, c.sorted, c.names = gen, cache[matched]{}, sortedIndex{}, nameBuffer{}
@@ -120,8 +126,8 @@ func (c *matchCache) forget(gen uint64) {
 	c.stored = cache[[]Subject]{}
 }
 
-// selectsFew reports whether pattern is known to select fewer subjects than the number of messages
-// that lastNear examines.
+// selectsFew reports whether pattern is known to match fewer than nearMax subjects. Looking at
+// those subjects is then cheaper than checking the newest messages with lastNear.
 func (t *Table) selectsFew(pattern string) bool {
 	t.mu.RLock()
 	n, gen, complete := len(t.list), t.listGen, t.complete
@@ -136,8 +142,9 @@ func (t *Table) selectsFew(pattern string) bool {
 	return ok && c.listGen == gen && n-e.upto < nearMax && len(e.subs) < nearMax
 }
 
-// diskResult returns the cached result of searching the disk store for pattern, if it is valid at
-// the given eviction count.
+// diskResult returns the cached result of searching the disk store for pattern. evictions is the
+// table's current eviction count: the result is invalid if subjects have left memory since it was
+// cached.
 func (c *matchCache) diskResult(pattern string, evictions uint64) ([]Subject, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,8 +163,8 @@ func (c *matchCache) setDiskResult(pattern string, evictions uint64, subs []Subj
 	}
 }
 
-// ahead returns the filter's cached sequences from seq on, and any prefetched messages. The
-// sequences are complete up to through.
+// ahead returns the cached sequences from seq on that match the filter with that key, and any
+// messages prefetched for them. No matching sequence up to through is left out.
 func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, through uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -169,7 +176,8 @@ func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, 
 	return u.seqs[i:], u.loaded.value(), u.through, true
 }
 
-// setLoaded caches prefetched messages for the sequences that ahead returned.
+// setLoaded caches messages that were read in advance for the cached sequences of the filter with
+// that key.
 func (c *matchCache) setLoaded(key string, loaded *run) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,8 +187,8 @@ func (c *matchCache) setLoaded(key string, loaded *run) {
 	}
 }
 
-// setAhead keeps the sequences that a filter selects in [from, through]. The fuller the cache is,
-// the fewer it keeps, so that more filters fit.
+// setAhead caches the sequences in [from, through] that match the filter with that key. The fuller
+// the cache is, the fewer it keeps, so that more filters fit.
 func (c *matchCache) setAhead(key string, from, through uint64, seqs []uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

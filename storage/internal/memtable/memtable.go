@@ -36,23 +36,24 @@ type Meta struct {
 	Err     error  // a *storage.CorruptError; Time and Subject are then best guesses
 }
 
-// End, as the upper bound of a lookup's result, means that nothing follows.
+// End is the value of a lookup's "through" result if the lookup has found everything and nothing
+// follows.
 const End = math.MaxUint64
 
 // DiskStore is the durable half of a message store. Its methods may be called from any goroutine.
 type DiskStore interface {
 	// Run appends to dst the stored messages in [from, to], in ascending order. It returns at least
-	// one, and stops at about max messages or maxBytes bytes. The result is complete up to through.
-	// A damaged message ends the run, or is returned as the error if it is the first.
+	// one, and stops at about max messages or maxBytes bytes. No stored message up to through is
+	// left out. A damaged message ends the result, or is returned as the error if it is the first.
 	Run(from, to uint64, max, maxBytes int, dst []storage.Message) (msgs []storage.Message, through uint64, err error)
 	// Fetch returns the stored messages among the ascending seqs, as many as fit maxBytes but at
 	// least one. A damaged message ends the result, or is returned as the error if it is the first.
 	Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error)
 	// Metas is like Run, but appends only metadata, and includes damaged messages.
 	Metas(from, to uint64, max int, dst []Meta) (metas []Meta, through uint64, err error)
-	// Posts appends to dst the sequences of subject id, starting at from, in ascending order. It
-	// returns at least n if there are that many. The result is complete up to through, which is End
-	// if no more follow.
+	// Posts appends to dst the postings of subject id, that is, the sequences of its messages,
+	// starting at from and in ascending order. It returns at least n if there are that many. No
+	// sequence up to through is left out, and through is End if no more follow.
 	Posts(id, from uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error)
 	// Subject returns the summary of the named subject, or false if the store has none. After
 	// storage.ErrCorrupt it is unknown whether the subject exists.
@@ -63,7 +64,7 @@ type DiskStore interface {
 	// It examines about n names, and returns the name to continue from, or "" at the end.
 	Select(pattern, from string, n int, dst []Subject) (subs []Subject, next string, err error)
 	// PostsBefore appends to dst some of the subject's highest sequences up to upto, in ascending
-	// order. The result is complete down to down, which is 0 if there are no lower ones.
+	// order. No sequence in [down, upto] is left out, and down is 0 if there are no lower ones.
 	PostsBefore(id, upto uint64, dst []uint64) (seqs []uint64, down uint64, err error)
 }
 
@@ -90,10 +91,10 @@ type Table struct {
 	evictions uint64
 	broken    error
 	loading   sync.Mutex
-	absent    sums         // messages and bytes of the subjects not in memory; valid unless complete
-	keep      int          // number of subjects up to which all stay in memory; see shrink.go
+	absent    sums         // total messages and bytes of the subjects that are only on disk; unused if complete
+	keep      int          // subjects are evicted from memory only if there are more than this; see shrink.go
 	lookups   lookupCache  // recently read subjects that are not in the table
-	names     *bloomFilter // names in the disk store; nil if unknown
+	names     *bloomFilter // Bloom filter of the subject names in the disk store; nil if not built
 	// damage is the first damage that a removal worked around, and onDamage is its callback. hidden
 	// caches the unreadable message sizes, by subject.
 	damage   error
@@ -116,8 +117,8 @@ type Table struct {
 	matches matchCache
 }
 
-// New returns an empty table over a disk store, which must be empty or nil. path names the store's
-// file in errors.
+// New returns an empty table. disk must be an empty disk store, or nil to keep everything in
+// memory. path names the store's file in errors.
 func New(disk DiskStore, path string) *Table {
 	t := &Table{
 		path:     path,
@@ -156,7 +157,7 @@ func (t *Table) diskEnd() uint64 {
 	return t.active.base
 }
 
-// slot returns the message at seq if a set holds it.
+// slot returns the message at seq if it is still in memory, among the active or the frozen changes.
 func (t *Table) slot(seq uint64) *slot {
 	if seq >= t.active.base {
 		return t.active.slot(seq)
@@ -180,7 +181,7 @@ func (t *Table) touch(s *subj) {
 	}
 }
 
-// State returns the summary.
+// State returns the store's counters and sequence range.
 func (t *Table) State() storage.State {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -322,7 +323,8 @@ func (t *Table) unlink(seq uint64) {
 	if seq >= t.active.base {
 		t.active.remove(seq)
 	} else if seq != t.first {
-		// Removals below first need not be recorded.
+		// Record the removal for the next checkpoint. That is unnecessary for the first message,
+		// because a checkpoint deletes everything below the new first sequence.
 		t.active.removed = append(t.active.removed, seq)
 		t.active.bytes += removedCost
 	}
@@ -359,11 +361,11 @@ func (t *Table) settleFirst() error {
 // several places has made its remaining messages impossible to identify.
 var errTooFewMessages = fmt.Errorf("messages of a subject: %w", storage.ErrCorrupt)
 
-// settle brings a subject's first and last up to date after seq was removed.
+// settle updates a subject's first and last sequence after its message seq was removed.
 func (t *Table) settle(s *subj, seq uint64) error {
 	err := t.settleEnds(s, seq)
 	if err == errTooFewMessages {
-		// Until a repair, no message can be found by this subject.
+		// Damage hides the subject's remaining messages. Treat the subject as empty until a repair.
 		t.noteDamage(err)
 		s.msgs, err = 0, nil
 	}
@@ -428,7 +430,8 @@ func (t *Table) nextOf(s *subj, from uint64) (uint64, error) {
 				s.ahead = nil
 				return 0, err
 			}
-			// A running checkpoint may have written more than the table knows of.
+			// Trust the result only below end: a running checkpoint may already have written later
+			// sequences, which the table still keeps in memory.
 			*a = postingsWindow{seqs: seqs, from: from, through: min(through, end-1)}
 		}
 		for i, q := range a.seqs {
@@ -500,7 +503,7 @@ func (t *Table) meta(seq uint64) (Meta, error) {
 	}
 	var err error
 	t.front, t.frontThrough, err = t.disk.Metas(seq, t.diskEnd()-1, 256, t.front[:0])
-	if err != nil && t.noteDamage(err) { // the damage may be in a later message
+	if err != nil && t.noteDamage(err) { // the damage may be in a later message, so retry with seq alone
 		t.front, t.frontThrough, err = t.disk.Metas(seq, seq, 1, t.front[:0])
 	}
 	if err != nil {
@@ -561,7 +564,8 @@ func (t *Table) owner(seq uint64) (*subj, uint64, error) {
 		return nil, 0, err
 	}
 	s := t.subjects[m.Subject]
-	// The message is damaged but must still be removable. Find its subject through the postings.
+	// The message is damaged but must still be removable. Find its subject through the index of
+	// each subject's sequences.
 	size := func(s *subj) uint64 {
 		if m.Size > 0 {
 			return m.Size
@@ -682,7 +686,7 @@ func (t *Table) purgeFront(upto, keep uint64) (uint64, error) {
 		return t.purgeAll(), nil
 	}
 	for n := range below {
-		// Let readers take the lock.
+		// Release the lock every 256 messages, so that a long purge does not block readers.
 		if n%256 == 255 {
 			t.mu.Unlock()
 			t.mu.Lock()
@@ -701,7 +705,7 @@ func (t *Table) purgeAll() uint64 {
 	t.gaps = gapSet{}
 	t.subjects = make(map[string]*subj)
 	t.lookups = lookupCache{}
-	t.complete, t.names = true, nil // subjects on disk no longer count
+	t.complete, t.names = true, nil // the subjects on disk are purged too, so no lookup needs the disk store
 	t.broken, t.damage, t.hidden = nil, nil, nil
 	t.evictions++
 	t.list = nil

@@ -17,8 +17,8 @@ const (
 	nearStep = 64
 )
 
-// lastNear returns the last message up to upto that a pattern selects if it is among
-// the newest ones.
+// lastNear looks for the last message up to upto that matches pattern, but checks only the newest
+// nearMax messages. It returns false if it finds none there.
 func (t *Table) lastNear(pattern string, upto uint64) (seq uint64, ok bool) {
 	seq, stored := t.lastInMemory(pattern, upto)
 	for seq == 0 && len(stored) > 0 {

@@ -37,7 +37,7 @@ func (t *Table) NthLast(pattern string, n uint64) (uint64, error) {
 type highest struct {
 	n     int
 	seqs  []uint64
-	floor uint64 // the n-th highest at the last cut; 0 while there are fewer
+	floor uint64 // lower bound for candidates: the n-th highest sequence when cut last ran, or 0
 }
 
 func (h *highest) cut() {
@@ -48,7 +48,7 @@ func (h *highest) cut() {
 	}
 }
 
-// offer adds the sequences of s up to last that may be among the highest.
+// offer adds to h the sequences of subject s, up to last, that may be among the n highest.
 func (t *Table) offer(h *highest, s *subj, last uint64) error {
 	for from := h.floor + 1; from <= last; {
 		had := len(h.seqs)

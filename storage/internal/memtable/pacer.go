@@ -20,7 +20,7 @@ func (t *lockPacer) next() {
 		t.length = paceInterval
 	case time.Since(t.began) < t.length:
 		return
-	default: // timers fire late, so match the real pause: the checkpoint gets half of the time
+	default: // sleep, then work for as long as the sleep really took, to use half of the time
 		paused := time.Now()
 		time.Sleep(paceInterval)
 		t.length = min(time.Since(paused), 4*paceInterval)

@@ -25,7 +25,7 @@ func cutLiteral(pattern string) (literal, rest string) {
 // match.
 func NextCandidate(dst []byte, pattern, name string) (bound []byte, more bool) {
 	const afterDot = '.' + 1
-	for n := 0; ; { // name[:n] fits the tokens of the pattern so far, and ends in a dot
+	for n := 0; ; { // invariant: name[:n] matches the pattern's tokens so far, and ends in a dot
 		literal, rest := cutLiteral(pattern)
 		if tail := name[n:]; rest == "" || !strings.HasPrefix(tail, literal) {
 			switch {

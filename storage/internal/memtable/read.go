@@ -67,7 +67,8 @@ func (t *Table) Load(seq uint64) (storage.Message, error) {
 	return storage.Message{}, t.errMissing(seq)
 }
 
-// run holds all messages that the disk store had in [from, through] when they were read.
+// run is the result of one read from the disk store: all messages that it had in [from, through] at
+// that time.
 type run struct {
 	from, through uint64
 	msgs          []storage.Message
@@ -87,8 +88,9 @@ func (r *run) find(seq uint64) (int, bool) {
 	})
 }
 
-// runCache keeps the most recently read runs, because consumers read one message at a time, each at
-// its own position. A run may hold messages that were removed since.
+// runCache keeps the results of the latest reads from the disk store, because consumers read one
+// message at a time, each at its own position. A cached result may hold messages that were removed
+// since.
 type runCache struct {
 	mu   sync.Mutex
 	runs [runsCached]cachedRun
@@ -114,7 +116,8 @@ func (c *runCache) get(seq uint64) *run {
 	return nil
 }
 
-// load reads a run starting at seq. The read-ahead grows while reads stay sequential.
+// load reads consecutive messages from the disk store, starting at seq. It reads further ahead each
+// time, as long as reads stay sequential.
 func (t *Table) load(seq, to uint64) (*run, error) {
 	c := &t.runs
 	c.mu.Lock()
@@ -193,7 +196,8 @@ func (t *Table) scan(f storage.Filter, all bool, seq uint64, budget int) (m stor
 		i, _ := r.find(e)
 		seq = e
 		for ; budget > 0 && seq <= r.through; i++ {
-			// The run must contain every existing message.
+			// Find the next sequence that should exist. If the messages read from disk lack it, the
+			// file is damaged.
 			e, ok := t.gaps.next(max(seq, t.first), min(t.last, r.through))
 			for i < len(r.msgs) && (!ok || r.msgs[i].Seq < e) {
 				i++
@@ -256,7 +260,8 @@ func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) 
 		if err != nil {
 			return m, err
 		}
-		// Nothing matches between from and next, so the result is valid starting at from.
+		// The scan found no match between from and next, so the cache entry may cover that range
+		// too.
 		t.matches.setAhead(key, from, through, seqs)
 		seq = from
 	}
@@ -526,7 +531,7 @@ func (t *Table) keepExisting(msgs []storage.Message, from, through uint64) (kept
 func (t *Table) Subject(subject string) (storage.SubjectState, bool) {
 	s, err := t.find(subject)
 	if err != nil {
-		return storage.SubjectState{}, false // damage blocks writes, so nothing is stored based on this result
+		return storage.SubjectState{}, false // dropping the error is safe: the damage makes later writes fail
 	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -543,13 +548,13 @@ func (t *Table) Subjects(pattern string, fn func(string, storage.SubjectState) b
 		st   storage.SubjectState
 	}
 	var buf [64]entry
-	// The next write reports damage.
+	// This method cannot return an error. The next write reports any damage found here.
 	_ = t.each(storage.Filter{Patterns: []string{pattern}}, 0, unlimited, func(subs []*subj) bool {
 		for part := range slices.Chunk(subs, len(buf)) {
 			n := 0
 			t.mu.RLock()
 			for _, s := range part {
-				if s.msgs == 0 { // a newer subject may have its name
+				if s.msgs == 0 { // skip an emptied entry: a lookup by its name could find a newer subject
 					continue
 				}
 				if now := t.current(s.name, s.sums); now.msgs > 0 {
@@ -616,7 +621,7 @@ func (t *Table) probeTime(from, end uint64) (seq uint64, tm int64, ok bool) {
 		if ms, _, err := t.disk.Metas(seq, seq, 1, nil); err == nil && len(ms) > 0 && ms[0].Err == nil {
 			return seq, ms[0].Time, true
 		} else if err == nil && len(ms) == 0 && t.Has(seq) {
-			_ = t.errMissing(seq) // reports the damage
+			_ = t.errMissing(seq) // called only for its side effect of reporting the damage
 		}
 		step = min(step, (end-seq+1)/2)
 		from = seq + step

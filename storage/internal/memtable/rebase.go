@@ -53,7 +53,7 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 	t.mu.RUnlock()
 	overlay := func(f *set) error {
 		if f == nil || f.lsn <= lsn {
-			return nil // already in the disk store
+			return nil // the rebuilt disk store already has these changes
 		}
 		if err := fresh.overlay(f, f.state.First, f.state.Last, f.state.LastTime); err != nil {
 			return err
@@ -78,13 +78,14 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 		return nil, err
 	}
 	had := t.existing(lost)
-	// The old sets are left to the garbage collector, because readers may still use them.
+	// Do not return the old sets' memory to the pool: readers may still use it. The garbage
+	// collector frees it.
 	t.msgs, t.bytes, t.first, t.last = fresh.msgs, fresh.bytes, fresh.first, fresh.last
 	t.firstTime, t.lastTime = fresh.firstTime, fresh.lastTime
 	t.gaps, t.live, t.subjects, t.list = fresh.gaps, fresh.live, fresh.subjects, fresh.list
 	t.complete, t.broken, t.damage, t.hidden = fresh.complete, nil, nil, nil
 	t.absent, t.lookups = fresh.absent, lookupCache{}
-	t.names = nil // the filter lacks the subjects of a frozen set that is already on disk
+	t.names = nil // drop the Bloom filter: it may lack subjects that the rebuilt store has
 	t.evictions++
 	t.listGen++
 	t.nextID = max(t.nextID, fresh.nextID)
@@ -93,7 +94,7 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 	return had, nil
 }
 
-// existing returns the parts of spans that exist.
+// existing returns the parts of spans whose sequences still hold messages.
 func (t *Table) existing(spans []storage.Span) (out []storage.Span) {
 	if t.msgs == 0 {
 		return nil

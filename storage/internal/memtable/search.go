@@ -7,22 +7,26 @@ import (
 	"petiole/storage"
 )
 
-// There are two ways to find the messages that a filter selects in a span: through the filter's
-// subjects and their postings, or by reading the span's messages. The second is needed for a
-// consumer near the end of a stream with many subjects, and for expiry at its beginning.
+// There are two ways to find the messages that match a filter in a range of sequences: look up each
+// matching subject's sequences in the index, or read all messages of the range. The second is
+// faster for a consumer near the end of a stream with many subjects, and for expiry at its
+// beginning.
 
 const (
-	// tinySpan is the number of messages up to which a span is read without trying the subjects.
+	// tinySpan is the number of messages up to which a range is always read, without trying the
+	// subject index.
 	tinySpan = 64
-	// shortSpan and shortBytes bound a span that is read instead of searching the subjects.
+	// shortSpan and shortBytes are the most messages and bytes that a search reads in place of
+	// using the subject index.
 	shortSpan  = 8192
 	shortBytes = 4 << 20
 	// collectMax is the maximum number of sequences that collect returns.
 	collectMax = 1 << 14
 )
 
-// search passes f's subjects to bySubjects, like each. If reading the span is cheaper, it instead
-// returns the sequences that f selects there, with read set.
+// search finds the messages in span that match f, in the cheaper of two ways. Either it passes the
+// matching subjects to bySubjects, as Table.each does. Or it reads the span's messages and returns
+// the matching sequences, with read set.
 func (t *Table) search(f storage.Filter, span storage.Span, bySubjects func([]*subj) bool) (seqs []uint64, read bool, err error) {
 	if n, ok := t.short(f, span); ok {
 		if n > tinySpan {
@@ -42,8 +46,8 @@ func (t *Table) search(f storage.Filter, span storage.Span, bySubjects func([]*s
 	return nil, false, t.each(f, span.First, unlimited, bySubjects)
 }
 
-// short returns the number of messages in a span, if reading them may be faster than searching f's
-// subjects.
+// short reports whether span is so short that reading its messages may be faster than searching the
+// subjects that match f. If so, n is the number of its messages.
 func (t *Table) short(f storage.Filter, span storage.Span) (n int, ok bool) {
 	if _, named := f.Name(); named {
 		return 0, false
@@ -120,12 +124,13 @@ func (t *Table) appendSelected(seqs []uint64, f storage.Filter, metas []Meta, fr
 	return seqs, true
 }
 
-// collect returns the next sequences that f selects, starting at from. The result is complete up to
-// through, and may include removed messages.
+// collect returns the next sequences that match f, starting at from. No matching sequence up to
+// through is left out, but removed messages may be included.
 func (t *Table) collect(f storage.Filter, from uint64) (seqs []uint64, through uint64, err error) {
 	st := t.State()
 	if st.Subjects > shortSpan && st.Msgs > 0 {
-		// A filter of many subjects selects a message nearby, which spares a search of them all.
+		// Try the next few messages first. A filter that matches many subjects probably matches one
+		// of them, which saves searching all subjects.
 		near := storage.Span{First: from, Last: from - 1 + min(shortSpan, 1+shortBytes/2/(st.Bytes/st.Msgs))}
 		if _, ok := t.short(f, near); ok && near.Last < st.Last {
 			if seqs, through, err = t.collectIn(f, from, near.Last); len(seqs) > 0 || err != nil {
@@ -175,8 +180,8 @@ func (t *Table) collectIn(f storage.Filter, from, last uint64) (seqs []uint64, t
 	return seqs, through, nil
 }
 
-// postings appends the sequences of s from span.First on. The result is complete up to through,
-// except that sequences after the span may be omitted. It takes the lock itself.
+// postings appends to dst the sequences of subject s from span.First on. No sequence of the span up
+// to through is left out. It takes the lock itself.
 func (t *Table) postings(s *subj, span storage.Span, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had, from := len(dst), span.First
 	t.mu.RLock()
@@ -195,7 +200,7 @@ func (t *Table) postings(s *subj, span storage.Span, n int, dst []uint64) (seqs 
 	from = max(from, s.first, t.first)
 	through = End
 	recent := s.recent[s.searchRecent(from):]
-	whole := len(s.recent) > 0 && s.recent[0] <= from // recent holds all sequences from here on
+	whole := len(s.recent) > 0 && s.recent[0] <= from // s.recent has all needed sequences, so the disk is not read
 	if len(recent) > n {
 		recent, through = recent[:n], recent[n-1]
 	}

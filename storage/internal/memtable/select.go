@@ -16,7 +16,7 @@ import (
 const (
 	// unlimited is the budget of a search without a limit.
 	unlimited = math.MaxInt
-	// selectBatch is the number of resident subjects reported at once.
+	// selectBatch is the number of in-memory subjects passed to the callback at once.
 	selectBatch = 4096
 	// summaryBytes is the memory size of a Subject, excluding its name.
 	summaryBytes = 64
@@ -34,12 +34,13 @@ type selection struct {
 	report func([]*subj) bool
 
 	evictions uint64
-	// seen holds the names to skip in the disk store. It is filled from resident when needed.
+	// seen holds the names that were already reported, and must be skipped in the disk store. It is
+	// filled from the in-memory matches (resident) when first needed.
 	seen     map[string]struct{}
 	resident []*subj
 	overlap  bool // patterns may select the same subject
 
-	copies []subj // scratch
+	copies []subj // reusable buffer
 	batch  []*subj
 }
 
@@ -77,7 +78,7 @@ func (sel *selection) run(f storage.Filter, from uint64) error {
 	}
 	t.mu.RLock()
 	list, gen := t.list, t.listGen
-	inMemory := t.complete || from >= t.diskEnd() // a subject stays in memory until its messages are on disk
+	inMemory := t.complete || from >= t.diskEnd() // no disk search is needed then: subjects with unsaved messages are all in memory
 	sel.evictions, sel.overlap = t.evictions, len(patterns) > 1
 	t.mu.RUnlock()
 	sel.resident = t.resident(patterns, list, gen)
@@ -119,7 +120,7 @@ func split(f storage.Filter) (names, patterns []string) {
 	return slices.Compact(names), patterns
 }
 
-// resident returns the subjects of list that any of the patterns selects.
+// resident returns the subjects of the in-memory list that match any of the patterns.
 func (t *Table) resident(patterns []string, list []*subj, gen uint64) (subs []*subj) {
 	if len(patterns) == 1 {
 		return t.matches.selected(patterns[0], list, gen)

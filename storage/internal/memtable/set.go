@@ -15,7 +15,8 @@ const (
 	// in streams with many subjects. So it bounds bursts, but at a steady rate causes no extra
 	// checkpoints, which would wear the flash.
 	subjectCost = 832
-	// copiesFrom is the message size above which further bytes count twice.
+	// copiesFrom is the message size above which further bytes count twice against the memory
+	// budget; see slot.cost.
 	copiesFrom = 256 << 10
 	// removedCost is the memory needed to record one removal.
 	removedCost = 16
@@ -58,17 +59,19 @@ func (s sums) state() storage.SubjectState {
 // its removal has been checkpointed.
 type subj struct {
 	name string
-	id   uint64 // key of the subject's postings in the disk store; never reused
+	id   uint64 // key of the subject's sequence index in the disk store; never reused
 	sums
 	// recent holds at least the subject's sequences that are not on disk yet, in ascending order.
 	// It may also hold removed or saved sequences.
 	recent []uint64
 	ahead  *postingsWindow
-	gen    uint64 // generation of the last change
-	// snap holds the values at the last freeze, if they changed since.
+	gen    uint64 // generation of the change set in which the subject last changed
+	// snap holds the subject's counters as of the last Freeze, if they have changed since. The
+	// checkpoint writes those values.
 	snap *snapshot
-	mark int32 // index in the dirty list of the running checkpoint
-	// charged is set if the set of generation gen has been charged subjectCost for this subject.
+	mark int32 // position among the running checkpoint's changed subjects; see Frozen.Added
+	// charged is set if this subject's memory (subjectCost) is already counted in the size of the
+	// change set of generation gen.
 	charged bool
 	// dropped is set once the subject has lost its last message and left Table.subjects. With a
 	// disk store only checkpoints set it, so they read it without the lock.
@@ -80,11 +83,11 @@ type snapshot struct {
 	sums
 }
 
-// postingsWindow caches part of a subject's postings, so that removing from the front does not need
-// a lookup for each message.
+// postingsWindow caches part of a subject's sequences from the disk store, so that removing its
+// oldest messages does not need a disk lookup for each.
 type postingsWindow struct {
 	seqs          []uint64
-	from, through uint64 // seqs is complete for [from, through]
+	from, through uint64 // seqs includes all of the subject's sequences in [from, through]
 }
 
 // cutRecent drops the recent sequences below seq.
@@ -123,7 +126,7 @@ type set struct {
 	bytes   int64
 	removed []uint64 // removed sequences that an earlier set or the disk store holds
 	dirty   []*subj
-	pages   map[uint64]*Page // changed gap pages, nil if dropped; the map is nil without a disk store
+	pages   map[uint64]*Page // changed bitmaps of deleted sequences, nil if dropped; no map without a disk store
 	purged  bool             // everything in earlier sets and the disk store was deleted
 
 	// Filled in by Freeze.
@@ -196,8 +199,8 @@ func (s *set) remove(seq uint64) {
 	}
 	*sl = slot{}
 	if c.live--; c.live > 0 {
-		// Do not pack the last chunk, which gets more messages, or the first, which a queue is
-		// about to empty.
+		// Shrink a mostly empty chunk. Skip the last chunk, which gets more messages, and the
+		// first, which a queue is about to empty.
 		if i > 0 && i < len(s.chunks)-1 {
 			s.chunks[i].c = c.packed()
 		}
@@ -210,8 +213,8 @@ func (s *set) remove(seq uint64) {
 		s.chunks, s.emptied = s.chunks[1:], s.emptied-1
 	}
 	if s.emptied > 64 && s.emptied > len(s.chunks)/2 {
-		// Keep the last entry. Otherwise a packed chunk could become the last, and it cannot take
-		// messages.
+		// Keep the last entry even if it is empty. Otherwise a chunk that has been shrunk by packed
+		// could become the last one, and such a chunk cannot take new messages.
 		last := s.chunks[len(s.chunks)-1].no
 		s.chunks = slices.Clone(slices.DeleteFunc(s.chunks, func(r chunkRef) bool { return r.c == nil && r.no != last }))
 		if s.emptied = 0; s.chunks[len(s.chunks)-1].c == nil {

@@ -15,12 +15,12 @@ import (
 // keepSubjects is the number of subjects up to which all stay in memory.
 const keepSubjects = 1 << 15
 
-// survivors collects the subjects that stay in memory.
+// survivors collects the subjects that stay in memory when shrink evicts the others.
 type survivors struct {
 	subjects map[string]*subj
 	list     []*subj
 	listGen  uint64       // the table's list generation when collecting began
-	from     *set         // the active set when collecting began
+	from     *set         // the table's set of unsaved changes when collecting began
 	done     int          // number of from's changed subjects already collected
 	names    *bloomFilter // replaces the table's Bloom filter, unless nil
 }
@@ -34,11 +34,12 @@ func (v *survivors) add(subs []*subj) {
 	}
 }
 
-// shrink evicts subjects from memory after the set written has been checkpointed. It collects the
-// survivors without the lock: subject lists are append-only, and names never change.
+// shrink evicts subjects from memory after a checkpoint has saved the changes in written. It
+// collects the subjects to keep without the lock: subject lists are append-only, and names never
+// change.
 func (t *Table) shrink(written *set) {
 	if !t.loading.TryLock() {
-		return // a purge is loading all subjects
+		return // loadAll is running, and eviction would undo its work
 	}
 	defer t.loading.Unlock()
 	t.mu.RLock()
@@ -49,7 +50,7 @@ func (t *Table) shrink(written *set) {
 	if !ok {
 		return
 	}
-	if needsFilter { // later subjects are added by their checkpoint
+	if needsFilter { // build the Bloom filter once; later checkpoints add their own subjects
 		v.names = new(bloomFilter)
 		for _, s := range list {
 			v.names.add(s.name)
@@ -71,8 +72,8 @@ func (t *Table) mayShrink() bool {
 	return len(t.subjects) > t.keep && t.broken == nil && t.damage == nil && !purged
 }
 
-// collectChanged collects the subjects that changed since its last call. It reports whether
-// they were many.
+// collectChanged adds to v the subjects that changed since its last call, so that they are not
+// evicted. It reports whether there were many.
 func (t *Table) collectChanged(v *survivors) bool {
 	const many = 1024
 	t.mu.RLock()
@@ -83,8 +84,8 @@ func (t *Table) collectChanged(v *survivors) bool {
 	return len(rest) >= many
 }
 
-// keepOnly collects the remaining survivors and evicts all other subjects. It does nothing if a
-// purge or a repair has run in the meantime.
+// keepOnly adds the most recently changed subjects to v, and evicts all subjects that are not in v.
+// It does nothing if a purge or a repair has run in the meantime.
 func (t *Table) keepOnly(v *survivors) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -119,7 +120,8 @@ func (t *Table) drop(s *subj) {
 	s.dropped = true
 }
 
-// sparse reports whether most subjects of the list are dropped. The caller holds the lock.
+// sparse reports whether at least half of the entries in t.list are subjects that no longer exist.
+// The caller holds the lock.
 func (t *Table) sparse() bool { return len(t.list) >= 64 && len(t.list)/2 >= len(t.subjects) }
 
 // withoutDropped copies the n subjects of list that are not dropped.
@@ -133,7 +135,8 @@ func withoutDropped(list []*subj, n int) []*subj {
 	return kept
 }
 
-// prune rebuilds a sparse list after a checkpoint. It copies without the lock.
+// prune rebuilds t.list after a checkpoint if many of its subjects no longer exist. It copies
+// without the lock.
 func (t *Table) prune() {
 	t.mu.RLock()
 	list, gen, n, sparse := t.list, t.listGen, len(t.subjects), t.sparse()

@@ -8,7 +8,7 @@ import (
 // The Bloom filter contains all added names, and has few false positives.
 func TestFilter(t *testing.T) {
 	var f bloomFilter
-	const n = 400_000 // three parts
+	const n = 400_000 // enough names to fill two parts of the filter and start a third
 	for i := range n {
 		f.add("known." + strconv.Itoa(i))
 	}

@@ -15,16 +15,16 @@ import (
 // phase, and a reader that blocks under a stream's lock stops all streams.
 type softRun struct{ run atomic.Pointer[run] }
 
-// maxSoft bounds the cached runs of all tables. The collector counts them as live, so without
-// a bound each cycle would let the heap grow further.
+// maxSoft bounds the number of cached disk reads (softRun values) across all tables. The garbage
+// collector counts them as live, so without a bound each cycle would let the heap grow further.
 const maxSoft = 256
 
-// softRuns holds the newest references.
+// softRuns is a ring of the newest softRun values of all tables.
 var softRuns struct {
 	sync.Mutex
 	ring  [maxSoft]*softRun
 	hand  int
-	armed bool // clearSoftRuns follows the next collection
+	armed bool // clearSoftRuns is scheduled to run after the next garbage collection
 }
 
 func newSoftRun(r *run) *softRun {
@@ -52,7 +52,7 @@ func clearSoftRuns(struct{}) {
 	softRuns.armed = false
 }
 
-// value returns the run, or nil if s is nil or cleared.
+// value returns the cached messages, or nil if s is nil or has been cleared.
 func (s *softRun) value() *run {
 	if s == nil {
 		return nil

@@ -15,7 +15,7 @@ func TestSoftRunsAreBounded(t *testing.T) {
 	}
 }
 
-// The test hangs if collections leave a run cached.
+// A garbage collection must clear the cached messages. The test hangs if it does not.
 func TestCollectionClearsSoftRuns(*testing.T) {
 	for range 2 {
 		for s := newSoftRun(new(run)); s.value() != nil; {

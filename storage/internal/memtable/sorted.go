@@ -9,19 +9,21 @@ import (
 const (
 	// minRun is the smallest number of subjects worth sorting.
 	minRun = 256
-	// maxRun is the longest run. Sorting one takes a few milliseconds.
+	// maxRun is the most subjects in one sorted slice of a sortedIndex. Sorting that many takes a
+	// few milliseconds.
 	maxRun = 1 << 14
 )
 
-// sortedIndex finds resident subjects by prefix. It holds the beginning of the table's list as
-// runs, each sorted by name. Pattern lookups extend it by one run at a time, so publishing pays
-// nothing for it and no lookup sorts a whole stream.
+// sortedIndex finds in-memory subjects by prefix. It holds the beginning of the table's subject
+// list as several slices (runs), each sorted by name. Pattern lookups extend it by one run at a
+// time, so publishing pays nothing for it and no lookup sorts a whole stream.
 type sortedIndex struct {
 	runs [][]*subj
 	n    int // subjects in all runs
 }
 
-// extend sorts the next subjects of list. It merges them with shorter runs at the end.
+// extend adds the next subjects of list to the index as a new sorted slice, and merges that with
+// shorter slices at the index's end.
 func (x *sortedIndex) extend(list []*subj) {
 	from, to := x.n, min(len(list), x.n+maxRun)
 	if to-from < minRun {
@@ -39,7 +41,8 @@ func (x *sortedIndex) extend(list []*subj) {
 	x.runs, x.n = append(x.runs, run), to
 }
 
-// under returns the parts of the runs whose names begin with prefix, and their total length.
+// under returns the subjects whose names begin with prefix, as parts of the sorted slices, and
+// their total number.
 func (x *sortedIndex) under(prefix string) (parts [][]*subj, n int) {
 	for _, run := range x.runs {
 		run = run[sort.Search(len(run), func(i int) bool { return run[i].name >= prefix }):]

@@ -75,7 +75,7 @@ func (t *Table) find(name string) (*subj, error) {
 	if s = t.subjects[name]; s != nil || t.complete {
 		return s, nil
 	}
-	if s = new(v.subj()); t.evictions == evictions { // otherwise it may have changed and been evicted since
+	if s = new(v.subj()); t.evictions == evictions { // cache it only if nothing was evicted meanwhile; otherwise it may be outdated
 		t.lookups.put(s)
 	}
 	return s, nil
