@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -32,7 +33,7 @@ type benchCase struct {
 	accounts int
 	// replicated runs the case on the leader of three nodes; Petiole's are hubs.
 	replicated bool
-	// hop runs the case on two nodes, with a route or a gateway between them; Petiole's are hubs.
+	// hop runs the case on two nodes, with a route, a gateway or a link between them.
 	hop  string
 	conf string // further lines of the configuration
 	run  func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
@@ -55,6 +56,12 @@ func cases() []benchCase {
 		{name: "route-16KiB", hop: hopRoute, run: benchRaw(shape{pubs: 1, subs: 1, size: 16 << 10})},
 		{name: "gateway-128B", hop: hopGateway, run: benchRaw(shape{pubs: 1, subs: 1, size: 128})},
 		{name: "gateway-16KiB", hop: hopGateway, run: benchRaw(shape{pubs: 1, subs: 1, size: 16 << 10})},
+		{name: "link-request", hop: hopDown, run: benchRequest},
+		{name: "link-128B-up", hop: hopUp, run: benchWindow},
+		{name: "link-128B-down", hop: hopDown, run: benchWindow},
+		{name: caseEdges, hop: hopCrowd, most: 2},
+		// By default nats-server compresses, like the link, which takes it about 2 MB for each connection.
+		{name: caseEdges + "-plain", hop: hopCrowd, most: 2, conf: "compression: off"},
 		{name: "core-request", run: benchRequest},
 		{name: "core-subs", run: benchSubs},
 		{name: "js-sync-always", syncAlways: true, run: benchSyncPublish},
@@ -251,20 +258,24 @@ func benchSubs(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 
 // benchRequest sends requests one after the other from one connection to a
 // responder on another.
-func benchRequest(_ context.Context, e *env) ([]metric, int, time.Duration, error) {
-	conns, err := e.connectN(2)
+func benchRequest(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
+	responder, err := cmp.Or(e.far, e).connect()
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	requester, err := e.connect()
 	if err != nil {
 		return nil, 0, 0, err
 	}
 	payload := make([]byte, 128)
-	if _, err := conns[0].Subscribe("bench.request", func(m *nats.Msg) { _ = m.Respond(payload) }); err != nil {
+	if _, err := responder.Subscribe("bench.request", func(m *nats.Msg) { _ = m.Respond(payload) }); err != nil {
 		return nil, 0, 0, err
 	}
-	if err := conns[0].Flush(); err != nil {
+	if err := errors.Join(responder.Flush(), e.awaitFar(ctx)); err != nil {
 		return nil, 0, 0, err
 	}
 	return e.roundTrips(func() error {
-		_, err := conns[1].Request("bench.request", payload, 5*time.Second)
+		_, err := requester.Request("bench.request", payload, 5*time.Second)
 		return err
 	})
 }

@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"petiole/test/faults/rig"
 )
 
@@ -20,7 +18,10 @@ const (
 )
 
 // runHop is runOnce for two nodes without JetStream. Subscribers connect to the second one.
-func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *options) (ms []metric, err error) {
+func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error) {
+	if c.hop != hopRoute && c.hop != hopGateway {
+		return runLink(ctx, c, peer, binary, dir, o)
+	}
 	if peer == peerPetiole {
 		binary = o.hub
 	}
@@ -32,24 +33,31 @@ func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *optio
 		}
 		addrs[i] = rig.Addr(port)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 4*o.duration+rig.Patience)
-	defer cancel()
 	var nodes [2]*env
 	for i := range nodes {
 		e := &env{peer: peer, binary: binary, dir: filepath.Join(dir, fmt.Sprint(i)), addr: addrs[i], url: "nats://" + addrs[i], duration: o.duration}
 		if err := e.writeHop(c.hop, i, addrs[2+i], addrs[3-i]); err != nil {
 			return nil, err
 		}
+		nodes[i] = e
+	}
+	return runPair(ctx, c, nodes[0], nodes[1], nodes)
+}
+
+// runPair starts two servers in the given order, and runs the case with its subscribers on the far one.
+func runPair(ctx context.Context, c benchCase, near, far *env, order [2]*env) (ms []metric, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 4*near.duration+rig.Patience)
+	defer cancel()
+	for _, e := range order {
 		defer e.kill()
 		defer context.AfterFunc(ctx, e.kill)()
 		if err := e.start(); err != nil {
 			return nil, err
 		}
 		defer func() { err = errors.Join(err, e.stop()) }()
-		nodes[i] = e
 	}
-	nodes[0].far = nodes[1]
-	ms, messages, cpu, err := c.run(ctx, nodes[0])
+	near.far = far
+	ms, messages, cpu, err := c.run(ctx, near)
 	if messages > 0 {
 		ms = append(ms, metric{metricCPU, "us/msg", "less", cpu.Seconds() * 1e6 / float64(messages)})
 	}
@@ -85,17 +93,14 @@ func (e *env) awaitFar(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := far.Subscribe(subject, func(m *nats.Msg) { _ = m.Respond(nil) }); err != nil {
+	if err := rig.Respond(far, subject); err != nil {
 		return err
 	}
 	near, err := e.connect()
 	if err != nil {
 		return err
 	}
-	return rig.Retry(ctx, func(context.Context) error {
-		_, err := near.Request(subject, nil, time.Second)
-		return err
-	})
+	return rig.AwaitResponder(ctx, near, subject)
 }
 
 // cpu returns the processor time of the server, and of the far one.

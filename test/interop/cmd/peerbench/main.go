@@ -44,6 +44,7 @@ type options struct {
 	duration   time.Duration
 	messages   int
 	accounts   int
+	edges      int
 	dir        string
 	edge       string
 	hub        string
@@ -79,9 +80,10 @@ func parse(args []string) (options, error) {
 	fs.DurationVar(&o.duration, "duration", 2*time.Second, "load time of one repetition of one case")
 	fs.IntVar(&o.messages, "messages", 1_000_000, "what the stream holds that is busy in the cases "+prefixWait+"*")
 	fs.IntVar(&o.accounts, "accounts", 0, "measure each case twice, the second time with clients in `n` accounts, of which one has the load")
+	fs.IntVar(&o.edges, "edges", 2000, "how many edges the hub has in the case "+caseEdges)
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is to be measured")
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
-	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-* and gateway-* (default: built from this repository)")
+	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-* and link-* (default: built from this repository)")
 	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
 	peers := fs.String("peers", "nats-server,petiole", "servers to measure")
 	fs.StringVar(&o.jsonPath, "json", "", "also write every sample to this `file` as JSON (- for standard output instead of the table)")
@@ -107,6 +109,9 @@ func parse(args []string) (options, error) {
 	}
 	if o.messages < 1000 {
 		return o, errors.New("-messages must be at least 1000")
+	}
+	if o.edges < 1 {
+		return o, errors.New("-edges must be at least 1")
 	}
 	if o.accounts < 0 || o.accounts > 1000 {
 		return o, errors.New("-accounts must be between 0 and 1000")

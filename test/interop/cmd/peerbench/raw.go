@@ -91,15 +91,15 @@ func (r *rawConn) subscribe() error {
 
 var errNotAMessage = errors.New("what arrived is not a message that was published")
 
-// receive counts messages of size bytes until it has as many as want returns. It calls want after
-// each read. A negative result means that the total is not known yet.
-func (r *rawConn) receive(size int, want func() int64) (n int64, err error) {
+// receive counts messages of size bytes until it has as many as want returns. It calls want with its
+// count after each read. A negative result means that the total is not known yet.
+func (r *rawConn) receive(size int, want func(got int64) int64) (n int64, err error) {
 	line := fmt.Appendf(nil, "MSG %s 1 %d\r\n", rawSubject, size)
 	frame := len(line) + size + 2
 	buf := make([]byte, max(rawChunk, 2*frame))
 	have := 0
 	for {
-		if w := want(); w >= 0 && n >= w {
+		if w := want(n); w >= 0 && n >= w {
 			return n, nil
 		}
 		_ = r.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // so that want is called again
@@ -170,7 +170,7 @@ func benchRaw(sh shape) func(context.Context, *env) ([]metric, int, time.Duratio
 		sent, got := make([]int, sh.pubs), make([]int64, sh.subs)
 		errs := make([]error, sh.pubs+sh.subs)
 		for i, r := range subs {
-			receiving.Go(func() { got[i], errs[sh.pubs+i] = r.receive(sh.size, total.known) })
+			receiving.Go(func() { got[i], errs[sh.pubs+i] = r.receive(sh.size, func(int64) int64 { return total.known() }) })
 		}
 		for i, r := range pubs {
 			publishing.Go(func() { sent[i], errs[i] = r.publish(sh.size, m.start.Add(e.duration)) })

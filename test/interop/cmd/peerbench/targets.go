@@ -31,6 +31,8 @@ func targets() []target {
 		{name: "core-1x1-8KiB", metric: "rate", min: 1},
 		{name: "core-1x10", metric: "rate", min: 1.1},
 		{name: "core-request", metric: "p99", max: slack},
+		{name: "link-request", metric: "p50", max: 1.3},
+		{name: caseEdges, metric: metricAnon, max: 0.5},
 	}
 	for _, c := range []string{"js-sync-always", "js-async-default", "js-consume"} {
 		ts = append(ts, target{name: c, metric: metricCPU, max: slack})
@@ -41,7 +43,7 @@ func targets() []target {
 	for _, c := range []string{"core-1x1-8KiB", "core-1x10"} { // mostly the kernel's work
 		ts = append(ts, target{name: c, metric: metricCPU, max: 0.95})
 	}
-	for _, c := range []string{"route-128B", "route-16KiB", "gateway-128B", "gateway-16KiB"} {
+	for _, c := range []string{"route-128B", "route-16KiB", "gateway-128B", "gateway-16KiB", "link-128B-up", "link-128B-down"} {
 		ts = append(ts, target{name: c, metric: "rate", min: 1})
 	}
 	for _, c := range []string{"nats.go-pubonly", "nats.go-1x1", "nats.go-1x1-8KiB", "nats.go-4x4", "nats.go-1x10"} {

@@ -1,0 +1,183 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"petiole/test/faults/rig"
+)
+
+// The cases here compare an edge's link with a leaf node of nats-server. The link is always
+// encrypted, so the leaf node uses TLS.
+
+// The kinds of hop over a link, named by the direction from the publisher to the subscriber.
+const (
+	hopUp   = "up"
+	hopDown = "down"
+	// hopCrowd starts only the hub. The case brings its own edges.
+	hopCrowd = "crowd"
+)
+
+// linkEnd is a hub's listener for edges or leaf nodes.
+type linkEnd struct {
+	addr           string
+	cert, key, pin string
+}
+
+const linkUser, linkPassword = "bench", "bench-password"
+
+func newLinkEnd(peer, dir string) (l linkEnd, err error) {
+	free := rig.FreePort
+	if peer == peerPetiole {
+		free = rig.FreeUDPPort
+	}
+	port, err := free()
+	if err != nil {
+		return l, err
+	}
+	l.addr = rig.Addr(port)
+	l.cert, l.key, l.pin, err = rig.Certificate(dir, "hub")
+	return l, err
+}
+
+// hubConf returns the hub's part of the configuration. Petiole's edges never learn each other's
+// subscriptions, so nats-server is told to isolate its leaf nodes too. more is added to its
+// `leafnodes` block.
+func (l linkEnd) hubConf(peer, more string) string {
+	both := fmt.Sprintf("listen: %q\n  tls { cert_file: %q, key_file: %q }", l.addr, l.cert, l.key)
+	login := fmt.Sprintf("user: %s, password: %q", linkUser, linkPassword)
+	if peer == peerNATS {
+		return fmt.Sprintf("leafnodes {\n  %s\n  authorization { %s }\n  isolate_leafnode_interest: true\n  %s\n}\n", both, login, more)
+	}
+	return fmt.Sprintf("edges {\n  %s\n  users: [{ %s, streams: NONE, permissions { publish: \"bench.>\", subscribe: \"bench.>\" } }]\n}\n", both, login)
+}
+
+// remote returns an entry of a leaf node's `remotes`.
+func (l linkEnd) remote(account string) string {
+	return fmt.Sprintf("{ url: \"nats-leaf://%s:%s@%s\", account: %q, tls { ca_file: %q } }", linkUser, linkPassword, l.addr, account, l.cert)
+}
+
+// edgeConf returns the edge's part of the configuration.
+func (l linkEnd) edgeConf(peer, direction string) string {
+	if peer == peerNATS {
+		return fmt.Sprintf("leafnodes { remotes: [%s] }\n", l.remote("$G"))
+	}
+	return fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nlive: [{ %s: \"bench.>\" }]\n",
+		l.addr, linkUser, linkPassword, l.pin, direction)
+}
+
+// newLinked prepares a server in a directory below dir. It does not start it.
+func newLinked(peer, binary, dir, name, conf string, o *options) (*env, error) {
+	port, err := rig.FreePort()
+	if err != nil {
+		return nil, err
+	}
+	addr := rig.Addr(port)
+	e := &env{peer: peer, binary: binary, dir: filepath.Join(dir, name), addr: addr, url: "nats://" + addr, duration: o.duration}
+	conf = fmt.Sprintf("listen: %q\nserver_name: %s\n%s", addr, name, conf)
+	if peer == peerPetiole { // both ends of a link need JetStream
+		conf += fmt.Sprintf("jetstream { store_dir: %q }\n", e.store())
+	}
+	if err := os.Mkdir(e.dir, 0o700); err != nil {
+		return nil, err
+	}
+	_, err = rig.WriteFile(e.dir, confName, conf)
+	return e, err
+}
+
+// runLink is runOnce for a hub and its edge.
+func runLink(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error) {
+	l, err := newLinkEnd(peer, dir)
+	if err != nil {
+		return nil, err
+	}
+	hubBinary := binary
+	if peer == peerPetiole {
+		hubBinary = o.hub
+	}
+	hub, err := newLinked(peer, hubBinary, dir, "hub", l.hubConf(peer, c.conf), o)
+	if err != nil {
+		return nil, err
+	}
+	if c.hop == hopCrowd {
+		return runCrowd(ctx, hub, l, o)
+	}
+	edge, err := newLinked(peer, binary, dir, "edge", l.edgeConf(peer, c.hop), o)
+	if err != nil {
+		return nil, err
+	}
+	if c.hop == hopDown {
+		return runPair(ctx, c, hub, edge, [2]*env{hub, edge})
+	}
+	return runPair(ctx, c, edge, hub, [2]*env{hub, edge})
+}
+
+// benchWindow sends messages of 128 B from one raw client to one on the far server, with at most
+// asyncWindow under way. Without a window a link would drop what exceeds its queue, whereas
+// nats-server would slow the publisher.
+func benchWindow(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
+	const size, each = 128, asyncWindow / 10
+	sub, err := e.far.raw(ctx)
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	if err := errors.Join(sub.subscribe(), e.awaitFar(ctx)); err != nil {
+		return nil, 0, 0, err
+	}
+	pub, err := e.raw(ctx)
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	chunk := bytes.Repeat(fmt.Appendf(nil, "PUB %s %d\r\n%s\r\n", rawSubject, size, strings.Repeat("x", size)), each)
+	m, err := e.meter()
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	var total counter
+	var got atomic.Int64
+	progress, received := make(chan struct{}, 1), make(chan error, 1)
+	go func() {
+		_, err := sub.receive(size, func(n int64) int64 {
+			got.Store(n)
+			select {
+			case progress <- struct{}{}:
+			default:
+			}
+			return total.known()
+		})
+		received <- err
+	}()
+	sent := 0
+	failed := func(err error) error { return fmt.Errorf("%d of %d messages arrived: %w", got.Load(), sent, err) }
+	for {
+		for sent+each-int(got.Load()) > asyncWindow {
+			select {
+			case <-progress:
+			case err := <-received: // also when the time limit has killed the servers
+				return nil, 0, 0, failed(err)
+			}
+		}
+		last := time.Since(m.start) >= e.duration
+		if sent += each; last {
+			total.set(sent) // before the write, so that the receiver ends with the last message
+		}
+		if _, err := pub.Write(chunk); err != nil {
+			return nil, 0, 0, failed(err)
+		}
+		if last {
+			break
+		}
+	}
+	if err := <-received; err != nil {
+		return nil, 0, 0, failed(err)
+	}
+	wall, cpu, err := m.stop()
+	return []metric{rate("rate", sent, wall)}, sent, cpu, err
+}
