@@ -90,24 +90,24 @@ var never = []struct{ from, to, why string }{
 // direct lists the modules that go.mod may require directly. Adding one is a
 // decision: it belongs here and in the commit message.
 var direct = []string{
-	"github.com/anishathalye/porcupine", // tests
+	"github.com/anishathalye/porcupine", // used only by tests
 	"github.com/klauspost/compress",
 	"github.com/nats-io/jwt/v2",
-	"github.com/nats-io/nats-server/v2", // the configuration language only
-	"github.com/nats-io/nats.go",        // edge demo and tests
+	"github.com/nats-io/nats-server/v2", // used only for its parser of configuration files
+	"github.com/nats-io/nats.go",        // used by the edge's demo command and by tests
 	"github.com/nats-io/nkeys",
 	"github.com/prometheus/client_golang", // metrics over HTTP
 	"github.com/quic-go/quic-go",
-	"github.com/rogpeppe/go-internal", // tests
+	"github.com/rogpeppe/go-internal", // used only by tests
 	"github.com/spf13/cobra",
 	"go.etcd.io/bbolt",
-	"go.etcd.io/raft/v3", // the hub only
+	"go.etcd.io/raft/v3", // used only by the hub
 	"golang.org/x/crypto",
 	"golang.org/x/net", // netutil.LimitListener
 	"golang.org/x/sys",
 	"golang.org/x/term",
 	"golang.org/x/time",
-	"pgregory.net/rapid", // tests
+	"pgregory.net/rapid", // used only by tests
 }
 
 type pkg struct {
@@ -170,7 +170,7 @@ func TestImportsPointDown(t *testing.T) {
 	for _, p := range packages(t) {
 		from, ok := local(p.ImportPath)
 		if !ok {
-			continue // this test's own package
+			continue // skip the package of this test itself
 		}
 		at := layer(from)
 		if at < 0 {
@@ -194,7 +194,7 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
-// The rest of the link has to work on any carrier.
+// Only one package may import quic-go, so that the rest of the link works over any transport.
 func TestOnlyItsCarrierImportsQUIC(t *testing.T) {
 	for _, p := range packages(t) {
 		for _, imp := range p.Imports {
@@ -258,8 +258,8 @@ func TestProgramsHaveNoTemplates(t *testing.T) {
 	}
 }
 
-// The garbage collector belongs to the program that embeds a leaf. The two files that force a
-// collection do so only with the engine's option ForceGC, which a leaf does not set.
+// An embedded leaf must not force garbage collections in its host program. The two files that force
+// one do so only with the engine's option ForceGC, which a leaf does not set.
 func TestLeafLeavesTheCollectorAlone(t *testing.T) {
 	guarded := []string{"internal/jetstream/evictor.go", "storage/msgstore/garbage.go"}
 	all := packages(t)
@@ -288,7 +288,7 @@ func TestEveryPackageHasADocComment(t *testing.T) {
 		if p.Doc != "" {
 			continue
 		}
-		// A package of tests alone documents itself in a test file.
+		// A package that has only tests may have its doc comment in a test file.
 		documented := false
 		for _, name := range slices.Concat(p.GoFiles, p.TestGoFiles, p.XTestGoFiles) {
 			f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.PackageClauseOnly|parser.ParseComments)

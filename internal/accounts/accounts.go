@@ -38,7 +38,7 @@ type Export struct {
 	// Private requires an activation token for the import. Position takes precedence.
 	Private bool
 
-	// These fields apply to services only.
+	// Answers, Threshold and the following fields apply only to exported services, not to streams.
 	Answers   ResponseType
 	Threshold time.Duration // how long to wait for a response; 0 means DefaultThreshold
 	Latency   Latency
@@ -129,7 +129,7 @@ func (im *Import) Route(account string) (*Route, error) {
 	if im.Service {
 		r = &Route{From: account, Into: im.Account, Source: plain, to: im.Subject}
 		if !subject.HasWildcard(im.Subject) && plain == local {
-			return r, nil // all requests go to one subject of the exporter
+			return r, nil // no transform is needed: all requests go to one subject of the exporter
 		}
 	}
 	if !subject.HasWildcard(im.Subject) && !subject.HasWildcard(plain) {
@@ -150,7 +150,7 @@ func (im *Import) Route(account string) (*Route, error) {
 		return nil, ErrReferences
 	}
 	source, destination := im.Subject, transform.Tokenize(local)
-	if im.Service { // invert the mapping: the exporter's n-th wildcard refers to its position in the local subject
+	if im.Service { // requests flow from the importer to the exporter, so invert the mapping of the wildcards
 		n := 0
 		for i, tok := range remote {
 			if tok == "*" {
@@ -168,8 +168,9 @@ func (im *Import) Route(account string) (*Route, error) {
 	return r, nil
 }
 
-// computed reports whether a transform would replace a token of the exporting account's subject.
-// Requests would then arrive on another subject than the one that the export was checked against.
+// computed reports whether the import's Subject has a token that a subject transform would replace,
+// such as {{...}} or $1. Such an import is unsafe: its requests would arrive on a different subject
+// from the one that was checked against the export.
 func (im *Import) computed() bool {
 	transformed := im.Service && subject.HasWildcard(im.Subject)
 	for tok := range strings.SplitSeq(im.Subject, ".") {
@@ -190,8 +191,9 @@ func upTo(n int) []int {
 	return list
 }
 
-// references returns the numbers of the wildcards that the tokens of pattern refer to, and
-// the pattern with "*" in their place. A "*" refers to the next one.
+// references returns the wildcard numbers that the tokens of pattern refer to ($2 refers to
+// wildcard 2), and the pattern with "*" in place of those tokens. A plain "*" refers to the next
+// wildcard in order.
 func references(pattern string) (refs []int, plain string) {
 	tokens := strings.Split(pattern, ".")
 	next := 0
@@ -239,7 +241,7 @@ func Check(list []Account) (wrong []*Error) {
 			from := offers[im.Account]
 			once := *im
 			once.Share, once.AllowTrace = false, false
-			if im.Service { // one request must not reach the same account twice
+			if im.Service { // compare only account and local subject, so that no request reaches an account twice
 				once = Import{Service: true, Account: im.Account, To: cmp.Or(im.To, im.Subject)}
 			}
 			switch {

@@ -143,12 +143,12 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// Following an import that leads into a refused cycle terminates.
+// The check terminates even if an import leads into a cycle that has been refused.
 func TestBehindACircle(t *testing.T) {
 	all := []Export{{Subject: ">"}}
 	in := func(account, to string) Import { return Import{Account: account, Subject: "s.>", To: to} }
 	wrong := Check([]Account{
-		{Name: "A", Exports: all, Imports: []Import{in("B", "s.s.>"), in("C", "")}}, // the subject grows with each round
+		{Name: "A", Exports: all, Imports: []Import{in("B", "s.s.>"), in("C", "")}}, // the subject gains a token each time it goes round the cycle
 		{Name: "B", Exports: all, Imports: []Import{in("A", "s.s.>")}},
 		{Name: "C", Exports: all, Imports: []Import{in("D", "")}},
 		{Name: "D", Exports: all},

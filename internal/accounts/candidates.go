@@ -9,8 +9,8 @@ import "strings"
 // narrows the subjects that reach it. An import that is in no cycle of this coarse graph is in no
 // real cycle either.
 
-// vertex stands for messages whose subjects match the pattern, as they enter an account or leave it
-// through imports.
+// vertex is a node of the coarse import graph. It stands for the messages that match one subject
+// pattern, as they enter or leave one account through imports.
 type vertex struct {
 	account string
 	service bool
@@ -18,7 +18,8 @@ type vertex struct {
 	pattern string
 }
 
-// network is the coarse graph: it lists the successors of each vertex.
+// network is the coarse import graph, which rules out most cycles cheaply. It lists the successors
+// of each vertex.
 type network struct {
 	vertices map[vertex]int
 	next     [][]int
@@ -34,8 +35,8 @@ func (n *network) at(s vertex) (number int, isNew bool) {
 	return number, !ok
 }
 
-// networkOf builds the coarse graph of the edges. It also returns the start and end vertex of each
-// edge.
+// networkOf builds the coarse import graph from edges, each of which is one import. It also returns
+// the start and end vertex of each edge.
 func networkOf(edges []*edge) (n *network, ends [][2]int) {
 	n = &network{vertices: make(map[vertex]int)}
 	ends = make([][2]int, len(edges))
@@ -67,7 +68,8 @@ func networkOf(edges []*edge) (n *network, ends [][2]int) {
 	return n, ends
 }
 
-// cycleCandidates returns the edges that lie on a cycle of the coarse graph, or between two cycles.
+// cycleCandidates returns the imports that may be part of a cycle: those that lie on a cycle of the
+// coarse import graph, or between two such cycles. Only these need the exact check.
 func cycleCandidates(edges []*edge) (list []*edge) {
 	n, ends := networkOf(edges)
 	gone := make([]bool, len(n.next))
@@ -87,7 +89,8 @@ func cycleCandidates(edges []*edge) (list []*edge) {
 	return list
 }
 
-// peel repeatedly removes the vertices that have no incoming edge.
+// peel marks vertices without an incoming edge as gone, and repeats that until there are no more. A
+// vertex on a cycle is never marked.
 func peel(next [][]int, gone []bool) {
 	ways := make([]int, len(next))
 	for i := range next {

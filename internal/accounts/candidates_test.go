@@ -21,8 +21,8 @@ func edgesOf(list []Account) (edges []*edge) {
 	return edges
 }
 
-// Checking thousands of accounts that share with thousands takes linear work. No import is a
-// candidate for a cycle, and the coarse graph has about as many edges as there are imports.
+// Checking thousands of accounts that import from thousands takes linear time: the quick pre-check
+// rules out a cycle for every import, and its graph has about as many edges as there are imports.
 func TestCheckOfManyAccounts(t *testing.T) {
 	const n = 2000
 	name := func(i int) string { return fmt.Sprint("A", i) }
@@ -81,7 +81,7 @@ func TestCheckOfManyAccounts(t *testing.T) {
 	}
 }
 
-// The coarse check misses no cycle.
+// The quick pre-check, cycleCandidates, keeps every import that is part of a real cycle.
 func TestSuspects(t *testing.T) {
 	pattern := rapid.SampledFrom([]string{"a", "b", "a.*", "*.a", "a.b", "*.*", "a.>", ">", "*", "b.>", "*.>", "a.*.b"})
 	rapid.Check(t, func(t *rapid.T) {

@@ -32,15 +32,15 @@ func (g graph) remove(e *edge) {
 	}
 }
 
-// visit is one step of a walk through the graph: messages have passed the edge, and their subjects
-// now match the pattern.
+// visit is one step of the search for an import cycle: an import that messages have passed through,
+// and the pattern that their subjects match afterwards.
 type visit struct {
 	by      *edge
 	pattern string
 }
 
-// cycle follows the messages that pass e, which is not in the graph yet. If they can reach e again,
-// it returns the accounts on the way; otherwise nil.
+// cycle checks whether adding the import e would let messages loop. It follows the messages that
+// pass through e. If they can reach e again, it returns the accounts on the way; otherwise nil.
 func (g graph) cycle(e *edge) (accounts []string) {
 	begin := visit{e, string(e.AppendTo(nil, e.Source))}
 	before := map[visit]visit{begin: {}}
@@ -68,7 +68,8 @@ func (g graph) cycle(e *edge) (accounts []string) {
 	return nil
 }
 
-// narrow returns the pattern of the subjects that match both a and b, which overlap.
+// narrow returns the pattern of the subjects that match both a and b. The two patterns must
+// overlap.
 func narrow(a, b string) string {
 	as, bs := strings.Split(a, "."), strings.Split(b, ".")
 	var both []string

@@ -37,8 +37,8 @@ func (a *Account) ExportIndex() *ExportIndex {
 	return o
 }
 
-// merge adds a later export of the same subject. A restriction in either holds for both, as in
-// nats-server.
+// merge combines e with a later export of the same subject. If either export has a restriction, the
+// result has it too, as in nats-server.
 func (e *Export) merge(later *Export) {
 	e.Accounts = slices.Concat(e.Accounts, later.Accounts)
 	e.Position, e.Private = cmp.Or(later.Position, e.Position), e.Private || later.Private
@@ -73,7 +73,8 @@ func (e *Export) permits(account string, im *Import) bool {
 	return len(e.Accounts) == 0 || anyAccount || slices.Contains(e.Accounts, account)
 }
 
-// Names reports whether subj has the account's name at the export's Position, which must be set.
+// Names reports whether the token of subj at the export's Position equals the account's name.
+// Position must not be 0.
 func (e *Export) Names(account, subj string) bool {
 	tokens := strings.Split(subj, ".")
 	return e.Position <= len(tokens) && tokens[e.Position-1] == account

@@ -55,7 +55,8 @@ type Status struct {
 
 	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // edge: its link to the hub; absent if none is configured
 	Edges *link.HubStatus  `json:"edges,omitempty"` // hub: the edges connected
-	// Live describes an edge's live subjects, and LiveEdges those of the edges at a hub's node.
+	// Live describes an edge's live subjects, whose messages cross the link without being stored.
+	// LiveEdges describes the same for the edges connected to this hub node.
 	Live      *live.Status      `json:"live,omitempty"`
 	LiveEdges []live.LinkStatus `json:"live_edges,omitempty"`
 	// Plan is an invited edge's response to its hub's latest plan.
@@ -198,12 +199,13 @@ type Stream struct {
 	Copies []Copy `json:"copies,omitempty"`
 }
 
-// Copy describes how a stream keeps up with one of its origins.
+// Copy describes the progress of a mirror or a source: how far a stream has copied its origin
+// stream.
 type Copy struct {
 	Kind    string `json:"kind"` // "mirror" or "source"
 	Origin  string `json:"origin"`
-	Through uint64 `json:"through"` // the origin's last sequence that the stream has covered
-	Lag     uint64 `json:"lag"`     // messages that the origin had for the stream when it was last heard
+	Through uint64 `json:"through"` // the last sequence of the origin stream that has been processed
+	Lag     uint64 `json:"lag"`     // messages still to be copied, as of the last contact with the origin
 	// Skipped counts the messages that the stream's settings rejected.
 	Skipped uint64 `json:"skipped,omitempty"`
 	// Error says why the copy makes no progress. It is empty if it does.
@@ -218,7 +220,7 @@ type Server struct {
 	http   *http.Server
 	path   string
 	socket fs.FileInfo // identifies the socket file that this server created
-	opened io.Closer   // the directory, kept open while the socket's short name refers to it
+	opened io.Closer   // the socket's directory, kept open because the name from shortName may refer to its descriptor
 	done   chan struct{}
 
 	command atomic.Pointer[Command] // nil until Handle is called
@@ -253,7 +255,8 @@ func Serve(path string, status func() (Status, error), log *slog.Logger) (*Serve
 		dir.Close()
 		return nil, fmt.Errorf("admin socket %s: %w", path, err)
 	}
-	// Close removes the socket by its full path, because the short name may be invalid by then.
+	// Do not let the listener remove the socket file, because the shortened name that it was opened
+	// with may no longer resolve. Server.Close removes the file by its full path.
 	ln.(*net.UnixListener).SetUnlinkOnClose(false)
 	if err := os.Chmod(path, 0o600); err != nil && runtime.GOOS != "windows" {
 		ln.Close()
@@ -321,7 +324,8 @@ func (s *Server) Close() error {
 	err := s.http.Close()
 	<-s.done
 	s.opened.Close()
-	// A cleanup job may have removed the socket, and another process may have created its own.
+	// Remove the file only if it is still this server's socket. A cleanup job may have removed that
+	// one, and another process may have created its own in its place.
 	if now, gone := os.Lstat(s.path); gone == nil && os.SameFile(now, s.socket) {
 		err = errors.Join(err, os.Remove(s.path))
 	}
@@ -371,7 +375,7 @@ func call(ctx context.Context, path, method, url string, body io.Reader, read fu
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusServiceUnavailable {
-		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a partial text is good enough
+		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // ignore a read error: part of the reason is good enough
 		return fmt.Errorf("%w: %s", ErrBusy, strings.TrimSpace(string(why)))
 	}
 	var refusal *CommandError

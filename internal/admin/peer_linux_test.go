@@ -26,7 +26,7 @@ func TestListensForProcess(t *testing.T) {
 	}
 	defer l.Close()
 	fmt.Println("pid", os.Getpid())
-	_, _ = os.Stdin.Read(make([]byte, 1)) // until the other test ends
+	_, _ = os.Stdin.Read(make([]byte, 1)) // block until the parent test closes standard input
 }
 
 // TestProcessInContainer asks for the ID of a process that is number 1 in its own PID namespace.

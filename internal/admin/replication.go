@@ -48,7 +48,7 @@ type Group struct {
 	Term     uint64    `json:"term,omitempty"`
 	Commit   uint64    `json:"commit,omitempty"` // the last committed log index
 	Wanted   int       `json:"wanted"`           // the configured number of replicas
-	Voters   int       `json:"voters,omitempty"` // includes replaced replicas that still count; 0 if unknown
+	Voters   int       `json:"voters,omitempty"` // size of the Raft voter set, including replaced replicas not yet removed; 0 if unknown
 	Replicas []Replica `json:"replicas"`         // sorted by node; includes the leader
 }
 
@@ -60,7 +60,7 @@ func (g *Group) Label() string {
 	return accounts.Label(g.Account, g.Name)
 }
 
-// Current counts the replicas that are current and vote.
+// Current counts the voting replicas that are up to date.
 func (g *Group) Current() (n int) {
 	for _, r := range g.Replicas {
 		if r.State == ReplicaCurrent && !r.Learner {
@@ -85,18 +85,21 @@ func (g *Group) HasQuorum() bool {
 type Replica struct {
 	Node    string       `json:"node"`
 	State   ReplicaState `json:"state"`
-	Learner bool         `json:"learner,omitempty"` // it does not vote
+	Learner bool         `json:"learner,omitempty"` // the replica does not vote
 	Silent  bool         `json:"silent,omitempty"`  // its node is connected but has not answered
-	Index   uint64       `json:"index"`             // the last log index that it is known to have
+	Index   uint64       `json:"index"`             // the last log index that the replica is known to have
 	// LastTerm is the term of the entry at Index. It is given only without a leader, and 0 if unknown.
 	LastTerm uint64        `json:"last_term,omitempty"`
-	Lag      uint64        `json:"lag"`                 // committed entries that it lacks
-	Active   time.Duration `json:"active_ns,omitempty"` // time since the leader last heard from it
+	Lag      uint64        `json:"lag"`                 // committed entries that the replica lacks
+	Active   time.Duration `json:"active_ns,omitempty"` // time since the leader last heard from the replica
 }
 
-// Compare ranks two replicas as an election does: by the term of the last entry, then by its index.
-// A longer log of an older term ends in entries that were never committed. If a term is unknown,
-// the index decides. A diverged replica ranks last, because it alone keeps its files in a recovery.
+// Compare ranks two replicas by how recent their logs are, as a Raft election does: by the term of
+// the last entry, then by its index. The term comes first because a longer log of an older term
+// ends in entries that were never committed. If a term is unknown, the index decides.
+//
+// A diverged replica ranks last. It is the only kind that keeps its files when the stream is
+// recovered from another replica, so passing it over destroys nothing.
 func (r Replica) Compare(o Replica) int {
 	switch diverged := r.State == ReplicaDiverged; {
 	case r.Index == 0 || o.Index == 0:
@@ -118,8 +121,8 @@ const (
 	ReplicaCurrent ReplicaState = "current"
 	ReplicaBehind  ReplicaState = "behind"
 	ReplicaOffline ReplicaState = "offline" // its node is not connected
-	ReplicaDamaged ReplicaState = "damaged" // it votes, and fetches a snapshot
-	ReplicaLost    ReplicaState = "lost"    // it never votes again, and is replaced
+	ReplicaDamaged ReplicaState = "damaged" // the replica still votes, and is fetching a snapshot to repair itself
+	ReplicaLost    ReplicaState = "lost"    // the replica will never vote again, and the cluster replaces it
 	// ReplicaDiverged has committed entries that its leader lacks. It has stopped, and keeps its files.
 	ReplicaDiverged ReplicaState = "diverged"
 	ReplicaUnknown  ReplicaState = "unknown" // neither its node nor its leader has answered
@@ -127,6 +130,6 @@ const (
 
 // Trouble is a problem of a running program.
 type Trouble struct {
-	Severe bool   `json:"severe"` // messages are refused, or not served
+	Severe bool   `json:"severe"` // the problem causes messages to be refused or not delivered
 	Text   string `json:"text"`   // cause and remedy
 }

@@ -217,8 +217,9 @@ accounts { $SYS { users: [ { user: admin, password: p } ] } }
 	}
 }
 
-// Guests have no user name that a login could use or collide with. INFO still requires
-// authentication, as nats-server's does, because some clients send credentials only then.
+// Clients without credentials (guests) get no user name, so no login can name or collide with them.
+// INFO still requires authentication, as nats-server's does, because some clients send credentials
+// only then.
 func TestGuestsLeaveLoginsAlone(t *testing.T) {
 	connect := func(t *testing.T, listed string, opts ...nats.Option) (*nats.Conn, error) {
 		n, _, _ := startNode(t, `listen: "127.0.0.1:-1", accounts { $SYS { users: [ { `+listed+` } ] } }`)

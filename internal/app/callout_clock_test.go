@@ -21,10 +21,11 @@ import (
 	"petiole/internal/config"
 )
 
-// These tests run on a fake clock, and so without sockets. They avoid nats.go, which pools
-// timers across synctest bubbles.
+// These tests run on the fake clock of testing/synctest, so they cannot use sockets. They also
+// avoid nats.go, whose pooled timers must not move between synctest bubbles.
 
-// localRequest implements the part of a request that an authService without encryption uses.
+// localRequest is a fake micro.Request. It implements only the methods that an authService without
+// encryption calls.
 type localRequest struct {
 	micro.Request
 	account *broker.Account
@@ -81,7 +82,7 @@ func loginInProcess(t *testing.T, n *Node, user string) (expect func(line string
 	}
 	t.Cleanup(func() { _ = conn.Close() })
 	began, lines := time.Now(), bufio.NewScanner(conn)
-	lines.Scan() // INFO
+	lines.Scan() // skip the INFO line
 	if _, err := fmt.Fprintf(conn, "CONNECT {\"verbose\":false,\"user\":%q}\r\nPING\r\n", user); err != nil {
 		t.Fatal(err)
 	}

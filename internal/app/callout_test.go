@@ -24,7 +24,7 @@ type authService struct {
 	t      *testing.T
 	key    nkeys.KeyPair // signs the responses
 	issuer string
-	box    nkeys.KeyPair // nil: nothing is encrypted
+	box    nkeys.KeyPair // the service's encryption key; nil: nothing is encrypted
 	asked  atomic.Int64
 	// signers holds the keys that sign users in operator mode, by user name prefix. It is nil
 	// without an operator.

@@ -14,7 +14,7 @@ import (
 )
 
 // Cluster is the interface through which a [Node] takes part in a cluster. The node calls Prepare,
-// Open and Start in this order. Returned errors carry exit codes.
+// Open and Start in this order. Returned errors carry the program's exit code; see [Exit].
 type Cluster interface {
 	// Prepare adds the options that the broker needs.
 	Prepare(*broker.Options)
@@ -25,8 +25,8 @@ type Cluster interface {
 	Start() error
 	// Reload applies the settings that may change at run time.
 	Reload(*config.Config)
-	// Leave hands over all leaderships, and tells the other nodes to stop advertising this one to
-	// clients.
+	// Leave transfers the leadership of all Raft groups that this node leads to other nodes. It
+	// also tells those nodes to stop advertising this one to clients.
 	Leave(context.Context) error
 	// Close ends the connections and closes the replicas' log.
 	Close() error
@@ -42,10 +42,11 @@ type Cluster interface {
 }
 
 const (
-	// handOverTimeout limits the wait for new leaders. After it, the other nodes hold elections as
-	// they do after a crash.
+	// handOverTimeout limits how long a stopping node waits for others to take over the Raft groups
+	// that it leads. After it, the other nodes hold elections as they do after a crash.
 	handOverTimeout = 5 * time.Second
-	// surveyTimeout is how long a status waits for other nodes.
+	// surveyTimeout is how long a status request waits for the other nodes to report on their
+	// replicas.
 	surveyTimeout = 2 * time.Second
 )
 
@@ -73,7 +74,7 @@ func (n *Node) refuseNodeStore() error {
 		dir, CommandName(config.Hub)))
 }
 
-// handOver moves this node's leaderships to the other nodes.
+// handOver transfers the leadership of this node's Raft groups to the other nodes.
 func (n *Node) handOver(ctx context.Context) {
 	if n.cluster == nil {
 		return

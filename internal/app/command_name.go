@@ -29,12 +29,13 @@ func CommandName(p config.Program) string {
 	return p.String()
 }
 
-// quotedCommand matches commands in advice, such as `hub status`, and in the page's code elements.
-// It does not match the configuration block `hub { … }`.
+// quotedCommand matches a command that is quoted in a message for the user, such as `hub status`,
+// or in a <code> element of the web page. It does not match the configuration block `hub { … }`.
 var quotedCommand = regexp.MustCompile("(`|<code[^<>]*>)((?:hub|edge) [a-z-])")
 
-// prefixCommands adds the package prefix, if it is in use, to the commands in text. Advice comes
-// from many packages and from other machines, so the prefix is added on output.
+// prefixCommands rewrites quoted commands in text, such as `hub status` to `petiole-hub status`, if
+// the program runs under its packaged name. Such texts come from many packages and from other
+// machines, so they are rewritten when they are printed.
 func prefixCommands(text []byte) []byte {
 	if !IsPackaged() {
 		return text
@@ -42,8 +43,8 @@ func prefixCommands(text []byte) []byte {
 	return quotedCommand.ReplaceAll(text, []byte("${1}"+PackagePrefix+"$2"))
 }
 
-// AdviceWriter adds the package prefix, if it is in use, to quoted commands in the text written to
-// it.
+// AdviceWriter rewrites quoted commands in the text written to it, such as `hub status` to
+// `petiole-hub status`, if the program runs under its packaged name.
 type AdviceWriter struct{ io.Writer }
 
 func (w AdviceWriter) Write(p []byte) (int, error) {

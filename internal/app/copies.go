@@ -18,7 +18,7 @@ func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
 	for _, c := range s.Copies() {
 		about := admin.Copy{Kind: kind, Origin: escape.Line(c.Label()), Through: c.Position.Through, Lag: c.Lag, Skipped: c.Position.Skipped}
 		if c.Error != nil {
-			about.Error = escape.Line(c.Error.Description) // the text may come from another server
+			about.Error = escape.Line(c.Error.Description) // escape control characters, because the text may come from another server
 		}
 		list = append(list, about)
 	}

@@ -119,7 +119,7 @@ func listenError(addr, setting string, err error) error {
 	}
 	var errno syscall.Errno
 	if errors.As(err, &errno) {
-		err = errno // the wrapping errors only repeat the address
+		err = errno // keep only the errno, because the wrapping errors just repeat the address
 	}
 	return Exit(ExitUnavailable, fmt.Errorf("cannot listen on %s: %w; %s", addr, err, remedy))
 }

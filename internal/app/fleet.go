@@ -12,8 +12,8 @@ import (
 // edge reports itself.
 type FleetReporter interface{ Fleet() fleet.Report }
 
-// Fleet returns the health of the edges, with verdicts. It returns false if the node has no link
-// that reports it.
+// Fleet returns the health of the edges, each with its state and advice for the operator. It
+// returns false if the node has no link that reports on edges.
 func (n *Node) Fleet() (fleet.Report, bool) {
 	f, ok := n.currentLink().(FleetReporter)
 	if !ok {
@@ -24,7 +24,8 @@ func (n *Node) Fleet() (fleet.Report, bool) {
 	return r, true
 }
 
-// Hub describes this server and the other nodes of its cluster, without streams and history.
+// Hub describes this server and the other nodes of its cluster. It leaves the result's streams and
+// history empty.
 func (n *Node) Hub() fleet.Hub {
 	nodes := []fleet.Node{n.Self()}
 	if n.cluster != nil {

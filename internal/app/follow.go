@@ -13,8 +13,8 @@ import (
 	"petiole/sync/link"
 )
 
-// This file lets an edge cache the accounts of its hub. Both ends refuse requests on any other
-// topic.
+// This file lets an edge fetch and cache the account JWTs of its hub, by requests over the link.
+// Edge and hub refuse requests about anything else.
 
 // AnswerEdge handles an edge's request to the hub. The only topic is the lookup of accounts.
 func (n *Node) AnswerEdge(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {

@@ -36,9 +36,9 @@ func ReadToken(text string) (*invite.Token, error) {
 	return t, nil
 }
 
-// JoinHub redeems the token at its hub for the edge whose own configuration is cfg. It saves the
-// hub's response in the edge's store, and adds the owner's choices to those there. It is safe to
-// repeat. Its errors carry exit codes.
+// JoinHub registers an edge with the hub that issued the invitation token t. cfg is the edge's own
+// configuration. JoinHub saves the hub's response in the edge's store, and adds the choices in
+// given to those already saved there. It is safe to repeat. Its errors carry exit codes.
 func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
 	dir, store := cfg.JetStream.StoreDir, storeOf(cfg)
 	if err := vfs.OS.MkdirAll(dir); err != nil {
@@ -86,18 +86,20 @@ func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given con
 	return w, nil
 }
 
-// saveJoin records the hub and its plan. The plan replaces the previous one, even if it is older.
+// saveJoin saves the joined hub's address and its plan (the settings that the hub gives this edge)
+// in the store. The plan replaces any saved one, even if its timestamp is older.
 func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local) error {
 	file := s.path(config.JoinedFile)
 	p, _, err := decodePlan([]byte(w.Plan))
-	if err != nil { // the hub has no plans, or this one is too new; the link reports that
+	if err != nil { // the hub sent no plan, or one too new for this edge: use only the exports
 		p = &plan.Plan{Exports: w.Exports}
 	}
-	// Remove the previous plan first, so that no crash leaves it beside another hub.
+	// Remove the previous plan first. Otherwise a crash could leave the old hub's plan together
+	// with the new hub's address.
 	if err := os.Remove(s.path(config.PlanFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if _, _, err := decodePlan(p.Encode()); err != nil { // exports that only versions without plans accept
+	if _, _, err := decodePlan(p.Encode()); err != nil { // the exports are not valid in a plan, so save them in the format that predates plans
 		return auth.WriteFile(file, w.Config(t))
 	}
 	head := (&invite.Welcome{Name: w.Name}).Config(t)

@@ -10,8 +10,9 @@ import (
 	"petiole/internal/config"
 )
 
-// AddJoinedHub adds the hub and the plan in an edge's store to cfg, unless cfg names a hub. If
-// the record is unreadable, it adds a warning instead, so that the edge still serves its clients.
+// AddJoinedHub adds to cfg the hub that the edge has joined and that hub's plan, both read from the
+// edge's store. It does nothing if cfg already names a hub. If the saved hub is unreadable, it adds
+// a warning instead, so that the edge still serves its clients.
 func AddJoinedHub(cfg *config.Config) {
 	if cfg.Uplink != nil || !cfg.JetStream.Enabled || cfg.JetStream.StoreDir == "" {
 		return
@@ -48,7 +49,7 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	if load == nil {
 		return nil, errors.New("it is embedded in another program, which must restart it")
 	}
-	n.plans.offer.Store(nil) // the plan of the join counts, even if it is older
+	n.plans.offer.Store(nil) // forget the last plan from the link, so that the plan saved by the join wins
 	if err := n.reload(*load); err != nil {
 		return nil, err
 	}

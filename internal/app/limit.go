@@ -7,7 +7,8 @@ import "petiole/internal/jetstream"
 // exit.
 const reservedFiles = 2 * jetstream.DefaultMaxOpenStores
 
-// fewClients is the connection limit below which a low open-file limit causes a warning.
+// fewClients is the threshold for a warning: the program warns if the open-file limit leaves room
+// for fewer clients than this.
 const fewClients = 1000
 
 // divideFiles splits the open-file limit between client connections and stream files. Streams also

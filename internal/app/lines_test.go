@@ -112,9 +112,9 @@ func TestLines(t *testing.T) {
 	}
 }
 
-// longNumbers maps lines whose numbers have more than the nine digits that nats-server parses to
-// the response for a non-verbose client. nats-server ignores such a message count, and treats such
-// a size as an error.
+// longNumbers holds protocol lines with numbers of more than nine digits, each with Petiole's
+// response to a non-verbose client. nats-server parses at most nine: it ignores a longer message
+// count, and treats a longer size as an error.
 var longNumbers = map[string]string{
 	"SUB a 1\r\nUNSUB 1 1000000000\r\nPUB a 0\r\n\r\n":           `	plain "MSG a 1 0\r\n\r\n" open`,
 	"SUB a 1\r\nUNSUB 1 0000000001\r\nPUB a 0\r\n\r\n":           `	plain "MSG a 1 0\r\n\r\n" open`,
@@ -147,7 +147,8 @@ func differs(line, got, want string) bool {
 // addresses of servers without and with authentication.
 func sayLine(t *testing.T, open, closed, line string) string {
 	t.Helper()
-	// The text after the line shows whether the connection is still open, and then closes it.
+	// Send a PING and an invalid operation after the line. The PONG shows that the connection is
+	// still open, and the invalid operation then closes it.
 	const end, atEnd = "PING\r\nZ\r\n", "PONG\r\n-ERR 'Unknown Protocol Operation'\r\n"
 	var out strings.Builder
 	for _, m := range lineModes {
@@ -161,7 +162,7 @@ func sayLine(t *testing.T, open, closed, line string) string {
 		}
 		_ = nc.SetDeadline(time.Now().Add(time.Minute))
 		r := bufio.NewReader(nc)
-		if _, err := r.ReadString('\n'); err != nil { // INFO
+		if _, err := r.ReadString('\n'); err != nil { // skip the INFO line
 			t.Fatal(err)
 		}
 		text := line + end
@@ -169,7 +170,7 @@ func sayLine(t *testing.T, open, closed, line string) string {
 			text = m.connect + "\r\n" + text
 		}
 		_, _ = io.WriteString(nc, text)
-		answer, _ := io.ReadAll(r) // a reset also ends the response
+		answer, _ := io.ReadAll(r) // ignore the error: a connection reset also ends the response
 		said, ok := strings.CutSuffix(string(answer), atEnd)
 		state := "closed"
 		if ok {

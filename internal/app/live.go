@@ -6,10 +6,11 @@ import (
 	"petiole/sync/live"
 )
 
-// liveEdge is the edge's end of the live subjects.
+// liveEdge is the edge's service for live subjects, whose messages cross the link without being
+// stored.
 type liveEdge struct {
 	*live.Edge
-	stop func() // stops following the settings
+	stop func() // stops applying changes of the link settings to the service
 }
 
 func (n *Node) newLive(device nkeys.KeyPair) (liveEdge, error) {

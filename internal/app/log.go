@@ -49,7 +49,7 @@ func (l *logFile) openLocked(path string) error {
 	const flag = os.O_CREATE | os.O_APPEND | os.O_WRONLY
 	f, err := os.OpenFile(path, flag|os.O_EXCL, 0o640)
 	if err == nil {
-		_ = vfs.Inherit(f) // best effort: some file systems have no owners
+		_ = vfs.Inherit(f) // give the file its directory's owner; best effort, as some file systems have no owners
 	} else {
 		f, err = os.OpenFile(path, flag, 0o640)
 	}

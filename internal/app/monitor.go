@@ -19,7 +19,7 @@ func (n *Node) startMonitor(cfg *config.Config) {
 		return
 	}
 	m, err := monitor.Start(monitor.Options{Source: n.source(), Account: cfg.SystemAccount, Log: n.Log, Reload: n.reloadFile})
-	if err != nil { // not expected: the configuration has been validated
+	if err != nil { // cannot normally happen, because the configuration has been validated
 		n.Log.Error("the system account is not served", "error", err)
 		return
 	}
@@ -51,7 +51,8 @@ func (n *Node) edges() monitor.Edges {
 	return e
 }
 
-// ObserveEdge is the hub's [link.HubOptions.Observe].
+// ObserveEdge announces in the system account that an edge has connected or left. A hub passes it
+// as [link.HubOptions.Observe].
 func (n *Node) ObserveEdge(c *link.Connection) {
 	if m := n.monitor.Load(); m != nil {
 		m.ObserveEdge(c)

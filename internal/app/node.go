@@ -61,7 +61,7 @@ type Node struct {
 
 	program    Program
 	conf       atomic.Pointer[config.Config] // replaced by Reload
-	settled    atomic.Pointer[config.Config] // the configuration whose exports Start has already prepared, until the first link starts
+	settled    atomic.Pointer[config.Config] // the configuration whose exports Start has set up, so that the first link need not repeat that
 	log        *logger                       // nil if the caller of Start supplied the logger
 	supervisor *Supervisor                   // nil without a service manager, and in an embedded node
 	start      time.Time
@@ -70,7 +70,7 @@ type Node struct {
 	link       Link // guarded by linkMu, because Reload replaces it; nil if no link is configured
 	admin      *admin.Server
 	web        *web.Server                                    // nil: HTTP is off
-	docs       atomic.Pointer[monitor.Documents]              // monitoring documents for web; nil during recovery
+	docs       atomic.Pointer[monitor.Documents]              // builds the monitoring documents (varz etc.) for HTTP; nil during recovery
 	cluster    Cluster                                        // nil for a single server
 	monitor    atomic.Pointer[monitor.Monitor]                // nil: there is no system account
 	load       atomic.Pointer[func() (*config.Config, error)] // rereads the configuration; nil in an embedded node
@@ -81,7 +81,7 @@ type Node struct {
 	reloading sync.Mutex
 	refused   atomic.Pointer[admin.Refused] // the last reload, if it failed
 
-	linkSettings settingsFeed // see FollowSettings
+	linkSettings settingsFeed // notifies the callers of FollowSettings
 	plans        planKeeper
 
 	callouts caller.Caller // sends requests to auth callout services
@@ -101,7 +101,7 @@ const (
 func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error) {
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1)}
 	n.conf.Store(cfg)
-	n.plans.mu.Lock() // a plan that arrives meanwhile waits for the start
+	n.plans.mu.Lock() // a plan that the hub sends meanwhile is applied only after Start has finished
 	defer n.plans.mu.Unlock()
 	defer func() {
 		if err != nil {
@@ -199,8 +199,8 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		return n, Exit(ExitCannotStore, err)
 	}
 	if err := writePID(cfg.PIDFile); err != nil {
-		// The directory may be gone after a reboot, or the disk may be full. Neither is a reason to
-		// refuse clients.
+		// Only warn. The directory may be gone after a reboot, or the disk may be full, and neither
+		// is a reason to refuse clients.
 		log.Warn("pid file not written", "error", err)
 	}
 	if err := n.writePorts(cfg.PortsDir); err != nil {
@@ -209,7 +209,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.web != nil {
 		n.docs.Store(monitor.NewDocuments(n.source()))
 	}
-	n.ready.Store(int64(max(time.Since(n.start), 1))) // a coarse clock may return 0, which means "starting"
+	n.ready.Store(int64(max(time.Since(n.start), 1))) // store at least 1: a coarse clock may measure 0, which means "still starting"
 	return n, nil
 }
 
@@ -236,8 +236,8 @@ func (n *Node) serveAdmin() (err error) {
 		if err == nil {
 			n.admin.Handle(n.command)
 		}
-		// This process holds the store's lock. So another process that still listens on the socket
-		// in the store has closed the store and is about to exit.
+		// Retry while the socket in the store directory is taken. This process holds the store's
+		// lock, so the process that still listens there has closed the store and is about to exit.
 		if !errors.Is(err, admin.ErrTaken) || cfg.AdminSocket != "" || time.Since(began) > drainTimeout {
 			return err
 		}
@@ -254,8 +254,8 @@ func (n *Node) openStore() error {
 	}
 	clients, stores := divideFiles(openFiles())
 	for _, l := range storagetool.Leftovers(cfg.JetStream.StoreDir) {
-		// If the restore was killed just before it finished, the node is starting with an empty
-		// store.
+		// Warn about the leftover of an interrupted restore. If that restore was killed just before
+		// it finished, the node is starting with an empty store.
 		n.Log.Warn("a restore of the store did not finish; unless it is still running, remove its leftover, and restore the backup again if the store is not the right one", "left", l.Path)
 	}
 	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
@@ -304,7 +304,8 @@ func (n *Node) Fail(err error) {
 	}
 }
 
-// Failed delivers the storage's failure. Nothing is acknowledged after it.
+// Failed returns a channel that receives the first storage failure. No message is acknowledged
+// after such a failure.
 func (n *Node) Failed() <-chan error { return n.failed }
 
 // Ready returns how long the program took until clients could connect.
@@ -430,9 +431,10 @@ func (n *Node) Stop() error {
 	var errs []error
 	began := time.Now()
 	n.leaving.Store(&began)
-	n.handOver(context.Background()) // while clients and edges can still be answered
-	n.closeHTTP()                    // before the components that it reports on are closed
-	// Wait for a running reload or plan, which may start a link. Later ones are refused.
+	n.handOver(context.Background()) // first, while the node can still answer clients and edges
+	n.closeHTTP()                    // close HTTP before the components that it reports on
+	// Wait until a reload or a hub's plan that is being applied has finished, because either may
+	// start a link. Later ones are refused.
 	n.stopPlans()
 	n.reloading.Lock()
 	link := n.setLink(nil)
@@ -442,7 +444,7 @@ func (n *Node) Stop() error {
 		err := link.Close(ctx)
 		cancel()
 		if errors.Is(err, context.DeadlineExceeded) {
-			// A slow disk or peer does not make the stop fail.
+			// Only warn: a slow disk or peer must not make Stop fail.
 			n.Log.Warn("the link did not close in time; unacknowledged messages will be sent again", "error", err)
 			err = nil
 		}
@@ -562,8 +564,8 @@ func brokerOptions(c *config.Config) broker.Options {
 		o.TLS = c.TLS.Config
 		o.TLSOptions = broker.TLSOptions{
 			Timeout: c.TLS.Timeout, Optional: c.AllowNonTLS, First: c.TLS.First, Fallback: c.TLS.Fallback,
-			// With a single user, certificates are not mapped to users. The password decides, as
-			// with nats-server.
+			// If the configuration has just one user, client certificates do not select the user.
+			// The password decides, as with nats-server.
 			MapUsers: c.TLS.Map && c.Auth.User == "", Pinned: c.TLS.Pinned, RateLimit: c.TLS.RateLimit,
 		}
 	}

@@ -36,8 +36,8 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 	op := &operatorMode{trust: operator.NewTrust(o.Claims, o.TrustedKeys), preload: func(map[string]string) error { return nil }}
 	var from resolver.Resolver
 	r := o.Resolver
-	// keep makes the operator store JWTs in dir. Preloaded JWTs replace only older ones, because a
-	// newer one has been pushed since.
+	// keep makes dir the place where account JWTs are stored. A JWT from resolver_preload replaces
+	// a stored one only if that is older, because a newer stored JWT comes from a later push.
 	keep := func(dir *resolver.Dir) {
 		op.claims.Save, op.claims.Dir = dir.Save, dir
 		op.preload = func(jwts map[string]string) error {
@@ -116,7 +116,8 @@ func (n *Node) FindAccount(key string) {
 	}
 }
 
-// EdgeLimits is the hub's [link.HubOptions.Limits].
+// EdgeLimits returns an account's limits on the number of edges and the size of their messages. A
+// hub passes it as [link.HubOptions.Limits].
 func (n *Node) EdgeLimits(ctx context.Context, account string) link.Limits {
 	if n.operator == nil || account == "" {
 		return link.Limits{}

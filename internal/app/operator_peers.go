@@ -12,11 +12,12 @@ import (
 	"petiole/internal/resolver"
 )
 
-// A push reaches only the nodes that are connected. The others catch up from their peers.
+// An account JWT that is pushed to a cluster reaches only the nodes that are connected at that
+// time. The others fetch it later from their peers, through these services.
 
 const (
-	servicePull   = "accounts.pull"   // for full resolvers
-	serviceLookup = "accounts.lookup" // for caches
+	servicePull   = "accounts.pull"   // a full resolver copies all JWTs that it has missed
+	serviceLookup = "accounts.lookup" // a caching resolver looks up single accounts
 
 	defaultPullInterval = time.Minute
 	pullTimeout         = 30 * time.Second
@@ -89,7 +90,7 @@ func (n *Node) pullAccounts(ctx context.Context, peer Peer) error {
 		defer cancel()
 		return peer(ctx, servicePull, question)
 	}
-	check := func(token string) error { // an expired JWT still replaces an older one
+	check := func(token string) error { // ignores expiry, because an expired JWT must still replace an older one
 		c, err := jwt.DecodeAccountClaims(token)
 		if err != nil {
 			return err
@@ -118,9 +119,10 @@ func lookUpAt(peers func() map[string]Peer) resolver.Hub {
 	}
 }
 
-// holds returns the function for [monitor.Claims.Holds]. A single server ignores pushes for
-// accounts that it has not loaded, as nats-server does. A cluster node must not, because it would
-// keep admitting the revoked users of its stored JWT.
+// holds returns the function for [monitor.Claims.Holds], which reports whether this node stores a
+// JWT of an account. It returns nil for a single server, which ignores pushed JWTs of accounts that
+// it has not loaded, as nats-server does. A cluster node must accept them. Otherwise it would keep
+// its old JWT, and admit users that the new one revokes.
 func (op *operatorMode) holds(cfg *config.Config) func(string) bool {
 	if cfg.ClusterName() == "" || op.claims.Save == nil {
 		return nil

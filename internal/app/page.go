@@ -72,7 +72,7 @@ type pageAuthorizer struct{ n *Node }
 func (o pageAuthorizer) Ways() page.Ways {
 	cfg := o.n.Config()
 	switch {
-	case cfg.Operator != nil: // passwords work only through the auth callout that the sentinel user triggers
+	case cfg.Operator != nil: // a password can be checked only by the auth callout of the default_sentinel user's account
 		return page.Ways{File: true, Password: cfg.Operator.Sentinel != ""}
 	case cfg.Auth.Callout != nil:
 		return page.Ways{Password: true, Token: true, File: true}
@@ -139,8 +139,8 @@ func (o pageAuthorizer) Admit(ctx context.Context, c *page.Credentials) (*page.V
 	return v, nil
 }
 
-// errSentinel refuses a viewer who was admitted as the sentinel user, which requires no
-// credentials.
+// errSentinel refuses a viewer of the page who was admitted only as the default_sentinel user. That
+// user needs no credentials, so the login proves nothing.
 var errSentinel = errors.New("user and password were not checked: the account of default_sentinel has no authorization service")
 
 func (o pageAuthorizer) identify(ctx context.Context, l *broker.Login) (*broker.Admission, error) {

@@ -18,16 +18,18 @@ import (
 	"petiole/sync/session"
 )
 
-// planKeeper decides what an edge does with its hub's plans. It belongs to the node and not to the
-// link, because applying a plan may restart the link.
+// planKeeper decides what an edge does with the plans from its hub. A plan is the set of exports,
+// imports and live subjects that the hub wants the edge to have. The planKeeper belongs to the node
+// and not to the link, because applying a plan may restart the link.
 type planKeeper struct {
 	service plans.Edge
 	once    sync.Once
 	offer   atomic.Pointer[planOffer] // nil until the hub sends a plan
 	queued  atomic.Bool               // a goroutine waits to run settlePlan
 
-	// mu is held from reading the configuration until it is applied, by a reload and by a plan, so
-	// that neither undoes the other. Start and Stop take it too. It precedes Node.reloading.
+	// mu is held from reading the configuration until the changed one is applied. Both a reload and
+	// a new plan take it, so that neither undoes the other. Start and Stop take it too. Lock it
+	// before Node.reloading.
 	mu    sync.Mutex
 	retry *time.Timer
 }
@@ -35,13 +37,15 @@ type planKeeper struct {
 // planOffer is the latest plan that a hub has sent.
 type planOffer struct {
 	data []byte
-	hub  *config.Uplink // the sender; the edge may have joined another hub since
+	hub  *config.Uplink // the hub that sent the plan; the edge may have joined another hub since
 }
 
 // planRetry is the delay before the edge tries again to save and apply a plan.
 const planRetry = time.Minute
 
-// planService returns the link's service for plans. It is off if the configuration names the hub.
+// planService returns the function that receives the hub's plans on a link session. An edge takes
+// plans only from a hub that it joined by invitation, not from one that its configuration file
+// names.
 func (n *Node) planService(c *config.Config) func(*session.Session) {
 	if !c.Joined() {
 		return func(*session.Session) {}
@@ -65,7 +69,8 @@ func appliedStatus(c *config.Config) plan.Status {
 	return plan.Status{ID: c.Plan.Hash(), State: plan.Applied, Refused: c.PlanRefusals()}
 }
 
-// reviewPlan runs settlePlan in the background. Call it when the offer or the configuration has changed.
+// reviewPlan runs settlePlan in the background. Call it when the hub has sent a new plan or the
+// configuration has changed.
 func (n *Node) reviewPlan() {
 	k := &n.plans
 	if !n.Config().Joined() || k.queued.Swap(true) {
@@ -79,7 +84,8 @@ func (n *Node) reviewPlan() {
 	}()
 }
 
-// stopPlans waits until no plan is being applied. The node must be leaving.
+// stopPlans waits until no plan is being applied. The caller must have set n.leaving, so that no
+// new one starts.
 func (n *Node) stopPlans() {
 	k := &n.plans
 	k.mu.Lock()
@@ -97,8 +103,9 @@ func (n *Node) currentOffer(c *config.Config) []byte {
 	return nil
 }
 
-// settlePlan applies the hub's latest plan if the edge may, and reports the outcome. accepted is the
-// hash of a plan that the owner has just accepted. The caller holds plans.mu.
+// settlePlan applies the hub's latest plan if the edge's settings permit that, and reports the
+// outcome. accepted is the hash of a plan that the edge's owner has just accepted, if any. The
+// caller holds plans.mu.
 func (n *Node) settlePlan(accepted string) plan.Status {
 	k, c := &n.plans, n.Config()
 	if n.Ready() == 0 || n.leaving.Load() != nil || !c.Joined() {
@@ -120,7 +127,7 @@ func (n *Node) settlePlan(accepted string) plan.Status {
 			st.Refused = c.PlanRefusals()
 		}
 	}
-	if c.Plan != nil && n.sameHub(c) == nil { // `deny` may have changed, or a crash may have left the copy behind
+	if c.Plan != nil && n.sameHub(c) == nil { // update the exports in joined.conf: `deny` may have changed, or a crash left them stale
 		if err := storeOf(c).copyExports(c.LinkSettings().Exports, false); err != nil {
 			n.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
 		}
@@ -131,7 +138,8 @@ func (n *Node) settlePlan(accepted string) plan.Status {
 	return st
 }
 
-// judgePlan returns the edge's response to an encoded plan, and the plan if it has to be applied.
+// judgePlan decides whether the edge accepts an encoded plan. It returns the status to report to
+// the hub, and the decoded plan if that has to be applied.
 func judgePlan(c *config.Config, data []byte, accepted string) (*plan.Plan, plan.Status) {
 	st := plan.Status{ID: plan.HashOf(data), State: plan.Applied}
 	p, _, err := decodePlan(data)
@@ -166,8 +174,9 @@ func (n *Node) sameHub(c *config.Config) error {
 	return nil
 }
 
-// applyPlan saves a valid plan and runs with it. Unlike a reload, it does not read the edge's own
-// configuration file, which may be in the middle of an edit, and it does not disturb clients.
+// applyPlan saves a valid plan and puts it into effect. Unlike a reload, it does not read the
+// edge's own configuration file, which may be in the middle of an edit, and it does not disturb
+// clients.
 func (n *Node) applyPlan(p *plan.Plan) error {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()
@@ -192,7 +201,8 @@ func (n *Node) applyPlan(p *plan.Plan) error {
 	return err
 }
 
-// rereadStore applies the files that describe the joined hub. The caller holds both locks.
+// rereadStore rereads and applies the files in the store that describe the joined hub. The caller
+// holds n.plans.mu and n.reloading.
 func (n *Node) rereadStore() error {
 	cur := n.Config()
 	h, err := storeOf(cur).read()
@@ -237,16 +247,17 @@ func (n *Node) planStatus() *plan.Status {
 // Admin commands of an edge. Both respond with a [PlanReport].
 const (
 	PlanCommand       = "plan"
-	AcceptPlanCommand = "accept-plan" // the request is the hash of the waiting plan
+	AcceptPlanCommand = "accept-plan" // accepts a plan that awaits the owner's consent; the request is its hash
 )
 
 // PlanReport describes an edge's plan.
 type PlanReport struct {
 	Plan    *plan.Plan     `json:"plan"` // the accepted plan; nil if it is unreadable
 	Refused []plan.Refusal `json:"refused,omitempty"`
-	Consent plan.Consent   `json:"consent"` // how the edge treats the next change
+	Consent plan.Consent   `json:"consent"` // whether the edge applies the next plan at once or asks its owner
 	Latest  plan.Status    `json:"latest"`  // the response to the hub's latest plan
-	// Waiting is the plan that waits for the owner, and WouldRefuse what `link` forbids of it.
+	// Waiting is the plan that awaits the consent of the edge's owner. WouldRefuse lists the parts
+	// of it that the edge's `link` settings forbid.
 	Waiting     *plan.Plan     `json:"waiting,omitempty"`
 	WouldRefuse []plan.Refusal `json:"would_refuse,omitempty"`
 	Created     string         `json:"created,omitempty"` // the path of link.conf, if the command has created it
@@ -299,8 +310,9 @@ func (n *Node) planCommand(name string, request []byte) (*PlanReport, error) {
 	return r, err
 }
 
-// acceptLaterPlans gives an edge that joined with a version without plans the link.conf of a new
-// join. It returns the file's path if it has created it.
+// acceptLaterPlans makes the edge accept future plans without asking, by creating link.conf as a
+// new join would. Only an edge that joined with a release that predates plans lacks that file. It
+// returns the file's path if it has created it.
 func (n *Node) acceptLaterPlans() (string, error) {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()

@@ -18,15 +18,18 @@ import (
 	"petiole/sync/auth"
 )
 
-// Three files in an edge's store describe the hub that it has joined; sync/README.md says why.
+// Three files in an edge's store describe the hub that it has joined. joined.conf says how to reach
+// the hub, plan.conf holds the hub's settings for this edge, and link.conf holds the choices of the
+// edge's owner. See sync/README.md.
 
-// followsPlan is the line of joined.conf that says that plan.conf is valid. It is a comment, because
-// versions without plans refuse unknown keys. A join by such a version removes it, and so discards
-// the plan of the previous hub.
+// followsPlan is the line in joined.conf that marks plan.conf as valid. It is written as a comment,
+// because older releases that know no plans refuse unknown keys. If such a release joins a hub, it
+// rewrites the file without this line, so the previous hub's plan is no longer used.
 const followsPlan = "# The edge follows plan.conf. The exports below are a copy, for versions without plans.\n"
 
-// planHead precedes the JSON in plan.conf. The plan is foreign input, so the parser of the
-// configuration language, with its includes and variables, never reads that file.
+// planHead is the comment that precedes the JSON in plan.conf. The plan comes from the hub and is
+// untrusted. So that file is never given to the configuration parser, which would follow includes
+// and expand variables.
 const planHead = "# The hub's plan for this edge. Do not edit it: change it at the hub, with `hub edges set`.\n"
 
 // joinedStore is the store directory of an edge.
@@ -52,7 +55,7 @@ func (s joinedStore) read() (*config.JoinedHub, error) {
 		}
 	}
 	if h.Choices, _, err = s.readChoices(); err != nil {
-		return nil, err // without its `deny`, the edge could send what its owner has forbidden
+		return nil, err // fail: without the `deny` list in link.conf, the edge could send what its owner forbids
 	}
 	if !hasPlanFile(text) {
 		h.Plan = config.PlanOf(h.Exports)
@@ -73,7 +76,7 @@ func hasPlanFile(joined []byte) bool {
 	return bytes.Contains(joined, []byte("\n"+strings.TrimSpace(followsPlan)))
 }
 
-// fileProblem is an error in one of the files.
+// fileProblem is an error in joined.conf, plan.conf or link.conf.
 type fileProblem config.Problem
 
 func (p *fileProblem) Error() string { return (*config.Problem)(p).String() }
@@ -91,7 +94,8 @@ func decodePlan(data []byte) (*plan.Plan, []config.Export, error) {
 	return p, exports, nil
 }
 
-// readChoices reads link.conf. An edge that joined with a version without plans has none.
+// readChoices reads the owner's choices from link.conf. The file does not exist if the edge joined
+// with a release that predates plans.
 func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
 	file := s.path(config.LinkFile)
 	text, err := os.ReadFile(file)
@@ -115,8 +119,9 @@ func (s joinedStore) writePlan(p *plan.Plan) error {
 	return auth.WriteFile(s.path(config.PlanFile), fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
 }
 
-// copyExports replaces the exports in joined.conf with the plan's permitted ones. Unless adopt is
-// set, it leaves a file alone that does not follow plan.conf.
+// copyExports replaces the exports in joined.conf with the given ones from the plan, so that an
+// older release still finds them after a downgrade. If the file lacks the followsPlan line, it is
+// changed only if adopt is set.
 func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	file := s.path(config.JoinedFile)
 	old, err := os.ReadFile(file)
@@ -129,7 +134,7 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	}
 	head, _, _ := strings.Cut(strings.Replace(string(old), followsPlan, "", 1), "\nexports: [\n")
 	text := withPlan(head, exports)
-	if same, _, err := config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) { // the file was rearranged by hand
+	if same, _, err := config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) { // the file was edited by hand, so rebuild it from scratch
 		w := invite.Welcome{Name: up.Name}
 		text = withPlan(string(w.Config(&invite.Token{URLs: up.URLs, Pins: strings.Fields(up.Pinned)})), exports)
 		if same, _, err = config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) {
@@ -142,7 +147,8 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	return auth.WriteFile(file, text)
 }
 
-// withPlan returns the contents of joined.conf for an edge that follows plan.conf.
+// withPlan returns the contents of joined.conf: head, the followsPlan line, and a copy of the
+// plan's exports.
 func withPlan(head string, exports []plan.Export) []byte {
 	exports = slices.Clone(exports)
 	for i := range exports {

@@ -22,8 +22,8 @@ import (
 	"time"
 )
 
-// beginnings are the ways in which TLS may start, each with settings inside and after the tls
-// block.
+// beginnings lists the server configurations for how TLS starts, such as before or after INFO. Each
+// has settings inside the tls block and settings after it.
 var beginnings = []struct{ name, tls, more string }{
 	{"after INFO", "", ""},
 	{"if they like", "", "allow_non_tls: true"},
@@ -62,7 +62,7 @@ var newcomers = []struct {
 // TestRefusals compares what clients receive from a server with TLS, for every order of handshake
 // and INFO, with nats-server v2.15.2.
 func TestRefusals(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel() // the test mostly waits for timeouts
 	const file = "testdata/refusals.txt"
 	certFile, keyFile, roots := keyPair(t)
 	start := startBroker

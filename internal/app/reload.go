@@ -47,7 +47,7 @@ var settings = []setting{
 	{"jetstream.max_file", applied, func(c *config.Config) any { return c.JetStream.MaxStore }},
 	{"jetstream.sync_interval", restarts, func(c *config.Config) any { return c.JetStream.SyncInterval }},
 	{"log_format", applied, func(c *config.Config) any { return c.Log.Format }},
-	{"log_file", restarts, func(c *config.Config) any { return c.Log.File == "" }}, // switching between a file and standard error
+	{"log_file", restarts, func(c *config.Config) any { return c.Log.File == "" }}, // only a switch between a file and standard error needs a restart
 	{"hub", relinks, func(c *config.Config) any { return [2]any{c.Uplink, c.HubUnknown} }},
 	{"exports", relinks, func(c *config.Config) any { return c.Exports }},
 	{"live", applied, func(c *config.Config) any { return c.Link.Live }},
@@ -66,7 +66,7 @@ var settings = []setting{
 		e := *c.Edges
 		if e.TLS != nil {
 			t := *e.TLS
-			t.Config = nil // Digest already covers the files' contents
+			t.Config = nil // do not compare the loaded certificates: Digest covers the files' contents
 			e.TLS = &t
 		}
 		e.JWTRights, e.Users = false, slices.Clone(e.Users)
@@ -76,7 +76,7 @@ var settings = []setting{
 		return &e
 	}},
 	{"edges.jwt_rights", applied, func(c *config.Config) any { return c.Edges != nil && c.Edges.JWTRights }},
-	{"edges.users", applied, func(c *config.Config) any { // only their rights
+	{"edges.users", applied, func(c *config.Config) any { // this entry compares only the users' rights
 		rights := map[string]plan.Rights{}
 		if c.Edges != nil {
 			for _, u := range c.Edges.Users {
@@ -201,8 +201,9 @@ var settings = []setting{
 	{"ports_file_dir", applied, func(c *config.Config) any { return c.PortsDir }},
 }
 
-// withoutContents returns t without what was read from its files. Each connection between hubs
-// reads them again, so a renewed certificate is no change.
+// withoutContents returns t without the data that was read from its certificate and key files. Each
+// new connection between hubs rereads those files, so a reload must not treat a renewed certificate
+// as a changed setting.
 func withoutContents(t *config.TLS) *config.TLS {
 	if t == nil {
 		return nil
@@ -242,7 +243,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		if s.how == restarts {
 			p := next.At(s.key)
 			if p.Line == 0 && slices.ContainsFunc(refused, func(o *config.Problem) bool { return strings.HasPrefix(p.Key, o.Key+".") }) {
-				continue // a default that changed only because its refused parent key did
+				continue // the key is not in the file, and its enclosing block is already reported
 			}
 			p.What, p.Remedy = "cannot change while the program runs", "restart it, or restore the previous value; nothing is reloaded"
 			refused = append(refused, p)
@@ -268,7 +269,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	}
 	both := streamLimits(cur)
 	maps.Copy(both, streamLimits(next))
-	n.limitStreams(both) // new accounts need JetStream before their clients and edges connect, which may publish at once
+	n.limitStreams(both) // enable JetStream for new accounts first, because their clients and edges may publish at once
 	files := undo
 	undo = func() {
 		files()
@@ -300,7 +301,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	if err := n.Broker.Reload(opts); err != nil {
 		undo()
 		if n.log != nil {
-			_ = n.log.set(cur.Log) // the old settings worked a moment ago
+			_ = n.log.set(cur.Log) // ignore the error: the old settings worked a moment ago
 		}
 		return nil, Exit(ExitConfig, err)
 	}

@@ -115,8 +115,7 @@ var logins = []string{
 	"", // no CONNECT
 }
 
-// before is what a client sends under the first configuration. scripts are what it sends after the
-// reload.
+// before is what a client sends before the reload. scripts are what it sends after the reload.
 const before = "SUB a 1\r\nSUB b 2\r\nSUB m.> 3\r\nSUB q.x one 4\r\nSUB q.x two 5\r\n"
 
 var scripts = []struct{ name, text string }{
@@ -211,8 +210,8 @@ func (g *guest) say(t *testing.T, text string) string {
 // delivery matches one message to a subscription, with a payload of one line.
 var delivery = regexp.MustCompile(`(?m)^(HMSG .*\n(.+\r\n)*\r\n|MSG .*\n).*\n`)
 
-// sortCopies sorts each run of messages with one subject. The order in which a client's
-// subscriptions get a message depends on when other clients have left.
+// sortCopies sorts each group of consecutive messages with the same subject. The order in which a
+// client's subscriptions get a message is not fixed: it depends on when other clients have left.
 func sortCopies(text string) string {
 	var out strings.Builder
 	var run []string

@@ -292,7 +292,7 @@ func (slowLink) Close(ctx context.Context) error {
 // TestStopWithBusyLink checks that a graceful stop succeeds even if the link does not close in
 // time, as with a slow disk.
 func TestStopWithBusyLink(t *testing.T) {
-	t.Parallel() // it only waits
+	t.Parallel() // the test only waits for a timeout
 	var log *lockedBuffer
 	t.Run("", func(t *testing.T) { // the subtest's cleanup stops the node, and fails the test if Stop fails
 		_, _, log = startLinked(t, "port: -1", func(*Node) (Link, error) { return slowLink{}, nil })
@@ -433,8 +433,8 @@ func TestReloadOfTheLink(t *testing.T) {
 	}
 }
 
-// A reload that fails after the stop began restores the configuration, which names the files
-// that Stop removes.
+// If a reload fails after Stop has begun, the old configuration must be restored, because Stop
+// removes the files that the configuration names.
 func TestFailedReloadIsUndoneDuringStop(t *testing.T) {
 	head := fmt.Sprintf("%slog_file: %q\n", head, os.DevNull)
 	n, load, _ := startLinked(t, head+`hub { url: "quic://a" }`, func(n *Node) (Link, error) {

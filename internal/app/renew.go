@@ -12,7 +12,7 @@ import (
 // currentTLS returns the TLS configuration for clients, with the current certificates.
 func (n *Node) currentTLS() *tls.Config { return resolveTLS(n.tls.Load()) }
 
-// resolveTLS returns the configuration that a new connection would get from a result of
+// resolveTLS returns the TLS configuration that a new connection would get now. conf must come from
 // renewingTLS.
 func resolveTLS(conf *tls.Config) *tls.Config {
 	if conf.GetConfigForClient != nil {
@@ -56,7 +56,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 			changed = changed || i >= len(t.Config.Certificates) || !bytes.Equal(now[i].Certificate[0], t.Config.Certificates[i].Certificate[0])
 		}
 		if !changed {
-			return nil, nil // keep using conf
+			return nil, nil // nil makes crypto/tls keep using conf
 		}
 		next := t.Config.Clone()
 		next.Certificates = now

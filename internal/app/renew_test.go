@@ -31,7 +31,8 @@ func TestCertificateRenewed(t *testing.T) {
 		replace := func(file, by string) {
 			b, err := os.ReadFile(by)
 			if err == nil {
-				// The file system's clock is coarse, and does not advance with the bubble's.
+				// Set the modification time explicitly. The file system's clock is coarse, and does
+				// not advance with the fake clock of synctest.
 				err = errors.Join(os.WriteFile(file, b, 0o600), os.Chtimes(file, time.Time{}, time.Now()))
 			}
 			if err != nil {

@@ -36,7 +36,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	for _, w := range cfg.Warnings {
 		log.Warn("configuration warning", "at", w.String())
 	}
-	relaxTimers() // before a thread can wait for the disk, because all of them have to take part
+	relaxTimers() // early, because the call involves every thread and would wait for one that is blocked on the disk
 	// The handlers are never removed. A signal that arrives while the program exits for another
 	// reason must not replace its exit code.
 	signals := notifySignals(slices.Concat([]os.Signal{os.Interrupt, syscall.SIGTERM}, reopenSignals, reloadSignals, lameDuckSignals)...)
@@ -126,8 +126,8 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 				}()
 			case slices.Contains(lameDuckSignals, sig):
 			case sig == syscall.SIGTERM && duck != nil:
-				// A service manager sends SIGTERM after the hook that started lame duck mode.
-				// Clients still get their full time to leave.
+				// Ignore the signal. A service manager sends SIGTERM right after the hook that
+				// started lame duck mode, and clients must still get their full time to leave.
 				log.Info("lame duck: the program is already stopping", "signal", sig.String())
 			default:
 				return n.stop(signals, sig.String())
@@ -186,7 +186,7 @@ func (n *Node) storageFailed(err error) error {
 func (n *Node) reload(load func() (*config.Config, error)) error {
 	n.plans.mu.Lock()
 	defer n.plans.mu.Unlock()
-	defer n.reviewPlan() // the owner may have changed what the edge permits
+	defer n.reviewPlan() // recheck the hub's plan, because the new configuration may permit more or less of it
 	next, err := load()
 	var changed []string
 	if err == nil {
@@ -218,7 +218,7 @@ func (n *Node) announce() {
 	var listen []slog.Attr
 	if a, ok := n.Broker.Addr().(*net.TCPAddr); ok {
 		addr := a.String()
-		if a.IP.IsUnspecified() { // Go reports both families as "::"
+		if a.IP.IsUnspecified() { // Go shows both 0.0.0.0 and :: as "::", so use the configured host
 			addr = net.JoinHostPort(cmp.Or(n.Config().Host, "0.0.0.0"), strconv.Itoa(a.Port))
 		}
 		n.Log.Info("Listening for client connections on " + addr)

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/plan"
 )
 
-// settingsFeed passes an edge's link settings to the services that follow them.
+// settingsFeed notifies the callers of [Node.FollowSettings] when an edge's link settings change.
 type settingsFeed struct {
 	mu        sync.Mutex
 	current   *plan.Settings
@@ -34,7 +34,7 @@ func (n *Node) FollowSettings(set func(*plan.Settings)) (stop func()) {
 	}
 }
 
-// publishSettings passes the link settings of the current configuration to the followers.
+// publishSettings passes the current link settings to the callbacks registered with FollowSettings.
 func (n *Node) publishSettings() {
 	f := &n.linkSettings
 	f.mu.Lock()

@@ -84,7 +84,7 @@ func (s *Supervisor) ready(alive func()) error {
 				select {
 				case <-tick.C:
 					alive()
-					_ = s.report(StateAlive) // the service manager detects a missing notification
+					_ = s.report(StateAlive) // ignore the error: the service manager notices a missing notification
 				case <-s.quit:
 					tick.Stop()
 					return
@@ -99,6 +99,6 @@ func (s *Supervisor) ready(alive func()) error {
 func (s *Supervisor) stopping() {
 	if s != nil {
 		close(s.quit)
-		_ = s.report(StateStopping) // the service manager notices the exit anyway
+		_ = s.report(StateStopping) // ignore the error: the service manager notices the exit anyway
 	}
 }

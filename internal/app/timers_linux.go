@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	defaultSlack = 50 * time.Microsecond // Linux's
+	defaultSlack = 50 * time.Microsecond // the default timer slack of Linux
 	timerSlack   = 2 * time.Millisecond
 )
 
@@ -25,6 +25,6 @@ const (
 func relaxTimers() {
 	now, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err == nil && time.Duration(now) == defaultSlack && runtime.GOMAXPROCS(0) > 1 {
-		_, _, _ = syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0) // a refusal costs only time
+		_, _, _ = syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0) // if the kernel refuses, the program only uses more CPU time
 	}
 }

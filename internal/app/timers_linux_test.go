@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The slack belongs to the process, so each case runs in one of its own.
+// The timer slack is a setting of the whole process, so each case runs in its own process.
 func TestRelaxTimers(t *testing.T) {
 	if from, err := time.ParseDuration(os.Getenv("PETIOLE_SLACK")); err == nil {
 		runtime.LockOSThread()

@@ -43,8 +43,9 @@ func byName(exports []transfer.Export) export.Named {
 	}
 }
 
-// settleExports configures the streams to capture and retain the messages that c exports. It does
-// nothing on a start without a configuration, so that such a start does not end existing exports.
+// settleExports configures the edge's streams to capture and retain the messages that c exports. It
+// does nothing if the edge was started without a configuration, so that such a start does not end
+// existing exports.
 func (n *Node) settleExports(c *config.Config) {
 	if n.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
@@ -132,7 +133,8 @@ func Uplink(n *Node) (Link, error) {
 	return uplink{edge, n, followHub(cache, edge), n.watchParts(exports, lc.Exports), live, imports}, nil
 }
 
-// partsOf returns one export for each stream that the exports take messages from.
+// partsOf splits the exports by source stream: it returns one export for each local stream that
+// they take messages from.
 func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.Export) {
 	for _, x := range exports {
 		choice, bySubject := x.BySubject()
@@ -148,8 +150,8 @@ func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.E
 	return parts
 }
 
-// watchParts restarts the link when a stream is created or deleted and the result of partsOf
-// changes.
+// watchParts restarts the link when the exports have to read from different streams than those in
+// parts. That can happen when a stream is created or deleted.
 func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 	if !slices.ContainsFunc(exports, func(x transfer.Export) bool { return len(x.Subjects) > 1 }) {
 		return func() {}
@@ -164,8 +166,8 @@ func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 	go func() {
 		for {
 			var same bool
-			// Place waits until any handover of subjects between streams has finished, so that the
-			// parts are final.
+			// Compare inside Engine.Place, which waits until no subjects are being moved from one
+			// stream to another. Otherwise partsOf could see an intermediate state.
 			n.Engine.Place(func(jetstream.Placer) { same = reflect.DeepEqual(partsOf(n.Engine, exports), parts) })
 			if !same {
 				break
@@ -180,7 +182,7 @@ func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 			n.Log.Error("an export's subjects have moved to another stream, and the link cannot follow; restart this edge", "err", err)
 		}
 	}()
-	return sync.OnceFunc(func() { // must not wait for the goroutine, which calls it through restartLink
+	return sync.OnceFunc(func() { // must not wait for the goroutine above, which itself calls this through restartLink
 		unwatch()
 		close(stopped)
 	})
@@ -201,8 +203,8 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 	return list, choices
 }
 
-// noUplink replaces the link of an edge that has lost its device key or the record of its hub. It
-// only reports that error.
+// noUplink stands in for the link of an edge that cannot connect, because its device key or its
+// saved hub is unreadable. It only reports that error in the status.
 type noUplink struct {
 	node    *Node
 	err     error

@@ -83,8 +83,8 @@ func adaMay(permissions string) string {
 	return "authorization { users: [ { user: ada, password: a, permissions { " + permissions + " } }, { user: bob, password: b } ] }"
 }
 
-// nats-server does not say why it closes a connection whose arguments it cannot
-// parse.
+// dialogues are the scripts that TestOnTheWire runs. One known difference is that nats-server does
+// not say why it closes a connection whose arguments it cannot parse.
 var dialogues = []dialogue{
 	{name: "nobody has to log in", conf: "", steps: []string{"1 PUB a 1\nx\n", "1 SUB a 1\nPUB a 1\nx\n", "2 " + asAda + "\nSUB a 1\nPUB a 0\n\n"}},
 	{name: "INFO", info: true, conf: "server_name: s\nmax_payload: 77\nno_header_support: true\n" + twoUser, steps: []string{
@@ -460,7 +460,7 @@ func (d dialogue) hold(t *testing.T, addr string) string {
 			continue
 		}
 		if sends {
-			_, _ = io.WriteString(c, text+"PING\r\n") // it may be closed already
+			_, _ = io.WriteString(c, text+"PING\r\n") // ignore the error: the server may have closed the connection already
 		}
 		for {
 			line, err := c.r.ReadString('\n')

@@ -17,7 +17,8 @@ type Account struct {
 	srv   *Server
 	name  string
 	index subject.Index[destination]
-	// elsewhere is the sender of requests that arrive from other servers.
+	// elsewhere is the placeholder client that handlers see as the sender of requests from other
+	// servers.
 	elsewhere *ClientInfo
 	own       atomic.Int64 // number of subscriptions in the index that do not belong to a client
 	set       atomic.Pointer[accountSettings]
@@ -43,7 +44,7 @@ type Account struct {
 	watched map[string][]*watch
 
 	leafBatches     sync.Pool                       // of *LeafBatch
-	interestWatches atomic.Pointer[interestWatches] // nil until a leaf watches the account
+	interestWatches atomic.Pointer[interestWatches] // nil until a Leaf watches the account's subscriptions
 }
 
 func newAccount(s *Server, name string) *Account {
@@ -184,9 +185,9 @@ func (a *Account) PublishBytes(subject, reply, hdr, data []byte) {
 	a.publish(subject, reply, hdr, data, false)
 }
 
-// Ask is [Account.Publish] for a message that expects a response. It reports whether a receiver
-// took the message. If the only receiver is another node and that node finds no subscriber, it
-// sends "no responders" to reply.
+// Ask is like [Account.Publish], for a message that expects a response. It reports whether a
+// receiver took the message. If the only receiver is another node, and that node finds no
+// subscriber, that node sends a "no responders" status to reply.
 func (a *Account) Ask(subject, reply string, hdr, data []byte) (taken bool) {
 	return a.publish(bytesOf(subject), bytesOf(reply), hdr, data, true)
 }

@@ -34,8 +34,8 @@ type AccountOptions struct {
 type accountSettings struct {
 	AccountOptions
 	maps  *transform.Map        // nil: no mappings
-	offer *accounts.ExportIndex // nil if the account is not configured
-	live  bool                  // set by SetAccount, not by Options
+	offer *accounts.ExportIndex // the account's exports; nil if the account is not configured
+	live  bool                  // the account was added at run time by SetAccount, not by Options
 }
 
 // newAccounts validates and compiles the accounts of o.
@@ -124,14 +124,15 @@ func (s *Server) setImports(a *Account, imports []accounts.Import, cs changes) {
 		a.imports[spec] = x
 	}
 	for _, x := range old {
-		// A route that is only replaced stays open for publishers that have already looked it up.
+		// Close the route only if its import is gone. If the import merely changed, publishers that
+		// have already looked up the old route can still use it, so no message is lost.
 		x.closed.Store(!slices.ContainsFunc(imports, x.Same))
 		c := cs.at(x.acc)
 		c.out = append(c.out, x)
 	}
 }
 
-// apply changes the accounts' indexes.
+// apply adds and removes the collected import routes in the subject indexes of their accounts.
 func (cs changes) apply() {
 	places := func(list []*importRoute) []subject.Place[destination] {
 		at := make([]subject.Place[destination], len(list))

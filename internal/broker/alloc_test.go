@@ -62,8 +62,8 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 			f()
 			if i++; i%50 == 0 {
 				p.Flush()
-				// On a busy machine the reader would fall behind, and the queue would outgrow the
-				// pools.
+				// Let the reader catch up. On a busy machine it would otherwise fall behind, and
+				// the growing queue would allocate buffers.
 				for read.Load() < acc.outBytes.Load() {
 					<-progress
 				}
@@ -119,7 +119,8 @@ func TestLargePayloadIsNotCopiedPerReceiver(t *testing.T) {
 		r.send(quiet + "SUB big 1\r\nPING\r\n")
 		r.expect("PONG\r\n")
 	}
-	// A flusher that is still writing PONG would take the message from its queue.
+	// Wait until the queues are idle. A goroutine that is still writing PONG would also write the
+	// message, and so remove it from the queue before the test looks.
 	until(t, "the queues to be idle", func() bool {
 		return !slices.ContainsFunc(s.Conns(), func(c ConnInfo) bool { return c.Pending > 0 })
 	})

@@ -20,7 +20,7 @@ type auth struct {
 	nkeys  map[string]*User // by public key
 	token  string
 	noAuth *User
-	guests bool // noAuth is in neither map, so no login or certificate can name it
+	guests bool // Options.Guests is on: noAuth is an anonymous user that no login or certificate can name
 	// mapUsers is set if client certificates select the user.
 	mapUsers bool
 	dns      map[*User]dn // user names that are distinguished names
@@ -97,8 +97,8 @@ func (p *Permissions) check() error {
 	return nil
 }
 
-// required reports whether INFO asks clients for credentials. Even if it does not, because there is
-// a no_auth_user, a client that sends CONNECT must send it first.
+// required reports whether INFO sets auth_required. With a no_auth_user it does not, but a client
+// that sends CONNECT must still send it before any other operation.
 func (a *auth) required() bool {
 	return a.token != "" || a.guests || (a.asks || len(a.users)+len(a.nkeys) > 0) && a.noAuth == nil
 }
@@ -106,13 +106,13 @@ func (a *auth) required() bool {
 // on reports whether the server checks credentials at all.
 func (a *auth) on() bool { return a.asks || a.token != "" || len(a.users)+len(a.nkeys) > 0 }
 
-// signs reports whether clients need a nonce to sign.
+// signs reports whether clients may log in by signing a nonce, so that INFO must contain one.
 func (a *auth) signs() bool { return a.asks || len(a.nkeys) > 0 }
 
 // identity holds the credentials that a client presents.
 type identity struct {
-	arg    *connectArg // from CONNECT
-	nonce  string      // from INFO
+	arg    *connectArg // the argument of the client's CONNECT
+	nonce  string      // the nonce that the server sent in INFO
 	cert   *x509.Certificate
 	kind   string // ConnStandard or ConnInProcess
 	proved proof
@@ -167,7 +167,7 @@ func (a *auth) claimed(id *identity) (u *User, ok bool) {
 	return u, u != nil
 }
 
-// listed checks a client against the configured users; see [Login.Listed].
+// listed checks a client's credentials against the configured users; see [Login.Listed].
 func (a *auth) listed(id *identity) (*Admission, error) {
 	u, ok := a.check(id)
 	switch {
@@ -199,7 +199,7 @@ func (a *auth) check(id *identity) (*User, bool) {
 	case u.NKey != "":
 		return u, signedBy(arg.NKey, arg.Sig, id.nonce)
 	case u.Password == "" && !a.mapUsers && u != a.noAuth:
-		return u, false // only a certificate can prove this user
+		return u, false // a user without a password can log in only by certificate
 	case u.Password == "" && arg.Pass == "":
 		return u, true
 	}

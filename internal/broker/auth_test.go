@@ -72,7 +72,7 @@ func TestAuth(t *testing.T) {
 
 	open := run(t, Options{Users: []User{{Name: "ada", Password: "pw"}, {Name: "guest"}}, NoAuthUser: "guest"})
 	r = rawDial(t, open)
-	r.send("SUB > 1\r\n") // without CONNECT the client is the guest
+	r.send("SUB > 1\r\n") // without CONNECT, the client is logged in as the no_auth_user
 	r.expect("+OK\r\n")
 	until(t, "guest by default", func() bool { c := open.Conns(); return len(c) == 1 && c[0].User == "guest" })
 	r.send(`CONNECT {"user":"ada","pass":"pw","verbose":false}` + "\r\nPING\r\n")

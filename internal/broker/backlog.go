@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// This file holds backpressure from other servers. A message is queued at once. Its publisher waits
-// at the end of its batch, when it holds no lock.
+// This file slows publishers down when another server cannot keep up with them. A message is always
+// queued at once. Its publisher waits later, after it has processed the input from one read (a
+// batch), when it holds no lock.
 
 // Backlog is a queue that can make publishers wait.
 type Backlog interface {
@@ -19,21 +20,23 @@ type Backlog interface {
 
 // Wait says how long [Backlog.Await] may take.
 type Wait struct {
-	// Patience is the usual limit of the wait. It is exceeded only if the queue is long and its
-	// reader has made progress within the write deadline.
+	// Patience is how long to wait normally. The wait lasts longer only if the queue is still long
+	// and its reader has made progress within the write deadline.
 	Patience time.Duration
 	// Done ends the wait.
 	Done <-chan struct{}
-	// Yield is set if the reader of a [Pause] may itself be waiting for the caller. The wait then
-	// ends as soon as that reader stops making progress, long before the write deadline.
+	// Yield prevents a deadlock when the reader of a [Pause] may itself be waiting for the caller.
+	// If it is set, the wait ends as soon as that reader stops making progress, long before the
+	// write deadline.
 	Yield bool
 }
 
-// Pause is the backlog of a leader subscription.
+// Pause is the backlog of a leader subscription on another server that does not keep up, such as
+// that of a stream. See [Account.SubscribeLeader].
 type Pause interface {
 	Backlog
-	// Admit counts a message for the leader subscription. It reports false if the message must be
-	// dropped.
+	// Admit adds a message of that size to the backlog. It reports false if the message must be
+	// dropped instead. For expendable, see [Forwarded.Expendable].
 	Admit(size int, expendable bool) bool
 }
 
@@ -47,24 +50,27 @@ type Pauser interface {
 	SlowReader(account, subject string) Backlog
 }
 
-// WholeAccount is the key of a pause for all messages of an account.
+// WholeAccount is the key for [Pauser.Paused] that stands for all messages of an account.
 const WholeAccount = AnyLeader
 
 const (
-	// freeBytes is the number of bytes that a publisher may add to backlogs between two waits. So a
-	// quiet client rarely waits for the bursts of others.
+	// freeBytes is the number of bytes that a publisher may add to long queues before it has to
+	// wait for them. So a client that sends little rarely waits because of the bursts of others.
 	freeBytes = 32 << 10
-	// freeChanges is the number of a client's SUBs and UNSUBs between two waits for other servers.
+	// freeChanges is the number of SUBs and UNSUBs that a client may send before it has to wait
+	// until other servers have received them.
 	freeChanges = 256
-	// maxHold is the time after which a batch waits only for backlogs that are full.
+	// maxHold limits how long a publisher waits for backlogs after one batch. After that time it
+	// waits only for backlogs that are full.
 	maxHold = time.Second
 )
 
-// pacing is the state with which a root publisher waits for backlogs.
+// pacing records which long queues a publisher has added to, so that it can wait for them after its
+// batch. Only the outermost (root) publisher of a batch uses it.
 type pacing struct {
-	paced      bool            // see Publisher.Pace
-	routesOnly bool            // see Publisher.PaceByRoutes
-	yield      bool            // see Wait.Yield
+	paced      bool            // the publisher waits for backlogs although it is not a client's; set by Pace
+	routesOnly bool            // it waits only for routes; set by PaceByRoutes
+	yield      bool            // the value of Wait.Yield for its waits
 	done       <-chan struct{} // ends the waits of a paced publisher
 	backlogs   []Backlog       // the backlogs that this batch added to
 	debt       int             // bytes added to backlogs since the last wait
@@ -75,25 +81,29 @@ type pacing struct {
 // [Publisher.AwaitBacklogs] after each batch.
 func (p *Publisher) Pace(done <-chan struct{}) { p.paced, p.done = true, done }
 
-// PaceYielding is Pace for a publisher that drains the queue of a [Pause]. See [Wait.Yield].
+// PaceYielding is like Pace, for a publisher whose messages come from the queue of a [Pause].
+// Others may be waiting for that publisher, so its own waits end early; see [Wait.Yield].
 func (p *Publisher) PaceYielding(done <-chan struct{}) {
 	p.Pace(done)
 	p.yield = true
 }
 
-// PaceByRoutes is Pace, but p waits only for routes, and only when their backlog is full.
+// PaceByRoutes is like Pace, but p waits only for routes to other nodes, and only when their queue
+// is full.
 func (p *Publisher) PaceByRoutes(done <-chan struct{}) {
 	p.Pace(done)
 	p.routesOnly = true
 }
 
-// waits reports whether the root publisher p is able to wait.
+// waits reports whether p may be made to wait for backlogs: it belongs to a client or Pace was
+// called, and NoStall is off. p must be the outermost publisher of its batch.
 func (p *Publisher) waits() bool {
 	return (p.client != nil || p.paced) && !p.acc.srv.set.Load().NoStall
 }
 
-// HoldBack records that a message of that size was added to a backlog. The publisher waits for the
-// backlog after its batch. If it cannot wait, the size counts towards its account's overrun.
+// HoldBack records that a message of that size was added to the long queue b. The publisher waits
+// for that queue after its batch. If it cannot wait, the size is charged to its account, which
+// slows down the account's clients instead; see overrun.
 func (p *Publisher) HoldBack(b Backlog, size int) {
 	switch r := p.root; {
 	case !r.waits(), r.routesOnly && !isRoute(b):
@@ -111,7 +121,8 @@ func isRoute(b Backlog) bool {
 	return peer && !gateway
 }
 
-// HeldBack reports whether AwaitBacklogs would wait.
+// HeldBack reports whether the publisher has added so much to long queues that AwaitBacklogs would
+// wait.
 func (p *Publisher) HeldBack() bool { return p.debt >= freeBytes && len(p.backlogs) > 0 }
 
 // AwaitBacklogs waits for the backlogs of the last batch. Call it after Flush, with no lock held.
@@ -136,8 +147,8 @@ func (p *Publisher) AwaitBacklogs() {
 // backpressure in another way.
 func (p *Publisher) SkipBacklogs() { p.backlogs, p.debt = nil, 0 }
 
-// admit records that p must wait for the pause, which may be nil. It reports false if the current
-// message must be dropped.
+// admit adds the current message to the backlog of a slow leader subscription, and records that p
+// must wait for it. pause may be nil. admit reports false if the message must be dropped.
 func (p *Publisher) admit(pause Pause) bool {
 	if pause == nil {
 		return true
@@ -147,25 +158,27 @@ func (p *Publisher) admit(pause Pause) bool {
 	return pause.Admit(size, p.expendable())
 }
 
-// expendable computes [Forwarded.Expendable] for the current message.
+// expendable reports whether a peer that is far behind may drop the current message; see
+// [Forwarded.Expendable].
 func (p *Publisher) expendable() bool {
 	r := p.root
 	return !r.waits() && (r.client != nil || r.acc.overrun.bytes.Load() > maxOverrun)
 }
 
-// Bounds of an account's overrun, in bytes.
+// Limits on the bytes that an account's internal publishers, which cannot wait, may add to a full
+// queue. See overrun.
 const (
 	holdOverrun = 16 << 20  // above this, clients that publish to the account's handlers wait
 	maxOverrun  = 256 << 20 // above this, messages may be dropped
 )
 
-// overrun counts the bytes that an account's internal publishers added to a full backlog. Such a
-// publisher, for example a stream that republishes, cannot wait. But a message to a handler
-// triggered it, and the publisher of that message can.
+// overrun counts the bytes that an account's internal publishers have added to a full queue. Such a
+// publisher, for example a stream that republishes, cannot wait. But its work is caused by clients
+// that publish to handlers, so those clients are made to wait instead.
 type overrun struct {
 	bytes  atomic.Int64
-	passed atomic.Int64            // the value of bytes when a wait last yielded
-	of     atomic.Pointer[Backlog] // set before bytes grows
+	passed atomic.Int64            // the value of bytes when a wait last ended early; see Wait.Yield
+	of     atomic.Pointer[Backlog] // the full queue; stored before bytes is increased
 }
 
 func (o *overrun) add(b Backlog, size int) {
@@ -207,8 +220,8 @@ func (o *overrun) Await(w Wait) {
 	}
 }
 
-// holdForOverrun makes the publisher of a message to a handler wait if the account has overrun a
-// backlog.
+// holdForOverrun makes the publisher of a message to a handler wait after its batch, if the
+// account's internal publishers have added too much to a full queue. See overrun.
 func (p *Publisher) holdForOverrun() {
 	if o, r := &p.acc.overrun, p.root; o.Full() && r.waits() && !r.routesOnly {
 		p.HoldBack(o, freeBytes)
@@ -219,8 +232,8 @@ func (p *Publisher) holdForOverrun() {
 // until other servers have caught up with [Options.Interest], or done is closed.
 func (s *Server) PaceInterest(await func(done <-chan struct{})) { s.awaitInterest.Store(&await) }
 
-// awaitInterest waits for other servers after many subscription changes. It runs at the end of a
-// batch.
+// awaitInterest makes a client that has sent many SUBs and UNSUBs wait until other servers have
+// received those changes. It runs after the input from one read has been processed.
 func (c *client) awaitInterest() {
 	if c.pub.changes >= freeChanges {
 		c.pub.changes = 0

@@ -59,10 +59,10 @@ type Options struct {
 	// address.
 	Advertise string
 
-	MaxPayload     int   // bytes of header and data of one message; 1 MiB
-	MaxControlLine int   // bytes of one protocol line; 4096
-	MaxPending     int64 // bytes queued for one client before it is disconnected as a slow consumer; 64 MiB
-	MaxConn        int   // concurrent clients; 65536; negative refuses all
+	MaxPayload     int   // maximum bytes of header and data of one message; default 1 MiB
+	MaxControlLine int   // maximum bytes of one protocol line; default 4096
+	MaxPending     int64 // bytes queued for one client before it is disconnected as a slow consumer; default 64 MiB
+	MaxConn        int   // maximum concurrent clients; default 65536; negative refuses all
 	MaxSubs        int   // subscriptions of one client; 0 is unlimited
 	MaxSubTokens   int   // tokens in a subscription's subject; 0 is unlimited
 
@@ -76,10 +76,10 @@ type Options struct {
 	// the client's address from it. Any host that can reach the server can then claim any address.
 	ProxyProtocol bool
 
-	PingInterval  time.Duration // between PINGs to a client; 2 min
-	MaxPingsOut   int           // PINGs unanswered before the connection is stale; 2
-	WriteDeadline time.Duration // a client that reads nothing for this long is disconnected as a slow consumer; 10 s
-	AuthTimeout   time.Duration // time for CONNECT after INFO if authentication is required; 2 s, or with TLS TLSOptions.Timeout plus 1 s
+	PingInterval  time.Duration // time between PINGs to a client; default 2 min
+	MaxPingsOut   int           // unanswered PINGs before the connection is stale; default 2
+	WriteDeadline time.Duration // a client that reads nothing for this long is disconnected as a slow consumer; default 10 s
+	AuthTimeout   time.Duration // time allowed for CONNECT if a login is required; default 2 s, or with TLS TLSOptions.Timeout plus 1 s
 
 	Users      []User // if not empty, clients have to authenticate as one of them
 	AuthToken  string // if not empty, clients may authenticate with this token (plain or bcrypt)
@@ -111,30 +111,32 @@ type Options struct {
 	Cluster string
 	// Tags are the server's tags, which system responses and events show.
 	Tags []string
-	// Interest, if set, is called when a subscription or handler is added or removed, except for
-	// peers' subscriptions and node-local handlers. The call happens before any later message
-	// reaches a peer. It must not block.
+	// Interest, if set, is called when a subscription or handler is added or removed. It is not
+	// called for the subscriptions of other servers, or for handlers that only this node knows (see
+	// [Account.HandleLocal]). The call happens before any later message is forwarded to another
+	// server. It must not block.
 	Interest func(InterestChange)
 
 	JetStream bool // advertised in INFO
 	APILevel  int  // JetStream API level advertised in INFO; 0 omits it
-	// Domain makes JetStream answer under $JS.DOMAIN.API as well. It does not change.
+	// Domain makes JetStream answer under $JS.DOMAIN.API as well. A reload does not change it.
 	Domain string
 
 	Log *slog.Logger // nil discards
 	// Trace logs protocol operations at [LevelTrace], without secrets and payloads.
 	Trace bool
 
-	// AfterRead, if set, is called on a client's read loop after each batch in which a handler ran.
-	// It must not block.
+	// AfterRead, if set, is called on a client's read loop after the input from one read has been
+	// processed, if a handler ran for that input. It must not block.
 	AfterRead func()
-	// BeforeAccept, if set, is called before each client is accepted. It may wait for a descriptor.
+	// BeforeAccept, if set, is called before each client is accepted. It may block until a file
+	// descriptor is free.
 	BeforeAccept func()
 }
 
 // TLSOptions control the TLS handshake with clients. They apply only if [Options.TLS] is set.
 type TLSOptions struct {
-	Timeout time.Duration // of the handshake; 2 s
+	Timeout time.Duration // time allowed for the handshake; default 2 s
 	// Optional also allows plain connections. The client's first byte shows which it wants.
 	Optional bool
 	// First starts TLS before INFO instead of after it. If Fallback is above zero, a client that is
@@ -214,8 +216,8 @@ type ClientInfo struct {
 	Admission *Admission
 
 	c     *client
-	start time.Time     // used if c is nil
-	rtt   time.Duration // used if c is nil
+	start time.Time     // when a client of another server connected; used if c is nil
+	rtt   time.Duration // round-trip time of a client of another server; used if c is nil
 	// unshared is set if the request came through an import that hides the requester's details.
 	unshared  bool
 	responder *requester // a remote responder as its own server describes it, for latency reports

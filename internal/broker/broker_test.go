@@ -358,7 +358,7 @@ func TestExact(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r := rawDial(t, s)
-			go func() { _, _ = io.WriteString(r.conn, tc.send) }() // may be cut off
+			go func() { _, _ = io.WriteString(r.conn, tc.send) }() // ignore the error: the server may close the connection during the write
 			r.expect(tc.want)
 			if strings.HasSuffix(tc.want, "PONG\r\n") || strings.HasSuffix(tc.want, "x\r\n") {
 				r.send("PING\r\n")

@@ -21,7 +21,7 @@ import (
 // larger buffer.
 const (
 	readSize    = 64 << 10
-	readSizeTLS = 16 << 10 // held during a blocking read; fits the largest TLS record
+	readSizeTLS = 16 << 10 // buffer size with TLS, which fits the largest record; kept even while the read blocks
 )
 
 // client is one connection. Fields that are neither atomic nor guarded by a lock belong to its read
@@ -31,7 +31,7 @@ type client struct {
 	acc   *Account
 	sock  net.Conn      // the TCP connection
 	conn  net.Conn      // sock, or TLS over it; set before the read loop starts
-	raw   *directWriter // nil with TLS
+	raw   *directWriter // writes to the socket without blocking; nil with TLS
 	kind  string        // ConnStandard or ConnInProcess
 	log   *slog.Logger
 	start time.Time
@@ -59,13 +59,13 @@ type client struct {
 	perms     atomic.Pointer[perms]      // nil permits everything
 	cred      atomic.Pointer[connectArg] // the credentials of the login; nil before it
 	awaiting  atomic.Bool                // the client has yet to authenticate
-	async     atomic.Bool                // the client accepts asynchronous INFO from now on
+	async     atomic.Bool                // the server may send INFO updates to the client from now on
 	protocol  int                        // protocol level from CONNECT
-	changed   atomic.Uint64              // incremented when another goroutine replaces perms
+	changed   atomic.Uint64              // incremented when another goroutine replaces perms, so that the read loop clears its subject cache
 	seen      uint64                     // the value of changed when the publisher's cache was last cleared
 
 	authMu  sync.Mutex // held while a login is applied and while permissions are replaced
-	proved  proof      // the cached check of cred; guarded by authMu
+	proved  proof      // the last successful password check, to avoid repeating bcrypt; guarded by authMu
 	mu      sync.Mutex // guards subs and pings
 	subs    map[string]*clientSub
 	pings   int       // unanswered PINGs
@@ -75,7 +75,7 @@ type client struct {
 	expiry  *time.Timer
 	why     error           // the first reason for closing
 	denied  *Refusal        // why Options.Admit refused the client
-	life    context.Context // created on first use by context
+	life    context.Context // ends with the connection; created by the first call of client.context
 	end     context.CancelCauseFunc
 
 	// The settings that parse uses; see applySettings.
@@ -210,7 +210,7 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 	c.applySettings(set)
 	if n := c.changed.Load(); n != c.seen {
 		c.seen = n
-		c.pub.cache.Forget() // the cache holds results of the old permissions
+		c.pub.cache.Forget() // the cached lookups include permission checks that are now outdated
 	}
 	for r < len(buf) && !c.closing.Load() {
 		if c.awaiting.Load() && buf[r]|0x20 != 'c' && c.loginWithoutConnect(buf[r:]) {
@@ -291,7 +291,8 @@ func (c *client) maxSubs() int {
 	return most
 }
 
-// endBatch runs deferred work and flushes, after the input of one read has been parsed.
+// endBatch runs after the input from one read has been parsed. It runs the work that handlers have
+// deferred, and flushes the queues of the clients that got messages.
 func (c *client) endBatch() {
 	p := c.pub
 	for _, fn := range p.later {

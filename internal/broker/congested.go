@@ -6,8 +6,9 @@ import (
 	"petiole/internal/subject"
 )
 
-// NewProbe returns a Publisher for calling Congested and Await on behalf of messages that came over
-// a route or a gateway. It ignores the peers that such messages cannot reach.
+// NewProbe returns a Publisher that is used only for calling Congested and Await, on behalf of
+// messages that came over a route or, with gateway, over a gateway. It ignores the servers that
+// such messages would not be forwarded to.
 func (a *Account) NewProbe(gateway bool) *Publisher {
 	p := newPublisher(a, nil)
 	if p.base.via = viaRoute; gateway {
@@ -18,12 +19,12 @@ func (a *Account) NewProbe(gateway bool) *Publisher {
 
 // Congested reports whether a receiver of the subject has such a long queue that publishers would
 // wait for it. A caller with many messages should retry after a few milliseconds, or use
-// [Publisher.Await]. A stuck client counts too, until it is disconnected.
+// [Publisher.Await]. A client that has stopped reading counts too, until it is disconnected.
 //
-// Peers always count, because all traffic shares their connections, and so do the slow readers that
-// they report. Among clients and leaves, only the most specific matching subscriptions count. An
-// observer with a wider wildcard neither slows the delivery down nor speeds it up. A queue group is
-// congested only if all its members are.
+// A long queue to another server always counts, because all traffic shares that connection. So do
+// the slow readers that such a server reports. Among clients and leaves, only the most specific
+// matching subscriptions count, so a monitor that subscribes with a wider wildcard does not affect
+// the result. A queue group is congested only if all its members are.
 func (p *Publisher) Congested(to string) bool {
 	if r, ok := p.acc.srv.parseReply(bytesOf(to)); ok {
 		g := p.acc.srv.gatewayOf(r)
@@ -42,8 +43,9 @@ func (p *Publisher) Congested(to string) bool {
 	})
 }
 
-// congested reports whether a subscriber to exactly this subject in the importing account is
-// congested. Wildcard subscribers there are only observers.
+// congested reports whether the subject is congested in the account that the import leads to. It
+// requires a subscriber to exactly that subject there. Wildcard subscribers alone are taken for
+// monitors, which must not slow the sender down.
 func (x *importRoute) congested(p *Publisher, to string) bool {
 	q := p.borrow(x.into)
 	defer q.release()
@@ -92,7 +94,8 @@ func (p *Publisher) lags(to []byte) bool {
 	return c != nil || peer != nil
 }
 
-// slowReceiver returns a client or a peer's backlog that congests the receivers in e, or two nils.
+// slowReceiver finds a receiver in e whose queue is too long. It returns either that client, or the
+// backlog of that server or leaf. It returns two nils if all receivers keep up.
 func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*client, Backlog) {
 	best := best(e)
 	for _, d := range e.Plain {
@@ -148,7 +151,8 @@ next:
 	return nil, nil
 }
 
-// best returns the highest [subject.Precision] among the client subscriptions in e.
+// best returns how specific the most specific client subscription in e is, as ranked by
+// [subject.Precision].
 func best(e *subject.Entry[destination]) int {
 	best := precision(e.Plain)
 	for i := range e.Queues {
@@ -157,8 +161,9 @@ func best(e *subject.Entry[destination]) int {
 	return best
 }
 
-// precision returns the highest [subject.Precision] among the subscriptions in list that stand for
-// clients, here or on other servers. It returns -1 if there is none.
+// precision returns how specific the most specific subscription in list is, as ranked by
+// [subject.Precision]. Only the subscriptions of clients count, here or on other servers. It
+// returns -1 if there is none.
 func precision(list []destination) int {
 	best := -1
 	for _, d := range list {

@@ -10,7 +10,7 @@ import (
 // TestCongested delivers until a client that does not read is congested, and then lets it read.
 func TestCongested(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20})
-	r := pipeDial(t, s) // a socket could accept more at any time and end the congestion
+	r := pipeDial(t, s) // use a pipe: a socket's kernel buffer could accept more at any time and end the congestion
 	r.send(quiet + "SUB inbox 1\r\nSUB inbox.queue q 2\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	p := s.Account().NewPublisher()
@@ -78,8 +78,8 @@ func TestListeners(t *testing.T) {
 	}
 }
 
-// TestHeldBackFromTheStart checks that a publisher waits for a client whose flusher goroutine has
-// not been scheduled yet.
+// TestHeldBackFromTheStart checks that a publisher waits for a slow client even if the goroutine
+// that writes to that client has not been scheduled yet.
 func TestHeldBackFromTheStart(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax, s.stuckAfter = time.Millisecond, time.Minute })
 	r := rawDial(t, s)
@@ -89,8 +89,8 @@ func TestHeldBackFromTheStart(t *testing.T) {
 	heldBack(t, s)
 }
 
-// TestHeldBackWhileWriting checks the same when the flusher is another publisher that has not been
-// scheduled for a long time.
+// TestHeldBackWhileWriting checks that a publisher waits for a slow client while another publisher
+// is flushing that client's queue, but has not been scheduled for a long time.
 func TestHeldBackWhileWriting(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax = time.Millisecond })
 	r := rawDial(t, s)
@@ -114,7 +114,7 @@ func TestHeldBackWhileWriting(t *testing.T) {
 	r.expect("MSG inbox 1 65536\r\n")
 }
 
-// heldBack publishes until the publisher is held back for the only client.
+// heldBack publishes until the publisher has to wait for the server's only client.
 func heldBack(t *testing.T, s *Server) {
 	t.Helper()
 	p := s.Account().NewPublisher()

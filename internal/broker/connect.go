@@ -58,7 +58,7 @@ func (c *client) loginWithoutConnect(rest []byte) bool {
 		if !c.authenticate(&connectArg{}, rest) {
 			return true
 		}
-		c.connected = false // CONNECT may still come
+		c.connected = false // the client has not sent CONNECT, and may still do so
 		return false
 	}
 	c.srv.authErrors.Add(1)
@@ -119,7 +119,7 @@ func (c *client) unsubscribeAll() {
 }
 
 // authenticate logs the client in with the credentials in arg, and reports whether that succeeded.
-// rest is passed to awaitDecision.
+// rest is the client's input that has not been processed yet.
 func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 	c.rtt.CompareAndSwap(0, int64(time.Since(c.start))) // an estimate until the first PONG
 	for !c.closing.Load() {
@@ -127,7 +127,7 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 		id, before, began := c.identity(arg), c.acc.name, time.Now()
 		adm, err := c.awaitDecision(set, id, rest)
 		if err != nil && set.Admit != nil && time.Since(began) >= c.listener(set).authTimeout && !c.closing.Load() {
-			// Options.Admit has used up the login timeout.
+			// The login timeout passed while Options.Admit was deciding, so report a timeout.
 			c.srv.authErrors.Add(1)
 			c.fail(wire.ErrAuthTimeout)
 		}
@@ -144,8 +144,9 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 	return false
 }
 
-// applyLogin applies a login decision, which was made with set at the given revision. ok reports
-// whether the client is admitted. done is false if the decision is outdated and must be made again.
+// applyLogin applies a login decision. set and revision are the settings and the value of
+// Server.revisions that the decision was based on. ok reports whether the client is admitted. done
+// is false if either has changed since, so the decision must be made again.
 func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *Admission, err error) (done, ok bool) {
 	c.srv.reload.RLock()
 	defer c.srv.reload.RUnlock()

@@ -7,8 +7,8 @@ import (
 	"petiole/internal/wire"
 )
 
-// RemoteConns connects the connection limits of accounts to other servers. Neither function may
-// block or call the server.
+// RemoteConns lets an account's connection limit include its clients on other servers. Neither
+// function may block or call the server.
 type RemoteConns struct {
 	Count   func(account string) int // returns the account's clients on other servers
 	Changed func()                   // is called when [Server.LimitedConns] may have changed
@@ -47,8 +47,8 @@ func (a *Account) connsChanged() {
 	}
 }
 
-// connAllowance returns how many clients the account may have on this server while other servers
-// have elsewhere clients. limited is false if the account has no limit.
+// connAllowance returns how many clients the account may have on this server. elsewhere is the
+// number of its clients on other servers. limited is false if the account has no limit.
 func (a *Account) connAllowance(elsewhere int) (n int, limited bool) {
 	most := a.set.Load().MaxConn
 	return max(most-elsewhere, 0), most != 0

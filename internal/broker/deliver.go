@@ -107,14 +107,15 @@ func (s *clientSub) deliver(p *Publisher) bool {
 
 func (p *Publisher) replyPart(b []byte) []byte {
 	if len(p.reply) > 0 {
-		return p.appendReply(b) // a separate function, so that this one is inlined
+		return p.appendReply(b) // the slow path is a separate function, so that replyPart can be inlined
 	}
 	return b
 }
 
 func (p *Publisher) appendReply(b []byte) []byte { return append(append(b, p.shownReply()...), ' ') }
 
-// touch marks c for flushing at the end of the batch. The caller holds c.out.mu.
+// touch records that c's queue must be flushed when p has finished its current batch of messages.
+// The caller holds c.out.mu.
 func (p *Publisher) touch(c *client) {
 	r := p.root
 	if c.out.by != r || c.out.batch != r.batch {

@@ -11,7 +11,7 @@ type destination interface {
 	deliver(p *Publisher) bool
 }
 
-// place is the position of a destination in its account's index.
+// place holds the account, subject and queue group under which a destination is registered.
 type place struct {
 	acc     *Account
 	subject string
@@ -19,17 +19,19 @@ type place struct {
 	closed  atomic.Bool // stops deliveries, even by publishers with a cached lookup
 }
 
-// enter adds d to the index. The subject must be valid. With async, watch callbacks run on another
-// goroutine, so the caller may hold locks that they take.
+// enter adds d to the account's subject index. The subject must be valid. With async, the callbacks
+// of [Account.WatchListeners] run on another goroutine, so the caller may hold locks that they
+// take.
 func (at *place) enter(d destination, async bool) {
 	_ = at.acc.index.Insert(at.subject, at.queue, d)
-	if at.closed.Load() { // closed concurrently
+	if at.closed.Load() { // another goroutine closed it meanwhile, so undo the insertion
 		at.acc.index.Remove(at.subject, at.queue, d)
 	}
 	at.acc.changed(at.subject, async)
 }
 
-// leave removes d from the index. See enter for async.
+// leave removes d from the account's subject index. With async, the callbacks of
+// [Account.WatchListeners] run on another goroutine.
 func (at *place) leave(d destination, async bool) {
 	at.acc.index.Remove(at.subject, at.queue, d)
 	at.acc.changed(at.subject, async)

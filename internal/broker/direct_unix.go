@@ -49,8 +49,9 @@ func newDirectWriter(conn net.Conn) *directWriter {
 	return w
 }
 
-// writeNow writes as much of segs as the socket accepts without blocking, and releases that part.
-// It returns the number of bytes written and the rest. Only the flusher may call it.
+// writeNow writes as much of segs as the socket accepts without blocking, and releases the buffers
+// of that part. It returns the number of bytes written and the rest. Only the goroutine that has
+// set c.out.flushing may call it.
 func (c *client) writeNow(segs []seg) (n int, rest []seg, err error) {
 	w := c.raw
 	w.segs, w.n, w.err = segs, 0, nil

@@ -8,14 +8,16 @@ import (
 	"petiole/internal/wire"
 )
 
-// nodeLocal reports whether every node has its own handler for subj. Such a handler is not
-// announced to peers. It sees only messages that are published on its node or directed to it.
+// nodeLocal reports whether every node has its own handler for subj. Other nodes do not learn of
+// such a handler. It sees only messages that are published on its node, or passed to that node with
+// [Publisher.Direct].
 func nodeLocal(subj string) bool {
 	return strings.HasPrefix(subj, "$JS.API.") || strings.HasPrefix(subj, "$JS.ACK.") || strings.HasPrefix(subj, "$JS.FC.")
 }
 
-// Clone returns a copy that outlives the handler's call. The copy can be directed to a node or
-// passed to [Account.NoResponders]. Do not call its methods that publish.
+// Clone returns a copy of m that stays valid after the handler has returned. The copy can be passed
+// to [Publisher.Direct] or [Account.NoResponders]. Do not call its methods that publish, such as
+// Respond.
 func (m *Msg) Clone() *Msg {
 	return &Msg{
 		Subject: bytes.Clone(m.Subject), Reply: bytes.Clone(m.Reply), Header: bytes.Clone(m.Header), Data: bytes.Clone(m.Data),
@@ -23,9 +25,10 @@ func (m *Msg) Clone() *Msg {
 	}
 }
 
-// Direct delivers a message that another handler has passed on to this node's handlers. If
-// node-local handlers match, only they get it, because all others got it when it was published. If
-// all decline, the client gets "no responders". Responses are sent at the next Flush.
+// Direct delivers a message that another handler has forwarded to this node's handlers. If
+// node-local handlers (see [Account.HandleLocal]) match, only they get it, because all other
+// handlers got it when it was published. If all decline, the client gets "no responders". Responses
+// are sent at the next Flush.
 func (p *Publisher) Direct(m *Msg) {
 	e := p.cache.Lookup(m.Subject)
 	src := source{sender: m.Client, request: m.Client != nil, hops: m.Hops}
@@ -67,14 +70,16 @@ func (a *Account) NoResponders(m *Msg) {
 	}
 }
 
-// HoldBack is [Publisher.HoldBack] for the publisher of m. It does nothing for a clone.
+// HoldBack makes the publisher of m wait for the long queue b after its batch; see
+// [Publisher.HoldBack]. It does nothing for a clone.
 func (m *Msg) HoldBack(b Backlog) {
 	if m.pub != nil {
 		m.pub.HoldBack(b, m.Size())
 	}
 }
 
-// Expendable is [Forwarded.Expendable] for m.
+// Expendable reports whether a server that is far behind may drop m, because its publisher cannot
+// wait. See [Forwarded.Expendable].
 func (m *Msg) Expendable() bool { return m.pub != nil && m.pub.expendable() }
 
 // Size returns the approximate size of the message in bytes.

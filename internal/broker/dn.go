@@ -50,7 +50,7 @@ func dnOf(raw []byte) (dn, bool) {
 // parseDN parses the text form. It reports false if s is not a distinguished name.
 func parseDN(s string) (dn, bool) {
 	var name dn
-	var parts []string // of the RDN being read
+	var parts []string // the attributes of the name component (RDN) being read
 	var attr, val strings.Builder
 	inValue, keep := false, 0 // keep is the length of val without unescaped trailing spaces
 	end := func() bool {

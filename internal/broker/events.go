@@ -20,13 +20,14 @@ type ConnEvent struct {
 	Reason string
 	// Refused is set if the connection ended because its credentials were invalid.
 	Refused bool
-	// Refusal is the decision of [Options.Admit] in that case; nil if Admit was not called.
+	// Refusal says why [Options.Admit] refused the credentials. It is nil if Admit did not refuse
+	// them or was not called.
 	Refusal *Refusal
 }
 
 // Refusal says why a login failed.
 type Refusal struct {
-	Account string // the account in which to announce it; may be empty
+	Account string // the account in which to publish the event about the failed login; may be empty
 	Reason  error
 }
 

@@ -6,15 +6,16 @@ import (
 	"petiole/internal/secret"
 )
 
-// This file explains where a message would go. It routes a trace-only message through the real
-// code, and records each destination instead of delivering to it. Nothing leaves this node.
+// This file implements a dry run that shows where a message would go. It passes a message through
+// the real routing code, but records each destination instead of delivering to it. Nothing leaves
+// this node.
 
 // Explanation is the result of a dry run. Where routing chooses at random, among the members of a
 // queue group or the destinations of a mapping, it shows one choice.
 type Explanation struct {
 	Verdict   Verdict
 	MappedTo  string // the subject after a mapping; empty if none applies
-	Exported  bool   // an exported stream would take the message; known only while there is an uplink
+	Exported  bool   // a stream that is exported to the hub would store the message; known only while linked to a hub
 	Receivers []Receiver
 }
 
@@ -23,13 +24,13 @@ type ReceiverKind string
 
 // The kinds of receivers. The comments say what [Receiver.Name] holds.
 const (
-	KindClient  ReceiverKind = "client"  // the name from CONNECT, else the user
-	KindStream  ReceiverKind = "stream"  // the stream
-	KindHandler ReceiverKind = "handler" // nothing; this is a service of the server itself
-	KindImport  ReceiverKind = "import"  // the other account, whose receivers follow
-	KindNode    ReceiverKind = "node"    // the other node of this cluster
-	KindCluster ReceiverKind = "cluster" // the node of another cluster that this one is connected to
-	KindLeaf    ReceiverKind = "leaf"    // LeafOptions.Name
+	KindClient  ReceiverKind = "client"  // Name is the name from CONNECT, or else the user
+	KindStream  ReceiverKind = "stream"  // Name is the stream's name
+	KindHandler ReceiverKind = "handler" // a service of the server itself; Name is empty
+	KindImport  ReceiverKind = "import"  // Name is the importing account, whose receivers follow in the list
+	KindNode    ReceiverKind = "node"    // Name is the other node of this cluster
+	KindCluster ReceiverKind = "cluster" // Name is the connected node of the other cluster
+	KindLeaf    ReceiverKind = "leaf"    // Name is LeafOptions.Name
 )
 
 // Receiver is a destination whose subscription matches the message.
@@ -62,8 +63,8 @@ func (l *Leaf) Explain(subj string) Explanation {
 	return x
 }
 
-// explain records d in a dry run, and reports whether it would take the message. With say it also
-// records a refusal.
+// explain adds d to the receivers of a dry run, and reports whether d would take the message. If d
+// would refuse the message, it is added only if say is set.
 func (p *Publisher) explain(d destination, say bool) bool {
 	x := p.src.trace.dryRun
 	r := Receiver{Kind: KindHandler, Account: p.acc.name, Subject: string(p.to)}

@@ -17,8 +17,9 @@ type Gateway interface {
 	RTT() time.Duration
 }
 
-// remoteGroup precedes a queue group's name in the index for its members in other clusters.
-// They form a group of their own, so that they do not skew the choice among the others.
+// remoteGroup is prepended to a queue group's name in the subject index to hold the group's members
+// in other clusters. They form a separate group, so that they do not affect the random choice among
+// this cluster's members.
 const remoteGroup = "\t"
 
 // SubscribeGateway forwards messages on subj to another cluster. A queue group there gets a message
@@ -57,21 +58,24 @@ func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bo
 	return nearest != nil && p.give(nearest)
 }
 
-// ReplyPrefix begins a mapped reply subject, _GR_.CLUSTER.NODE.X. Publishing to it is like
-// publishing to X, except that CLUSTER gets the message even without known interest.
+// ReplyPrefix begins a mapped reply subject, _GR_.CLUSTER.NODE.X, which replaces the reply subject
+// X of a request that crosses a gateway. Publishing to it is like publishing to X, except that the
+// requester's CLUSTER gets the message even if its subscription to X is not known here yet.
 const ReplyPrefix = "_GR_."
 
 // CrossedGateway reports whether a request with this reply subject came from another cluster.
 func CrossedGateway(reply []byte) bool { return bytes.HasPrefix(reply, []byte(ReplyPrefix)) }
 
-// SetGateways enables mapped reply subjects. find returns the gateway for a subject's CLUSTER
-// token, or nil. It must not block.
+// SetGateways enables the routing of reply subjects that begin with [ReplyPrefix]. find returns the
+// gateway for such a subject's CLUSTER token, or nil. It must not block.
 func (s *Server) SetGateways(find func(cluster []byte) Gateway) { s.gateways.Store(&find) }
 
-// mappedReply is a parsed mapped reply subject.
+// mappedReply holds the parts of a reply subject that has crossed a gateway:
+// _GR_.CLUSTER.NODE.SUBJECT.
 type mappedReply struct{ cluster, node, subject []byte }
 
-// parseReply reports false if subj is not a mapped reply or the server has no gateways.
+// parseReply splits a subject of the form _GR_.CLUSTER.NODE.SUBJECT. It reports false if subj has
+// another form or the server has no gateways.
 func (s *Server) parseReply(subj []byte) (r mappedReply, ok bool) {
 	if s.gateways.Load() == nil || !CrossedGateway(subj) {
 		return r, false
@@ -84,7 +88,8 @@ func (s *Server) parseReply(subj []byte) (r mappedReply, ok bool) {
 // gatewayOf returns the gateway to the reply's cluster, or nil.
 func (s *Server) gatewayOf(r mappedReply) Gateway { return (*s.gateways.Load())(r.cluster) }
 
-// routeReply is route for a mapped reply subject.
+// routeReply routes a message whose subject begins with [ReplyPrefix], and reports whether a
+// receiver took it.
 func (p *Publisher) routeReply(m message) bool {
 	r, _ := p.acc.srv.parseReply(m.to)
 	if bytes.Equal(m.to, m.subj) {
@@ -108,12 +113,13 @@ func (p *Publisher) routeReply(m message) bool {
 	}
 }
 
-// replyGrace is how long a mapped reply subject is assumed to have interest after its request
-// arrived. The real interest travels on another connection and may come later.
+// replyGrace is how long the reply subject of a request from another cluster is assumed to have a
+// subscriber. The requester's subscription is announced on another connection, and may arrive after
+// the request.
 const replyGrace = 2 * time.Second
 
-// recentReplies remembers the inboxes of directed requests from other clusters, until their
-// interest arrives or replyGrace has passed.
+// recentReplies remembers the reply subjects of recent requests from other clusters. Each counts as
+// having a subscriber until the requester's subscription arrives or replyGrace has passed.
 type recentReplies struct {
 	mu       sync.Mutex
 	new, old map[string]time.Time
@@ -155,33 +161,36 @@ func (r *recentReplies) remove(filter string) {
 	}
 }
 
-// GrantGrace assumes interest in a mapped reply subject until the real interest arrives. Call it as
-// soon as the request reaches this node. After a delay, the inbox's interest may already have come
-// and gone.
+// GrantGrace makes the reply subject of a request from another cluster count as having a
+// subscriber, until the requester's subscription arrives or replyGrace has passed. Call it as soon
+// as the request reaches this node. After a delay, that subscription may already have come and
+// gone, and would be wrongly assumed to exist.
 func (p *Publisher) GrantGrace(reply []byte) {
 	a := p.acc
 	if r, ok := a.srv.parseReply(reply); ok && !a.HasInterest(text(r.subject)) {
 		a.recent.add(r.subject)
-		if a.HasInterest(text(r.subject)) { // the interest arrived concurrently
+		if a.HasInterest(text(r.subject)) { // the subscription arrived meanwhile, so nothing needs to be assumed
 			a.recent.remove(text(r.subject))
 		}
 	}
 }
 
-// Abandoned reports whether a mapped reply subject belongs to a connected cluster and has no
-// interest.
+// Abandoned reports whether the requester in another cluster has stopped waiting: reply names a
+// connected cluster (see [ReplyPrefix]) and has no subscriber.
 func (a *Account) Abandoned(reply []byte) bool {
 	r, ok := a.srv.parseReply(reply)
 	return ok && a.srv.gatewayOf(r) != nil && !a.replyHasInterest(r)
 }
 
-// replyHasInterest is [Account.HasInterest] for a mapped reply subject. It checks the grace period
-// first, because that is ended only after the interest has arrived.
+// replyHasInterest is [Account.HasInterest] for a subject that begins with [ReplyPrefix]. It checks
+// a.recent before the index. An entry leaves a.recent only after its subscription is in the index,
+// so this order cannot miss both.
 func (a *Account) replyHasInterest(r mappedReply) bool {
 	return a.recent.has(text(r.subject)) && a.srv.gatewayOf(r) != nil || a.HasInterest(text(r.subject))
 }
 
-// awaitReply is [Publisher.Await] for a mapped reply subject.
+// awaitReply is [Publisher.Await] for a subject that begins with [ReplyPrefix]. r holds the parts
+// of that subject.
 func (p *Publisher) awaitReply(to []byte, r mappedReply, done <-chan struct{}) bool {
 	for p.acc.HasInterest(text(to)) {
 		g := p.acc.srv.gatewayOf(r)

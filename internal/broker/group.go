@@ -10,12 +10,13 @@ import (
 
 // This file chooses the member of a queue group that gets a message.
 
-// leafGroup precedes a queue group's name, in the index and on routes, for its members at leaves.
-// Like remoteGroup it makes them a group of their own. No client can name such a group.
+// leafGroup is prepended to a queue group's name, in the subject index and on routes, to hold the
+// group's members at leaves. They thus form a separate group, which gets a message only if no
+// client does. No client can use such a name.
 const leafGroup = "\n"
 
-// QueueName returns the queue group as clients name it, for a group of [InterestChange]. It returns
-// "" for leader subscriptions.
+// QueueName removes internal prefixes from the queue group in an [InterestChange], and returns the
+// name that clients use. It returns "" for the groups of [Account.SubscribeLeader].
 func QueueName(group string) string {
 	if group = bareGroup(group); IsLeaderGroup(group) {
 		return ""
@@ -42,8 +43,9 @@ func findGroup(e *subject.Entry[destination], prefix, name string) *subject.Grou
 }
 
 // deliverGroup gives the message to one member of a queue group. It prefers the clients of this
-// cluster, then its leaves, then other clusters. Each of the three is a group in e. The call for the
-// first one that exists serves them all.
+// cluster, then its leaves, then other clusters. These three sets are separate groups in e, and
+// deliverGroup is called for each. Only the call for the first set that exists delivers, and it
+// falls back to the other sets.
 func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *subject.Group[destination]) bool {
 	if (p.leaves != nil || p.outer != nil) && p.skipsGroup(bareGroup(g.Name)) {
 		return false
@@ -64,8 +66,9 @@ func (p *Publisher) deliverBeyondClients(e *subject.Entry[destination], to []byt
 	return g != nil && (p.deliverMember(g) || p.deliverAgain(e, to, g.Name)) || p.deliverRemote(e, name)
 }
 
-// skipsGroup reports whether the leaf that published the message has ruled the named group out.
-// Other nodes deliver only to the groups that this one names, so the decision holds for them too.
+// skipsGroup reports whether the named queue group must not get the message, because the leaf that
+// published it did not list that group. Other nodes deliver only to the groups that this node lists
+// when it forwards the message, so they skip the group too.
 func (p *Publisher) skipsGroup(name string) bool {
 	if IsLeaderGroup(name) {
 		return p.skipsStreams()
@@ -84,7 +87,7 @@ func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
 	return p.deliverOne(g.Members)
 }
 
-// give delivers the message, which may be traced, to d.
+// give delivers the current message to d, and records that in the trace if the message is traced.
 func (p *Publisher) give(d destination) bool {
 	if p.src.trace != nil {
 		return p.deliverTraced(d, true)
@@ -115,7 +118,7 @@ func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
 		}
 	}
 	for _, p.skipSlow = range [...]bool{true, false} {
-		for i := range n { // a shuffle that stops early; it may start from any order
+		for i := range n { // shuffle one step at a time; the order left by the previous call does not matter
 			k := i + rand.IntN(n-i)
 			p.order[i], p.order[k] = p.order[k], p.order[i]
 			if offer(p.order[i]) {
@@ -127,7 +130,7 @@ func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
 	return false
 }
 
-// maxSuccessors bounds the number of lookups for a queue group whose members keep leaving.
+// maxSuccessors limits how often deliverAgain looks up a queue group whose members keep leaving.
 const maxSuccessors = 16
 
 // deliverAgain retries a queue group after all its members in e refused the message. They may have

@@ -17,9 +17,9 @@ type Msg struct {
 	Data    []byte
 	Client  *ClientInfo // the publishing client; nil if Origin is not FromClient
 	Origin  Origin
-	Hops    uint8 // how many times handlers have directed the message to a node
-	// Relayed is set if a client or another node sent the message. The handler's caller then holds
-	// no lock, whatever the Origin.
+	Hops    uint8 // how many times handlers have forwarded the message to a node; see Publisher.Direct
+	// Relayed is set if a client or another node sent the message, and not code in this process.
+	// The goroutine that calls the handler then holds no lock, whatever the Origin.
 	Relayed bool
 
 	pub      *Publisher
@@ -37,8 +37,8 @@ type Subscription struct {
 	place
 	handler   Handler
 	forStream bool   // a stream's handler: it also gets trace-only messages
-	local     bool   // see nodeLocal
-	term      uint64 // term of a leader subscription
+	local     bool   // the handler is not announced to other nodes; see nodeLocal
+	term      uint64 // for SubscribeLeader: the subscription with the highest term gets the message
 }
 
 // Close ends the registration. It does not wait for running calls of the handler. Further calls of
@@ -66,9 +66,9 @@ func (a *Account) HandleQueue(subj, queue string, h Handler) (*Subscription, err
 	return s.open()
 }
 
-// HandleLocal is [Account.Handle] for messages that are published on this node or directed to it.
-// The handler is not announced to other nodes. Handlers below $JS.API, $JS.ACK and $JS.FC are
-// always local.
+// HandleLocal is like [Account.Handle], but h gets only messages that are published on this node or
+// passed to it with [Publisher.Direct]. The handler is not announced to other nodes. Handlers below
+// $JS.API, $JS.ACK and $JS.FC are always local.
 func (a *Account) HandleLocal(subj string, h Handler) (*Subscription, error) {
 	s := &Subscription{place: place{acc: a, subject: subj}, handler: h, local: true}
 	return s.open()
@@ -130,7 +130,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		return false
 	}
 	if s.forStream && string(p.subj) == callout.Subject {
-		return false // it carries a password, and every user of the account could read the stream
+		return false // an auth callout request has a password, and any user of the account could read the stream
 	}
 	if s.forStream && p.skipsStreams() {
 		return false
@@ -172,8 +172,9 @@ func (m *Msg) Publish(subj, reply string, hdr, data []byte) { m.pub.Publish(subj
 // Call it only during the handler call.
 func (m *Msg) Decline() { m.declined = true }
 
-// Later defers fn to the end of the current batch. So a request that the client cancels within the
-// same batch has no effect. Reply, Header and Data stay valid until fn has run.
+// Later defers fn until the publisher has processed all input from its current read. So if the
+// client cancels its request within that input, the request has no effect. Reply, Header and Data
+// stay valid until fn has run.
 func (m *Msg) Later(fn func()) {
 	if r := m.pub.root; r.client != nil {
 		r.later = append(r.later, fn)

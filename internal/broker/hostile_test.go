@@ -121,7 +121,7 @@ func TestHalfOpenEnds(t *testing.T) {
 		check(t, err)
 		defer c.Close()
 		if i%2 == 0 {
-			_, _ = c.Write([]byte{recordHandshake, 3, 1, 2, 0}) // the timeout may already have passed
+			_, _ = c.Write([]byte{recordHandshake, 3, 1, 2, 0}) // ignore the error: the server may already have closed the connection
 		}
 	}
 	until(t, "all to be taken", func() bool { return s.Stats().TotalConns == 200 })
@@ -132,8 +132,8 @@ func TestHalfOpenEnds(t *testing.T) {
 	check(t, tc.Handshake())
 }
 
-// TestAnnouncedIsNotAllocated checks that an announced length takes no memory before the bytes
-// arrive.
+// TestAnnouncedIsNotAllocated checks that the server does not allocate the size that a PUB
+// announces before the payload arrives.
 func TestAnnouncedIsNotAllocated(t *testing.T) {
 	const n, size = 200, 8 << 20
 	s := run(t, Options{MaxPayload: size})

@@ -39,7 +39,7 @@ type importRouteSpec struct {
 }
 
 func (s *Server) newImportRoute(spec importRouteSpec) *importRoute {
-	r, _ := spec.Route(spec.importer) // the settings were validated
+	r, _ := spec.Route(spec.importer) // cannot fail: the import was validated with the settings
 	return &importRoute{
 		place:  place{acc: s.account(r.From), subject: r.Source},
 		Import: spec.Import, importer: s.account(spec.importer),
@@ -122,8 +122,9 @@ func (a *Account) streamRoutes(subj string) (list []*importRoute) {
 	return list
 }
 
-// hasReceiver reports whether a message on subj that came in that way has a receiver, here or
-// through imports.
+// hasReceiver reports whether a message on subj has a receiver, in this account or through imports.
+// came says how the message entered the account, which limits the imports that it may cross. depth
+// counts the imports crossed so far.
 func (a *Account) hasReceiver(subj string, came via, depth int) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
@@ -151,9 +152,10 @@ func (p *Publisher) shown() []byte {
 	return p.subj
 }
 
-// routeImported publishes a message from another account. shown may be nil. It turns the message's
-// trace header off, so that only the import decides about tracing here, even if a receiver
-// republishes the message.
+// routeImported publishes a message that comes from another account. shown is the subject that
+// receivers see, or nil if that is subj. It disables the message's trace header, so that only the
+// import's allow_trace setting decides about tracing here, even if a receiver republishes the
+// message.
 func (p *Publisher) routeImported(src source, subj, shown, reply, hdr, data []byte) bool {
 	if wantsTrace(hdr) {
 		hdr = WithoutTrace(hdr)
@@ -172,9 +174,9 @@ func (p *Publisher) routeImported(src source, subj, shown, reply, hdr, data []by
 	return p.route(e, &m)
 }
 
-// borrow returns a publisher of the account a that joins the batch of p. Return it with
-// [Publisher.release]. Borrowing from a pool saves each client a publisher for every account that
-// imports from it.
+// borrow returns a publisher for the account a whose messages are flushed together with those of p.
+// Return it with [Publisher.release]. It comes from a pool, so that a client need not keep a
+// publisher for every account that imports from its own.
 func (p *Publisher) borrow(a *Account) *Publisher {
 	q := a.pool.Get().(*Publisher)
 	q.root, q.outer, q.depth = p.root, p.first(), p.depth+1
@@ -190,8 +192,9 @@ func (q *Publisher) release() {
 	q.acc.pool.Put(q)
 }
 
-// sender returns what the exporting account may know of the client that sent p's message. The
-// first import decides, because it belongs to the client's own account.
+// sender returns the details of the requesting client that the exporting account may see. In a
+// chain of imports, the Share setting of the first one decides, because that import belongs to the
+// client's own account.
 func (x *importRoute) sender(p *Publisher) *ClientInfo {
 	c := p.sender()
 	if c == nil || p.src.via == viaServiceImport || p.src.via == viaPublish && x.Share {

@@ -176,7 +176,8 @@ func TestServiceOverTwoAccounts(t *testing.T) {
 	}
 }
 
-// The import of the caller's own account decides what every account after it learns.
+// When a request crosses several imports, the share setting of the first one decides what all later
+// accounts learn about the requester.
 func TestFirstImportShares(t *testing.T) {
 	export := []accounts.Export{{Subject: "q", Service: true}}
 	for _, share := range [][2]bool{{false, false}, {false, true}, {true, false}, {true, true}} {
@@ -189,7 +190,7 @@ func TestFirstImportShares(t *testing.T) {
 			},
 		})
 		_, err := s.account("C").Handle("q", func(m *Msg) {
-			c := m.Client // JetStream puts it into audit events
+			c := m.Client // JetStream puts these client details into its audit events
 			m.Respond(nil, fmt.Append(nil, string(m.Header), c.User, c.Name, c.IP))
 		})
 		check(t, err)

@@ -6,13 +6,16 @@ import (
 	"petiole/internal/subject"
 )
 
-// A consumer delivers only while a pull request's reply subject has interest. Other nodes cannot
-// see an inbox on the other side of an import. So each such inbox gets its own name in reply
-// subjects, and the interest in that name ends with the inbox's subscription.
+// pullPrefix begins the subject of a JetStream pull request, which needs special care when it
+// crosses an import in a cluster. A consumer delivers only while the request's reply subject has a
+// subscriber, but other nodes cannot see the inbox in the importing account. So each such inbox
+// gets its own token in the reply subjects of the exporting account. The subscription for that
+// token ends when the inbox's subscription does.
 
 const pullPrefix = "$JS.API.CONSUMER.MSG.NEXT."
 
-// inboxName is the name of a subscription in one exporting account.
+// inboxName is the token that stands for a client's inbox subscription in the reply subjects of one
+// exporting account. See pullPrefix.
 type inboxName struct {
 	acc  *Account
 	by   *requestTable
@@ -41,7 +44,8 @@ func (p *Publisher) pullInbox(subj []byte) (inbox *clientSub) {
 	return inbox
 }
 
-// nameLocked returns the subscription's name in the account a. The caller holds the lock of a's
+// nameLocked returns the token that stands for this subscription in the reply subjects of the
+// exporting account a, and creates it if necessary. The caller holds the lock of a's
 // responseRouter.
 func (s *clientSub) nameLocked(a *Account, by *requestTable) tableName {
 	for n := s.names.Load(); n != nil; n = n.next {
@@ -50,14 +54,15 @@ func (s *clientSub) nameLocked(a *Account, by *requestTable) tableName {
 		}
 	}
 	n := &inboxName{acc: a, by: by, name: a.addNameLocked(by), next: s.names.Load()}
-	s.names.Store(n) // only the client's read loop writes
+	s.names.Store(n) // no compare-and-swap is needed: only the client's read loop writes this list
 	if s.closed.Load() {
 		a.removeNameLocked(n.name)
 	}
 	return n.name
 }
 
-// removeNames removes the names of a closed subscription.
+// removeNames removes the reply subjects that stand for a closed subscription in exporting
+// accounts.
 func (s *clientSub) removeNames() {
 	for n := s.names.Load(); n != nil; n = n.next {
 		n.acc.responses.mu.Lock()

@@ -29,7 +29,7 @@ type latencyMetric struct {
 	Responder *requester          `json:"responder,omitempty"`
 	Header    map[string][]string `json:"header,omitempty"` // the tracing headers that triggered the measurement
 	Start     time.Time           `json:"start"`
-	Service   time.Duration       `json:"service"` // without the responder's round trip
+	Service   time.Duration       `json:"service"` // the service's response time, without the responder's network round trip
 	System    time.Duration       `json:"system"`  // time in this server
 	Total     time.Duration       `json:"total"`
 }
@@ -64,7 +64,8 @@ func (x *importRoute) measure(p *Publisher, sender *ClientInfo) *meter {
 	return m
 }
 
-// answered records the response of the client by, or of the server if by is nil.
+// answered records that the request got a response. by is the responding client, or nil if the
+// server responded.
 func (m *meter) answered(by *ClientInfo) {
 	if m == nil {
 		return

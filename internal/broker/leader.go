@@ -7,18 +7,21 @@ import (
 	"petiole/internal/subject"
 )
 
-// AnyLeader is the queue group under which other clusters know all leader subscriptions of a
-// cluster. Inside the cluster, those with the same key form the group AnyLeader+key. No client can
-// name such a group, because a space ends the name.
+// AnyLeader is the prefix of the internal queue groups that hold leader subscriptions; see
+// [Account.SubscribeLeader]. Inside a cluster, those with the same key form the group
+// AnyLeader+key. Other clusters know them all as the one group AnyLeader. No client can join such a
+// group, because a queue name cannot contain a space.
 const AnyLeader = " "
 
 // IsLeaderGroup reports whether a queue group consists of leader subscriptions.
 func IsLeaderGroup(queue string) bool { return strings.HasPrefix(queue, AnyLeader) }
 
-// LeaderKey returns the key of a queue group of leader subscriptions.
+// LeaderKey returns the key that was passed to [Account.SubscribeLeader], given the name of the
+// resulting queue group.
 func LeaderKey(queue string) string { return queue[len(AnyLeader):] }
 
-// AppendLeaderGroups appends the groups of leader subscriptions that a peer's message is for.
+// AppendLeaderGroups appends to dst the queue groups of leader subscriptions (see
+// [Account.SubscribeLeader]) that must get m, a message from another server.
 func (p *Publisher) AppendLeaderGroups(dst []string, m *Forwarded) []string {
 	if slices.Contains(m.Groups, AnyLeader) {
 		for _, g := range p.cache.Lookup(m.Target()).Queues {
@@ -36,8 +39,8 @@ func (p *Publisher) AppendLeaderGroups(dst []string, m *Forwarded) []string {
 	return dst
 }
 
-// LeaderSubject returns the subject by which a group of leader subscriptions matches a peer's
-// message.
+// LeaderSubject returns the subject, possibly with wildcards, of a leader subscription that matches
+// m, a message from another server. claim is the name of the subscription's queue group.
 func (p *Publisher) LeaderSubject(m *Forwarded, claim string) string {
 	for _, g := range p.cache.Lookup(m.Target()).Queues {
 		if g.Name == claim {
@@ -66,7 +69,8 @@ func (a *Account) SubscribeLeader(subj, key string, term uint64, h Handler) (*Su
 	return subs[0], nil
 }
 
-// ResubscribeLeader is [Account.Rehandle] for leader subscriptions.
+// ResubscribeLeader atomically changes the subjects of a handler that was registered with
+// [Account.SubscribeLeader]. See [Account.Rehandle].
 func (a *Account) ResubscribeLeader(subs []*Subscription, subjects []string, key string, term uint64, h Handler) ([]*Subscription, error) {
 	if !a.Clustered() {
 		return a.Rehandle(subs, subjects, h)

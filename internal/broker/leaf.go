@@ -16,14 +16,15 @@ import (
 type LeafOptions struct {
 	// Name identifies the leaf in traces and explanations.
 	Name string
-	// Uplink is set if the leaf leads to a hub. Its messages go to no uplink, and enter no exported
-	// stream.
+	// Uplink is set if the other side is this edge's hub. A message from the hub is not sent to any
+	// uplink, and is not stored in a stream that is exported to the hub.
 	Uplink bool
-	// Client is the sender that handlers see. NewLeaf fills in the ID and the account. A link leaves
-	// NoResponders off, because a server on its other side may have taken the request.
+	// Client is the sender that handlers see for the leaf's messages. NewLeaf fills in the ID and
+	// the account. The link between edge and hub leaves NoResponders off, because a subscriber on
+	// the other side may have taken the request.
 	Client ClientInfo
-	// Permissions limit the leaf as they limit a client; nil permits everything. They do not apply to
-	// answers.
+	// Permissions limit the leaf as they limit a client; nil permits everything. They do not apply
+	// to responses; see [LeafMsg.Answer].
 	Permissions *Permissions
 
 	// Send gets one copy of each message, however many subscriptions match. m is valid only during
@@ -47,9 +48,9 @@ type Leaf struct {
 	acc    *Account
 	o      LeafOptions
 	perms  atomic.Pointer[perms]
-	slot   int32 // unique among the server's open leaves; see leafRouting.copyFor
+	slot   int32 // a small number, unique among open leaves, that indexes leafRouting.slots
 	closed atomic.Bool
-	done   chan struct{} // closed by Close; ends the waits of the leaf's batches
+	done   chan struct{} // closed by Close, so that no LeafBatch.Flush keeps waiting for slow receivers
 
 	mu   sync.Mutex
 	subs *LeafSubscription // head of a doubly linked list
@@ -83,7 +84,7 @@ func (s *leafSlots) give(slot int32) {
 
 // NewLeaf returns a leaf in the account. The caller must close it.
 func (a *Account) NewLeaf(o LeafOptions) *Leaf {
-	o.Client.ID, o.Client.Account = a.srv.lastID.Add(1), a.name // JetStream keeps state for each client's ID
+	o.Client.ID, o.Client.Account = a.srv.lastID.Add(1), a.name // each leaf needs its own ID, because JetStream keeps state by client ID
 	o.Client.c, o.Client.start = nil, time.Now()
 	l := &Leaf{acc: a, o: o, slot: a.srv.leafSlots.take(), done: make(chan struct{})}
 	l.SetPermissions(o.Permissions)
@@ -131,8 +132,8 @@ var (
 type LeafSubscription struct {
 	place
 	leaf       *Leaf
-	term       uint64 // term of a leader subscription
-	precision  int    // see subject.Precision
+	term       uint64 // for SubscribeLeader: the subscription with the highest term gets the message
+	precision  int    // how specific the subject is; see subject.Precision
 	prev, next *LeafSubscription
 }
 
@@ -148,8 +149,8 @@ func (l *Leaf) Subscribe(subj, queue string) (*LeafSubscription, error) {
 	return l.subscribe(subj, leafGroup+queue, 0)
 }
 
-// SubscribeLeader is [Account.SubscribeLeader] for a leaf. Terms count outside a cluster too, so a
-// new connection replaces an old one that is still open.
+// SubscribeLeader is [Account.SubscribeLeader] for a leaf. The highest term wins even on a single
+// server, so a leaf's new connection takes over from an old one that is still open.
 func (l *Leaf) SubscribeLeader(subj, key string, term uint64) (*LeafSubscription, error) {
 	return l.subscribe(subj, AnyLeader+key, term)
 }

@@ -14,7 +14,8 @@ type LeafMsg struct {
 	To []byte
 	// Groups lists the queue groups that the receiving side must deliver to.
 	Groups []string
-	// Request is set if a client chose the subject under its own permissions; see [FromClient].
+	// Request is set if a client chose the subject and had the permission to publish there.
+	// Handlers act only on such messages; see [FromClient].
 	Request bool
 	// Exported is set if an exported stream at the edge took the message. No stream at the hub takes
 	// it, because the export will bring it.
@@ -22,8 +23,9 @@ type LeafMsg struct {
 
 	// AllGroups makes [LeafBatch.Publish] deliver to every queue group, whatever Groups says.
 	AllGroups bool
-	// Answer tells [LeafBatch.Publish] that this side handed out the subject as a reply subject. The
-	// message then needs no permission, and reaches every queue group.
+	// Answer tells [LeafBatch.Publish] that the message is a response: this server sent its subject
+	// to the leaf as a reply subject. The message then needs no permission, and reaches every queue
+	// group.
 	Answer bool
 
 	owner *leafRouting // set while the broker sends the message
@@ -67,7 +69,7 @@ func (m *LeafMsg) clone() *LeafMsg {
 	c, buf := *m, make([]byte, 0, m.Size())
 	for _, field := range [...]*[]byte{&c.Subject, &c.To, &c.Reply, &c.Header, &c.Data} {
 		if len(*field) == 0 {
-			*field = nil // even an empty slice would pin the publisher's buffer
+			*field = nil // even an empty slice would keep the publisher's buffer from being freed
 			continue
 		}
 		buf = append(buf, *field...)
@@ -80,22 +82,23 @@ func (m *LeafMsg) clone() *LeafMsg {
 // leafRouting is the state that a publisher needs for leaves. It is allocated on first use, so
 // publishers that never meet a leaf pay only a nil check.
 type leafRouting struct {
-	// These fields hold in all accounts that the message enters. Read them through Publisher.first.
+	// The fields from here to held describe the message in all accounts that it enters through
+	// imports. Read them from the publisher that Publisher.first returns.
 	from     *Leaf        // the leaf that published the message
-	echo     bool         // from and other uplinks may get the message all the same
+	echo     bool         // the message may go back to the leaf that published it, and to uplinks
 	noStream bool         // no stream may take the message
 	stored   bool         // a stream took the message
 	exported bool         // an exported stream took the message
-	held     []heldForHub // copies from other accounts that wait until stored and exported are final
+	held     []heldForHub // copies for the hub from other accounts, sent once it is known whether a stream took the message
 
-	// These fields hold in the publisher's own account.
-	limited bool     // only groups get the message, besides plain subscribers and streams
-	groups  []string // see limited
+	// The remaining fields apply only in this publisher's own account.
+	limited bool     // queue groups get the message only if they are listed in groups
+	groups  []string // the queue groups that get the message if limited is set
 	copies  []leafCopy
 	slots   []int32   // positions in copies, by Leaf.slot; see copyFor
 	msg     LeafMsg   // the argument of the leaves' callbacks
-	group   [1]string // the Groups of msg during LeafOptions.Refuses
-	kept    *LeafMsg  // the copy that the leaves share
+	group   [1]string // backing array for msg.Groups during a call of LeafOptions.Refuses
+	kept    *LeafMsg  // the copy made by LeafMsg.Keep, which all leaves share
 }
 
 // leafCopy describes one leaf's copy of the current message.
@@ -104,7 +107,8 @@ type leafCopy struct {
 	groups []string
 }
 
-// heldForHub is an uplink's copy of a message that came through an import.
+// heldForHub is a copy of a message that is to be sent to the hub, but came through an import. It
+// waits until routing has finished in all accounts, because a stream may still store the message.
 type heldForHub struct {
 	leaf *Leaf
 	msg  *LeafMsg
@@ -177,12 +181,13 @@ func (s *LeafSubscription) deliver(p *Publisher) bool {
 	return true
 }
 
-// copyFor returns the leaf's copy, and adds it if need be. It takes constant time. An entry of slots
-// counts only if the copy that it points to belongs to the leaf, so slots is never cleared.
+// copyFor returns the leaf's entry in r.copies, and adds one if necessary. It finds the entry in
+// constant time through r.slots. That table is never cleared: a stale position is recognized
+// because the entry there belongs to another leaf.
 func (r *leafRouting) copyFor(l *Leaf) *leafCopy {
 	n := len(r.copies)
 	if n > 0 {
-		if r.copies[0].leaf == l { // the first copy needs no slot, so unicast needs no table
+		if r.copies[0].leaf == l { // check the first entry directly, so that a message for one leaf needs no slots table
 			return &r.copies[0]
 		}
 		if missing := int(l.slot) + 1 - len(r.slots); missing > 0 {
@@ -193,12 +198,13 @@ func (r *leafRouting) copyFor(l *Leaf) *leafCopy {
 		}
 		r.slots[l.slot] = int32(n)
 	}
-	r.copies = slices.Grow(r.copies, 1)[:n+1] // keeps the memory of earlier groups
+	r.copies = slices.Grow(r.copies, 1)[:n+1] // reuse the old element, to keep the capacity of its groups slice
 	r.copies[n].leaf = l
 	return &r.copies[n]
 }
 
-// sendToLeaves sends the collected copies, and resets the state of the message.
+// sendToLeaves sends the current message to each leaf that had a matching subscription, and resets
+// the leaf state for the next message.
 func (p *Publisher) sendToLeaves() {
 	r := p.leaves
 	for i, c := range r.copies {
@@ -206,7 +212,7 @@ func (p *Publisher) sendToLeaves() {
 		switch m.Groups = c.groups; {
 		case !c.leaf.o.Uplink:
 			c.leaf.o.Send(m)
-		case p.outer != nil: // a stream of another account may yet take the message
+		case p.outer != nil: // hold the copy back, because a stream of another account may still store the message
 			first := p.outer.ensureLeaves()
 			first.held = append(first.held, heldForHub{c.leaf, m.Keep()})
 		default:
@@ -223,8 +229,8 @@ func (p *Publisher) sendToLeaves() {
 	r.stored, r.exported = false, false
 }
 
-// sendUp sends a message to an uplink. A stored message loses its reply subject, so that its
-// publisher gets only the stream's acknowledgement.
+// sendUp sends a message to the hub. If a local stream has stored the message, it is sent without
+// its reply subject, so that its publisher gets only that stream's acknowledgement.
 func (r *leafRouting) sendUp(l *Leaf, m *LeafMsg) {
 	if m.Exported = r.exported; r.stored {
 		m.Reply = nil
@@ -238,9 +244,10 @@ func (p *Publisher) skipsStreams() bool {
 	return r != nil && r.noStream
 }
 
-// Capture reports whether the named stream may take the message. A stream's handler calls it before
-// it stores anything. It refuses a message from the hub for an exported stream, which would send it
-// back. exported reports whether the stream exports m. It is called only if the server has an uplink.
+// Capture reports whether the named stream may store the message. A stream's handler calls it
+// before it stores anything. A message from the hub is refused if the stream would export it,
+// because it would then go back to the hub. The callback exported reports whether the stream
+// exports m. It is called only if the server is linked to a hub.
 func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 	if m.pub == nil {
 		return true
@@ -262,7 +269,8 @@ func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 	return true
 }
 
-// backlog returns what a sender of many messages to the subject should wait for, or nil.
+// backlog returns the leaf's queue for the subject if that is too long, and otherwise nil. A sender
+// of many messages should wait for it.
 func (s *LeafSubscription) backlog(to []byte) Backlog {
 	if congested := s.leaf.o.Congested; congested != nil && !s.closed.Load() {
 		if short := congested(to); short != nil {

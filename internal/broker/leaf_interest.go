@@ -11,10 +11,12 @@ import (
 
 // This file tells leaves which subjects have receivers in their account.
 //
-// Watchers with the same filter share one table. The filters form an index, so a new subscription
-// costs time only for the filters that it overlaps. The order of locks is interestWatches.deriveMu,
-// an account's index, Server.interestMu. That last one serves all accounts, because interest
-// follows stream imports from one account into another.
+// Watchers with the same filter share one table. The filters are kept in a subject index, so a new
+// subscription costs time only for the filters that it overlaps.
+//
+// Locks are taken in this order: interestWatches.deriveMu, an account's index, Server.interestMu.
+// All accounts share interestMu, because a subscription in one account can create interest in
+// another through a stream import.
 
 // Interest is a subject that has receivers, with their queue group if they have one.
 type Interest struct{ Subject, Queue string }
@@ -69,18 +71,18 @@ type interestWatches struct {
 	// Guarded by Server.interestMu.
 	index   subject.Index[*interestTable]
 	tables  map[filterKey]*interestTable
-	derived map[Interest]int // counts the interest that mappings and stream imports stand for
+	derived map[Interest]int // reference counts of the subjects that have interest because of a mapping or a stream import
 
 	deriveMu sync.Mutex
-	set      *accountSettings // the settings whose mappings are in derived
+	set      *accountSettings // the account settings whose mappings are counted in derived
 	imports  map[*importRoute]*importWatch
 }
 
 // filterKey identifies an interestTable.
 type filterKey struct {
 	filter string
-	// imported selects the receivers of a message that came through a stream import. No mapping and
-	// no further import applies to such a message.
+	// imported restricts the table to the receivers of messages that came through a stream import.
+	// Mappings and further imports do not apply to such messages, so they do not count as interest.
 	imported bool
 }
 
@@ -92,8 +94,8 @@ type interestTable struct {
 	watchers []*interestWatcher
 }
 
-// holder counts the subscriptions of one leaf to an interest. All other receivers count as one
-// holder with a nil leaf.
+// holder counts how many subscriptions one leaf has to one subject and queue group. All receivers
+// that are not leaves are counted together, in a holder whose leaf is nil.
 type holder struct {
 	leaf *Leaf
 	n    int
@@ -102,14 +104,15 @@ type holder struct {
 // interestWatcher is one watch of an interestTable.
 type interestWatcher struct {
 	table *interestTable // nil after remove
-	leaf  *Leaf          // the leaf whose own interest is hidden; nil for a stream import
+	leaf  *Leaf          // the watching leaf, which is not told of its own subscriptions; nil if a stream import watches
 	fn    func(in Interest, present bool)
 }
 
-// audience describes the watchers that see an interest.
+// audience says which watchers are told of an interest: all of them if it exists, except a leaf
+// that is its only subscriber.
 type audience struct {
 	exists bool
-	except *Leaf // the only holder
+	except *Leaf // set if this leaf is the only subscriber
 }
 
 func audienceOf(holders []holder) audience {
@@ -127,7 +130,7 @@ func (a audience) includes(w *interestWatcher) bool {
 type receiverInterest struct {
 	Interest
 	leaf     *Leaf // the leaf that subscribed, if any
-	indirect bool  // a mapping or an import; see filterKey.imported
+	indirect bool  // the interest comes from a mapping or an import, not from a subscription
 }
 
 // interestOf returns the interest that a destination stands for, if any.
@@ -143,7 +146,7 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 	case *LeafSubscription:
 		at, in.leaf = &d.place, d.leaf
 	case *importRoute:
-		if !d.Service { // see importWatch
+		if !d.Service { // a stream import counts only while the importer has a receiver; importWatch tracks that
 			return in, false
 		}
 		at, in.indirect = &d.place, true
@@ -190,7 +193,8 @@ func beginsWithWildcard(filter string) bool {
 	return first == "*" || first == ">"
 }
 
-// add passes a change to the tables that it overlaps. The caller holds Server.interestMu.
+// add reports that an interest was added (delta 1) or removed (delta -1) to every table whose
+// filter overlaps it. The caller holds Server.interestMu.
 func (ws *interestWatches) add(in receiverInterest, delta int) {
 	ws.index.Overlapping(in.Subject, func(tables []*interestTable) {
 		for _, t := range tables {
@@ -259,7 +263,7 @@ func (ws *interestWatches) newTable(key filterKey, present []destination) *inter
 		}
 	}
 	ws.tables[key] = t
-	_ = ws.index.Insert(key.filter, "", t) // the filter is valid
+	_ = ws.index.Insert(key.filter, "", t) // cannot fail: the filter has been validated
 	return t
 }
 
@@ -294,8 +298,8 @@ func (t *interestTable) dropIfUnused() {
 	}
 }
 
-// derive changes the count of a subject that a mapping or a stream import makes interesting. The
-// caller holds Server.interestMu.
+// derive adjusts the reference count of a subject that has interest because of a mapping or a
+// stream import. The caller holds Server.interestMu.
 func (ws *interestWatches) derive(subj string, delta int) {
 	in := Interest{Subject: subj}
 	if ws.derived[in] += delta; ws.derived[in] == 0 {
@@ -304,15 +308,17 @@ func (ws *interestWatches) derive(subj string, delta int) {
 	ws.add(receiverInterest{Interest: in, indirect: true}, delta)
 }
 
-// importWatch turns the interest of an importing account into interest of the exporting one.
+// importWatch watches the subscriptions of an account that imports a stream, and reports them as
+// interest in the exporting account.
 type importWatch struct {
 	interestWatcher
 	route *importRoute
 	into  *interestWatches // the watches of the exporting account
 }
 
-// changed is the callback of the watch. If the import renames subjects, any receiver stands for all
-// that it imports.
+// changed is called when interest appears or disappears in the importing account. If the import
+// renames subjects, that interest is not mapped back. It counts as interest in all subjects of the
+// import.
 func (w *importWatch) changed(in Interest, present bool) {
 	x, subj, delta := w.route, w.route.subject, -1
 	if (x.To == "" || x.To == subj) && subject.Subset(in.Subject, subj) {

@@ -29,8 +29,8 @@ func (v Verdict) String() string {
 	}[v]
 }
 
-// serverHeaderRoom is the number of bytes by which an answer or a delivery may exceed max_payload,
-// because servers add headers to stored messages.
+// serverHeaderRoom is the number of bytes by which a response or a consumer's delivery from a leaf
+// may exceed max_payload, because servers add headers to stored messages.
 const serverHeaderRoom = 64 << 10
 
 // LeafBatch publishes the messages that one read from a leaf's connection brought. It is not safe
@@ -67,7 +67,7 @@ func (b *LeafBatch) Flush() {
 // to the leaf. Publish never sends "no responders".
 func (b *LeafBatch) Publish(m *LeafMsg) Verdict { return b.pub.publishForLeaf(b.leaf, m, nil) }
 
-// publishForLeaf is LeafBatch.Publish. t is the trace of a dry run, or nil.
+// publishForLeaf implements [LeafBatch.Publish]. t is the trace of a dry run, or nil.
 func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	srv := p.acc.srv
 	set, own := srv.set.Load(), p.acc.set.Load()
@@ -90,13 +90,13 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		if !keep {
 			return DroppedByMapping
 		}
-		if !bytes.Equal(to, m.Subject) { // the leaf knows only the groups of the original subject
+		if !bytes.Equal(to, m.Subject) { // the leaf chose its queue groups for the unmapped subject, so deliver to all groups
 			msg.to, msg.subj, allGroups = to, to, true
 		}
 	}
 	perms := l.perms.Load()
 	switch {
-	case m.Answer: // the requester chose the subject
+	case m.Answer: // no permission check: the requester chose this subject, not the leaf
 		msg.src.request = m.Request && srv.serverReply(msg.to)
 	case !srv.mayPublish(perms, msg.to):
 		return DeniedSubject
@@ -104,14 +104,15 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	if len(m.Reply) > 0 && !bytes.HasPrefix(m.Reply, ackPrefix) && !isLinkReply(m.Reply) && !perms.mayUseReply(m.Reply) {
 		return DeniedReply
 	}
-	if wantsTrace(msg.hdr) { // a trace ends at a leaf
+	if wantsTrace(msg.hdr) { // message tracing does not continue across a link, so disable the header
 		msg.hdr = WithoutTrace(msg.hdr)
 	}
 
 	r := p.ensureLeaves()
 	r.from, r.noStream, r.limited, r.groups = l, m.Exported && !l.o.Uplink, !allGroups, m.Groups
-	// A request may be passed on to the side that it came from. Its answer then crosses twice, and
-	// loses a prefix each time.
+	// A request may have been passed back over the link that it came from. Its response must then
+	// cross the link twice too, and loses one reply prefix each time. So a response that still has
+	// such a prefix may go back to the leaf.
 	r.echo = m.Answer && isLinkReply(msg.to)
 	var delivered bool
 	if e := p.cache.Lookup(msg.to); t != nil {

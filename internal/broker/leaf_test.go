@@ -262,7 +262,7 @@ func TestStoredAndLive(t *testing.T) {
 	up := addLeaf(t, a, LeafOptions{Uplink: true}, ">")
 	second := addLeaf(t, a, LeafOptions{Uplink: true}, "cmd.>", "alarm.>")
 	exported, local := stream(t, a, "POS", "pos", true), stream(t, a, "LOG", "log", false)
-	inApp := stream(t, app, "APP", "*.>", true) // it comes after the import route in the index
+	inApp := stream(t, app, "APP", "*.>", true) // this stream is added to the index after the import route, so it gets the message later
 	for _, subj := range []string{"pos", "log", "other"} {
 		a.Publish(subj, "r", nil, nil)
 	}
@@ -417,8 +417,9 @@ func TestExplain(t *testing.T) {
 	same(t, "effects", fmt.Sprint(stored(), served(), up.take()), "0 0")
 }
 
-// manyLeaves adds leaves as a hub has them: each with a reply subject, a subject of its own and a
-// broadcast, and with watches of its own and of a shared filter.
+// manyLeaves adds n leaves that resemble the edges of a hub. Each subscribes to a reply subject, a
+// subject of its own and a shared broadcast subject. Each also watches one filter of its own and
+// one shared filter.
 func manyLeaves(tb testing.TB, a *Account, n int, send func(*LeafMsg)) {
 	for i := range n {
 		l := a.NewLeaf(LeafOptions{Send: send})

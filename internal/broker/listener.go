@@ -24,5 +24,5 @@ func newListeners(o *Options, a *auth) map[string]*listener {
 	}
 }
 
-// listener returns the options that set has for the listener that accepted the client.
+// listener returns the TLS and login options in set for the client's connection type.
 func (c *client) listener(set *settings) *listener { return set.listeners[c.kind] }

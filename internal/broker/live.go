@@ -68,8 +68,8 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 	return left
 }
 
-// linkImports installs the valid imports of a live account, and returns the errors of the others.
-// The caller holds s.reload.
+// linkImports installs the valid imports of an account that was added with SetAccount, and returns
+// the errors of the invalid ones. The caller holds s.reload.
 func (s *Server) linkImports(a *Account, cs changes) (left []error) {
 	set := a.set.Load()
 	s.cycles.Forget(a.name)

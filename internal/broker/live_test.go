@@ -76,7 +76,7 @@ func TestLiveAccounts(t *testing.T) {
 	if !heard("B", "ask.b") {
 		t.Error("the import is still missing although there is no cycle any more")
 	}
-	if len(s.Accounts()) != 4 { // with $G
+	if len(s.Accounts()) != 4 { // the count includes the global account $G
 		t.Errorf("accounts %v", s.Accounts())
 	}
 }

@@ -16,8 +16,8 @@ import (
 type Login struct {
 	User, Password, Token string
 	NKey, JWT             string
-	Signature             string // of Nonce; see [Login.Signed]
-	Nonce                 string // from INFO
+	Signature             string // the client's signature of Nonce; see [Login.Signed]
+	Nonce                 string // the nonce that the server sent in INFO
 	Name, Lang, Version   string
 	Protocol              int
 
@@ -32,7 +32,7 @@ type Login struct {
 	Admitted *Admission
 
 	srv *Server
-	c   *client // nil for an external login
+	c   *client // nil if the caller is not a NATS client, such as an edge or a browser
 	ln  *listener
 	id  *identity
 }
@@ -129,7 +129,7 @@ func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *A
 	go func() {
 		defer close(done)
 		adm, err = c.decide(set, id, nil)
-		_ = c.sock.SetReadDeadline(time.Unix(1, 0)) // ends the read below
+		_ = c.sock.SetReadDeadline(time.Unix(1, 0)) // a deadline in the past interrupts the read below
 	}()
 	var buf [512]byte
 	for len(c.ahead) < maxAhead {
@@ -142,7 +142,8 @@ func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *A
 		if errors.As(readErr, &timeout) && timeout.Timeout() {
 			break
 		}
-		// A client that has only half-closed may have sent operations that must still be served.
+		// Disconnect, unless the client has only closed its sending side after sending more than
+		// PINGs. Those operations must still be processed.
 		if !errors.Is(readErr, io.EOF) || onlyPings(rest) && onlyPings(c.ahead) {
 			c.disconnect(readErr)
 		}
@@ -150,14 +151,14 @@ func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *A
 	}
 	<-done
 	_ = c.sock.SetReadDeadline(time.Time{})
-	if c.closing.Load() { // restore the deadline that halfClose set
+	if c.closing.Load() { // the line above may have cleared the read deadline of halfClose, so set it again
 		_ = c.sock.SetReadDeadline(time.Now().Add(lingerTime))
 	}
 	return adm, err
 }
 
-// maxAhead is the number of bytes that are read ahead during a login decision. Clients wait for
-// their first PONG before they send more.
+// maxAhead limits how many bytes are read from a client while its login is being decided. It can be
+// small, because clients wait for their first PONG before they send more.
 const maxAhead = 16 << 10
 
 // onlyPings reports whether sent contains nothing but PINGs.

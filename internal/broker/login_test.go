@@ -67,7 +67,7 @@ func TestAdmitMayTakeLong(t *testing.T) {
 	}
 	quick := rawDial(t, s)
 	quick.send(hello("quick") + "SUB > 1\r\nPING\r\n")
-	quick.expect("PONG\r\nPONG\r\n") // while the other one waits
+	quick.expect("PONG\r\nPONG\r\n") // this client is served while the other one still waits for its decision
 	slow.send("PUB a 1\r\nx\r\nPUB b 0\r\n\r\n")
 	if n := s.account("A").conns(); n != 1 {
 		t.Errorf("%d clients in the account", n)
@@ -201,7 +201,7 @@ func TestReconsider(t *testing.T) {
 	s.Reconsider("A")
 	a.expect("-ERR 'User Authentication Revoked'\r\n")
 	a.expectEOF()
-	decided <- true // the outdated decision
+	decided <- true // complete the first decision, which is outdated by now
 	<-deciding
 	decided <- true
 	late.expect("-ERR 'Authorization Violation'\r\n")

@@ -10,12 +10,13 @@ import (
 // in it may arrive after the response is published. So the broker remembers the mapped subject for
 // a while, and substitutes it when the client publishes to the original.
 
-// maxMappedReplies bounds one generation of a client's mapped replies.
+// maxMappedReplies limits the size of each of the two maps in mappedReplies.
 const maxMappedReplies = 16 << 10
 
-// mappedReplies holds the mapped reply subjects of the requests that one client got recently, by
-// original subject. Each stays for at least replyGrace, unless maxMappedReplies others follow. The
-// client's out.mu guards the fields.
+// mappedReplies remembers, for the requests from other clusters that one client got recently, the
+// reply subject with its [ReplyPrefix]. The key is the original reply subject, which the client
+// sees. Each entry stays for at least replyGrace, unless maxMappedReplies newer ones displace it.
+// The client's out.mu guards the fields.
 type mappedReplies struct {
 	some         atomic.Bool // false if both maps are empty; read without the lock
 	newer, older map[string]string
@@ -34,7 +35,8 @@ func (r *mappedReplies) add(mapped []byte, original int) {
 	r.newer[s[len(s)-original:]] = s
 }
 
-// age drops the generations that are older than replyGrace.
+// age drops old entries. It discards a whole map at a time, once its entries are older than
+// replyGrace.
 func (r *mappedReplies) age() {
 	switch since := time.Since(r.rotated); {
 	case since > 2*replyGrace:
@@ -45,7 +47,8 @@ func (r *mappedReplies) age() {
 	}
 }
 
-// restore returns the mapped form of a subject, or the subject itself.
+// restore returns subj with the [ReplyPrefix] that it had when its request arrived from another
+// cluster. It returns subj itself if it is not such a reply subject.
 func (r *mappedReplies) restore(subj []byte) []byte {
 	for _, generation := range [...]map[string]string{r.newer, r.older} {
 		if mapped, ok := generation[string(subj)]; ok {
@@ -63,10 +66,10 @@ func (p *Publisher) shownReply() []byte {
 	return p.reply
 }
 
-// routeReturning routes a message of a client that recently got requests from other clusters. The
-// message may be a response, or a request that the client passes on, so it restores the mapped form
-// of both subjects. Requests to the server keep their reply subject, because a mapped one would
-// stop them from crossing a gateway.
+// routeReturning routes a message from a client that recently got requests from other clusters. The
+// client saw their reply subjects without the [ReplyPrefix]. It may be responding, or passing a
+// request on, so the prefix is restored on both the subject and the reply subject. Requests to the
+// server keep their reply subject, because the prefix would stop them from crossing a gateway.
 func (c *client) routeReturning(m message) bool {
 	r := &c.out.returns
 	c.out.mu.Lock()

@@ -25,7 +25,7 @@ const (
 	headerTraceDest   = "Nats-Trace-Dest"
 	headerTraceOnly   = "Nats-Trace-Only"
 	headerTraceOrigin = "Nats-Trace-Origin-Account" // set by nats-server before 2.11
-	traceDisabled     = "trace disabled"            // an invalid destination, since no subject has a space
+	traceDisabled     = "trace disabled"            // replaces the destination to turn tracing off; it is no valid subject, as it has a space
 )
 
 var traceDest = []byte(headerTraceDest)
@@ -83,13 +83,13 @@ type Trace struct {
 	hdr       []byte // the header of the trace document
 	doc       traceDoc
 	dryRun    *Explanation // collects the receivers; nil unless the trace belongs to a dry run
-	hopPrefix string       // begins the IDs of hops from this server
+	hopPrefix string       // prefix of the Nats-Trace-Hop IDs that this server gives to the next servers
 }
 
 type traceDoc struct {
 	Server  ServerInfo   `json:"server"`
 	Request traceRequest `json:"request"`
-	Hops    int          `json:"hops,omitempty"` // number of next servers, which send their own documents
+	Hops    int          `json:"hops,omitempty"` // number of servers that the message was forwarded to; each sends its own trace
 	Events  []any        `json:"events"`
 }
 
@@ -98,7 +98,7 @@ type traceRequest struct {
 	Size   int                 `json:"msgsize,omitempty"`
 }
 
-// traceEvent begins each event.
+// traceEvent holds the fields that all events of a trace have.
 type traceEvent struct {
 	Type string    `json:"type"`
 	Time time.Time `json:"ts"`
@@ -193,8 +193,8 @@ func (c *client) tracedTooLarge(ev *wire.Event) {
 	}
 }
 
-// newTrace starts the trace that the headers of ev ask for, if any. The outcome is accepted unless
-// those headers stop the message.
+// newTrace starts the trace that the headers of ev ask for, if any. The returned outcome lets the
+// message pass, unless those headers require it to be denied or dropped.
 func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 	hdr := headerMap(ev.Header)
 	first := func(key string) string {
@@ -280,7 +280,7 @@ func (s *Server) sendTrace(t *Trace) {
 	s.account(t.account).Publish(t.dest, "", t.hdr, doc)
 }
 
-// routeTraced is route for a message that is traced.
+// routeTraced is like route, and also records each receiver in the message's trace.
 func (p *Publisher) routeTraced(e *subject.Entry[destination], m *message) (delivered bool) {
 	if e.Note&noteReply != 0 {
 		return p.routeReply(*m)
@@ -310,15 +310,15 @@ func (p *Publisher) deliverOneTraced(members []destination) bool {
 	return p.offerAll(len(members), func(i int) bool { return p.deliverTraced(members[i], !p.skipSlow) })
 }
 
-// deliverTraced delivers the message to d, unless it is trace-only, and records the client that got
-// it. With say it also records a refusal.
+// deliverTraced delivers the message to d, unless it is trace-only, and records the receiving
+// client in the trace. If d refuses the message, that is recorded only if say is set.
 func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	t := p.src.trace
 	if t.dryRun != nil {
 		return p.explain(d, say)
 	}
 	if _, leaves := d.(*importRoute); leaves {
-		return d.deliver(p) // the import route continues or ends the trace
+		return d.deliver(p) // importRoute.deliver decides whether the trace continues in the other account
 	}
 	if p.src.via == viaStreamImport && say {
 		t.add(&traceImport{event("se"), p.acc.name, string(p.to)})
@@ -326,7 +326,7 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	if p.src.hideInTrace {
 		return t.Only || d.deliver(p)
 	}
-	if s, ok := d.(*PeerSubscription); ok { // a peer that ignores notes would really deliver a trace-only message
+	if s, ok := d.(*PeerSubscription); ok { // a server too old to read Forwarded.Note would deliver a trace-only message, so skip it
 		_, reads := readsNotes(s.peer)
 		return (reads || !t.Only) && d.deliver(p)
 	}

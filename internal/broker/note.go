@@ -5,10 +5,12 @@ import (
 	"strconv"
 )
 
-// A few messages carry a note from server to server: traced messages, and responses whose latency
-// is measured. Only servers write notes, so they can be trusted, unlike headers.
+// A note is extra data that one server attaches to a message for the next server. Only traced
+// messages, and responses whose latency is measured, have one. Clients cannot write notes, so notes
+// can be trusted, unlike headers.
 
-// NotePeer is a peer that reports its name and whether it supports notes.
+// NotePeer is a peer that reports its server name, and whether it understands the extra data in
+// [Forwarded.Note].
 type NotePeer interface {
 	// Server returns the peer's server name, and whether its version reads [Forwarded.Note].
 	Server() (name string, readsNotes bool)
@@ -26,8 +28,8 @@ type note struct {
 	Responder *requester `json:"responder,omitempty"`
 }
 
-// traceNote lets the next server continue a trace. Each server publishes a document of its own, and
-// tools join them by their hops.
+// traceNote holds what the next server needs to continue a message trace. Each server publishes its
+// own trace document, and tools combine them by their hop IDs.
 type traceNote struct {
 	Dest    string `json:"dest"`
 	Account string `json:"account"`
@@ -36,7 +38,8 @@ type traceNote struct {
 	Hop     string `json:"hop"`
 	From    string `json:"from"` // the sending server
 	Kind    int    `json:"kind"` // kindRoute or kindGateway
-	// Events and Hops are what this server has recorded so far; see [Forwarded.Partial].
+	// Events and Hops carry what this server has recorded so far, when it relays the same message
+	// in several steps; see [Forwarded.Partial].
 	Events []json.RawMessage `json:"events,omitempty"`
 	Hops   int               `json:"hops,omitempty"`
 }
@@ -49,11 +52,12 @@ const (
 	kindLeaf    = 4
 )
 
-// wantsNote reports whether the current message may need a note.
+// wantsNote reports whether the current message is traced or its latency is measured, so that it
+// may need a [Forwarded.Note].
 func (p *Publisher) wantsNote() bool { return p.src.trace != nil || isMeasured(p.to) }
 
-// noteFor returns the note for a peer's copy of the current message, or nil. It also records the
-// copy in the trace.
+// noteFor returns the [Forwarded.Note] to send to the peer with the current message, or nil. If the
+// message is traced, it also records the forwarding in the trace.
 func (p *Publisher) noteFor(peer Peer) []byte {
 	var n note
 	name, reads := readsNotes(peer)
@@ -77,15 +81,15 @@ func (p *Publisher) noteFor(peer Peer) []byte {
 	if !reads || n == (note{}) {
 		return nil
 	}
-	doc, _ := json.Marshal(n) // plain fields cannot fail
+	doc, _ := json.Marshal(n) // cannot fail: the struct has only plain fields
 	return doc
 }
 
-// openNote adds to src what the note of the relayed message m says. The caller calls done after
-// delivering m.
+// openNote decodes the Note of m, a message from another server, and adds its trace or latency data
+// to src. The caller calls done after delivering m.
 func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 	var n note
-	_ = json.Unmarshal(m.Note, &n) // a server wrote it
+	_ = json.Unmarshal(m.Note, &n) // ignore errors: only servers write notes, so it is well-formed
 	if n.Responder != nil {
 		src.sender = &ClientInfo{Account: p.acc.name, responder: n.Responder}
 	}
@@ -110,7 +114,7 @@ func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 		}
 		in.Events, in.Hops = nil, t.doc.Hops
 		for _, e := range t.doc.Events {
-			doc, _ := json.Marshal(e) // plain fields cannot fail
+			doc, _ := json.Marshal(e) // cannot fail: the struct has only plain fields
 			in.Events = append(in.Events, doc)
 		}
 		m.Note, _ = json.Marshal(n)

@@ -67,7 +67,8 @@ func (c *client) open(set *settings, full bool) (pre []byte, err error) {
 			return nil, err
 		}
 		if proxy {
-			// Read the header only after INFO, because a client without a proxy waits for INFO.
+			// Read the PROXY header only after sending INFO. A client without a proxy sends nothing
+			// until it has INFO, so reading first would block.
 			if pre, err = c.proxied(nil); err != nil {
 				return nil, err
 			}
@@ -114,7 +115,7 @@ func (c *client) peek(d time.Duration) ([]byte, error) {
 	_ = c.sock.SetReadDeadline(time.Now().Add(d))
 	n, err := c.sock.Read(b[:])
 	_ = c.sock.SetReadDeadline(time.Time{})
-	if c.closing.Load() { // the reset above may have removed the closing deadline
+	if c.closing.Load() { // the connection is closing, and the line above may have cleared its read deadline
 		return nil, errShutdown
 	}
 	var timeout net.Error
@@ -151,8 +152,9 @@ func (c *client) handshake(ln *listener, pre []byte) error {
 	return nil
 }
 
-// checkPin compares the certificate of a finished handshake with the current pins. A concurrent
-// reload either sees that handshake, or has already stored its pins.
+// checkPin checks the client's certificate against the currently pinned keys, after the TLS
+// handshake. A concurrent reload cannot be missed: either it sees the finished handshake and checks
+// the client itself, or its new pins are already loaded here.
 func (c *client) checkPin() error {
 	pins := c.listener(c.srv.set.Load()).tlsOptions.Pinned
 	if len(pins) == 0 || c.tlsState.Load() == nil {

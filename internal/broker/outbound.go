@@ -18,12 +18,12 @@ import (
 type outbound struct {
 	mu       sync.Mutex
 	segs     []seg
-	spare    []seg     // emptied list for the next swap
-	tail     *slab     // slab being filled; the last of segs ends at its length
-	pending  int64     // bytes in segs and in the flusher's hands
-	sizing   int       // moving average of flush sizes, used to size the first slab
-	handed   bool      // the flusher is a goroutine that may block
-	moved    time.Time // when the blocking flusher started or last made progress
+	spare    []seg     // an empty list that take swaps with segs, to avoid allocating
+	tail     *slab     // the pooled buffer being filled; the last of segs is the end of its contents
+	pending  int64     // bytes not yet written: those in segs and those being flushed
+	sizing   int       // moving average of the bytes per flush, which sets the size of the first buffer
+	handed   bool      // flushing was handed to a separate goroutine, which may block
+	moved    time.Time // when that goroutine started or last wrote something
 	msgs     uint64    // counters of messages and bytes, for monitoring
 	bytes    uint64
 	low      int64 // a waiting publisher resumes when pending falls below this
@@ -41,10 +41,11 @@ type outbound struct {
 	// The publisher that last marked this client for flushing, and the number of that batch.
 	by             *Publisher
 	batch          uint64
-	noBackpressure bool // no message of that batch makes its publisher wait for this client
+	noBackpressure bool // publishers of that batch do not wait for this client, even if its queue is long
 }
 
-// takes reports whether n more bytes fit under the limit most. The caller holds the lock.
+// takes reports whether n more bytes may be queued. most is the limit on pending bytes; see
+// messageSlack for the exception. The caller holds the lock.
 func (o *outbound) takes(n int, most int64) bool {
 	total := o.pending + int64(n)
 	switch {
@@ -87,7 +88,8 @@ func (o *outbound) room(n int) []byte {
 	return t.b[start : start+n]
 }
 
-// push appends b, a part of s, and takes a reference to s. The caller holds the lock.
+// push queues b, a slice of the pooled buffer s, and increments the reference count of s. The
+// caller holds the lock.
 func (o *outbound) push(s *slab, b []byte) {
 	s.refs.Add(1)
 	o.segs = append(o.segs, seg{s, b})
@@ -99,7 +101,8 @@ func (o *outbound) share(s *slab) {
 	o.pending += int64(len(s.b))
 }
 
-// take removes the queued segments and returns them to the flusher. The caller holds the lock.
+// take empties the queue and returns its segments for the caller to write. The caller holds the
+// lock.
 func (o *outbound) take() []seg {
 	segs := o.segs
 	o.segs, o.spare = o.spare[:0], nil
@@ -122,7 +125,8 @@ func (o *outbound) done(n int) {
 	}
 }
 
-// wakeWaiters wakes the goroutines that wait in below. The caller holds the lock.
+// wakeWaiters wakes the goroutines that are blocked in the function below, waiting for the queue to
+// shrink. The caller holds the lock.
 func (o *outbound) wakeWaiters() {
 	if o.wake != nil {
 		close(o.wake)
@@ -199,8 +203,8 @@ func (c *client) flush() {
 		c.handOff(nil)
 		return
 	}
-	// Other publishers may keep appending while this goroutine writes. It has its own client to
-	// serve, so it hands off after two rounds.
+	// Write at most twice, and then hand the rest to a new goroutine. Other publishers may keep
+	// appending to the queue, and this goroutine has its own client to serve.
 	for range 2 {
 		segs := o.take()
 		o.mu.Unlock()
@@ -226,18 +230,18 @@ func (c *client) flush() {
 	c.handOff(nil)
 }
 
-// handOff starts a goroutine that becomes the flusher and writes segs, then the queue. It is called
-// with the lock held and releases it.
+// handOff starts a goroutine that takes over flushing. It writes segs and then the rest of the
+// queue, and may block. handOff is called with the lock held and releases it.
 func (c *client) handOff(segs []seg) {
-	// Reset moved now. Otherwise the client would look stuck until the goroutine is scheduled, and
-	// publishers would not wait for it.
+	// Set the time of the last progress to now. Otherwise the client would look stuck until the new
+	// goroutine is scheduled, and publishers would not wait for it.
 	c.out.handed, c.out.moved = true, time.Now()
 	c.out.mu.Unlock()
 	go c.flushLoop(segs)
 }
 
-// flushed ends the flusher's turn with nothing left to write. It is called
-// with the lock held and releases it.
+// flushed ends a flush that has emptied the queue, so that another goroutine may start the next. It
+// is called with the lock held and releases it.
 func (c *client) flushed() {
 	o := &c.out
 	o.flushing, o.handed = false, false
@@ -248,7 +252,8 @@ func (c *client) flushed() {
 	}
 }
 
-// flushFailed ends the flusher's turn and the connection, after n bytes were written.
+// flushFailed ends a flush after a write error, and closes the connection. n bytes were written,
+// and rest was not.
 func (c *client) flushFailed(n int, err error, rest []seg) {
 	o := &c.out
 	for _, s := range rest {
@@ -273,11 +278,12 @@ func (c *client) flushAsync() {
 	c.handOff(nil)
 }
 
-// flushLoop is the flusher that may block. It writes segs, then the queue until that is empty.
+// flushLoop writes segs and then the queue, until that is empty. It runs on its own goroutine, and
+// may block on the socket.
 func (c *client) flushLoop(segs []seg) {
 	o := &c.out
 	const atOnce = 16
-	const writeMax = 128 << 10 // small writes keep moved up to date
+	const writeMax = 128 << 10 // limit each write, so that out.moved records progress often
 	var vec [atOnce][]byte
 	armed := time.Time{}
 	for {
@@ -285,7 +291,7 @@ func (c *client) flushLoop(segs []seg) {
 			o.mu.Lock()
 			if len(o.segs) == 0 {
 				if !armed.IsZero() {
-					// A leftover deadline would fail later direct writes.
+					// Clear the write deadline, or it would make later non-blocking writes fail.
 					_ = c.conn.SetWriteDeadline(time.Time{})
 				}
 				c.flushed()
@@ -311,7 +317,7 @@ func (c *client) flushLoop(segs []seg) {
 		segs = advance(segs, n)
 		if err != nil {
 			if n > 0 && errors.Is(err, os.ErrDeadlineExceeded) && c.raw != nil {
-				armed = time.Time{} // the client is slow, but makes progress
+				armed = time.Time{} // the client is slow but still reading, so give it a new deadline
 			} else {
 				if errors.Is(err, os.ErrDeadlineExceeded) {
 					err = errSlowDeadline

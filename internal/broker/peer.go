@@ -11,12 +11,13 @@ import (
 	"petiole/internal/subject"
 )
 
-// Peer is another server with clients in the same account. One peer represents all its subscribers
-// in the account's index, and delivers to them itself.
+// Peer is another server that has clients in the same account. The account's index holds the peer's
+// subscriptions. The peer gets one copy of each matching message, and delivers it to its own
+// subscribers.
 type Peer interface {
 	// Forward sends one copy of a message that has subscribers at the peer. It must not block, and
-	// m is valid only during the call. crowded asks the publisher to wait for the peer after its
-	// batch.
+	// m is valid only during the call. crowded reports that the queue to the peer is long, so the
+	// publisher should wait for it after its current batch.
 	Forward(m *Forwarded) (crowded bool)
 	// Gone reports whether the peer has stopped taking messages, though its subscriptions may still
 	// exist.
@@ -32,22 +33,26 @@ type Forwarded struct {
 	Subject, Reply, Header, Data []byte
 	To                           []byte   // the subject to route by, if it differs from Subject; see [Publisher.Deliver]
 	Groups                       []string // the queue groups that the peer must deliver to
-	Asked                        bool     // the message is a request; see [FromClient]
-	// Moves counts the servers that had no member of Groups left and passed the message on. If it
-	// is above 0, only those groups get the message.
+	Asked                        bool     // a client chose the subject, so handlers may act on the message; see [FromClient]
+	// Moves counts how often the message was passed on because a server had no member of Groups
+	// left. If it is above 0, only those queue groups get the message, since other subscribers
+	// already have it.
 	Moves uint8
 	// Sole is set if the peer is the request's only receiver. If the peer finds no subscriber, it
 	// sends "no responders".
 	Sole bool
-	// Node is the NODE token of the mapped reply subject that the message was published to.
+	// Node is the NODE token if the message was published to _GR_.CLUSTER.NODE.X; see
+	// [ReplyPrefix].
 	Node []byte
 	// Expendable is set if the publisher cannot wait, so a peer that is far behind may drop the
 	// message. This field is not sent.
 	Expendable bool
-	// Note is data for the peer's broker, and is usually empty. See [NotePeer].
+	// Note holds trace or latency data for the other server's broker, and is usually empty. See
+	// [NotePeer].
 	Note []byte
-	// Partial is set if this server will relay the message again for further groups. Relaying then
-	// updates Note for that next call. This field is not sent.
+	// Partial is set if this server will call Relay again with the same message, for further queue
+	// groups. Relay then saves the trace so far in Note, for that next call. This field is not
+	// sent.
 	Partial bool
 }
 
@@ -62,14 +67,15 @@ func (m *Forwarded) Target() []byte {
 	return m.Subject
 }
 
-// MaxMoves bounds how often a message follows the members of a queue group to other servers.
+// MaxMoves limits how often a message is passed on to another server because the members of its
+// queue group have left.
 const MaxMoves = 15
 
 // InterestChange reports that a subscription or handler was added or removed.
 type InterestChange struct {
 	Account, Subject, Queue string
 	Delta                   int    // 1 or -1
-	Term                    uint64 // term of a leader subscription
+	Term                    uint64 // for SubscribeLeader: the subscription with the highest term gets the message
 }
 
 // reportInterest passes changes of the account's index to Options.Interest.
@@ -95,10 +101,10 @@ type PeerSubscription struct {
 	peer      Peer
 	gateway   Gateway // the peer, if it is another cluster
 	pauser    Pauser  // the peer, if it implements Pauser
-	key       string  // the key of a leader subscription, for pauser
+	key       string  // the key given to SubscribeLeader at the peer; passed to pauser.Paused
 	group     string  // the queue group as the peer knows it
-	term      uint64  // term of a leader subscription
-	precision int     // see subject.Precision
+	term      uint64  // for SubscribeLeader: the subscription with the highest term gets the message
+	precision int     // how specific the subject is; see subject.Precision
 }
 
 // SubscribePeer forwards messages on subj to the peer. For a queue group, call it once per member
@@ -140,7 +146,8 @@ func (s *PeerSubscription) Close() {
 
 func (s *PeerSubscription) live() bool { return !s.closed.Load() && !s.peer.Gone() }
 
-// paused returns the backlog of a paused leader subscription, or nil.
+// paused returns the backlog of this leader subscription if the peer has reported it as too slow,
+// and otherwise nil.
 func (s *PeerSubscription) paused() Pause {
 	if s.pauser == nil || s.key == "" {
 		return nil
@@ -148,7 +155,8 @@ func (s *PeerSubscription) paused() Pause {
 	return s.pauser.Paused(s.acc.name, s.key)
 }
 
-// backlog returns what a sender of many messages to the subject should wait for, or nil.
+// backlog returns the long queue on the way to this subscription, or nil if there is none. A sender
+// of many messages should wait for it.
 func (s *PeerSubscription) backlog(to []byte) Backlog {
 	switch {
 	case s.peer.Behind():
@@ -202,18 +210,18 @@ type peerCopy struct {
 	node   []byte
 }
 
-// copyFor returns the peer's copy, and adds it if need be.
+// copyFor returns the peer's entry in p.copies, and adds one if necessary.
 func (p *Publisher) copyFor(peer Peer) *peerCopy {
 	i := slices.IndexFunc(p.copies, func(c peerCopy) bool { return c.peer == peer })
 	if i < 0 {
 		i = len(p.copies)
-		p.copies = slices.Grow(p.copies, 1)[:i+1] // keeps the memory of earlier groups
+		p.copies = slices.Grow(p.copies, 1)[:i+1] // reuse the old element, to keep the capacity of its groups slice
 		p.copies[i].peer = peer
 	}
 	return &p.copies[i]
 }
 
-// forward sends the collected copies to their peers.
+// forward sends the current message once to each peer that had a matching subscription.
 func (p *Publisher) forward() {
 	if p.forwarded == nil {
 		p.forwarded = new(Forwarded)
@@ -284,8 +292,8 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 }
 
-// isFor reports whether the message must go to the named group of e. The leaves of a queue group
-// stand in if it has no other members.
+// isFor reports whether m must be delivered to the named queue group of e. If m names a group that
+// has no members here except at leaves, those members get it.
 func (m *Forwarded) isFor(e *subject.Entry[destination], group string) bool {
 	switch {
 	case slices.Contains(m.Groups, group):
@@ -308,8 +316,8 @@ func (p *Publisher) relayToGroup(e *subject.Entry[destination], g *subject.Group
 	return ok
 }
 
-// FlushRead ends a batch of a peer's messages. It calls Options.AfterRead if a handler ran, and
-// then flushes.
+// FlushRead ends the processing of the messages from one read of a peer's connection. It calls
+// Options.AfterRead if a handler ran, and then flushes.
 func (p *Publisher) FlushRead() {
 	p.afterRead()
 	p.Flush()

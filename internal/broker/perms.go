@@ -12,14 +12,14 @@ type perms struct {
 	pub, sub  SubjectPermission
 	responses *ResponsePermission
 
-	// replies holds the reply subjects that the client may publish to, with the remaining
-	// allowance. It is guarded by the client's out.mu.
+	// replies holds the reply subjects that the client may publish to, each with the number of
+	// responses and the time left. It is guarded by the client's out.mu.
 	replies map[string]response
 	pruned  time.Time // when expired replies were last removed
 }
 
 type response struct {
-	left    int // negative: unlimited
+	left    int // responses still allowed; negative: unlimited
 	expires time.Time
 }
 
@@ -119,7 +119,8 @@ func (p *perms) denied(subj []byte, queue string) bool {
 	return false
 }
 
-// expect permits publishing to reply. The client's out.mu is held.
+// expect permits the client to respond to the reply subject of a message that it is receiving. The
+// caller holds the client's out.mu.
 func (p *perms) expect(reply []byte) {
 	now := time.Now()
 	if len(p.replies) >= maxReplies/16 && now.Sub(p.pruned) > pruneEvery {

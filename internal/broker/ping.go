@@ -14,7 +14,8 @@ func (c *client) onPing() {
 	first := !c.ponged
 	c.ponged = true
 	if c.protocol >= 1 {
-		// Send no INFO earlier: a client that waits for its first PONG accepts nothing else.
+		// Allow INFO updates only from now on, because a client that waits for its first PONG
+		// accepts nothing else.
 		c.async.Store(true)
 		if first {
 			c.reply(c.srv.infoLine(c, c.srv.set.Load(), c.tls.Load(), infoOnConnect))
@@ -38,7 +39,7 @@ func (c *client) pingTick() {
 	}
 	act := c.activity.Load()
 	if c.parsing.Load() {
-		act = -1 // PONGs may be waiting unread; -1 also counts as activity at the next tick
+		act = -1 // the read loop is busy and PONGs may be unread, so count this tick and the next as active
 	}
 	c.mu.Lock()
 	if act != c.seenAct || act < 0 {

@@ -128,7 +128,7 @@ func (c *client) proxied(pre []byte) (rest []byte, err error) {
 	_ = c.sock.SetReadDeadline(time.Now().Add(proxyTimeout))
 	defer func() {
 		_ = c.sock.SetReadDeadline(time.Time{})
-		if c.closing.Load() { // the reset above may have removed the closing deadline
+		if c.closing.Load() { // the connection is closing, and the line above may have cleared its read deadline
 			rest, err = nil, errShutdown
 		}
 	}()

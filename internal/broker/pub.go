@@ -2,7 +2,8 @@ package broker
 
 import "petiole/internal/wire"
 
-// onPub handles PUB and HPUB: it reports the verdict of the publish path in the NATS protocol.
+// onPub handles PUB and HPUB. It checks the message, sends +OK or -ERR as needed, and routes the
+// message.
 func (c *client) onPub(ev *wire.Event) {
 	if ev.HasHdr && !c.headers.Load() {
 		c.fail(wire.ErrHeaders)

@@ -9,11 +9,11 @@ import (
 	"petiole/internal/wire"
 )
 
-// Every message of a client takes one path. checkPublish applies trace headers, mappings and
-// permissions, and returns a verdict. finishPublish carries the verdict out. Neither writes +OK or
-// -ERR. The caller reports the verdict between the two, because the NATS protocol acknowledges a
-// message before the client gets its own copy. A leaf's message passes the same mappings and
-// permissions in publishForLeaf.
+// Every message from a client passes two functions. checkPublish applies trace headers, mappings
+// and permissions, and returns a verdict. finishPublish then routes or drops the message. Neither
+// writes +OK or -ERR. The caller does that between the two calls, because the NATS protocol
+// acknowledges a message before the client gets its own copy. A leaf's message passes the same
+// mappings and permissions in publishForLeaf.
 
 // outcome is what happens to a client's message.
 type outcome uint8
@@ -32,7 +32,7 @@ type verdict struct {
 	entry   *subject.Entry[destination] // the receivers; nil if the message was dropped before the lookup
 	trace   *Trace                      // nil unless the message is traced
 	outcome outcome
-	request bool // see origin.go
+	request bool // handlers may act on the message; see origin.go
 }
 
 func (v verdict) denied() bool { return v.outcome <= deniedTraceDest }
@@ -83,7 +83,8 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 	switch v.outcome {
 	case accepted:
 		e, returning, delivered := v.entry, c.out.returns.some.Load(), false
-		// A mapped reply can reach another cluster even if the index has no receiver for it.
+		// Route a subject with a gateway's ReplyPrefix even if the index has no receiver for it,
+		// because it names the cluster that must get the message.
 		if e.Note&noteValid != 0 && (!e.Empty() || e.Note&noteReply != 0 || returning) {
 			msg := &message{source{request: v.request, trace: v.trace}, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
 			switch {
@@ -119,7 +120,7 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 // its [ReplyPrefix].
 func (p *Publisher) applyMappings(maps *transform.Map, published []byte, t *Trace) (to []byte, keep bool) {
 	if !subject.ValidPublished(published) {
-		return published, true // it matches no subscription either
+		return published, true // leave a malformed subject unmapped; it matches no subscription either
 	}
 	subj := published
 	r, crossed := p.acc.srv.parseReply(subj)
@@ -144,8 +145,9 @@ func (s *Server) mayPublish(p *perms, subj []byte) bool {
 	return p.mayPublish(subj) && !serversOnly(subj)
 }
 
-// originalReply is [InnerReply], but leaves a gateway's prefix in place if the server has no gateways
-// and no link has wrapped it.
+// originalReply removes the prefixes that links and gateways have added to a reply subject, like
+// [InnerReply]. But on a server without gateways, it keeps a gateway prefix that is at the very
+// front.
 func (s *Server) originalReply(subj []byte) []byte {
 	if r, ok := s.parseReply(subj); ok {
 		subj = r.subject

@@ -9,33 +9,35 @@ type Publisher struct {
 	acc    *Account
 	client *client // the client that owns this publisher; nil for internal publishers
 	cache  *subject.Cache[destination]
-	root   *Publisher // the outermost publisher, which owns the batch
-	child  *Publisher // the publisher for the handlers that this one calls
-	parent *Publisher // the publisher whose child this is
-	outer  *Publisher // for a borrowed publisher, the one that began to route the message
+	root   *Publisher // the outermost of the nested publishers, which flushes the messages of all
+	child  *Publisher // the publisher that handlers use while this one calls them
+	parent *Publisher // the publisher that called the handler which uses this one
+	outer  *Publisher // for a publisher from borrow: the one that began to route the message, in another account
 	depth  int
-	// base is the source of the messages that the exported methods publish.
+	// base describes the origin of the messages that are published through the exported methods,
+	// such as Publish.
 	base source
 
-	handled bool     // (root only) a handler ran in this batch
-	later   []func() // (root only) work that handlers deferred to the end of the batch
-	order   []int    // a permutation, for offerAll
-	pacing           // (root only)
+	handled bool     // a handler ran since the last flush; used only in the root publisher
+	later   []func() // work that handlers deferred with Msg.Later; used only in the root publisher
+	order   []int    // scratch space in which offerAll shuffles the members of a queue group
+	pacing           // used only in the root publisher
 
-	// The state of the batch (root only). dirty lists the clients to flush.
+	// These fields describe the batch: the messages published since the last flush. Only the root
+	// publisher uses them. dirty lists the clients whose queues must be flushed.
 	dirty    []*client
 	batch    uint64
 	outMsgs  uint64
 	outBytes uint64
-	own      int64 // bytes pending for client after its last delivery to itself in this batch
+	own      int64 // queue length of the publishing client after it last got one of its own messages in this batch
 
 	// The message being routed.
 	message
 	several   bool         // the message may have more than one receiver
 	skipSlow  bool         // receivers with a long queue refuse the message
-	head      []byte       // "HMSG subject "; head[1:] serves for MSG
-	tail      []byte       // "[reply ]size\r\n" for MSG; built on first use
-	hTail     []byte       // "[reply ]header total\r\n" for HMSG; built on first use
+	head      []byte       // start of the control line, "HMSG subject "; MSG uses head[1:]
+	tail      []byte       // end of the control line for MSG, "[reply ]size\r\n"; built on first use
+	hTail     []byte       // end of the control line for HMSG, "[reply ]header total\r\n"; built on first use
 	blob      *slab        // header, data and line end, shared by the receivers
 	bare      *slab        // like blob without the header, for receivers that do not support headers
 	copies    []peerCopy   // one for each peer with a matching subscription
@@ -46,19 +48,21 @@ type Publisher struct {
 	mapped    []byte // the subject after a mapping or an import
 }
 
-// Subjects are classified once per cache entry.
+// Flags that describe a subject. They are computed once, and cached with its lookup in
+// subject.Entry.Note.
 const (
 	noteValid     = 1 << iota // the subject is well-formed, so it can have receivers
 	notePermitted             // the client may publish there
 	noteLiteral               // no token looks like a wildcard
-	noteReply                 // a mapped reply subject, see ReplyPrefix
+	noteReply                 // the subject begins with a gateway's ReplyPrefix
 )
 
 // maxCached is the number of subjects a publisher remembers.
 const maxCached = 1024
 
 // shareFrom is the message size in bytes from which several receivers share one copy. A message for
-// a single receiver is copied into its queue, unless it would fill half a slab or more.
+// a single receiver is copied into its queue, unless it would fill at least half of one of the
+// queue's pooled buffers.
 const shareFrom = 8 << 10
 
 // maxDepth bounds the nesting of handlers that publish and of imports.
@@ -98,7 +102,7 @@ func (p *Publisher) setAccount(a *Account) {
 	})
 }
 
-// forget drops p's references to receivers.
+// forget drops p's references to receivers, so that closed clients can be garbage collected.
 func (p *Publisher) forget() {
 	p.cache.Forget()
 	p.child = nil
@@ -197,7 +201,7 @@ func (p *Publisher) end() {
 
 var lineEnd = []byte("\r\n")
 
-// nested returns the publisher of the handlers that p calls.
+// nested returns the publisher that handlers use to publish while p is calling them.
 func (p *Publisher) nested() *Publisher {
 	if p.child == nil {
 		p.child = newPublisher(p.acc, nil)
@@ -207,7 +211,8 @@ func (p *Publisher) nested() *Publisher {
 	return p.child
 }
 
-// flush ends a batch. With hold, it waits briefly if a receiver is far behind.
+// flush writes the queues of the clients that got messages since the last flush. With hold, it also
+// waits briefly for a receiver that is far behind.
 func (p *Publisher) flush(hold bool) {
 	p.count()
 	for _, c := range p.dirty {
@@ -224,7 +229,7 @@ func (p *Publisher) flush(hold bool) {
 	p.endBatch()
 }
 
-// endBatch resets the state of the batch.
+// endBatch resets the publisher after a flush, and adds its deliveries to the account's counters.
 func (p *Publisher) endBatch() {
 	clear(p.dirty)
 	if cap(p.dirty) > 4096 {

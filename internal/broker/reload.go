@@ -51,8 +51,9 @@ func (s *Server) Reload(opts Options) error {
 	if err != nil {
 		return err
 	}
-	// With these locks, each login is applied entirely before or after the change. Each new
-	// connection is either in clients, or is accepted under the new settings.
+	// Hold both locks while the settings change. Each login is then applied entirely before or
+	// after the change. Each new connection is either in the list of clients to recheck, or is
+	// accepted under the new settings.
 	s.reload.Lock()
 	s.mu.Lock()
 	s.set.Store(set)
@@ -110,7 +111,7 @@ func (c *client) reauthenticate(set *settings) {
 	c.authMu.Lock() // a concurrent CONNECT may be changing the user
 	arg := c.cred.Load()
 	if arg == nil && (c.awaiting.Load() || !c.ready.Load()) {
-		c.awaiting.Store(c.listener(set).auth.on()) // the login has yet to happen
+		c.awaiting.Store(c.listener(set).auth.on()) // the client has not logged in yet, so only update whether it must
 		c.authMu.Unlock()
 		return
 	}
@@ -129,7 +130,7 @@ func (c *client) reauthenticate(set *settings) {
 	defer c.authMu.Unlock()
 	info := *c.info.Load()
 	if c.closing.Load() || c.cred.Load() != arg || c.srv.outdated(set, revision, info.Account) {
-		return // the newer change triggers its own check
+		return // the client or the settings changed meanwhile, and that change triggers its own check
 	}
 	switch {
 	case err == nil && adm.User.account() != info.Account:
@@ -274,7 +275,8 @@ func (s *Server) LameDuck(ctx context.Context, duration, grace time.Duration) er
 	for i, c := range clients {
 		c.finish(errShutdown, "")
 		due = due.Add(pause)
-		// With thousands of clients a single pause is below the timer resolution.
+		// Sleep only when more than a millisecond ahead of schedule. With thousands of clients, the
+		// pause between two is shorter than a timer can measure.
 		if d := time.Until(due); i < len(clients)-1 && d > time.Millisecond {
 			timer.Reset(d)
 			if err := wait(); err != nil {

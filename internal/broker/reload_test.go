@@ -55,7 +55,7 @@ func TestReloadUsers(t *testing.T) {
 	gone.expectEOF()
 	changed.expect("-ERR 'Authorization Violation'\r\n")
 	changed.expectEOF()
-	// In any order: subscriptions are in a map.
+	// The errors may come in any order, because the subscriptions are kept in a map.
 	want := map[string]bool{
 		"-ERR 'Permissions Violation for Subscription to \"s.2\" (sid \"2\")'\r\n":                   true,
 		"-ERR 'Permissions Violation for Subscription to \"q\" using queue \"grp\" (sid \"3\")'\r\n": true,
@@ -161,7 +161,8 @@ func TestReloadComparesNoHashTwice(t *testing.T) {
 			t.Errorf("%d comparisons after reload %d, want %d", n, i, step.want)
 		}
 	}
-	// The guest presented no credentials.
+	// After this reload a login is required, so the client that presented no credentials is
+	// disconnected.
 	opts := options(second, "z")
 	opts.NoAuthUser, opts.AuthToken = "", guest
 	check(t, reload(s, opts))
@@ -337,7 +338,7 @@ func TestLameDuck(t *testing.T) {
 	told := make(chan struct{})
 	nc := dial(t, s, nats.LameDuckModeHandler(func(*nats.Conn) { close(told) }), nats.NoReconnect())
 	check(t, nc.Flush())
-	old := rawDial(t, s) // protocol 0 gets no notice
+	old := rawDial(t, s) // a client of protocol level 0 gets no lame duck notice
 	old.send(quiet + "SUB still 1\r\nPING\r\n")
 	old.expect("PONG\r\n")
 	r := rawAs(t, s, "x", "y")

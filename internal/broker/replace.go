@@ -1,9 +1,10 @@
 package broker
 
-// Replace is [Account.Rehandle] for registrations that may have another handler, so it keeps none
-// of them. Publishers see the change atomically, and each message is handled exactly once.
+// Replace atomically replaces the registrations subs with new ones for subjects and the handler h.
+// Unlike [Account.Rehandle] it reuses none of the old ones, because they may have another handler.
+// Each message is handled exactly once.
 func (a *Account) Replace(subs []*Subscription, subjects []string, h Handler) ([]*Subscription, error) {
-	var term uint64 // rehandle keeps only registrations of the same term
+	var term uint64 // use a new term, because rehandle reuses registrations whose term is the same
 	for _, sub := range subs {
 		term = max(term, sub.term+1)
 	}

@@ -18,13 +18,14 @@ var (
 	linePong = []byte("PONG\r\n")
 )
 
-// reply queues protocol text for this client; it is flushed with the batch.
+// reply queues protocol text for this client. It is sent once the input from the current read has
+// been processed.
 func (c *client) reply(text []byte) {
 	c.text(text, true)
 }
 
-// text queues protocol text. With batch it is called on the read loop and
-// flushed with the batch.
+// text queues protocol text for this client. With batch, the caller must be the client's read loop,
+// and the text is sent once the input from the current read has been processed.
 func (c *client) text(text []byte, batch bool) {
 	o := &c.out
 	o.mu.Lock()
@@ -51,7 +52,7 @@ func (c *client) ok() {
 	}
 }
 
-// sendErr queues an error and flushes it. The connection stays.
+// sendErr sends -ERR to the client at once. The connection stays open.
 func (c *client) sendErr(text string) {
 	line := make([]byte, 0, len(text)+10)
 	line = append(append(append(line, "-ERR '"...), text...), "'\r\n"...)
@@ -59,7 +60,7 @@ func (c *client) sendErr(text string) {
 	c.flush()
 }
 
-// sendErrSoon queues an error that is flushed with the batch.
+// sendErrSoon queues -ERR. It is sent once the input from the current read has been processed.
 func (c *client) sendErrSoon(text string) {
 	c.reply([]byte("-ERR '" + text + "'\r\n"))
 }

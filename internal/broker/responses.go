@@ -24,17 +24,17 @@ type responseRouter struct {
 // table, so one that floods a service cannot evict the requests of others.
 type requestTable struct {
 	name tableName
-	// Two generations of requests. When open is large or old enough, it replaces older, whose
-	// requests are dropped.
+	// Requests expire a whole map at a time. New ones go into open. When open is large or old
+	// enough, it replaces older, whose requests are dropped.
 	open, older map[responseKey]pendingResponse
 	turned      time.Time
-	longest     time.Duration // the longest response threshold so far
+	longest     time.Duration // the longest response timeout of any request so far
 }
 
 const (
 	responsePrefix = "_R_."
-	// maxPendingResponses is the size of one generation of a requestTable. The oldest requests are
-	// dropped when one to two times this number are unanswered.
+	// maxPendingResponses is the maximum size of each of the two maps of a requestTable. So the
+	// oldest requests are dropped when one to two times this number are unanswered.
 	maxPendingResponses = 128 << 10
 )
 
@@ -45,10 +45,12 @@ type (
 	tableName   [8]byte
 )
 
-// measuredMark begins the second token of the reply subject of a measured request.
+// measuredMark begins the second token of a reply subject if the latency of its request is
+// measured.
 const measuredMark = '-'
 
-// isMeasured reports whether subj looks like the reply subject of a measured request.
+// isMeasured reports whether subj looks like the reply subject of a request whose latency is
+// measured.
 func isMeasured(subj []byte) bool {
 	const length, mark = len(responsePrefix) + len(responseKey{}), len(responsePrefix) + len(tableName{}) + 1
 	return len(subj) == length && subj[mark] == measuredMark && bytes.HasPrefix(subj, []byte(responsePrefix))
@@ -75,7 +77,7 @@ type pendingResponse struct {
 	meter *meter // nil unless the latency is measured
 
 	by  *importRoute     // the route that the request took
-	set *accountSettings // the importer's settings when by was last found in them
+	set *accountSettings // the importer's settings when the import was last seen to exist; avoids a repeated search
 }
 
 // permitted reports whether the import that the request took still exists.
@@ -88,8 +90,9 @@ func (to *pendingResponse) permitted() bool {
 	return true
 }
 
-// expect returns a new reply subject in the account, and routes responses on it as to describes. If
-// inbox is set, the reply subject loses its interest when that subscription ends.
+// expect creates a reply subject in the account for a request from another account. Responses on it
+// are routed to the account and subject in to. If inbox is set, the new reply subject stops having
+// a subscriber when that subscription ends.
 func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []byte) {
 	if to.threshold <= 0 {
 		to.threshold = accounts.DefaultThreshold
@@ -118,8 +121,9 @@ func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []b
 	return key, append([]byte(responsePrefix), key[:]...)
 }
 
-// addNameLocked subscribes to the responses under a new random name. The name is unique to this
-// node, so other nodes forward only this node's responses.
+// addNameLocked picks a new random first token for reply subjects, and subscribes to the responses
+// below it. The token is unique to this node, so other nodes forward only the responses that this
+// node expects. The caller holds the responseRouter's lock.
 func (a *Account) addNameLocked(who *requestTable) (name tableName) {
 	fillRandom(name[:])
 	a.responses.names[name] = who
@@ -224,7 +228,7 @@ func (a *Account) resolveResponse(subj string) (to *Account, reply string, ours 
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	who, at, ok := x.find(key, time.Now())
-	if who == nil && a.Clustered() { // another node made the subject
+	if who == nil && a.Clustered() { // another node created this reply subject, and routes its responses
 		return nil, "", false
 	}
 	if !ok || !at.permitted() {
@@ -248,9 +252,9 @@ func (x *responseRouter) deliver(p *Publisher) bool {
 	q := p.borrow(to.acc)
 	defer q.release()
 	src := source{via: viaResponse, sender: p.sender(), noBackpressure: true}
-	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // the requester chose any other subject
+	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // handlers may act on the response only if a server chose its subject, not the requester
 	reply := p.reply
-	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the response expects a response itself
+	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the response has a reply subject itself, so set up a route back
 		_, reply = to.acc.expect(pendingResponse{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
 	return q.routeImported(src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)

@@ -34,17 +34,18 @@ var ErrServerClosed = errors.New("server closed")
 // Server is a NATS server. Create it with [New], then [Server.Start] it.
 type Server struct {
 	set   atomic.Pointer[settings]
-	id    func() string // derives the ID on its first call
+	id    func() string // returns the server ID, which it computes on the first call
 	key   nkeys.KeyPair // the key pair whose public key is the ID
 	acc   *Account      // GlobalAccount
 	log   *slog.Logger
 	start time.Time
 
-	// These default to the constants of the same names. Tests and a small MaxPending change them.
+	// These say when and how long a publisher waits for a slow client. They default to the
+	// constants of the same names. Tests and a small MaxPending change them.
 	stallFrom            int64
 	stallMax, stuckAfter time.Duration
 
-	name         string // fixed by New; empty: the ID
+	name         string // the server name, fixed by New; empty: the ID is used
 	interest     func(InterestChange)
 	beforeAccept func()
 	urls         atomic.Pointer[[]string] // see SetClusterURLs
@@ -59,12 +60,12 @@ type Server struct {
 	lame    bool // lame duck mode: no more clients are accepted
 	clients map[uint64]*client
 	refused map[uint64]*client // connections beyond MaxConn that are being sent the error; they use no slot
-	swept   time.Time          // see evictSilent
+	swept   time.Time          // when evictSilent last scanned the connections
 	serving sync.WaitGroup     // accept loop and clients
 
 	accMu    sync.Mutex
 	accounts map[string]*Account
-	onMade   []func(*Account) // see EachAccount
+	onMade   []func(*Account) // callbacks for each new account; see EachAccount
 
 	loginWatchers []*func(account string) // copy-on-write; guarded by accMu
 
@@ -72,9 +73,9 @@ type Server struct {
 	documents atomic.Uint64 // sequence number of the documents that describe the server
 
 	reload    sync.RWMutex                 // read-locked while a login is applied
-	importers map[string]map[*Account]bool // live accounts, by the account that they import from; guarded by reload
-	cyclic    map[*Account]bool            // live accounts with an import that was skipped because of a cycle; guarded by reload
-	cycles    accounts.CycleDetector       // the imports of live accounts; guarded by reload
+	importers map[string]map[*Account]bool // accounts added by SetAccount, keyed by each account that they import from; guarded by reload
+	cyclic    map[*Account]bool            // accounts added by SetAccount that have an import skipped because of a cycle; guarded by reload
+	cycles    accounts.CycleDetector       // the imports of the accounts added by SetAccount; guarded by reload
 	revisions atomic.Uint64                // incremented whenever an account's login rules change
 
 	remoteConns atomic.Pointer[RemoteConns]
@@ -98,7 +99,7 @@ func New(opts Options) (*Server, error) {
 	}
 	var seed [32]byte
 	rand.Read(seed[:])
-	kp, err := nkeys.FromRawSeed(nkeys.PrefixByteServer, seed[:]) // CreateServer would derive the key now
+	kp, err := nkeys.FromRawSeed(nkeys.PrefixByteServer, seed[:]) // unlike nkeys.CreateServer, this postpones the slow key derivation
 	if err != nil {
 		return nil, fmt.Errorf("make server id: %w", err)
 	}
@@ -288,7 +289,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	delete(s.clients, id)
 	delete(s.refused, id)
 	s.mu.Unlock()
-	c.left(why) // after the removal: the event must not precede what CONNZ shows
+	c.left(why) // report it after the removal, so that CONNZ no longer lists the client when the event arrives
 
 	info := c.info.Load()
 	l := s.log.With("cid", id, "name", info.Name, "user", secret.Mask(info.User), "addr", c.addr())
@@ -344,7 +345,7 @@ type info struct {
 	Domain      string   `json:"domain,omitempty"`
 	APILevel    int      `json:"api_lvl,omitempty"`
 	LameDuck    bool     `json:"ldm,omitempty"`
-	Connected   bool     `json:"connect_info,omitempty"` // follows the PONG for the first PING after CONNECT
+	Connected   bool     `json:"connect_info,omitempty"` // this INFO follows the PONG for the client's first PING after CONNECT
 	Account     string   `json:"remote_account,omitempty"`
 	System      bool     `json:"acc_is_sys,omitempty"` // Account is the system account
 }
@@ -369,8 +370,9 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) 
 	}
 	host, urls := set.Host, s.ConnectURLs()
 	if set.Advertise != "" {
-		// Do not add it to connect_urls. A client that fails to verify the certificate for its own
-		// URL would then try this address.
+		// Put the advertised address only into host and port, not into connect_urls. Otherwise a
+		// client that fails to verify the certificate for its own URL would try this address
+		// instead.
 		host, port = set.advertHost, set.advertPort
 	}
 	account, nonce, auth := "", c.nonce, ln.auth.required()
@@ -378,7 +380,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) 
 		nonce, auth = "", ln.auth.on()
 	}
 	switch why {
-	case infoLameDuck: // the client must not reconnect here
+	case infoLameDuck: // offer no URLs, so that the client does not reconnect to this server
 		urls = nil
 	case infoOnConnect:
 		account = c.acc.name
@@ -395,7 +397,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) 
 		ip = "" // the PROXY header is not read yet, so this is the proxy's address
 	}
 	offered := ln.tls != nil
-	doc, _ := json.Marshal(info{ // can not fail: plain fields
+	doc, _ := json.Marshal(info{ // cannot fail: the struct has only plain fields
 		ID: s.id(), Name: s.Name(), Version: set.Version, Proto: 1, GitCommit: set.GitCommit,
 		Go: runtime.Version(), Host: host, Port: port, Headers: !set.NoHeaders, Auth: auth,
 		TLS: offered && (first || !ln.tlsOptions.Optional), TLSOptional: offered && ln.tlsOptions.Optional,
@@ -500,13 +502,13 @@ func (s *Server) Shutdown(ctx context.Context) error {
 // Stats is a snapshot of the server's counters.
 type Stats struct {
 	Start         time.Time
-	Connections   int    // now
-	TotalConns    uint64 // since Start
-	Subscriptions int    // now, internal ones included
+	Connections   int    // clients connected now
+	TotalConns    uint64 // clients accepted since Start
+	Subscriptions int    // current subscriptions, including internal ones
 	Internal      int    // the part of Subscriptions that does not belong to clients
-	InMsgs        uint64 // from clients
-	InBytes       uint64 // header and data
-	OutMsgs       uint64 // to clients
+	InMsgs        uint64 // messages received from clients
+	InBytes       uint64 // bytes of header and data received from clients
+	OutMsgs       uint64 // messages sent to clients
 	OutBytes      uint64
 	SlowConsumers uint64 // clients disconnected because they did not keep up
 	Stalls        uint64 // times a publisher was held back for a slow consumer

@@ -38,7 +38,7 @@ func newSettings(opts Options) (*settings, error) {
 	o.TLSOptions.Timeout = cmp.Or(o.TLSOptions.Timeout, DefaultTLSTimeout)
 	if o.AuthTimeout == 0 {
 		o.AuthTimeout = DefaultAuthTimeout
-		if o.TLS != nil { // a network that is slow for handshakes is slow for logins too
+		if o.TLS != nil { // derive it from the TLS timeout: a network that is slow for handshakes is slow for logins too
 			o.AuthTimeout = o.TLSOptions.Timeout + time.Second
 		}
 	}

@@ -90,7 +90,7 @@ func (s *slab) release() {
 	slabPools[class-minSlabBits].Put(s)
 }
 
-// seg is a piece of a slab that waits to be written.
+// seg is a slice of a pooled buffer that is queued for writing to a client.
 type seg struct {
 	own *slab
 	b   []byte

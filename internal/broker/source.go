@@ -12,17 +12,17 @@ type message struct {
 // source says where a message came from, and so what it may do. The zero value describes a message
 // that this server created.
 type source struct {
-	// sender is the client that sent the message, unless the publisher is that client's own. It is
-	// nil for the server.
+	// sender is the client that sent the message. It is nil if the server created the message, and
+	// if the Publisher belongs to the sending client.
 	sender *ClientInfo
 	trace  *Trace // nil unless the message is traced
 
 	via     via
 	request bool  // handlers may act on the message; see origin.go
 	status  bool  // the message is the server's status reply to the publisher's own client
-	sole    bool  // see Forwarded.Sole
-	hops    uint8 // see Msg.Hops
-	moves   uint8 // see Forwarded.Moves
+	sole    bool  // this server is the request's only receiver; see Forwarded.Sole
+	hops    uint8 // how often handlers have forwarded the message; see Msg.Hops
+	moves   uint8 // how often it was passed on to find a queue group's members; see Forwarded.Moves
 	// noBackpressure is set when a stream import or a response brought the message into this account.
 	// Its publisher then does not wait for slow subscribers here.
 	noBackpressure bool

@@ -10,7 +10,8 @@ import "time"
 func (p *Publisher) holdBack(c *client) bool {
 	o := &c.out
 	o.mu.Lock()
-	// Only a blocking flusher can be stuck. Any other flusher is just waiting for a CPU.
+	// The client counts as stuck only if a goroutine is blocked writing to it (o.handed). A
+	// non-blocking flush that makes no progress is just waiting for a CPU.
 	ready := o.pending < c.srv.stallFrom || o.closed || o.noBackpressure && c != p.client || o.handed && time.Since(o.moved) > c.srv.stuckAfter
 	o.mu.Unlock()
 	if ready {

@@ -86,7 +86,7 @@ func TestOwnPace(t *testing.T) {
 			})
 			want := n * tc.subs * len(fmt.Sprintf("MSG own 0 %d\r\n%s\r\n", tc.size, data))
 			if tc.subs > 10 {
-				want += n * (tc.subs - 10) // sids of two digits
+				want += n * (tc.subs - 10) // add a byte for each subscription ID that has two digits
 			}
 			if got, err := io.CopyN(io.Discard, r.r, int64(want)); err != nil {
 				t.Fatalf("%d of %d bytes: %v", got, want, err)
@@ -126,7 +126,7 @@ func TestOwnPaceFits(t *testing.T) {
 	check(t, <-sent)
 }
 
-// TestOwnPaceEnds checks that such a client is disconnected if it never reads.
+// TestOwnPaceEnds checks that a client that fills its own queue and never reads is disconnected.
 func TestOwnPaceEnds(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax = time.Microsecond })
 	r := rawDial(t, s)
@@ -138,7 +138,7 @@ func TestOwnPaceEnds(t *testing.T) {
 			break
 		}
 	}
-	until(t, "it is counted", func() bool { return s.Stats().SlowConsumers > 0 }) // it is counted after it has left
+	until(t, "it is counted", func() bool { return s.Stats().SlowConsumers > 0 }) // the counter rises only after the client has been disconnected
 	if st := s.Stats(); st.SlowConsumers != 1 || st.Connections != 0 {
 		t.Errorf("%+v", st)
 	}

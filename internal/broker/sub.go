@@ -18,8 +18,8 @@ type clientSub struct {
 	place
 	c   *client
 	sid []byte
-	// precision is the subject.Precision of the subject. It separates the intended receiver from
-	// wildcard observers.
+	// precision ranks how specific the subject is; see subject.Precision. Congestion checks use it
+	// to tell a message's intended receiver from monitors that subscribe with wider wildcards.
 	precision int
 	filter    atomic.Bool // some matching subjects are denied, so each delivery must be checked
 	names     atomic.Pointer[inboxName]
@@ -73,7 +73,7 @@ func (c *client) onSub(ev *wire.Event) {
 	c.subs[string(sub.sid)] = sub
 	c.mu.Unlock()
 	if c.perms.Load() != perms {
-		c.recheck(sub) // the permissions changed concurrently, and that change may have missed sub
+		c.recheck(sub) // the permissions changed meanwhile, and that change may not have checked this new subscription
 	}
 	sub.enter(sub, false)
 	c.ok()
@@ -99,7 +99,8 @@ func (c *client) onUnsub(ev *wire.Event) {
 }
 
 // unsubscribe removes sub, which then gets no more messages. It may be called from any goroutine,
-// and more than once. See [place.enter] for async.
+// and more than once. With async, the callbacks of [Account.WatchListeners] run on another
+// goroutine.
 func (c *client) unsubscribe(sub *clientSub, async bool) {
 	if sub.closed.Swap(true) {
 		return

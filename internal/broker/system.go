@@ -44,7 +44,7 @@ func (a *Account) answerSystem() {
 		subjServerConnz:  sys.connz,
 		subjAccountStatz: sys.statz,
 	} {
-		_, _ = a.Handle(subj, Requests(func(m *Msg) { sys.respond(m, answer) })) // the subjects are valid
+		_, _ = a.Handle(subj, Requests(func(m *Msg) { sys.respond(m, answer) })) // cannot fail: the subjects are valid constants
 	}
 }
 
@@ -228,7 +228,7 @@ type connzConn struct {
 
 // SubInfo is one subscription in CONNZ and SUBSZ.
 type SubInfo struct {
-	Account    string `json:"account,omitempty"` // in SUBSZ
+	Account    string `json:"account,omitempty"` // set only in SUBSZ
 	AccountTag string `json:"account_tag,omitempty"`
 	Subject    string `json:"subject"`
 	Queue      string `json:"qgroup,omitempty"`

@@ -101,7 +101,7 @@ func TestSystemRequests(t *testing.T) {
 		var want map[string]any
 		check(t, json.Unmarshal([]byte("{"+server+","+tc.want+"}"), &want))
 		got := ask(t, tc.nc, tc.subject, tc.opts)
-		if data, ok := got["data"].(map[string]any); ok { // counters have a test below
+		if data, ok := got["data"].(map[string]any); ok { // another test below checks the counters
 			if conns, ok := data["connections"].([]any); ok {
 				for _, c := range conns {
 					c := c.(map[string]any)

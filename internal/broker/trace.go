@@ -31,10 +31,10 @@ var connectShown = []string{
 func traceConnect(arg []byte) string {
 	var doc map[string]any
 	if json.Unmarshal(arg, &doc) != nil {
-		return "(malformed)" // it may contain secrets
+		return "(malformed)" // do not log the text, because it may contain secrets
 	}
 	for field, v := range doc {
-		// JSON decoding ignores case too.
+		// Compare field names without regard to case, as JSON decoding does.
 		shown := slices.ContainsFunc(connectShown, func(name string) bool { return strings.EqualFold(name, field) })
 		switch text, isText := v.(string); {
 		case v == nil:

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// This file watches the interest in one exact subject. A push consumer delivers only while there is
-// some.
+// This file reports when an exact subject gains or loses its subscribers. Push consumers need that,
+// because they deliver only while their subject has a subscriber.
 
 // Listens reports whether a subscription or handler has exactly this subject and queue group (empty
 // for none). It also looks in accounts that import the subject as a stream. Wildcard subscriptions
@@ -38,7 +38,7 @@ func (a *Account) exact(subject, queue string) int {
 	return n
 }
 
-// watch is one call of WatchListeners.
+// watch holds the state of one call of WatchListeners.
 type watch struct {
 	acc     *Account
 	subject string
@@ -55,14 +55,15 @@ type watch struct {
 	known   []listening
 }
 
-// listening is a subject in an account.
+// listening names a subject in an account, under which a watch is registered.
 type listening struct {
 	acc     *Account
 	subject string
 }
 
-// spread registers the watch in every account where listeners currently count. Old registrations
-// stay. They are harmless, because a notification only triggers a new check.
+// spread registers the watch in its own account, and in every account that imports its subject as a
+// stream. Registrations for former imports stay. They are harmless, because a notification only
+// triggers a new check.
 func (w *watch) spread() {
 	w.knownMu.Lock()
 	defer w.knownMu.Unlock()
@@ -141,8 +142,8 @@ const ListenerWatchPrefix = "$JS.PUSH."
 // cancel does not wait for a call that is running or about to start. fn may call cancel.
 func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (cancel func()) {
 	w := &watch{acc: a, subject: subject, queue: queue, fn: fn}
-	// Lock w before it is registered. A notification must not call fn, which may wait for the
-	// caller, before last is set.
+	// Hold w.mu from before the registration until w.last is set. Otherwise a notification could
+	// call fn now, and fn could block on a lock that the caller of WatchListeners holds.
 	w.mu.Lock()
 	w.spread()
 	w.last = a.Listens(subject, queue)

@@ -26,9 +26,10 @@ func emptyPools() {
 	runtime.GC()
 }
 
-// Object returns the content for an object store's Put, which must not be empty. Put starts a
-// goroutine that never ends if Put returns before it has begun to run, and synctest then reports a
-// deadlock. So the reader lets all other goroutines block before it reports its end.
+// Object returns a reader of content, which must not be empty, for the Put of a nats.go object
+// store. Put starts a goroutine that never ends if Put returns before that goroutine has begun to
+// run, and synctest then reports a deadlock. So the reader waits until all other goroutines are
+// blocked before it returns io.EOF.
 func Object[T string | []byte](content T) io.Reader {
 	return io.MultiReader(bytes.NewReader([]byte(content)), pause{})
 }

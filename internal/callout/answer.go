@@ -39,7 +39,8 @@ func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	case len(answer) > MaxAnswer:
 		return nil, ErrTooLarge
 	}
-	// An encrypted request may get a plain response, which begins like every JWT.
+	// Decrypt the response, unless it begins with "eyJ" like every JWT: a service may answer an
+	// encrypted request in plain text.
 	if r.service.XKey != "" && !bytes.HasPrefix(answer, []byte("eyJ")) {
 		var err error
 		if answer, err = r.server.box.Open(answer, r.service.XKey); err != nil {
@@ -98,9 +99,9 @@ func (r *Request) decodeUser(text string) (*jwt.UserClaims, error) {
 	return u, nil
 }
 
-// Accepts returns an error if the service may not put the user into the user's account. The user's
-// signature must already be verified. In operator mode, Accepts does not check that the account has
-// the signing key.
+// Accepts returns an error if the authorization service is not allowed to admit users to the
+// account that u names. The signature of u must already be verified. In operator mode, Accepts does
+// not check that the signing key belongs to that account.
 func (of *Service) Accepts(u *jwt.UserClaims) error {
 	switch account := AccountOf(u); {
 	case !of.Operator && u.IssuerAccount != "":

@@ -62,7 +62,7 @@ func (f *File) refresh() (pair tls.Certificate, changed bool, err error) {
 	}
 	f.stamps = now
 	next, err := tls.LoadX509KeyPair(f.cert, f.key)
-	if err != nil { // perhaps only one of the two has been replaced so far
+	if err != nil { // perhaps only one of certificate and key has been replaced so far
 		return f.pair, true, fmt.Errorf("%s and %s have changed, but are not a matching certificate and key: %w; the previous certificate stays in use", f.cert, f.key, err)
 	}
 	f.pair = next
@@ -70,7 +70,7 @@ func (f *File) refresh() (pair tls.Certificate, changed bool, err error) {
 }
 
 func (f *File) stat() (s [2]fs.FileInfo) {
-	s[0], _ = os.Stat(f.cert) // loading the file reports the error
+	s[0], _ = os.Stat(f.cert) // ignore the error: loading the file reports it
 	s[1], _ = os.Stat(f.key)
 	return s
 }

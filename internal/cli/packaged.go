@@ -12,8 +12,8 @@ import (
 	"petiole/internal/config"
 )
 
-// prefixHelp adds the package prefix, if it is in use, to the commands in a help text: quoted
-// commands, and example lines that begin with the program's name.
+// prefixHelp adds "petiole-" to the commands in a help text, if the program runs under its packaged
+// name. It changes quoted commands, and example lines that begin with the program's name.
 func prefixHelp(text string, p config.Program) string {
 	name, called := p.String()+" ", app.CommandName(p)+" "
 	if name == called {

@@ -26,7 +26,7 @@ that this edge refuses, and a new plan that waits for "edge plan accept".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r := &app.PlanReport{}
 			err := f.Do(cmd, app.PlanCommand, nil, r)
-			if errors.Is(err, admin.ErrNotRunning) { // the store has the accepted plan
+			if errors.Is(err, admin.ErrNotRunning) { // the edge is stopped, so read the accepted plan from its store
 				var cfg *config.Config
 				if cfg, err = f.Load(cmd); err == nil {
 					r, err = app.ReportPlan(cfg)

@@ -103,7 +103,7 @@ func (f *Flags) checkPIDFile(path string, pid int) error {
 	name := f.kind().String()
 	own, err := processName("self")
 	if err != nil {
-		return nil // without /proc, the check is not possible
+		return nil // without /proc there is no way to check, so trust the pid file
 	}
 	if comm, err := processName(strconv.Itoa(pid)); err == nil && comm != own && !isNamed(comm, name) {
 		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is stale: process %d is now %s; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))

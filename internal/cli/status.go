@@ -79,7 +79,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		row("store", "%s, sync %s", js.StoreDir, sync)
 		row("log", "%s (budget %s), %s and %s since the start", Bytes(uint64(js.Log.Bytes)), Bytes(uint64(js.Log.Budget)),
 			count(js.Log.Records, "record"), count(js.Log.Syncs, "sync"))
-		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // the numbers would omit the cluster's log
+		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // not in a cluster, where these numbers would omit the writes to the Raft log
 			row("written", "%.2f times the size of the messages, since %s: %s of messages, %s of log, %s of streams' files",
 				wr.Amplification, wr.Since.Format(time.DateOnly), Bytes(wr.Messages), Bytes(wr.Log), Bytes(wr.Files))
 		}
@@ -110,7 +110,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			for _, c := range s.Copies {
 				row(c.Kind+" "+s.Label(), "%s", copyText(&c))
 			}
-			if s.Msgs == 0 { // First is then the next sequence to be assigned
+			if s.Msgs == 0 { // in an empty stream, First is only the next sequence to be assigned
 				row("stream "+s.Label(), "empty, last was %d%s", s.Last, rests)
 				continue
 			}
@@ -241,7 +241,8 @@ func exportText(e *transfer.ExportStatus, now time.Time) string {
 	return text
 }
 
-// liveText describes the state of a live entry in one line.
+// liveText describes in one line the state of a live entry: a subject whose messages cross the link
+// without being stored.
 func liveText(l *fleet.Live, now time.Time) string {
 	text := count(l.Msgs, "message")
 	if l.Prefix != "" {

@@ -78,7 +78,7 @@ func writeGroup(w io.Writer, g *admin.Group) {
 	var replicas []string
 	for _, r := range g.Replicas {
 		text := r.Node + " " + string(r.State)
-		if r.Lag > 0 && r.Index > 0 { // a new leader does not know the index of a replica that has not answered
+		if r.Lag > 0 && r.Index > 0 { // Index is 0 if a new leader has not heard from the replica yet, so the lag means nothing
 			text += fmt.Sprintf(" (lag %d)", r.Lag)
 		}
 		if r.Learner {

@@ -63,7 +63,7 @@ func (f *Flags) withStore(cmd *cobra.Command, fn func(*storagetool.Store) error)
 	case err != nil:
 		return app.Exit(app.ExitCannotStore, err)
 	}
-	defer s.Close() // it only releases the lock
+	defer s.Close() // ignore the error: Close only releases the lock
 	s.Program = f.kind().String()
 	cmd.SetOut(output{cmd.OutOrStdout()})
 	return storageError(fn(s))

@@ -298,7 +298,7 @@ func untilInterrupted(cmd *cobra.Command) (context.Context, context.CancelFunc) 
 	return ctx, stop
 }
 
-// exactArgs requires n arguments. The usage error describes them with which.
+// exactArgs requires n arguments. which describes them in the usage error.
 func exactArgs(n int, which string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != n {

@@ -29,7 +29,8 @@ func TestSecondInterrupt(t *testing.T) {
 		time.Sleep(time.Minute)
 		return
 	}
-	// A shell's background job ignores SIGINT. Its child does too, unless the job has a handler.
+	// A background job of a shell ignores SIGINT, and its child process would inherit that.
+	// Installing a handler here gives the child the default behaviour.
 	_, stop := signal.NotifyContext(t.Context(), os.Interrupt)
 	defer stop()
 	c := exec.Command(os.Args[0], "-test.run=^TestSecondInterrupt$")

@@ -47,7 +47,8 @@ type AccountJetStream struct {
 	NeedMaxBytes                    bool // every stream has to have max_bytes
 }
 
-// accounts decodes the block of the same name, or a list of names.
+// accounts decodes the value of the key accounts: a block with one entry per account, or a list of
+// names.
 func (c *Config) accounts(d *decoder, v value, accepts string) {
 	there := make(map[string]bool)
 	add := func(v value, name string) *Account {
@@ -186,9 +187,9 @@ func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported fun
 	}
 }
 
-// sampled decodes a destination subject with a sampling percentage. The value is either the
-// subject, or a block with the subject under the key to. If headers is true, the sampling may be
-// "headers", which samples only messages whose headers request it.
+// sampled decodes a destination subject with a sampling percentage. The value is either just the
+// subject, or a block in which the parameter to names the subject's key. If headers is true, the
+// sampling may be "headers", which samples only messages whose headers request it.
 func (d *decoder) sampled(v value, accepts, to string, subj *string, percent *int, headers bool) {
 	literal := func(d *decoder, v value, accepts string) {
 		s, ok := d.text(v)
@@ -227,7 +228,8 @@ func (d *decoder) sampled(v value, accepts, to string, subj *string, percent *in
 	}
 }
 
-// jetstream decodes the key of the same name, which may be a word or a block.
+// jetstream decodes an account's jetstream key, which is a word such as "enabled" or a block of
+// limits.
 func (a *Account) jetstream(d *decoder, v value, accepts string) {
 	js := &AccountJetStream{}
 	word, _ := v.raw.(string)
@@ -257,8 +259,9 @@ func (a *Account) jetstream(d *decoder, v value, accepts string) {
 	a.JetStream = js
 }
 
-// quotaKey stores a limit for which 0 forbids everything. A 0 causes a warning that includes
-// effect. In the file -1 means no limit; the broker and JetStream use 0 and -1 the other way round.
+// quotaKey returns a function that stores a limit. In the file, -1 means no limit and 0 permits
+// nothing. The broker and JetStream use these two values the other way round, so it swaps them. A 0
+// in the file causes a warning, in which effect describes the consequence.
 func quotaKey[T int | int64](to *T, most int64, effect string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		n := T(-1)
@@ -270,7 +273,8 @@ func quotaKey[T int | int64](to *T, most int64, effect string) func(*decoder, va
 	}
 }
 
-// serverQuotaKey stores the server's max_mem or max_file, and warns of a 0, which limits nothing.
+// serverQuotaKey returns a function that stores the server's max_mem or max_file. It warns about a
+// 0, which sets no limit.
 func serverQuotaKey(to *int64) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		if intKey(to, -1, math.MaxInt64)(d, v, accepts); *to == 0 {

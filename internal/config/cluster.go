@@ -36,7 +36,8 @@ type Cluster struct {
 	Name string // nodes with another cluster name are refused; empty matches any name
 	Listener
 	Routes []Route
-	// Nodes are the server names of the founders. If it is empty, the routes name them.
+	// Nodes are the server names of the nodes that first form the cluster. If it is empty, they are
+	// taken from the routes.
 	Nodes []string
 	// NoAdvertise keeps this node's client address from being advertised to clients.
 	NoAdvertise bool
@@ -130,7 +131,7 @@ var clusterIgnored = map[string]string{
 	"pool_size":     "there is one connection for messages",
 }
 
-// cluster decodes the block of the same name.
+// cluster decodes the cluster block.
 func (c *Config) cluster(d *decoder, v value, _ string) {
 	cl := &Cluster{Listener: Listener{Host: DefaultHost, Port: DefaultClusterPort}}
 	d.block(v, slices.Concat([]key{
@@ -196,7 +197,7 @@ func mutualTLSKey(to **TLS) func(*decoder, value, string) {
 	})
 	return func(d *decoder, v value, accepts string) {
 		set(d, v, accepts)
-		if t := *to; t != nil && t.Config != nil { // its files were readable
+		if t := *to; t != nil && t.Config != nil { // Config is set only if the certificate files could be read
 			t.Config.RootCAs, t.Config.ClientAuth = t.Config.ClientCAs, tls.RequireAndVerifyClientCert
 		}
 	}

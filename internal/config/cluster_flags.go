@@ -52,7 +52,8 @@ func (f *ClusterFlag) Apply(c *Config, text string) error {
 	return nil
 }
 
-// setClusterURL keeps the file's login if the URL has none. nats-server drops it and admits anyone.
+// setClusterURL applies the --cluster flag. If the URL has no login, it keeps the login from the
+// configuration file. nats-server drops that login, and then accepts any peer.
 func setClusterURL(c *Config, text string) bool {
 	text, anyPort := strings.CutSuffix(text, ":-1")
 	r, ok := parseURL(text, DefaultClusterPort)
@@ -83,7 +84,8 @@ func setRoutes(c *Config, text string) bool {
 	return true
 }
 
-// CheckCluster checks a cluster that flags alone describe. [Load] does so if there is a file.
+// CheckCluster validates cluster settings that come only from flags. If there is a configuration
+// file, [Load] validates them instead.
 func (c *Config) CheckCluster() error {
 	var d decoder
 	d.checkCluster(c, func(key string) value { return value{key: "--" + strings.ReplaceAll(key, ".", "_")} })

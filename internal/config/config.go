@@ -122,8 +122,8 @@ type Config struct {
 	joined *joinedState        // nil unless SetJoined was called
 }
 
-// LinkSettings returns what the edge's link runs with: its own configuration, and the parts of the
-// hub's plan that this permits.
+// LinkSettings returns the effective settings of the edge's link: the edge's own, plus those parts
+// of the hub's plan that the edge's configuration permits.
 func (c *Config) LinkSettings() *plan.Settings { return plan.Merge(&c.Link, c.Plan) }
 
 // position is a place in a file.
@@ -214,12 +214,12 @@ type TLS struct {
 
 	CertFile string
 	KeyFile  string
-	Certs    []KeyPair     // certs, instead of the two above
+	Certs    []KeyPair     // the key certs: several certificates, instead of one certificate file and key file
 	CAFile   string        // verifies the peer
 	Verify   bool          // clients must present a certificate signed by the authority in CAFile
 	Timeout  time.Duration // timeout of the handshake
 
-	// For clients only, not for edges:
+	// The following settings apply only to the listener for clients, not to the one for edges.
 	Map       bool            // verify_and_map: the certificate names the user; implies Verify
 	First     bool            // handshake_first: TLS starts before INFO
 	Fallback  time.Duration   // handshake_first: how long to wait for the handshake before sending INFO; 0: no fallback
@@ -320,12 +320,13 @@ type Export struct {
 	Subjects []string // may contain wildcards
 	To       string   // the hub's stream
 	Account  string   // the account at the edge; empty: the global account
-	// Keep is how long a message stays at the edge after its delivery.
+	// Keep is how long a message stays at the edge after it has reached the hub.
 	Keep time.Duration
-	// Outbox makes a work queue remove delivered messages that no consumer waits for.
+	// Outbox makes a work-queue stream remove a message once the hub has it, unless a consumer is
+	// waiting for it.
 	Outbox bool
-	// OnFull is the policy when undelivered messages reach a limit: "reject" refuses new messages,
-	// and "drop_oldest" removes old ones. Empty selects the default.
+	// OnFull says what happens when the messages that wait for the hub reach a limit: "reject"
+	// refuses new messages, and "drop_oldest" removes old ones. Empty selects the default.
 	OnFull string
 	// Prefix is prepended to the messages' subjects at the hub. With Origin, the hub adds headers
 	// that identify their source.
@@ -347,8 +348,8 @@ type Edges struct {
 	// its fingerprint.
 	TLS   *TLS
 	Users []EdgeUser
-	// JWTRights lets the permissions of an edge's JWT decide on live subjects, imports and the
-	// JetStream API. Otherwise such an edge may only export.
+	// JWTRights lets an edge that logs in with a JWT use live subjects, imports and the JetStream
+	// API, as far as that JWT's permissions allow. Otherwise such an edge may only export.
 	JWTRights bool
 }
 
@@ -359,7 +360,8 @@ type EdgeUser struct {
 	Nkey     string   // public user nkey, U...
 	Account  string   // the hub account that the edge exports to; empty: the global account
 	Streams  []string // the streams that it may write; `*` in a name matches any characters
-	// Rights holds permissions and read, with placeholders for the edge's name.
+	// Rights holds the keys permissions and read. Their subjects may contain placeholders for the
+	// edge's name, such as {name}.
 	Rights plan.Rights
 }
 

@@ -27,7 +27,7 @@ type value struct {
 	raw  any
 	file string
 	line int
-	key  string // full path, as typed
+	key  string // the key's full path, as written in the file
 	path string // full path, with each key's canonical name
 
 	literal string // the value as written, or the variable's name; see [literal]
@@ -265,7 +265,8 @@ func stringKey(to *string) func(*decoder, value, string) {
 		case string:
 			*to = raw
 		case int64:
-			// user: 4711 is a name that looks like a number.
+			// Accept any scalar as text: in `user: 4711`, the parser sees a number, but it is a
+			// name.
 			if text, ok := d.text(v); ok {
 				*to = text
 				d.readAsNumber(v, text)

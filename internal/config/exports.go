@@ -22,7 +22,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 	var named []bool // for each export, whether `to` was given explicitly
 	d.list(v, func(item value) {
 		var e Export
-		if name, ok := d.text(item); ok { // exports: [READINGS]
+		if name, ok := d.text(item); ok { // the short form, such as exports: [READINGS]
 			e.Stream = name
 		} else if !d.block(item, []key{
 			{names: []string{"subjects", "subject"}, accepts: acceptsSubjects, set: stringsKey(&e.Subjects, validSubject)},

@@ -29,7 +29,7 @@ type RemoteGateway struct {
 
 const gatewayURLsAccepted = `"host:port" or "nats://` + secret.ExampleLogin + `host:port", or a list of them`
 
-// gateway decodes the block of the same name.
+// gateway decodes the gateway block.
 func (c *Config) gateway(d *decoder, v value, _ string) {
 	g := &Gateway{Listener: Listener{Host: DefaultHost, Port: DefaultGatewayPort}}
 	d.block(v, append([]key{
@@ -82,6 +82,7 @@ func (d *decoder) checkGateway(c *Config, at func(string) value) {
 	if g.Name == "" {
 		d.fail(at("gateway"), "name is missing", "", "name the cluster that this hub belongs to")
 	}
-	// All clusters may share one list, which then names this one too.
+	// Remove this node's own cluster from the list. It may be there because all clusters can share
+	// one list.
 	g.Remotes = slices.DeleteFunc(g.Remotes, func(r RemoteGateway) bool { return r.Name == g.Name })
 }

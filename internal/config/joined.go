@@ -40,9 +40,10 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	return c.Uplink, c.Exports, nil
 }
 
-// Join sets the joined hub in c, and adds the invitation's exports, which come from file. If an
-// export conflicts with one of c, the configured one wins and a warning is added. Join returns
-// the exports that are therefore off, wholly or in part.
+// Join sets the joined hub in c, and adds the exports from the hub's invitation. file names their
+// source in messages. If such an export conflicts with one of c, the configured one wins and a
+// warning is added. Join returns the invitation's exports that are disabled for that reason, wholly
+// or in part.
 func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Refusal) {
 	c.Uplink = up
 	own := slices.Clone(c.Exports)
@@ -85,9 +86,10 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Ref
 	return off
 }
 
-// merge adds an invitation's export to a configured export with the same stream at the hub. Their
-// subjects are disjoint or nested. The invitation's prefix and origin are kept. The configured
-// retention wins, but neither export weakens the retention of subjects that only the other names.
+// merge combines e, a configured export, with an invitation's export that has the same target
+// stream at the hub. Their subjects must be disjoint, or one must contain the other. The
+// invitation's prefix and origin are kept. The configured retention settings win, except that
+// neither export may shorten the retention of subjects that only the other one names.
 func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
 	added := slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool { return within(subj, e.Subjects) })
 	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !within(subj, invited.Subjects) })

@@ -24,7 +24,8 @@ func linkKeys(c *Config) []key {
 	}
 }
 
-// live decodes the edge's live entries.
+// live decodes the edge's live key: the subjects whose messages cross the link without being
+// stored.
 func (c *Config) live(d *decoder, v value, _ string) {
 	const acceptsSubject = `a subject such as "alarm.>"`
 	d.list(v, func(item value) {
@@ -46,7 +47,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 	d.list(v, func(item value) {
 		var i plan.Import
 		var bucket string
-		if text, ok := d.text(item); ok { // imports: [KV_CONFIG]
+		if text, ok := d.text(item); ok { // the short form, such as imports: [KV_CONFIG]
 			i = plan.ParseImport(text)
 		} else if !d.cleanBlock(item, []key{
 			{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&i.Stream)},
@@ -85,7 +86,7 @@ func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
 	}
 }
 
-// link decodes the edge's block of the same name.
+// link decodes an edge's link block.
 func (c *Config) link(d *decoder, v value, _ string) {
 	l := &c.Link
 	d.block(v, []key{

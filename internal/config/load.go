@@ -59,7 +59,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"max_control_line"}, accepts: "bytes, 64 to 64MB", set: intKey(&c.MaxControlLine, 64, 64<<20)},
 		{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients; 0 or -1 for none", set: func(d *decoder, v value, accepts string) {
 			intKey(&c.MaxConnections, -1, math.MaxInt32)(d, v, accepts)
-			if c.MaxConnections == 0 { // as with nats-server
+			if c.MaxConnections == 0 { // 0 means the default, as with nats-server
 				c.MaxConnections = -1
 			}
 		}},
@@ -194,7 +194,7 @@ func nameKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// authorization decodes the block of the same name.
+// authorization decodes the authorization block.
 func (c *Config) authorization(d *decoder, v value, _ string) {
 	a := &c.Auth
 	var defaults *Permissions
@@ -352,7 +352,7 @@ func validSubject(s string) bool {
 	return true
 }
 
-// jetstream decodes the key of the same name, which may be a word or a block.
+// jetstream decodes the top-level jetstream key, which is a word such as "enabled" or a block.
 func (c *Config) jetstream(d *decoder, v value, accepts string) {
 	js := &c.JetStream
 	switch raw := v.raw.(type) {
@@ -519,7 +519,7 @@ func validHubURL(s string) bool {
 // ValidStreamName reports whether name is a valid stream name.
 func ValidStreamName(name string) bool { return plan.ValidStream(name) }
 
-// edges decodes the hub's block of the same name.
+// edges decodes a hub's edges block.
 func (c *Config) edges(d *decoder, v value, _ string) {
 	e := &Edges{Host: DefaultHost, Port: DefaultEdgesPort}
 	const streamAccepts = "a stream name, in which * matches any characters, or a list of them"
@@ -649,7 +649,7 @@ func (d *decoder) check(c *Config) {
 		d.fail(at("no_auth_user"), "there is no user "+show(name), "a name from authorization.users or of an account", "")
 	}
 	c.checkCallout(d, at)
-	const byDefault = "$SYS" // as with nats-server
+	const byDefault = "$SYS" // the default name of the system account, as with nats-server
 	there := func(name string) bool {
 		return slices.ContainsFunc(c.Accounts, func(a Account) bool { return a.Name == name })
 	}
@@ -659,7 +659,7 @@ func (d *decoder) check(c *Config) {
 	case name == "" && there(byDefault):
 		c.SystemAccount = byDefault
 	case name == byDefault && !there(name):
-		c.SystemAccount = "" // the default system account has no users
+		c.SystemAccount = "" // the default system account is not configured and has no users, so run without one
 	case name != "" && !there(name):
 		d.fail(at("system_account"), "there is no account "+show(name), "the name of one of accounts", "")
 	}

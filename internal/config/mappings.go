@@ -53,7 +53,7 @@ func (d *decoder) mappings(v value, accepts string) (list []transform.Mapping) {
 		}
 		list = append(list, mp)
 	}
-	// The parser returns maps, which have no order.
+	// Sort the mappings to get a fixed order, because the parser returns unordered maps.
 	slices.SortFunc(list, func(a, b transform.Mapping) int { return strings.Compare(a.Source, b.Source) })
 	return list
 }

@@ -91,7 +91,7 @@ func operatorKeys(c *Config) []key {
 		{names: []string{"default_sentinel"}, accepts: "the JWT of a user, which has to be a bearer token", hidden: true, set: func(d *decoder, v value, accepts string) {
 			text, _ := v.raw.(string)
 			u, err := jwt.DecodeUserClaims(text)
-			if err != nil || !u.BearerToken && (u.IssuerAccount == "" || !u.HasEmptyPermissions()) { // a scoped signing key may make it a bearer token
+			if err != nil || !u.BearerToken && (u.IssuerAccount == "" || !u.HasEmptyPermissions()) { // a user without the bearer flag passes if a scoped signing key may supply that flag
 				d.wrong(v, accepts)
 				return
 			}
@@ -164,7 +164,7 @@ var (
 	urlWord    = regexp.MustCompile(`(?i)^\s*url\(\s*"?([^\s"]+?)"?\s*\)\s*$`)
 )
 
-// resolver decodes the key of the same name, which may be a word or a block.
+// resolver decodes the resolver key, which is MEMORY, a URL or a block.
 func (c *Config) resolver(d *decoder, v value, accepts string) {
 	o := c.operator()
 	if text, ok := v.raw.(string); ok {

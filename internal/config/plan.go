@@ -19,7 +19,8 @@ const (
 	LinkFile = "link.conf" // the owner's [Choices]
 )
 
-// Choices are what an edge's owner has decided about the hub's plans, at the join or later.
+// Choices are the decisions of an edge's owner about the plans that the hub sends: whether to
+// accept them without asking, and which subjects they must not touch.
 type Choices struct {
 	Plan plan.Consent
 	Deny []string
@@ -55,8 +56,9 @@ func (c Choices) Text() []byte {
 	return []byte(text + "}\n")
 }
 
-// AddTo returns the edge's own settings with the choices. An edge whose owner has chosen nothing
-// asks, so an upgrade gives its hub no new power.
+// AddTo returns the edge's own link settings with the owner's choices added. If neither says how to
+// treat new plans, the edge asks its owner. So upgrading an older edge does not let its hub
+// reconfigure it.
 func (c Choices) AddTo(own plan.Local) plan.Local {
 	own.Deny = slices.Concat(own.Deny, c.Deny)
 	for _, consent := range []plan.Consent{c.Plan, plan.Ask} {
@@ -78,7 +80,9 @@ func ParseExports(list []plan.Export) ([]Export, error) {
 	if len(d.problems) > 0 {
 		return nil, (&Error{Problems: d.problems}).sorted()
 	}
-	// The text is foreign. This proves that none of it was read as anything but a value.
+	// The exports come from the hub and were passed through the configuration parser. Check that
+	// they came out unchanged, which proves that the parser took none of their text for syntax or a
+	// variable.
 	if !slices.EqualFunc(list, c.Exports, func(x plan.Export, e Export) bool {
 		return e.Account == "" && x.Stream == e.Stream && x.To == e.To && x.Prefix == e.Prefix && slices.Equal(x.Subjects, e.Subjects)
 	}) {
@@ -121,15 +125,17 @@ type JoinedHub struct {
 	Exports []Export   // the plan's exports; if the plan is unreadable, those in [JoinedFile]
 }
 
-// joinedState holds what [Config.SetJoined] has replaced, and what it has left out.
+// joinedState holds the edge's own settings from before [Config.SetJoined], and the parts of the
+// hub's plan that were not applied.
 type joinedState struct {
 	exports []Export
 	link    plan.Local
 	refused []plan.Refusal
 }
 
-// SetJoined adds a joined hub and the permitted parts of its plan to the edge's own configuration,
-// in the place of an earlier one. It changes no memory that c shares with a copy.
+// SetJoined adds a joined hub and the permitted parts of its plan to the edge's own configuration.
+// It replaces the result of an earlier call. It is safe to call on a shallow copy of a Config,
+// because it modifies no shared memory.
 func (c *Config) SetJoined(h *JoinedHub) {
 	own := joinedState{exports: c.Exports, link: c.Link}
 	if c.joined != nil {
@@ -151,11 +157,12 @@ func (c *Config) SetJoined(h *JoinedHub) {
 	c.joined = &own
 }
 
-// Joined reports whether the edge's hub is one that it has joined. Only then does it take plans.
+// Joined reports whether the edge got its hub from `edge join`, and not from its configuration
+// file. Only such an edge accepts plans from the hub.
 func (c *Config) Joined() bool { return c.joined != nil }
 
-// PlanUnknown reports whether the edge has joined a hub, but cannot read its plan. The edge then
-// must not conclude that an entry has left the plan.
+// PlanUnknown reports whether the edge has joined a hub, but cannot read that hub's plan. The edge
+// then must not treat the plan's exports or imports as removed.
 func (c *Config) PlanUnknown() bool { return c.HubUnknown != "" || c.Joined() && c.Plan == nil }
 
 // PlanRefusals returns the parts of the accepted plan that the edge does not apply.

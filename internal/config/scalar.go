@@ -91,8 +91,8 @@ func (d *decoder) sameScalar(a, b value) bool {
 // straight quotes.
 const typographicQuotes = "“”„‟‘’‚‛«»‹›"
 
-// checkQuotes warns of a text between typographic quotes, which the parser takes for letters. The
-// warning omits the text, because it may be a password.
+// checkQuotes warns about a value between curly quotes, which the parser treats as part of the
+// value. The warning omits the value, because it may be a password.
 func (d *decoder) checkQuotes(v value) {
 	text, _ := v.raw.(string)
 	first, n := utf8.DecodeRuneInString(text)
@@ -135,8 +135,9 @@ func loginKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// readAsNumber warns about an unquoted text, such as 0815, that the first releases read as a
-// different number. A password of that kind would not match at a peer that runs such a release.
+// readAsNumber warns about an unquoted value, such as 0815, that older releases of Petiole read as
+// a number, and so as different text. Such a password would not match at a peer that runs an older
+// release.
 func (d *decoder) readAsNumber(v value, text string) {
 	if n, ok := v.raw.(int64); ok && text != strconv.FormatInt(n, 10) {
 		d.warnings = append(d.warnings, &Problem{

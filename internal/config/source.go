@@ -26,7 +26,8 @@ func parse(path string) (map[string]any, *Problem) {
 	var tree map[string]any
 	if rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark)); marked {
 		if in := includes(rest); len(in) > 0 {
-			// The parser resolves includes only when it reads the file itself.
+			// Refuse a file with both a byte-order mark and includes. The mark cannot be stripped
+			// first, because the parser resolves includes only when it reads the file itself.
 			return nil, bomProblem(path)
 		}
 		tree, err = conf.ParseWithChecks(string(rest))
@@ -75,7 +76,8 @@ func checkSource(path string, text []byte, from []string) *Problem {
 	return nil
 }
 
-// regular reports whether path is a regular file. A device such as /dev/null is empty on purpose.
+// regular reports whether path is a regular file. Only such a file is refused for being empty,
+// because a device such as /dev/null is empty on purpose.
 func regular(path string) bool {
 	fi, err := os.Stat(path)
 	return err == nil && fi.Mode().IsRegular()

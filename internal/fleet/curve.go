@@ -2,7 +2,7 @@ package fleet
 
 import "time"
 
-// Step is the interval between the values of a history.
+// Step is the interval between the values of a [Curve].
 const Step = 30 * time.Minute
 
 // Unknown marks a missing value in a history.
@@ -11,7 +11,7 @@ const Unknown int64 = -1
 // Curve is a rolling history with one value for each half hour of the last day. The zero value is
 // empty. It is not safe for concurrent use.
 type Curve struct {
-	slot   int64        // slot of the latest value, in steps since 1970; 0: the curve is empty
+	slot   int64        // the half hour of the latest value, counted from 1970; 0: the curve is empty
 	values [Slots]int64 // ring buffer of value+1, indexed by slot; 0: unknown
 }
 
@@ -38,7 +38,7 @@ func (c *Curve) set(slot, v int64) { c.values[((slot%Slots)+Slots)%Slots] = max(
 func (c *Curve) Note(now time.Time, v int64) (ended bool) {
 	at := slot(now)
 	ended = c.slot != 0 && at != c.slot
-	if max(at-c.slot, c.slot-at) > Slots { // the clock was set, or much time has passed
+	if max(at-c.slot, c.slot-at) > Slots { // the clock jumped or more than a day has passed, so start afresh
 		*c = Curve{slot: at}
 	}
 	for ; c.slot > at; c.slot-- { // the clock was set back: clear the slots that are now in the future

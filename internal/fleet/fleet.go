@@ -1,5 +1,5 @@
-// Package fleet describes the health of a hub's edges for operators: which are in step, which are
-// behind and for how long, and what to do about it. The hub's commands, web page, metrics and
+// Package fleet describes the health of a hub's edges for operators: which are up to date, which
+// are behind and for how long, and what to do about it. The hub's commands, web page, metrics and
 // key-value bucket all use these types.
 package fleet
 
@@ -18,7 +18,8 @@ type Report struct {
 	Edges []Edge `json:"edges"` // worst first
 	// Invitations lists the unused invitations, sorted by name. They do not count as edges.
 	Invitations []Invitation `json:"invitations,omitempty"`
-	// MoreStrangers counts the refused edges that have never linked and are not among Edges.
+	// MoreStrangers counts the edges that were refused, have never connected successfully, and are
+	// not listed in Edges.
 	MoreStrangers int `json:"more_strangers,omitempty"`
 }
 
@@ -38,7 +39,8 @@ type Hub struct {
 	// Stopped is the last time at which the hub was known to run before Started. Edges that were
 	// online then are in state [Awaited] for a while.
 	Stopped time.Time `json:"stopped,omitzero"`
-	// History counts the edges that were silent or behind, see [Edge.History].
+	// History holds the number of edges that were disconnected or behind, for each half hour of the
+	// last day. Its layout is that of [Edge.History].
 	History []*int64 `json:"history"`
 	Streams []Stream `json:"streams"`
 	Nodes   []Node   `json:"nodes"`
@@ -82,15 +84,17 @@ type Edge struct {
 	// Refused is the reason why a reachable hub refuses the edge, or why the edge does not trust
 	// the hub.
 	Refused string `json:"refused,omitempty"`
-	// Stranger is true for a refused edge that has never linked. Its name is unverified.
+	// Stranger is true for an edge that was refused and has never connected successfully. Its name
+	// is unverified.
 	Stranger bool `json:"stranger,omitempty"`
-	// BadLogin is true for a stranger that presented invalid credentials.
+	// BadLogin is true if Stranger is true and the reason was invalid credentials.
 	BadLogin bool `json:"bad_login,omitempty"`
-	// Orphaned is true if the edge's node has stopped since the last contact. The edge needs time
-	// to reach another node.
+	// Orphaned is true if the hub node that the edge was connected to has stopped since the last
+	// contact. The edge needs time to reach another node.
 	Orphaned bool `json:"-"`
 
-	// Plan is the edge's response to its plan. It is nil for an edge that was not invited.
+	// Plan says whether the edge has applied the settings that the hub gave it. It is nil for an
+	// edge that did not join by invitation.
 	Plan *plan.Status `json:"plan,omitempty"`
 
 	Exports []Export `json:"exports"`
@@ -113,13 +117,15 @@ type Export struct {
 	Subjects []string `json:"subjects,omitempty"` // set if the export selects by subject
 	To       string   `json:"to"`                 // the stream at the hub
 
-	// Ledger has the counts; read it with [Export.Counts]. Waiting, Lost, Damaged, Rejected and
-	// LostLast summarize it.
+	// Ledger counts the export's stored, waiting and lost messages; read it with [Export.Counts].
+	// The fields Waiting, Lost, Damaged, Rejected and LostLast summarize it.
 	Ledger *Ledger `json:"ledger,omitempty"`
-	// Carried is the part of Ledger that only the hub knows. It comes from replaced hardware, from
-	// an older version of the edge, or from before the edge was restored.
+	// Carried holds the counts in Ledger that the hub remembers but the edge does not. They date
+	// from hardware that was replaced, from an older version of the edge, or from before the edge
+	// was restored from a backup.
 	Carried *Ledger `json:"carried,omitempty"`
-	// Replaced says which parts of Carried are from which hardware, oldest first.
+	// Replaced lists, for each replaced edge device, its share of the counts in Carried, oldest
+	// first.
 	Replaced []Replaced `json:"replaced,omitempty"`
 	// Key identifies the export at its edge, independently of the stream that it reads. It is empty
 	// for older edges.
@@ -145,8 +151,8 @@ type Export struct {
 	// LostLast is the time of the latest loss, or zero if it is unknown.
 	LostLast time.Time `json:"lost_last,omitzero"`
 	Error    string    `json:"error,omitempty"` // why the export is not making progress
-	// Inferred is true if the edge has not reported on the export since it connected. Its losses
-	// and the age of its backlog are then unknown.
+	// Inferred is true if the edge has not reported on the export since it connected, so the values
+	// are only what the hub knows. The export's losses and the age of its backlog are then unknown.
 	Inferred bool `json:"-"`
 }
 

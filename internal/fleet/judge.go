@@ -39,11 +39,12 @@ type Verdict struct {
 const (
 	maxLag         = time.Minute     // an edge whose messages wait longer is behind
 	maxClockSkew   = time.Minute     // a larger clock offset needs correcting
-	reconnectGrace = 2 * time.Minute // how long edges are awaited when the hub has started or lost a node
+	reconnectGrace = 2 * time.Minute // how long edges get to reconnect after the hub has started or lost a node
 	recentLoss     = 24 * time.Hour  // how long a loss needs an operator's attention
 )
 
-// Judge gives each edge of the report its verdict, and puts the worst first.
+// Judge sets the state and advice of each edge in the report, and sorts the edges with the worst
+// first.
 func (r *Report) Judge() {
 	online := make(map[string]string) // for each site, one of its connected edges
 	for i := range r.Edges {
@@ -125,10 +126,10 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	switch {
 	case !e.Revoked.IsZero():
 		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7}
-	case e.Stranger: // after the known edges that need help
+	case e.Stranger: // an unknown edge that was refused ranks after the known edges that need help
 		return Verdict{State: Silent, Since: e.Seen, Rank: 3, Act: !e.BadLogin, Advice: e.refusedAdvice()}
 	case !e.Online && r.Here == "" && r.awaits(e):
-		advice := e.lossAdvice(r.Time) // a restart of the hub does not hide a loss
+		advice := e.lossAdvice(r.Time) // report lost messages even while the edge is expected to reconnect
 		return Verdict{State: Awaited, Rank: 5, Advice: advice, Act: advice != ""}
 	case !e.Online && e.Refused != "":
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: e.refusedAdvice()}
@@ -177,7 +178,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		}
 		return connected(4, "Nothing to do: in step again in %s.", Span(left))
 	}
-	switch p := e.Plan; { // the edge's owner has a right to both, so they raise no alarm
+	switch p := e.Plan; { // the edge's owner may delay a plan or refuse parts of it, so neither is an alarm
 	case p != nil && p.Reason != "":
 		return connected(4, "Ask its owner about its new plan: %s.", p.Reason)
 	case p != nil && len(p.Refused) > 0:
@@ -186,7 +187,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	return Verdict{State: InStep, Rank: 6}
 }
 
-// awaits reports whether the edge was connected when the hub or its node stopped, and has not been since.
+// awaits reports whether the edge is expected to reconnect: it was connected when the hub or its
+// hub node stopped, and has not connected since.
 func (r *Report) awaits(e *Edge) bool {
 	if e.Orphaned && e.Refused == "" && r.Time.Sub(e.Seen) < reconnectGrace {
 		return true

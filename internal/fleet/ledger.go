@@ -17,15 +17,16 @@ type Ledger struct {
 	Lost    Losses `json:"lost,omitzero"`
 	// Refused counts publishes that the edge did not take. They were never acknowledged.
 	Refused Count `json:"refused,omitzero"`
-	// Superseded counts messages that a later one or their own TTL removed before they were sent,
-	// as in a key-value bucket. The application meant them to go, so they are not part of the sum.
+	// Superseded counts messages that were removed before they were sent, by a newer message on the
+	// same subject (as in a key-value bucket) or by their own TTL. The application intended that,
+	// so they count neither as acknowledged nor as lost.
 	Superseded uint64 `json:"superseded_msgs,omitempty"`
 }
 
 // Count is a number of messages.
 type Count struct {
 	Msgs uint64    `json:"msgs"`
-	Last time.Time `json:"last,omitzero"` // when Msgs last rose
+	Last time.Time `json:"last,omitzero"` // when Msgs last increased
 	// Heard is when the hub learned of the last increase, if that was much later, as after an
 	// outage.
 	Heard time.Time `json:"heard,omitzero"`
@@ -34,7 +35,7 @@ type Count struct {
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// Replaced is the ledger of an export on hardware that was replaced.
+// Replaced holds the final message counts of an export from an edge device that was replaced.
 type Replaced struct {
 	ID     string    `json:"edge_id"`
 	Seen   time.Time `json:"seen"`
@@ -46,16 +47,16 @@ type Cause uint8
 
 // The causes of loss.
 const (
-	Dropped      Cause = iota // a limit at the edge removed them
-	Deleted                   // they, or their stream, were purged or deleted at the edge
-	Damaged                   // the edge's disk lost them
-	Unexported                // their export was removed or narrowed
-	Rejected                  // the hub's stream refused them because of its settings
-	HubRestored               // the hub was restored from a backup after the edge had released them
-	HubDeleted                // the hub's stream was deleted, and the edge had released them
+	Dropped      Cause = iota // the messages were removed by a limit at the edge
+	Deleted                   // the messages or their stream were purged or deleted at the edge
+	Damaged                   // the messages were lost to disk damage at the edge
+	Unexported                // the export was removed, or changed to exclude the messages
+	Rejected                  // the hub's stream refused the messages because of its settings
+	HubRestored               // the hub was restored from a backup, and the edge no longer had the messages
+	HubDeleted                // the hub's stream was deleted, and the edge no longer had the messages
 	EdgeRestored              // the edge was restored from a backup
-	EdgeReplaced              // they waited on hardware that was replaced
-	Other                     // an older or newer version of the edge does not say why
+	EdgeReplaced              // the messages were still waiting on an edge device that was replaced
+	Other                     // the cause is unknown, because the edge runs an older or newer version
 
 	// NumCauses is the number of causes.
 	NumCauses = int(Other) + 1
@@ -143,7 +144,8 @@ func (c *Count) shift(d time.Duration) {
 	}
 }
 
-// MarshalJSON adds the sum, so that readers need not know every cause.
+// MarshalJSON encodes the ledger and adds acknowledged_msgs, the sum of stored, waiting and lost
+// messages. Readers then need not know every cause of loss to compute it.
 func (l Ledger) MarshalJSON() ([]byte, error) {
 	type fields Ledger
 	return json.Marshal(struct {
@@ -187,7 +189,8 @@ func (x *Export) SetLedger(l Ledger) {
 	x.Damaged, x.Rejected = l.Lost[Damaged].Msgs, l.Lost[Rejected].Msgs
 }
 
-// Counts returns the export's ledger. An older version sends only the summary, which is converted.
+// Counts returns the export's ledger. An older edge sends only summary fields such as Waiting and
+// Lost, so Counts builds a ledger from those.
 func (x *Export) Counts() Ledger {
 	if x.Ledger != nil {
 		return *x.Ledger

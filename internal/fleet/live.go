@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// recentDrop is how long dropped live messages need an operator's attention. It is shorter than
-// recentLoss, because a live message is never promised to arrive.
+// recentDrop is how long an edge is flagged after it has dropped a message on a live subject. It is
+// shorter than recentLoss, because such messages are not stored and have no delivery guarantee.
 const recentDrop = 15 * time.Minute
 
-// Live describes a live entry of an edge. The counts begin again when the edge restarts, and at a
-// hub also when the edge reconnects. A Live without direction and subject counts the messages that
-// belong to no entry: replies, and those of JetStream domains.
+// Live describes a live entry of an edge: a subject whose messages cross the link without being
+// stored. The counts start from zero when the edge restarts, and at a hub also when the edge
+// reconnects. A Live without direction and subject counts the messages that belong to no entry:
+// replies, and messages for JetStream domains.
 type Live struct {
 	Direction string `json:"direction"` // "up", "down" or "broadcast"
 	Subject   string `json:"subject"`   // as the edge sees it
@@ -20,7 +21,8 @@ type Live struct {
 	Refused   string `json:"refused,omitempty"` // why the entry is off
 
 	Msgs uint64 `json:"msgs,omitempty"` // messages that have crossed the link
-	// Waiting is the backlog at the end that describes the entry.
+	// Waiting is the number of messages queued for the link, at the edge or hub that made this
+	// report.
 	Waiting     uint64    `json:"waiting_msgs,omitempty"`
 	Dropped     uint64    `json:"dropped_msgs,omitempty"`
 	DroppedLast time.Time `json:"dropped_last,omitzero"`

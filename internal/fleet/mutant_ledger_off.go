@@ -2,5 +2,6 @@
 
 package fleet
 
-// Omits reports whether ledgers leave out the named count. That happens only in the mutant build.
+// Omits reports whether ledgers leave out the named count. It is true only in builds with the tag
+// mutant_ledger, which add that bug on purpose to check the tests.
 func Omits(string) bool { return false }

@@ -15,8 +15,8 @@ type Welcome struct {
 	Name    string    `json:"name"` // the edge's name at the hub
 	Exports []Export  `json:"exports,omitempty"`
 	Time    time.Time `json:"time"` // by the hub's clock
-	// Plan is the encoded plan, which includes Exports. Hubs without plans send none, and edges
-	// without plans ignore it.
+	// Plan holds the encoded settings that the hub gives the edge, which include Exports. Older
+	// hubs send none, and older edges ignore it.
 	Plan string `json:"plan,omitempty"`
 }
 

@@ -29,9 +29,10 @@ type row struct {
 	cells []string
 }
 
-// ReadNames reads one name a line, or the first column of a CSV file as spreadsheets save it. A
-// cell "name" marks the header and chooses the column. above counts the rows that it skips before
-// that header. It does not check the names.
+// ReadNames reads edge names from a file with one name per line, or from a CSV file as spreadsheets
+// save it. A cell "name" marks the header row and selects the column; otherwise the first column is
+// used. above is the number of rows skipped before that header. ReadNames does not validate the
+// names.
 func ReadNames(file []byte) (names []Name, above int, err error) {
 	text, err := plainText(file)
 	if err != nil {
@@ -56,7 +57,7 @@ func ReadNames(file []byte) (names []Name, above int, err error) {
 			name = strings.TrimSpace(r.cells[column])
 		}
 		switch {
-		case isHeader(name): // concatenated lists repeat the header
+		case isHeader(name): // skip a repeated header, as in lists that were concatenated
 		case i == len(rows)-1 && r.filled() > 1 && strings.EqualFold(name, "total"):
 			return nil, 0, fmt.Errorf("line %d: %q may be a total, not an edge: remove the row", r.line, name)
 		default:

@@ -60,7 +60,7 @@ func (t *Token) String() string {
 	b := append([]byte{version}, t.Secret[:]...)
 	b = binary.AppendUvarint(b, uint64(len(t.Pins)))
 	for _, p := range t.Pins {
-		raw, _ := hex.DecodeString(strings.TrimPrefix(p, pinned)) // a fingerprint is valid hex
+		raw, _ := hex.DecodeString(strings.TrimPrefix(p, pinned)) // cannot fail: a fingerprint is valid hex
 		b = append(b, raw...)
 	}
 	b = binary.AppendUvarint(b, uint64(len(t.URLs)))

@@ -30,7 +30,7 @@ type Stream struct {
 	watchers map[int]func()
 	nextW    int
 	Damaged  map[uint64]bool // sequences whose reads fail
-	runs     []export.Run    // export runs; see reopen
+	runs     []export.Run    // one record for each time the edge started exporting the stream; see reopen
 	opened   uint64
 }
 

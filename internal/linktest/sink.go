@@ -51,7 +51,7 @@ type memTarget struct {
 	name  string
 	key   string
 	uid   frame.UID
-	slots chan struct{} // one element per batch under way
+	slots chan struct{} // semaphore with one element for each batch in progress
 	last  chan struct{} // closed when the latest batch is done
 }
 

@@ -43,7 +43,7 @@ var accountRequests = map[string]func(*Documents, string, []byte) (any, error){
 // errSilent suppresses the response, because another server may have the answer.
 var errSilent = errors.New("nothing to say")
 
-// filter selects the servers that should respond.
+// filter holds the options of a system request that select which servers should respond.
 type filter struct {
 	Name    string   `json:"server_name"`
 	Cluster string   `json:"cluster"`

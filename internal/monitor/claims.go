@@ -43,7 +43,8 @@ type Claims struct {
 	// in use are updated.
 	Dir   *resolver.Dir
 	Cache bool
-	// Holds, if set, reports whether an unused account has a JWT here that a push must replace.
+	// Holds, if set, reports whether this server stores a JWT of an account that is not in use. A
+	// pushed JWT for such an account must then be saved and not ignored.
 	Holds func(account string) bool
 }
 
@@ -88,7 +89,7 @@ func (c *Claims) requests() map[string]func(*Monitor, *claimsRequest) {
 		served["$SYS.REQ.CLAIMS.LIST"] = (*Monitor).listClaims
 		served["$SYS.REQ.CLAIMS.DELETE"] = (*Monitor).deleteClaims
 	}
-	if c.Dir != nil && !c.Cache { // a requester would mistake a cache for the complete set
+	if c.Dir != nil && !c.Cache { // a cache must not answer these, because requesters would take it for the complete set
 		served["$SYS.REQ.CLAIMS.PACK"] = (*Monitor).packClaims
 		served["$SYS.REQ.ACCOUNT.*.CLAIMS.LOOKUP"] = (*Monitor).lookUpClaims
 	}

@@ -35,8 +35,8 @@ func (d *Documents) streamCluster(account, name string) *api.ClusterInfo {
 	return &api.ClusterInfo{Leader: d.o.Broker.Name()}
 }
 
-// foreignJsz answers JSZ from another cluster. It hides the meta group, because the nats CLI
-// refuses to act when it sees two meta leaders.
+// foreignJsz answers a JSZ request that comes from another cluster. It leaves out this cluster's
+// meta group, because the nats CLI refuses to act when it sees two meta leaders.
 func (d *Documents) foreignJsz(text []byte) (any, error) {
 	if opts, err := options[jszOptions](text); err == nil && opts.LeaderOnly {
 		return nil, errNotLeader

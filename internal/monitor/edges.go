@@ -9,8 +9,8 @@ import (
 	"petiole/sync/link"
 )
 
-// Edges is a hub's end of the links. The documents show edges as nats-server shows leaf nodes.
-// See [link.Hub] for the methods.
+// Edges gives access to the edges that are connected to a hub. The monitoring documents show edges
+// as nats-server shows leaf nodes. See [link.Hub] for the methods.
 type Edges interface {
 	Connections() []link.Connection
 	Links() int

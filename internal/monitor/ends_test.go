@@ -107,7 +107,8 @@ authorization { timeout: 1 }
 			s.setAuthTimeout(testwait.Patience)
 		}
 		r.expect(tc.name, events())
-		// The connection count is announced for every client that leaves, even for another account.
+		// The account's connection count is announced whenever a client leaves it, even if the
+		// client only moves to another account.
 		var last string
 		for len(counts) > 0 {
 			last = string((<-counts).Data)

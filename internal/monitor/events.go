@@ -14,8 +14,8 @@ const (
 	// beatEvery is the interval at which an account's connection count is repeated while it does
 	// not change.
 	beatEvery = 30 * time.Second
-	// The server's statistics are first sent after statsFirst. The interval then doubles up to
-	// statsEvery.
+	// The server first publishes its statistics statsFirst after the start. The interval then
+	// doubles each time, up to statsEvery.
 	statsFirst, statsEvery = 250 * time.Millisecond, 10 * time.Second
 )
 
@@ -178,7 +178,7 @@ func (m *Monitor) countClients(account string) {
 		m.beats[account] = time.AfterFunc(beatEvery, func() { m.countClients(account) })
 	}
 	m.mu.Unlock()
-	// Older tools subscribe to the first subject.
+	// Publish on two subjects, because older tools subscribe only to the first.
 	m.announce(func() any { return m.connsEvent(st) }, "$SYS.SERVER.ACCOUNT."+account+".CONNS", "$SYS.ACCOUNT."+account+".SERVER.CONNS")
 }
 

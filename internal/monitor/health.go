@@ -74,7 +74,7 @@ func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 		return bad("stream", "account")
 	case o.Stream == "" && o.Consumer != "":
 		return bad("consumer", "stream")
-	case d.o.Broker.Lame(): // so that load balancers send clients elsewhere
+	case d.o.Broker.Lame(): // report lame duck mode as unhealthy, so that load balancers send clients elsewhere
 		return http.StatusInternalServerError, []healthProblem{{Type: "CONNECTION", Error: "no more clients are taken: the server is about to stop"}}
 	case deaf != nil:
 		return http.StatusServiceUnavailable, []healthProblem{{Type: "CONNECTION", Error: deaf.Error()}}
@@ -119,8 +119,9 @@ func (d *Documents) down(o *healthOptions) (list []healthProblem) {
 	return list
 }
 
-// unready lists why this node is not a current member of its cluster, which a rolling upgrade waits
-// for. A check of an account or a stream only requires leaders.
+// unready lists the reasons why this node has not caught up with its cluster. A rolling upgrade
+// waits until there are none. A check of just one account or stream requires only that its streams
+// have leaders.
 func (d *Documents) unready(o *healthOptions) (list []healthProblem) {
 	c := d.o.Cluster
 	if o.Account == "" && !o.MetaOnly {

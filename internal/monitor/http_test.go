@@ -100,7 +100,7 @@ authorization { users: [ { user: till, password: p } ] }
 		}
 	}
 	s.awaitIdleAPI()
-	s.setAuthTimeout(0) // /varz shows it
+	s.setAuthTimeout(0) // restore the default, because /varz shows the timeout
 	url := s.monitoring()
 	for path := range strings.FieldsSeq(`/varz
 		/connz?acc=$G /connz?acc=$G&subs=1&auth=true /connz?acc=$G&subs=detail /connz?subs=maybe /connz?limit=1&offset=1&sort=cid

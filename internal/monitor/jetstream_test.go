@@ -94,6 +94,6 @@ accounts {
 	r.questions(s, s.sys, "afterwards", `
 		ACCOUNT.LINE.JSZ {"streams":true}
 		ACCOUNT.OFFICE.JSZ {"streams":true}`, func(doc map[string]any) {
-		delete(doc["data"].(map[string]any), "api") // the refusal was counted
+		delete(doc["data"].(map[string]any), "api") // ignore the API counters, because Petiole has counted the refused request
 	})
 }

@@ -152,7 +152,7 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 		s.t.Fatal(err)
 	}
 	if *oracle != "" {
-		time.Sleep(200 * time.Millisecond) // nats-server does not keep that order
+		time.Sleep(200 * time.Millisecond) // nats-server may respond out of order, so give its first response time to arrive
 	}
 	if err := nc.PublishRequest("$SYS.REQ.USER.INFO", inbox+".end", nil); err != nil {
 		s.t.Fatal(err)

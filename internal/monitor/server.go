@@ -106,7 +106,7 @@ func (d *Documents) varz([]byte) (any, error) {
 	s, st, set, now := d.o.Broker, d.o.Broker.Stats(), d.o.Broker.Settings(), time.Now().UTC()
 	port, http := set.Port, d.http()
 	if a, ok := s.Addr().(*net.TCPAddr); ok {
-		port = a.Port // the system may have chosen it
+		port = a.Port // use the actual port, which the system may have chosen
 	}
 	doc := &varz{
 		ID: s.ID(), Name: s.Name(), Version: set.Version, Proto: 1, GitCommit: set.GitCommit, Go: runtime.Version(),
@@ -180,7 +180,8 @@ func (d *Documents) stats() *serverStats {
 	return &serverStats{s.Describe(), doc}
 }
 
-// statsz answers a ping. A ping without a reply subject triggers a broadcast.
+// statsz responds to $SYS.REQ.SERVER.PING with the server's statistics. A request without a reply
+// subject makes the server publish them as an event instead.
 func (m *Monitor) statsz(msg *broker.Msg) {
 	f, err := options[filter](msg.Data)
 	switch {
@@ -194,7 +195,7 @@ func (m *Monitor) statsz(msg *broker.Msg) {
 		}
 	default:
 		text, err := json.Marshal(m.stats())
-		if err == nil { // plain fields cannot fail
+		if err == nil { // encoding cannot fail: the struct has only plain fields
 			msg.Respond(nil, text)
 		}
 	}

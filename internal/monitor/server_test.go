@@ -48,7 +48,7 @@ func TestServerRequests(t *testing.T) {
 		SERVER.ID.KICK
 		SERVER.ID.LDM {"cid":9999}
 		SERVER.ID.LDM x`
-	s.setAuthTimeout(0) // VARZ shows it
+	s.setAuthTimeout(0) // restore the default, because VARZ shows the timeout
 	r.questions(s, s.sys, "sys", lines)
 	s.setAuthTimeout(testwait.Patience)
 	r.questions(s, s.connect("plc"), "plc", lines+`

@@ -10,7 +10,7 @@ import (
 type usage struct {
 	mu   sync.Mutex
 	at   time.Time
-	cpu  time.Duration // CPU time used up to at
+	cpu  time.Duration // CPU time that the process had used at the last sample
 	load float64       // percent of one core, between the last two samples
 }
 

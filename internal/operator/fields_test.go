@@ -11,7 +11,8 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// A newer JWT library may bring fields that grant or limit something. Each needs a decision.
+// The manual must list every field of the JWT claims. A newer JWT library may add fields that grant
+// or limit something, and each needs a decision on whether to support it.
 func TestManualListsEveryField(t *testing.T) {
 	text, err := os.ReadFile("../../docs/configuration.md")
 	if err != nil {

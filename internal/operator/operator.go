@@ -92,8 +92,8 @@ type Account struct {
 	// Problems holds the errors of the parts of the JWT that were skipped.
 	Problems []error
 
-	maxConn, maxSubs, maxPayload int // as in broker.AccountOptions
-	maxEdges                     int // same convention as maxConn
+	maxConn, maxSubs, maxPayload int // 0 is no limit, and a negative value allows nothing
+	maxEdges                     int // 0 is no limit, and a negative value allows no edges
 	noBearer                     bool
 	signers                      map[string]*jwt.UserScope // the keys that may sign users; a nil scope is unrestricted
 	revoked                      jwt.RevocationList        // revoked users
@@ -102,7 +102,7 @@ type Account struct {
 	exports                      []export
 	imports                      []imported
 	mappings                     []transform.Mapping
-	trace                        struct { // as in broker.AccountOptions
+	trace                        struct { // where and how often to trace messages; see broker.AccountOptions.TraceDest
 		dest     string
 		sampling int
 	}
@@ -218,8 +218,8 @@ func (a *Account) Current(now time.Time) error {
 	return nil
 }
 
-// Exporters lists the accounts that this account imports from. When one of them changes, compute a
-// new [View], because a public export may have become private.
+// Exporters lists the accounts that this account imports from. When one of them changes, call
+// [Account.View] again, because a public export may have become private.
 func (a *Account) Exporters() []string {
 	var keys []string
 	for _, im := range a.imports {
@@ -230,11 +230,12 @@ func (a *Account) Exporters() []string {
 	return keys
 }
 
-// View is an account's broker options, for the current state of the accounts that it imports from.
+// View holds the broker options that result from an account's JWT. They also depend on the accounts
+// that it imports from, and on the time.
 type View struct {
 	broker.AccountOptions
-	// Until is when an activation next expires or becomes valid, so that the view must be
-	// recomputed. It is zero if that never happens.
+	// Until is the next time at which an import's activation token expires or becomes valid, so
+	// that the view must be recomputed. It is zero if that never happens.
 	Until    time.Time
 	Problems []error // the errors of skipped parts
 }
@@ -267,11 +268,12 @@ func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
 	return v
 }
 
-// grants checks the activation of another account's import. It returns an error if the subject is
-// exported but the import is refused. until is when the result changes, or zero.
+// grants checks the activation token with which another account imports from a. It returns an error
+// if a exports the subject but the import is refused. until is when the result changes, or zero.
 //
-// The broker checks the exports again, and gives a private one only to an activated import. So a
-// private export that a push adds stays closed until grants has run.
+// The broker checks the exports again, and allows a private export only to an import that is marked
+// as activated. So if a new JWT adds a private export, no account can use it until grants has
+// checked its token.
 func (a *Account) grants(im *imported, importer string, now time.Time) (activated bool, until time.Time, err error) {
 	if a == nil {
 		return false, until, errors.New("that account is not loaded")
@@ -284,9 +286,10 @@ func (a *Account) grants(im *imported, importer string, now time.Time) (activate
 		}
 	}
 	if len(covering) == 0 {
-		return false, until, nil // the broker refuses it
+		return false, until, nil // no export covers the import; the broker reports that error
 	}
-	// A token also counts for a public export, so that no message is lost when that becomes private.
+	// Check the token even for a public export. If the export later becomes private, the import is
+	// then already activated and loses no messages.
 	until, err = a.activates(im, covering, now)
 	if first := covering[0]; err != nil && (!first.Private || first.Position > 0) {
 		return false, until, nil
@@ -306,7 +309,7 @@ func (a *Account) activates(im *imported, exports []*export, now time.Time) (unt
 	switch {
 	case act.IssuerAccount != "" && (act.IssuerAccount != a.Key || !signer):
 		return until, fmt.Errorf("its activation token is signed by %s, which is not a signing key of that account", act.Issuer)
-	case !subject.Subset(im.Subject, string(act.ImportSubject)): // the JWT library lets a token for a.* pass for a.>
+	case !subject.Subset(im.Subject, string(act.ImportSubject)): // check this here, because the JWT library accepts a token for a.* for an import of a.>
 		return until, fmt.Errorf("its activation token is only for %q", act.ImportSubject)
 	case !end.IsZero() && !now.Before(end):
 		return until, fmt.Errorf("its activation token has expired on %s", end.UTC().Format(time.RFC3339))
@@ -369,7 +372,7 @@ func streamLimits(l *jwt.OperatorLimits) *jetstream.AccountLimits {
 	if len(l.JetStreamTieredLimits) == 0 {
 		return tierLimits(l.JetStreamLimits)
 	}
-	limits := tierLimits(l.JetStreamTieredLimits["R1"]) // a missing tier permits nothing
+	limits := tierLimits(l.JetStreamTieredLimits["R1"]) // without limits for the tier R1, unreplicated streams get no resources
 	limits.Tiers = map[int]*jetstream.AccountLimits{}
 	for replicas := 1; replicas <= requests.MaxReplicas; replicas++ {
 		if tier, ok := l.JetStreamTieredLimits[api.TierName(replicas)]; ok {
@@ -387,7 +390,8 @@ func tierLimits(js jwt.JetStreamLimits) *jetstream.AccountLimits {
 	}
 }
 
-// limit is limit64 for a count, which has to fit an int on 32-bit machines.
+// limit converts a count in a JWT like limit64, and caps it so that it fits an int on 32-bit
+// machines.
 func limit(n int64) int { return int(min(limit64(n), math.MaxInt)) }
 
 // limit64 converts a JWT limit, where a negative value is unlimited and 0 allows nothing. The

@@ -321,8 +321,9 @@ func TestMalformedDenialsRefuseLogins(t *testing.T) {
 	}
 }
 
-// The broker sees an exporter's new JWT before the importer's next view. A private export must stay
-// closed in that window, and also if a public export overlaps it.
+// When an exporting account gets a new JWT, the broker sees it before the importing account's
+// options are recomputed. A private export must stay inaccessible during that time, even if a
+// public export overlaps it.
 func TestPrivateExports(t *testing.T) {
 	op := optest.NewOperator(t)
 	trust, exporter, importer := trusting(t, op), op.Account("A"), op.Account("B")
@@ -336,7 +337,7 @@ func TestPrivateExports(t *testing.T) {
 		return account(t, trust, exporter)
 	}
 	for name, c := range map[string]struct {
-		seen, now     jwt.Exports // the exports that the importer's view and the broker see
+		seen, now     jwt.Exports // the exports as last seen for the importer, and as the broker has them now
 		subject, upTo jwt.Subject // the subjects of the import and of its token
 		want          bool
 	}{

@@ -10,17 +10,20 @@ import (
 	"github.com/nats-io/jwt/v2"
 )
 
-// field matches a placeholder in a scope's template, such as {{name()}} or {{tag(x)}}.
+// field matches a placeholder, such as {{name()}} or {{tag(x)}}, in the permission template of a
+// scoped signing key.
 var field = regexp.MustCompile(`{{([^}]+)}}`)
 
 // maxFilled bounds the number of subjects that one list may expand to. A tag may have several
 // values, and a subject several tags.
 const maxFilled = 4096
 
-// fill expands the placeholders in a scope's permissions for the user.
+// fill expands the placeholders in p, the permission template of a scoped signing key, for the user
+// u.
 //
-// A placeholder yields one subject per value. If it has no value, an allow list just permits less,
-// but a deny list is an error. [permissions] validates the resulting subjects.
+// A placeholder yields one subject for each of its values. If it has no value, its entry is dropped
+// from an allow list. In a deny list that is an error, because dropping the entry would permit
+// more. [permissions] validates the resulting subjects.
 func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 	for _, s := range []*jwt.Permission{&p.Pub, &p.Sub} {
 		allow, _, err := a.filled(s.Allow, u)
@@ -54,8 +57,8 @@ func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missi
 			if err != nil {
 				return nil, "", fmt.Errorf("%q: %w", entry, err)
 			}
-			// A subject cannot contain a space, and the text after one would be read as a queue
-			// group.
+			// Treat a value with a space as unusable. A subject cannot contain one, and the text
+			// after it would be read as a queue group.
 			if slices.ContainsFunc(values, hasBlank) {
 				values, missing = slices.DeleteFunc(values, hasBlank), entry
 			}
@@ -103,7 +106,7 @@ func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 		return oneToken(u.Name)
 	case name == "subject":
 		return []string{u.Subject}, nil
-	case name == "account-name": // the same for all users, and signed together with the template
+	case name == "account-name": // may contain dots: the account's signer chose it, and it is the same for all users
 		return []string{a.Name}, nil
 	case name == "account-subject":
 		return []string{a.Key}, nil

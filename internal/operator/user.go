@@ -53,7 +53,7 @@ func (a *Account) Admit(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 	return a.Place(l, u, now)
 }
 
-// Place is Admit without the proof that the client has the user's key.
+// Place is like Admit, but does not require the client to prove that it has the user's key.
 func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*broker.Admission, error) {
 	if err := a.Current(now); err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func inTimeRanges(ranges []jwt.TimeRange, place string, now time.Time) (until ti
 		if err1 != nil || err2 != nil {
 			return time.Time{}, false
 		}
-		for day := -1; day <= 0; day++ { // it may have begun yesterday
+		for day := -1; day <= 0; day++ { // also try the range that began yesterday, which may span midnight
 			on := func(t time.Time, more int) time.Time {
 				return time.Date(now.Year(), now.Month(), now.Day()+day+more, t.Hour(), t.Minute(), t.Second(), 0, now.Location())
 			}

@@ -16,7 +16,7 @@ import (
 // document is the content of fleet.json: a report, and the cursor for the next request.
 type document struct {
 	fleet.Report
-	Alone bool   `json:"alone,omitempty"` // a server without edges and without hub
+	Alone bool   `json:"alone,omitempty"` // the server has neither edges nor a hub
 	User  string `json:"user,omitempty"`  // the logged-in user
 	Page  string `json:"page"`            // a hash of the page's files
 	Next  string `json:"next"`            // the value of ?since= for the next request
@@ -115,7 +115,7 @@ func (j *changeTracker) take() {
 		delete(before, k)
 		delete(j.gone, k)
 		if e.Online && old.edge.Online {
-			old.edge.Seen = e.Seen // it advances constantly for a connected edge, which is not a change
+			old.edge.Seen = e.Seen // ignore Seen when comparing, because it always advances for a connected edge
 		}
 		if !known || !reflect.DeepEqual(&old.edge, e) {
 			j.entries[k] = entry{*e, j.number}

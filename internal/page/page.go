@@ -33,7 +33,8 @@ type Options struct {
 	Login Login
 	// Local is true if the listener is on loopback. Direct local requests then need no login.
 	Local bool
-	// Rename, if set, rewrites the commands that advice names, in the page's files and data.
+	// Rename, if set, rewrites the command names in the page's files and data, such as "hub" to
+	// "petiole-hub".
 	Rename func([]byte) []byte
 	Log    *slog.Logger // nil discards the log
 }
@@ -99,9 +100,9 @@ func New(o Options) *Handler {
 	return h
 }
 
-// Guard puts other fleet data behind the page's login. full answers requests that may see
-// the page or have a valid Authorization header; public answers those without credentials.
-// Wrong credentials are refused.
+// Guard returns a handler that applies the page's login to other data about edges, such as metrics.
+// Requests that may see the page, or have a valid Authorization header, go to full. Requests
+// without credentials go to public. Wrong credentials are refused.
 func (h *Handler) Guard(full, public http.Handler) http.Handler {
 	return h.ready(func(w http.ResponseWriter, r *http.Request) {
 		if _, ok := h.visitor(r); ok {

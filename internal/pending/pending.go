@@ -27,9 +27,9 @@ type entry struct {
 	evict func()
 }
 
-// NewSet returns a set of the given size. A connection younger than grace is evicted only for an
-// address that has fewer connections. So many clients behind one address do not keep evicting each
-// other.
+// NewSet returns a set that holds up to size connections. A connection younger than grace is
+// evicted only in favour of an address that has fewer connections. So many clients behind one
+// address do not keep evicting each other.
 func NewSet(size int, grace time.Duration) *Set {
 	return &Set{size: size, grace: grace, byAddr: map[netip.Prefix][]*entry{}}
 }
@@ -83,6 +83,6 @@ func source(addr net.Addr) netip.Prefix {
 		return netip.Prefix{}
 	}
 	ip := a.AddrPort().Addr().Unmap().WithZone("")
-	p, _ := ip.Prefix(min(ip.BitLen(), 64)) // the length fits the family
+	p, _ := ip.Prefix(min(ip.BitLen(), 64)) // cannot fail: the prefix length is valid for IPv4 and for IPv6
 	return p
 }

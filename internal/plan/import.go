@@ -43,7 +43,8 @@ func (i Import) Subject() string {
 	return i.Filter
 }
 
-// bound returns a pattern that covers all subjects of the import. It is ">" if only the hub knows them.
+// bound returns a pattern that covers all subjects that the imported stream can contain. For an
+// ordinary stream without a filter it is ">", because only the hub knows that stream's subjects.
 func (i Import) bound() string {
 	if store, ok := strings.CutPrefix(i.Stream, objectPrefix); ok && store != "" {
 		return "$O." + store + ".>"

@@ -63,7 +63,7 @@ func (l Live) ToEdge(subj string) (local string, ok bool) {
 // String returns the direction and the subject at the edge, such as "up alarm.>".
 func (l Live) String() string { return l.Direction() + " " + l.Subject() }
 
-// neverLive lists the beginnings of the subjects that no live entry may name.
+// neverLive lists the reserved subject prefixes that a [Live] entry may not use.
 var neverLive = []string{"$JS", "$KV", "$OBJ", "$SYS", "$NRG", "_"}
 
 // Validate checks the entry by itself.
@@ -94,8 +94,9 @@ func (l Live) Validate() error {
 	return l.Priority.validate()
 }
 
-// Conflicts reports whether one message could match both entries. Two subjects of the hub may
-// arrive as the same subject at the edge, such as a command for one edge and for all.
+// Conflicts reports whether one message could match both entries. It is no conflict if two
+// different subjects at the hub arrive as the same subject at the edge, such as a command for one
+// edge and a command for all.
 func (l Live) Conflicts(other Live) bool {
 	if l.IsUp() != other.IsUp() {
 		return false

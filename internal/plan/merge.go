@@ -12,8 +12,8 @@ type Consent string
 
 // The values of `link { plan }`. The zero value means that the key is not set.
 const (
-	Accept Consent = "accept" // apply it at once
-	Ask    Consent = "ask"    // wait for `edge plan accept`
+	Accept Consent = "accept" // the edge applies a changed plan at once
+	Ask    Consent = "ask"    // the edge waits until its owner runs `edge plan accept`
 )
 
 // Local is what an edge's own configuration says about its link: the keys live, imports and link.
@@ -31,9 +31,9 @@ type Local struct {
 
 // Settings are what an edge's link runs with. They are immutable.
 type Settings struct {
-	Account string   // as in Local
+	Account string   // the edge account that the link serves; empty is the global account
 	Live    []Live   // the edge's own entries first; none conflicts with another
-	Imports []Import // likewise
+	Imports []Import // the edge's own imports first; none conflicts with another
 	// Exports are the plan's exports that the edge permits. Package config merges them with the
 	// edge's own.
 	Exports        []Export
@@ -110,8 +110,9 @@ func (own *Local) denies(pattern string, overlaps func(pattern, denied string) b
 	return ""
 }
 
-// deniesExport is like denies for an export. A stream can get any subject later, by an update or
-// from a source, so every Deny forbids an export that names a stream.
+// deniesExport returns the reason why Deny forbids the export, or "". If Deny has any entry, it
+// forbids every export of a whole stream, because that stream could get any subject later, by an
+// update or from a source.
 func (own *Local) deniesExport(x Export) string {
 	if x.Stream != "" {
 		if reason := own.denies(">", subject.Overlaps); reason != "" {

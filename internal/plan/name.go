@@ -37,7 +37,7 @@ func Expand(text, name string) (string, error) {
 	switch {
 	case number == "" && strings.Contains(text, "{n}"):
 		return "", fmt.Errorf("%q has {n}, but the name %q does not end with a number; use {name}", text, name)
-	case token == "", token[0] == '_' && strings.HasPrefix(text, "{name}"): // an edge called _INBOX would get all replies
+	case token == "", token[0] == '_' && strings.HasPrefix(text, "{name}"): // refuse a leading "_": an edge named _INBOX would get the replies of all clients
 		return "", fmt.Errorf("the name %q cannot stand for {name} in %q; begin it with a letter or a digit", name, text)
 	}
 	return strings.NewReplacer("{name}", token, "{n}", number).Replace(text), nil

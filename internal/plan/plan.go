@@ -28,7 +28,8 @@ type Plan struct {
 	Live    []Live   `json:"live,omitempty"`
 	Manage  bool     `json:"manage,omitempty"`  // the hub's clients may use the edge's JetStream API
 	HubAPI  bool     `json:"hub_api,omitempty"` // the edge's clients may use the hub's JetStream API
-	// Changed is the time of the last change. It always rises; see [Plan.Touch].
+	// Changed is the time of the last change. It increases with every change, even if the clock
+	// goes back; see [Plan.Touch].
 	Changed time.Time `json:"changed,omitzero"`
 }
 

@@ -14,8 +14,9 @@ type Rights struct {
 	Publish   Permission `json:"publish,omitzero"`
 	Subscribe Permission `json:"subscribe,omitzero"`
 	Read      []Import   `json:"read,omitempty"` // the streams that it may import, each within its filter
-	// ReadByPublish also permits an import if Publish permits creating its consumer. It is set for
-	// a JWT, which has no other way to name streams.
+	// ReadByPublish also permits importing a stream if Publish permits creating a consumer on it.
+	// It is set for an edge that logs in with a JWT, because a JWT has no other way to name
+	// streams.
 	ReadByPublish bool `json:"-"`
 }
 
@@ -74,8 +75,9 @@ func (p *Permission) covers(s, queue string, isPattern bool) bool {
 	return (slices.ContainsFunc(p.Live, live) || slices.ContainsFunc(p.Allow, listed)) && !slices.ContainsFunc(p.Deny, listed)
 }
 
-// CheckLive returns an error unless the rights cover the whole live entry, apart from subjects and
-// queue groups that the checks of each message stop.
+// CheckLive returns an error unless the rights allow the whole subject pattern of the live entry l.
+// Single subjects and queue groups within the pattern may still be denied. MayPublish and
+// MayReceive check those for each message.
 func (r *Rights) CheckLive(l Live) error {
 	s := l.HubSubject()
 	if l.IsUp() {
@@ -115,7 +117,8 @@ func (r *Rights) MayRead(stream, filter string) bool {
 	if !r.ReadByPublish || !ValidStream(stream) {
 		return false
 	}
-	// An import cannot leave out denied subjects, so a denial of any part refuses it.
+	// Refuse the import if any of its subjects is denied, because an import cannot skip single
+	// subjects.
 	s, all := ReadSubject(stream, filter), ReadSubject(stream, filter)
 	if filter == "" {
 		all = ReadSubject(stream, ">")
@@ -123,8 +126,9 @@ func (r *Rights) MayRead(stream, filter string) bool {
 	return r.Publish.covers(s, "", true) && !overlapsAny(all, r.Publish.Deny)
 }
 
-// For returns the rights with placeholders expanded for the edge with that name. If the name does
-// not fit an item, the item permits nothing, or denies everything.
+// For returns the rights with their placeholders expanded for the edge with that name. If an item
+// cannot be expanded, as with {n} for a name without a number, it fails closed: an allow item
+// permits nothing, and a deny item denies everything.
 func (r *Rights) For(name string) *Rights {
 	expand := func(items []string, fallback ...string) (out []string) {
 		for _, item := range items {

@@ -11,10 +11,10 @@ type State string
 
 // The states of a plan.
 const (
-	Applied State = "applied" // apart from the entries in Status.Refused
-	Pending State = "pending" // it waits for the edge's owner, or has not reached the edge
+	Applied State = "applied" // the edge has applied the plan, except for the entries in Status.Refused
+	Pending State = "pending" // the plan awaits the consent of the edge's owner, or has not reached the edge
 	Refused State = "refused" // the edge keeps its previous plan
-	TooNew  State = "too_new" // the edge's version does not understand it
+	TooNew  State = "too_new" // the edge's version is too old to understand the plan
 )
 
 // Status is an edge's response to a plan.

@@ -59,7 +59,7 @@ type entry struct {
 	*operator.Account
 	token   string
 	placed  time.Time
-	applied bool // the broker has this entry, with the imports below
+	applied bool // the account has been passed to the broker, with the imports in the field imports
 	imports []accounts.Import
 	timer   *time.Timer // fires at the next expiry of the JWT or an activation; may be nil
 	tried   time.Time   // when the resolver was last asked for the account
@@ -153,7 +153,7 @@ func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admissio
 		return nil, err
 	}
 	a := r.loaded(key)
-	if l.Admitted == nil { // only a new login may wait for the resolver
+	if l.Admitted == nil { // only a new login may wait for the resolver; a recheck uses the loaded account
 		a, err = r.Account(ctx, key)
 	} else if a == nil {
 		err = fmt.Errorf("account %s: %w", key, errDeleted)
@@ -253,14 +253,15 @@ func (r *Registry) search(key string, s *search, began uint64) {
 	}
 	s.err = all[0].err
 	var replaced []string
-	for _, f := range slices.Backward(all) { // exporters first
+	for _, f := range slices.Backward(all) { // in reverse order, so that an account is installed before those that import from it
 		switch e := r.accounts[f.key]; {
 		case f.err != nil && e == nil:
 			r.o.Log.Warn("account not found", "account", f.key, "err", f.err)
 		case f.Account == nil:
 			e.tried = time.Now()
 		case r.changed[f.key] > began:
-			// Update has applied a newer JWT meanwhile.
+			// Keep the loaded entry: Update has applied a newer JWT of this account during the
+			// search.
 		case e == nil:
 			r.install(f.Account, f.token)
 		case e.token != f.token && !f.Issued.Before(e.Issued):
@@ -268,7 +269,7 @@ func (r *Registry) search(key string, s *search, began uint64) {
 			replaced = append(replaced, f.key)
 		default:
 			e.tried = time.Now()
-			r.applyToBroker(e) // its exporters may be loaded now
+			r.applyToBroker(e) // the JWT stays, but the accounts that it imports from may be loaded now
 		}
 	}
 	delete(r.searches, key)
@@ -338,8 +339,9 @@ func (r *Registry) read(key, token string) (*operator.Account, error) {
 // Signs reports whether the operator signs with the key.
 func (r *Registry) Signs(key string) bool { return r.o.Trust.Signs(key) }
 
-// Check returns an error if pushed claims must be refused. Expired claims are accepted and end the
-// account, unless the resolver has newer ones: a stale copy must not lock users out.
+// Check returns an error if a pushed account JWT must be refused. An expired JWT is accepted, and
+// disables the account. But it is refused if the resolver has a newer one, so that pushing a stale
+// copy cannot lock users out.
 func (r *Registry) Check(claims *jwt.AccountClaims) error {
 	if err := r.o.Trust.Check(claims); err != nil {
 		return err
@@ -429,7 +431,7 @@ func (r *Registry) install(a *operator.Account, token string) {
 	}
 	r.accounts[a.Key] = e
 	delete(r.wanted, a.Key)
-	if r.engine != nil { // JetStream first, because clients may publish as soon as they are in
+	if r.engine != nil { // enable JetStream before the broker admits clients, which may publish at once
 		r.engine.SetAccount(a.Key, a.JetStream)
 	}
 	if err := a.Current(now); err != nil {
@@ -476,7 +478,7 @@ func (r *Registry) applyToBroker(e *entry) []error {
 		return nil
 	}, now)
 	var left []error
-	if !e.applied || !slices.Equal(e.imports, v.Imports) { // for one JWT, only the imports can change
+	if !e.applied || !slices.Equal(e.imports, v.Imports) { // skip the update if the imports are unchanged: the rest depends only on the JWT
 		var err error
 		if left, err = r.broker.SetAccount(v.AccountOptions); err != nil {
 			r.o.Log.Error("account not changed", "account", e.String(), "err", err)

@@ -312,7 +312,7 @@ func TestSlowResolver(t *testing.T) {
 	w.in(a.User("al"))
 }
 
-// quiet returns a registry for a synctest bubble, without clients.
+// quiet returns a registry without clients, for tests under testing/synctest.
 func quiet(t *testing.T) *world {
 	t.Helper()
 	w := &world{

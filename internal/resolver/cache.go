@@ -36,7 +36,7 @@ type CacheOptions struct {
 	// Changed is called with the key of an account whose JWT has changed or was deleted.
 	Changed func(key string)
 	// Serves reports whether an account is in use. Such accounts are never evicted, even beyond
-	// Limit, because the cache follows the hub's changes only for the accounts that it holds.
+	// Limit, because the cache would then no longer learn of their changes at the hub.
 	Serves func(key string) bool
 	Log    *slog.Logger
 }
@@ -116,7 +116,7 @@ func (c *Cache) askFor(ctx context.Context, key string) error {
 		go func() {
 			ctx, cancel := context.WithTimeout(context.Background(), c.o.Timeout)
 			defer cancel()
-			_, a.err = c.ask(ctx, []string{key}) // no Changed call: the account was not cached before
+			_, a.err = c.ask(ctx, []string{key}) // no need to call Changed, because the account was not cached before
 			c.mu.Lock()
 			delete(c.asks, key)
 			c.mu.Unlock()
@@ -134,7 +134,8 @@ func (c *Cache) askFor(ctx context.Context, key string) error {
 
 // Follow connects the cache to the hub until ctx ends. Meanwhile Fetch asks the hub for unknown
 // accounts. Follow refreshes all cached accounts at the start, after each TTL, and whenever the
-// channel from up is closed. It calls up again before each refresh.
+// link comes up. up returns a channel that is closed when that next happens; Follow calls it before
+// each refresh.
 func (c *Cache) Follow(ctx context.Context, hub Hub, up func() <-chan struct{}) {
 	c.setHub(hub)
 	defer c.setHub(nil)

@@ -82,7 +82,7 @@ func OpenDir(path string, o DirOptions) (*Dir, error) {
 		key, ok := strings.CutSuffix(name, suffix)
 		switch {
 		case strings.HasSuffix(name, suffix+suffixNew), strings.HasSuffix(name, suffix+suffixDeleted+suffixNew):
-			if err := o.FS.Remove(filepath.Join(path, name)); err != nil { // left by a crash
+			if err := o.FS.Remove(filepath.Join(path, name)); err != nil { // remove a temporary file that a crash left behind
 				return nil, err
 			}
 		case ok && !nkeys.IsValidPublicAccountKey(key):

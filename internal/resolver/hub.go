@@ -34,7 +34,8 @@ const (
 // answerSize is the size in bytes at which a response is truncated.
 const answerSize = 512 << 10
 
-// questionSize is the size at which a request is split. A hub accepts less than it sends.
+// questionSize is the size in bytes at which an edge splits a request. It is smaller than
+// answerSize, because a hub accepts only small requests.
 const questionSize = 32 << 10
 
 // fingerprint returns a short hash of a JWT.

@@ -9,10 +9,11 @@ import (
 	"strings"
 )
 
-// The directories of a cluster's nodes pull from each other the pushes and deletions that they
-// have missed. The JWT that was issued last wins.
+// This file synchronizes the JWT directories of a cluster's nodes. Each node pulls from the others
+// the updates and deletions that it has missed. The JWT that was issued last wins.
 
-// version orders the states of an account. A deletion follows the JWT that it removed.
+// version says how recent an account's state is. A deletion counts as newer than the JWT that it
+// removed.
 type version struct {
 	Issued  int64
 	Deleted bool `json:",omitempty"`
@@ -38,8 +39,9 @@ type change struct {
 	version
 }
 
-// latest returns an account's newest state. A JWT that was pushed again after its deletion stays in
-// force here. It gets the version of the deletion, so that the deletion is not pulled again.
+// latest returns an account's newest state, and whether it has a JWT that is not deleted. If an old
+// JWT was pushed again after a deletion, that JWT stays in force here. It is reported with the
+// version of the deletion, so that the deletion is not pulled again.
 func (d *Dir) latest(key string) (c change, live bool) {
 	c.Account = key
 	if jwt, t, err := d.read(key); err == nil {
@@ -113,7 +115,7 @@ func (d *Dir) Pull(ctx context.Context, from Hub, check func(jwt string) error, 
 		req.Have[key] = c.version
 	}
 	for {
-		question, _ := json.Marshal(req) // plain fields cannot fail
+		question, _ := json.Marshal(req) // cannot fail: the struct has only plain fields
 		answer, err := from(ctx, question)
 		if err != nil {
 			return err
@@ -156,7 +158,8 @@ func (d *Dir) take(c change, check func(jwt string) error) (took bool, err error
 		if live {
 			err = d.remove(name)
 		}
-		// The deleted JWT is kept, or a node that still has it would bring the account back.
+		// Save the deleted JWT as a record of the deletion. Otherwise a node that still has that
+		// JWT would bring the account back.
 		if err == nil && d.o.Deletion == KeepDeleted && c.Issued != own.Issued {
 			err = d.write(name+suffixDeleted, c.JWT)
 		}

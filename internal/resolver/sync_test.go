@@ -7,7 +7,8 @@ import (
 )
 
 func TestPull(t *testing.T) {
-	// A digit pushes the JWT issued at that time, and x deletes. JWT 9 is untrusted.
+	// In each case, a digit stands for pushing the JWT issued at that time, and x for deleting the
+	// account. JWT 9 is untrusted.
 	cases := []struct{ own, other, want string }{
 		{"", "1", "1"},
 		{"1", "2", "2"},

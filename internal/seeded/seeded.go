@@ -1,5 +1,6 @@
-// Package seeded has the random tests of a package that imports it draw the same cases in
-// every run, so that a change fails for what it breaks only. -rapid.seed tries others.
+// Package seeded fixes the random seed of the property tests in any package that imports it. Those
+// tests then try the same cases in every run, so a change fails them only if it breaks something.
+// Use -rapid.seed to try other cases.
 package seeded
 
 import (

@@ -40,10 +40,12 @@ type segment struct {
 func (c *conn) LocalAddr() net.Addr  { return c.addr }
 func (c *conn) RemoteAddr() net.Addr { return c.peer.addr }
 
-// hearsLocked reports whether segments can reach this end.
+// hearsLocked reports whether data from the peer can reach this end: that direction is not cut, and
+// neither host is paused.
 func (c *conn) hearsLocked() bool { return !c.peer.out.cut && !c.host.paused && !c.peer.host.paused }
 
-// refusedLocked reports whether the other kernel has answered data for a closed end with a reset.
+// refusedLocked reports whether this end would have received a TCP reset, because it sent data to a
+// peer that had already closed the connection.
 func (c *conn) refusedLocked() bool {
 	p := c.peer
 	return p.closed && p.unread > 0 && !c.out.cut && c.hearsLocked() && !c.host.net.hosts[p.host.name].silent
@@ -85,7 +87,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 }
 
-// takeLocked reads the segments that are due.
+// takeLocked copies into p the data whose simulated network delay has passed.
 func (c *conn) takeLocked(p []byte) (n int, err error) {
 	for n < len(p) && len(c.inbox) > 0 && c.inbox[0].data != nil && passed(c.inbox[0].due) {
 		s := &c.inbox[0]
@@ -141,7 +143,7 @@ func (c *conn) sendLocked(data []byte) {
 	p.unread += len(data)
 	c.out.written += int64(len(data))
 	if p.closed {
-		c.readable.fire() // for the reset
+		c.readable.fire() // wake this end's reader, which now gets a connection reset
 	} else if len(p.inbox) == 1 {
 		p.readable.fire()
 	}

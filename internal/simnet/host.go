@@ -11,11 +11,11 @@ import (
 
 const (
 	firstPort      = 32768           // the first ephemeral port
-	connectTimeout = 2 * time.Minute // about Linux's
+	connectTimeout = 2 * time.Minute // about the connect timeout of Linux
 )
 
-// Host is one boot of a machine. After Kill or PowerOff it is unusable, and [Network.Host] boots
-// the next.
+// Host is a simulated machine, from one boot until Kill or PowerOff. After that it is unusable, and
+// [Network.Host] returns a new Host for the next boot.
 type Host struct {
 	net  *Network
 	name string
@@ -25,7 +25,7 @@ type Host struct {
 	ports     int // ephemeral ports given out
 	paused    bool
 	dead      bool
-	silent    bool // powered off: no kernel answers with resets
+	silent    bool // the host is powered off, so it does not even answer with TCP resets
 }
 
 // IP returns the host's address.
@@ -100,8 +100,8 @@ func (h *Host) Listen(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial connects to "name:port" or "ip:port", which takes a round trip. It waits while a direction is
-// cut or the other host has no power.
+// Dial connects to "name:port" or "ip:port", which takes a round trip. It waits while traffic
+// between the hosts is blocked by [Network.Cut], or the other host is powered off.
 func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	name, port, err := splitAddress(address)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // Network connects hosts. Its methods are safe for concurrent use, and name hosts as [Network.Host] does.
 type Network struct {
 	mu     sync.Mutex       // guards the network and all its hosts, listeners and connections
-	hosts  map[string]*Host // the latest boot, by name and by IP address
+	hosts  map[string]*Host // the current Host of each machine, by name and by IP address
 	links  map[route]*link
 	conns  map[*conn]struct{}
 	delay  time.Duration
@@ -67,7 +67,7 @@ func (n *Network) Slow(from, to string, d time.Duration) {
 // Cut stops traffic in one direction. New connections need both directions.
 func (n *Network) Cut(from, to string) { n.update(func() { n.linkLocked(from, to).cut = true }) }
 
-// Mend ends the cut of one direction.
+// Mend restores the traffic in one direction that [Network.Cut] has stopped.
 func (n *Network) Mend(from, to string) { n.update(func() { n.linkLocked(from, to).cut = false }) }
 
 // Partition cuts both directions between each host of a and each host of b.
@@ -150,7 +150,8 @@ func (s *signal) fire() {
 	}
 }
 
-// wait releases mu until the signal fires, until passes or done is closed. The last two may be zero.
+// wait unlocks mu and blocks until the signal fires, the time until is reached, or done is closed.
+// until may be zero and done may be nil.
 func (s *signal) wait(mu *sync.Mutex, until time.Time, done <-chan struct{}) {
 	if s.fired == nil {
 		s.fired = make(chan struct{})

@@ -8,14 +8,14 @@ import (
 // Entry is the cached lookup of one literal subject.
 type Entry[V comparable] struct {
 	Result[V]
-	// Note is the owner's classification of the subject, computed when the entry was created; see
-	// [NewCache].
+	// Note holds flags that the cache's owner computed for the subject when the entry was created;
+	// see [NewCache].
 	Note uint8
 
 	key   string
 	gen   uint64
 	slot  uint32
-	valid bool // Result was looked up at generation gen
+	valid bool // Result has been filled in, and gen is the index's generation at that time
 }
 
 // Cache caches lookups in an [Index]. It is not safe for concurrent use. After a change of the
@@ -32,9 +32,9 @@ type Cache[V comparable] struct {
 	seed  maphash.Seed
 	byKey map[string]*Entry[V]
 	last  *Entry[V] // the most recently used entry
-	once  Entry[V]  // for subjects without an entry
-	stem  []byte    // the subject of once without its last token
-	seen  []uint32  // hashes of subjects looked up once, by slot
+	once  Entry[V]  // the shared entry for subjects that have no entry of their own
+	stem  []byte    // the subject that was last looked up in the field once, without its last token
+	seen  []uint32  // hash table of the subjects that were looked up once, to detect a second lookup
 }
 
 const seenSlots = 512
@@ -112,8 +112,9 @@ func (c *Cache[V]) entry(subject []byte) *Entry[V] {
 	return e
 }
 
-// single returns the shared entry for a subject without its own. The entry keeps the previous
-// subject's result if that holds for this one too.
+// single returns the shared entry, for a subject that has no entry of its own. The entry keeps the
+// result of the previous such subject if the two differ only in a last token that did not affect
+// the result.
 func (c *Cache[V]) single(subject []byte) *Entry[V] {
 	e := &c.once
 	var note uint8

@@ -12,7 +12,7 @@ func TestRepliesShareALookup(t *testing.T) {
 	_ = x.Insert("_INBOX.a.*", "", 1)
 	c := NewCache(&x, 4, nil)
 	c.Lookup([]byte("_INBOX.a.1"))
-	x.root = level[int]{} // a second lookup would find nothing
+	x.root = level[int]{} // empty the index, so that a real second lookup would find nothing
 	if e := c.Lookup([]byte("_INBOX.a.2")); !slices.Equal(e.Plain, []int{1}) {
 		t.Errorf("got %v, want the first reply's result", e.Plain)
 	}

@@ -48,8 +48,9 @@ func slot[T Chars](subject T) uint32 {
 	return (h ^ h>>16) % genSlots
 }
 
-// generation returns a number that changes whenever a change may affect the literal subjects of the
-// slot. A result stays current as long as the generation equals the one read before its lookup.
+// generation returns a counter that changes whenever the matches may have changed for subjects
+// whose first token hashes to slot. A cached result is valid as long as the counter equals the
+// value read before its lookup.
 func (x *Index[V]) generation(slot uint32) uint64 { return x.gens[slot].Load() + x.wild.Load() }
 
 // changed increments the change counter for subject.
@@ -73,14 +74,14 @@ type node[V comparable] struct {
 	next   *level[V]
 	plain  []V
 	queues []Group[V]
-	at     positions[V] // positions in plain
+	at     positions[V] // the index of each subscription in plain; nil while that list is short
 }
 
 // Group is a queue group. One of its Members gets each message.
 type Group[V comparable] struct {
 	Name    string
 	Members []V
-	at      positions[V] // positions in Members; nil in a Result
+	at      positions[V] // the index of each member in Members; always nil in a Result
 }
 
 // positions maps the elements of a long list to their indexes, so that removing many elements is
@@ -243,7 +244,7 @@ type Place[V comparable] struct {
 func (x *Index[V]) Exchange(out, in []Place[V]) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, p := range in { // add first, so that Changed never reports a gap either
+	for _, p := range in { // add before removing, so that the Changed callback never sees a moment without interest
 		x.insert(p.Subject, p.Queue, p.V)
 	}
 	for _, p := range out {
@@ -254,8 +255,9 @@ func (x *Index[V]) Exchange(out, in []Place[V]) {
 // remove removes v and prunes empty nodes. It must not recurse, because a subject may have millions
 // of tokens.
 func (l *level[V]) remove(subject, queue string, v V) bool {
-	// Track the highest point below which nothing else remains: cut is the token there, at is its
-	// level, and owner is the node that holds that level.
+	// While descending, track the topmost node that exists only for this subject, so that its whole
+	// branch can be pruned. cut is that node's token, at is the level that contains it, and owner
+	// is the parent node that holds that level.
 	var above, owner *node[V]
 	var at *level[V]
 	var cut string

@@ -19,15 +19,15 @@ import (
 type Relay struct {
 	conn   *net.UDPConn
 	target atomic.Pointer[netip.AddrPort]
-	delay  atomic.Int64 // ns, each way
-	loss   atomic.Int64 // parts per million, each way
+	delay  atomic.Int64 // delay in nanoseconds, in each direction
+	loss   atomic.Int64 // dropped datagrams per million, in each direction
 	black  atomic.Bool
 	mtu    atomic.Int64 // largest payload in bytes; 0: no limit
 	closed chan struct{}
 
 	onUp, onDown atomic.Pointer[func(size int)]
 
-	up, down, dropped atomic.Int64 // datagrams
+	up, down, dropped atomic.Int64 // counts of datagrams
 
 	mu      sync.Mutex
 	clients map[netip.AddrPort]*net.UDPConn
@@ -41,7 +41,7 @@ func New(target string) (*Relay, error) {
 	if err != nil {
 		return nil, fmt.Errorf("relay: %w", err)
 	}
-	_ = conn.SetReadBuffer(4 << 20) // a smaller buffer only drops more
+	_ = conn.SetReadBuffer(4 << 20) // ignore errors: a smaller buffer only drops more datagrams
 	r := &Relay{conn: conn, closed: make(chan struct{}), clients: map[netip.AddrPort]*net.UDPConn{}}
 	if err := r.SetTarget(target); err != nil {
 		conn.Close()
@@ -163,7 +163,7 @@ func (r *Relay) listen() {
 			return
 		}
 		if err != nil {
-			continue // an ICMP error of an earlier datagram
+			continue // ignore the error, which reports an ICMP message about an earlier datagram
 		}
 		ch := ups[from]
 		if ch == nil {

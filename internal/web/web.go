@@ -135,7 +135,7 @@ func (s *Server) handler() http.Handler {
 		h := count(path, func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, &e) })
 		mux.HandleFunc(path, h)
 		if path == "/subsz" {
-			mux.HandleFunc("/subscriptionsz", h) // its former name
+			mux.HandleFunc("/subscriptionsz", h) // an older name of /subsz
 		}
 	}
 	mux.HandleFunc("/healthz", count("/healthz", s.health))

@@ -163,8 +163,8 @@ func split(line []byte, args *[maxArgs][]byte) (k int) {
 // separators has a bit for each byte that cannot be part of an argument.
 const separators uint64 = 1<<' ' | 1<<'\t' | 1<<'\r' | 1<<0
 
-// beyond is larger than any limit, and small enough to multiply by ten: 1<<40,
-// or 1<<27 where an int has 32 bits.
+// beyond is the value at which parsed numbers are capped. It is larger than any limit, and can be
+// multiplied by ten without overflow: 1<<40, or 1<<27 where an int has 32 bits.
 const beyond = 1 << (27 + 13*(^uint(0)>>63))
 
 // number parses decimal digits. The result is capped at beyond.
@@ -181,7 +181,8 @@ func number(b []byte) (v int, ok bool) {
 	return v, true
 }
 
-// pub completes PUB and HPUB, whose control line takes n bytes of buf.
+// pub parses the arguments and the payload of PUB or HPUB. The control line is the first n bytes of
+// buf.
 func pub(buf, line []byte, n int, headers bool, lim Limits, ev *Event) (int, int, error) {
 	var args [maxArgs][]byte
 	k := split(line, &args)

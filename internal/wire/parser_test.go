@@ -95,7 +95,7 @@ func TestEverySplit(t *testing.T) {
 	for _, s := range append(seeds, string(all)) {
 		want := fmt.Sprint(events(t, []byte(s), nil))
 		for i := range len(s) {
-			// Pieces of equal size, and two pieces.
+			// Split the input in two ways: into pieces of equal size, and into two pieces.
 			if got := fmt.Sprint(events(t, []byte(s), []byte{byte(i)})); got != want {
 				t.Errorf("%q in pieces of %d: %s, want %s", s, i+1, got, want)
 			}

@@ -50,15 +50,15 @@ func (c *Caller) serverFor(srv *broker.Server) (*callout.Server, error) {
 	return c.server, c.err
 }
 
-// Ask sends the login described by as to the service in the account. It blocks until the response
-// arrives or the login times out.
+// Ask sends an authorization request to the service that listens in the account. as describes the
+// login. Ask blocks until the response arrives or the login times out.
 func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, account string, service callout.Service) (*jwt.UserClaims, error) {
 	server, err := c.serverFor(l.Server())
 	if err != nil {
 		return nil, err
 	}
 	in := l.Server().Account().Named(account)
-	if !in.HasInterest(callout.Subject) { // saves signing a request
+	if !in.HasInterest(callout.Subject) { // fail early, to avoid signing a request that no service would get
 		return nil, ErrNoService
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, l.Timeout(), wire.ErrAuthTimeout)
@@ -87,7 +87,8 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 		return nil, err
 	}
 	defer sub.Close()
-	// Streams and the service's own users may match the subject, but do not take the request.
+	// Check the result although the subject has interest. Streams and subscribers without the
+	// permission may match it, but they do not receive the request.
 	if !in.Ask(callout.Subject, reply, request.Header, request.Data) {
 		return nil, ErrNoService
 	}
@@ -99,7 +100,7 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 	err = context.Cause(ctx)
 	if errors.Is(err, wire.ErrAuthTimeout) {
 		err = fmt.Errorf("the authorization service has not answered within %v; see whether it is overloaded, or raise authorization.timeout", l.Timeout())
-		if l.Admitted == nil { // the broker logs only that the login timed out
+		if l.Admitted == nil { // log the cause here, because the broker logs only that the login timed out
 			c.Log.Warn("client not authenticated in time", "cid", l.ID, "account", account, "reason", err)
 		}
 	}

@@ -24,8 +24,8 @@ func Describe(l *broker.Login, listed *broker.User) callout.Login {
 		},
 		TLS: describeTLS(l.TLS()),
 	}
-	// A client without a user name is described as no_auth_user, or as the user that its
-	// certificate names.
+	// If the client sent neither a user name nor an nkey, give the service the name of the
+	// configured user that it matches: no_auth_user, or the user that its certificate names.
 	if c := &as.Connect; listed != nil && c.Username == "" && c.Nkey == "" {
 		c.Username, c.Nkey = listed.Name, listed.NKey
 		if c.Password == "" && !secret.IsHash(listed.Password) {

@@ -68,11 +68,12 @@ func (q *loginQuery) place(said *grant) (*broker.Admission, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The user's key was generated for this login, so there is no point in showing it.
+	// Do not show the user's JWT and its labels in monitoring. The user's key was generated for
+	// this one login, so it identifies nothing.
 	adm.Source, adm.JWT, adm.Label, adm.Tags = said, "", "", nil
 	adm.User.Name, adm.User.NKey = cmp.Or(said.user.Name, said.called), ""
-	// Hand-built responses leave the limits at zero, which would allow nothing. They are ignored
-	// below.
+	// A service that builds the user JWT by hand may leave its limits at zero, which would allow
+	// nothing. So such limits are ignored below.
 	if said.user.IssuerAccount == "" {
 		adm.Issuer = adm.User.Account
 	}

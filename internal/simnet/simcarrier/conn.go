@@ -30,11 +30,11 @@ type conn struct {
 	state     tls.ConnectionState
 	stats     carrier.Stats
 	packets   []packet // under way to the peer, in order
-	controls  []*lane  // opened by the peer, not accepted yet
+	controls  []*lane  // control lanes that the peer has opened and this end has not accepted yet
 	lanes     []*lane
 }
 
-// packet is something that takes effect at the peer when it is due.
+// packet is a simulated packet: an action that runs at the peer once the network delay has passed.
 type packet struct {
 	due   time.Time
 	size  int
@@ -82,7 +82,8 @@ func (c *conn) send(p packet) {
 	}
 }
 
-// deliver applies the packets that are due. A timer for it runs while any packet is under way.
+// deliver passes to the peer the packets whose network delay has passed. While any packet is in
+// flight, a timer is pending that calls deliver again.
 func (c *conn) deliver() {
 	for len(c.packets) > 0 {
 		p, gone := c.packets[0], c.peer.Err() != nil
@@ -101,7 +102,7 @@ func (c *conn) deliver() {
 		pop(&c.packets)
 		if !gone {
 			c.peer.receive(p)
-		} else if p.size > 0 { // the peer's own close, if it sent one, arrives first
+		} else if p.size > 0 { // the peer is gone: reset just after one delay, so that a close that it sent arrives first
 			c.after(c.n.delay+time.Nanosecond, func() { c.end(failure(carrier.PeerRestarted, "the connection was reset")) })
 		}
 	}
@@ -175,7 +176,8 @@ func (c *conn) AcceptLane(ctx context.Context) (carrier.ReceiveLane, error) {
 	return c.accept(ctx, &c.lanes)
 }
 
-// open returns a lane whose other end joins queue when its first bytes arrive.
+// open creates a lane (a stream within the connection) and returns this end. The other end is added
+// to the peer's accept queue, queue, when the first bytes arrive.
 func (c *conn) open(ctx context.Context, queue *[]*lane) (*lane, error) {
 	here, there := lanePair(c)
 	there.announce = queue

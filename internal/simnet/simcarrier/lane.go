@@ -13,7 +13,8 @@ import (
 // window is the number of unread bytes at which a write blocks.
 const window = 512 << 10
 
-// lane is one end of a lane of any kind.
+// lane is one end of a stream within a connection. It serves for control lanes and for one-way
+// lanes.
 type lane struct {
 	c        *conn
 	peer     *lane

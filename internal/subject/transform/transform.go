@@ -221,7 +221,7 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 		switch {
 		case !wild:
 			return 0, &Error{tok, ErrIndex}
-		case n == 0: // nats-server reads 0 as the first token
+		case n == 0: // nats-server treats wildcard number 0 as the subject's first token
 			return 0, nil
 		case n < 0 || n > len(stars):
 			return 0, &Error{fmt.Sprintf("%s: [%d]", tok, n), ErrIndex}
@@ -381,7 +381,7 @@ func (p *part) appendTo(dst []byte, subj string, tokens []string, draw func(n in
 	case p.fn == split:
 		first := true
 		for piece := range strings.SplitSeq(tok, p.text) {
-			if piece == "" { // a token cannot be empty
+			if piece == "" { // skip empty pieces, because a subject token cannot be empty
 				continue
 			}
 			if !first {
@@ -390,7 +390,7 @@ func (p *part) appendTo(dst []byte, subj string, tokens []string, draw func(n in
 			first = false
 			dst = append(dst, piece...)
 		}
-		if first { // nothing but separators
+		if first { // the token consisted only of separators, so keep it unchanged
 			return append(dst, tok...)
 		}
 		return dst
@@ -430,8 +430,8 @@ func (p *part) hash(subj string, tokens []string) uint32 {
 	return h.Sum32()
 }
 
-// Tokenize replaces the "*" wildcards of a pattern by $1, $2, and so on. As a destination, the
-// result maps each subject to itself.
+// Tokenize replaces the "*" wildcards of a pattern by $1, $2, and so on. A transform from the
+// pattern to the result maps each subject to itself.
 func Tokenize(pattern string) string {
 	tokens := strings.Split(pattern, ".")
 	n := 0

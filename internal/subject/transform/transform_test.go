@@ -193,7 +193,7 @@ func TestMostSpecificCounts(t *testing.T) {
 func TestWeights(t *testing.T) {
 	const n = 20000
 	m := newMap(t,
-		Mapping{"a.*", []Destination{{Subject: "b.$1", Weight: 10}, {Subject: "c.$1", Weight: 30}}}, // 60 % stay
+		Mapping{"a.*", []Destination{{Subject: "b.$1", Weight: 10}, {Subject: "c.$1", Weight: 30}}}, // the other 60 % keep their subject
 		Mapping{"lossy", []Destination{{Subject: "lossy", Weight: 25}}},                             // 75 % are lost
 		Mapping{"all", []Destination{{Subject: "never", Weight: 0}, {Subject: "always", Weight: 100}}},
 	)

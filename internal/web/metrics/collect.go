@@ -64,7 +64,7 @@ func (s *scrape) jetstream() {
 			s.copies(account, name, stream.Copies())
 		}
 		n := stream.NumConsumers()
-		if n == 0 || !stream.Leading() { // only the leader counts pending messages
+		if n == 0 || !stream.Leading() { // only the stream's leader reports consumers, since only it counts their pending messages
 			continue
 		}
 		if consumers+n > maxConsumers {
@@ -99,13 +99,13 @@ func (s *scrape) fleet(r *fleet.Report) {
 	for i := range r.Edges {
 		names[r.Edges[i].Name]++
 	}
-	for i := range r.Edges[:min(len(r.Edges), maxEdges)] { // the worst come first
+	for i := range r.Edges[:min(len(r.Edges), maxEdges)] { // the edges are sorted worst first, so the limit omits the healthiest
 		e := &r.Edges[i]
 		if !e.Revoked.IsZero() || e.BadLogin {
 			continue // revoked edges and failed logins have no series
 		}
 		name := e.Name
-		if e.Stranger { // an unauthenticated peer must not choose labels, which appear in alerts
+		if e.Stranger { // the name of an edge that never logged in is untrusted, and labels appear in alerts
 			name = "(refused)"
 		} else if names[name] > 1 { // give edges of the same name stable labels that do not depend on their order
 			name = fmt.Sprintf("%s (%s)", name, strings.TrimSuffix(e.ID+" "+e.Account, " "))
@@ -141,7 +141,7 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 	for i := range e.Exports {
 		x := &e.Exports[i]
 		if reported[route{x.Stream, x.To}] {
-			continue // another account has an export with the same labels
+			continue // skip a duplicate series: an export of another account has the same labels
 		}
 		reported[route{x.Stream, x.To}] = true
 		lag := 0.0
@@ -155,8 +155,8 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 	}
 }
 
-// live reports the sums of an edge's live entries. Their subjects are no labels, because an edge
-// can choose hundreds.
+// live reports the message counts of an edge's live subjects, summed by direction. The subjects are
+// not used as labels, because an edge can have hundreds.
 func (s *scrape) live(entries []fleet.Live, edge string) {
 	if len(entries) == 0 {
 		return

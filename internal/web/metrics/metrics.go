@@ -45,7 +45,7 @@ func Handler(source func() (*Source, error), log *slog.Logger) http.Handler {
 	reg.MustRegister(c, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	h := promhttp.HandlerFor(reg, promhttp.HandlerOpts{
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes,
-		OfferedCompressions: []promhttp.Compression{promhttp.Identity, promhttp.Gzip}, // other algorithms need megabytes of memory
+		OfferedCompressions: []promhttp.Compression{promhttp.Identity, promhttp.Gzip}, // offer only gzip, because other algorithms need megabytes of memory
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := source(); err != nil {

@@ -111,7 +111,8 @@ func TestMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, family := range families {
-		// The linter's search for duplicates is quadratic, and Gather has already refused them.
+		// Lint only one series per metric. The linter's search for duplicates takes quadratic time,
+		// and Gather has already refused duplicates.
 		family.Metric = family.Metric[:1]
 	}
 	if problems, err := promlint.NewWithMetricFamilies(families).Lint(); err != nil || len(problems) > 0 {
@@ -173,7 +174,7 @@ func TestMetrics(t *testing.T) {
 func TestNamesakes(t *testing.T) {
 	src := source(t)
 	edges := []fleet.Edge{{Name: "till", ID: "A", Online: true}, {Name: "till", ID: "B"}, {Name: "till", ID: "B", Account: "NORTH"}, {Name: "shop", ID: "C"}}
-	edges = append(edges, fleet.Edge{Name: "x", ID: "D", Stranger: true}, fleet.Edge{Name: "y", ID: "E", Stranger: true}) // strangers' names must not become labels
+	edges = append(edges, fleet.Edge{Name: "x", ID: "D", Stranger: true}, fleet.Edge{Name: "y", ID: "E", Stranger: true}) // the names of edges that never logged in must not become labels
 	src.Fleet = func() (fleet.Report, bool) { return fleet.Report{Edges: edges}, true }
 	up := func() string {
 		all, err := registry(src).Gather()
