@@ -77,7 +77,6 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 		return nil, err
 	}
 	switch {
-	case fresh && cfg.Direct:
 	case fresh:
 		r.acc.ConsumerAction(api.ConsumerCreateSubject, s.Name(), name, api.ActionCreated)
 	case cfg.Sourcing: // the mirror or source has restarted, so redeliver the messages that it has not acknowledged

@@ -217,7 +217,8 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 // may be denied without any response, so the check is skipped unless a response comes about as fast
 // as the previous one, which took rtt.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
-	if pos.Through == 0 || info.NumPending > 0 && info.Delivered.Stream >= pos.Through {
+	unread := pos.Through == 0 || pos.Through+1 == c.req.Source.OptStartSeq // a start may lie beyond the origin's end
+	if unread || info.NumPending > 0 && info.Delivered.Stream >= pos.Through {
 		return nil
 	}
 	var res api.StreamInfoResponse

@@ -145,10 +145,6 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 
 // start returns the position from which a new consumer continues.
 func (f *consumerFeed) start(c *consumerInfo) command.CopyPosition {
-	src := f.req.Source
-	if !f.pos.Started() && (src.OptStartSeq > 0 || src.OptStartTime != nil) {
-		return command.CopyPosition{} // return no position, so that the configured start options apply until the first message arrives
-	}
 	at := command.CopyPosition{Origin: c.identity, Through: f.pos.Through}
 	if c.Delivered.Consumer == 0 { // nothing was delivered yet, so no message before the consumer's start is missing
 		at.Through = max(at.Through, c.Delivered.Stream)

@@ -53,7 +53,7 @@ type session struct {
 	queued int // bytes in the queue and in the batch that awaits its confirmation
 	at     command.CopyPosition
 	last   consumer.AckRef // the last delivery
-	worked bool            // a delivery or a heartbeat has arrived in order
+	worked bool            // a new message or a heartbeat has arrived in order
 	err    error
 }
 
@@ -95,12 +95,12 @@ func (s *session) deliver(m *broker.Msg, ref consumer.AckRef) error {
 	case s.queued > ownQueue && s.total.Load() > maxQueued:
 		return errOverflow
 	}
-	s.last, s.worked = ref, true
+	s.last = ref
 	if ref.Seq <= s.at.Through { // skip it: a durable consumer redelivers messages that were stored here but not acknowledged
 		s.tail()
 		return nil
 	}
-	s.at = command.CopyPosition{Origin: s.info.identity, Through: ref.Seq}
+	s.at, s.worked = command.CopyPosition{Origin: s.info.identity, Through: ref.Seq}, true
 	size := s.tail().add(m, ref)
 	s.queued += size
 	s.total.Add(int64(size))

@@ -207,10 +207,26 @@ func CheckOrigins(cfg *api.StreamConfig, find Lookup) *api.Error {
 			}
 		}
 	}
-	if cfg.IsCopy() && cycles(cfg, find) {
+	if cfg.IsCopy() && (cycles(cfg, find) || sourcesTwice(cfg, find)) {
 		return Invalid("detected cycle")
 	}
 	return nil
+}
+
+// sourcesTwice reports whether a source is a mirror of an earlier source, so that its messages would
+// arrive twice. Clients expect the error of a cycle for that, in this order only.
+func sourcesTwice(cfg *api.StreamConfig, find Lookup) bool {
+	earlier := map[string]bool{}
+	for _, src := range cfg.Sources {
+		if src.External != nil {
+			continue
+		}
+		if o := find(src.Name); o != nil && o.Mirror != nil && o.Mirror.External == nil && earlier[o.Mirror.Name] {
+			return true
+		}
+		earlier[src.Name] = true
+	}
+	return false
 }
 
 // cycles reports whether a message of the stream could come back to it through its origins. Two

@@ -112,10 +112,8 @@ func (d *Delivery) Delete(name string, created time.Time) error {
 	if !created.IsZero() {
 		cmd.Created = created.UnixNano()
 	}
-	listed := true
-	d.locked(func() { listed = d.consumers[name] == nil || !d.consumers[name].m.Config().Direct })
 	err := d.change(name, cmd.Append(nil), nil)
-	if err == nil && listed {
+	if err == nil {
 		d.acc.ConsumerAction(api.ConsumerDeleteSubject, d.r.ID.Name, name, api.ActionDeleted)
 	}
 	return err
