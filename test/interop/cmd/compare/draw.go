@@ -15,6 +15,8 @@ var themes = []string{
 	// Consuming.
 	"consume", "consume+restart", "consume+filter", "consume+push", "consume+push+restart", "consume+push+filter", "consume+pause+reset",
 	"consume+interest", "consume+interest+push+filter", "consume+interest+restart", "consume+work", "consume+work+restart+push", "consume+priority", "consume+limits",
+	// Mirrors and sources.
+	"copy+mirror", "copy+source", "copy+mirror+restart", "copy+source+restart", "copy+source+work", "copy+mirror+work+restart", "flow-values",
 	// Whole features, and requests that may be wrong.
 	"key", "key+restart", "stream-values", "consumer-values", "requests",
 }
@@ -27,6 +29,7 @@ type author struct {
 	traits    []string
 	steps     []step
 	stream    object            // configuration of S
+	copy      object            // configuration of C; nil until it exists
 	consumers map[string]object // the consumers that should exist, by name
 	published int
 	extra     int // steps that do not count towards the length: a feed counts once
@@ -105,6 +108,14 @@ var moves = []move{
 	{4, []string{"reset"}, (*author).reset},
 	{4, []string{"priority"}, (*author).unpin},
 	{6, []string{"limits"}, (*author).limit},
+
+	{40, []string{"copy"}, (*author).publish},
+	{15, []string{"copy"}, (*author).createCopy},
+	{4, []string{"copy"}, (*author).purge},
+	{4, []string{"copy"}, (*author).delete},
+	{4, []string{"copy"}, (*author).thinCopy},
+	{30, []string{"flow-values"}, (*author).flowConsumer},
+	{10, []string{"flow-values"}, (*author).removeConsumer},
 
 	{50, []string{"key"}, (*author).key},
 	{30, []string{"stream-values"}, (*author).streamValues},

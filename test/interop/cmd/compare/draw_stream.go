@@ -28,7 +28,7 @@ func (a *author) create() {
 		a.add("stream", c)
 		return
 	}
-	if a.about("consumer-values", "requests") {
+	if a.about("consumer-values", "flow-values", "requests") {
 		c["retention"] = one(a, "limits", "limits", "interest", "workqueue")
 		a.maybe(c, 30, "consumer_limits", object{"max_ack_pending": one(a, 0, 5, 100), "inactive_threshold": one(a, 0, 60*second, 200*second)})
 		a.maybe(c, 20, "max_consumers", 1, 2)

@@ -52,6 +52,13 @@ func (p *peer) look() (view, error) {
 	if err := p.ask("STREAM.NAMES", nil, &names); err != nil {
 		return nil, err
 	}
+	if slices.Contains(names.Streams, copyName) && slices.Contains(names.Streams, "S") {
+		lag, err := p.awaitCopy()
+		if err != nil {
+			return nil, err
+		}
+		v["lag of "+copyName] = lag
+	}
 	for _, name := range names.Streams {
 		if err := p.lookAtStream(v, name); err != nil {
 			return nil, err
@@ -125,7 +132,7 @@ func (p *peer) lookAtStream(v view, name string) error {
 			lines = append(lines, "has another time than the stream says")
 		}
 	}
-	if name != "T" {
+	if name != "T" && name != copyName {
 		p.seen.stream = held
 	}
 	v["messages of "+name] = strings.Join(lines, "\n")
@@ -173,7 +180,7 @@ func rawHeaderText(header []byte) string {
 	var lines []string
 	for line := range strings.Lines(string(header)) {
 		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "NATS/1.0") && !strings.HasPrefix(line, "Nats-Time-Stamp:") {
-			lines = append(lines, line)
+			lines = append(lines, originIdentity.ReplaceAllString(line, "$1"))
 		}
 	}
 	slices.Sort(lines)
@@ -197,7 +204,7 @@ func (p *peer) lookAtConsumers(v view, stream string) error {
 		}
 		p.seen.timers.add(life.Created, life.Config.Inactive, inactiveLag)
 		// Consumers without a durable name belong to the client library.
-		if name, _ := c.part("config")["durable_name"].(string); name != "" {
+		if name, _ := c.part("config")["durable_name"].(string); name != "" && !copyConsumer.MatchString(name) {
 			v["consumer "+name] = consumerState(c)
 			v["configuration of "+name] = plain(c)
 		}

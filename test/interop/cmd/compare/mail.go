@@ -67,8 +67,11 @@ func (p *peer) listen() error {
 		return func(m *nats.Msg) {
 			p.mail.mu.Lock()
 			defer p.mail.mu.Unlock()
-			// After a restart nats-server may repeat the advisory of a stream's creation.
-			if line := what(m); line != "" && !(strings.Contains(line, ".STREAM.CREATED.") && slices.Contains(p.mail.notices, line)) {
+			// After a restart nats-server may repeat the advisory of a stream's creation, and a copy
+			// may create its next consumer before or after the client has reconnected.
+			line := copyConsumer.ReplaceAllString(what(m), generated)
+			repeats := strings.Contains(line, ".STREAM.CREATED.") || copyConsumer.MatchString(m.Subject)
+			if line != "" && !(repeats && slices.Contains(p.mail.notices, line)) {
 				p.mail.notices = append(p.mail.notices, line)
 			}
 		}

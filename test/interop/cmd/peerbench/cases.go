@@ -68,6 +68,7 @@ func cases() []benchCase {
 		{name: "js-async-always", syncAlways: true, run: benchAsyncPublish},
 		{name: "js-async-default", run: benchAsyncPublish},
 		{name: "js-consume", run: benchConsume},
+		{name: "js-mirror", extra: time.Minute, run: benchMirror},
 		{name: "r3-sync-always", replicated: true, syncAlways: true, run: benchSyncPublish},
 		{name: "r3-async-default", replicated: true, run: benchAsyncPublish},
 		{name: casePublishers, syncAlways: true, extra: 2 * time.Minute, run: benchPublishers},

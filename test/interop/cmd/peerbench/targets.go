@@ -25,6 +25,7 @@ func targets() []target {
 		{name: "js-sync-always", metric: "p99", max: slack},
 		{name: "js-async-default", metric: "rate", min: 1.5},
 		{name: "js-consume", metric: "rate", min: 1.1},
+		{name: "js-mirror", metric: "rate", min: 2},
 		{name: "r3-async-default", metric: "rate", min: 1},
 		{name: "r3-sync-always", metric: "rate", min: 1.7},
 		{name: "js-disk", metric: "disk", max: 1.3},
