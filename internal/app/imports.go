@@ -12,9 +12,9 @@ type importsEdge struct {
 }
 
 // newImports returns the service that keeps the edge's imports. A start with neither a
-// configuration file nor a plan deletes none.
+// configuration file nor a plan deletes none, nor does one with an unreadable plan.
 func (n *Node) newImports(c *config.Config) importsEdge {
-	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: n.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Log: n.Log})}
+	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: n.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil || c.PlanUnknown(), Log: n.Log})}
 }
 
 func (i importsEdge) close() {

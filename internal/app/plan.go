@@ -211,7 +211,7 @@ func (n *Node) rereadStore() error {
 	}
 	next := *cur
 	next.SetJoined(h)
-	if reflect.DeepEqual(next.Exports, cur.Exports) {
+	if reflect.DeepEqual(next.Exports, cur.Exports) && !cur.PlanUnknown() { // see newImports
 		n.conf.Store(&next)
 	} else if err := n.relink(&next); err != nil {
 		return err

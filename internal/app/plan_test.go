@@ -175,6 +175,12 @@ func TestPlanFiles(t *testing.T) {
 	}
 
 	e.write(config.PlanFile, "{")
+	running := e.Config()
+	damaged := e.restart()
+	e.conf.Store(running)
+	if _, err := e.Reload(damaged); err == nil || !strings.Contains(err.Error(), config.PlanFile) {
+		t.Errorf("a reload with a damaged plan: %v", err)
+	}
 	if c := e.restart(); !c.PlanUnknown() || len(c.Warnings) != 1 || e.running() != ":a.>=A" {
 		t.Errorf("with a damaged plan it runs %q, and warns %v", e.running(), c.Warnings)
 	}

@@ -234,6 +234,9 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	if next.HubUnknown != "" && cur.Uplink != nil { // the joined file is unreadable: keep the working link
 		return nil, Exit(ExitConfig, errors.New(next.HubUnknown))
 	}
+	if next.PlanUnknown() && cur.Plan != nil { // without the plan, its imports would be deleted
+		return nil, Exit(ExitConfig, errors.New("cannot read "+config.PlanFile+" in the store: restart the edge, and the hub sends the plan again"))
+	}
 	var refused []*config.Problem
 	relink := false
 	for _, s := range settings {
