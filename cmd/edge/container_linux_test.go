@@ -27,7 +27,7 @@ func TestSignalIntoContainer(t *testing.T) {
 	log := &logBuffer{more: make(chan struct{}, 1)}
 	start := func(apart *syscall.SysProcAttr) (*exec.Cmd, error) {
 		cmd := exec.CommandContext(t.Context(), self, "-c", file)
-		cmd.Args[0] = "edge" // see TestMain
+		cmd.Args[0] = "edge" // TestMain makes the test binary act as the program when it is started under this name
 		cmd.Stderr, cmd.SysProcAttr = log, apart
 		return cmd, cmd.Start()
 	}

@@ -42,7 +42,7 @@ func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 		return "some subjects are not captured: stream " + strings.Join(e.Overlaps, ", ") + " covers only part of them"
 	case e.Active && e.Advice != "":
 		return e.Advice
-	case e.Active: // earlier errors no longer matter
+	case e.Active: // the export is running, so its earlier errors are not shown
 		return "-"
 	case e.Failing:
 		return e.LastError

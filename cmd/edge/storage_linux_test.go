@@ -68,7 +68,7 @@ func runs(t *testing.T) time.Duration {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), self, "--version")
-	cmd.Args[0] = "edge" // see TestMain
+	cmd.Args[0] = "edge" // TestMain makes the test binary act as the program when it is started under this name
 	began := time.Now()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -84,7 +84,7 @@ func startEdge(t *testing.T, store string) (*exec.Cmd, *logBuffer, string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), self, "-js", "-sd", store, "-a", "127.0.0.1", "-p", "-1")
-	cmd.Args[0] = "edge" // see TestMain
+	cmd.Args[0] = "edge" // TestMain makes the test binary act as the program when it is started under this name
 	log := &logBuffer{more: make(chan struct{}, 1)}
 	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {

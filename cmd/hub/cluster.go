@@ -27,7 +27,7 @@ type member struct {
 	app      *app.Node   // nil before Open
 	node     *node.Node  // nil before Open
 	started  atomic.Bool // set once the listeners have their addresses
-	unshare  func()      // ends shareAccounts; nil before Start
+	unshare  func()      // stops the synchronization that shareAccounts has started; nil before Start
 }
 
 // newMember is the hub's [app.Program.Cluster]. A hub with only a gateway is a cluster of one.
@@ -38,7 +38,7 @@ func newMember(c *config.Config) app.Cluster {
 	return &member{interest: mesh.NewInterest()}
 }
 
-// clusterNode returns nil for a single hub.
+// clusterNode returns the hub's cluster node, or nil if the hub is not part of a cluster.
 func clusterNode(n *app.Node) *node.Node {
 	if m, ok := n.Cluster().(*member); ok {
 		return m.node
@@ -56,7 +56,7 @@ func (m *member) Open(n *app.Node) (err error) {
 	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = vfs.OS, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
 	o.Mesh.Interest, o.Mesh.Software = m.interest, app.Version
 	o.Mesh.Find = func(account string) {
-		if nkeys.IsValidPublicAccountKey(account) { // accounts without a public key come from the configuration
+		if nkeys.IsValidPublicAccountKey(account) { // only an operator's accounts are named by a public key; all others come from the configuration
 			n.FindAccount(account)
 		}
 	}

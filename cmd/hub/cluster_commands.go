@@ -110,14 +110,14 @@ func optionalArg(to *string, what string) cobra.PositionalArgs {
 		if len(args) == 0 {
 			return nil
 		}
-		if *to = args[0]; len(args) > 1 || *to == "" { // an unset shell variable must not mean "all"
+		if *to = args[0]; len(args) > 1 || *to == "" { // an empty argument, as from an unset shell variable, is refused so that it does not select everything
 			return app.Exit(app.ExitUsage, fmt.Errorf("%s takes the name of one %s", cmd.CommandPath(), what))
 		}
 		return nil
 	}
 }
 
-// streamFilter selects streams. The zero value selects all, and the meta group.
+// streamFilter selects streams. The zero value selects all streams and the meta group.
 type streamFilter struct {
 	Account string `json:"account,omitempty"`
 	Stream  string `json:"stream,omitempty"`

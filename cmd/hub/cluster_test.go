@@ -112,7 +112,7 @@ func TestHubsOfACluster(t *testing.T) {
 	document(t, sys, "JSZ", `{"leader_only":true}`, `"meta_cluster":{"name":"C","leader":"n\d".*"cluster_size":3`)
 	document(t, sys, "JSZ", `{"tags":["AZ:2"],"streams":true}`, `^{"server":{"name":"n2".*"ha_assets":1.*"name":"S".*"leader":"n\d".*"replicas":\[{.*},{`)
 	document(t, sys, "HEALTHZ", `{"cluster":"C","account":"ONE","stream":"S"}`, `"status":"ok"`)
-	for i, node := range nodes { // a node is listed before its subscriptions have arrived
+	for i, node := range nodes { // wait for each node's subscriptions too, which arrive after the node is listed
 		marker := fmt.Sprint("marker.", i)
 		if _, err := userOf(t, node, "sys").SubscribeSync(marker); err != nil {
 			t.Fatal(err)

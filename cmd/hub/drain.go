@@ -17,7 +17,7 @@ import (
 const doDrain = "drain"
 
 type drainRequest struct {
-	Node string        `json:"node"` // empty: the node that receives the request
+	Node string        `json:"node"` // the node to drain; empty means the node that receives the request
 	Undo bool          `json:"undo"`
 	Wait time.Duration `json:"wait_ns"`
 }
@@ -25,9 +25,9 @@ type drainRequest struct {
 // drainReport names the streams that are still on a draining node.
 type drainReport struct {
 	Node   string   `json:"node"`
-	Moving []string `json:"moving"` // a replica or the leadership is still being moved
-	Kept   []string `json:"kept"`   // no other node can take the replica
-	Needed []string `json:"needed"` // no other node can take the replica, and the stream has no majority without it
+	Moving []string `json:"moving"` // streams whose replica or leadership is still being moved
+	Kept   []string `json:"kept"`   // streams whose replica stays, because no other node can take it
+	Needed []string `json:"needed"` // streams whose replica no other node can take, and that have no majority without it
 }
 
 func drainCommand(f *cli.Flags) *cobra.Command {
@@ -125,7 +125,7 @@ func (r *drainReport) add(g *admin.Group, settled bool) {
 		r.Needed = append(r.Needed, g.Label())
 	case !settled || current <= half:
 		r.Moving = append(r.Moving, g.Label())
-	case g.Name == "": // every node keeps the meta group, and hands over its leadership when it stops
+	case g.Name == "": // the meta group is not listed: every node keeps its replica, and hands over the leadership when it stops
 	case g.Leader == r.Node:
 		r.Moving = append(r.Moving, g.Label())
 	default:

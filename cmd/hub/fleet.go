@@ -41,7 +41,7 @@ func addRefused(r *fleet.Report, refused []fleet.Edge) {
 	slices.SortFunc(refused, func(a, b fleet.Edge) int { return a.Seen.Compare(b.Seen) })
 	most := len(r.Edges) + maxStrangers
 	for _, e := range refused {
-		if named[e.Name] { // it must not affect the health check or the metrics of the known edge with this name
+		if named[e.Name] { // a refused edge must not affect the health check or the metrics of the known edge with the same name
 			e.Name += " (refused)"
 		}
 		switch e.Stranger = true; {
@@ -69,5 +69,5 @@ func writeInvitations(out io.Writer, r *fleet.Report) {
 			fmt.Fprintf(w, "%s\tunused, expired %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.CommandName(config.Hub))
 		}
 	}
-	_ = w.Flush() // earlier writes have already reported a broken output
+	_ = w.Flush() // the error is ignored, because earlier writes to the same output would have reported it
 }

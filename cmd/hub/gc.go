@@ -21,7 +21,8 @@ const (
 	usualGCPercent = 100
 )
 
-// gcPercent returns the collector's target for a live heap that includes the given number of links.
+// gcPercent returns the GOGC percentage for a live heap that includes the state of the given number
+// of edge connections.
 func gcPercent(links int, live uint64) int {
 	share := min(float64(links)*linkHeap/float64(max(live, 1)), 1)
 	return usualGCPercent - int(share*(usualGCPercent-linkGCPercent))
@@ -32,15 +33,17 @@ const (
 	busySeconds      = 5
 )
 
-// pacer gives a busy hub the usual target. With the lower one, the collector would mark all links
-// up to four times as often.
+// pacer chooses the garbage collector's GOGC percentage. A busy hub gets the usual percentage,
+// because with the lowered one the collector would scan all edge connections up to four times as
+// often.
 type pacer struct {
 	links     int
 	allocated uint64
-	load      int // rises each second in which the lowest target would cost a collection, else falls
+	load      int // rises by one in each second that makes enough garbage for a collection at the lowest GOGC percentage, and otherwise falls by one
 }
 
-// next returns the collector's target. It is called once a second, with the total bytes allocated.
+// next returns the GOGC percentage to use. It is called once a second, with the total bytes
+// allocated.
 func (p *pacer) next(links int, live, allocated uint64) int {
 	garbage := float64(allocated-p.allocated) - float64(max(links-p.links, 0))*handshakeGarbage
 	p.links, p.allocated = links, allocated
@@ -77,7 +80,7 @@ func tuneGC(links func() int) (stop func()) {
 			}
 			metrics.Read(heap)
 			if next := p.next(links(), heap[0].Value.Uint64(), heap[1].Value.Uint64()); next != current {
-				debug.SetGCPercent(next) // stops the world
+				debug.SetGCPercent(next) // this call briefly pauses all goroutines
 				current = next
 			}
 		}

@@ -32,7 +32,7 @@ type invitation struct {
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 
-	given rightsFlags // the command line, from which send fills in Rights
+	given rightsFlags // the rights as given on the command line; the method send converts them into Rights
 }
 
 // issued is the response to an invitation request.
@@ -95,7 +95,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	first := rand.N(max(len(nodes), 1))
 	for k, m := range made {
 		urls := out.URLs
-		if len(nodes) > 1 { // an edge links to the first URL that answers, so rotate it to spread edges over the nodes
+		if len(nodes) > 1 { // an edge connects to the first URL that answers, so each token starts with another node's URL to spread the edges
 			urls = beginWith(urls, nodes[(first+k)%len(nodes)])
 		}
 		t := invite.Token{URLs: urls, Pins: e.Pins(), Secret: m.Secret}
@@ -123,7 +123,7 @@ func (e edges) request(i *invitation, name string) (devices.Request, error) {
 	return i.request(name, r), err
 }
 
-// request completes an edge's rights, and returns its request.
+// request completes an edge's rights, and returns the registry's request to invite that edge.
 func (i *invitation) request(name string, r devices.Rights) devices.Request {
 	r.PermitExports()
 	if r.Account == accounts.Global {
@@ -139,7 +139,7 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	checked := 0 // length of the last name whose rights were checked; names of equal length differ only in digits
 	request := func(name string) (devices.Request, error) {
 		r, err := e.request(i, name)
-		err = cmp.Or(err, ctx.Err()) // if the caller has gone, the invitations would only block their names
+		err = cmp.Or(err, ctx.Err()) // stop if the caller has gone: it would never get the invitations, and they would only occupy their names
 		if err == nil && len(name) != checked {
 			err = e.check(name, &r.Rights)
 			checked = len(name)
@@ -207,8 +207,9 @@ func (i *invitation) expandRights(name string) (devices.Rights, error) {
 		r, err := i.Expand(name)
 		return r, app.Exit(app.ExitUsage, err)
 	}
-	// With nothing but exports, {name} is the name itself and not its token. Fleets have streams and
-	// subjects that were named this way.
+	// If the rights have only exports, {name} expands to the edge's name as it is, not to its form
+	// as a subject token. Existing installations have streams and subjects that were named this
+	// way.
 	put := strings.NewReplacer("{name}", name, "{n}", strings.TrimPrefix(name, i.Name+"-"))
 	r := devices.Rights{Account: i.Account, Prefix: put.Replace(i.Prefix)}
 	for _, s := range i.Streams {
@@ -224,7 +225,8 @@ func (i *invitation) expandRights(name string) (devices.Rights, error) {
 	return r, nil
 }
 
-// checkRights returns an error unless an edge can apply the plan.
+// checkRights returns an error unless an edge can apply the plan, which is the configuration that
+// the hub sends to it.
 func checkRights(r *devices.Rights) error {
 	if _, err := config.ParseExports(r.Exports); err != nil {
 		return usage("--export is not valid for an edge: %v", err)
@@ -235,7 +237,7 @@ func checkRights(r *devices.Rights) error {
 		}
 	}
 	timed := *r
-	timed.Changed = time.Unix(0, 1) // the registry adds the time, which counts towards the plan's size
+	timed.Changed = time.Unix(0, 1) // validate with a placeholder time, because the registry adds one later and it counts towards the plan's size
 	return app.Exit(app.ExitUsage, timed.Validate())
 }
 
@@ -356,8 +358,9 @@ func usage(format string, args ...any) error {
 // Names of admin commands.
 const (
 	doInvite = "invite"
-	// doInvitePlan is doInvite with more than exports. A running hub without plans refuses it, instead
-	// of ignoring the rest.
+	// doInvitePlan replaces doInvite for an invitation that has more than exports. A running hub of
+	// an older version refuses the unknown command. Given doInvite, it would silently ignore
+	// everything but the exports.
 	doInvitePlan = "invite-plan"
 	doRevoke     = "revoke"
 )

@@ -105,7 +105,7 @@ func (e edges) Close(ctx context.Context) error {
 	e.unwatch()
 	e.untune()
 	return app.CloseWithin(ctx, "link to the edges", func() error {
-		e.scope.Close() // close it while the edges are still connected, so that the next start expects them back
+		e.scope.Close() // save the edges' state while they are still connected, so that the next start expects them to reconnect
 		defer e.invited.Close()
 		return e.Hub.Close()
 	})

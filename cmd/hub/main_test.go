@@ -133,7 +133,7 @@ func clientDo(url, verb, name string, args []string) error {
 		})
 	case "key":
 		var kv jetstream.KeyValue
-		err := insist(ctx, func(ctx context.Context) (err error) { // the bucket is created when the first edge links
+		err := insist(ctx, func(ctx context.Context) (err error) { // retry, because the bucket is created only when the first edge connects
 			kv, err = js.KeyValue(ctx, hubedges.Bucket)
 			return err
 		})
@@ -156,7 +156,8 @@ func clientDo(url, verb, name string, args []string) error {
 			}
 		}
 	case "await":
-		// A consumer could signal each message, but would change the stream under test.
+		// Poll the stream. A consumer could signal each message, but would change the stream under
+		// test.
 		return insist(ctx, func(ctx context.Context) error {
 			got, err := messages(ctx, js, name)
 			if err != nil || !slices.Equal(got, args) {

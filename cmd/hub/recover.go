@@ -71,7 +71,7 @@ func (req *recoverRequest) report(out io.Writer, list []recovery) (err error) {
 		case req.Force:
 			fmt.Fprintf(out, "%s: continues from this node's replica\n", r.Label)
 		default:
-			at := "" // the index of an unlisted replica is unknown
+			at := "" // stays empty for a replica that the cluster does not list, because its log index is unknown
 			if r.Index > 0 {
 				at = fmt.Sprint(", at index ", r.Index)
 			}
@@ -97,12 +97,13 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
 			return list, nil
 		}
-		now = m.survey(ctx) // applying the rest of the meta log may have changed streams
+		now = m.survey(ctx) // survey again, because the recovery has applied the rest of the meta log, which may have changed streams
 	}
 	groups, unlisted := req.of(now)
 	groups = slices.DeleteFunc(groups, func(g admin.Group) bool { return g.Name == "" || !stranded(&g) })
 	if len(groups) == 0 && req.Stream != "" && (req.Force || unlisted != nil) {
-		// A restored node may have a replica that the cluster does not list.
+		// Try the stream although the cluster does not list it: a node restored from a backup may
+		// still have a replica.
 		groups = []admin.Group{{Account: req.Account, Name: req.Stream}}
 	}
 	// Each recovery first waits for an election, so they run concurrently.
@@ -142,7 +143,8 @@ func (m *member) stores(f streamFilter) bool {
 // stranded reports whether a group has no leader and cannot elect one.
 func stranded(g *admin.Group) bool { return g.Leader == "" && !g.HasQuorum() }
 
-// planRecovery refuses to continue a stream from a node's replica if a better one may be reachable.
+// planRecovery decides whether a group can be recovered from a node's replica. It refuses if a
+// better replica may be reachable.
 func planRecovery(g *admin.Group, node string) recovery {
 	r := recovery{Label: g.Label()}
 	own := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Node == node })

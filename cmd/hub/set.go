@@ -15,7 +15,8 @@ import (
 	"petiole/internal/plan"
 )
 
-// doSet is the admin command that changes plans. It takes a setRequest, and returns a list of setResult.
+// doSet is the admin command that changes the configuration (plan) and the rights of invited edges.
+// It takes a setRequest, and returns a list of setResult.
 const doSet = "set"
 
 type setRequest struct {

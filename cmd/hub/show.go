@@ -39,7 +39,7 @@ be a device key, where several edges have one name.`,
 				name = r.Edges[0].Name
 			}
 			var view *planView
-			if err := f.Do(cmd, doPlan, name, &view); err != nil && app.ExitCode(err) != app.ExitUnavailable { // the running hub may be older
+			if err := f.Do(cmd, doPlan, name, &view); err != nil && app.ExitCode(err) != app.ExitUnavailable { // ExitUnavailable is tolerated, because the running hub may be an older version without this command
 				return err
 			}
 			list := make([]shownEdge, len(r.Edges))
@@ -48,7 +48,7 @@ be a device key, where several edges have one name.`,
 					list[i].Invited, view = view, nil
 				}
 			}
-			if view != nil && (view.Name == args[0] || len(list) == 0) { // it has not linked yet
+			if view != nil && (view.Name == args[0] || len(list) == 0) { // the edge is invited but has never connected, so the report lacks it
 				list = append(list, shownEdge{Edge: fleet.Edge{Name: view.Name, ID: view.Key, Account: view.Account, Exports: []fleet.Export{}}, Invited: view})
 			}
 			switch {
@@ -70,7 +70,8 @@ type shownEdge struct {
 	Invited *planView `json:"invited,omitempty"`
 }
 
-// writeLedgers prints the plans and ledgers of edges.
+// writeLedgers prints each edge's plan (its configuration from the hub) and the ledgers (message
+// counts) of its exports.
 func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 	var text strings.Builder
 	for i := range list {

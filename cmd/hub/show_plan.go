@@ -18,7 +18,7 @@ const doPlan = "edge-plan"
 // planView describes what the hub has set for an invited edge.
 type planView struct {
 	devices.Target
-	Domain string `json:"domain"` // its JetStream domain at the hub, which it serves only with manage
+	Domain string `json:"domain"` // the edge's JetStream domain at the hub; the edge answers API requests there only if its plan has the manage option
 }
 
 // planOf returns the plan of the named edge, or nil if it is not invited.
@@ -30,7 +30,8 @@ func (e edges) planOf(name string) *planView {
 	return &planView{Target: t, Domain: plan.Token(name)}
 }
 
-// markPending marks the edges whose last response concerns an earlier plan.
+// markPending marks the edges that have not yet responded to the latest version of their plan, the
+// configuration from the hub.
 func (e edges) markPending(r *fleet.Report) {
 	for i := range r.Edges {
 		edge := &r.Edges[i]

@@ -42,7 +42,8 @@ func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	return nil
 }
 
-// writeEdge prints an edge, with a line for each export and live entry.
+// writeEdge prints an edge, with a line for each export and for each entry of live (forwarded, not
+// stored) subjects.
 func writeEdge(w io.Writer, now time.Time, e *fleet.Edge) {
 	exports := make([]string, 0, max(len(e.Exports), 1))
 	for i := range e.Exports {
@@ -129,7 +130,8 @@ func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
 	return strings.Join([]string{name, behind, oldest, rate, left, lost}, "\t")
 }
 
-// liveCells is exportCells for a live entry. Its losses are the dropped messages.
+// liveCells returns the table cells for an entry of live (forwarded, not stored) subjects. The
+// column of losses shows its dropped messages.
 func liveCells(l *fleet.Live) string {
 	name, behind, lost := "live "+l.Label(), "-", "-"
 	if l.Refused != "" {

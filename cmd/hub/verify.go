@@ -157,7 +157,8 @@ func (m *member) verify(ctx context.Context, req verifyRequest) ([]comparison, e
 	}
 }
 
-// compare compares a group's replicas. It reads a busy stream again at an agreed index.
+// compare compares the digests of a group's replicas. If they were taken at different log indexes,
+// it takes them again at one agreed index.
 func (m *member) compare(ctx context.Context, g *admin.Group) comparison {
 	c := comparison{Account: g.Account, Stream: g.Name, Replicas: []digest{}}
 	account := g.Account
@@ -205,7 +206,7 @@ func judge(g *admin.Group, digests []cluster.Digest) (verdict, string) {
 			return unproven, fmt.Sprintf("the replica on node %s is %s", r.Node, r.State)
 		case r.Learner:
 			return unproven, fmt.Sprintf("the replica on node %s does not vote yet", r.Node)
-		case len(g.Replicas) == 1: // nothing to compare with
+		case len(g.Replicas) == 1: // a single replica has no other replica to be compared with
 		case !slices.ContainsFunc(digests, func(d cluster.Digest) bool { return d.Node == r.Node }):
 			return unproven, fmt.Sprintf("node %s has sent no digest", r.Node)
 		}

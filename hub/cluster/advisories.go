@@ -17,7 +17,7 @@ const quorumLostAfter = 10 * time.Second
 // advisor publishes advisories. It has its own goroutine, because a stream may capture them.
 type advisor struct {
 	n     *Node
-	lead  leaderClaim  // the meta leader's claim at the last check
+	lead  leaderClaim  // the node's claim to lead the meta group, as seen at the last check
 	nodes []*meta.Node // the members at the last check
 }
 
@@ -33,7 +33,7 @@ func (a *advisor) work() {
 		if s == nil || n.leaderOf(s) != "" {
 			continue
 		}
-		// Only the first connected replica publishes the advisory.
+		// Only the first connected replica publishes the advisory, so that clients get it once.
 		if i := slices.IndexFunc(s.Replicas, func(r meta.Replica) bool { return n.dir.contact(r.Node).Number == r.ID.Node() }); i >= 0 && s.Replicas[i].Node == n.o.Name {
 			a.streamEvent(k, "")
 		}

@@ -23,10 +23,10 @@ func (w *metaController) work() {
 	if replica == nil || n.machine.term.Load() == 0 {
 		return
 	}
-	s, st := n.State(), replica.Status() // a leader's state is never stale
+	s, st := n.State(), replica.Status() // this node is the meta leader, so its meta state is up to date
 	want := s.Voters(replica.id)
 	if !slices.Contains(want, replica.Self()) && !n.removed() {
-		return // this node must be admitted first
+		return // leave the group's members unchanged until the meta state lists this node's own replica
 	}
 	if !reached(st, want) {
 		replica.SetMembers(want)
@@ -42,7 +42,7 @@ func (w *metaController) work() {
 			return
 		}
 	}
-	v, upgraded := n.view(), n.commonVersion() > s.Version // any command raises the version
+	v, upgraded := n.view(), n.commonVersion() > s.Version // upgraded: all nodes support a higher protocol version, and committing any command switches the cluster to it
 	if !upgraded && s == w.state && slices.Equal(v.Online, w.online) {
 		return
 	}

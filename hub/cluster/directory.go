@@ -16,12 +16,13 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// journalSize is how many changes a polling node may miss before it is sent all leader claims
-// again.
+// journalSize is how many recent changes of leadership a node remembers. A polling node that has
+// missed more gets the complete list of the groups that this node leads.
 const journalSize = 4096
 
-// leaderClaim is a node's claim to lead a stream or the meta group. For a local stream, Group is
-// the stream's family (see [meta.FamilyOf]). The zero value means no claim.
+// leaderClaim is a node's announcement that it leads a stream or the meta group. An unreplicated
+// (local) stream has no Raft group, so its Group is the ID that [meta.FamilyOf] derives from its
+// UID. The zero value means that the node does not lead.
 type leaderClaim struct {
 	Group group.ID
 	Term  uint64
@@ -37,7 +38,7 @@ type accountUsage = tenant.Usage
 // peerState holds everything that a node has reported since it connected.
 type peerState struct {
 	contact
-	leads  map[group.ID]leaderClaim // by stream or meta group; the key is a [meta.Family]
+	leads  map[group.ID]leaderClaim // the streams and the meta group that the node leads, by [meta.Family] of their group ID
 	usage  map[string]accountUsage  // by account; the map is replaced, never modified
 	cancel context.CancelFunc
 }
@@ -52,8 +53,9 @@ type directory struct {
 	self   *peerState
 	peers  []*peerState // sorted by name; includes self
 	closed bool
-	// seq counts this node's changes. journal holds one item for each recent change: the family
-	// whose claim changed, or 0 for any other change.
+	// seq counts the changes that this node reports to other nodes. journal has one item for each
+	// recent change: the [meta.Family] of the group whose leadership changed, or 0 for any other
+	// change.
 	seq     uint64
 	journal []group.ID
 	fresh   chan struct{} // closed and replaced when seq increases
@@ -109,7 +111,7 @@ func (d *directory) remove(name string) {
 }
 
 // review runs [checkPeer] on all nodes again, and determines the meta leader. It returns the nodes
-// that have a new objection, and the numbers of the nodes that no longer get Raft messages.
+// that are refused for a new reason, and the numbers of the nodes that no longer get Raft messages.
 func (d *directory) review(state func() *meta.State, voting []group.NodeID) (refused []contact, down []group.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -141,7 +143,7 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 	if name != d.metaLeader && !d.closed {
 		d.cancelLeaderCtx()
 		d.metaLeader = name
-		for _, l := range d.peers { // restart the grace periods: the nodes may have been waiting for a leader
+		for _, l := range d.peers { // give each node a new grace period to become ready, because it may have been waiting for a meta leader
 			l.changed = time.Now()
 		}
 		d.leaderCtx, d.cancelLeaderCtx = context.WithCancel(context.Background())
@@ -201,8 +203,9 @@ func (d *directory) meta() (string, context.Context) {
 	return d.metaLeader, d.leaderCtx
 }
 
-// leader returns the node that leads a stream or the meta group, or "". family is its
-// [meta.Family]. If several nodes claim to lead, the newest group wins, and then the highest term.
+// leader returns the node that leads a stream or the meta group, or "". family is [meta.Family] of
+// the group's ID, which stays the same across recoveries. If several nodes claim to lead, the
+// newest group wins, and then the highest term.
 func (d *directory) leader(family group.ID) (string, leaderClaim) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -236,7 +239,8 @@ func (l *peerState) setInfo(c nodeInfo) (changed bool) {
 	return changed
 }
 
-// claim sets this node's claim in a family, and reports whether it changed.
+// claim records whether this node leads the stream or meta group that family identifies, and
+// reports whether that changed.
 func (d *directory) claim(family group.ID, l leaderClaim) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

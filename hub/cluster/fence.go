@@ -7,13 +7,14 @@ import (
 	"petiole/hub/meta"
 )
 
-// fence keeps a stale copy from serving, and announces a local stream that may serve. A stale copy
-// would acknowledge messages whenever the real stream has no leader, and those messages would be
-// overwritten later. fence changes no files, so it may act on an outdated meta state.
+// fence keeps an outdated copy of a stream from answering clients, and announces a valid
+// unreplicated stream as led by this node. An outdated copy would acknowledge messages whenever the
+// real stream has no leader, and those messages would be overwritten later. fence changes no files,
+// so it may act on an outdated meta state.
 func (r *reconciler) fence(s *observation) error {
 	switch {
 	case s.tombstone != nil && s.tombstone.UID == s.uid && s.me != nil:
-		return nil // bury notifies the clients of the deletion
+		return nil // the copy is about to be removed by bury, which notifies the clients of the deletion
 	case s.kind == replicated:
 		r.fenceReplica(s)
 		return nil
@@ -38,8 +39,8 @@ func (r *reconciler) fence(s *observation) error {
 }
 
 // fenceReplica stops a replica if this node was removed, or if a recovery has superseded the
-// replica's group. Any other replica leaves standby once the node knows that the stream is not
-// deleted.
+// replica's group. Any other replica is allowed to serve clients once the node knows that the
+// stream is not deleted.
 func (r *reconciler) fenceReplica(s *observation) {
 	h := s.copy
 	superseded := s.stream != nil && s.stream.UID == s.uid && h.id < s.stream.Group

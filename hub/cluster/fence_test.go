@@ -99,7 +99,8 @@ func TestFenceRestoredCopy(t *testing.T) {
 	})
 }
 
-// A new node brings newer streams with the same names, whose claims would win without the fence.
+// A new node brings newer streams with the names of existing ones. They would get the clients'
+// messages if the node did not suspend them.
 func TestFenceNamesakes(t *testing.T) {
 	run(t, 2, func(i int, c *nodetest.Config) {
 		if i == 2 {
@@ -174,8 +175,8 @@ type shrinkingDisk struct {
 
 func (d shrinkingDisk) Free(string) (int64, error) { return d.free.Load(), nil }
 
-// The stream must keep serving, because its owner may have to purge it to make space for its
-// replication.
+// A stream that waits for disk space to become replicated must keep serving, because its owner may
+// have to purge it to make that space.
 func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
 	long(t)
 	var free atomic.Int64
@@ -187,7 +188,7 @@ func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
 	}, func(r *rig) {
 		r.create("M", 1, inMemory, on("n1"))
 		free.Store(1 << 20)
-		r.update("M", 2, inMemory) // stays pending
+		r.update("M", 2, inMemory) // the change stays pending, because there is no space for the replication
 		r.troubled(0, "stream M on node n1", "insufficient")
 		_, err := r.first().AwaitLeader(r.ctx, global, "M")
 		r.must(err)
@@ -256,7 +257,7 @@ func TestStartingNodeWaitsForTheMetaLeader(t *testing.T) {
 		r.create("KEPT", 1, on("n2"))
 		r.create("LOCAL", 1, on("n2"))
 		r.create("MOVED", 1, on("n1"))
-		r.must(r.update("MOVED", 1, on("n2"))) // a group of one, which elects itself
+		r.must(r.update("MOVED", 1, on("n2"))) // moving the stream makes it a Raft group of one replica, which elects itself
 		r.converged("MOVED", 1, 1)
 		r.healthy()
 		r.Kill(2)

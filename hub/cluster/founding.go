@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// foundingGrace is how long a sole founder waits for other nodes. It covers several of the mesh's
-// reconnect attempts.
+// foundingGrace is how long a node that is the only configured founder waits for other nodes before
+// it founds a new cluster. It covers several reconnect attempts of those nodes.
 const foundingGrace = time.Second
 
-// MeshStarted starts the founding grace period, because other nodes can connect from now on. There
-// is no such period if the mesh does not listen.
+// MeshStarted starts the wait of foundingGrace, because other nodes can connect from now on. The
+// node does not wait if it has no listener for routes.
 func (n *Node) MeshStarted() {
 	end := time.Now()
 	if n.net.mesh.Load().Addr() != nil {
@@ -22,8 +22,8 @@ func (n *Node) MeshStarted() {
 	n.changes.raise()
 }
 
-// inFoundingGrace reports whether a sole founder must still wait before it founds a cluster. Its
-// disk may be a replacement in an existing cluster. Without another founder, it can learn that only
+// inFoundingGrace reports whether the only founder must still wait before it founds a cluster. The
+// node may belong to an existing cluster and merely have a new, empty disk. It can learn that only
 // from members that connect to it.
 func (n *Node) inFoundingGrace() bool {
 	witness := func(name string) bool { return name != n.o.Name && n.dir.contact(name).trusted() }
@@ -79,8 +79,8 @@ func foundingObstacle(self string, contacts []contact) string {
 		}
 	}
 	for _, c := range contacts {
-		// Node c cannot found a cluster if one of its founders is also ours, or has a different
-		// list.
+		// Node c cannot found a cluster of its own if one of its founders is also a founder of this
+		// node, or has a different list of founders.
 		dissents := func(name string) bool {
 			list := byName[name].Founders
 			return slices.Contains(founders, name) || len(list) > 0 && !slices.Equal(list, c.Founders)

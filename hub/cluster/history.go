@@ -20,7 +20,8 @@ import (
 const (
 	historyFile = "history"
 	maxRuns     = 256
-	// positionDelay is how long a new log position may stay unsaved. A new run is saved at once.
+	// positionDelay is how long another node's new log position may stay unsaved. The news that a
+	// node has restarted is saved at once.
 	positionDelay = 5 * time.Second
 )
 
@@ -35,14 +36,16 @@ type run struct {
 
 // runs is the content of the history file.
 type runs struct {
-	// Since is the oldest boot that this history covers. Evidence about earlier boots is ignored.
+	// Since is the oldest boot counter that this history covers. What other nodes remember of
+	// earlier boots is ignored.
 	Since uint64
-	Own   []run          // this node's runs, ascending; Synced is where each ended
-	Seen  map[string]run // the latest runs of other nodes, by identity
+	Own   []run          // each period from a start to a stop of this node, oldest first; Synced is the log position at its end
+	Seen  map[string]run // the latest boot counter and log position that each other node has reported, by identity
 }
 
-// rollbackEvidence compares the run that another node has recorded for this node with the local
-// history. It describes the mismatch if that proves a rollback, and otherwise returns "".
+// rollbackEvidence compares the boot counter and log position that another node remembers of this
+// node with the local history. It describes the mismatch if that proves that this node's disk went
+// back to an older state. Otherwise it returns "".
 func (r *runs) rollbackEvidence(seen run) string {
 	i, found := slices.BinarySearchFunc(r.Own, seen.Boot, func(own run, boot uint64) int { return cmp.Compare(own.Boot, boot) })
 	switch {
@@ -55,8 +58,8 @@ func (r *runs) rollbackEvidence(seen run) string {
 	return ""
 }
 
-// begin adds a run whose boot counter is above floor and above all earlier runs. If reset is true,
-// it drops the earlier runs.
+// begin records a new start of this node, with a boot counter above floor and above all earlier
+// ones. If reset is true, it forgets the earlier starts.
 func (r *runs) begin(floor, synced uint64, reset bool) {
 	if len(r.Own) > 0 {
 		floor = max(floor, r.current().Boot)
@@ -75,8 +78,8 @@ func (r *runs) begin(floor, synced uint64, reset bool) {
 func (r *runs) current() *run { return &r.Own[len(r.Own)-1] }
 
 // history detects that a node has restarted with less data than it had synced, for example from a
-// snapshot of a virtual machine. Each node sends its run and log position to the other nodes, which
-// save them. They send them back in their next greeting, before any Raft message.
+// snapshot of a virtual machine. Each node sends its boot counter and log position to the other
+// nodes, which save them. They send them back when they next connect, before any Raft message.
 type history struct {
 	n      *Node
 	disk   files
@@ -93,7 +96,8 @@ type history struct {
 	announced uint64
 }
 
-// openHistory reads the history and begins a new run. It must be called before any replica starts.
+// openHistory reads the history file and records this start of the node. It must be called before
+// any replica starts.
 func openHistory(n *Node, disk files) (*history, error) {
 	h := &history{n: n, disk: disk, urgent: lifecycle.NewSignal(), changing: make(chan struct{}, 1)}
 	found := n.host.Found()
@@ -122,13 +126,13 @@ func openHistory(n *Node, disk files) (*history, error) {
 	return h, nil
 }
 
-// clockBoot returns a boot counter from the clock. If the clock is right, it is above the boots
-// that a restored store has lost. Otherwise the first node that remembers such a boot causes one
-// needless rollback.
+// clockBoot derives a boot counter from the clock. If the clock is right, the counter is above
+// those that a restored store has forgotten. Otherwise the first node that remembers a higher
+// counter makes this node treat its disk as rolled back once more, needlessly.
 func clockBoot() uint64 { return uint64(max(time.Now().UnixNano(), 0)) }
 
-// markAllLost marks all replicas as lost. The caller holds changing, or no other goroutine runs
-// yet.
+// markAllLost marks all replicas as lost. The caller holds the lock h.changing, unless no other
+// goroutine runs yet.
 func (h *history) markAllLost(evidence string) {
 	h.n.log.Error("this node's store has gone back in time, as after the snapshot of a virtual machine, and counts as restored from a backup. "+
 		"Its replicas are copied again; its unreplicated streams may lack messages", "evidence", evidence)
@@ -138,15 +142,16 @@ func (h *history) markAllLost(evidence string) {
 	}
 }
 
-// seen returns the runs that this node has recorded for the other nodes.
+// seen returns the latest boot counter and log position of each other node.
 func (h *history) seen() map[string]run {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return maps.Clone(h.runs.Seen)
 }
 
-// check compares the history with the run that a connecting node has recorded for this node. The
-// mesh waits for check, so it touches the disk only if it finds a rollback.
+// check detects a rollback of this node's disk from the boot counter and log position that a
+// connecting node remembers. The new connection waits for check, so check touches the disk only if
+// it finds a rollback.
 func (h *history) check(name string, seen run) {
 	find := func() string {
 		h.mu.Lock()
@@ -172,10 +177,10 @@ func (h *history) rolledBack(evidence string) {
 }
 
 // markRolledBack treats the running node as restored from a backup, and restarts the history with a
-// boot counter above floor. The caller holds changing.
+// boot counter above floor. The caller holds the lock h.changing.
 func (h *history) markRolledBack(evidence string, floor uint64) {
 	h.mu.Lock()
-	h.announced = 0 // other nodes must keep their evidence until the rollback is recorded durably
+	h.announced = 0 // announce no boot counter until the rollback is on disk, so that other nodes keep the old one that proves it
 	h.mu.Unlock()
 	h.n.member.forget()
 	h.markAllLost(evidence)
@@ -185,13 +190,15 @@ func (h *history) markRolledBack(evidence string, floor uint64) {
 	h.urgent.Wake()
 }
 
-// runReport is the message in which a node sends its run to the other nodes.
+// runReport is the message in which a node sends its boot counter and log position to the other
+// nodes.
 type runReport struct {
 	Identity string
 	run
 }
 
-// announce sends this node's run to another node whenever it has changed, until ctx ends.
+// announce sends this node's boot counter and log position to another node whenever they have
+// changed, until ctx ends.
 func (h *history) announce(ctx context.Context, to string) {
 	var sent run
 	for pause := retryPause; ; pause = min(2*pause, tick) {

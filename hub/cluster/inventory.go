@@ -14,20 +14,20 @@ import (
 // localCopy describes what this node stores under one stream name. The zero value means nothing.
 type localCopy struct {
 	family  group.ID
-	local   bool // it is a local stream, and serves clients
+	local   bool // the copy is an unreplicated stream that serves clients
 	machine *jetstream.Replicated
-	group   *group.Group // the Raft replica that drives the machine, or nil
-	id      group.ID     // the ID of group
-	// burying is the tombstone of a removal that has begun. The removal must finish even if the
-	// tombstone is withdrawn.
+	group   *group.Group // the Raft replica that drives the stream's state machine, or nil
+	id      group.ID     // the Raft group ID of the field group
+	// burying is set once the node has begun to remove this copy, and holds the order (tombstone)
+	// to do so. The removal must finish even if the meta state withdraws the order.
 	burying *meta.Tombstone
 
 	since     time.Time // when this node began to lead
-	confirmed uint64    // the term in which the meta state was last refreshed
+	confirmed uint64    // the stream's Raft term in which this node, as its leader, last caught up with the meta state
 	salvaged  time.Time
-	fenced    bool   // the local stream is suspended, or the Raft replica is stopped
-	standby   bool   // the Raft replica may not serve yet
-	conflict  bool   // the cluster has refused to adopt the local stream
+	fenced    bool   // the copy may be outdated, so the unreplicated stream is suspended or the Raft replica is stopped
+	standby   bool   // the Raft replica may vote, but may not serve clients yet
+	conflict  bool   // the cluster has refused to add this unreplicated stream to the meta state
 	trouble   string // cause and remedy of the current problem, or ""
 }
 
@@ -38,8 +38,8 @@ type inventory struct {
 
 	mu     sync.Mutex
 	copies map[meta.Key]localCopy
-	keys   map[group.ID]meta.Key   // by family
-	logs   map[group.ID][]group.ID // by family, ascending
+	keys   map[group.ID]meta.Key   // stream names, by [meta.Family] of the stream's group ID
+	logs   map[group.ID][]group.ID // the IDs of each stream's Raft logs in ascending order, by [meta.Family]
 	// For advisories: the streams that this node has begun to lead, and the time since which each
 	// leaderless stream has had no leader.
 	elected    map[meta.Key]bool
@@ -65,7 +65,8 @@ func (v *inventory) all() map[meta.Key]localCopy {
 	return maps.Clone(v.copies)
 }
 
-// of returns the copies of one family, or all copies for [allFamilies].
+// of returns this node's copies of the stream that family identifies (see [meta.Family]), or of all
+// streams for [allFamilies].
 func (v *inventory) of(family group.ID) []localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -85,7 +86,8 @@ func (v *inventory) keyOf(id group.ID) (meta.Key, bool) {
 	return k, ok
 }
 
-// edit changes a copy, and updates the node's leader claim for it.
+// edit changes the record of a stream's copy, and updates the announcement of whether this node
+// leads the stream.
 func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -140,7 +142,7 @@ func (v *inventory) takeEvents(d time.Duration) (elected, leaderless []meta.Key)
 	return elected, leaderless
 }
 
-// addLog records that the host may have a log with this ID.
+// addLog records that this node may have a Raft log with this group ID.
 func (v *inventory) addLog(id group.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -25,7 +25,7 @@ func (n *Node) Leader(account, name string) (node string, exists bool) {
 func (n *Node) leaderOf(s *meta.Stream) string {
 	node, claim := n.dir.leader(meta.FamilyOf(s.UID))
 	if local := claim.Term == 0; local && !origin(s, node) || !local && claim.Group < s.Group {
-		return "" // the claim is from a group that a recovery has superseded, or from a stale local copy
+		return "" // ignore the claimed leadership: it is from a group that a recovery has superseded, or from an outdated unreplicated copy
 	}
 	return node
 }
@@ -159,7 +159,7 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	}
 	var to []group.ReplicaID
 	var st group.Status
-	n.awaitFor(ctx, bestEffortWait, func() bool { // a new leader has had no responses from its followers yet
+	n.awaitFor(ctx, bestEffortWait, func() bool { // wait briefly for a successor, because a new leader has had no responses from its followers yet
 		st = g.Status()
 		to = successors(state, st, want, p)
 		return len(to) > 0 || !st.Serving

@@ -34,7 +34,8 @@ type machine struct {
 	writing      chan struct{} // a lock for the file
 }
 
-// outcome is the tag of a proposal. It is closed without a value if the proposal is lost.
+// outcome receives the result of a proposed command, and is passed to the log as the proposal's
+// tag. It is closed without a value if the proposal is lost.
 type outcome chan metaResponse
 
 func newMachine(disk files, version int, onChange func([]meta.Key, bool)) *machine {
@@ -146,7 +147,7 @@ func (m *machine) autosave(ctx context.Context) {
 			return
 		}
 		start := time.Now()
-		_ = m.Save() // an I/O error stops the node; on a full disk the log keeps the entries
+		_ = m.Save() // the error is ignored: an I/O error stops the node anyway, and on a full disk the Raft log keeps the unsaved entries
 		delay = max(saveDelay, 20*time.Since(start))
 	}
 }

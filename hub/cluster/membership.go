@@ -22,9 +22,9 @@ const gracePeriod = 3 * time.Second
 type metaReplica struct {
 	*group.Group
 	id     group.ID
-	joined bool // it joined the group in this run
-	// current means that the meta state has caught up with a leader in this run. Until then it may
-	// be older than a state that the node has already acted on.
+	joined bool // the replica has joined the group since the process started
+	// current means that the meta state has caught up with a leader since the process started.
+	// Until then it may be older than a state that the node has already acted on.
 	current atomic.Bool
 }
 
@@ -38,20 +38,21 @@ type membership struct {
 	// restored means that the node has no intact meta replica from before (after a restore, for
 	// example), and has not caught up yet.
 	restored atomic.Bool
-	// stateUsable means that the node has caught up in this run, or has given up waiting for a meta
-	// leader. Until then it serves no stream, because its saved state may list a deleted stream.
+	// stateUsable means that the node has caught up since it started, or has given up waiting for a
+	// meta leader. Until then it serves no stream, because its saved state may list a deleted
+	// stream.
 	stateUsable atomic.Bool
 	advice      atomic.Pointer[string] // the remedy for a missing meta leader; nil if unknown
 	// arrival is the meta state at the time when the node last caught up. A stream that it does not
 	// list on this node was placed here later.
 	arrival atomic.Pointer[meta.State]
-	// expelled means that the node has learned of its removal in this run. It then serves no
-	// streams.
+	// expelled means that the node has learned, since it started, that the cluster has removed it.
+	// It then serves no streams.
 	expelled atomic.Bool
 
 	busy     chan struct{} // a lock for the fields below and for replacing the replica
 	id       identity
-	admitted uint64    // the log index of the replica's admission in this run, or 0
+	admitted uint64    // the log index at which the meta leader admitted the replica; 0 if that has not happened since the process started
 	heard    time.Time // when the replica last had a leader, or was admitted
 	waiting  time.Time // when the node began to wait for a meta leader
 	since    time.Time // when the problem began; zero once it is logged
@@ -164,15 +165,15 @@ func (m *membership) forget() {
 // gracePeriod. A full disk counts like a missing leader: the node may be unable to follow, and its
 // streams must serve so that they can be purged.
 func (m *membership) awaitLeader(found bool) {
-	if found && !m.n.host.Health().Full || m.n.graceEnd.Load() == nil { // the mesh has not started
+	if found && !m.n.host.Health().Full || m.n.graceEnd.Load() == nil { // graceEnd is nil until the mesh has started; no leader can be found before that, so the wait does not count
 		m.waiting = time.Now()
 	} else if time.Since(m.waiting) >= gracePeriod && !m.stateUsable.Swap(true) {
 		m.n.local.markAll()
 	}
 }
 
-// expel fences all streams of a removed node. It ignores the view of nodes from before a recovery
-// of the meta group.
+// expel stops all streams from serving if the cluster has removed this node. It does not believe
+// nodes that have missed a recovery of the meta group.
 func (m *membership) expel() {
 	if n := m.n; n.removedSince(n.dir.own().Group) && !m.expelled.Swap(true) {
 		n.local.markAll()
@@ -219,7 +220,7 @@ func (m *membership) advance() error {
 		return errDiverged
 	case !usable:
 		return cmp.Or(m.admit(n.dir.newest(), group.NewReplicaID(m.id.Number)), errCatchingUp)
-	case m.admitted == 0 || time.Since(m.heard) > gracePeriod: // the group may have dropped the replica
+	case m.admitted == 0 || time.Since(m.heard) > gracePeriod: // ask for admission again, because the meta group may have dropped this replica
 		return cmp.Or(m.admit(s.id, s.Self()), errCatchingUp)
 	case st.Damaged || n.State().Index < m.admitted:
 		return errCatchingUp

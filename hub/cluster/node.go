@@ -38,7 +38,8 @@ type Options struct {
 	Dir     string // STORE/cluster
 	Name    string // the server name
 	Cluster string
-	// Nodes names the founders. By default they are the nodes that the routes reach.
+	// Nodes names the founders: the nodes that must all be connected to form a new cluster. By
+	// default they are the nodes that the routes reach.
 	Nodes []string
 	Tags  []string
 	// UniqueTag is a prefix. The nodes of a stream need different tags that begin with it.
@@ -74,7 +75,7 @@ type Node struct {
 	history *history
 
 	started   time.Time
-	opened    atomic.Bool               // the fields above are set
+	opened    atomic.Bool               // true once Open has set the fields above
 	graceEnd  atomic.Pointer[time.Time] // see inFoundingGrace
 	ready     chan struct{}
 	markReady func()
@@ -125,7 +126,7 @@ func (n *Node) openStore(disk files) error {
 		return err
 	}
 	if id.Cluster == "" {
-		err = disk.remove(stateFile) // it belongs to an earlier identity
+		err = disk.remove(stateFile) // the node belongs to no cluster, so any saved meta state is left over from an earlier identity
 	} else {
 		err = n.machine.load(n.log)
 	}
@@ -204,7 +205,7 @@ func (n *Node) Close() error {
 	if err == nil {
 		n.history.save()
 		if err = n.machine.Save(); vfs.IsNoSpace(err) {
-			return nil // the log still has the unsaved entries
+			return nil // a full disk is no error here, because the Raft log still has the unsaved entries
 		}
 	}
 	return err
@@ -251,7 +252,8 @@ func (n *Node) Put(ctx context.Context, changes ...meta.Change) error {
 	return err
 }
 
-// stateChanged is the machine's callback. If all is true, any stream may have changed.
+// stateChanged is called when the meta state has changed for the given streams. If all is true, any
+// stream may have changed.
 func (n *Node) stateChanged(keys []meta.Key, all bool) {
 	if all {
 		n.local.markAll()
@@ -262,7 +264,7 @@ func (n *Node) stateChanged(keys []meta.Key, all bool) {
 
 func (n *Node) groupChanged(id group.ID) {
 	switch {
-	case !n.opened.Load(): // Start will check all groups
+	case !n.opened.Load(): // the node is still opening; ignore the change, because Start checks all groups
 	case meta.Family(id) == group.Meta:
 		n.member.announce()
 	default:

@@ -19,7 +19,8 @@ type nodeInfo struct {
 	Founders        []string `json:",omitempty"` // sorted; empty while unknown
 	// Ready means that the node has caught up with the meta state and acts on it.
 	Ready bool `json:",omitempty"`
-	// Adopting means that the node has local streams that the meta state may not list yet.
+	// Adopting means that the node has unreplicated streams from before it joined, which the meta
+	// state may not list yet.
 	Adopting bool `json:",omitempty"`
 	Stopping bool `json:",omitempty"`
 }
@@ -32,7 +33,7 @@ type contact struct {
 	// objection is the reason why the node is not trusted with replicas. It is empty if there is
 	// none.
 	objection string
-	// refuses means that the node considers this node removed from the cluster.
+	// refuses means that the described node considers the local node removed from the cluster.
 	refuses bool
 }
 
@@ -54,7 +55,7 @@ func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (
 			return c.Number, ""
 		}
 		return 0, "it was removed from the cluster; stop it, or " + rejoin
-	case c.Group > own.Group: // c has recovered the meta group, so its numbering is authoritative
+	case c.Group > own.Group: // c is in a later, recovered meta group, so trust the node number that it reports
 		return c.Number, ""
 	}
 	if n := s.Node(c.name); n != nil && n.Identity == c.Identity {

@@ -27,7 +27,7 @@ func TestFoundingByRoutes(t *testing.T) {
 		r.create("A", 3)
 		r.refused(r.tryCreate("B", 4), api.ErrClusterNoPeers, "no suitable peers")
 		r.Await("n0 knows the members", func() bool { return slices.Equal(r.node(0).Members(), []string{"n1", "n2", "n3"}) })
-		r.Kill(1) // the founder
+		r.Kill(1) // kill the node that has founded the cluster
 		r.create("B", 3)
 	})
 }
@@ -69,7 +69,7 @@ func TestNewDisk(t *testing.T) {
 			r.t.Error("the cluster does not know yet that the stream exists")
 		}
 		r.publish("ONE", 1)
-		r.Kill(0) // the founder, which must not found again
+		r.Kill(0) // kill the node that has founded the cluster; with a new disk it must not found another
 		old := r.Nodes[0].Dir
 		r.Nodes[0].Dir = filepath.Join(old, "new")
 		r.Restart(0)
@@ -205,7 +205,7 @@ func TestRemoveLiveNode(t *testing.T) {
 	run(t, 2, nil, func(r *rig) {
 		r.create("A", 2)
 		r.create("B", 1, on("n0"))
-		r.must(r.node(0).RemoveNode(r.ctx, "n0")) // the meta leader
+		r.must(r.node(0).RemoveNode(r.ctx, "n0")) // remove the meta leader itself
 		r.troubled(1, "node n0 takes no part", "removed")
 		if streams := r.Nodes[0].Engine.Streams(); len(streams) > 0 {
 			r.t.Errorf("n0 keeps %v", streams)

@@ -22,7 +22,7 @@ func newNotifier() *notifier {
 	return &notifier{raised: lifecycle.NewSignal(), wake: make(chan struct{}), watchers: map[*func()]struct{}{}}
 }
 
-// raise never blocks, and may be called under any lock.
+// raise signals a change. It never blocks, and may be called under any lock.
 func (n *notifier) raise() { n.raised.Wake() }
 
 // next returns a channel that is closed after the next change.
@@ -43,7 +43,8 @@ func (n *notifier) watch(fn func()) (cancel func()) {
 	}
 }
 
-// run delivers changes until ctx ends. It calls first before it wakes the waiters and watchers.
+// run notifies the waiters and watchers of changes until ctx ends. Before each notification it
+// calls the function first.
 func (n *notifier) run(ctx context.Context, first func()) {
 	for {
 		select {

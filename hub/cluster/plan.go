@@ -19,23 +19,25 @@ const (
 
 // facts holds all inputs of [plan] for one stream name.
 type facts struct {
-	// From the meta state. me must be set; the others may be nil.
+	// These facts come from the meta state. The field me, this node's entry, must be set; the
+	// others may be nil.
 	me        *meta.Node
 	stream    *meta.Stream
 	tombstone *meta.Tombstone
 
-	// From the engine.
+	// These facts come from the JetStream engine.
 	kind    kind
 	uid     [16]byte
 	deleted bool // the meta state lists uid as deleted
 	drifted bool // the stream's configuration differs from the one in the meta state
 
-	// From the host: the stream's newest log or 0, an older log or 0, and the newest log's status.
+	// These facts come from the node's Raft groups: the ID of the stream's newest log or 0, the ID
+	// of an older log or 0, and the newest log's status.
 	log, older group.ID
 	status     group.Status
 	started    bool
 
-	led       bool // some node leads the listed group
+	led       bool // some node leads the Raft group that the meta state lists for the stream
 	sole      bool // the node has a copy, and the stream cannot have another replica
 	confirmed bool // the meta state was read after this node's leadership began
 }
@@ -45,14 +47,14 @@ type facts struct {
 type action string
 
 const (
-	// Results.
+	// These actions take no step. They say why there is nothing to do.
 	rest     action = "rest"
 	pause    action = "pause"    // wait for another node or a repair
 	stray    action = "stray"    // the node has a replica that the meta state does not describe
 	gone     action = "gone"     // the node should have the only copy, and has none
-	diverged action = "diverged" // the replica may have the only copy of acknowledged messages
+	diverged action = "diverged" // the replica's log contradicts its leader's; it is kept, because it may have the only copy of acknowledged messages
 
-	// Steps on the store.
+	// These steps change the node's own store.
 	bury          action = "bury"           // remove the copy that the tombstone names, and report the removal
 	createLocal   action = "create local"   // create an empty local stream
 	createMachine action = "create machine" // create an empty state machine
@@ -65,12 +67,12 @@ const (
 
 	// Steps that send a command to the meta leader.
 	adopt   action = "adopt"   // add the local stream to the meta state
-	condemn action = "condemn" // request a tombstone for a deleted stream that a backup has brought back
+	condemn action = "condemn" // ask the meta leader to order the removal of a deleted stream that a backup has brought back
 	disown  action = "disown"  // report a copy that the meta state does not want
-	replace action = "replace" // request a new replica id
-	salvage action = "salvage" // recover the only replica, which is damaged
-	rescue  action = "rescue"  // recover one of two replicas, if the other is lost
-	resume  action = "resume"  // recover the only replica, which is restored or has no log
+	replace action = "replace" // request a new id for this node's replica, so that it can rejoin its group
+	salvage action = "salvage" // rebuild a stream's only replica from what is readable in its damaged store
+	rescue  action = "rescue"  // restart a group of two replicas from this one, if the other is lost
+	resume  action = "resume"  // restart a group from its only replica, which was restored from a backup or has no Raft log
 	settle  action = "settle"  // report that the local stream exists
 
 	// Steps of a stream's leader.
@@ -80,7 +82,8 @@ const (
 	handOver  action = "hand over"
 )
 
-// plan returns the next step towards the meta state. Only bury removes messages.
+// plan returns the next step that brings this node's copy of a stream closer to the meta state. Of
+// all steps, only bury removes messages.
 func plan(f *facts) action {
 	s := f.stream
 	foreign := f.kind != absent && (s == nil || f.uid != s.UID)
@@ -88,7 +91,7 @@ func plan(f *facts) action {
 	case f.tombstone != nil:
 		return bury
 	case foreign && f.deleted && (f.kind == replicated || s != nil):
-		return condemn // a local stream whose name is unused is adopted instead, as on a single hub
+		return condemn // have the deleted stream removed; an unreplicated one whose name is free is kept instead, as on a single hub
 	case foreign:
 		return planUnlisted(f)
 	case s == nil:
@@ -104,12 +107,12 @@ func plan(f *facts) action {
 		return pause
 	case s.Group == 0:
 		return planLocal(f)
-	case f.log > s.Group: // the meta state was recovered from an old copy
+	case f.log > s.Group: // the node has a later group than is listed, because the meta state was recovered from an old copy
 		return stray
 	case mine == nil:
 		return whenLed(f, disown)
 	case f.status.Diverged && f.status.Self.Node() == f.me.Number() && (f.log == s.Group || !origin(s, f.me.Name)):
-		return diverged // unless an operator has recovered the stream from this copy
+		return diverged // keep the diverged replica stopped; the condition excludes one from which an operator has recovered the stream
 	case f.log == s.Group && f.status.Self == mine.ID && mine.ID.Node() == f.me.Number() && !f.status.Lost:
 		return planMember(f)
 	}
@@ -143,8 +146,9 @@ func planLocal(f *facts) action {
 func planNewReplica(f *facts, mine *meta.Replica) action {
 	s := f.stream
 	// A replica must be created only once: if it were recreated, it would vote as if it had
-	// acknowledged nothing. The host has lost no replica since revision me.Since, so a missing
-	// replica from a later revision has never existed.
+	// acknowledged nothing. This node has lost no replica since the meta state's revision me.Since.
+	// So a missing replica that was assigned after that revision has never existed, and is safe to
+	// create.
 	unborn := mine.Born > f.me.Since && f.status.Self != mine.ID
 	founder := unborn && slices.Contains(s.Founders, mine.ID)
 	switch {
@@ -161,7 +165,7 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 	case mine.Leaving:
 		return rest
 	case !unborn && f.sole && !f.led && (f.status.Restored || !f.status.Lost):
-		return resume // like a restored local stream; for a damaged log the operator decides
+		return resume // continue from the only copy, as a restored unreplicated stream does; if the log is damaged, the operator decides instead
 	case !unborn:
 		return whenLed(f, replace)
 	case f.kind == absent && f.log == 0:
@@ -202,7 +206,7 @@ func planMember(f *facts) action {
 	case s.Pending || f.drifted:
 		return configure
 	case (!s.Settled || !reached(st, s.Voters())) && !f.confirmed:
-		return refresh // an outdated meta state may list replicas that are being removed
+		return refresh // catch up first, because an outdated meta state may list replicas that are being removed
 	case !s.Settled || !reached(st, s.Voters()):
 		return steer
 	case !f.me.Accepts():

@@ -17,7 +17,7 @@ import (
 type pollResponse struct {
 	Seq     uint64
 	Card    nodeInfo
-	Whole   bool                     `json:",omitempty"` // Leads has all claims, not only the changed ones
+	Whole   bool                     `json:",omitempty"` // Leads lists all groups that the node leads, not only the changes
 	Leads   map[group.ID]leaderClaim `json:",omitempty"`
 	Usage   map[string]accountUsage  `json:",omitempty"`
 	Refused string                   `json:",omitempty"` // the polling node's identity, if it was removed from the cluster
@@ -26,7 +26,8 @@ type pollResponse struct {
 // greeting is the first message that two nodes exchange when they connect.
 type greeting struct {
 	nodeInfo
-	// Seen holds the runs of other nodes, by identity. It is nil if the sender has no [history].
+	// Seen holds the boot counter and log position that the sender remembers of each other node, by
+	// identity. It is nil if the sender has no [history].
 	Seen map[string]run `json:",omitzero"`
 }
 
@@ -45,7 +46,7 @@ func (n *Node) peerChanged(p mesh.Peer, up bool) {
 	if up {
 		n.greet(p)
 	} else if n.history != nil {
-		n.history.urgent.Wake() // save the peer's last position
+		n.history.urgent.Wake() // save the log position that the other node last reported without delay
 	}
 	n.review()
 	n.changes.raise()
@@ -56,7 +57,7 @@ func (n *Node) peerChanged(p mesh.Peer, up bool) {
 func (n *Node) greet(p mesh.Peer) {
 	var g greeting
 	if json.Unmarshal(p.Hello, &g) != nil {
-		g = greeting{} // counts as version 0, which is refused
+		g = greeting{} // a malformed greeting counts as protocol version 0, so the node is refused
 	}
 	witness := g.Seen != nil && n.history != nil
 	if seen, ok := g.Seen[n.dir.own().Identity]; ok && witness {

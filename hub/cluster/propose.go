@@ -14,8 +14,8 @@ import (
 	"petiole/storage/replication"
 )
 
-// Operations wait this long after contact.changed for a node that is not ready yet, or is still
-// adopting streams.
+// Operations wait for a node that is not ready yet, or is still adding its own streams to the meta
+// state. These are the limits of that wait, counted from the node's last change (contact.changed).
 const (
 	arrivalGrace  = 3 * time.Second
 	adoptionGrace = time.Minute
@@ -123,7 +123,7 @@ func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (res
 		err = confirm(ctx, replica.Read)
 		return metaResponse{Index: n.State().Index}, err
 	case c.Admit != nil && (c.Admit.Name != from || c.Admit.Identity != n.dir.contact(from).Identity):
-		return resp, errUntrusted // the mesh admits one node per name, so this check protects a connected identity from being displaced
+		return resp, errUntrusted // a node may ask for admission only under its own name and identity, so it cannot displace another connected node
 	case c.Create != nil, c.Update != nil, c.RemovePeer != nil, c.Remove != nil, c.Rebalance:
 		if err := n.await(ctx, n.assembled); err != nil {
 			return resp, err

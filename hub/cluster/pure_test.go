@@ -63,7 +63,7 @@ func TestCheckPeer(t *testing.T) {
 		{nodeInfo{Version: 2, Identity: "b1", Cluster: "y", Number: 7, Group: 1 << 16}, 0, "another cluster"},
 		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 6}, 0, "removed"},
 		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 6, Group: 1 << 16}, 0, "removed"},
-		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 5}, 5, ""}, // it still votes
+		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 5}, 5, ""}, // the removed node is still accepted, because it still votes in the meta group
 	} {
 		number, objection := checkPeer(own, &contact{name: "b", nodeInfo: c.nodeInfo}, state, []group.NodeID{5})
 		if number != c.number || !strings.Contains(objection, c.objection) || c.objection == "" && objection != "" {
@@ -94,11 +94,11 @@ func TestPlanIsSafe(t *testing.T) {
 		a := plan(f)
 		switch a {
 		case bury, condemn:
-			ok = false // there is no tombstone, and no deletion
+			ok = false // nothing may be removed, because the meta state has neither a tombstone nor a deletion for the stream
 		case foundLog, recoverLog, joinLog:
 			ok = ours && mine.Node == "a" && mine.Born > f.me.Since && f.status.Self != id && (a != joinLog || f.led || f.kind == absent && f.log == 0)
 		case rescue, resume:
-			ok = false // the replica is neither essential nor the only one
+			ok = false // no automatic recovery is allowed, because the replica is neither part of every majority nor the only one
 		case replace, disown:
 			ok = ours && f.led
 		case createLocal:
@@ -199,7 +199,7 @@ func TestRollbackEvidence(t *testing.T) {
 	r.begin(0, 9, false)
 	second := r.current().Boot
 	for seen, rolledBack := range map[run]bool{
-		{100, 50}:  false, // before the last restore
+		{100, 50}:  false, // a boot from before the last restore proves nothing
 		{first, 5}: false, {first, 6}: true, {second, 9}: false, {second, 10}: true, {second + 1, 0}: true,
 	} {
 		if got := r.rollbackEvidence(seen); (got != "") != rolledBack {

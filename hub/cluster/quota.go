@@ -13,12 +13,12 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// slack returns how far a follower may exceed a limit. A leader exceeds its limit by the messages
-// in flight, and a follower with the same limit must be able to store them.
+// slack returns by how many bytes a follower may exceed a storage limit. A leader exceeds its limit
+// by the messages in flight, and a follower with the same limit must be able to store them.
 func slack(limit int64) int64 { return min(limit/16, 32<<20) }
 
-// margin returns the least free space that a node needs to take over from a leader that refuses
-// messages.
+// margin returns how many bytes a node must have free below its storage limit to take over from a
+// leader that has reached its own limit.
 func margin(limit int64) int64 { return max(slack(limit), min(limit/4, 1<<20)) }
 
 // budget tracks one of the node's limits, max_file or max_mem.
@@ -75,7 +75,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	defer cancel()
 	size, err := call[int64](ctx, q.n, q.n.dir.routes.Load().names[source], sizeService, q.key)
 	own := sizeOf(q.machine)
-	if err != nil { // an older version lacks the service
+	if err != nil { // the source's size is unknown (older versions do not report it), so assume the size of this replica
 		size = own
 	}
 	q.mu.Lock()

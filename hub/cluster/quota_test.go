@@ -53,7 +53,7 @@ func TestFullFollowerFallsBehind(t *testing.T) {
 				r.Await("the leader knows", func() bool { return !r.node(0).Info(global, "A").Replicas[1].Current })
 				r.refused(r.first().StepDown(r.ctx, global, "A", &api.Placement{Preferred: "n2"}), api.ErrClusterNoPeers, "no current replica")
 
-				r.lose(2, ".") // a snapshot does not fit either
+				r.lose(2, ".") // wipe the follower's store; a snapshot does not fit within its limit either
 				r.Restart(2)
 				r.troubled(0, "node n2 has reached "+limit)
 				r.withinLimit(2, limit == "max_mem")

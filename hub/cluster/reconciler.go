@@ -34,7 +34,7 @@ type reconciler struct {
 
 	adoption struct {
 		sync.Mutex
-		pending map[meta.Key]bool // local streams that the saved state lacked
+		pending map[meta.Key]bool // unreplicated streams of this node that the saved meta state did not list
 	}
 }
 
@@ -63,8 +63,9 @@ func (r *reconciler) hold(m *jetstream.Replicated) {
 	r.edit(spec.Key(), func(h *localCopy) { *h = localCopy{family: meta.FamilyOf(spec.UID), machine: m} })
 }
 
-// start starts every state machine whose log belongs to this node's identity. The replicas vote
-// without the meta state, but serve only when fence allows it.
+// start starts every state machine whose Raft log belongs to this node's identity. The replicas
+// vote without waiting for the meta state, but serve clients only once the method fence has found
+// them valid.
 func (r *reconciler) start() {
 	n, own := r.n, r.dir.own()
 	for k, h := range r.all() {
@@ -74,7 +75,7 @@ func (r *reconciler) start() {
 		}
 	}
 	for _, k := range r.engineKeys() {
-		_ = r.fence(r.observe(k)) // before clients connect; only lifting a fence can fail
+		_ = r.fence(r.observe(k)) // suspend outdated copies before clients connect; only resuming a copy can fail
 	}
 	for range workers {
 		n.wg.Go(func() { r.queue.work(n.ctx, r.reconcile) })
@@ -138,7 +139,8 @@ func (r *reconciler) groupChanged(id group.ID) {
 	}
 }
 
-// logsAt returns a family's newest log and an older one. Either may be 0.
+// logsAt returns the IDs of the newest Raft log and of an older one for the stream that family
+// identifies. Either may be 0.
 func (r *reconciler) logsAt(family group.ID) (newest, older group.ID) {
 	for _, id := range r.logsOf(family) {
 		if r.n.host.Group(id) != nil {
@@ -161,8 +163,8 @@ type observation struct {
 	served *jetstream.Stream // nil unless the engine has the stream open
 }
 
-// observe collects the facts about a stream name. It leaves me nil while the meta state is not
-// current; the store must not change then.
+// observe collects the facts about a stream name. It leaves the field me nil while the meta state
+// is not current; the store must not change then.
 func (r *reconciler) observe(k meta.Key) *observation {
 	stateUsable, restored := r.n.member.stateUsable.Load(), r.n.member.restored.Load()
 	state, me := r.n.member.entry()
@@ -206,7 +208,7 @@ func (r *reconciler) observeEngine(s *observation) {
 		s.kind, s.spec, s.served = replicated, meta.Spec(m.Spec()), m.Stream()
 		return
 	}
-	for range 2 { // twice, because a repair moves the stream from one list to the other
+	for range 2 { // look twice, because a concurrent repair may move the stream between the engine's open and offline streams
 		if served, ok := r.engine.StreamOf(s.key.Account, s.key.Name); ok {
 			s.kind, s.spec, s.served = local, meta.Spec(served.Spec()), served
 			return
@@ -232,7 +234,7 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	for range maxSteps {
 		s := r.observe(k)
 		err := r.fence(s)
-		if s.me == nil { // markAll runs after the catch-up, but a repair may end the need for a fence earlier
+		if s.me == nil { // the meta state is not current, so take no step; retry a suspended copy, which a repair may allow to serve before the catch-up
 			return err != nil || r.get(k).fenced
 		}
 		a := plan(&s.facts)

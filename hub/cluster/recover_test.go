@@ -244,7 +244,7 @@ func TestRecoverDoesNotPassOverSlowSurvivors(t *testing.T) {
 		r.troubled(0, "no meta leader")
 		whileSlow(func() error { return r.node(0).RecoverMeta(r.ctx) })
 		r.must(r.node(1).RecoverMeta(r.ctx))
-		r.Restart(2) // as the meta leader, it responds in time
+		r.Restart(2) // node 2 becomes the meta leader, so its responses arrive in time
 		r.Ready()
 		r.eventually(func() error { return r.node(0).MetaStepDown(r.ctx, &api.Placement{Preferred: "n2"}) })
 		whileSlow(func() error { return r.node(0).Recover(r.ctx, global, "A") })

@@ -17,7 +17,7 @@ type report struct {
 	Time     time.Time // by the node's clock, like the times in Groups
 	Rev      uint64    // the revision of the node's meta state
 	Disk     group.Health
-	Groups   map[group.ID]group.Status // by family; a machine that is fenced or has no log counts as lost
+	Groups   map[group.ID]group.Status // replica statuses by [meta.Family] of the group ID; a replica that is stopped as outdated or has no Raft log counts as lost
 	Limits   []string                  `json:",omitempty"` // the configuration keys of the limits that make replicas lag
 	Refusing string                    `json:",omitempty"` // the configuration key of the limit that makes the node refuse messages
 	Problem  string                    // why the node is not a ready member
@@ -38,8 +38,8 @@ func (n *Node) Status(ctx context.Context) admin.Replication {
 // allFamilies asks for a report on every group.
 const allFamilies group.ID = 0
 
-// survey collects the connected nodes' reports on a family of groups. It leaves the result's
-// leaders unset.
+// survey collects the connected nodes' reports on the stream or meta group that family identifies,
+// or on all for allFamilies. It leaves the result's leaders unset.
 func (n *Node) survey(ctx context.Context, family group.ID) *survey {
 	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()
@@ -62,7 +62,7 @@ func (n *Node) reports(ctx context.Context, family group.ID) []report {
 		if c.name == n.o.Name {
 			list[i] = n.report(family)
 		} else if c.trusted() {
-			wg.Go(func() { list[i], _ = call[report](ctx, n, c.name, reportService, family) }) // the status names the nodes that did not respond
+			wg.Go(func() { list[i], _ = call[report](ctx, n, c.name, reportService, family) }) // errors are ignored here; the status later names the nodes that did not respond
 		}
 	}
 	wg.Wait()

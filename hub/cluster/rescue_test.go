@@ -28,7 +28,7 @@ func TestOneOfTwoReplicasIsLost(t *testing.T) {
 				r.publish("A", 2)
 				before := r.entry("A").Group
 				r.Kill(1)
-				if c.remedy != "new disk at once" { // in that case the leader still proposes a learner
+				if c.remedy != "new disk at once" { // skip the wait in one case, so that the new disk appears while the leader still proposes a learner
 					time.Sleep(10 * time.Second)
 				}
 				if r.entry("A").Group != before {
@@ -55,7 +55,8 @@ func TestOneOfTwoReplicasIsLost(t *testing.T) {
 	}
 }
 
-// A stream that was moved keeps a group of one.
+// A stream with one replica that was moved to another node remains a Raft group of one. Restoring
+// that node must work too.
 func TestRestoreMovedStream(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 1, on("n1"))

@@ -37,7 +37,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 			run(t, 3, nil, func(r *rig) {
 				r.create("A", 3)
 				r.healthy()
-				if part != "." { // only n2 itself knows of its later run
+				if part != "." { // with only part of the store rolled back, only n2 itself knows that it has run since the copy
 					r.Stop(1)
 				}
 				rollBack := r.image(2, part)
@@ -70,7 +70,8 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	}
 }
 
-// No running node knows of the rollback, so the stream gets a second history.
+// No running node knows of the rollback, so the stream continues with a log that contradicts the
+// one on the absent node.
 func TestDivergedReplicaKeepsItsFiles(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -131,7 +132,8 @@ func (d hangingDisk) Rename(from, to string) error {
 	return d.FS.Rename(from, to)
 }
 
-// n2 saves its history when n1 stops, and checks it when n1 returns.
+// n2 writes its history file when n1 stops, and checks the history when n1 returns. A hanging disk
+// must not block that reconnection.
 func TestHangingDiskDoesNotHoldUpRoutes(t *testing.T) {
 	var hangs atomic.Bool
 	var thaw chan struct{}

@@ -91,7 +91,7 @@ func (v *survey) checkContact(c contact) {
 		v.trouble(false, "node %s takes no part in JetStream: %s", c.name, c.objection)
 	case v.silent(c.name):
 		v.trouble(false, "node %s is connected but does not answer; check its load and its log", c.name)
-	case strings.HasSuffix(r.Problem, divergence): // see checkDivergence
+	case strings.HasSuffix(r.Problem, divergence): // skipped here, because checkDivergence reports a diverged replica
 	case r.Problem != "" && !strings.HasPrefix(r.Problem, noMetaLeader) && (c.name == v.self || len(v.state.Nodes) > 0):
 		v.trouble(c.name == v.self, "node %s: %s", c.name, r.Problem)
 	}
@@ -124,7 +124,7 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 		first.State = admin.ReplicaCurrent
 	case s.Group == 0 && first.State == admin.ReplicaUnknown:
 	case s.Group == 0:
-		first.State = admin.ReplicaLost // the node's report has the reason
+		first.State = admin.ReplicaLost // no reason is set here, because the node's own report lists it as a problem
 	case g.Leader == "":
 		v.trouble(true, "stream %s has no leader; %s", k, v.remedy(k, &g))
 	case len(s.Nodes()) < s.Config.Replicas:
@@ -193,8 +193,9 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 			out.State = admin.ReplicaDiverged
 		case own.Lost || m.Lost:
 			out.State = admin.ReplicaLost
-		// Only the replica's own flag counts: to the leader, damage looks like a catch-up by
-		// snapshot. A new learner has the flag only because it waits for its first snapshot.
+		// Only the replica's own Damaged flag counts: to the leader, damage looks like a catch-up
+		// by snapshot. A new learner sets that flag only because it waits for its first snapshot,
+		// so it is not reported as damaged.
 		case own.Damaged && (!out.Learner || !lead.Serving):
 			out.State = admin.ReplicaDamaged
 		case m.Current:

@@ -15,7 +15,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// salvageEvery limits how often a stream's only replica is salvaged without an operator.
+// salvageEvery limits how often a stream's only replica is automatically rebuilt from its damaged
+// store.
 const salvageEvery = time.Minute
 
 // take executes one action.
@@ -85,8 +86,8 @@ func (r *reconciler) keep(m *jetstream.Replicated, err error) error {
 	return err
 }
 
-// replicate turns a local stream into a replicated state machine. It withdraws the leader claim
-// meanwhile, so requests wait.
+// replicate turns an unreplicated stream into a replicated state machine. Meanwhile the node does
+// not announce itself as the stream's leader, so requests wait.
 func (r *reconciler) replicate(s *observation) error {
 	r.edit(s.key, func(h *localCopy) { h.local = false })
 	err := r.keep(r.engine.Replicate(s.served))
@@ -96,7 +97,8 @@ func (r *reconciler) replicate(s *observation) error {
 	return err
 }
 
-// bury removes a stream's copy: first the logs, then the state machine, and last the tombstone.
+// bury removes this node's copy of a stream: first the Raft logs, then the state machine. Last it
+// has the meta leader delete the order to do so (the tombstone).
 func (r *reconciler) bury(s *observation) error {
 	t := s.tombstone
 	family := meta.FamilyOf(t.UID)
@@ -151,8 +153,8 @@ func (r *reconciler) makeLog(a action, s *observation) error {
 	return host.Create(id, self, s.stream.Founders, index)
 }
 
-// salvaged returns the applied index of a machine that has no peer to fetch a snapshot from. It
-// first salvages a damaged machine.
+// salvaged returns the applied index of a state machine that has no other replica to fetch a
+// snapshot from. If the machine is damaged, it is first rebuilt from what is still readable.
 func salvaged(m *jetstream.Replicated) (uint64, error) {
 	if _, damage := m.Applied(); damage != nil {
 		if err := m.Salvage(); err != nil {
@@ -172,8 +174,8 @@ func (r *reconciler) startMachine(s *observation) error {
 	return nil
 }
 
-// adopt adds a local stream to the meta state. A conflicting stream keeps its messages, and stays
-// fenced.
+// adopt adds this node's unreplicated stream to the meta state. If it conflicts with a listed
+// stream, it keeps its messages but stays suspended.
 func (r *reconciler) adopt(s *observation) error {
 	var rival *meta.Stream
 	if s.copy.conflict {
@@ -272,7 +274,8 @@ func (r *reconciler) steer(s *observation) error {
 		st := g.Status()
 		return st.Serving && st.Term == s.status.Term && reached(st, want)
 	}
-	// Settle removes the former replicas, so a deposed leader must not send it.
+	// The Settle command makes the former replicas delete their copies, so confirm the leadership
+	// first: a deposed leader must not send it.
 	if g.SetMembers(want); !done() || confirm(r.n.ctx, g.Read) != nil || !done() {
 		return errLater
 	}

@@ -25,8 +25,8 @@ func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.Stream
 	if err != nil {
 		return false, err
 	}
-	// Wait until a local stream has settled. Before that, a node that loses its disk would recreate
-	// it empty.
+	// Wait until the meta state records that an unreplicated stream has been created. Before that,
+	// a node that loses its disk would silently recreate the stream empty.
 	exists := func() bool { s := n.State().Stream(account, cfg.Name); return s == nil || s.Group != 0 || s.Settled }
 	if err := n.await(ctx, exists); err != nil {
 		return res.Created, err
@@ -40,7 +40,7 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 	if n.host == nil {
 		return meta.Limits{}, api.ErrClusterNotAvail
 	}
-	if cfg.IsCopy() { // an older node would accept the configuration and copy nothing
+	if cfg.IsCopy() { // mirrors and sources need all nodes upgraded, because an older node would accept the configuration and copy nothing
 		if err := n.RequireCopies(); err != nil {
 			return meta.Limits{}, err
 		}
@@ -79,7 +79,7 @@ func (n *Node) awaitService(ctx context.Context, k meta.Key) error {
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, 2*bestEffortWait)
 		defer cancel()
-		_, _ = call[struct{}](ctx, n, leader, settleService, nil) // if the leader fails, its successor announces the subjects
+		_, _ = call[struct{}](ctx, n, leader, settleService, nil) // the error is ignored: if the leader fails, its successor announces the subjects
 	}
 	return err
 }
@@ -93,7 +93,7 @@ func (n *Node) serveSettle(ctx context.Context, _ string, _ struct{}) (struct{},
 func (n *Node) spreadInterest(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, bestEffortWait)
 	defer cancel()
-	_ = n.net.mesh.Load().Settle(ctx) // unresponsive nodes learn them later
+	_ = n.net.mesh.Load().Settle(ctx) // the error is ignored: nodes that do not respond learn the subscriptions later
 }
 
 // UpdateStream changes a stream's configuration, and returns when its leader has applied it.
@@ -127,7 +127,7 @@ func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.Stream
 		n.awaitFor(ctx, bestEffortWait, func() bool { return n.settled(s.Key()) })
 	}
 	if to := s.Preferred(); to != "" && old != nil && to != old.Preferred() && n.settled(s.Key()) {
-		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // that node may lead already, or be unable to
+		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // best effort: the preferred node may lead already, or be unable to
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// The services on the mesh.
+// The names of the services that nodes call on each other.
 const (
 	snapshotService = "cluster.snapshot"
 	pollService     = "cluster.news"
@@ -29,7 +29,7 @@ const (
 // transport carries Raft messages over the mesh, to and from the nodes that [checkPeer] accepts.
 type transport struct {
 	dir  *directory
-	mesh atomic.Pointer[mesh.Mesh] // set before there are routes
+	mesh atomic.Pointer[mesh.Mesh] // set before any other node is accepted for Raft messages
 }
 
 func (t *transport) Send(to group.NodeID, lane group.Lane, frame []byte) {
@@ -94,7 +94,7 @@ func serve[Q, A any](m *mesh.Mesh, service string, h handler[Q, A]) {
 	})
 }
 
-// final returns err if a retry would not help, and otherwise nil.
+// final returns err as an API error if a retry would not help, and otherwise nil.
 func final(err error) *api.Error {
 	if e, ok := errors.AsType[*api.Error](err); ok && !errors.Is(e, api.ErrClusterNotAvail) {
 		return e

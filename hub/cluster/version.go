@@ -43,7 +43,7 @@ func (n *Node) commonVersion() int {
 	s := n.State()
 	version := s.CommonVersion(n.o.protocol.version)
 	for _, c := range n.dir.contacts() {
-		if c.trusted() && c.Version >= s.Version { // a node below the current version is refused anyway
+		if c.trusted() && c.Version >= s.Version { // skip nodes below the cluster's current version, because they are refused anyway
 			version = min(version, c.Version)
 		}
 	}

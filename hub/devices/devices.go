@@ -125,7 +125,8 @@ type Request struct {
 	Name string
 	Rights
 	Valid time.Duration // how long the invitation is valid
-	// UniqueToken refuses the request if another edge of the account has the same value of {name}.
+	// UniqueToken refuses the request if the name of another edge in the account expands to the
+	// same subject token for the placeholder {name}.
 	UniqueToken bool
 }
 
@@ -237,7 +238,8 @@ func (b *Registry) Unused() (list []Invitation) {
 				latest = i
 			}
 		}
-		// Older versions did not withdraw an expired invitation when they created the next one.
+		// Skip an invitation that is older than the one that the device has used. Older versions
+		// did not withdraw an expired invitation when they created the next one.
 		if d := s.devices[name]; !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= invitationRetention {
 			list = append(list, latest)
 		}
@@ -257,7 +259,7 @@ func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 			return nil, &frame.Error{Code: frame.CodeAuth, Text: why}
 		}
 		if again {
-			i.Rights = s.devices[i.Name].Rights // the device's plan may have changed since
+			i.Rights = s.devices[i.Name].Rights // a repeated join gets the device's current rights, which may have changed since the first one
 		}
 		w = &invite.Welcome{Name: i.Name, Exports: i.Exports, Time: now, Plan: string(i.Encode())}
 		if again {

@@ -98,7 +98,7 @@ func TestJoin(t *testing.T) {
 		_, err = b.Join("U2", secret)
 		refused(t, err, `"store-1" was used on 2000-01-01 00:00 UTC`, "works once", "hub edges replace")
 
-		for range 2 { // and after a restart of the hub
+		for range 2 { // the second pass checks the same after a restart of the hub
 			d, err := b.Find("U1")
 			if err != nil || d.Name != "store-1" || !reflect.DeepEqual(d.Streams, []string{"SALES"}) {
 				t.Fatalf("%+v, %v", d, err)

@@ -133,7 +133,8 @@ func dropSubjects(exports []plan.Export, drop func(*plan.Export, string) bool) [
 	return slices.DeleteFunc(exports, func(x plan.Export) bool { return x.Stream == "" && len(x.Subjects) == 0 })
 }
 
-// Ended returns the exports of before whose messages, or some of them, after no longer exports.
+// Ended returns the exports in the list before that the list after drops, entirely or for some of
+// their subjects.
 func Ended(before, after []plan.Export) []plan.Export {
 	exported := func(s string) bool {
 		return slices.ContainsFunc(after, func(x plan.Export) bool {

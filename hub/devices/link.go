@@ -15,13 +15,13 @@ type edges struct{ b *Registry }
 // Find implements [auth.Devices].
 func (e edges) Find(key string) (*auth.Invited, error) {
 	d, err := e.b.Find(key)
-	if d == nil { // the device may have just joined at another node
+	if d == nil { // catch up with the cluster and look again, because the device may have just joined at another node
 		current := e.b.catchUp()
 		switch d, err = e.b.Find(key); {
 		case d != nil || current:
 		case err == nil:
 			return nil, frame.ErrIsolated
-		default: // not final: the edge must try the other nodes
+		default: // this node's registry may be outdated, so return a temporary error that makes the edge try the other nodes
 			return nil, &frame.Error{Code: frame.CodeBusy, Text: "this node reaches no majority of its cluster; as far as it knows, " + err.Error()}
 		}
 	}

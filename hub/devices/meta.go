@@ -26,7 +26,7 @@ func (m meta) Load(fn func(Entry)) error {
 	}, func(key string, err error) {
 		m.log.Error("an entry about invited edges is damaged; if it is an edge's, invite it again", "entry", key, "err", err)
 	})
-	if errors.Is(err, storage.ErrCorrupt) { // the edges with readable entries are still admitted
+	if errors.Is(err, storage.ErrCorrupt) { // damage is not fatal, so that the edges with readable entries are still admitted
 		m.log.Error("some edges that were invited are not known any more; invite them again", "err", err)
 		return nil
 	}

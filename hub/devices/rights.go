@@ -13,19 +13,22 @@ import (
 type Rights struct {
 	Account string   `json:"account,omitempty"` // the hub account that the edge writes to; empty: the global account
 	Streams []string `json:"streams,omitempty"` // the streams that it may write; "*" matches any characters
-	// Plan is embedded, so that its exports are stored under the key that versions without plans use.
+	// Plan is the configuration that the hub sends to the edge. It is embedded, so that its exports
+	// are stored under the JSON key that older versions, which know only exports, use.
 	plan.Plan
 	Extra  plan.Rights `json:"extra,omitzero"`   // rights in addition to those that the plan needs
-	Prefix string      `json:"prefix,omitempty"` // the default prefix of entries that are added later
+	Prefix string      `json:"prefix,omitempty"` // the default subject prefix of exports and live subjects that are added later
 }
 
-// ExportsOnly reports whether versions without plans understand all of the rights.
+// ExportsOnly reports whether the rights have nothing beyond exports and writable streams, so that
+// older versions understand all of them.
 func (r *Rights) ExportsOnly() bool { return r.OnlyExports() && r.Extra.IsZero() }
 
 // Empty reports whether the rights permit nothing.
 func (r *Rights) Empty() bool { return len(r.Streams)+len(r.Exports) == 0 && r.ExportsOnly() }
 
-// DefaultPrefix returns the prefix of new entries. Older records have it only in their exports.
+// DefaultPrefix returns the subject prefix for exports and live subjects that are added later.
+// Records of older versions lack the field Prefix, so it is taken from their exports.
 func (r *Rights) DefaultPrefix() string {
 	if len(r.Exports) == 0 {
 		return r.Prefix
@@ -75,7 +78,7 @@ func (r *Rights) Validate() error {
 	}
 	for i, x := range r.Exports {
 		for _, other := range r.Exports[:i] {
-			if other.To == x.To && (other.Prefix != x.Prefix || other.Origin != x.Origin) { // the hub enforces both per stream
+			if other.To == x.To && (other.Prefix != x.Prefix || other.Origin != x.Origin) { // exports to the same stream must agree, because the hub enforces one prefix and one origin setting per stream
 				return fmt.Errorf("the exports %q and %q go to one stream, so they need the same prefix and origin; set both in one command", other, x)
 			}
 		}

@@ -50,7 +50,8 @@ type SharedOptions struct {
 	Changed func(account string)
 	// Joined is called with the name of each new device. It must not block, and may be nil.
 	Joined func(name string)
-	// PlansReady returns an error while some node does not know plans. It may be nil.
+	// PlansReady returns an error while some node runs an older version that cannot store plans
+	// (edge configurations beyond exports). It may be nil.
 	PlansReady func() error
 	Log        *slog.Logger
 }
@@ -58,7 +59,7 @@ type SharedOptions struct {
 // replica is a registry's local copy of the shared entries.
 type replica struct {
 	SharedOptions
-	former  []Entry // the entries of Former, followed by the one that marks them as adopted
+	former  []Entry // the entries from the node's time as a single hub, followed by the entry that marks them as copied into the cluster
 	writing chan struct{}
 
 	mu      sync.Mutex
@@ -70,7 +71,7 @@ type replica struct {
 type view struct {
 	state     *state
 	version   uint64
-	unadopted []Entry // entries that are in state, but not in the cluster yet
+	unadopted []Entry // entries from the node's time as a single hub that state includes, but the cluster does not have yet
 }
 
 // OpenShared returns the registry of a cluster's node. It works without a majority.

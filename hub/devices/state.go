@@ -53,7 +53,7 @@ type Entry struct {
 const (
 	deviceKey     = "device/"     // followed by the device's name
 	invitationKey = "invitation/" // followed by the hash of the secret
-	replyKeyKey   = "reply-key"   // a whole key; see Registry.ReplyKey
+	replyKeyKey   = "reply-key"   // a complete key, not a prefix; its value is the secret of Registry.ReplyKey
 )
 
 // state is an immutable snapshot of the registry.
@@ -62,7 +62,7 @@ type state struct {
 	invitations map[string]Invitation // by the hash of their secret
 	names       map[string]string     // device names by key, including former keys
 	unused      map[string][]string   // hashes of invitations neither used nor withdrawn, by name
-	replyKey    []byte                // nil until an edge uses live subjects
+	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
 }
 
 func emptyState() *state {
@@ -85,7 +85,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			err = set(next.invitations, hash, c.Value)
 		} else if c.Key == replyKeyKey {
 			next.replyKey = c.Value
-		} // other keys belong to later versions
+		} // unknown keys are ignored, because later versions may add some
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", c.Key, err)
 		}
@@ -174,7 +174,8 @@ func (s *state) join(hash, key string, now time.Time) []Entry {
 	d.Former = d.Former[:min(len(d.Former), maxFormer)]
 	changes := []Entry{entry(invitationKey+hash, i), entry(deviceKey+d.Name, d)}
 	if other, ok := s.devices[s.names[key]]; ok && other.Key == key && other.Name != d.Name {
-		// The device had another name, which is now left without a device.
+		// This device was registered under another name before. That name is now left without a
+		// device.
 		other.Key = ""
 		if other.Revoked.IsZero() {
 			other.Revoked = now

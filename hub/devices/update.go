@@ -20,9 +20,11 @@ type Update struct {
 	Pattern string
 	// Edit returns an edge's new rights. It is called again if another node has changed the registry.
 	Edit func(Target) (Rights, error)
-	// Renew gives unchanged plans a new time too, so that edges take them from a restored hub.
+	// Renew updates the modification time of plans even if they are unchanged. An edge then accepts
+	// its plan from a hub that was restored from a backup.
 	Renew bool
-	// UniqueToken is as in [Request].
+	// UniqueToken refuses the change if two edges of an account would have the same value of
+	// {name}, as in [Request].
 	UniqueToken bool
 }
 
@@ -32,7 +34,7 @@ type Target struct {
 	Key  string `json:"edge_id,omitempty"` // public device key; empty for an invitation
 	Rights
 
-	hash string // the invitation's
+	hash string // the hash of the invitation's secret; empty for a joined edge
 }
 
 // Updated describes what an [Update] has done to one target.
@@ -62,7 +64,7 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 			}
 			d := s.devices[t.Name]
 			if u.Renew || !next.Same(&t.Plan) {
-				if t.Key != "" && next.Changed.Before(d.Joined) { // see Device.Outdated
+				if t.Key != "" && next.Changed.Before(d.Joined) { // date the change after the join, because Device.Outdated compares the two times
 					next.Changed = d.Joined.UTC().Truncate(time.Millisecond)
 				}
 				next.Touch(now)
@@ -133,7 +135,8 @@ func (r *Rights) equal(other *Rights) bool {
 	return bytes.Equal(entry("", r).Value, entry("", other).Value)
 }
 
-// Outdated reports whether the plan has more than an edge without plans has got at its join.
+// Outdated reports whether an edge of an older version lacks part of its plan. Such an edge
+// receives only exports, and only when it joins.
 func (d *Device) Outdated() bool { return !d.OnlyExports() || d.Changed.After(d.Joined) }
 
 // plansReady returns an error while a node of the cluster would ignore plans, or lose them when it
@@ -161,8 +164,8 @@ func (t tokens) add(name, account string) {
 	t[key] = append(t[key], name)
 }
 
-// check returns an error if another edge of the account has the same token. Both would get each
-// other's messages.
+// check returns an error if the placeholder {name} has the same value for another edge of the
+// account. The two edges would get each other's messages.
 func (t tokens) check(name, account string) error {
 	token := plan.Token(name)
 	for _, other := range t[[2]string{account, token}] {

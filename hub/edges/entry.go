@@ -10,16 +10,16 @@ import (
 
 // entry is the tracker's state for one edge.
 type entry struct {
-	edge    fleet.Edge // the last report, without verdict and history
+	edge    fleet.Edge // the edge's last report, without the hub's assessment of its health and without its backlog history
 	curve   fleet.Curve
-	exports []fleet.Export  // the latest description of each export, including those missing from edge
-	lost    map[route]*loss // losses by export, for an edge whose version has no ledgers
+	exports []fleet.Export  // the latest description of each export, including exports that the last report omits
+	lost    map[route]*loss // lost messages by export, for an older edge that does not keep lifetime counts (ledgers) itself
 	gone    bool            // replaced or forgotten; to be deleted from the bucket
 
 	stored fleet.Edge // the value in the bucket
 	key    string     // the key in the bucket
 	wrote  time.Time  // when stored was written; zero if the bucket lacks the edge
-	stale  bool       // the history has samples that the stored value does not imply
+	stale  bool       // the backlog history has samples that cannot be derived from the value in the bucket, so a write is due
 }
 
 // route identifies an export.
@@ -27,15 +27,15 @@ type route struct{ stream, to string }
 
 // loss holds the lifetime losses of an export.
 type loss struct {
-	atEdge, damaged counter // the edge reports these, counted from its start
-	rejected        counter // the hub counts these, from the export's offer
+	atEdge, damaged counter // lost messages as the edge reports them, counted from its last start
+	rejected        counter // messages that the hub's stream has rejected, counted by the hub since the export was last opened
 	last            time.Time
 }
 
 // counter accumulates a count that the edge resets at each start.
 type counter struct {
 	total, reported uint64
-	known           bool // reported was received in this run of the hub
+	known           bool // the field reported has been received since the hub started
 }
 
 // add records a reported count, and returns the increase.
@@ -126,8 +126,8 @@ func (e *entry) sample(now time.Time, is *fleet.Edge) {
 	}
 }
 
-// impliedSample returns the history sample that a stored edge implies until its next write. An edge
-// without a backlog is assumed to keep none.
+// impliedSample returns the backlog that the history assumes for an edge between two writes of its
+// record to the bucket. An edge that was stored without a backlog is assumed to still have none.
 func impliedSample(kept *fleet.Edge) int64 {
 	if n := waiting(kept); n > 0 {
 		return -2 // matches no sample, so each one has to be stored
@@ -147,8 +147,8 @@ const (
 	// minWriteInterval is the least time between two writes of a flapping edge. It does not apply
 	// when the hub stops.
 	minWriteInterval = 10 * time.Second
-	// countEvery and restEvery are the write intervals when only numbers change: the backlog, and
-	// all others.
+	// If only an edge's numbers have changed, its record is written at most every countEvery for a
+	// change of the backlog, and every restEvery for any other number.
 	countEvery = 5 * time.Minute
 	restEvery  = 30 * time.Minute
 )
@@ -160,7 +160,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	case e.wrote.IsZero():
 		return soon
 	case is.State == fleet.Awaited:
-		return never // the edge will either return unchanged or become silent
+		return never // the hub has just restarted and awaits the edge; write nothing until it reconnects or counts as silent
 	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
 		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan):
@@ -183,7 +183,8 @@ func alike(a, b fleet.Export) bool {
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
 
-// alikeLive reports whether two live entries differ only in their counts.
+// alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in
+// their message counts.
 func alikeLive(a, b fleet.Live) bool { return a.Is(&b) && a.Refused == b.Refused }
 
 // differs reports whether b differs from a by more than a/n.

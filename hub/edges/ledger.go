@@ -24,7 +24,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	reported := make([]bool, len(e.exports))
 	for i := range is.Exports {
 		x := &is.Exports[i]
-		if x.Ledger != nil && x.Key == "" { // the losses are listed with the first export to that stream
+		if x.Ledger != nil && x.Key == "" { // this ledger has no key of its own, so skip it; its losses are listed with the first export to the same stream
 			continue
 		}
 		j := slices.IndexFunc(e.exports, func(was fleet.Export) bool { return sameExport(&was, x) })
@@ -36,7 +36,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		switch {
 		case x.Ledger != nil:
 			carry(now, was, x)
-		case was.Key != "" && x.Inferred: // the edge's report has not arrived yet
+		case was.Key != "" && x.Inferred: // the edge's own report has not arrived yet, so keep the last known counts
 			l := was.Counts()
 			l.Waiting = x.Waiting
 			x.Key, x.Epoch, x.Carried, x.Provisional = was.Key, was.Epoch, was.Carried, was.Provisional
@@ -51,7 +51,8 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		}
 		*was = *x
 	}
-	// The edge cannot report a loss that only the hub knows of.
+	// Keep listing an export that the edge no longer reports if it has recent losses that only the
+	// hub knows of.
 	kept := e.exports[:0]
 	for j, was := range e.exports {
 		if !reported[j] && was.Carried != nil && was.Carried.Recent(now) {
@@ -101,16 +102,16 @@ func above(a, b fleet.Count) fleet.Count {
 // lateReportAge is the age from which a loss or refusal counts as reported late.
 const lateReportAge = time.Hour
 
-// heard records when the hub learned of a count that was reported late. A loss is flagged for one
-// day, and an outage must not use up that day.
+// heard records when the hub learned of a loss or refusal that the edge reported late. A loss is
+// flagged for one day from then, so that it is still noticed after a long outage.
 func heard(now time.Time, c *fleet.Count, before fleet.Count) {
 	if c.Heard = before.Heard; c.Msgs > before.Msgs && now.Sub(c.Last) > lateReportAge {
 		c.Heard = now.Round(0).Truncate(time.Second).UTC()
 	}
 }
 
-// carry adds the counts to a reported ledger that the hub has seen before, but the edge no longer
-// reports.
+// carry preserves counts that the edge reported earlier but no longer does, as after a restore. It
+// adds them to the export's newly reported ledger.
 func carry(now time.Time, was, x *fleet.Export) {
 	var carried fleet.Ledger
 	if was.Carried != nil {
@@ -133,12 +134,12 @@ func carry(now time.Time, was, x *fleet.Export) {
 	case was.Epoch != x.Epoch:
 		carried.Add(&forgotten)
 	case !was.Provisional:
-		// The edge may be about to detect that it was restored, or to count these losses again
-		// after a power cut. So keep them, except for those that the edge can still deliver.
-		// Provisional counts are not kept either.
+		// The edge no longer reports these losses, but it may be about to detect that it was
+		// restored, or to count them again after a power cut. So the hub keeps them, except for
+		// provisional counts and for messages that the edge can still deliver.
 		forgotten.Lost[fleet.Unexported], forgotten.Lost[fleet.HubRestored], forgotten.Lost[fleet.HubDeleted] = fleet.Count{}, fleet.Count{}, fleet.Count{}
-		// If the edge's total has not fallen, it has resent these messages or reclassified their
-		// loss.
+		// If the edge's total of acknowledged messages has not fallen, it has forgotten nothing: it
+		// has resent the messages in question, or now counts their loss under another cause.
 		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged() >= all.Acknowledged() {
 			forgotten.Lost[fleet.Rejected], forgotten.Lost[fleet.Damaged] = fleet.Count{}, fleet.Count{}
 		}

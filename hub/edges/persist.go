@@ -128,7 +128,7 @@ func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	} else if was.Account != "" {
 		key = strings.TrimPrefix(key, tokens(was.Account)+".")
 	}
-	if had := b.edges[idOf(&was)]; had != nil && had.wrote.After(at) { // an older record, from before the account's limits were added or removed
+	if had := b.edges[idOf(&was)]; had != nil && had.wrote.After(at) { // skip an older record of the same edge, left in another bucket when the account's limits were added or removed
 		return
 	}
 	e := &entry{edge: was, stored: was, key: key, wrote: at, curve: fleet.CurveOf(at, was.History)}

@@ -16,8 +16,8 @@ const maxReplaced = 8
 func (e *entry) inherit(now time.Time, former *entry) {
 	for _, old := range former.exports {
 		l := old.Counts()
-		// An export that the old hardware no longer reported has passed its backlog to another
-		// export.
+		// If the old hardware no longer reported an export, another export has taken over its
+		// backlog, which must not count twice.
 		listed := slices.ContainsFunc(former.edge.Exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
 		if listed && !fleet.Omits(fleet.EdgeReplaced.String()) {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
@@ -49,12 +49,12 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		x.SetLedger(sum)
 		e.show(x)
 	}
-	former.exports, e.wrote = nil, time.Time{} // the bucket gets both changes in one write
+	former.exports, e.wrote = nil, time.Time{} // force a write of the new edge, so that the bucket gets it together with the old edge's removal
 }
 
 // show copies an export that the hub has changed into the edge's description.
 func (e *entry) show(x *fleet.Export) {
-	e.edge.Exports = slices.Clone(e.edge.Exports) // earlier reports share the list
+	e.edge.Exports = slices.Clone(e.edge.Exports) // copy before changing, because reports that were returned earlier share the slice
 	if i := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return sameExport(&y, x) }); i >= 0 {
 		e.edge.Exports[i] = *x
 	} else {
@@ -73,7 +73,7 @@ func (e *entry) countDeleted(now time.Time, created func(stream string) time.Tim
 				continue
 			}
 			sum, carried := x.Counts(), *x.Carried
-			x.Carried, x.Replaced = &carried, slices.Clone(x.Replaced) // earlier reports share them
+			x.Carried, x.Replaced = &carried, slices.Clone(x.Replaced) // change copies, because reports that were returned earlier share the originals
 			for _, l := range []*fleet.Ledger{&sum, &carried, &x.Replaced[i].Ledger} {
 				l.Stored -= min(l.Stored, n)
 				l.Lost[fleet.HubDeleted].Add(n, now)

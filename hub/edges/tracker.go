@@ -28,7 +28,8 @@ type Options struct {
 	// Refused returns the reason why the edge with this device key is being refused, or "". It may
 	// be nil.
 	Refused func(device string) string
-	// Orphaned computes [fleet.Edge.Orphaned]. It is nil on a single hub.
+	// Orphaned reports whether the cluster node at which an edge was last seen has stopped or
+	// restarted since. It is nil on a single hub.
 	Orphaned func(*fleet.Edge) bool
 	// Devices returns the invited edges. It may be nil.
 	Devices func() []devices.Device

@@ -177,7 +177,7 @@ func TestBucket(t *testing.T) {
 	if got := values("a"); got != "0,0,null,null,null" && got != "0,0,null,null" {
 		t.Errorf("history of a: %s", got)
 	}
-	if got := values("late"); got != "" { // it was silent at the end of each half hour
+	if got := values("late"); got != "" { // the edge was offline at the end of each half hour, so its history has no values
 		t.Errorf("history of late: %s", got)
 	}
 }
@@ -396,7 +396,7 @@ func TestManyEdges(t *testing.T) {
 		_ = st.Range(1, func(m storage.Message) bool { n += uint64(len(m.Data)); return true })
 		return n / st.DurableState().Msgs
 	}
-	h.pass(5*time.Minute, 20*time.Second) // all are written by then
+	h.pass(5*time.Minute, 20*time.Second) // all edges are written to the bucket by then
 	if st, _ := h.engine.Stream(Stream); st.DurableState().Msgs != many+1 {
 		t.Fatalf("the bucket has %d keys", st.DurableState().Msgs)
 	}

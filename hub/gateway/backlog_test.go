@@ -197,7 +197,7 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 				got.Add(1)
 			})
 			n.acc.Handle("from."+n.name, func(*broker.Msg) {
-				time.Sleep(time.Millisecond) // the gateway keeps up
+				time.Sleep(time.Millisecond) // publish slowly enough for the gateway to keep up
 				n.acc.Publish(other, "", nil, data)
 			})
 		}

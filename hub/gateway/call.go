@@ -58,8 +58,8 @@ func (g *Gateway) Serve(service string, fn func(ctx context.Context, cluster str
 	g.services[service] = fn
 }
 
-// Call calls a service on one node of another cluster. The response arrives after that node's
-// catalog and interest. The errors are the same as for the mesh's Call.
+// Call calls a service on one node of another cluster. The response arrives after that node's list
+// of streams and its subscriptions. The errors are the same as for [mesh.Mesh.Call].
 func (g *Gateway) Call(ctx context.Context, cluster, service string, req []byte) ([]byte, error) {
 	o := g.byName(cluster)
 	if o == nil {

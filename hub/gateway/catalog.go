@@ -10,7 +10,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// Stream is an entry of a cluster's catalog. Subjects is read-only.
+// Stream describes one stream in the list (catalog) that a cluster announces to the others.
+// Subjects is read-only.
 type Stream struct {
 	Account  string   `json:"account"`
 	Name     string   `json:"name"`
@@ -33,7 +34,7 @@ type catalog map[streamID]Stream
 
 // catalogChange is the JSON content of a peering.TypeCatalog frame.
 type catalogChange struct {
-	Reset  bool     `json:"reset,omitempty"` // Put is the whole catalog
+	Reset  bool     `json:"reset,omitempty"` // Put lists all of the cluster's streams, and replaces the earlier list
 	Put    []Stream `json:"put,omitempty"`
 	Delete []Stream `json:"delete,omitempty"`
 }

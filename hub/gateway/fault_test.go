@@ -84,7 +84,7 @@ func TestRefusals(t *testing.T) {
 
 // Hubs without routes connect with TLS and a password.
 func TestSecuredSingleHubs(t *testing.T) {
-	web := httptest.NewTLSServer(nil) // for its certificate
+	web := httptest.NewTLSServer(nil) // the server is only used for its certificate
 	web.Close()
 	config := &tls.Config{Certificates: web.TLS.Certificates, RootCAs: x509.NewCertPool(), ServerName: "example.com", ClientAuth: tls.RequireAnyClientCert}
 	config.RootCAs.AddCert(web.Certificate())
@@ -119,7 +119,7 @@ func TestLeavesIsolatedNode(t *testing.T) {
 	}
 }
 
-// The account resolver may fail at first.
+// The account resolver may fail at first, so the gateway must look the account up again.
 func TestLooksForAccountAgain(t *testing.T) {
 	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
 		var lookups atomic.Int32

@@ -59,7 +59,8 @@ type Options struct {
 	// StreamOf is as in [mesh.Options].
 	StreamOf func(*broker.Msg) string
 
-	// MaxPending scales the backlog for one cluster, see [peering.Sender]; default 32 MiB.
+	// MaxPending is the size in bytes from which the limits of the send queue for one cluster are
+	// derived, see [peering.Sender]. The default is 32 MiB.
 	MaxPending int
 	Log        *slog.Logger
 	Timing     mesh.Timing
@@ -78,8 +79,8 @@ type Gateway struct {
 	log         *slog.Logger
 	endpoint    *peering.Endpoint
 	replyPrefix string
-	services    peering.Services     // fixed at Start
-	onGone      func(cluster string) // fixed at Start
+	services    peering.Services     // not modified after Start
+	onGone      func(cluster string) // not modified after Start
 	ctx         context.Context
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup

@@ -10,7 +10,8 @@ import (
 	"petiole/hub/mesh"
 )
 
-// gossipService carries a directory to the other nodes of this cluster.
+// gossipService is the service through which a node sends the gateway addresses that it knows to
+// the other nodes of its cluster.
 const gossipService = "gateway.gossip"
 
 // maxAddrs bounds the addresses that are kept for a cluster.
@@ -44,10 +45,11 @@ func (g *Gateway) gossip() {
 			in.out.Send(peering.TypeNodes, doc)
 		}
 		for _, p := range peers {
-			// If the call fails, the node has no gateway, or gets the directory when it reconnects.
+			// A failed call is ignored: the node either has no gateway, or gets the addresses when
+			// it reconnects.
 			g.wg.Go(func() { _, _ = g.o.Mesh.Call(g.ctx, p.Name, gossipService, doc) })
 		}
-		peering.Sleep(g.ctx, g.o.Timing.Beat/20) // changes come in bursts
+		peering.Sleep(g.ctx, g.o.Timing.Beat/20) // pause briefly, so that a burst of changes is sent as one update
 		select {
 		case <-g.wake:
 		case <-time.After(g.o.Timing.Forget / 2):

@@ -10,7 +10,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// interestWindow is [peering.Feed.Window]. It is large, because each window takes a round trip.
+// interestWindow is how many subscription changes the other cluster may lag behind before clients
+// wait; see [peering.Feed.Window]. It is large, because each window takes a round trip.
 const interestWindow = 32 << 10
 
 // inbound is a connection that a node of another cluster has dialled.

@@ -13,7 +13,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// edge is a leaf of a node, as a link would have it.
+// edge is a fake edge, attached to a node's broker as a leaf in the way that a real edge connection
+// is.
 type edge struct {
 	*broker.Leaf
 	t    *testing.T
@@ -77,7 +78,7 @@ func TestRequestsToAnEdge(t *testing.T) {
 			equal(t, w.nodes[at].ask("line", "shop.cmd"), nobody, at)
 			equal(t, time.Since(start), 0, at, "answers itself")
 		}
-		other.Close() // the other nodes do not know yet
+		other.Close() // disconnect this edge; the other nodes do not learn of that before the next request
 		equal(t, w.nodes["a1"].ask("line", "other.cmd"), nobody, "a request that was under way")
 	})
 }
@@ -130,7 +131,7 @@ func TestQueueOrderWithEdges(t *testing.T) {
 			equal(t, spread(publish, none), []int{n, 0, 0}, "with a client", i)
 		}
 		client.Close()
-		for range n { // a1 still knows the client, so a2 hands these to edges
+		for range n { // a1 still believes that the client subscribes at a2, so a2 passes these messages to edges
 			at(a1)()
 		}
 		rest()

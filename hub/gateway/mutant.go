@@ -8,13 +8,14 @@ import (
 
 // The bugs that a build tag can inject, each with the test that must detect it.
 const (
-	sendOn          = iota + 1 // mutant_gatewayloop: TestNoLoops
-	replyByInterest            // mutant_replyinterest: TestRepliesFindBack
-	queueEverywhere            // mutant_queueeverywhere: TestNearestMember
-	sendBeforeEnd              // mutant_beforeend: TestNothingCrossesBeforeEnd
+	sendOn          = iota + 1 // a message crosses a second gateway; build tag mutant_gatewayloop, detected by TestNoLoops
+	replyByInterest            // replies are routed by interest alone; build tag mutant_replyinterest, detected by TestRepliesFindBack
+	queueEverywhere            // every cluster serves a queue group's message; build tag mutant_queueeverywhere, detected by TestNearestMember
+	sendBeforeEnd              // messages cross before the initial interest is complete; build tag mutant_beforeend, detected by TestNothingCrossesBeforeEnd
 )
 
-// mutateGroup returns queue. The mutant makes it a different group in each cluster.
+// mutateGroup returns queue unchanged, except in a build with the deliberate bug
+// mutant_queueeverywhere. There it returns a different queue group in each cluster.
 func mutateGroup(queue, cluster string) string {
 	if mutant == queueEverywhere && queue != "" {
 		return queue + "\n" + cluster
@@ -22,7 +23,8 @@ func mutateGroup(queue, cluster string) string {
 	return queue
 }
 
-// mutateDelivery reports whether a mutant has delivered the message.
+// mutateDelivery reports whether a deliberate bug, enabled by a build tag, has delivered the
+// message. It returns false in normal builds.
 func mutateDelivery(p *broker.Publisher, m *broker.Forwarded) bool {
 	if mutant == queueEverywhere {
 		for i := range m.Groups {

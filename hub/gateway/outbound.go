@@ -17,8 +17,8 @@ type outbound struct {
 	link
 	*peering.Sender
 	remote *remote
-	token  string      // the cluster's token in mapped reply subjects
-	ready  atomic.Bool // messages may cross
+	token  string      // the subject token that stands for the other cluster in reply subjects that cross a gateway
+	ready  atomic.Bool // the other cluster's initial interest is installed, so messages may be sent to it
 	reply  []byte      // buffer for mapReply; guarded by the outbox's lock
 
 	// Owned by the reading goroutine.
@@ -36,7 +36,7 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 		Out: o.out, Traffic: &r.sent, Dropped: &r.dropped, MaxPending: g.o.MaxPending, Beat: g.o.Timing.Beat,
 		Deadline: g.o.Broker.WriteDeadline, Dropping: o.dropping,
 	})
-	// Interest is kept for any account, because a reload may configure it.
+	// Accept subscriptions even for an unknown account, because a reload may add that account.
 	o.subs.Subscribe = func(k peering.Key) (*broker.PeerSubscription, error) {
 		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, mutateGroup(k.Queue, r.Name))
 	}

@@ -23,7 +23,7 @@ type remote struct {
 	// Guarded by Gateway.mu.
 	addrs   []string  // the last reported addresses of its nodes
 	size    int       // the highest number of nodes in a recent report
-	sized   time.Time // when size was last confirmed
+	sized   time.Time // when a report last confirmed the number of nodes in the field size
 	seen    time.Time // when it was last connected to this or any other node
 	trouble string    // why it is not connected
 	catalog catalog
@@ -100,8 +100,8 @@ func (g *Gateway) dialNext(r *remote, turn uint) (*outbound, error) {
 	return g.dial(g.ctx, r, targets[turn%uint(len(targets))], 0)
 }
 
-// dial connects to a node. The node accepts only if it reaches more than reached nodes of its
-// cluster, itself included.
+// dial connects to a node of another cluster. That node accepts only if the number of its cluster's
+// nodes that it is connected to, itself included, exceeds the argument reached.
 func (g *Gateway) dial(ctx context.Context, r *remote, to peering.Target, reached int) (*outbound, error) {
 	hello := g.hello()
 	hello.Reached, to.TLS = reached, r.TLS

@@ -45,8 +45,8 @@ func TestSubscribersSeeTheOriginalReply(t *testing.T) {
 	})
 }
 
-// Interest in an inbox that arrives after its request ends the reply's grace period, even if no
-// publisher has checked for it.
+// A reply may cross a gateway without interest for a short grace period. If the interest in its
+// inbox arrives after the request, that ends the period, even if no publisher has checked for it.
 func TestGraceEndsWithTheInbox(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]
@@ -65,7 +65,8 @@ func TestGraceEndsWithTheInbox(t *testing.T) {
 	})
 }
 
-// The grace period begins when a request arrives, not when its stream accepts it.
+// The period in which a reply may cross the gateway without interest begins when the request
+// arrives, not when its stream accepts it.
 func TestGraceEndsWhileARequestWaits(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]

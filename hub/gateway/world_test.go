@@ -51,7 +51,7 @@ func simulate(t *testing.T, names []string, test func(t *testing.T, w *world)) {
 		w.SetDelay(time.Millisecond)
 		for _, from := range all {
 			for _, to := range all {
-				if from[0] != to[0] && (from[0] == 'c' || to[0] == 'c') { // c is far away
+				if from[0] != to[0] && (from[0] == 'c' || to[0] == 'c') { // cluster c has a longer network delay than the others
 					w.Slow(from, to, 20*time.Millisecond)
 				}
 			}

@@ -86,8 +86,8 @@ type Options struct {
 	Budget int64
 	// SegmentSize is the length of the log's files. The default is an eighth of Budget.
 	SegmentSize int64
-	// KeepFree is the space that the log leaves free on the file system. Only its reserve may use
-	// that space.
+	// KeepFree is the number of bytes that the log leaves free on the file system. Only the log's
+	// emergency reserve may use that space.
 	KeepFree int64
 	// Full reports whether the state machines lack disk space. It is optional, and must not block.
 	Full func() bool
@@ -120,7 +120,7 @@ type Status struct {
 	Self    ReplicaID
 	Term    uint64
 	Leader  ReplicaID // 0 if unknown
-	Serving bool      // this replica leads, and its machine's Lead has returned
+	Serving bool      // this replica leads, and its state machine has taken over (Machine.Lead has returned)
 	Last    uint64    // index of the last entry
 	// LastTerm is the term of the last entry. It is 0 if the machine is ahead of the log.
 	LastTerm uint64
@@ -129,7 +129,7 @@ type Status struct {
 	// CaughtUp means that the replica has applied its leader's commit index, and has kept up since.
 	// A short election does not reset it.
 	CaughtUp bool
-	// EverCaughtUp means that CaughtUp has been true in this run.
+	// EverCaughtUp means that CaughtUp has been true at some time since the process started.
 	EverCaughtUp bool
 	// Full means that the replica lags because of its [Quota].
 	Full bool
@@ -144,8 +144,8 @@ type Status struct {
 	// Diverged means that the replica is lost because it has committed entries that its leader
 	// lacks. It may have the only copy of them.
 	Diverged bool
-	// Damaged means that the machine waits for a snapshot, as it also does after Join. The replica
-	// votes but never serves.
+	// Damaged means that the state machine has no usable state and waits for a snapshot, as it also
+	// does after Join. The replica votes, but serves no clients.
 	Damaged bool
 	Cause   string // why it is lost or damaged
 	// Changing means that the group has learners or a joint configuration, or that this leader has

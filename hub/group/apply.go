@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// maxApply bounds the [weight] of the entries in one Apply call, so that other groups get their
-	// turn.
+	// maxApply bounds the size ([weight]) of the entries in one Apply call, so that other groups
+	// get their turn.
 	maxApply = 1 << 20
-	// applyThreshold is the [weight] of entries that a follower applies without waiting for a
-	// heartbeat.
+	// applyThreshold is the total size ([weight]) of committed entries at which a follower applies
+	// them without waiting for the next heartbeat.
 	applyThreshold = 32 << 10
 	// A busy machine is polled with a delay that doubles from minPause to maxPause.
 	minPause, maxPause = time.Millisecond, 32 * time.Millisecond
@@ -28,13 +28,13 @@ var errJoined = errors.New("the replica is new and has no snapshot yet")
 type applier struct {
 	machine   replication.Machine // set once
 	appliable uint64              // entries through this index are committed, and synced here
-	applied   uint64              // may be above appliable after a restart or a snapshot
+	applied   uint64              // the state machine's applied index; may be above appliable after a restart or a snapshot
 	damage    error               // why the machine needs a snapshot
-	leading   uint64              // the term between Lead and Follow, or 0
-	led       uint64              // the term of the last Lead
+	leading   uint64              // the term in which the state machine acts as leader (from Machine.Lead to Machine.Follow), or 0
+	led       uint64              // the term of the last call of Machine.Lead
 	working   bool                // the group is queued for a worker, or has one
 	standby   bool                // the replica must not serve yet
-	released  uint64              // the commit index at the last heartbeat or tick
+	released  uint64              // the commit index at the last heartbeat or tick; a follower may delay applying later entries
 	busy      bool                // the last result of Machine.Busy; polled while true
 	paused    bool                // waiting for the next poll of Machine.Busy
 	pause     time.Duration       // the current poll delay; owned by the worker
@@ -56,7 +56,8 @@ func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 	case err != nil:
 		g.setDamage(err)
 	case applied > s.last() && s.flags&replicaRecovered != 0:
-		// After a recovery, the machine is ahead of what remained of its log.
+		// After a recovery, the state machine may be ahead of what remained of its log. So let the
+		// log continue at the machine's index.
 		s.base, s.floor = entryID{applied, s.hard.term}, applied
 		s.before, s.slots, s.hard.commit = s.base, nil, applied
 		g.applied, g.appliable, g.last, g.commit = applied, applied, applied, applied
@@ -81,7 +82,8 @@ func (g *Group) Damaged(cause error) {
 // Unavailable implements [replication.Log].
 func (g *Group) Unavailable() { g.do(g.suspend) }
 
-// suspend ends the leadership of an unavailable machine, and treats it as busy.
+// suspend handles a state machine that is temporarily unavailable: the replica stops serving as
+// leader, and treats the machine as busy.
 func (g *Group) suspend() {
 	g.resign()
 	g.abandon(replication.Unknown)
@@ -197,8 +199,8 @@ func (g *Group) due() []slot {
 // detached reports whether the log no longer holds the machine's next entry.
 func (g *Group) detached() bool { return g.applied < g.store.before.index }
 
-// fromLaterLeader reports whether an entry is from a later term than the one that the machine leads
-// in. Such an entry must wait for Machine.Follow.
+// fromLaterLeader reports whether an entry is from a later term than the one in which the state
+// machine acts as leader. Such an entry may be applied only after Machine.Follow.
 func (g *Group) fromLaterLeader(e *pb.Entry) bool { return g.leading != 0 && e.GetTerm() > g.leading }
 
 func (g *Group) apply() {
@@ -221,8 +223,8 @@ func (g *Group) apply() {
 		g.Damaged(err)
 		return
 	}
-	// Check again, because a busy leader may block its proposers. No further entry would then
-	// reveal the stall.
+	// Ask the state machine again whether it is busy. A busy leader may block its proposers, and
+	// then no further entry would reveal the stall.
 	busy := g.machine.Busy()
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -3,11 +3,11 @@ package group
 import pb "go.etcd.io/raft/v3/raftpb"
 
 const (
-	freshTicks = 10 // a replica has caught up when it reaches a commit index that is at most this old
-	lagTicks   = 50 // it lags when it has not reached a commit index that is this old
-	aloneTicks = 30 // it also lags when it has had no leader for this long
-	// oldBeats is the number of heartbeats without a commit hint after which the leader is assumed
-	// to have no entries to send.
+	freshTicks = 10 // a replica has caught up when it reaches the commit index that its leader had at most this many ticks ago
+	lagTicks   = 50 // a replica lags when it has not reached the commit index that its leader had this many ticks ago
+	aloneTicks = 30 // a replica also lags when it has had no leader for this many ticks
+	// Leaders of older versions do not put their full commit index into heartbeats. After oldBeats
+	// such heartbeats, the follower assumes that the leader has no entries to send.
 	oldBeats = 3
 )
 
@@ -15,9 +15,9 @@ const (
 // never stops rising, so the replica compares itself with an earlier value.
 type catchUp struct {
 	reached bool
-	ever    bool   // reached has been true
+	ever    bool   // the replica has caught up at least once
 	newest  uint64 // the highest commit index that a leader has sent
-	goal    uint64 // an earlier value of newest, or 0
+	goal    uint64 // the commit index that the replica is trying to reach: an earlier value of newest, or 0
 	beats   int
 	// The ticks at which goal was set, and at which a leader was last heard.
 	goalSet, heard int64
@@ -27,8 +27,8 @@ type catchUp struct {
 func (c *catchUp) observe(m *message, now int64) {
 	c.heard, c.newest = now, max(c.newest, m.commit)
 	if m.kind == pb.MsgHeartbeat {
-		// A heartbeat's commit index is capped at the follower's match index. The hint has the
-		// leader's real one, except from older versions.
+		// Raft caps a heartbeat's commit index at the follower's match index. So the leader puts
+		// its real commit index into the hint field. Older versions leave that field 0.
 		if c.newest = max(c.newest, m.hint); m.hint == 0 && c.beats < oldBeats {
 			c.beats++
 			return

@@ -16,8 +16,8 @@ func share(id ID, self ReplicaID) uint32 {
 	return uint32((uint64(id)*golden^uint64(self))*golden>>32) | 1
 }
 
-// set changes a group's share, and returns the previous one. A group without a replica has the
-// share 0.
+// set changes a group's contribution to the checksum, and returns the previous one. A group without
+// a replica contributes 0.
 func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	former = c.shares[id]
 	c.sum += share - former
@@ -27,8 +27,8 @@ func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	return former
 }
 
-// count sets r.checksum and calls write. A restart point adds its replica to the set first, or
-// removes the replica. That change is undone if write fails.
+// count sets r.checksum and calls write. If r is a restart point (the record that creates or
+// removes a replica), the set of replicas is updated first. That update is undone if write fails.
 func (c *replicaChecksum) count(r *record, write func() error) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

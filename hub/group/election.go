@@ -11,7 +11,7 @@ const turnTicks = 3
 
 // election shortens the time without a leader. Raft's own timeouts remain as the fallback.
 type election struct {
-	leaderHeard                 int64 // a tick, like all times in this struct
+	leaderHeard                 int64 // the tick at which the leader was last heard; all times in this struct are ticks
 	campaignFrom, campaignUntil int64
 	doubted                     bool // a member has started a pre-vote against this leader
 
@@ -62,8 +62,8 @@ func (g *Group) Campaign() {
 	})
 }
 
-// firstElection starts a campaign at startup if this replica is the first founder, the sole voter
-// or the last candidate.
+// firstElection starts a campaign at startup if this replica is the first voter of a new group, the
+// only voter, or was the last candidate.
 func (g *Group) firstElection() {
 	voters, hard := g.conf().Voters, g.store.hard
 	first := len(voters) > 0 && voters[0] == uint64(g.self) && (hard.term == 1 || len(voters) == 1)
@@ -122,8 +122,9 @@ func (h *Host) NodeDown(node NodeID) {
 	h.flush()
 }
 
-// missLeader forgets the leader, and schedules this replica's campaign. The voters campaign in
-// turn, ordered by reluctance and id. The ids are random, which spreads the leaders over the nodes.
+// missLeader forgets the leader, and schedules this replica's campaign. The voters campaign one
+// after another: those best able to lead first, then by id. The ids are random, which spreads the
+// leaders over the nodes.
 func (g *Group) missLeader() {
 	turn, own := int64(0), g.reluctance()
 	for _, m := range g.others {

@@ -23,7 +23,8 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 	return g.h.Erase(ctx)
 }
 
-// restartsFrom takes the mutex and reports whether the restart point has reached an index.
+// restartsFrom takes the mutex and reports whether a replay after a restart would begin at or after
+// index.
 func (g *Group) restartsFrom(index uint64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -56,7 +57,8 @@ func (h *Host) erase(ctx context.Context, upTo storage.LSN) (done bool, err erro
 		return false, ErrClosed
 	}
 	pace := func(int) error { return errors.Join(ctx.Err(), h.ctx.Err()) }
-	// The new segment must not be a file that still holds old records.
+	// Clear the spare segment files first, so that the log does not continue in a recycled file
+	// that still holds old records.
 	if err := h.wal.ClearSpares(pace); err != nil {
 		return false, err
 	}
@@ -76,7 +78,7 @@ func (g *Group) Unapplied() (list [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, s := range g.store.span(g.applied, g.store.last()) {
-		cmds, _ := commands(s.entry) // Apply reports a malformed entry
+		cmds, _ := commands(s.entry) // the error is ignored here, because applying the entry reports it
 		list = append(list, cmds...)
 	}
 	return list

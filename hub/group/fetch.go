@@ -18,8 +18,8 @@ import (
 // sourceTicks is how long a snapshot's source may be silent before the receiver gives up.
 const sourceTicks = 30
 
-// roomTicks bounds the delay after a snapshot has failed for lack of space. It is also the least
-// time between two warnings.
+// roomTicks is the longest delay before a snapshot that failed for lack of space is fetched again.
+// It is also the least time between two warnings about that.
 const roomTicks = 3000
 
 // snapshots is a replica's state as receiver and source of snapshots.
@@ -29,8 +29,8 @@ type snapshots struct {
 	cancelFetch                       context.CancelFunc
 	unreserve                         func() // releases the quota reserved for the running fetch; may be nil
 	failures                          int
-	fetchBegan, fetchAfter, warnAfter int64             // ticks
-	received                          *receivedSnapshot // waits for the worker, or is being installed
+	fetchBegan, fetchAfter, warnAfter int64             // ticks: when the last fetch began, and the earliest times for the next fetch and the next warning
+	received                          *receivedSnapshot // a downloaded snapshot that waits to be installed or is being installed, or nil
 	installed                         uint64            // the machine's applied index in the last installed snapshot
 	generation                        uint64            // changes when the machine's state is damaged or replaced
 	hold                              hold
@@ -120,7 +120,7 @@ func (g *Group) awaitRoom(err error) {
 	text := "a replica has no room for a snapshot, and stays behind. Make room on this node's disk, or purge the stream; it then continues by itself"
 	if errors.Is(err, ErrQuota) {
 		text = "a replica has reached this node's storage limit, and stays behind. Raise the limit, or purge or move streams; it then continues by itself"
-		g.fetchAfter = now + 1<<min(g.failures, 5) // nothing was copied
+		g.fetchAfter = now + 1<<min(g.failures, 5) // retry soon, because the quota refused the snapshot before anything was copied
 		if !g.blocked {                            // the replica counts as full until after the next attempt
 			g.refusedUntil = g.fetchAfter + 2*electionTicks
 		}
@@ -131,7 +131,8 @@ func (g *Group) awaitRoom(err error) {
 	}
 }
 
-// download runs without the mutex.
+// download fetches a snapshot at or above the index need from the replica source. It runs without
+// the group's mutex.
 func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*receivedSnapshot, error) {
 	if !g.id.IsMeta() {
 		if !g.h.fetches.acquire(ctx) {
@@ -219,8 +220,8 @@ func (g *Group) install() {
 			g.restore(a, index)
 		}
 	})
-	// Check for damage again: a report about the new state was ignored while the old state counted
-	// as damaged.
+	// Check for damage again. While the old state counted as damaged, a report of damage in the new
+	// state would have been ignored.
 	if _, err := g.machine.Applied(); err != nil {
 		g.Damaged(err)
 	}
@@ -237,8 +238,9 @@ func (g *Group) restore(a *receivedSnapshot, index uint64) {
 	if a.id.index <= g.commit {
 		return
 	}
-	// Raft acknowledges the snapshot to the message's sender. Name the leader only if its term is
-	// not older than the source's, because it may otherwise lack that index.
+	// Raft acknowledges the snapshot to the sender named in the message. Name the leader as sender
+	// only if its term is not older than that of the snapshot's source. Otherwise the leader's log
+	// may lack the snapshot's index.
 	var sender uint64
 	if g.term >= a.term {
 		sender = uint64(g.lead)

@@ -21,7 +21,7 @@ const (
 	maxInflight      = 256
 	maxInflightBytes = 16 << 20
 	repeatRate       = 64 << 10 // bytes per tick of retransmitted appends
-	maxBackoff       = 50       // ticks
+	maxBackoff       = 50       // the longest delay between retransmissions, in ticks
 )
 
 // Group is this node's replica of one group. Its methods are safe for concurrent use.
@@ -40,13 +40,13 @@ type Group struct {
 	mu   sync.Mutex
 	cond sync.Cond     // broadcast on progress of any kind, and at each tick
 	raft *raft.RawNode // nil before Start and after halt
-	lost string        // why the replica is lost, or ""
+	lost string        // why the replica can no longer take part in Raft (see Status.Lost), or ""
 
 	// Raft's state as of the last Ready.
 	role               raft.StateType
 	lead               ReplicaID
 	term, last, commit uint64
-	acknowledged       bool // the current event is an acknowledgement of entries
+	acknowledged       bool // the event that is being handled is a follower's acknowledgement of entries
 
 	store store
 	writer
@@ -100,14 +100,15 @@ func (g *Group) Start(m replication.Machine) {
 	})
 }
 
-// Standby turns standby mode on or off. A replica in standby votes and stores entries, but does not
-// serve. As a leader it counts as stalled, so it eventually hands over.
+// Standby turns standby mode on or off. A replica in standby votes and stores entries, but serves
+// no clients. If it is elected, it counts as making no progress, so it eventually hands over.
 func (g *Group) Standby(on bool) { g.do(func() { g.standby = on }) }
 
 // Stop ends the replica's participation in its group until the host is reopened. Its log is kept.
 func (g *Group) Stop() { g.stop() }
 
-// do runs one event with drive, and flushes the host.
+// do runs event under the mutex and advances raft. Then it sends the resulting messages and starts
+// the log's sync.
 func (g *Group) do(event func()) {
 	g.drive(event)
 	g.h.flush()
@@ -182,7 +183,8 @@ func (g *Group) route(m *pb.Message) {
 		g.persist(m)
 		return
 	case pb.MsgStorageApply:
-		// Raft need not wait for the machine, which reads the entries from the store.
+		// Report the entries to raft as applied at once. The state machine reads them from the
+		// store later, at its own pace.
 		for _, e := range m.Entries {
 			if g.appliable = e.GetIndex(); e.GetType() != pb.EntryNormal {
 				g.applyConfChange(e)
@@ -195,7 +197,8 @@ func (g *Group) route(m *pb.Message) {
 			return
 		}
 	case pb.MsgSnap:
-		// The follower fetches the snapshot itself. Raft repeats this request after each heartbeat.
+		// The message carries only the snapshot's index and term, because the follower fetches the
+		// snapshot itself. Raft repeats this request after each heartbeat.
 		m.Index, m.LogTerm = m.Snapshot.Metadata.Index, m.Snapshot.Metadata.Term
 		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
 	case pb.MsgHeartbeat:
@@ -208,9 +211,9 @@ func (g *Group) route(m *pb.Message) {
 
 // redundant reports whether an append need not be sent to a follower.
 func (g *Group) redundant(m *pb.Message) bool {
-	// An empty append only carries the commit index, which the next entry or heartbeat does too.
-	// Dropping it halves the messages for a single publisher. The meta group's followers serve
-	// reads, so they get it at once.
+	// Skip an empty append: it only carries the commit index, which the next entry or heartbeat
+	// carries too. That halves the messages for a single publisher. The meta group's followers
+	// serve reads, so they get the commit index at once.
 	if len(m.Entries) == 0 && g.acknowledged {
 		return !g.id.IsMeta() && g.appliable >= g.confPending
 	}
@@ -248,7 +251,8 @@ func (g *Group) respond(responses []*pb.Message) {
 }
 
 func (g *Group) send(m *pb.Message) {
-	// Another replica on this node can only be this replica's predecessor, which is gone.
+	// Never send to another replica on this node. It can only be the one that this replica has
+	// replaced, which is gone.
 	if to := ReplicaID(m.GetTo()); to != 0 && to.Node() != g.self.Node() {
 		g.h.peers.post(g.id, g.flagsOf(m), m)
 	}
@@ -269,8 +273,8 @@ func (g *Group) flagsOf(m *pb.Message) uint64 {
 	return flags
 }
 
-// loseDurably is lose with a record in the log. It is for a replica that may have forgotten a vote
-// or an acknowledgement.
+// loseDurably marks the replica as lost, and records that in the log so that it stays lost after a
+// restart. It is for a replica that may have forgotten a vote or an acknowledgement.
 func (g *Group) loseDurably(cause string) {
 	g.store.flags |= replicaLost
 	g.saveRestartPoint()

@@ -78,7 +78,7 @@ func TestFollowersApplyLoneWritesTogether(t *testing.T) {
 
 func TestFailOver(t *testing.T) {
 	for name, limit := range map[string]time.Duration{"closed": 50 * time.Millisecond, "silent": 650 * time.Millisecond} {
-		for behind := range NodeID(3) { // 0: no follower lags
+		for behind := range NodeID(3) { // the node whose replica lags; 0 means none
 			t.Run(name, func(t *testing.T) {
 				trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
 					a.cut[behind].Store(true)
@@ -148,7 +148,7 @@ func TestReadsShareRoundsAndKeepTheirOrder(t *testing.T) {
 func TestReadsDoNotMultiplyRetries(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		z.machine(stream).busy.Store(true)
-		c.write(stream, 40) // z refuses the last ones
+		c.write(stream, 40) // node z refuses the last of these entries
 		time.Sleep(3 * tickInterval)
 		frames := a.frames.Load()
 		for range 20 {
@@ -178,7 +178,7 @@ func TestSlowMachineHoldsOnlyItsOwnProposers(t *testing.T) {
 					}
 				}
 			})
-			time.Sleep(4 * time.Second) // a longer stall costs the leadership
+			time.Sleep(4 * time.Second) // stay below the stall that would make the leader hand over
 			c.write(stream+1, 3)
 			_, err := r.propose(replication.Lazy, 6, 8)
 			if n := r.g.Backlog(); err != nil || n != 8+1 {
@@ -213,7 +213,7 @@ func TestTransferAndHandOver(t *testing.T) {
 			t.Fatal("the transfer lost a write or missed its target")
 		}
 		c.must(a.host.Load().HandOver(t.Context()))
-		time.Sleep(tickInterval) // the others hear that it leaves
+		time.Sleep(tickInterval) // let the other nodes learn that this node is leaving
 		c.must(z.host.Load().HandOver(t.Context()))
 		if c.leader(stream) != b.machine(stream) {
 			t.Fatal("a leaving node leads")
@@ -307,7 +307,7 @@ func TestMembersConverge(t *testing.T) {
 			if took := c.until("the change", func() bool { return c.settled(stream) }); took > time.Second {
 				t.Errorf("step %d took %v", i, took)
 			}
-			crash(n...) // the former members must not be needed
+			crash(n...) // cut the power of all nodes; the group must restart without its former members
 			for _, r := range c.members[stream] {
 				n[r.Node()].boot()
 			}

@@ -12,14 +12,15 @@ import (
 
 const (
 	pauseTicks = 10 // how long a hand-over waits for the machine to pause
-	drainTicks = 2  // how long it then waits for the entries in flight
+	drainTicks = 2  // how many ticks a hand-over waits for uncommitted entries after the state machine has paused
 	retryTicks = 30 // delay between a failed hand-over and the next automatic one
 )
 
 // Transfer hands the leadership to a voter, or to the best one if to is 0. It returns when another
 // replica leads and the machine has stopped serving.
 func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
-	// A new leader has had no responses from its followers yet.
+	// Allow some time to find a successor, because a new leader has had no responses from its
+	// followers yet.
 	patience := g.h.now.Load() + missTicks
 	err := g.await(ctx, func() bool {
 		return g.role != raft.StateLeader || to == g.self || len(g.others) == 0 ||
@@ -84,8 +85,8 @@ func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int
 	return err
 }
 
-// choose returns the best live voter whose reluctance is below limit, or nil. If only is not 0, it
-// considers only that replica.
+// choose returns the best successor among the responding voters whose reluctance (unfitness to
+// lead) is below limit, or nil. If the argument only is not 0, no other replica is considered.
 func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	g.readProgress()
 	cost := func(m *member) uint64 {
@@ -118,8 +119,8 @@ func (g *Group) mustPause() bool {
 	return ok
 }
 
-// pauseMachine is a worker's job. The hand-over waits for everything that the machine has proposed
-// until it paused.
+// pauseMachine makes the state machine stop proposing before a hand-over. It runs on a worker. The
+// hand-over then waits for everything that the machine has proposed.
 func (g *Group) pauseMachine() {
 	g.machine.(replication.Pauser).Pause()
 	g.do(func() {
@@ -132,7 +133,8 @@ func (g *Group) pauseMachine() {
 // mayResume reports whether the machine is still paused for a hand-over that has failed.
 func (g *Group) mayResume() bool { return g.quiet && g.successor == 0 && g.serving != 0 }
 
-// resumeMachine is a worker's job. The next hand-over may have begun meanwhile.
+// resumeMachine lets the state machine propose again after a failed hand-over. It runs on a worker,
+// and the next hand-over may have begun meanwhile.
 func (g *Group) resumeMachine() {
 	var due bool
 	g.do(func() {
@@ -152,7 +154,7 @@ func (g *Group) transferLeader() bool {
 		return false
 	}
 	waited := g.h.now.Load() - g.passBegan
-	if g.mustPause() && waited <= pauseTicks && g.stall.inJob < stallTicks { // a hung machine never pauses
+	if g.mustPause() && waited <= pauseTicks && g.stall.inJob < stallTicks { // wait for the pause only for a limited time, because a hung state machine never pauses
 		return false
 	}
 	m := g.member(g.successor)
@@ -165,8 +167,8 @@ func (g *Group) transferLeader() bool {
 	return true
 }
 
-// tickHandOver ends a hand-over that raft has aborted, and begins one if another voter is less
-// reluctant.
+// tickHandOver ends a hand-over that raft has aborted, and begins one if another voter is better
+// able to lead.
 func (g *Group) tickHandOver(now int64) {
 	switch own := g.reluctance(); {
 	case g.successor != 0:
@@ -182,7 +184,8 @@ func (g *Group) tickHandOver(now int64) {
 	}
 }
 
-// beginTerm makes a leader campaign again. Its repaired machine can serve only in a new term.
+// beginTerm makes a leader step down and campaign again. A state machine that was repaired during a
+// term can serve again only in a new term.
 func (g *Group) beginTerm() {
 	// Raft has no call to step down, but yields to any message of a higher term.
 	_ = g.raft.Step(&pb.Message{Type: pb.MsgAppResp.Enum(), From: new(uint64(g.self)), Term: new(g.term + 1)}) // never fails

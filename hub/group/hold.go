@@ -1,20 +1,20 @@
 package group
 
-// holdTicks is how long a source keeps the entries after a snapshot for a receiver that makes no
-// progress.
+// holdTicks is how long the sender of a snapshot keeps the log entries that follow it for a
+// receiver that makes no progress.
 const holdTicks = 300
 
-// hold keeps the entries that follow a snapshot in memory for its receivers, up to twice the log's
-// budget. If the group writes more than that during a transfer, it is throttled during the next
-// one. Otherwise the receiver would never catch up.
+// hold keeps the entries that follow a snapshot in memory for the snapshot's receivers, up to twice
+// Options.Budget. If the group writes more than that during a transfer, its proposals are throttled
+// during the next transfer. Otherwise the receiver would never catch up.
 type hold struct {
 	transfers    int
-	index        uint64 // the entries above this index are held
+	index        uint64 // the entries above this index are kept in memory
 	shipped      uint64 // the index of the last snapshot
 	began, until int64  // ticks
 	overrun      bool
 	took         int64 // the duration of the last transfer, in ticks
-	pace         int64 // the weight that may be proposed per tick; 0: unlimited
+	pace         int64 // the bytes of entries that may be proposed per tick; 0: unlimited
 }
 
 func (g *Group) holding() bool { return g.hold.transfers > 0 || g.h.now.Load() < g.hold.until }
@@ -33,8 +33,9 @@ func (g *Group) beginHold() {
 	h.transfers++
 }
 
-// endHold ends a transfer. A refused or aborted transfer needs no held entries. But if publishers
-// outran it, its duration is kept to throttle the next one.
+// endHold ends a snapshot transfer. After a refused or aborted transfer, no entries need to be kept
+// for the receiver. But if more was written during it than could be kept, its duration is
+// remembered to throttle proposals during the next one.
 func (g *Group) endHold(shipped bool) {
 	h, now := &g.hold, g.h.now.Load()
 	if shipped || h.overrun {
@@ -45,7 +46,8 @@ func (g *Group) endHold(shipped bool) {
 	}
 }
 
-// unheld lowers a compaction index so that no held entry is at or below it.
+// unheld lowers a compaction index so that the entries that a snapshot's receiver still needs are
+// kept.
 func (g *Group) unheld(index uint64) uint64 {
 	h := &g.hold
 	if h.transfers == 0 && g.everywhere > h.index {
@@ -59,7 +61,7 @@ func (g *Group) unheld(index uint64) uint64 {
 	}
 	h.overrun = h.overrun || g.held() > 2*g.h.o.Budget
 	if h.overrun && h.shipped > h.index && h.shipped >= g.store.before.index {
-		h.index, h.overrun = h.shipped, false // the snapshot includes what was written during its transfer
+		h.index, h.overrun = h.shipped, false // keep only the entries after the snapshot, which already includes what was written during its transfer
 	}
 	if h.overrun {
 		return index

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A snapshot holds the state at the end of its transfer, so writes during the transfer do not
-// overrun the hold.
+// A snapshot contains the state at the end of its transfer. So writes during the transfer do not
+// count against the limit on entries that are kept for the receiver.
 func TestHoldRestartsAtTheSnapshot(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		g, r := a.machine(stream).g, a.machine(stream)
@@ -20,7 +20,7 @@ func TestHoldRestartsAtTheSnapshot(t *testing.T) {
 			t.Fatal("the leader refuses a snapshot")
 		}
 		defer g.endTask(func() { g.endHold(true) })
-		c.write(stream, 300) // more than a hold keeps
+		c.write(stream, 300) // more entries than are kept in memory for a snapshot's receiver
 		time.Sleep(3 * time.Second)
 		index := r.state().Index
 		_, err := g.trailer(index, generation)
@@ -35,7 +35,8 @@ func TestHoldRestartsAtTheSnapshot(t *testing.T) {
 	})
 }
 
-// The source finishes sending a snapshot long before the receiver has stored it.
+// The source finishes sending a snapshot long before the receiver has stored it, and must keep the
+// later entries until then.
 func TestHoldWaitsForTheReceiver(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		g, self := a.machine(stream).g, z.machine(stream).g.self
@@ -73,7 +74,8 @@ func TestHoldLastsWhileTheReceiverCatchesUp(t *testing.T) {
 	}
 }
 
-// A receiver reads nothing while it removes or erases much of what it has stored.
+// The source must not time out while the receiver reads nothing because it is removing or erasing
+// much of what it has stored.
 func TestSourceWaitsLongerInALongTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()

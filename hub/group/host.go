@@ -43,7 +43,7 @@ type Host struct {
 	edits   map[ID]*edit
 	early   map[ID]earlyVote
 	number  storage.GroupID                 // the highest number that a replica has in the shared log
-	ended   map[storage.GroupID]storage.LSN // the last LSN of each retired replica; the log tracks it until that is trimmed
+	ended   map[storage.GroupID]storage.LSN // the LSN of the last record of each removed or replaced replica, until the log is trimmed past it
 	closing bool
 
 	checksum replicaChecksum
@@ -55,13 +55,13 @@ type Host struct {
 
 	fetches, saves semaphore
 	trimming       semaphore
-	carried        int64 // guarded by trimming: the weight of the needed entries that were copied
+	carried        int64 // the total size of the still needed entries that trimming has copied to the log's end; guarded by the lock trimming
 
-	now      atomic.Int64 // in ticks
-	stamp    atomic.Int64 // the total weight of all entries so far
+	now      atomic.Int64 // the current time, in ticks
+	stamp    atomic.Int64 // the total size in memory of all entries so far; an entry's age is measured against it
 	proposed atomic.Int64 // bytes proposed here and not applied
 	unsynced atomic.Int64 // bytes appended and not synced
-	appended atomic.Bool  // the log needs a kick
+	appended atomic.Bool  // records have been appended since the log was last asked to sync
 	logFull  atomic.Bool
 }
 
@@ -132,7 +132,9 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 			h.wal.SetLast(r.number, uint64(r.count))
 		}
 	}
-	// The meta group comes first, because any new record hides a mismatch of the replica checksum.
+	// Handle the meta group first. If the replica checksum does not match, its replica must be
+	// recorded as lost before any other record is written, because a new record would hide the
+	// mismatch.
 	for _, id := range slices.Sorted(maps.Keys(h.checksum.shares)) {
 		r := p.newest[id]
 		s, cause := r.restore()
@@ -214,8 +216,8 @@ func (h *Host) all() []*Group {
 }
 
 // Replicas lists this node's replicas, sorted by group. Damage can destroy every record of a
-// replica, whose id must then never be reused. In that case the meta group's replica is lost or
-// missing as well.
+// replica, so that it is missing from the list; its id must then never be reused. The caller can
+// detect that case, because the meta group's replica is then lost or missing as well.
 func (h *Host) Replicas() []Known {
 	var known []Known
 	for _, g := range h.all() {

@@ -16,9 +16,9 @@ const markTicks = 3
 
 // membership tracks a group's members, and changes them step by step to the wanted ones.
 type membership struct {
-	confs       []confAt // the configuration at the restart point, and all later ones
+	confs       []confAt // the membership at the index where a restart begins its replay, and all later ones
 	others      []*member
-	want        []uint64  // sorted; nil if not set
+	want        []uint64  // the voters that SetMembers has requested, sorted; nil if not set
 	atGoal      bool      // the members are the wanted voters
 	confPending uint64    // the leader proposes no membership change before this entry is committed
 	marks       [2]uint64 // two samples of the commit index, the older first
@@ -38,12 +38,12 @@ type member struct {
 	peer           *peer
 	heard          int64 // the tick of its last message, or -1
 	flags          uint64
-	match          uint64 // as of readProgress
+	match          uint64 // raft's match index for this replica, as of the last call of readProgress
 	durableCommit  uint64
 	stalled, tight bool
 
 	sent            sent
-	sentAt, backoff int64 // ticks
+	sentAt, backoff int64 // when the last append was sent, and the delay before it may be repeated; both in ticks
 }
 
 // sent describes the last append to a follower.
@@ -119,7 +119,7 @@ func (g *Group) setConf(index uint64, c *pb.ConfState) {
 		case id == g.self:
 		case m != nil:
 			others = append(others, m)
-		case id.Node() == g.self.Node(): // this replica's predecessor, which never sends again
+		case id.Node() == g.self.Node(): // another id on this node is the replica that this one has replaced, which never sends again
 			others = append(others, &member{id: id, peer: &peer{}, heard: -1, flags: flagLost})
 		default:
 			others = append(others, &member{id: id, peer: g.h.peers.get(id.Node()), heard: -1})
@@ -136,9 +136,9 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 		panic(fmt.Errorf("entry %d: %w", e.GetIndex(), err))
 	}
 	g.setConf(e.GetIndex(), g.raft.ApplyConfChange(cc))
-	g.asked = 0 // the running round of reads may wait for a member that is gone
+	g.asked = 0 // abandon the running confirmation of reads, which may wait for a member that is gone
 	g.store.flags &^= replicaRecovered
-	g.saveRestartPoint() // see changing
+	g.saveRestartPoint() // persist the commit index, so that after a restart this replica does not ask former members for votes
 }
 
 // observe records the sender's state from a message, and reports whether to pass the message to

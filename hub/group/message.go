@@ -26,7 +26,7 @@ const (
 	frameHeader = 2
 )
 
-// The bits of a node's condition.
+// The flags that describe a node's state in the header of each frame.
 const (
 	nodeFull = 1 << iota
 	nodeSlow
@@ -43,7 +43,7 @@ const (
 	flagExcluded // the leader has found that the receiver has diverged
 	flagFull     // the sender lags because of its quota
 	flagTight    // the sender is near its quota
-	flagAmple    // the leader has a majority with free space
+	flagAmple    // a majority has free space, so the leader does not need a full follower to accept entries
 )
 
 // message is a decoded message together with the values that raft's fields point to.

@@ -2,5 +2,5 @@
 
 package group
 
-// ackUnsynced is true in the mutant that acknowledges entries before they are synced.
+// ackUnsynced enables a deliberate bug for tests: entries are acknowledged before they are synced.
 const ackUnsynced = false

@@ -2,5 +2,5 @@
 
 package group
 
-// applyEarly is true in the mutant that applies entries before they are committed.
+// applyEarly enables a deliberate bug for tests: entries are applied before they are committed.
 const applyEarly = false

@@ -2,5 +2,6 @@
 
 package group
 
-// copyCuts is true in the mutant that lets a copied entry cut off its successors.
+// copyCuts enables a deliberate bug for tests: when the log is replayed, a copy of an entry
+// discards the entries after it.
 const copyCuts = false

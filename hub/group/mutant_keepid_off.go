@@ -2,5 +2,5 @@
 
 package group
 
-// keepID is true in the mutant that keeps a replica's id after it has lost records.
+// keepID enables a deliberate bug for tests: a replica keeps its id after it has lost records.
 const keepID = false

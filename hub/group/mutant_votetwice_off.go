@@ -2,5 +2,5 @@
 
 package group
 
-// voteTwice is true in the mutant that forgets its vote in a restart.
+// voteTwice enables a deliberate bug for tests: a replica forgets its vote in a restart.
 const voteTwice = false

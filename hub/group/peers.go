@@ -14,7 +14,7 @@ const frameTarget = 256 << 10
 // peers tracks the other nodes, and batches the messages of all groups into frames for them.
 type peers struct {
 	transport Transport
-	own       atomic.Uint32 // this node's condition
+	own       atomic.Uint32 // the flags that describe this node's state, sent in each frame's header
 	mu        sync.Mutex    // serializes the writers of list
 	list      atomic.Pointer[[]*peer]
 }

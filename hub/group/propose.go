@@ -20,15 +20,16 @@ const (
 	orphanTicks = 50
 )
 
-// proposer tracks proposals from Propose until their tags are returned to the machine.
+// proposer tracks each proposal from Propose until the state machine learns that it was applied or
+// lost.
 type proposer struct {
 	serving   uint64  // the term in which proposals are accepted, or 0
 	batches   []batch // not submitted to raft yet; new commands go into the last one
 	kicked    bool    // the last batch is due for submission
-	owed      int     // the number of batches to submit before a hand-over
+	owed      int     // how many batches must still be submitted to raft before the leadership is handed over
 	quiet     bool    // the machine is paused for a hand-over
 	submitted []batch // batches that wait to be applied
-	dropped   []batch // batches that wait for Machine.Lose
+	dropped   []batch // batches that have failed, and have yet to be reported through Machine.Lose
 	lastCount int     // commands in the previous batch
 	noRoom    bool
 	resigned  int64 // the tick at which serving ended
@@ -42,7 +43,7 @@ type proposer struct {
 
 // batch holds the commands of one entry.
 type batch struct {
-	data *[]byte // nil once raft has copied it
+	data *[]byte // the encoded commands; nil once raft has copied them
 	size int
 	tags []any
 	id   entryID
@@ -176,7 +177,7 @@ func (g *Group) resign() {
 	if g.serving != 0 {
 		g.serving, g.resigned = 0, g.h.now.Load()
 	}
-	g.dropped = append(g.dropped, g.batches...) // their fate is NotTaken
+	g.dropped = append(g.dropped, g.batches...) // raft has never seen these batches, so they are reported as replication.NotTaken
 	g.batches, g.kicked, g.owed = nil, false, 0
 	g.charge(-int(g.backlog.Load()), -g.bytes)
 	g.refuseReads()
@@ -197,7 +198,8 @@ func (g *Group) takeBatch(id entryID) (b batch) {
 	return b
 }
 
-// abandon fails the submitted batches with the given fate.
+// abandon fails the batches that were submitted to raft. fate tells their proposers whether the
+// commands may still commit.
 func (g *Group) abandon(fate replication.Fate) {
 	for _, b := range g.submitted {
 		b.fate = fate

@@ -56,14 +56,15 @@ func (g *Group) tickRoom() {
 	}
 }
 
-// checkRoom queries the quota, and returns the weight that the machine may apply in addition to one
-// entry.
+// checkRoom queries the quota, and returns how many bytes of entries the state machine may apply in
+// addition to one entry.
 func (g *Group) checkRoom() int64 {
 	if g.quota == nil {
 		return maxApply
 	}
 	g.room, g.blocked = g.quota.Room(), false
-	// A leader that finds no successor must serve, or no client could free space.
+	// A leader applies entries regardless of its quota if it serves already or finds no successor.
+	// Otherwise no client could free space.
 	if g.leading != 0 || g.role == raft.StateLeader && (len(g.others) == 0 || g.h.now.Load()-g.elected > retryTicks) {
 		return maxApply
 	}

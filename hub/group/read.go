@@ -13,9 +13,9 @@ import (
 // when it began.
 type reader struct {
 	reads   []read
-	decided int    // the number of leading reads that have an index or an error
-	asked   int    // the number of reads after those that are in the running round
-	round   uint64 // the number of the running round
+	decided int    // how many reads at the front of the queue have their read index or an error
+	asked   int    // how many reads after the decided ones wait for the running round of heartbeats
+	round   uint64 // the number of the running round of heartbeats
 	// answering means that a goroutine is calling done callbacks. Later reads wait for it, to keep
 	// their order.
 	answering bool
@@ -27,8 +27,8 @@ type read struct {
 	err   error
 }
 
-// Read implements [replication.Log]. A worker calls done, between its calls of the machine.
-// A refusal does not wait for the machine.
+// Read implements [replication.Log]. A worker calls done between two calls of the state machine. If
+// the read is refused, done is called without waiting for the machine.
 func (g *Group) Read(done func(error)) {
 	g.do(func() {
 		if g.reads = append(g.reads, read{done: done}); g.serving == 0 {
@@ -37,7 +37,8 @@ func (g *Group) Read(done func(error)) {
 	})
 }
 
-// confirmReads begins a round if one is needed and none is running.
+// confirmReads begins a round of heartbeats that confirms the leadership for waiting reads, unless
+// one is running.
 func (g *Group) confirmReads() bool {
 	if g.asked > 0 || g.decided == len(g.reads) {
 		return false
@@ -48,7 +49,8 @@ func (g *Group) confirmReads() bool {
 	return true
 }
 
-// confirmed ends a round, unless the round was abandoned.
+// confirmed records the read index that a round of heartbeats has confirmed, unless that round was
+// abandoned.
 func (g *Group) confirmed(s raft.ReadState) {
 	if d := varint.NewReader(s.RequestCtx); d.Uint() != g.round {
 		return
@@ -72,7 +74,8 @@ func (g *Group) answerable(i int) bool {
 
 func (g *Group) readRefused(i int) bool { return g.answerable(i) && g.reads[i].err != nil }
 
-// takeReads removes the first reads that are due. If it returns any, the caller resets answering.
+// takeReads removes and returns the reads at the front of the queue for which due returns true. If
+// it returns any, the caller must reset g.answering after their callbacks.
 func (g *Group) takeReads(due func(i int) bool) []read {
 	n := 0
 	for due(n) {
@@ -83,7 +86,7 @@ func (g *Group) takeReads(due func(i int) bool) []read {
 	return reads
 }
 
-// answerReads is a worker's job.
+// answerReads calls the callbacks of the reads that can be answered. It runs on a worker.
 func (g *Group) answerReads() {
 	if reads := g.takeAnswerable(); len(reads) > 0 {
 		answer(reads)

@@ -42,7 +42,7 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 	if len(frame) < frameHeader || frame[0] != wireVersion {
 		return false
 	}
-	if lane == Control { // frames on the Entries lane may be stale
+	if lane == Control { // take the node's state only from the Control lane, because frames on the Entries lane may be delayed
 		p.condition.Store(uint32(frame[1]))
 	}
 	p.silence.Store(0)
@@ -59,13 +59,13 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 		} else {
 			h.keepEarly(m)
 		}
-		p.silence.Store(0) // a long frame delays the next heartbeat
+		p.silence.Store(0) // count each message as a sign of life, because a long frame delays the node's next heartbeat
 	}
 	return true
 }
 
-// earlyVote is a vote request that arrived before its replica started. Founders start at slightly
-// different times, and a late response saves the candidate a tick.
+// earlyVote is a vote request that arrived before its replica started. The replicas of a new group
+// start at slightly different times, and answering the request late saves the candidate a retry.
 type earlyVote struct {
 	m    *message
 	tick int64
@@ -120,7 +120,7 @@ func (g *Group) step(m *message) {
 		// A full replica accepts entries only if the leader needs it for a majority, for example to
 		// commit a purge.
 		if (g.congested() || m.flags&flagAmple != 0 && g.full()) && slices.ContainsFunc(m.raft.Entries, hasCommands) {
-			return // the leader retries after each heartbeat
+			return // drop the entries; the leader sends them again after each heartbeat
 		}
 	case pb.MsgAppResp:
 		g.acknowledged = !m.reject
@@ -129,7 +129,7 @@ func (g *Group) step(m *message) {
 			g.fetch(m.index)
 			return
 		}
-		m.raft.Snapshot = raftSnapshot(entryID{m.index, m.logTerm}, nil) // raft responds with its commit index
+		m.raft.Snapshot = raftSnapshot(entryID{m.index, m.logTerm}, nil) // this replica is already past the snapshot, so raft only responds with its commit index
 	case pb.MsgVoteResp:
 		// Queue the response behind the pending writes. The other nodes' votes alone can elect a
 		// candidate. If it led before its term was synced, it could lead in that term again after a

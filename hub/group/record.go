@@ -23,13 +23,13 @@ const (
 	kindRestartPoint
 )
 
-// The flags of a restart point.
+// The flags of a restartPoint record.
 const (
 	replicaLost = 1 << iota
 	replicaRemoved
 	replicaRecovered
-	replicaRestored // a cause of replicaLost
-	replicaDiverged // a cause of replicaLost
+	replicaRestored // set with replicaLost if the node was restored from a backup
+	replicaDiverged // set with replicaLost if the replica has committed entries that its leader lacks
 )
 
 // entryID identifies an entry. Equal ids mean equal entries with equal predecessors.
@@ -40,9 +40,9 @@ type hardState struct{ term, vote, commit uint64 }
 // restartPoint records where a replica's replay begins after a restart. The log must keep all
 // entries above base.
 type restartPoint struct {
-	base  entryID       // zero until a replica that joined has a snapshot
+	base  entryID       // replay begins after this entry; zero until a replica that joined has installed a snapshot
 	conf  *pb.ConfState // the members at base
-	floor uint64        // a machine at this index has all commands through base
+	floor uint64        // the lowest applied index at which the state machine has all commands through base
 	flags uint64
 }
 

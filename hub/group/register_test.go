@@ -38,7 +38,7 @@ type register struct {
 
 	mu          sync.Mutex
 	live, saved state
-	broken, off bool // off: the power is cut
+	broken, off bool // broken: the machine is damaged; off: the power is cut
 	term, led   uint64
 }
 

@@ -12,12 +12,12 @@ import (
 // affected.
 type replay struct {
 	replicas map[storage.GroupID]*replayed
-	newest   map[ID]*replayed // a group's newest replica supersedes the others
+	newest   map[ID]*replayed // each group's newest replica, which supersedes its earlier ones
 	number   storage.GroupID  // the highest replica number in use
 	stamp    int64
 	damaged  bool
 	checksum uint32 // the replica checksum of the last record
-	blind    bool   // damage after that record may have destroyed a new replica
+	blind    bool   // the log is damaged after its last readable record, so a newly created replica may have vanished
 }
 
 // replayed is one replica's state as rebuilt from its records.
@@ -81,8 +81,8 @@ func (p *replay) lost(l wal.Lost) error {
 	return nil
 }
 
-// note clears the doubt about replicas that had no record in the damaged part, according to a
-// segment's summary.
+// note uses a segment's summary to clear the suspicion of lost records from replicas that had no
+// record in the segment's damaged part.
 func (p *replay) note(n *wal.SegmentSummary) error {
 	for number, r := range p.replicas {
 		if r.doubt == nil || r.doubt.Last >= n.Next {
@@ -135,8 +135,8 @@ func (r *replayed) chain(last entryID) store {
 	return s
 }
 
-// reach returns the last entry that follows the restart point without a gap. Recover can use the
-// entries up to it.
+// reach returns the last entry of the unbroken sequence that begins where the replica's replay
+// starts. Recover can use the entries up to it.
 func (r *replayed) reach() entryID {
 	next := map[entryID]entryID{}
 	for id, l := range r.entries {

@@ -11,9 +11,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// recoveryLead is the number of terms that a recovered group skips. Messages are routed to the
-// leader with the highest term. They must not reach former members that return and elect a leader
-// among themselves.
+// recoveryLead is the number of terms that a recovered group skips. Client messages are routed to
+// the leader with the highest term. The jump keeps them away from former members that return and
+// elect a leader among themselves.
 const recoveryLead = 1 << 16
 
 // firstTerm returns the term in which a group is founded. The low 16 bits of a stream's group id
@@ -158,8 +158,8 @@ func (g *Group) survivor(self ReplicaID) store {
 	return s
 }
 
-// add writes a new replica to the log and registers it. The restart point is written last, and only
-// it makes the replica exist.
+// add writes a new replica to the log and registers it. Its restartPoint record is written last, so
+// after a crash before that record the replica does not exist.
 func (h *Host) add(id ID, self ReplicaID, s store) error {
 	if id == 0 || self == 0 {
 		return errors.New("group: the ids of groups and replicas must not be 0")
@@ -203,8 +203,9 @@ func (h *Host) remove(g *Group) error {
 	})
 }
 
-// retire stops a replica, if there is one, and calls supersede. The replica writes no more records,
-// because a record after those of supersede would revive it at the next start.
+// retire stops a replica, if there is one, and calls supersede to write the records that remove or
+// replace it. The old replica writes nothing more, because a later record would revive it at the
+// next start.
 func (h *Host) retire(g *Group, supersede func() error) error {
 	if g == nil {
 		return supersede()

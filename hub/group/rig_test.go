@@ -25,10 +25,10 @@ import (
 var verbose = flag.Bool("hostlog", false, "print what the hosts log")
 
 const (
-	latency  = time.Millisecond // of a frame
+	latency  = time.Millisecond // the network delay of a frame
 	syncTime = 5 * time.Millisecond
 	stream   = ID(1 << 40)
-	maxJam   = 8 // frames
+	maxJam   = 8 // the number of frames that are queued for a jammed node
 )
 
 // cluster is a set of hosts on simulated disks and connections. It checks Raft's invariants as they

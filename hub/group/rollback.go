@@ -108,7 +108,7 @@ func (s *store) conflicts(id entryID) bool {
 	switch {
 	case id.index > s.hard.commit:
 		return false
-	case id.index < s.before.index: // terms never decrease
+	case id.index < s.before.index: // the entry is compacted, but terms never decrease, so a higher term than the last compacted entry's is a conflict
 		return id.term > s.before.term
 	}
 	return s.id(id.index) != id

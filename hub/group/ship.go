@@ -51,11 +51,12 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	if shipped, err = g.ship(c, applied, generation); err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
-	_, _ = c.next() // keep the hold until the receiver has stored the snapshot and closes the connection
+	_, _ = c.next() // wait until the receiver has stored the snapshot and closes the connection, so that the entries after it are kept meanwhile
 	return nil
 }
 
-// beginShip takes the mutex, waits briefly for a state that the receiver can use, and begins a task.
+// beginShip prepares to send a snapshot. It takes the mutex, waits briefly until the state machine
+// has a state that the receiver can use, and registers a background task.
 func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64, ok bool) {
 	ctx, cancel := context.WithTimeout(g.ctx, time.Second)
 	defer cancel()
@@ -75,7 +76,8 @@ func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64
 	return applied, generation, ok
 }
 
-// ship runs without the mutex. It reports whether the machine has sent all its state.
+// ship sends a snapshot, and reports whether the state machine has sent all its state. It runs
+// without the mutex.
 func (g *Group) ship(c *chunks, applied, generation uint64) (bool, error) {
 	if err := c.send(nil); err != nil {
 		return false, err
@@ -84,7 +86,8 @@ func (g *Group) ship(c *chunks, applied, generation uint64) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// The entries between the machine's index and applied have no commands.
+	// The snapshot is valid at the higher of the two indexes, because the entries between the state
+	// machine's index and applied have no commands.
 	trailer, err := g.trailer(max(index, applied), generation)
 	if err != nil {
 		return true, err

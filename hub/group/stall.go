@@ -1,7 +1,8 @@
 package group
 
-// A follower reports a stall after stallTicks, and a stalled leader hands over only after
-// hangTicks. So long work that all replicas do at once causes no leader change.
+// A follower reports that its state machine makes no progress after stallTicks. A leader in that
+// state hands over only after the longer hangTicks. So long work that all replicas do at once
+// causes no leader change.
 const (
 	stallTicks = 10
 	hangTicks  = 50

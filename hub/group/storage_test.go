@@ -81,7 +81,7 @@ func TestNoReplicaPinsTheLog(t *testing.T) {
 		crash(z)
 		a.machine(stuck).propose(replication.Normal, 5, 8)
 		for i := range uint64(6) {
-			c.write(unsaved, 1) // the older entries are copied after it
+			c.write(unsaved, 1) // trimming copies the older entries to the log's end, after this one
 			c.write(stream, 40)
 			if i > 2 {
 				a.close()
@@ -228,7 +228,7 @@ func TestDamagedMachine(t *testing.T) {
 			a, b, z := c.nodes[0], c.nodes[1], c.nodes[2]
 			c.create(stream, a)
 			c.write(stream, 1)
-			c.isolate(z) // b stays a learner
+			c.isolate(z) // z cannot catch up, so the membership change stays incomplete and b remains a learner
 			c.replace(stream, nil, z)
 			c.replace(stream, nil, b)
 			c.until("the learner", func() bool { return b.machine(stream).installs.Load() > 0 })
@@ -421,7 +421,7 @@ func TestCreateAndRemove(t *testing.T) {
 func TestErase(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		c.create(stream+1, a)
-		c.write(stream, 80) // files are being recycled
+		c.write(stream, 80) // write enough for the log to recycle its segment files
 		c.write(stream+1, 2)
 		a.machine(stream + 1).unsaving.Store(true)
 		c.isolate(z)
@@ -480,8 +480,9 @@ func TestFullDisks(t *testing.T) {
 	})
 }
 
-// A full log delays the restart point of a snapshot. If damage makes the replica install an older
-// snapshot meanwhile, there is a gap between its machine and its log.
+// The log is full, so the record of an installed snapshot cannot be written yet. If damage makes
+// the replica install an older snapshot meanwhile, there is a gap between its state machine and its
+// log. No entry may be skipped.
 func TestMachineBehindTheLogSkipsNothing(t *testing.T) {
 	trio(t, func(_ *testing.T, c *cluster, _, _, z *node) {
 		old := c.agree(stream)

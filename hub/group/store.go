@@ -18,16 +18,17 @@ func weight(e *pb.Entry) int64 { return int64(len(e.Data)) + entryOverhead }
 type slot struct {
 	entry *pb.Entry
 	lsn   storage.LSN // the LSN of its newest record
-	stamp int64       // the total weight of all the host's entries up to this one
-	sum   int64       // the same for this replica's entries
+	stamp int64       // the total size in memory of the entries of all groups, up to this one
+	sum   int64       // the total size in memory of this replica's entries, up to this one
 }
 
 // store mirrors in memory what a replica has appended to the shared log. It implements
-// [raft.Storage]. It also keeps entries below the restart point, for lagging followers.
+// [raft.Storage]. For lagging followers it also keeps entries that a restart would no longer
+// replay.
 type store struct {
 	restartPoint
 	hard   hardState
-	before entryID // precedes slots[0]
+	before entryID // the index and term of the entry before slots[0]
 	slots  []slot
 }
 
@@ -44,7 +45,7 @@ func (s *store) span(from, to uint64) []slot {
 	return s.slots[from-s.before.index : to-s.before.index]
 }
 
-// weight returns the weight of a span.
+// weight returns the size in memory of the entries with from < index <= to.
 func (s *store) weight(from, to uint64) int64 {
 	span := s.span(from, to)
 	if len(span) == 0 {

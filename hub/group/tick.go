@@ -16,9 +16,9 @@ const (
 	tickInterval  = 100 * time.Millisecond
 	missTicks     = 4  // a node counts as down after more silence than this
 	idleBeatTicks = 5  // heartbeat interval of an idle group; the node itself sends one at each tick
-	electionTicks = 10 // raft campaigns after once to twice this silence
+	electionTicks = 10 // raft campaigns after a random timeout between this and twice this many ticks without a leader
 	slowTicks     = 10 // a longer sync marks the node as slow
-	slowMemory    = 50 // how long the node then counts as slow
+	slowMemory    = 50 // how many ticks a node counts as slow after a slow sync
 )
 
 func (h *Host) tickLoop() {
@@ -38,7 +38,7 @@ func (h *Host) tickLoop() {
 			p.silence.Add(1)
 		}
 		h.workers.tick()
-		h.Kick() // for lazy proposals
+		h.Kick() // submit the lazy proposals, which do not start a sync themselves
 		h.peers.beat()
 		for _, g := range h.all() {
 			if !g.idleTick(now) {
@@ -57,7 +57,7 @@ func (h *Host) full() bool { return h.logFull.Load() || h.o.Full != nil && h.o.F
 // diskWatch detects slow syncs.
 type diskWatch struct {
 	durable         storage.LSN
-	progress, until int64 // ticks
+	progress, until int64 // ticks: when the log last made progress, and until when the disk counts as slow
 }
 
 func (w *diskWatch) slow(now int64, durable, appended storage.LSN) bool {

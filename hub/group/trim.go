@@ -14,18 +14,19 @@ const (
 	saveTicks = 10
 )
 
-// round is one pass over all replicas that frees the log below cut.
+// round is one trimming pass over all replicas. It frees the log below the LSN cut.
 type round struct {
 	cut     storage.LSN // machines are asked to save the entries below this LSN
-	force   storage.LSN // entries below this LSN are copied without waiting for the save
+	force   storage.LSN // needed entries below this LSN are copied to the log's end, without waiting for their machine to save
 	pin     storage.LSN // the oldest record that is still needed
-	carried int64       // the weight of the needed entries that were copied
+	carried int64       // the total size of the still needed entries that were copied to the log's end
 	refused int         // the size of the largest copy that found no space
 }
 
 func (h *Host) trimLoop() {
 	for n := 1; wait.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
-		// Copied entries extend the budget. Otherwise they would be copied again and again.
+		// The log may exceed its budget by twice the size of the entries that the last round
+		// copied. Otherwise each round would copy them again.
 		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
 		if h.full() {
 			r.cut = h.wal.Horizon(2 * h.carried)
@@ -54,7 +55,7 @@ func (h *Host) trim(r round) error {
 	h.carried = r.carried
 	h.flush()
 	if r.refused > 0 {
-		_ = h.wal.Grow(r.refused) // for the next round; on a full disk the entry pins the log
+		_ = h.wal.Grow(r.refused) // make space for the refused copy in the next round; on a full disk the entry keeps its old segment in use
 	}
 	if r.pin <= h.wal.Oldest() {
 		return nil
@@ -78,8 +79,8 @@ func (h *Host) forgetEnded() {
 	}
 }
 
-// advanceRestartPoint takes the mutex and moves the restart point past the entries that a restart
-// does not need.
+// advanceRestartPoint takes the mutex and moves the start of the replica's replay past the entries
+// that the state machine has saved.
 func (g *Group) advanceRestartPoint() {
 	g.mu.Lock()
 	generation, movable := g.generation, g.healthy() && g.applied > g.store.base.index
@@ -110,15 +111,15 @@ func (g *Group) advanceRestartPoint() {
 		}
 		if p.base != s.base {
 			p.conf = g.confsFrom(p.base.index)[0].conf
-			_ = g.writeRestartPoint(p) // without space the old restart point stays valid
+			_ = g.writeRestartPoint(p) // the error is ignored: if the log has no space, the previous restart point stays valid
 		}
 	})
 }
 
 func (g *Group) healthy() bool { return g.raft != nil && g.damage == nil && g.received == nil }
 
-// release moves the replica's needed records out of the part of the log that the round frees. If it
-// cannot, it pins that part.
+// release copies the records that the replica still needs out of the part of the log that this
+// trimming round frees. If it cannot, it keeps that part from being freed.
 func (g *Group) release(r *round) {
 	s := &g.store
 	g.forget()
@@ -142,7 +143,7 @@ func (g *Group) release(r *round) {
 	r.carried += s.weight(s.base.index, g.copied)
 }
 
-// oldest returns the lowest LSN of the entries above the restart point.
+// oldest returns the lowest LSN of the entries that a restart would replay.
 func (g *Group) oldest() storage.LSN {
 	lsn := storage.LSN(math.MaxUint64)
 	for _, e := range g.store.span(g.store.base.index, g.store.last()) {
@@ -151,8 +152,8 @@ func (g *Group) oldest() storage.LSN {
 	return lsn
 }
 
-// forget frees the memory of saved entries that all members have, or that are older than half of
-// the budget.
+// forget frees the memory of entries that the state machine has saved, if all members have them or
+// if half of Options.Budget has been written since.
 func (g *Group) forget() {
 	index, now := g.unheld(g.store.base.index), g.h.stamp.Load()
 	if g.raft != nil {

@@ -24,7 +24,7 @@ type workers struct {
 	running, idle int
 	closed        bool
 	// busy counts the workers that run a job. overdue counts those whose job began before the last
-	// tick; they are replaced.
+	// tick; new workers are started in their place.
 	busy, overdue int
 	ticks         uint64
 }
@@ -96,7 +96,7 @@ func (w *workers) next(last turn, unfinished bool) turn {
 	return t
 }
 
-// close ends idle workers. A late Read still gets a worker for its refusal.
+// close ends the idle workers. A Read after close still gets a worker, which reports the refusal.
 func (w *workers) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -146,7 +146,7 @@ func (s *groupSet) take(list []*Group) []*Group {
 		list = append(list, g)
 	}
 	if clear(s.groups); len(list) > 64 {
-		s.groups = nil // a large map is slow to walk even when it is nearly empty
+		s.groups = nil // drop the map instead of clearing it, because a large map is slow to walk even when it is nearly empty
 	}
 	s.filled.Store(false)
 	return list

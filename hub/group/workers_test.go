@@ -27,7 +27,7 @@ func TestHungMachinesLeaveWorkersToOthers(t *testing.T) {
 		c.must(err)
 		select {
 		case <-tag:
-		case <-time.After(tickInterval / 2): // the log may begin a segment, which takes several syncs
+		case <-time.After(tickInterval / 2): // allow half a tick, because the log may begin a new segment, which takes several syncs
 			t.Error("a sound group waits for the hung ones")
 		}
 	})

@@ -8,8 +8,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// restartPointReserve is the part of the log's reserve that entries may not use. Trimming needs it
-// to write restart points.
+// restartPointReserve is the number of bytes in the log's emergency reserve that entries may not
+// use. Trimming needs them to write the restartPoint records that let it free segments.
 const restartPointReserve = 512 << 10
 
 // writer holds a replica's state for writing to the shared log.
@@ -23,7 +23,7 @@ type writer struct {
 
 	restartCommit   uint64 // the commit index in the newest restart point
 	durableCommit   uint64 // the commit index that is sure to survive a restart
-	copied          uint64 // the index of the highest entry that was copied
+	copied          uint64 // the index of the highest entry that trimming has copied to the log's end
 	restartPointDue bool   // a restart point still has to be written
 	retired         bool
 }
@@ -77,7 +77,7 @@ func (g *Group) write(m *pb.Message) error {
 	}
 	for ; len(m.Entries) > 0; m.Entries = m.Entries[1:] {
 		e, known := m.Entries[0], hard
-		known.commit = min(hard.commit, e.GetIndex()) // a power cut may lose the next entry
+		known.commit = min(hard.commit, e.GetIndex()) // record no commit index beyond this entry, because a power cut may lose the next one
 		if err := g.writeEntry(kindEntry, known, e); err != nil {
 			return err
 		}
@@ -105,7 +105,7 @@ func (g *Group) writeStore(next store) error {
 		return err
 	}
 	g.store, g.restartLSN, g.restartCommit = next, g.lastLSN, next.hard.commit
-	g.restartPointDue = next.hard.commit < g.confIndex() // the commit index of the last membership change is still in unwritten
+	g.restartPointDue = next.hard.commit < g.confIndex() // write another restart point later if this one lacks the commit index of the last membership change
 	return nil
 }
 

@@ -15,8 +15,8 @@ import (
 // maxPrefix is the maximum length of an export's subject prefix, in bytes.
 const maxPrefix = 255
 
-// annotationOf returns the subject prefix and origin headers that an offer requests for its
-// messages.
+// annotationOf returns the subject prefix and origin headers that the edge requests for an export's
+// messages when it opens the export.
 func annotationOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err error) {
 	if o.Prefix != "" && (len(o.Prefix) > maxPrefix || !subject.ValidLiteral(o.Prefix)) {
 		return k, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf("prefix %q cannot begin a subject: change it in the export", o.Prefix)}

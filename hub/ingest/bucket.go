@@ -15,7 +15,7 @@ import (
 func (s *Sink) adoptBuckets() {
 	for _, st := range s.o.Engine.Streams() {
 		cfg := st.Config()
-		if st.Account() != accounts.Global || !st.Leading() { // older versions had neither accounts nor replicas
+		if st.Account() != accounts.Global || !st.Leading() { // skip it: older versions had neither accounts nor replicas, so they cannot have stored this stream
 			continue
 		}
 		if cfg.Metadata[jetstream.MetaIngest] != "true" || len(cfg.Subjects) > 0 || cfg.Bucket() != "" {

@@ -174,7 +174,7 @@ func TestObjectsGetThePrefix(t *testing.T) {
 			testwait.Until(t, "acknowledged", delivered)
 			if shop == "south" {
 				must(t, store.Delete(ctx, "draft"))
-				_, err = store.Put(ctx, jetstream.ObjectMeta{Name: "end"}, bubble.Object(shop)) // durable after the deletion
+				_, err = store.Put(ctx, jetstream.ObjectMeta{Name: "end"}, bubble.Object(shop)) // this put returns only when the deletion before it is durable
 				must(t, err)
 				testwait.Until(t, "acknowledged", delivered)
 			}

@@ -32,19 +32,21 @@ type Cluster interface {
 }
 
 const (
-	// leaderTimeout is how long an offer waits for a leader before the edge gets an error.
+	// leaderTimeout is how long an edge's request to open an export waits for the stream's leader
+	// before the edge gets an error.
 	leaderTimeout = 5 * time.Second
-	// leaderRetry is the delay after a node has refused an offer because it does not lead.
+	// leaderRetry is the delay before the next attempt after a node has refused to open an export
+	// because it does not lead the stream.
 	leaderRetry = 100 * time.Millisecond
 )
 
-// errMoved ends an export that the edge must offer again. The response to the new offer shows which
-// batches were stored.
+// errMoved ends an export after a leader change. The edge must open (offer) the export again, and
+// the response shows which batches were stored.
 var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has another leader; the export goes on"}
 
 // errTakenOver ends the export of an edge's previous connection. If that connection is still alive,
-// it belongs to a clone. The code makes the clone wait, or the two would displace each other in a
-// tight loop.
+// it belongs to a clone of the edge. The error code makes the clone wait, or the two would displace
+// each other in a tight loop.
 var errTakenOver = &frame.Error{
 	Code: frame.CodeBusy,
 	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, give each clone a device key of its own",
@@ -96,7 +98,7 @@ func (s *Sink) locate(ctx context.Context, r *request, from string) (string, err
 	switch home, err := s.o.Cluster.Elsewhere(ctx, r.Account, r.To); {
 	case err != nil:
 		return "", err
-	case home != "": // a second stream of that name would hide the first from this cluster's clients
+	case home != "": // another cluster has the stream; creating one here would hide it from this cluster's clients
 		return "", &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
 			"stream %q lives in cluster %q, and an edge fills only streams of its own cluster: export to another stream, or link the edge to %[2]q", r.label(), home)}
 	}
@@ -123,9 +125,10 @@ func (s *Sink) openLed(ctx context.Context, r *request) (*target, error) {
 	return s.openTarget(ctx, st, r)
 }
 
-// fence makes the export's position final. An edge that has switched nodes may still have batches
-// in flight through the previous node. If they were stored after the position was reported, the
-// edge would resend them under a new incarnation, and they would be stored twice.
+// fence waits until no earlier batch can change the export's position any more. An edge that has
+// switched nodes may still have batches in flight through the previous node. If they were stored
+// after the position was reported, the edge would send the same messages again, and they would be
+// stored twice.
 func (t *target) fence(others []*target) error {
 	for _, older := range others {
 		if older == t || older.req.exportKey != t.req.exportKey {
@@ -156,7 +159,7 @@ func (t *target) untilEnd(done func(frame.Position, error)) func(frame.Position,
 // that this node leads it.
 func Confirm(ctx context.Context, st *jetstream.Stream) error {
 	read := make(chan error, 1)
-	go func() { // returns when the leadership ends, at the latest
+	go func() { // this goroutine cannot leak: it returns when the leadership ends, at the latest
 		if err := st.Sync(); err != nil {
 			read <- err
 			return

@@ -69,7 +69,7 @@ func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
 // After a change of to, the new stream gets the backlog and nothing that the old one has.
 func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	lazy := timing
-	lazy.RetryMin = time.Hour // delays the acknowledgements to the streams
+	lazy.RetryMin = time.Hour // makes the edge pass the hub's acknowledgements on to its streams late
 	for name, c := range map[string]struct {
 		export transfer.Export
 		own    *jetstream.StreamConfig
@@ -105,7 +105,8 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	}
 }
 
-// Captured messages that no export matches are kept until an export does.
+// An edge stores (captures) messages for its exports in a stream of its own. Those that no export
+// matches any more are kept until an export does.
 func TestStrandedBacklogWaits(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -160,8 +161,9 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 							after++
 						default:
 						}
-						// The clock stands still while a publisher runs. So the publishers pause until the
-						// stream begins to take the subjects, and then race with that.
+						// The simulated clock stands still while a publisher runs. So the
+						// publishers pause until the client's stream begins to take over the
+						// subjects, and then race with that takeover.
 						select {
 						case <-taking:
 						case <-time.After(time.Millisecond):
@@ -200,8 +202,8 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 	}
 }
 
-// The capture stream stays unchanged if a new stream covers only part of a captured subject, or is
-// refused for another reason.
+// The stream that the edge has created for an export (its capture stream) stays unchanged if a
+// client's new stream covers only part of one of its subjects, or is refused for another reason.
 func TestRefusedStreamLeavesCapture(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, _, js, _ := pair(t, nil)
@@ -243,8 +245,8 @@ func TestMergeBehindThePositionIsCounted(t *testing.T) {
 	})
 }
 
-// A hub that has lost its stream is refilled from a former capture stream, which a client's stream
-// has replaced.
+// A client's stream has replaced the stream that the edge had created for an export. A hub that
+// then loses its stream gets the messages of that former stream again too.
 func TestFormerCaptureRefillsTheHub(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -270,7 +272,7 @@ func TestFormerCaptureRefillsTheHub(t *testing.T) {
 func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		lazy := timing
-		lazy.RetryMin = time.Hour // delays the acknowledgements to the stream
+		lazy.RetryMin = time.Hour // makes the edge pass the hub's acknowledgements on to its stream late
 		edge, h, js, _ := pair(t, nil)
 		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*", "b.*"}})
 		must(t, err)
@@ -288,8 +290,8 @@ func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 	})
 }
 
-// An older version has no ledger, and passes the hub's acknowledgements to a capture stream late.
-// Messages that the stream releases after the upgrade do not count as lost.
+// An older edge keeps no message counts (ledger), and removes acknowledged messages from an
+// export's stream late. Messages that are removed only after the upgrade do not count as lost.
 func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -337,7 +339,8 @@ func TestMovedSubjectKeepsItsBacklog(t *testing.T) {
 	})
 }
 
-// The position of a quiet export lags in a busy stream. A merge under a new name resends nothing.
+// An export with few messages has a position far behind the end of a busy stream. Merging it with
+// another export under a new name resends nothing.
 func TestMergeWithAQuietExport(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)

@@ -24,7 +24,8 @@ type exportKey struct {
 	UID     frame.UID `json:"uid"`
 }
 
-// request is an authorized offer. Nodes exchange it as JSON.
+// request is an edge's request to open an export, after its permissions have been checked. Nodes
+// exchange it as JSON.
 type request struct {
 	exportKey
 	Name    string `json:"name"` // the edge's name
@@ -54,7 +55,8 @@ type writer interface {
 	write(in *command.Ingest, done func(frame.Position, error)) error
 }
 
-// opened holds the state that all writers share.
+// opened holds the state of an open export that is the same whether this node or another one leads
+// the stream.
 type opened struct {
 	req   *request
 	ctx   context.Context // ends with the export
@@ -80,7 +82,8 @@ func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
 	})
 }
 
-// export implements [transfer.Target] on the edge's node: it turns batches into commands.
+// export implements [transfer.Target] on the node that the edge is connected to. It turns the
+// edge's batches into stream commands.
 type export struct {
 	writer
 	req        *request
@@ -104,7 +107,7 @@ func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Posit
 // Close implements transfer.Target.
 func (x *export) Close() {}
 
-// sizeOf returns the bytes that a command counts against a budget.
+// sizeOf returns how many bytes a command counts against the limits on data in flight.
 func sizeOf(in *command.Ingest) int64 {
 	size := int64(len(in.Gaps))*32 + 128
 	for i := range in.Msgs {

@@ -43,7 +43,8 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 	}
 	for {
 		if now, ok := t.sink.o.Engine.StreamOf(t.stream.Account(), t.stream.Name()); ok && now != t.stream {
-			// A repair has replaced the stream, so t.stream's view of its space is outdated.
+			// A repair has replaced the stream, so t.stream no longer shows its free space. End the
+			// export, so that the edge opens it again.
 			done(frame.Position{}, &frame.Error{
 				Code: frame.CodeOrder, Text: fmt.Sprintf("stream %q of the hub has been repaired; the export goes on", t.req.label()),
 			})
@@ -56,7 +57,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		case err == nil && pos.Through >= in.Through:
 			done(position(pos), nil)
 			return nil
-		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // a sealed stream refuses gaps too
+		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // fail unless waiting for space can help; it cannot for a batch without messages, which only a sealed stream refuses as full
 			done(position(pos), t.failure(err))
 			return nil
 		}
@@ -191,7 +192,7 @@ type shortage struct {
 	account int64       // the bytes needed within the account's limits; 0 if the stream is the limit
 }
 
-// refusedRoom returns the error for an account that has no space for the stream.
+// refusedRoom returns the error for an export whose account has no storage left for the stream.
 func (t *target) refusedRoom() error {
 	if !t.sink.o.Engine.Serves(t.stream.Account()) {
 		return api.ErrNotEnabledForAccount
@@ -199,8 +200,8 @@ func (t *target) refusedRoom() error {
 	return api.ErrAccountResourcesExceeded
 }
 
-// stillFull returns an error if an export that found no space would still find none. So the edge
-// learns that without sending a batch.
+// stillFull returns an error if an export that found no space earlier would still find none. The
+// edge then learns that when it opens the export, without sending a batch.
 func (t *target) stillFull() error {
 	found, ok := t.sink.stuck.Load(t.req.exportKey)
 	if !ok {

@@ -13,8 +13,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// The hub drops the Petiole-* headers of an edge's clients. Its position keeps the edge's hash
-// chain, wherever a full stream splits the batch.
+// The hub drops the Petiole-* headers of an edge's clients. The running hash in the hub's position
+// still matches the edge's, wherever a full stream splits the batch.
 func TestReservedHeaders(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const unit = "NATS/1.0\r\nUnit: Petiole-bar\r\n\r\n"

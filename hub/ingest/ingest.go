@@ -63,16 +63,16 @@ type Sink struct {
 	o     Options
 	log   *slog.Logger
 	total *budget
-	msgs  atomic.Int64 // the number of messages that total covers
+	msgs  atomic.Int64 // the number of messages in flight, whose bytes the semaphore total counts
 
-	accounts sync.Map // account name → *atomic.Int64: the account's share of total
+	accounts sync.Map // account name → *atomic.Int64: the account's bytes in flight
 
-	waiting sync.Map // account and edge → the edge's target that waits for space
+	waiting sync.Map // for each account and edge, the one export (*target) that is waiting for space in a full stream
 	stuck   sync.Map // exportKey → shortage: exports that have found no space
 
 	ctx     context.Context // ends the connections between nodes
 	cancel  context.CancelFunc
-	running sync.WaitGroup // the relays' goroutines
+	running sync.WaitGroup // the goroutines of the connections that relay exports to other nodes
 
 	mu     sync.Mutex
 	relays map[string]*relay               // by node
@@ -166,7 +166,7 @@ func (s *Sink) template(name, from string) (api.StreamConfig, error) {
 
 // Close ends the connections to and from other nodes. A single hub need not call it.
 func (s *Sink) Close() {
-	s.mu.Lock() // no relay starts after this
+	s.mu.Lock() // passing through the lock ensures that no new relay connection starts after this
 	s.cancel()
 	s.mu.Unlock()
 	s.running.Wait()

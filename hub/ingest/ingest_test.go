@@ -44,7 +44,7 @@ func simulate(t *testing.T, test func(*testing.T)) {
 	bubble.Test(t, func(t *testing.T) {
 		network = simcarrier.New()
 		t.Cleanup(func() {
-			time.Sleep(testwait.Patience) // the clock stops with the test, so sleepers have to end first
+			time.Sleep(testwait.Patience) // let sleeping goroutines finish, because the simulated clock stops when the test ends
 			network = nil
 		})
 		test(t)

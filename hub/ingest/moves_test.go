@@ -159,8 +159,8 @@ func TestExportMoves(t *testing.T) {
 	}
 }
 
-// An interest stream keeps an export's messages from Settle on. No link runs here until the
-// end, so nothing can renew a hold that Settle has missed or ended.
+// An interest stream keeps an export's messages from the call of Settle on. No link runs here until
+// the end, so Settle alone must make the stream keep them.
 func TestSettleHolds(t *testing.T) {
 	type start struct{ subjects, publish string }
 	for name, c := range map[string]struct {
@@ -300,8 +300,8 @@ func TestQueueHasRoomAtOnce(t *testing.T) {
 	})
 }
 
-// The hold of an export that names its stream follows the export's configuration, from the moment
-// that the link has started.
+// If an export names its stream, the messages that the stream keeps for the hub follow the export's
+// configuration, from the moment that the link has started.
 func TestNamedHoldFollowsExport(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)

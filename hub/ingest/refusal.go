@@ -31,9 +31,9 @@ func failure(name string, err error) *frame.Error {
 	case errors.Is(err, command.ErrStaleIncarnation):
 		fe.Code = frame.CodeStale
 	case errors.Is(err, command.ErrOutOfOrder):
-		fe.Code = frame.CodeOrder // a new offer resolves it
+		fe.Code = frame.CodeOrder // this code makes the edge open the export again, which resolves the error
 	case errors.Is(err, api.ErrStreamNotFound):
-		fe.Code = frame.CodeOrder // the next offer recreates the stream
+		fe.Code = frame.CodeOrder // this code makes the edge open the export again, which recreates the stream
 		fe.Text = fmt.Sprintf("stream %q was removed at the hub; it is recreated and filled from the first message here", name)
 	case errors.Is(err, command.ErrDiverged):
 		fe.Code = frame.CodeDiverged

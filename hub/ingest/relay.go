@@ -104,7 +104,7 @@ func (r *relay) find(id uint32) *relayed {
 	return r.exports[id]
 }
 
-// relayed is an export's writer when another node leads the stream.
+// relayed forwards an export's batches to the other node that leads its stream.
 type relayed struct {
 	opened
 	relay    *relay
@@ -139,7 +139,7 @@ func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
 		unwatch()
 		x.close()
 	})
-	x.checkLeader() // Reroute may have run just before
+	x.checkLeader() // check the leader once more, because a call of Reroute just before this would have missed the new export
 	select {
 	case a := <-x.accepted:
 		x.pos, x.known = a.Position, a.Known
@@ -164,7 +164,7 @@ func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) er
 	x.mu.Lock()
 	x.pending = append(x.pending, pendingBatch{size, done})
 	x.mu.Unlock()
-	if x.ctx.Err() != nil { // close may have missed this batch
+	if x.ctx.Err() != nil { // the export has ended meanwhile, and its cleanup may have missed this batch
 		x.failPending()
 		return nil
 	}

@@ -32,8 +32,8 @@ func restore(t *testing.T, from, dir string) {
 	}
 }
 
-// An edge that is restored from a backup causes no lost or duplicate messages at the hub. A new
-// incarnation begins at the last point that both have in common.
+// An edge that is restored from a backup causes no lost or duplicate messages at the hub. The
+// export continues from the last point that edge and hub have in common.
 func TestRestoredEdge(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

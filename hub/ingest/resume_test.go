@@ -111,7 +111,7 @@ func TestRestoredAndGrownPast(t *testing.T) {
 
 			again := filepath.Join(dir, "restored")
 			restore(t, file, again)
-			for i := range 2 { // offline, and across a restart
+			for i := range 2 { // publish while the edge is offline, before and after a restart
 				edge = startNode(t, again)
 				put(t, connect(t, edge), fmt.Sprint("restored", i), 30)
 				if i == 0 {

@@ -56,11 +56,11 @@ var limited = map[string]struct {
 	}, 500_000, 80},
 }
 
-// Retained copies of delivered messages are evicted for the export's new messages, and for those of
-// another stream.
+// An edge may keep messages that the hub already has. They are evicted to make space for the
+// export's new messages, and for those of another stream.
 func TestKeptCopiesGiveWay(t *testing.T) {
 	lazy := timing
-	lazy.RetryMin = time.Hour // delays the acknowledgements to the streams
+	lazy.RetryMin = time.Hour // makes the edge pass the hub's acknowledgements on to its streams late
 	for name, c := range limited {
 		subtest(t, name, func(t *testing.T) {
 			edge, h := c.start(t), startHub(t, t.TempDir(), "127.0.0.1:0", nil)
@@ -86,8 +86,8 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 	}
 }
 
-// With drop_oldest a capture stream takes each new message and counts the old ones as lost. With
-// reject it loses none.
+// With drop_oldest, the stream that the edge has created for an export accepts each new message and
+// counts the evicted ones as lost. With reject it loses none.
 func TestOnFullAtEachLimit(t *testing.T) {
 	for name, c := range limited {
 		for _, onFull := range []export.OnFull{export.DropOldest, export.Reject} {

@@ -25,9 +25,9 @@ func (x *export) rewrite(m *command.IngestMsg) {
 
 // writeRewritten stores a batch in which the hub changes some messages.
 //
-// The hash chain covers the messages as the edge sent them. A stream that stores only a prefix of a
-// command computes the chain over that prefix. So each changed message must be the last of its
-// command.
+// Edge and hub compare their histories by a running hash over the messages as the edge sent them.
+// If a stream stores only the first part of a command, it computes that hash itself from the stored
+// messages. So each changed message must be the last of its command.
 func (x *export) writeRewritten(rest command.Ingest, done func(frame.Position, error)) error {
 	var failed atomic.Pointer[error] // the first failure, which makes the later commands fail too
 	note := func(_ frame.Position, err error) {

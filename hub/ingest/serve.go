@@ -12,7 +12,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// server is the leader's end of a relay. Only the connection's reader uses exports.
+// server is the leader's end of a connection over which another node relays exports. Only the
+// goroutine that reads the connection uses the field exports.
 type server struct {
 	sink    *Sink
 	wire    *wire

@@ -14,7 +14,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// target is an export's writer on the node that leads the stream.
+// target stores an export's batches on the node that leads the stream.
 type target struct {
 	opened
 	sink         *Sink
@@ -90,9 +90,9 @@ func (t *target) check() error {
 	return t.stillFull()
 }
 
-// intrudes reports whether the edge would be a new writer of a stream that has had messages of the
-// hub's clients. An edge that already writes to the stream may continue: one publish must not stop
-// a fleet.
+// intrudes reports whether the edge would be a new writer of a stream to which the hub's own
+// clients have published. An edge that already writes to the stream may continue, so that one
+// client's publish does not stop all edges.
 func (t *target) intrudes(cfg *api.StreamConfig) bool {
 	return cfg.Metadata[api.MetaIngest] != "true" && t.stream.Lives(t.req.Edge) == 0 && t.stream.Own()
 }
@@ -128,8 +128,8 @@ func (t *target) register() []*target {
 	return used
 }
 
-// renew refreshes the positions that are in use, because a stream evicts an edge's least recently
-// used positions.
+// renew marks the stored positions of the open exports as recently used, because a stream evicts an
+// edge's least recently used positions.
 func (t *target) renew(used []*target) {
 	if t.stream.Lives(t.req.Edge) < stream.MaxPositions/2 {
 		return
@@ -144,7 +144,8 @@ func (t *target) renew(used []*target) {
 	}
 }
 
-// position converts a position for an acknowledgement, which needs no chain history.
+// position converts an export's stored position into the form for an acknowledgement, which omits
+// the history of hash values.
 func position(p command.Position) frame.Position {
 	return frame.Position{Incarnation: p.Incarnation, Through: p.Through, Chain: p.Chain, Gaps: p.Gaps, Msgs: p.Msgs}
 }

@@ -30,7 +30,7 @@ func (m *Member) serveBuckets() {
 			return nil, err
 		}
 		records, err := edges.ReadBucket(st)
-		if errors.Is(err, edges.ErrForged) { // a retry would fail in the same way
+		if errors.Is(err, edges.ErrForged) { // a client has written to the bucket; do not fail the read, because a retry would fail in the same way
 			m.o.Log.Warn("cannot read the saved state of some edges", "error", err)
 			return nil, nil
 		}
@@ -41,7 +41,7 @@ func (m *Member) serveBuckets() {
 		if err == nil {
 			err = edges.WriteBucket(m.o.Engine, st, w.Records)
 		}
-		if errors.Is(err, edges.ErrForged) { // the tracker sees only a failed call, as after a leader change
+		if errors.Is(err, edges.ErrForged) { // log the reason here, because the caller sees only a failed call, as after a leader change
 			m.o.Log.Warn("the fleet bucket is deleted", "account", w.Account, "reason", err)
 		}
 		return struct{}{}, err
@@ -57,8 +57,8 @@ type buckets struct {
 	exists  map[string]bool // by account
 }
 
-// fetchBuckets reads all buckets or fails. A tracker that started without one would overwrite its
-// histories.
+// fetchBuckets reads all buckets of edge health from their leaders, or fails. A tracker that
+// started without one of them would overwrite the histories in it.
 func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
 	o := m.o
 	b := &buckets{leaders{Options: o}, m.work.ctx, map[string][]edges.Record{}, map[string]bool{}}

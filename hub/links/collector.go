@@ -74,7 +74,7 @@ func (c *collector) take(now time.Time) []fleet.Edge {
 	list, seen := make([]fleet.Edge, 0, len(newest)), map[string]bool{"": true}
 	for _, conn := range newest {
 		e := conn.Edge
-		e.Seen, e.Exports = now, slices.Clone(e.Exports) // the tracker modifies them
+		e.Seen, e.Exports = now, slices.Clone(e.Exports) // copy the exports, because the tracker modifies them
 		for i := range e.Exports {
 			e.Exports[i].Inferred = slices.Contains(conn.Inferred, i)
 		}

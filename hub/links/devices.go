@@ -15,7 +15,8 @@ import (
 // itself, whose revision is the registry's version.
 const devicesKey = "edges/devices/"
 
-// plansVersion is the version of the cluster protocol from which all nodes know plans.
+// plansVersion is the first version of the cluster protocol in which all nodes can store plans, the
+// configurations that the hub sends to edges.
 const plansVersion = 2
 
 // sharedDevices implements [devices.Shared].

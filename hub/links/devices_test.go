@@ -101,7 +101,8 @@ func TestReplaceAndRevoke(t *testing.T) {
 	})
 }
 
-// A single hub becomes the last founder, with its certificate, edges, invitations and positions.
+// A former single hub is the last node to form the cluster, and brings its certificate, edges,
+// invitations and export positions into it.
 func TestSingleHubIsAdopted(t *testing.T) {
 	var (
 		pinned string
@@ -145,8 +146,8 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		r.check(r.tracker(0).Revoke("later"))
 		time.Sleep(time.Second)
 
-		// A node that starts alone is ready at once and has all that data. It acknowledges and
-		// changes nothing.
+		// A node that restarts alone is ready at once, and has the certificate, edges and
+		// invitations. Without a majority it acknowledges and changes nothing.
 		for i := range r.Nodes {
 			r.kill(i)
 		}

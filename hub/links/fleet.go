@@ -12,8 +12,9 @@ import (
 	"petiole/sync/frame"
 )
 
-// The node that has listened longest owns the edge tracker, and the other nodes call it. That needs
-// no election: two owners would only write the same facts twice.
+// One node runs the tracker of edge health: the node that has listened for edges longest. The other
+// nodes call it. That needs no election, because two trackers would only write the same facts
+// twice.
 
 // ownerCheckInterval is how often a node checks whether it owns the tracker.
 const ownerCheckInterval = 2 * time.Second
@@ -105,8 +106,8 @@ func (l *Listener) runTracker() {
 			return
 		case <-tick.C:
 		}
-		// An isolated node gives up its tracker, because the other nodes choose an owner among
-		// themselves.
+		// Close the tracker if another node should run it. A node without a majority closes it too,
+		// because the other nodes choose an owner among themselves.
 		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{Options: l.m.o}).Isolated() {
 			l.closeTracker((*edges.Tracker).Abandon)
 		} else if _, err := l.openTracker(l.work.ctx); err != nil {
@@ -179,8 +180,8 @@ func (l *Listener) Report() fleet.Report {
 	return r
 }
 
-// blameIsolation reports this node's isolation as the cause for all edges. The node disconnects its
-// edges, so they would otherwise alternate between silent and catching up.
+// blameIsolation marks all edges in the report as affected by this node's lack of a majority. Such
+// a node disconnects its edges, so they would otherwise alternate between silent and catching up.
 func blameIsolation(r *fleet.Report) {
 	cause := frame.ErrIsolated.Error()
 	for i := range r.Edges {

@@ -54,7 +54,7 @@ func TestFleetOnEveryNode(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 
-		r.kill(0) // the tracker's owner
+		r.kill(0) // kill the node that runs the edge tracker
 		all[0].add(1)
 		r.drain(all[0])
 		r.expectFleet("a:true b:false c:true")

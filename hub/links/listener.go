@@ -53,7 +53,7 @@ func (m *Member) Listen(o ListenerOptions) *Listener {
 	l := &Listener{ListenerOptions: o, m: m, since: time.Now(), work: newWorkers(m.o), merging: make(chan struct{}, 1)}
 	l.owner.lock = make(chan struct{}, 1)
 	m.listener.Store(l)
-	l.work.wg.Go(func() { l.Hub.Review() }) // the registry may have changed since the hub started
+	l.work.wg.Go(func() { l.Hub.Review() }) // check the connected edges again, because the registry of invited edges may have changed since the hub started
 	l.work.follow(l.shareKeyring)
 	l.work.follow(l.shareURLs)
 	l.work.wg.Go(l.runTracker)
@@ -90,7 +90,8 @@ func (l *Listener) Sync(ctx context.Context) error {
 	return l.m.Devices.Refresh()
 }
 
-// shareKeyring merges this node's keyring into the cluster's, and uses the result.
+// shareKeyring merges this node's certificates for edges (its keyring) into the cluster's, and uses
+// the result.
 func (l *Listener) shareKeyring(ctx context.Context) error {
 	select {
 	case l.merging <- struct{}{}:
@@ -103,7 +104,7 @@ func (l *Listener) shareKeyring(ctx context.Context) error {
 		return nil
 	}
 	for ctx.Err() == nil {
-		if err := c.Sync(ctx); err != nil { // this node's state may be older than its keyring
+		if err := c.Sync(ctx); err != nil { // catch up first, because this node's meta state may be older than its keyring
 			return err
 		}
 		shared, rev := c.Value(keyringKey)

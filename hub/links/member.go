@@ -59,7 +59,7 @@ type Options struct {
 	Engine  *jetstream.Engine
 	Cluster *cluster.Node
 	Mesh    *mesh.Mesh
-	// Home is [ingest.Cluster.Elsewhere].
+	// Home returns the other cluster that has a stream, or ""; see [ingest.Cluster.Elsewhere].
 	Home func(ctx context.Context, account, stream string) (string, error)
 	Log  *slog.Logger
 }
@@ -76,7 +76,7 @@ type Member struct {
 
 	describe atomic.Pointer[func() fleet.Node]
 	surveyed atomic.Pointer[survey]
-	wanted   chan struct{} // requests a new survey
+	wanted   chan struct{} // a signal to poll the other nodes for their state again
 }
 
 // NewMember registers the services. The mesh must not be started yet.
@@ -221,8 +221,8 @@ func (m *Member) everyNode() []mesh.Peer {
 }
 
 // callAll calls this node and all nodes that are up, and returns the responses that arrive in time,
-// by node. It skips a tracker owner that has just timed out, so that one report waits for a hung
-// node only once.
+// by node. It skips the node that runs the edge tracker if a call to it has just timed out, so that
+// one report waits for a hung node only once.
 func callAll[A any](l *Listener, service string, req any) map[string]A {
 	m, hung := l.m.o.Mesh, l.owner.hung.Load()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)

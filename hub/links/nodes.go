@@ -15,7 +15,7 @@ import (
 
 // A node polls the state of all nodes in the background, so that no report has to wait for them.
 
-// surveyPause is the least time between two surveys.
+// surveyPause is the least time between two polls of all nodes.
 const surveyPause = time.Second
 
 // nodeState is a node's description of itself.
@@ -79,7 +79,7 @@ func (m *Member) survey(ctx context.Context) survey {
 	return all
 }
 
-// keepSurvey refreshes the survey whenever it has been read.
+// keepSurvey polls all nodes again whenever the last result has been read.
 func (m *Member) keepSurvey() {
 	for ctx := m.work.ctx; ctx.Err() == nil; {
 		select {
@@ -96,7 +96,7 @@ func (m *Member) keepSurvey() {
 	}
 }
 
-// lastSurvey returns the latest survey, and requests a refresh.
+// lastSurvey returns the nodes' responses to the latest poll, and requests a new poll.
 func (m *Member) lastSurvey() survey {
 	select {
 	case m.wanted <- struct{}{}:
@@ -127,7 +127,7 @@ func (m *Member) Peers(routes *admin.Cluster) (list []fleet.Node) {
 			}
 		}
 	}
-	if len(routes.Missing) > len(list)-len(routes.Nodes) { // otherwise the missing routes are those of the members listed above
+	if len(routes.Missing) > len(list)-len(routes.Nodes) { // list unreachable routes only if they outnumber the missing members above; otherwise they are taken to be the same nodes
 		for _, r := range routes.Missing {
 			list = append(list, fleet.Node{Name: r.Addr, Free: -1, Trouble: "no node is connected there (" + r.Reason + "): start it, or correct `routes`"})
 		}
@@ -147,7 +147,8 @@ func (l *Listener) RefusedEdges() []fleet.Edge {
 	return list
 }
 
-// CountOlder is [link.HubOptions.CountOlder]. It omits nodes that do not respond.
+// CountOlder implements [link.HubOptions.CountOlder] by asking the nodes of the cluster. Nodes that
+// do not respond are not counted.
 func (m *Member) CountOlder(s link.Seniority) (n int) {
 	if l := m.listener.Load(); l != nil {
 		for _, older := range callAll[int](l, serviceOlder, s) {

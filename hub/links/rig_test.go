@@ -47,7 +47,8 @@ type hub struct {
 	sock net.PacketConn
 }
 
-// simulate runs a test on a simulated clock and network. configure is nodetest's.
+// simulate runs a test on a simulated clock and network. configure is passed on as
+// [nodetest.Options.Configure].
 func simulate(t *testing.T, configure func(int, *nodetest.Config), test func(*testing.T, *rig)) {
 	t.Helper()
 	simulateAs(t, nodetest.Options{Configure: configure}, test)

@@ -14,8 +14,8 @@ const (
 	shedEvery = 15 * time.Second
 	// maxShed bounds the edges that a node moves to one other node in one check.
 	maxShed = 200
-	// Rebalance needs several rounds: some edges cannot reach their new node, and older versions
-	// choose one at random.
+	// Rebalance needs several rounds, because some edges cannot reach their new node, and edges of
+	// older versions choose a node at random.
 	rebalanceRounds = 6
 	moveTimeout     = 2 * time.Second
 )
@@ -59,7 +59,8 @@ func plan(loads map[string]int) (moves []move) {
 	return moves
 }
 
-// watchNodes keeps the survey fresh for commands that read it only once, and sheds surplus edges.
+// watchNodes polls the other nodes periodically, so that commands find a recent result. It also
+// moves edges away if this node has too many.
 func (l *Listener) watchNodes() {
 	renew, check := time.NewTicker(2*surveyPause), time.NewTicker(shedEvery)
 	defer renew.Stop()

@@ -22,7 +22,7 @@ func (n *simNode) raw(user string) net.Conn {
 	c, err := n.o.Broker.InProcessConn()
 	is(n.t, err, nil)
 	n.t.Cleanup(func() { c.Close() })
-	bufio.NewReader(c).ReadString('\n') // INFO
+	bufio.NewReader(c).ReadString('\n') // skip the server's INFO line
 	fmt.Fprintf(c, `CONNECT {"user":%q,"pass":"p","verbose":false}`+"\r\n", user)
 	return c
 }
@@ -274,7 +274,7 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 				got.Add(1)
 			})
 			n.acc.Handle("from."+n.Name(), func(*broker.Msg) {
-				time.Sleep(time.Millisecond) // the route keeps up
+				time.Sleep(time.Millisecond) // publish slowly enough for the route to keep up
 				n.acc.Publish(other, "", nil, data)
 			})
 		}

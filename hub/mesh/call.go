@@ -19,11 +19,12 @@ var (
 // RemoteError carries the text of the error that a service has returned.
 type RemoteError = peering.RemoteError
 
-// maxPendingFrames is the backlog of Control or Entries above which Send drops frames, in bytes.
+// maxPendingFrames is the number of unsent bytes on the Control or Entries connection above which
+// Send drops frames.
 const maxPendingFrames = 32 << 20
 
-// Send queues a copy of frame on Control or Entries, and never blocks. It reports false if the
-// node is not up or has too large a backlog.
+// Send queues a copy of frame on the Control or Entries connection to a node, and never blocks. It
+// reports false if the node is not up or has too large a backlog.
 func (m *Mesh) Send(node string, lane Lane, frame []byte) bool {
 	n := m.peer(node)
 	return n != nil && len(frame) <= peering.MaxContent && n.out[lane].Push(maxPendingFrames, peering.TypeOpaque, frame)
@@ -43,8 +44,9 @@ func (m *Mesh) Serve(service string, fn func(ctx context.Context, from string, r
 	m.services[service] = fn
 }
 
-// Call calls a service on a node, which may be this one. Request and response each arrive after
-// their sender's earlier interest. An error is ErrNotSent, ErrUnknown or a *RemoteError.
+// Call calls a service on a node, which may be this one. Request and response each arrive after all
+// subscription changes that their sender made before. An error is ErrNotSent, ErrUnknown or a
+// *RemoteError.
 func (m *Mesh) Call(ctx context.Context, node, service string, req []byte) ([]byte, error) {
 	if node == m.o.Name {
 		return m.services.Call(ctx, node, service, req)
@@ -86,7 +88,7 @@ func (m *Mesh) Settle(ctx context.Context) error {
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, n := range all {
-		if !n.complete() { // that node gets all interest before it sees this node come up
+		if !n.complete() { // skip a node that is still connecting: it gets all subscriptions before it sees this node come up
 			continue
 		}
 		wg.Go(func() { errs[i] = n.barrier(ctx) })

@@ -130,7 +130,7 @@ func (m *Mesh) keepConnected(addr string, named <-chan struct{}) {
 			return
 		}
 		if stale && err != nil {
-			m.note(addr, "", nil) // the node no longer counts as missing
+			m.note(addr, "", nil) // clear the address's dial error, so that the status no longer lists the node as missing
 			select {
 			case <-named:
 				seen = time.Now()
@@ -147,14 +147,14 @@ func (m *Mesh) keepConnected(addr string, named <-chan struct{}) {
 				logged = time.Now()
 				m.log.Warn("a node of the cluster is not connected", "addr", addr, "reason", err.Error(), "again_in", pause)
 			}
-		case configured && found.name == "": // more of the name's hosts may become reachable
+		case configured && found.name == "": // the name resolves to several hosts; dial again later, because more of them may become reachable
 			pause = m.o.Timing.Forget / 4
 		case found.id != m.o.ID:
 			if n := m.node(found.id); n != nil {
 				n.await(m.ctx.Done())
 			}
 			seen, logged = time.Now(), time.Time{}
-		case configured && peering.HasHostName(addr): // the name may resolve to more hosts later
+		case configured && peering.HasHostName(addr): // dial again later, because the name may resolve to more hosts by then
 			pause = m.o.Timing.Forget
 		default:
 			return
@@ -196,7 +196,7 @@ func (m *Mesh) dial(to peering.Target) (found identity, err error) {
 			return at, nil
 		case at.id != m.o.ID:
 			found.id = at.id
-			m.connect(to.At) // so that it reconnects without waiting for the next lookup
+			m.connect(to.At) // also dial this IP address on its own, so that it reconnects without waiting for the next DNS lookup
 		}
 	}
 	if found.id != "" {
@@ -230,8 +230,8 @@ func (m *Mesh) resolve(addr string) ([]string, error) {
 	return hosts, err
 }
 
-// dialAt connects all lanes to the node at one address, unless there is already a session with that
-// node.
+// dialAt opens all connections (lanes) of a session to the node at one address, unless there is
+// already a session with that node.
 func (m *Mesh) dialAt(to peering.Target) (identity, error) {
 	session := cryptorand.Text()
 	c, h, err := m.endpoint.Dial(m.ctx, to, m.hello(Control, session))
@@ -250,7 +250,7 @@ func (m *Mesh) dialAt(to peering.Target) (identity, error) {
 		err = n.dialLanes()
 	}
 	if r, ok := errors.AsType[*peering.Refusal](err); ok && r.Code != "" || m.node(h.ID) != nil {
-		err = nil // the other node's session has won
+		err = nil // not an error: both nodes dialled at once, and the session that the other node dialled stays
 	}
 	return identity{h.ID, h.Name}, err
 }

@@ -65,7 +65,7 @@ func TestMajorityMeetsWithoutSeed(t *testing.T) {
 
 // Nodes are discovered by IP address, but their certificate may have only the route's name.
 func TestDiscoveryWithTLS(t *testing.T) {
-	web := httptest.NewTLSServer(nil) // for its certificate, which names example.com
+	web := httptest.NewTLSServer(nil) // the server is only used for its certificate, which names example.com
 	web.Close()
 	config := &tls.Config{Certificates: web.TLS.Certificates, RootCAs: x509.NewCertPool()}
 	config.RootCAs.AddCert(web.Certificate())

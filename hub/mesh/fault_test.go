@@ -79,7 +79,8 @@ func TestImportsAtOtherNodes(t *testing.T) {
 func TestWaitForNode(t *testing.T) {
 	const limit, size, messages = 256 << 10, 512 << 10, 200
 	a := start(t, "a", func(o *Options) { o.MaxPending = limit })
-	// The reader may fall behind by all messages.
+	// Allow the subscriber a backlog of all messages, so that it is not disconnected as a slow
+	// consumer.
 	b := startWith(t, broker.Options{ServerName: "b", MaxPending: 2 * size * messages}, nil, a.Addr().String())
 	whole(t, a, b)
 	first := a.connected()[0]
@@ -161,7 +162,7 @@ func TestMessagesCutOff(t *testing.T) {
 	go between.serve()
 	defer func() { _ = ln.Close() }()
 	b := startWith(t, broker.Options{ServerName: "b", WriteDeadline: 600 * time.Millisecond}, short, ln.Addr().String())
-	var before *node // on a busy machine it may end at any time
+	var before *node // keep the session in a variable, because on a busy machine it may end at any time
 	eventually(t, "a connection", func() bool {
 		before = b.peer("a")
 		return before != nil

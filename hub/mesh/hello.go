@@ -50,7 +50,8 @@ func (m *Mesh) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello, s
 		}
 		return m.hello(lane, ""), func() { n.serve(lane, c) }, nil
 	}
-	// The session's secret replaces the password, whose hash is slow to check.
+	// Further connections of a session authenticate with the session's secret instead of the
+	// password, whose hash is slow to check.
 	n := m.node(h.ID)
 	switch {
 	case n == nil || subtle.ConstantTimeCompare([]byte(n.hello.Session), []byte(h.Session)) != 1:
@@ -65,7 +66,8 @@ func (m *Mesh) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello, s
 	return m.hello(lane, ""), serve, err
 }
 
-// join validates and registers a node whose control lane is connected. It runs at both ends.
+// join validates and registers a node once the first (control) connection to it is established. It
+// runs at both ends.
 func (m *Mesh) join(n *node) error {
 	switch h := &n.hello; {
 	case h.ID == m.o.ID:
@@ -102,9 +104,9 @@ func (n *node) isAlive() bool {
 	return false
 }
 
-// register decides which session stays when two nodes dial each other: a complete one, and
-// otherwise the one dialled by the lower id. When the node with the lower id is admitted, it knows
-// that the other end has no complete session.
+// register decides which session stays when two nodes dial each other: the one that has all its
+// connections, and otherwise the one dialled by the node with the lower id. If that node's
+// connection was accepted, it knows that the other end has no complete session.
 func (m *Mesh) register(n *node) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 // Interest counts the subscriptions of this node and of its cluster. Create it before the broker,
 // and set [broker.Options.Interest] to its Change method.
 type Interest struct {
-	local   *peering.Table // announced over routes
-	cluster *peering.Table // announced through gateways
+	local   *peering.Table // this node's subscriptions, which are announced over routes
+	cluster *peering.Table // the whole cluster's subscriptions, which are announced through gateways
 }
 
 // NewInterest returns an empty Interest.
@@ -38,7 +38,7 @@ func (i *Interest) addToCluster(k peering.Key, delta int) {
 	if broker.IsLeaderGroup(k.Queue) {
 		k.Queue, k.Term = broker.AnyLeader, 0
 	} else {
-		k.Queue = broker.QueueName(k.Queue) // other clusters see the members at leaves as clients
+		k.Queue = broker.QueueName(k.Queue) // announce the plain group name, so that other clusters see queue members at edges as ordinary clients
 	}
 	i.cluster.Add(k, delta)
 }

@@ -70,11 +70,12 @@ type Options struct {
 	// resolves names if it is set.
 	Lookup func(ctx context.Context, host string) ([]string, error)
 
-	// StreamOf, if set, names the stream that a directed message concerns. The message then keeps
-	// its order with that stream's publishes, and waits for no other stream.
+	// StreamOf, if set, names the stream that a message sent with [Mesh.Direct] concerns. The
+	// message then keeps its order with that stream's publishes, and waits for no other stream.
 	StreamOf func(*broker.Msg) string
 
-	// MaxPending scales the backlog of messages for one node, see [peering.Sender]; default 64 MiB.
+	// MaxPending is the size in bytes from which the limits of the send queue for one node are
+	// derived, see [peering.Sender]. The default is 64 MiB.
 	MaxPending int
 	Log        *slog.Logger
 	Timing     Timing
@@ -90,7 +91,7 @@ type Mesh struct {
 	wg       sync.WaitGroup
 	leaves   atomic.Bool
 
-	// Fixed at Start.
+	// These fields are not modified after Start.
 	onFrame   func(from string, lane Lane, frame []byte)
 	onIdle    func()
 	services  peering.Services
@@ -109,7 +110,7 @@ type Mesh struct {
 	reached map[string]string        // node names by address
 	trouble map[string]string        // the last dial error, by address
 
-	unrouted map[string]time.Time // when nodes were split off, by name; guarded by mu
+	unrouted map[string]time.Time // when each node was disconnected because no configured route ties it to the cluster any more, by name; guarded by mu
 
 	dropped sync.Map // *atomic.Uint64 by node name: dropped messages, over all sessions
 }

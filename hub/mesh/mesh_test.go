@@ -332,7 +332,7 @@ func TestBadInput(t *testing.T) {
 		}
 		_ = conn.Close()
 	}
-	// A node whose heartbeats stop.
+	// Connect a fake node that sends no heartbeats.
 	conn, err := net.Dial("tcp", a.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -351,7 +351,7 @@ func TestBadInput(t *testing.T) {
 
 // A slow subscriber at another node slows its publishers down, and loses no messages.
 func TestFastPublisher(t *testing.T) {
-	// A held-back publisher needs seconds to fill this limit.
+	// The limit is large, so that a publisher under backpressure needs seconds to reach it.
 	a := start(t, "a", func(o *Options) { o.MaxPending = 40 << 20 })
 	b := start(t, "b", nil, a.Addr().String())
 	whole(t, a, b)

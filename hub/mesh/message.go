@@ -42,13 +42,14 @@ func (m *Mesh) Enter(p *broker.Publisher, msg *broker.Forwarded) bool {
 }
 
 func (n *node) forward(t peering.Type, m *broker.Forwarded) bool {
-	if len(m.Note) > 0 && n.hello.Caps&peering.CapNotes == 0 { // only a reply that Enter forwards can still have a note here
+	if len(m.Note) > 0 && n.hello.Caps&peering.CapNotes == 0 { // an older node cannot decode the Note field, so remove it; only a reply that Enter forwards still has one here
 		m.Note = nil
 	}
 	return n.Queue(m.Header, m.Data, m.Expendable, func(dst []byte) []byte { return peering.AppendMessage(n.fence(dst), t, m) })
 }
 
-// fence appends a TypeFence frame if this node's interest has changed since the last one.
+// fence appends a TypeFence frame if this node's subscriptions have changed since the last one. The
+// receiver delivers no later message until it has applied those changes.
 func (n *node) fence(dst []byte) []byte {
 	if sent := n.feed.Sent.Load(); sent != n.fenced {
 		n.fenced, dst = sent, peering.AppendNumber(dst, peering.TypeFence, sent)

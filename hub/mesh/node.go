@@ -10,7 +10,7 @@ import (
 	"petiole/internal/broker"
 )
 
-// Lane is one connection of a session.
+// Lane is one of the connections between two nodes. Each carries its own kind of traffic.
 type Lane int
 
 // The lanes, in the order in which they are dialled. [Mesh.Send] accepts only Control and Entries.
@@ -18,14 +18,15 @@ const (
 	Control Lane = iota
 	Entries
 	messages
-	calls // the last, so that the end of the initial interest completes the session
+	calls // dialled last, so that all connections exist when the initial subscriptions have arrived on it
 	lanes
 
 	streamLane Lane = -1 // marks the hello of a byte stream, see [Mesh.Dial]
 )
 
-// interestWindow is [peering.Feed.Window]. A message waits at its fence for at most this many
-// changes.
+// interestWindow is how many subscription changes another node may lag behind; see
+// [peering.Feed.Window]. So a message waits for at most this many changes that were announced
+// before it.
 const interestWindow = 2048
 
 // node is the session with another node. It implements [broker.Peer].
@@ -34,14 +35,14 @@ type node struct {
 
 	m       *Mesh
 	hello   peering.Hello
-	token   string          // the node's token in mapped reply subjects
+	token   string          // the subject token that stands for the node in reply subjects that cross a gateway
 	target  *peering.Target // nil: the other node has dialled
 	since   time.Time
 	ctx     context.Context // ends with the session
 	cancel  context.CancelCauseFunc
 	leaving atomic.Bool
 
-	presence atomic.Pointer[presence] // the current period of being up, or the next one
+	presence atomic.Pointer[presence] // the period for which the node is up; while it is down, the next such period
 	opaque   atomic.Pointer[[]byte]   // the node's latest Options.Hello
 	greeted  bool                     // this end has sent TypeResume, and waits for the other end's
 
@@ -49,10 +50,10 @@ type node struct {
 	attached [lanes]atomic.Bool
 	out      [lanes]*peering.Outbox
 	calls    *peering.Calls
-	tickets  sync.Map // *ticket by name, for the streams that the other node was asked to dial
+	tickets  sync.Map // *ticket by name: the byte-stream connections that the other node was asked to dial
 
 	feed    peering.Feed // sends this node's interest
-	fenced  uint64       // feed.Sent at the last fence; guarded by out[messages]
+	fenced  uint64       // the value of feed.Sent when the last TypeFence frame was queued; guarded by the lock of out[messages]
 	sent    peering.Traffic
 	dropped *atomic.Uint64 // dropped messages; shared by all sessions with the node
 
@@ -145,7 +146,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 		defer n.calls.Wait()
 		defer n.subs.Clear()
 		defer n.m.o.Interest.local.Follow(&n.feed)()
-		if n.m.leaves.Load() { // Leave may have been called during the handshake
+		if n.m.leaves.Load() { // tell the node that this one is leaving, because Leave may have been called during the handshake
 			n.out[Control].SendJSON(peering.TypeUpdate, nodeUpdate{Leaving: true})
 		}
 		s.Frame = func(t peering.Type, content []byte) error { return n.onCall(finder, t, content) }

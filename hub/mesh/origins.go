@@ -9,8 +9,8 @@ import (
 // origins implements [peering.Origins] for the messages that come from one node.
 type origins struct{ *node }
 
-// Listens implements [peering.Origins]. The sender's own requests never overtake its interest,
-// because of the fence.
+// Listens implements [peering.Origins]. A request from the sending node's own client never
+// overtakes the subscription for its reply, because a TypeFence frame makes it wait.
 func (o origins) Listens(origin string, p *broker.Publisher, reply []byte) bool {
 	switch origin {
 	case o.hello.Name:

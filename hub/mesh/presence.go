@@ -61,7 +61,8 @@ func (n *node) onSilence() time.Duration {
 	return grace
 }
 
-// suspend takes the node down without ending its session. It reports false if the node was never up.
+// suspend reports the other node as down, but keeps its connections. It returns false if the node
+// was never up.
 func (n *node) suspend(why error) bool {
 	n.m.mu.Lock()
 	defer n.m.mu.Unlock()
@@ -74,7 +75,8 @@ func (n *node) suspend(why error) bool {
 	return n.Silent()
 }
 
-// greet sends this end's TypeResume, once for each suspension.
+// greet sends this end's TypeResume frame, once for each time that the other node has counted as
+// down.
 func (n *node) greet() {
 	if !n.greeted {
 		n.greeted = true

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// A cluster consists of the nodes that configured routes or the meta group tie together, directly
-// or through other nodes. When a reload removes a route, the reloaded node collects the ties of all
-// nodes. If that graph is no longer connected, each node closes its sessions to the other
-// components.
+// A cluster consists of the nodes that configured routes or membership in the meta group tie
+// together, directly or through other nodes. When a reload removes a route, the reloaded node asks
+// all nodes for their ties. If that graph is no longer connected, each node disconnects from the
+// nodes outside its own component.
 
 const (
 	tiesService  = "mesh.ties"
@@ -36,8 +36,8 @@ func (m *Mesh) serveTies(context.Context, string, []byte) ([]byte, error) {
 	return json.Marshal(t)
 }
 
-// prune splits the cluster if nothing ties the nodes of removed routes to it any more. It does
-// nothing unless every node responds, and older versions do not.
+// prune splits the cluster if no route or meta group membership ties the nodes of removed routes to
+// it any more. It does nothing unless every node responds, and nodes of older versions never do.
 func (m *Mesh) prune(removed []string) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
 	defer cancel()
@@ -103,7 +103,8 @@ func (m *Mesh) split(_ context.Context, _ string, doc []byte) ([]byte, error) {
 	return nil, nil
 }
 
-// isUnrouted reports whether the node at a discovered address was split off a moment ago.
+// isUnrouted reports whether the node at a discovered address was recently disconnected because its
+// route was removed.
 func (m *Mesh) isUnrouted(addr string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -55,7 +55,7 @@ func TestRemovedRoutes(t *testing.T) {
 				pass(3 * time.Minute)
 				equal(t, peerCounts(nodes...), c.peers)
 				if c.peers == "222" {
-					equal(t, nodes[0].seen(), nil) // not even for a moment
+					equal(t, nodes[0].seen(), nil) // the node has not seen another node go down, not even for a moment
 				}
 				for _, n := range nodes {
 					n.SetRoutes(routesTo("abc"))

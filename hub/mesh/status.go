@@ -34,7 +34,7 @@ func (m *Mesh) Status() admin.Cluster {
 	defer m.mu.Unlock()
 	for _, addr := range slices.Sorted(maps.Keys(m.trouble)) {
 		if slices.ContainsFunc(st.Nodes, func(n admin.ClusterNode) bool { return n.Addr == addr }) {
-			continue // that node has dialled this one, or was reached at another address
+			continue // the node is not missing: it has dialled this one, or was reached at another address
 		}
 		configured := slices.ContainsFunc(m.routes, func(r Route) bool { return r.Addr == addr })
 		st.Missing = append(st.Missing, admin.MissingNode{Addr: addr, Reason: m.trouble[addr], Discovered: !configured})

@@ -10,11 +10,11 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// dialService asks the node that dialled the session to dial a stream as well. Only that direction
-// is known to pass firewalls and certificate checks.
+// dialService asks the node that dialled the session to dial a further connection for a byte
+// stream. Only that direction is known to pass firewalls and certificate checks.
 const dialService = "mesh.dial"
 
-// ticket is a pending request for a stream that the other node dials.
+// ticket is a pending request that the other node dial a connection for a byte stream.
 type ticket struct {
 	conn chan net.Conn
 	done chan struct{} // closed when Dial has returned
@@ -107,7 +107,8 @@ func (m *Mesh) dialBack(ctx context.Context, from string, req []byte) ([]byte, e
 	return nil, err
 }
 
-// admitStream returns the function that hands an incoming stream to its owner.
+// admitStream returns the function that hands an incoming byte-stream connection to its service's
+// handler, or to the Dial call that requested it.
 func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err error) {
 	p := n.presence.Load()
 	if h.Ticket == "" {

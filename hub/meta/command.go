@@ -15,8 +15,8 @@ type Command struct {
 	// Version selects the rules by which the command is applied. The leader sets it to at most
 	// [State.CommonVersion].
 	Version int
-	// ID is random. A command that is retried soon has no further effect, and gets the first
-	// result. ID also seeds new replica ids.
+	// ID is a random string. A command that is retried soon with the same ID has no further effect,
+	// and gets the first result. ID also seeds new replica ids.
 	ID string
 	View
 
@@ -33,8 +33,8 @@ type Command struct {
 	Replace    *Replace    `json:",omitempty"`
 	Settle     *Settle     `json:",omitempty"`
 	Recover    *Recover    `json:",omitempty"`
-	Condemn    *Tombstone  `json:",omitempty"` // a restored backup has brought a deleted stream back to the node
-	Bury       *Tombstone  `json:",omitempty"` // the node has removed its copy
+	Condemn    *Tombstone  `json:",omitempty"` // orders a node to remove a deleted stream that a restored backup has brought back
+	Bury       *Tombstone  `json:",omitempty"` // reports that a node has removed its copy of a stream, which deletes the tombstone
 	Put        []Change    `json:",omitempty"`
 	Repair     bool        `json:",omitempty"` // see [State.NeedsRepair]
 	Rebalance  bool        `json:",omitempty"` // evens out the nodes' numbers of replicas
@@ -52,8 +52,8 @@ type View struct {
 type Admit struct {
 	Profile
 	Group group.ID
-	// Replica is the node's meta replica. The node gets another number if the one in this id is
-	// taken.
+	// Replica is the id of the node's replica of the meta group. It includes the node number that
+	// the node asks for; if that number is taken, the node gets another.
 	Replica group.ReplicaID
 }
 
@@ -115,7 +115,8 @@ type Replace struct {
 	Old, New group.ReplicaID
 }
 
-// Settle reports that a stream has the replicas of revision Rev.
+// Settle reports that a stream's Raft group now has exactly the replicas that revision Rev assigned
+// to it.
 type Settle struct {
 	Key
 	Rev uint64

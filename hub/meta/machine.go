@@ -38,8 +38,8 @@ func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key
 	var c Command
 	switch err := json.Unmarshal(command, &c); {
 	case c.Version > m.state.CommonVersion(c.Version):
-		// An older node was admitted after the proposal. All nodes skip the command, and the
-		// proposer retries it.
+		// A node that does not support the command's version was admitted after the proposal. All
+		// nodes skip the command, and the proposer retries it.
 		m.state = new(*m.state)
 		m.state.Index = index
 		return Result{Skipped: true}, nil, nil
@@ -126,8 +126,8 @@ func (t *step) newID(n group.NodeID) group.ReplicaID {
 	return group.ReplicaID(1+t.random()>>17)<<16 | group.ReplicaID(n)
 }
 
-// store adds or replaces a stream. It removes the stream's tombstones for the nodes that have a
-// replica, so they keep their copies.
+// store adds or replaces a stream. For each node that has a replica of it, store withdraws any
+// pending order to remove the stream (a tombstone), so that the node keeps its copy.
 func (t *step) store(s *Stream) {
 	k := s.Key()
 	if old := t.streams.get(k.path()); old != nil {

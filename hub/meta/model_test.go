@@ -65,7 +65,7 @@ func TestAnyCommands(t *testing.T) {
 		var image []byte
 		for i := range rapid.IntRange(20, 60).Draw(t, "commands") {
 			before := d.State()
-			if i%16 == 0 { // the twin restarts from a snapshot
+			if i%16 == 0 { // a second machine, which must reach the same state, restarts from a snapshot now and then
 				frozen, image = before, encoded(t, before)
 				s, err := Decode(encoded(t, twin.State()), Version)
 				if err != nil {
@@ -77,7 +77,7 @@ func TestAnyCommands(t *testing.T) {
 			d.view.Online = slices.DeleteFunc(slices.Clone(nodeNames), func(n string) bool { return before.Node(n) == nil || slices.Contains(offline, n) })
 			c := d.anyCommand(t)
 			res, after := d.do(c), d.State()
-			for range 2 { // and applies each command twice
+			for range 2 { // the second machine applies each command twice, which must have no further effect
 				if again, _, err := twin.Apply(after.Index, d.last); err != nil || !reflect.DeepEqual(again, res) {
 					t.Fatalf("the twin says %+v and %v, not %+v", again, err, res)
 				}

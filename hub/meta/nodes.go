@@ -29,7 +29,7 @@ func (t *step) admit(c *Admit) Result {
 		for replica.Node() == 0 || t.Numbered(replica.Node()) != nil {
 			replica = t.newID(group.NodeID(t.random()))
 		}
-		if old != nil { // the node has a new disk
+		if old != nil { // the node has returned with a new disk, so ban its previous identity
 			t.Removed = append(slices.Clip(t.Removed), old.Identity)
 		}
 	} else if replica.Node() != n.Number() { // the node has missed the response that assigned its number
@@ -43,9 +43,9 @@ func (t *step) admit(c *Admit) Result {
 	return Result{Replica: replica}
 }
 
-// revoke runs at the start of a recovered meta group. It drops the pending tombstones of moved
-// replicas and the pending configurations. Both can remove messages, and lost commands may have
-// reversed them. Nodes report unwanted copies again.
+// revoke runs at the start of a recovered meta group. It drops pending orders to remove moved
+// replicas, and pending stream configurations. Both can remove messages, and commands that the
+// recovery has lost may have reversed them. Nodes report unwanted copies again.
 func (t *step) revoke() {
 	t.Recovered = t.Rev
 	for stone := range t.tombstones.values("") {
@@ -128,7 +128,8 @@ func (s *State) mayRemove(v View, n *Node) bool {
 	return true
 }
 
-// expel removes a node. Its tombstones stay, because its files may return under a new identity.
+// expel removes a node. The orders to remove its copies of streams (tombstones) stay, because its
+// files may return under a new identity.
 func (t *step) expel(n *Node) {
 	t.Nodes = slices.DeleteFunc(slices.Clone(t.Nodes), func(o *Node) bool { return o == n })
 	t.Removed = append(slices.Clip(t.Removed), n.Identity)

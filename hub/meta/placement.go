@@ -22,7 +22,7 @@ func (v View) majority(nodes []string) bool {
 	return up > len(nodes)/2
 }
 
-// excludeTag keeps all new replicas off a node.
+// excludeTag is the server tag that keeps all new replicas off a node.
 const excludeTag = "!jetstream"
 
 // Mismatch returns the reason why a node does not satisfy the tags, or "". A tag that begins with
@@ -96,8 +96,8 @@ func (p *placement) objection(n *Node, chosen []string) string {
 	return ""
 }
 
-// unique reports whether a node's unique tag differs from those of the chosen nodes. The rule is
-// off if the stream's placement names such a tag.
+// unique reports whether a node's tag with the prefix View.UniqueTag differs from those of the
+// chosen nodes. The rule is off if the stream's placement names such a tag.
 func (p *placement) unique(n *Node, chosen []string) bool {
 	if p.UniqueTag == "" || withPrefix(p.rule().Tags, p.UniqueTag) != "" {
 		return true

@@ -7,8 +7,8 @@ import (
 
 const remembered = 2048
 
-// recent is an immutable map of the most recent entries. It keeps between remembered and twice as
-// many. Its values must not be zero.
+// recent is an immutable map that keeps only its most recent entries: at least as many as the
+// constant remembered, and at most twice that. Its values must not be zero.
 type recent[V comparable] struct {
 	newer, older *tree[V]
 	count        int // the number of entries in newer

@@ -16,12 +16,12 @@ func (t *step) newReplica(node string) Replica {
 }
 
 // assign sets the nodes that a stream should have replicas on. Its other replicas stay until the
-// group has settled.
+// stream's leader reports that the membership change is complete.
 func (t *step) assign(s *Stream, nodes []string) {
 	if sameSet(s.Nodes(), nodes) {
 		return
 	}
-	if s.Group == 0 { // a local stream first becomes a group of one
+	if s.Group == 0 { // an unreplicated stream first becomes a Raft group of one, which the new replicas then join
 		s.Replicas[0] = t.newReplica(s.Replicas[0].Node)
 		s.Group, s.Founders = FamilyOf(s.UID)+1, s.Voters()
 	}
@@ -78,7 +78,7 @@ func (t *step) replace(c *Replace) bool {
 	s := old.clone()
 	r := s.On(n.Name)
 	switch {
-	case r == nil && c.Old == 0: // an unlisted copy is removed once the group has settled without it
+	case r == nil && c.Old == 0: // the node has a copy that is not listed; it is removed once the leader confirms that the group does not include it
 		s.Replicas = append(s.Replicas, Replica{Node: n.Name, ID: c.New, Leaving: true})
 	case r == nil || r.ID != c.Old:
 		return false

@@ -36,8 +36,8 @@ type State struct {
 	Version int
 	Nodes   []*Node  // sorted by name
 	Removed []string // identities that are banned permanently
-	// Recovered is the first revision after the last recovery of the meta group, or 0. The streams
-	// may have changed in ways that earlier revisions do not show.
+	// Recovered is the first revision after the last recovery of the meta group, or 0. That
+	// recovery may have lost commands, so entries from earlier revisions may be outdated.
 	Recovered uint64 `json:",omitempty"`
 
 	streams    *tree[*Stream]
@@ -46,7 +46,7 @@ type State struct {
 	results    recent[*Result] // the results of recent commands, by command ID
 	deleted    recent[bool]    // the UIDs of deleted streams, in hex
 
-	// Derived from streams.
+	// These totals are derived from the field streams.
 	accounts *tree[load]
 	loads    *tree[load] // by node
 }
@@ -75,8 +75,8 @@ type Node struct {
 	// Replica is the node's replica in the meta group Group. The id includes the node's number.
 	Replica group.ReplicaID
 	Group   group.ID
-	// Since is the revision that assigned Replica. A node that still has that replica has not lost
-	// track of any other replica since then.
+	// Since is the revision that assigned Replica. As long as the node has that meta replica, it
+	// has not silently lost any stream's replica since that revision.
 	Since uint64
 	// A draining node gives up replicas and leaderships if other nodes can take them. A leaving
 	// node gives them up in any case, and is then removed.
@@ -118,7 +118,8 @@ func (s *Spec) Preferred() string {
 // Stream is a stream and its replicas.
 type Stream struct {
 	Spec
-	// Initial is the configuration at the start of the log, if Config has changed since.
+	// Initial is the configuration with which the stream's Raft log begins, if Config has changed
+	// since.
 	Initial *api.StreamConfig `json:",omitempty"`
 	// ConfigRev is the revision of Config. Pending means that the leader has not applied it yet.
 	// Refusal is set if the leader has refused it.
@@ -130,14 +131,14 @@ type Stream struct {
 
 	// Group is 0 for a local stream, which has one replica and no Raft group.
 	Group group.ID
-	// Founders are the group's first voters. Each starts from its node's copy of the stream. That
-	// copy may be missing only if Blank is set.
+	// Founders are the Raft group's first voters. Each starts from its node's copy of the stream.
+	// That copy may be missing only if Blank is set, which means that the stream starts empty.
 	Founders []group.ReplicaID `json:",omitempty"`
 	Blank    bool              `json:",omitempty"`
 	// Replicas has at most one entry for each node. The first one is the intended leader.
 	Replicas []Replica
-	// MembersRev is the revision of Replicas. Settled means that they are the group's voters, or
-	// that a local stream has been created.
+	// MembersRev is the revision at which Replicas last changed. Settled means that those replicas
+	// have become the Raft group's voters, or that an unreplicated stream has been created.
 	MembersRev uint64
 	Settled    bool
 }
@@ -161,7 +162,7 @@ func (s *Stream) On(node string) *Replica {
 	return nil
 }
 
-// Nodes returns the nodes of the wanted replicas.
+// Nodes returns the nodes of the stream's replicas, except for replicas that are being removed.
 func (s *Stream) Nodes() (names []string) {
 	for _, r := range s.Replicas {
 		if !r.Leaving {
@@ -171,7 +172,7 @@ func (s *Stream) Nodes() (names []string) {
 	return names
 }
 
-// Voters returns the wanted replicas.
+// Voters returns the ids of the stream's replicas, except for those that are being removed.
 func (s *Stream) Voters() (ids []group.ReplicaID) {
 	for _, r := range s.Replicas {
 		if !r.Leaving {

@@ -97,8 +97,8 @@ func (t *step) adopt(c *Adopt) Result {
 	case old != nil && old.UID == c.UID && old.On(c.Node) != nil:
 		return Result{}
 	case old != nil && (old.Group != 0 || old.On(c.Node) == nil):
-		// An existing entry may be replaced only if it is a local stream on the same node. Any
-		// other entry stands for other messages.
+		// An existing entry may be replaced only if it is an unreplicated stream on the same node.
+		// Any other entry describes a different stream with the same name.
 		return Result{Err: api.ErrStreamNameExist}
 	case t.overlaps(c.Account, &c.Config):
 		return Result{Err: api.ErrStreamSubjectOverlap}

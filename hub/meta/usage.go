@@ -88,8 +88,8 @@ func withLoad(t *tree[load], key string, l load) *tree[load] {
 type Limits struct {
 	MaxStreams          int
 	MaxMemory, MaxStore int64
-	// Tiered limits count only the streams with the same number of replicas, and count each stream
-	// once.
+	// Tiered means that the limits apply to each number of replicas separately. Each stream then
+	// counts once, not once per replica.
 	Tiered bool `json:",omitempty"`
 }
 
@@ -128,7 +128,8 @@ func (s *State) checkLimits(account string, cfg *api.StreamConfig, old *Stream, 
 	return nil
 }
 
-// fits reports whether a node's limits allow a replica. old is the stream as it is counted, or nil.
+// fits reports whether a node's limits allow a replica. old is the stream's current entry, which
+// the node's load already includes, or nil.
 func (s *State) fits(n *Node, cfg *api.StreamConfig, old *Stream) bool {
 	before, after := s.loadWith(n, cfg, old)
 	return !exceeds(cfg, before, after, n.MaxMemory, n.MaxStore)

@@ -60,7 +60,7 @@ func TestConnectionLimitCountsEverywhere(t *testing.T) {
 		}
 		for _, m := range slices.Concat(nodes, nodes) {
 			connect(m)
-			rest(10 * time.Second) // reports are renewed
+			rest(10 * time.Second) // long enough for the nodes to repeat their reports of client counts
 		}
 		expect("at login", 3)
 

@@ -75,7 +75,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) func() *tls.Config {
 	last.Store(t.Config)
 	return func() *tls.Config {
 		next, err := t.Read()
-		if err != nil { // the files may be in the middle of being replaced
+		if err != nil { // not fatal, because the certificate files may be in the middle of being replaced
 			log.Error("cannot reload the certificates for cluster connections; the previous ones stay in use", "error", err)
 			return last.Load()
 		}

@@ -15,9 +15,10 @@ import (
 
 const (
 	connsService = "connections"
-	// connsPause is the least time between two reports of a node.
+	// connsPause is the least time between two reports of a node's client counts.
 	connsPause = 50 * time.Millisecond
-	// connsRenewal is how often a node repeats its report. Others forget it after connsLease.
+	// connsRenewal is how often a node repeats the report of its client counts. Other nodes forget
+	// a report after connsLease.
 	connsRenewal = 2 * time.Second
 	connsLease   = 3 * connsRenewal
 	// connsSettle is how long an account may stay above its limit before clients are disconnected.
@@ -64,7 +65,7 @@ func startConnCounter(id string, b *broker.Server, m *mesh.Mesh, g *gateway.Gate
 			c.forget(p.ID)
 		}
 	})
-	if g != nil { // a gateway reaches one node, which forwards the report
+	if g != nil { // a gateway reaches only one node of a cluster, so that node forwards the report to the others
 		g.Serve(connsService, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
 			err := c.receive(doc)
 			c.send(ctx, doc, nil)
@@ -98,7 +99,7 @@ func (c *connCounter) report(ctx context.Context) {
 		now := connReport{Node: c.id, Seq: last.Seq + 1, Counts: c.broker.LimitedConns()}
 		if renew = nil; len(now.Counts) > 0 {
 			renew = time.After(connsRenewal)
-			c.heard.Wake() // a limit may have been lowered
+			c.heard.Wake() // check the limits again, because one may have been lowered
 		} else if len(last.Counts) == 0 {
 			continue
 		}

@@ -9,11 +9,13 @@ import (
 	"petiole/sync/live"
 )
 
-// liveVersion is the version of the cluster protocol that live subjects need. An older node would
-// serve the edges of a queue group as a separate group.
+// liveVersion is the version of the cluster protocol that live subjects (core NATS messages
+// forwarded between edge and hub) need. An older node would treat the edges in a queue group as a
+// separate group.
 const liveVersion = 2
 
-// Live returns the hub's end of the live subjects. member is nil for a single hub.
+// Live returns the hub's end of the live subjects, which forward core NATS messages between edges
+// and hub. member is nil for a single hub.
 func Live(b *broker.Server, invited *devices.Registry, member *Node, log *slog.Logger) *live.Hub {
 	return live.NewHub(live.HubOptions{Broker: b, Log: log, Invited: invited.HasToken, Key: func() ([]byte, error) {
 		if member != nil {

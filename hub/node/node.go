@@ -65,7 +65,7 @@ func New(o Options) (*Node, error) {
 		return names
 	}
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c}
-	if o.Engine != nil { // before the router, because the member may still reconfigure the streams of a former single hub
+	if o.Engine != nil { // create the links.Member before the router, because it may still reconfigure the streams of a former single hub
 		home := func(ctx context.Context, account, stream string) (string, error) {
 			return n.router.Elsewhere(ctx, account, stream)
 		}

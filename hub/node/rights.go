@@ -15,7 +15,8 @@ import (
 func EdgeRights(conf func() *config.Config, invited func(account, token string) bool) func(*auth.Identity) *plan.Rights {
 	return func(id *auth.Identity) *plan.Rights {
 		r := loginRights(conf().Edges, id)
-		// These edges choose their own names. An invited edge's name must not get them its commands.
+		// An edge that was not invited chooses its own name. It gets no rights if an invited edge
+		// has that name, or it could receive the commands meant for that edge.
 		if r == nil || r.IsZero() || invited(id.Account, plan.Token(id.Name)) {
 			return nil
 		}
@@ -28,12 +29,12 @@ func loginRights(e *config.Edges, id *auth.Identity) *plan.Rights {
 		return nil
 	}
 	if g := id.Grant(); g != nil {
-		if !e.JWTRights { // JWTs that were issued for exports often permit everything
+		if !e.JWTRights { // a JWT's permissions count only if configured so, because JWTs that were issued for exports often permit everything
 			return nil
 		}
 		return g.Rights
 	}
-	for _, u := range slices.Backward(e.Users) { // of two equal nkeys the last one logs in
+	for _, u := range slices.Backward(e.Users) { // search backwards, because the last of two users with the same nkey is the one that logs in
 		if u.User+u.Nkey == id.User && u.Account == id.Account {
 			return u.Rights.For(id.Name)
 		}
@@ -51,7 +52,7 @@ func jwtRights(p *broker.Permissions) *plan.Rights {
 		Subscribe:     plan.Permission{Allow: p.Subscribe.Allow, Deny: p.Subscribe.Deny},
 		ReadByPublish: true,
 	}
-	if len(r.Publish.Allow) == 0 && p.Responses == nil { // with Responses, a user may only respond
+	if len(r.Publish.Allow) == 0 && p.Responses == nil { // an empty list permits everything, except that a user with Responses may only respond
 		r.Publish.Allow = []string{">"}
 	}
 	if len(r.Subscribe.Allow) == 0 {

@@ -23,7 +23,7 @@ type EdgeScope interface {
 	Close()
 }
 
-// single is the scope of a hub without a cluster.
+// single implements [EdgeScope] for a hub without a cluster.
 type single struct {
 	*edges.Tracker
 	engine  *jetstream.Engine
@@ -31,7 +31,7 @@ type single struct {
 	explain func(admin.WhyRequest) []admin.Path
 }
 
-// SingleScope returns the scope of a hub that is not part of a cluster.
+// SingleScope returns the [EdgeScope] of a hub that is not part of a cluster.
 func SingleScope(t *edges.Tracker, engine *jetstream.Engine, hub *link.Hub, explain func(admin.WhyRequest) []admin.Path) EdgeScope {
 	return single{t, engine, hub, explain}
 }

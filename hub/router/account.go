@@ -12,14 +12,17 @@ import (
 )
 
 const (
-	// admitted is a flag in the hop count of a message that a queue hands back to the handler,
-	// after the leadership was confirmed. The detour is needed because only a handler may call the
-	// engine. A hop count from the mesh never has this bit.
+	// admitted is a flag in a message's hop count. It marks a queued request that is passed to the
+	// broker's handler again, after a majority has confirmed the leadership. That second pass is
+	// needed because only a handler may call the engine. A hop count from another node never has
+	// this bit.
 	admitted = 0x80
-	// offered is like admitted, but for a flow (see isFlow), which needs no confirmed leadership.
+	// offered is a flag like admitted, but for a queued pull, acknowledgement or flow-control
+	// reply. Those need no confirmed leadership.
 	offered = 0x40
-	// freeHops is how often a message is forwarded without delay. That suffices for a gateway with
-	// a node without JetStream on each side. More hops mean that nodes disagree about the leader.
+	// freeHops is how many times a message is forwarded without delay. That suffices for a gateway
+	// with a node without JetStream on each side. More hops mean that nodes disagree about the
+	// leader.
 	freeHops = 4
 	// maxReroutes bounds the hops of a message that engines return because they no longer lead.
 	maxReroutes = freeHops + 6
@@ -104,7 +107,7 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	}
 	if t.Kind != jetstream.Request && a.shared(m) {
 		if !exists && a.r.home(a.Name(), t.Stream, m) == "" && (t.Kind == jetstream.Ack || m.Client.Account == a.Name()) {
-			m.Decline() // the stream belongs to the other account
+			m.Decline() // an import delivers the message to another account too, and the stream must be there, so leave the response to that account
 			return
 		}
 		if t.Kind == jetstream.Ack {
@@ -114,7 +117,8 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	waiting, waitingFlow := a.waiting(a.keyOf(t, m))
 	switch {
 	case leader == a.r.self:
-		// A flow may overtake requests, which wait for a majority.
+		// A pull, acknowledgement or flow-control reply may overtake queued requests, which wait
+		// for a majority.
 		if isFlow(t.Kind) && !waitingFlow && a.serves(t.Stream) {
 			a.offer(t, m)
 			return
@@ -135,11 +139,12 @@ func (a *account) serves(stream string) bool {
 	return a.tenant.Enabled() && a.r.leading(a.Name(), stream) != nil
 }
 
-// offer passes a flow to its consumer. Only a confirmed leader may report that the consumer does
-// not exist, so in that case the flow is queued like a request.
+// offer passes a pull, acknowledgement or flow-control reply to its consumer. Only a leader
+// confirmed by a majority may report that the consumer does not exist, so in that case the message
+// is queued like a request.
 func (a *account) offer(t *jetstream.Target, m *broker.Msg) {
 	if t.Kind == jetstream.Pull {
-		a.r.pulls.add(hop{node: a.r.self}, a.Account, m) // the pull must not be aborted when its previous leader dies
+		a.r.pulls.add(hop{node: a.r.self}, a.Account, m) // record that the pull is now served here, so that it is not aborted when the previous leader dies
 	}
 	if a.r.o.Engine.Offer(a.tenant, t.Kind, m) {
 		return
@@ -183,8 +188,9 @@ func (r *Router) leading(account, name string) *jetstream.Stream {
 	return nil
 }
 
-// toNode forwards a message to another node, and reports whether the message is handled. It drops
-// an abandoned pull, because the other node would restart the grace period of its inbox.
+// toNode forwards a message to another node, and reports whether the message is handled. It drops a
+// pull whose client has gone, because the other node would assume for a while that the client still
+// listens.
 func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
 	if kind == jetstream.Pull && a.Abandoned(m.Reply) {
 		return true
@@ -209,7 +215,8 @@ func (a *account) toCluster(name string, m *broker.Msg) bool {
 	return true
 }
 
-// relay is the handler on a node without JetStream. It always picks the same node, to keep the order.
+// relay is the handler on a node without JetStream. It forwards each message to a node with
+// JetStream, always the same one, to keep the order.
 func (a *account) relay(m *broker.Msg) {
 	t, next := jetstream.TargetOf(m), m
 	if t.Kind == jetstream.Ack && a.shared(m) || a.Asks(string(m.Subject)) {

@@ -56,7 +56,7 @@ func TestAccount_UsageCountsTheCluster(t *testing.T) {
 		expect(t, r.js(2, as("A")), "STREAM.CREATE.U", `{"name":"U"}`, 10027)
 		must(js.Publish(ctx, "S", make([]byte, 3000)))
 		consumeOne(js, "S")
-		time.Sleep(timeout) // nodes report their usage
+		time.Sleep(timeout) // wait until the nodes have exchanged their usage
 		for i := range r.Nodes {
 			info := must(r.js(i, as("A")).AccountInfo(ctx))
 			equal(t, "usage", []any{info.Streams, info.Consumers, info.ReservedStore, info.Store}, []any{2, 1, 3200, 3 * must(s.Info(ctx)).State.Bytes})

@@ -14,9 +14,10 @@ import (
 const (
 	// catalogPoll is how often a node without JetStream asks another for the list of streams.
 	catalogPoll = time.Second
-	// settleWait is how long a change waits for other clusters, one of which may be cut off.
+	// settleWait is how long the response to a stream change waits for other clusters to learn of
+	// it. It is short, because a cluster may be cut off.
 	settleWait = time.Second
-	// catalogWait is how long a starting node waits for the other clusters' catalogs.
+	// catalogWait is how long a starting node waits for the other clusters' lists of streams.
 	catalogWait = 3 * time.Second
 )
 
@@ -56,7 +57,7 @@ func (r *Router) startCatalog() {
 			poll = time.Tick(catalogPoll)
 		}
 		for {
-			_ = r.refreshCatalog(ctx, 0) // only a node that polls can fail
+			_ = r.refreshCatalog(ctx, 0) // only a node without JetStream, which polls another node for the list, can fail here
 			select {
 			case <-changed:
 			case <-poll:
@@ -79,9 +80,9 @@ func (r *Router) waitForClusters() {
 	}
 }
 
-// awaitCatalogs waits for the other clusters' catalogs. Without them, a node that has just started
-// could report another cluster's stream as missing, or create it a second time. It does not wait
-// for a stream of this cluster. The stream "" means all streams.
+// awaitCatalogs waits for the other clusters' lists of streams. Without them, a node that has just
+// started could report another cluster's stream as missing, or create it a second time. It does not
+// wait if this cluster has the stream. The stream "" means all streams.
 func (r *Router) awaitCatalogs(ctx context.Context, account, stream string) error {
 	if r.catalog == nil || r.o.Cluster.State().Stream(account, stream) != nil {
 		return nil

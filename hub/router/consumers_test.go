@@ -29,7 +29,8 @@ func TestConsumers_GoOnAcrossStepDowns(t *testing.T) {
 		defer must(pull.Consume(handler("pull"), jetstream.PullMaxMessages(4))).Stop()
 		push := must(s.CreatePushConsumer(ctx, jetstream.ConsumerConfig{Durable: "push", DeliverSubject: "out", FlowControl: true, IdleHeartbeat: time.Second}))
 		defer must(push.Consume(handler("push"))).Stop()
-		// An ordered consumer holds a mutex while it resets. A second goroutine would stop the clock.
+		// Read the ordered consumer on this goroutine. It holds a mutex while it resets, and a
+		// second goroutine that waited for it would stop the simulated clock.
 		ordered := must(must(s.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{})).Messages())
 		defer ordered.Stop()
 		volatile := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{MemoryStorage: true, Replicas: 1}))

@@ -39,8 +39,8 @@ func (r *Router) elsewhere(account, stream string) string {
 	return name
 }
 
-// anyHome is home for a cluster without JetStream. It falls back on a cluster that has streams of
-// the account, then on any.
+// anyHome returns the other cluster that should get a message if this cluster has no JetStream. It
+// prefers the cluster that has the stream, then one that has streams of the account, then any.
 func (r *Router) anyHome(account, stream string, m *broker.Msg) string {
 	if home := r.home(account, stream, m); home != "" || r.o.Gateway == nil {
 		return home
@@ -69,7 +69,7 @@ func (r *request) place(cfg *api.StreamConfig) error {
 		return nil
 	}
 	if home, taken := r.o.Gateway.Locate(r.acc.Name(), cfg.Name); taken {
-		if r.acc.toCluster(home, r.msg) { // that cluster compares the configurations
+		if r.acc.toCluster(home, r.msg) { // the cluster that has the stream responds, after comparing the requested configuration with its own
 			return errForwarded
 		}
 		return api.ErrStreamNameExist

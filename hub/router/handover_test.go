@@ -104,7 +104,7 @@ func TestHandOver_KeepsDurableConsumerInMemory(t *testing.T) {
 				publish(js, "S", 2)
 				check(must(c.Next()).DoubleAck(ctx))
 				must(js.UpdateStream(ctx, jetstream.StreamConfig{Name: "S", Replicas: 3, AllowDirect: true}))
-				time.Sleep(timeout) // for new replicas
+				time.Sleep(timeout) // wait for the new replicas to catch up
 				expect(t, js, "STREAM.LEADER.STEPDOWN.S", "", 0)
 				equal(t, "next message and followers", []any{seq(must(c.Next())), len(must(c.Info(ctx)).Cluster.Replicas)}, []any{2, 2})
 			})

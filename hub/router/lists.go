@@ -140,7 +140,7 @@ func (r *Router) describe(ctx context.Context, q *query) descriptions {
 func (r *Router) describeLed(ctx context.Context, q *query) (descriptions, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
-	if err := r.account(q.Account).awaitEnabled(ctx); err != nil { // a new stream accepts no messages until its account is loaded
+	if err := r.account(q.Account).awaitEnabled(ctx); err != nil { // wait for the account, because a new stream accepts no messages until its account is loaded
 		return nil, err
 	}
 	found, offline := descriptions{}, r.offline(q.Account)

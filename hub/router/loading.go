@@ -22,7 +22,7 @@ const (
 
 // account returns the account of that name.
 func (r *Router) account(name string) *account {
-	a, _ := r.accounts.Load(r.o.Broker.Account().Named(name)) // Named has called registerAccount
+	a, _ := r.accounts.Load(r.o.Broker.Account().Named(name)) // the entry exists, because the broker's Named has called registerAccount
 	return a.(*account)
 }
 

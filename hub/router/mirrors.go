@@ -52,7 +52,7 @@ func (a *account) toMirror(t *jetstream.Target, m *broker.Msg) bool {
 	if a.r.o.Engine.ServeFromMirror(a.tenant, t, m) {
 		return true
 	}
-	if m.Hops > 1 { // one hop may have come from a node without JetStream
+	if m.Hops > 1 { // a request that was already forwarded between nodes is not sent to a mirror; one hop is allowed for a node without JetStream
 		return false
 	}
 	for _, s := range a.r.mirrors.of(a.r.o.Cluster.State(), a.Name(), t.Stream) {

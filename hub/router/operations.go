@@ -32,7 +32,7 @@ var operations = map[string]operation{
 	"STREAM.UPDATE":            {atLeader, (*request).streamUpdate},
 	"STREAM.DELETE":            {anyNode, (*request).streamDelete},
 	"STREAM.PEER.REMOVE":       {anyNode, (*request).peerRemove},
-	"STREAM.PEER.EVACUATE":     {anyNode, (*request).peerRemove}, // a removal waits for its replacement too
+	"STREAM.PEER.EVACUATE":     {anyNode, (*request).peerRemove}, // same as PEER.REMOVE, which also keeps the replica until its replacement is ready
 	"STREAM.LEADER.STEPDOWN":   {atLeader, (*request).streamStepDown},
 	"CONSUMER.LEADER.STEPDOWN": {atLeader, (*request).consumerStepDown},
 	"META.LEADER.STEPDOWN":     {system, (*request).metaStepDown},
@@ -115,16 +115,16 @@ func (r *request) serve(ctx context.Context, op operation) (any, error) {
 	return op.serve(r, ctx)
 }
 
-// sync catches up with the meta group. Changes call it first too. Without a majority they then fail
-// while the client still waits, instead of taking effect much later.
+// sync catches up with the meta group. Requests that change something call it first too. Without a
+// majority they then fail while the client still waits, instead of taking effect much later.
 func (r *Router) sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	return r.o.Cluster.Sync(ctx)
 }
 
-// here is sync for a request that names a stream. It forwards the request if the stream belongs to
-// another cluster.
+// here catches up with the meta group for a request that names a stream. It forwards the request if
+// the stream belongs to another cluster.
 func (r *request) here(ctx context.Context) error {
 	switch home := r.elsewhere(r.acc.Name(), r.Stream); {
 	case home == "":

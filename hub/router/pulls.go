@@ -10,7 +10,8 @@ import (
 const (
 	// maxReplies is how many reply subjects are remembered for one client and consumer.
 	maxReplies = 8
-	// pullsBudget is the size of one generation of pulls, in bytes.
+	// pullsBudget is the number of bytes of remembered pull requests at which the older half is
+	// dropped.
 	pullsBudget = 8 << 20
 )
 
@@ -18,7 +19,8 @@ const (
 // that dies cannot end them, so their clients would wait until the requests expire.
 type pulls struct {
 	mu sync.Mutex
-	// Two generations. The older one is dropped when the newer is full.
+	// The pull requests are kept in two maps. When newer is full, older is dropped and newer takes
+	// its place.
 	newer, older map[puller][]pull
 	bytes        int // bytes added to newer
 }
@@ -72,8 +74,8 @@ func (p *pulls) add(to hop, acc *broker.Account, m *broker.Msg) {
 	p.bytes += key.cost(list)
 }
 
-// abort sends a "Leadership Change" status to the clients whose pulls went to a lost hop, so that
-// they pull again.
+// abort sends a "Leadership Change" status to the clients whose pulls went to a node or cluster
+// that is gone, so that they pull again.
 func (p *pulls) abort(to hop) {
 	for acc, replies := range p.take(to) {
 		for _, reply := range replies {

@@ -21,18 +21,19 @@ const (
 	goroutineCost = 8 << 10
 )
 
-// minAttempt is the least time for one attempt, even if its oldest message is overdue.
+// minAttempt is the least time allowed for one attempt to dispatch a queue, even if its oldest
+// message has already timed out.
 const minAttempt = 250 * time.Millisecond
 
-// errNoLeader is ErrClusterNotAvail after the full leaderTimeout. Only then is a client told to
-// pull again, so that it cannot spin.
+// errNoLeader is the ErrClusterNotAvail of a message that has waited the full leaderTimeout. Only
+// this error tells a client to pull again, so that the client cannot retry in a tight loop.
 var errNoLeader = api.ErrClusterNotAvail.With()
 
 // entry is a waiting message.
 type entry struct {
 	msg  *broker.Msg
 	kind jetstream.Kind
-	flow bool // it is a flow (see isFlow): it stays in order with other flows, but may overtake requests
+	flow bool // it is a pull, acknowledgement or flow-control reply; those stay in order among themselves, but may overtake requests
 	came time.Time
 }
 
@@ -61,11 +62,12 @@ type queue struct {
 
 	// Guarded by a.mu. The entries include those being dispatched.
 	entries []entry
-	flows   int // the number of entries with flow set
+	flows   int // the number of queued pulls, acknowledgements and flow-control replies
 	bytes   int
 }
 
-// waiting reports whether any messages wait in a queue, and whether flows are among them.
+// waiting reports whether any messages wait in a queue, and whether pulls, acknowledgements or
+// flow-control replies (flows) are among them.
 func (a *account) waiting(key queueKey) (messages, flows bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -118,9 +120,9 @@ func (q *queue) advance(n int) []entry {
 	return q.entries
 }
 
-// promoteFlows moves the flows to the front and returns them, if this node can serve them. If they
-// waited for a majority, new flows would keep queueing behind them, and the queue would never
-// drain.
+// promoteFlows moves the pulls, acknowledgements and flow-control replies to the front and returns
+// them, if this node can serve them. If they waited behind requests for a majority, new ones would
+// keep queueing behind them, and the queue would never drain.
 func (q *queue) promoteFlows() []entry {
 	a := q.a
 	if leader, _ := a.r.o.Cluster.Leader(a.Name(), q.stream); leader != a.r.self || !a.serves(q.stream) {
@@ -235,8 +237,9 @@ func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
 	return q.handBack(batch, admitted, s.Leading), nil
 }
 
-// handBack sets a flag on entries and passes them to the handler, as long as leading returns true.
-// It returns their number. It blocks while the route for the responses has a backlog.
+// handBack passes queued messages to the account's handler again, with mark set in their hop count,
+// as long as leading returns true. It returns their number. It blocks while the route for the
+// responses has a backlog.
 func (q *queue) handBack(batch []entry, mark uint8, leading func() bool) (n int) {
 	pub := q.a.publishers.Get().(*broker.Publisher)
 	defer q.a.publishers.Put(pub)

@@ -129,7 +129,8 @@ func TestQueue_HidesPlannedChanges(t *testing.T) {
 	})
 }
 
-// Flows stay in order, so a steady supply of them could keep the queue from ever draining.
+// Pulls and acknowledgements stay in order, so a steady supply of them could keep the queue from
+// ever draining.
 func TestQueue_FlowsDoNotStayQueued(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		must(create(r.js(0), "S", 3).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))

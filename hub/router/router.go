@@ -30,9 +30,9 @@ const (
 	// leaderTimeout is how long a message waits for a leader. Clients time out after 5 s by
 	// default, and should get the error before that.
 	leaderTimeout = 4 * time.Second
-	// surveyWait is how long a response waits for the parts that other nodes contribute.
+	// surveyWait is how long a response waits for the data that it needs from other nodes.
 	surveyWait = 2 * time.Second
-	// changeWait bounds a change that the cluster has begun.
+	// changeWait is the timeout of a change to streams or nodes, once the cluster has begun it.
 	changeWait = 30 * time.Second
 	// drainWait is how long a node that stops waits for its queues.
 	drainWait = time.Second

@@ -145,7 +145,7 @@ func TestAdvisories_EachOnce(t *testing.T) {
 		expect(t, js, "STREAM.CREATE.S", `{"name":"S","num_replicas":3}`, 0)
 		expect(t, r.js(1), "STREAM.CREATE.S", `{"name":"S","num_replicas":3}`, 0)
 		expect(t, r.js(2), "STREAM.UPDATE.S", `{"name":"S","num_replicas":3,"max_msgs":5}`, 0)
-		time.Sleep(time.Second) // elections are announced periodically
+		time.Sleep(time.Second) // wait for the advisories, which are published periodically
 		expect(t, js, "CONSUMER.CREATE.S.C", `{"stream_name":"S","config":{"durable_name":"C"}}`, 0)
 		expect(t, js, "STREAM.LEADER.STEPDOWN.S", "", 0)
 		time.Sleep(time.Second)

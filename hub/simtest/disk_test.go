@@ -26,8 +26,8 @@ type disk struct {
 
 	mu    sync.Mutex // makes a change of real directories atomic with the end of the boot
 	next  *simfs.FS  // the file system of the next boot; nil until this boot ends
-	power bool       // the boot ended with a power cut
-	dirs  []string   // the real directories at that moment
+	power bool       // this boot ended with a power cut, not just with the end of the process
+	dirs  []string   // the directories on the real file system when this boot ended
 }
 
 func (d *disk) of(name string) vfs.FS {
@@ -131,7 +131,7 @@ func (d *disk) reboot() (*disk, error) {
 	dirs, _ := d.walk()
 	for _, dir := range slices.Backward(dirs) {
 		if !slices.Contains(d.dirs, dir) {
-			os.Remove(dir) // if it is empty, the dead process created it
+			os.Remove(dir) // removes only an empty directory, which the dead process must have created
 		}
 	}
 	next := &disk{dir: d.dir, mem: d.next, bolt: d.bolt}

@@ -168,8 +168,8 @@ func (w *world) partition() {
 	}
 }
 
-// unlucky returns the node whose disk gets damaged. Within one life that is always the same node,
-// so it is a minority of every group.
+// unlucky returns the node whose disk gets damaged. Within one round of faults that is always the
+// same node, so the damage hits only a minority of every group.
 func (w *world) unlucky() *machine {
 	if w.damaged == nil {
 		w.damaged = w.victim()

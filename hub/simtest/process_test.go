@@ -51,7 +51,7 @@ type process struct {
 	dead      atomic.Bool  // the process has ended, and its further actions have no effect
 	failing   atomic.Bool  // its disk returns an error, so it is allowed to exit
 	slowness  atomic.Int64 // the extra duration of each sync
-	countdown atomic.Int64 // disk operations until trap is called
+	countdown atomic.Int64 // how many disk operations remain until the function trap is called
 	trap      atomic.Pointer[func()]
 }
 
@@ -178,7 +178,8 @@ func (p *process) hook(op simfs.Op, name string) error {
 	return nil
 }
 
-// interrupt calls cut within the nth commit of a database or change of the logs' disk, or after two seconds.
+// interrupt calls cut during the nth database commit if database is true, and otherwise during the
+// nth change of the logs' disk. After two seconds it calls cut anyway.
 func (p *process) interrupt(database bool, n int, cut func()) {
 	done := make(chan struct{})
 	trap := sync.OnceFunc(func() {

@@ -80,7 +80,8 @@ func TestSeeds(t *testing.T) {
 	})
 }
 
-// scenario runs one life on three nodes. The roles that trouble gets refer to the stream LOG.
+// scenario runs one round of traffic, faults and checks on three nodes. The function trouble gets
+// the leader and the followers of the stream LOG.
 func scenario(t *testing.T, trouble func(w *world, leader, second, third *machine)) {
 	eachSeed(t, 1, func(seed uint64) counts {
 		return simulate(t, plan{seed: seed, nodes: 3, fewestReplicas: 3}, func(w *world) {
@@ -163,8 +164,9 @@ func TestDamagedSnapshotsDoNotLead(t *testing.T) {
 	})
 }
 
-// Two nodes acknowledge while the third is down. Then the leader fails, and the other's log is
-// damaged. Its vote would elect the node that lacks those messages.
+// Two nodes acknowledge messages while the third is down. Then the leader fails, and the follower's
+// log is damaged. That follower must not vote, or it would elect the node that lacks those
+// messages.
 func TestDamagedLogDoesNotVote(t *testing.T) {
 	scenario(t, func(w *world, leader, damaged, behind *machine) {
 		behind.kill()
@@ -180,8 +182,9 @@ func TestDamagedLogDoesNotVote(t *testing.T) {
 	})
 }
 
-// Two nodes acknowledge while the third is down. Then the leader fails, and the other returns from
-// an older image of its disk. Its vote would elect the node that lacks those messages.
+// Two nodes acknowledge messages while the third is down. Then the leader fails, and the follower
+// returns from an older image of its disk. It must not vote, or it would elect the node that lacks
+// those messages.
 func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	scenario(t, func(w *world, leader, rolledBack, behind *machine) {
 		rollBack := rolledBack.takeImage()

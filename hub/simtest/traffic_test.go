@@ -63,7 +63,7 @@ func (w *world) startTraffic() (stop func()) {
 	for _, j := range w.jobs {
 		c := w.newClient()
 		if j.every < time.Second {
-			j.every *= time.Duration([]int{3, 1, 8, 8, 3, 8, 8}[w.seed%7]) // light traffic leaves the processor to the faults
+			j.every *= time.Duration([]int{3, 1, 8, 8, 3, 8, 8}[w.seed%7]) // some seeds have light traffic, which leaves more processor time for the faults
 		}
 		clients.Go(func() {
 			defer c.close()

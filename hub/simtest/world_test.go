@@ -19,21 +19,22 @@ import (
 	"petiole/internal/testwait"
 )
 
-// plan describes a run.
+// plan holds the parameters of one simulation.
 type plan struct {
 	seed           uint64
 	nodes          int
 	fewestReplicas int // the minimum for the scaled stream; 3 if disks get damaged
 }
 
-// world is one run. Its random numbers and its machines' states belong to the script's goroutine.
+// world is the state of one simulation. Only the goroutine that runs the test's script may use its
+// random numbers and change its machines' states.
 type world struct {
 	plan
 	*rand.Rand
 	t        *testing.T
 	net      *simnet.Network
 	machines []*machine
-	damaged  *machine    // the machine whose disk is damaged in this life
+	damaged  *machine    // the machine whose disk is damaged in the current round of faults
 	steps    chan string // receives the name of a node that has just changed a replica or its members
 
 	jobs      []job
@@ -48,7 +49,7 @@ type world struct {
 
 	mu        sync.Mutex
 	log       []string
-	violation string // the first violation
+	violation string // the first invariant that was found violated, or ""
 }
 
 // simulate starts a cluster with its streams, and runs script.

@@ -22,7 +22,7 @@ const failoverPasses = 10
 
 var (
 	nodeNames = []string{"a", "b", "c"}
-	edgeNames = []string{"plant", "shop"} // edgeNames[i] has exports[i]
+	edgeNames = []string{"plant", "shop"} // the edge named edgeNames[i] exports the stream exports[i]
 )
 
 // failover is the state of [Failover].
@@ -109,7 +109,7 @@ func (d *failover) killLeader(ctx context.Context) error {
 	if err := d.connectEdges(ctx); err != nil {
 		return err
 	}
-	before, err := d.waitThrough(ctx, uint64(d.pub.total()/100), edge) // more than the link step has already sent
+	before, err := d.waitThrough(ctx, uint64(d.pub.total()/100), edge) // wait for 1% of the messages, which is more than the edges sent before the backlog was built
 	if err != nil {
 		return err
 	}

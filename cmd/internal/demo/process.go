@@ -95,7 +95,7 @@ func (p *process) stop() error {
 	select {
 	case <-p.done:
 		if !p.cmd.ProcessState.Exited() {
-			return nil // the user has killed it as an experiment
+			return nil // not a failure: the user may have killed the process as an experiment
 		}
 	default:
 	}
@@ -138,7 +138,7 @@ func (d *demo) find(ctx context.Context, program config.Program, self string) (s
 	if runtime.GOOS == "windows" {
 		file += ".exe"
 	}
-	for _, prefix := range []string{"", "petiole-"} { // packages use the prefix
+	for _, prefix := range []string{"", "petiole-"} { // installed packages name the programs with the prefix
 		beside := filepath.Join(filepath.Dir(self), prefix+file)
 		if fi, err := os.Stat(beside); err == nil && fi.Mode().IsRegular() {
 			return beside, nil

@@ -95,7 +95,8 @@ func (d *demo) drain(ctx context.Context, back time.Time, through uint64, publis
 		}
 		g.draw(now, behind, have-through, rate)
 		if published == nil && behind == 0 && !first.IsZero() {
-			// The first poll that sees progress may already see the whole backlog replayed.
+			// The duration is at least one polling interval, because the first poll that sees
+			// progress may already see the whole backlog replayed.
 			r.took, r.msgs = max(now.Sub(first), poll), have-through
 			return r, nil
 		}

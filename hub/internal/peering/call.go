@@ -105,8 +105,8 @@ type Calls struct {
 	serving map[uint64]context.CancelFunc
 }
 
-// NewCalls returns the Calls of a connection that ends with the context life. If open is not nil,
-// incoming calls wait until the channel that it returns is closed.
+// NewCalls returns the Calls of a connection. The context life ends with the connection. If open is
+// not nil, incoming calls wait until the channel that it returns is closed.
 func NewCalls(life context.Context, out *Outbox, peer string, services Services, open func() <-chan struct{}) *Calls {
 	return &Calls{
 		life: life, out: out, peer: peer, services: services, open: open,
@@ -119,8 +119,8 @@ func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, e
 	return c.CallWhile(ctx, c.life, service, req)
 }
 
-// CallWhile is like Call, but treats the peer as gone when up ends. up must end no later than the
-// connection.
+// CallWhile is like Call, but treats the peer as gone when the context up ends. That context must
+// end no later than the connection.
 func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
@@ -156,14 +156,15 @@ func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) (
 	}
 }
 
-// barrierService responds at once. Every node has it.
+// barrierService is a service that does nothing and responds at once. Every node has it, for
+// [Calls.Barrier].
 const barrierService = "barrier"
 
 // Barrier waits until the peer has processed all frames that are queued now, or is gone. By then
 // this node has processed those that the peer had queued before.
 func (c *Calls) Barrier(ctx context.Context) error { return c.BarrierWhile(ctx, c.life) }
 
-// BarrierWhile is Barrier, with up as in CallWhile.
+// BarrierWhile is like Barrier, but treats the peer as gone when the context up ends.
 func (c *Calls) BarrierWhile(ctx, up context.Context) error {
 	if _, err := c.CallWhile(ctx, up, barrierService, nil); err != nil && up.Err() == nil {
 		return fmt.Errorf("wait for %s: %w", c.peer, err)
@@ -205,7 +206,7 @@ func (c *Calls) serve(id uint64, timeout time.Duration, service string, req []by
 			}
 		}
 		a := c.services.run(ctx, c.peer, service, req)
-		if a.status == abandoned && ctx.Err() != nil { // the caller has already got an error from its own context
+		if a.status == abandoned && ctx.Err() != nil { // send no response, because the caller has already got an error from its own context
 			return
 		}
 		c.out.Add(func(dst []byte) []byte {

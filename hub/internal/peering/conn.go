@@ -22,7 +22,7 @@ type Conn struct {
 	session *Session // nil outside Serve
 
 	rtt, minRTT atomic.Int64
-	echoed      atomic.Int64 // when the last echoed heartbeat was sent, relative to since
+	echoed      atomic.Int64 // when the last heartbeat that the peer has echoed was sent, as an offset from the field since
 }
 
 func newConn(raw, conn net.Conn) *Conn {
@@ -118,7 +118,7 @@ type Session struct {
 // Serve reads, writes and sends heartbeats until ctx ends. It closes the connection and the outbox.
 func (c *Conn) Serve(ctx context.Context, s Session) {
 	c.session, c.in.limit = &s, maxFrame
-	if s.Bulk { // wrapping is cheap: the small buffer passes large reads through once it is empty
+	if s.Bulk { // put a large buffer on top of the small one; that is cheap, because the small one passes large reads through once it is empty
 		c.in.r = bufio.NewReaderSize(c.in.r, maxWrite)
 	}
 	var wg sync.WaitGroup

@@ -20,7 +20,7 @@ type relay struct {
 	*broker.Publisher
 	acc     *broker.Account
 	account string
-	probe   *broker.Publisher // see readers; nil until needed
+	probe   *broker.Publisher // a publisher that only checks for slow subscribers (see readers); nil until needed
 	touched bool
 	detour  detour
 }
@@ -73,8 +73,8 @@ func (d *decoder) relay(account []byte) *relay {
 	return r
 }
 
-// flush ends a batch of messages. Paced publishers then wait for the backlogs that the batch has
-// run into.
+// flush ends a batch of messages. A publisher that is subject to backpressure then waits for the
+// congested receivers of that batch.
 func (d *decoder) flush() {
 	for _, r := range d.touched {
 		r.FlushRead()

@@ -10,12 +10,12 @@ type detour uint8
 
 const (
 	noDetour    detour = iota
-	detourDue          // the next message starts the queue
+	detourDue          // the account has hit a full route, so its next message starts the queue
 	detourTaken        // messages use the queue until it is empty
 )
 
-// beginDetours runs at the end of a batch. It starts a detour for each account that ran into a
-// backlog.
+// beginDetours runs at the end of a batch. For each account whose messages hit a full route, it
+// makes further messages go through a queue (see [detour]).
 func (in *Inbox) beginDetours() {
 	for _, r := range in.dec.touched {
 		if r.HeldBack() && in.o.Feedback != nil {
@@ -25,8 +25,8 @@ func (in *Inbox) beginDetours() {
 	}
 }
 
-// publish delivers a message to its subscribers, directly or through the account's detour. It
-// reports false if the message is dropped.
+// publish delivers a message to its subscribers: directly, or through a queue if the account's
+// messages have hit a full route. It reports false if the message is dropped.
 func (in *Inbox) publish(t Type, r *relay, m *broker.Forwarded) bool {
 	id := streamID{r.account, broker.WholeAccount}
 	if r.detour == detourTaken && !in.queues.has(id) {

@@ -15,7 +15,8 @@ const (
 	clientNoResponders
 )
 
-// MaxHops bounds how often a directed message is forwarded, whatever the handlers do.
+// MaxHops bounds how often a message that is addressed to a node's internal handlers (a directed
+// message) is forwarded, whatever the handlers do.
 const MaxHops = 16
 
 // AppendDirected appends a directed message, which goes to the receiver's internal handlers only.

@@ -170,7 +170,7 @@ func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 			Sleep(ctx, e.Timing.Retry)
 			continue
 		}
-		done, _ := handshakes.Add(raw.RemoteAddr(), func() { _ = raw.Close() }) // a set without a grace period always admits
+		done, _ := handshakes.Add(raw.RemoteAddr(), func() { _ = raw.Close() }) // the second result can be ignored, because this set always admits a new connection
 		wg.Go(func() {
 			serve := e.greet(ctx, raw, admit)
 			done()
@@ -205,7 +205,7 @@ func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve 
 		return c.Close
 	}
 	if e.writeHello(c, answer) != nil {
-		c.Close() // serve sees the closed connection, and cleans up
+		c.Close() // serve is still returned: it sees the closed connection, and cleans up
 	}
 	return serve
 }
@@ -218,7 +218,7 @@ func (e *Endpoint) writeHello(c *Conn, h Hello) error {
 
 // Target describes how to dial a node.
 type Target struct {
-	Route                    // its host is the name that a certificate must have
+	Route                    // the host in Route.Addr is the name that the node's certificate must have
 	At    string             // the address to dial, if it is not the route's
 	TLS   func() *tls.Config // nil: the endpoint's
 	alias string             // another address whose host name is also accepted in the certificate
@@ -278,7 +278,7 @@ func (e *Endpoint) dial(ctx context.Context, to Target, h Hello) (*Conn, *Hello,
 		err = context.Cause(ctx)
 	case err != nil && !refused:
 		err = fmt.Errorf("%w; check that this is the %s port of a hub, and that `tls` fits at both ends", err, e.Block)
-	case err == nil && peer.ID == h.ID: // without a listener, TCP can connect a port to itself
+	case err == nil && peer.ID == h.ID: // the node has reached itself; even without a listener, TCP can connect a port to itself
 		err = errors.New("no node listens there")
 	}
 	if err != nil {

@@ -7,30 +7,31 @@ import (
 	"time"
 )
 
-// maxPendingInterest is the backlog of a feed's connection, in bytes, up to which changes are not
-// merged and a client waits only briefly.
+// maxPendingInterest is a threshold for the unsent bytes of the connection that carries
+// subscription changes. Below it, changes are not merged and a subscribing client waits only
+// briefly.
 const maxPendingInterest = 1 << 20
 
-// Feed sends the changes of a [Table] over one connection.
+// Feed sends the subscription changes of a [Table] over one connection.
 type Feed struct {
 	Calls *Calls // the connection's calls
 	// Window is the number of changes that the peer may lag behind before clients wait. The
 	// connection's buffers hold far more, and all later frames would wait behind them.
 	Window uint64
-	// Merge coalesces changes of the same key while the connection is slow. It is for a table that
-	// is also changed by the readers of routes, which cannot wait. Sent is then not a count of
-	// frames.
+	// Merge coalesces changes of the same key while the connection is slow. Set it if the
+	// goroutines that read routes change the table too, because they cannot wait for the peer. Sent
+	// then counts more changes than there are frames.
 	Merge bool
-	Sent  atomic.Uint64 // changes so far
+	Sent  atomic.Uint64 // the number of subscription changes passed to the feed so far
 
 	merged map[Key]change // coalesced changes that are not queued yet; guarded by the outbox's lock
 
 	mu         sync.Mutex
 	applied    uint64        // the number of changes that the peer has confirmed
-	confirming chan struct{} // closed when the running barrier has ended; nil if there is none
+	confirming chan struct{} // closed when the peer has answered the pending request to confirm its progress; nil if there is none
 }
 
-// change is a change of a key's weight.
+// change is a change of a key's weight: the number of subscriptions that is announced for it.
 type change struct{ from, to int }
 
 func (f *Feed) send(k Key, c change) {
@@ -66,7 +67,7 @@ func (f *Feed) appendMerged(dst []byte) []byte {
 	return dst
 }
 
-// await waits until the changes so far are within the window.
+// await waits until the peer lags by no more than Window subscription changes.
 func (f *Feed) await(done <-chan struct{}) {
 	sent := f.Sent.Load()
 	for confirmed := f.confirm(sent); confirmed != nil; confirmed = f.confirm(sent) {
@@ -82,9 +83,9 @@ func (f *Feed) await(done <-chan struct{}) {
 	}
 }
 
-// confirm asks the peer for its progress when half of the window is used. It returns nil if the
-// first n changes are within the window, and otherwise a channel that is closed when the peer
-// responds.
+// confirm asks the peer how many subscription changes it has applied, once it lags by half of
+// Window. It returns nil if the peer is within Window of change number n. Otherwise it returns a
+// channel that is closed when the peer responds.
 func (f *Feed) confirm(n uint64) <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()

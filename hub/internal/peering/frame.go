@@ -39,16 +39,16 @@ const (
 	TypeMessage                    // a message for subscribers
 	TypeDirected                   // a message for internal handlers
 	TypeEntering                   // a message from a gateway, for the receiver to publish
-	TypeFence                      // the number of interest frames that precede the next messages
+	TypeFence                      // the number of subscription changes that the receiver must apply before the messages that follow
 	TypeOpaque                     // a frame of the replication protocol
 	typeCall                       // a request to a service
 	typeResponse                   // the result of a call
 	typeCancel                     // the caller has cancelled a call
 	TypeCatalog                    // JSON: changes of a cluster's streams
 	TypeBye                        // the sender stops, and has sent all its messages
-	TypePause                      // a stream, and the bytes queued for it at the frame's sender
+	TypePause                      // asks to pause a stream's publishers; holds the stream, and the bytes queued for it at the frame's sender
 	TypeSlowReader                 // a subject, and whether its subscribers at the sender lag; needs CapFlow
-	TypeResume                     // the sender's Hello.Opaque, after a silence; needs CapResume
+	TypeResume                     // resumes a route after a silence; holds the sender's current Hello.Opaque; needs CapResume
 	TypeProgress                   // empty: the frame's sender is still reading messages; needs CapFlow
 )
 
@@ -56,7 +56,8 @@ const (
 	frameHeader = 9
 	// maxHello bounds a frame before the handshake has ended, in bytes.
 	maxHello = 1 << 20
-	// MaxContent bounds an opaque frame, a request and a response, in bytes.
+	// MaxContent bounds the content of a Raft frame (TypeOpaque), a request and a response, in
+	// bytes.
 	MaxContent = 128 << 20
 	maxFrame   = MaxContent + 1<<20
 )

@@ -45,7 +45,8 @@ type Hello struct {
 	ID       string `json:"id"` // new at each start
 	Software string `json:"software,omitempty"`
 
-	// For gateways only: the dialler wants a node that reaches more nodes of its cluster than this.
+	// Reached is for gateways only. The dialled node accepts only if it is connected to more than
+	// this many nodes of its own cluster, itself included.
 	Reached int `json:"reached,omitempty"`
 
 	// For routes only.
@@ -60,7 +61,7 @@ type Hello struct {
 
 // Refusal is the response to a hello that is not accepted.
 type Refusal struct { //nolint:errname // it is a frame first
-	// Code marks a refusal in normal operation, which is not logged.
+	// Code is set for refusals that are expected in normal operation. They are not logged.
 	Code string `json:"code,omitempty"`
 	// ID and Name identify the refusing node. They are set only with a Code.
 	ID   string `json:"id,omitempty"`

@@ -17,8 +17,8 @@ func (t *Traffic) add(header, data []byte) {
 	t.Bytes.Add(uint64(len(header) + len(data)))
 }
 
-// StreamOf names the stream that a directed message concerns, or returns "". The result may alias
-// the message.
+// StreamOf returns the name of the stream that a message for internal handlers concerns, or "". The
+// result may share memory with the message.
 type StreamOf func(*broker.Msg) string
 
 // Name calls f. A nil function knows no streams.
@@ -36,7 +36,8 @@ type InboxOptions struct {
 	// Deliver publishes a message. Calls run concurrently.
 	Deliver  func(Type, *broker.Publisher, *broker.Forwarded)
 	StreamOf StreamOf
-	// MaxPending is as in [SenderOptions]. The queues hold twice as much.
+	// MaxPending is the sender's [SenderOptions.MaxPending]. The inbox's queues together hold twice
+	// as many bytes.
 	MaxPending int
 	// Deadline returns the write deadline.
 	Deadline func() time.Duration
@@ -48,9 +49,10 @@ type InboxOptions struct {
 	// Feedback is the outbox for flow-control frames to the [Sender]. If it is nil, the inbox drops
 	// the messages that a stream cannot keep up with.
 	Feedback *Outbox
-	// Overflow is called for the first such drop.
+	// Overflow is called when the inbox first drops a message that a stream cannot keep up with.
 	Overflow func(account, stream string)
-	// Origins is nil for a gateway, because replies cross it without interest.
+	// Origins lets a request wait until the subscription for its reply has arrived. It is nil for a
+	// gateway, because replies cross a gateway without a subscription.
 	Origins Origins
 }
 
@@ -126,7 +128,7 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carried bool) {
 	in.claims = r.AppendLeaderGroups(in.claims[:0], m)
 	queued := *m
-	queued.Node, queued.Moves = nil, max(m.Moves, 1) // the copy goes only to the stream's queue group
+	queued.Node, queued.Moves = nil, max(m.Moves, 1) // restrict the queued copy to the stream, because other subscribers have already got the message
 	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsLeaderGroup), m.Sole && len(in.claims) == 0
 	m.Partial = len(in.claims) > 0
 	carried = in.publish(t, r, m)

@@ -15,7 +15,7 @@ import (
 // Key identifies an interest: a subject in an account, with an optional queue group.
 type Key struct {
 	Account, Subject, Queue string
-	Term                    uint64 // the Raft term of a leader subscription
+	Term                    uint64 // the Raft term, if the subscription is that of a stream's leader
 }
 
 // MaxWeight is the most members of a queue group that one node announces.
@@ -35,7 +35,8 @@ func NewTable(maxWeight int) *Table { return &Table{maxWeight: maxWeight, count:
 
 // Add changes the number of subscriptions to k. The announcements are queued when it returns.
 func (t *Table) Add(k Key, delta int) {
-	// The caller's strings may be parts of larger ones, and a map keeps the latest key.
+	// Copy the strings: the map keeps the key, and the caller's strings may be parts of much larger
+	// ones.
 	k.Subject, k.Queue = strings.Clone(k.Subject), strings.Clone(k.Queue)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -93,7 +94,8 @@ func appendInterest(dst []byte, k Key, weight int) []byte {
 	return endFrame(binary.AppendUvarint(dst, k.Term), at)
 }
 
-// DecodeInterest decodes a frame of TypeInterest. Weight 0 ends the interest.
+// DecodeInterest decodes a frame of TypeInterest. weight is the peer's number of subscriptions to
+// k; 0 means that none is left.
 func DecodeInterest(content []byte) (k Key, weight int, err error) {
 	in := varint.NewReader(content)
 	n := in.Uint()

@@ -12,8 +12,8 @@ import (
 const (
 	fromClient = 1 << iota // a client published it, and had permission to
 	redirected             // it is delivered to the subscribers of another subject
-	sole                   // see broker.Forwarded.Sole
-	mapped                 // it is a reply to a mapped reply subject
+	sole                   // the flag for broker.Forwarded.Sole
+	mapped                 // it is a reply to a subject that was rewritten to cross a gateway, see broker.ReplyPrefix
 )
 
 // movesShift places [broker.Forwarded.Moves] in the upper half of the flags.
@@ -44,7 +44,7 @@ func appendForwarded(dst []byte, m *broker.Forwarded) []byte {
 	dst = append(dst, flags)
 	dst = appendText(dst, m.Account)
 	dst = appendText(dst, m.Subject)
-	if len(m.Note) > 0 { // no flag bit is left, so an empty redirection marks the note
+	if len(m.Note) > 0 { // no flag bit is left for the optional Note field, so an empty redirection subject announces it
 		dst = appendText(appendText(dst, ""), m.Note)
 	}
 	if flags&redirected != 0 {

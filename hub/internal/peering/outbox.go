@@ -20,12 +20,12 @@ type Outbox struct {
 	offset  int       // bytes of current that are written
 	written int64     // total bytes written
 	writing time.Time // when the current write began; zero if there is none
-	taken   time.Time // see progressed
+	taken   time.Time // when the peer last reported that it is reading, see the method progressed
 	moved   chan struct{}
 	closed  bool
-	prelude func(dst []byte) []byte // see postpone
+	prelude func(dst []byte) []byte // appends postponed frames before the next frame, see the method postpone
 
-	tryWrite func([]byte) int // see tryWriter; used under mu while nothing is pending
+	tryWrite func([]byte) int // writes to the socket without blocking (see tryWriter); used under mu while nothing is pending
 }
 
 // Bounds of one write, in bytes. A slow connection gets small writes, so that its progress is
@@ -52,7 +52,7 @@ func (o *Outbox) Add(frames func(dst []byte) []byte) bool { return o.add(0, fram
 
 // add is Add for frames with a payload of size bytes.
 func (o *Outbox) add(size int, frames func(dst []byte) []byte) bool {
-	const headroom = 1 << 10 // for the rest of the frames
+	const headroom = 1 << 10 // bytes reserved for the frames' headers, in addition to the payload
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
@@ -77,8 +77,8 @@ func (o *Outbox) add(size int, frames func(dst []byte) []byte) bool {
 	return true
 }
 
-// postpone calls change under the outbox's lock, and arranges for frames to run before the next
-// frame is added. That happens with the next heartbeat at the latest.
+// postpone calls change under the outbox's lock. The callback frames appends its frames later, just
+// before the next frame is added. That happens with the next heartbeat at the latest.
 func (o *Outbox) postpone(change func(), frames func(dst []byte) []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -95,8 +95,8 @@ func (o *Outbox) Offer(limit int, frames func(dst []byte) []byte) bool {
 // maxPush is the largest content that Push writes itself.
 const maxPush = 4 << 10
 
-// Push is Offer for an urgent frame. It writes a small frame directly to an idle socket, which
-// saves waking the connection's writer. It never blocks.
+// Push is like Offer, but for an urgent frame. It writes a small frame directly to an idle socket,
+// which saves waking the connection's writer. It never blocks.
 func (o *Outbox) Push(limit int, t Type, content []byte) bool {
 	return o.Pending() <= limit && o.add(len(content), func(dst []byte) []byte {
 		dst = Append(dst, t, content)

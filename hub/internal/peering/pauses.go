@@ -23,11 +23,11 @@ func sendPause(out *Outbox, t Type, id streamID, backlog int) {
 type pauses struct {
 	ctx    context.Context
 	sender *Sender
-	some   atomic.Bool // byID is not empty
+	some   atomic.Bool // true if byID is not empty; can be read without the lock
 
 	mu     sync.Mutex // also guards the fields of each pause
 	byID   map[streamID]*pause
-	excess int // the total excess of all pauses
+	excess int // the bytes that were sent despite a pause, summed over all pauses
 }
 
 // pause implements [broker.Pause].

@@ -13,10 +13,10 @@ const (
 	minProgress = 1 << 10
 )
 
-// Divisors of the write deadline. A blocked queue reports three times per deadline, so that its
-// sender drops nothing. A queue stops waiting for another queue that has not reported for a tenth
-// of the deadline. That is the shorter interval, so queues that wait for each other do not
-// deadlock.
+// The write deadline is divided by these numbers to get two intervals. A blocked queue reports to
+// its sender three times per deadline, so that the sender drops nothing. A queue stops waiting for
+// another queue that has not reported for a tenth of the deadline. That is the shorter interval, so
+// queues that wait for each other do not deadlock.
 const (
 	heldDivisor  = 3
 	yieldDivisor = 10

@@ -19,7 +19,8 @@ const (
 	queueCost   = 16 << 10 // the memory of a queue's goroutine and decoder
 )
 
-// earlyBit marks the type of an early entry in a chunk.
+// earlyBit is set in the type byte of a queued request that has arrived before the subscription for
+// its reply subject.
 const earlyBit = 0x80
 
 // streamID names a stream.
@@ -31,7 +32,7 @@ type queue struct {
 	chunks  []*[]byte
 	bytes   int // including the chunk being delivered
 	paused  bool
-	aliases []string // other names under which the pause was reported to the sender
+	aliases []string // other names by which the sender knows the stream, and under which it was asked to pause
 }
 
 // chunks recycles the memory of queues.
@@ -51,15 +52,15 @@ type entry struct {
 	stream  streamID
 	typ     Type
 	size    int    // approximate
-	paced   bool   // its sender slows down with the connection, so it is never dropped
+	paced   bool   // the sender applies backpressure to this message's publisher, so the message is never dropped
 	early   bool   // the interest in its reply subject has not arrived yet, see Origins
-	subject string // the subject of the leader subscription, by which a sender in another cluster knows the stream
+	subject string // the subject that the stream's leader subscribes to, by which a sender in another cluster knows the stream
 }
 
-// queues holds the queues of one inbox. Together they may use twice MaxPending, and the whole
-// connection blocks only at that limit. The sender is asked to pause a stream long before. A long
-// queue counts only in part, so that a blocked stream cannot stop the connection; its sender bounds
-// that queue.
+// queues holds the per-stream queues of one inbox. Together they may use twice MaxPending, and the
+// whole connection blocks only at that limit. The sender is asked to pause a stream long before. A
+// long queue counts only partly towards the limit, so that a blocked stream cannot stop the
+// connection. The sender limits the length of such a queue.
 type queues struct {
 	ctx       context.Context
 	o         InboxOptions
@@ -75,7 +76,7 @@ type queues struct {
 	mu       sync.Mutex // guards the fields below, and those of each queue
 	byStream map[streamID]*queue
 	bytes    int
-	beyond   int // the part of bytes that does not count against the limit
+	beyond   int // the bytes in long queues that do not count against the shared limit
 }
 
 func newQueues(ctx context.Context, o InboxOptions) *queues {
@@ -100,14 +101,15 @@ func (s *queues) early(origin string, r *relay, reply []byte) bool {
 	return s.o.Origins != nil && len(reply) > 0 && !broker.CrossedGateway(reply) && !s.o.Origins.Listens(origin, r.Publisher, reply)
 }
 
-// windowLocked returns the length at which a queue pauses its stream. It shrinks as other queues
-// fill.
+// windowLocked returns the queue length at which the sender is asked to pause the queue's stream.
+// It shrinks as other queues fill.
 func (s *queues) windowLocked() int {
 	return max((s.o.MaxPending/2-s.bytes)/4, s.o.MaxPending/128)
 }
 
-// add appends a message to its stream's queue. Without feedback it drops the message if the queue
-// is over twice as long as the remaining space, which leaves space for the other queues.
+// add appends a message to its stream's queue. If the sender cannot be asked to pause, add drops
+// the message once the queue is over twice as long as the remaining space. That leaves space for
+// the other queues.
 func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,8 +169,8 @@ func (s *queues) reportLocked(q *queue, names ...string) {
 	}
 }
 
-// flush ends a chunk's batch. While it waits for backlogs, it reports to the sender that the queue
-// is not stuck.
+// flush ends the batch of messages from one chunk. While it waits for congested receivers, it
+// reports to the sender that the queue is not stuck.
 func (s *queues) flush(d *decoder, q *queue) {
 	if slices.ContainsFunc(d.touched, (*relay).HeldBack) {
 		defer repeat(max(s.o.Deadline()/heldDivisor, time.Millisecond), func() {
@@ -204,7 +206,8 @@ func (s *queues) awaitRoom() {
 	}
 }
 
-// start gives the new queues their goroutines. Starting them any earlier would split batches.
+// start gives the new queues their goroutines. It runs at the end of a batch, so that each
+// goroutine gets the whole batch at once.
 func (s *queues) start() {
 	for _, q := range s.fresh {
 		s.workers.Go(func() { s.run(q) })
@@ -256,7 +259,7 @@ func (s *queues) next(q *queue, done int) *[]byte {
 
 // deliver passes a chunk to the broker. The inbox has already validated its messages.
 func (s *queues) deliver(d *decoder, chunk []byte) {
-	var synced []string // the whole chunk has arrived, so one wait for each origin is enough
+	var synced []string // the nodes whose subscriptions have been awaited; once per node is enough, because the whole chunk has already arrived
 	awaitInbox := func(origin string, r *relay, reply []byte) {
 		if !slices.Contains(synced, origin) && s.early(origin, r, reply) {
 			synced = append(synced, origin)

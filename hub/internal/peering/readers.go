@@ -9,19 +9,20 @@ import (
 )
 
 const (
-	// probeEvery is the mean number of bytes between two probes. The distances are random, so that
-	// no periodic pattern of messages evades the probes.
+	// probeEvery is the mean number of bytes between two checks for slow subscribers. The distances
+	// are random, so that no periodic pattern of messages evades the checks.
 	probeEvery = 64 << 10
 	// maxSlowReaders bounds the subjects that one connection reports at a time.
 	maxSlowReaders = 1024
 )
 
-// readers reports subjects with slow subscribers to the sender. The sender's consumers and long
-// responses then wait as they do for a local client, so this connection's reader need not.
+// readers reports subjects with slow subscribers to the sending node. That node then slows its
+// consumers and long responses, as it does for a slow local client. So the goroutine that reads
+// this connection never has to wait for a subscriber.
 type readers struct {
 	ctx      context.Context
 	o        InboxOptions
-	due      int // bytes until the next probe; owned by the reading goroutine
+	due      int // bytes until the next check for slow subscribers; owned by the reading goroutine
 	watchers sync.WaitGroup
 
 	mu   sync.Mutex
@@ -51,7 +52,7 @@ func (s *readers) sample(r *relay, m *broker.Forwarded) {
 	}
 }
 
-// watch withdraws the report when the subscribers have caught up, or are gone.
+// watch tells the sending node when a subject's slow subscribers have caught up or are gone.
 func (s *readers) watch(a *broker.Account, id streamID) {
 	a.NewProbe(s.o.Gateway).Await([]byte(id.name), s.ctx.Done())
 	s.mu.Lock()

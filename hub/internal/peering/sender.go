@@ -16,7 +16,8 @@ type SenderOptions struct {
 	Out     *Outbox
 	Traffic *Traffic
 	Dropped *atomic.Uint64 // counts dropped messages
-	// MaxPending sets the levels of the backlog, see [Sender].
+	// MaxPending is the size in bytes from which the backpressure thresholds are derived, see
+	// [Sender].
 	MaxPending int
 	Beat       time.Duration
 	// Deadline returns the write deadline.
@@ -65,8 +66,8 @@ func (s *Sender) Queue(header, data []byte, expendable bool, frame func(dst []by
 	return true
 }
 
-// Direct is Queue for a directed message. It makes the publisher wait if peer (the Sender's owner)
-// has a backlog, or if the message's stream is paused.
+// Direct is like Queue, for a message to the peer's internal handlers. It makes the publisher wait
+// if peer (the Sender's owner) has a backlog, or if the message's stream is paused.
 func (s *Sender) Direct(peer broker.Peer, account string, streamOf StreamOf, m *broker.Msg, frame func(dst []byte) []byte) bool {
 	if s.Crowded() {
 		m.HoldBack(peer)
@@ -101,7 +102,8 @@ func (s *Sender) Discard() int {
 	return n
 }
 
-// SetSilent records whether the peer is silent. A silent peer counts as behind.
+// SetSilent records whether the peer has stopped sending heartbeats. While it has, Behind reports
+// true.
 func (s *Sender) SetSilent(silent bool) { s.silent.Store(silent) }
 
 // Silent returns what SetSilent has recorded.
@@ -139,7 +141,8 @@ func (s *Sender) Await(w broker.Wait) {
 }
 
 // allowance returns the backlog at which a publisher may resume after its brief wait. It is larger
-// for a paused peer, so that a short pause does not delay the publisher's other subscribers.
+// for a peer that has stopped reading, so that a short pause does not delay the publisher's other
+// subscribers.
 func (s *Sender) allowance() int {
 	switch stalled := s.o.Out.stalled(); {
 	case stalled >= s.o.Deadline():

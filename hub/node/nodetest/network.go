@@ -12,7 +12,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// host is a node's network during one run. Kill closes its listeners and connections.
+// host is a node's network from one start until the node stops. Kill closes its listeners and
+// connections.
 type host interface {
 	mesh.Network
 	Kill()

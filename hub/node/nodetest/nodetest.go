@@ -191,7 +191,7 @@ func (c *Cluster) Stop(i int) {
 	m := c.Nodes[i]
 	ctx, cancel := context.WithTimeout(context.Background(), testwait.Patience)
 	defer cancel()
-	_ = m.Node.Leave(ctx) // there may be no successor
+	_ = m.Node.Leave(ctx) // the error is ignored, because there may be no node to hand over to
 	if m.Engine != nil {
 		m.Engine.Leave()
 	}
