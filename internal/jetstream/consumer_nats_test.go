@@ -161,8 +161,8 @@ func (c *talk) publish(subjects ...string) {
 	c.note("published %v", subjects)
 }
 
-// listen subscribes to a new subject and returns it. The transcript shows label in place of the
-// subject.
+// listen returns the subject for label, and subscribes to it on first use. The transcript shows
+// label in place of the subject.
 func (c *talk) listen(label string) string {
 	sub, ok := c.in[label]
 	if !ok {

@@ -199,8 +199,8 @@ func (e *Engine) openRuns() error {
 		return e.space.With(func() error { return e.meta.Put(bucket, kvs...) })
 	})
 	if errors.Is(err, storage.ErrCorrupt) || space.IsFull(err) {
-		// Continue despite the full disk. The change is saved when an export next records its
-		// progress, and no message can be published until there is space.
+		// Continue despite the damage or the full disk. The change is saved when an export next
+		// records its progress. On a full disk, no message can be published meanwhile.
 		e.log.Error("the export history cannot be saved", "err", err)
 		return nil
 	}

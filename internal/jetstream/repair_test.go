@@ -103,8 +103,8 @@ func TestRepairOfOpenStore(t *testing.T) {
 	}
 	publishN(t, js, "s", 20) // these messages are only in the log, not in the stream's file
 	old := must2(n.e.Stream("S"))
-	// Destroy both of bbolt's meta pages. Salvaging the closed file could then recover nothing but
-	// the high-water mark.
+	// Destroy both of bbolt's meta pages. A salvage of the closed file would then lack a tree to
+	// start from, and have only the high-water mark to guide it.
 	f := must(os.OpenFile(n.e.dir.StoreFile(old.replica.Group), os.O_RDWR, 0))
 	must(f.WriteAt(make([]byte, 2*4096), 0))
 	if err := f.Close(); err != nil {
@@ -229,7 +229,7 @@ func TestRepairBeforeFirstCheckpoint(t *testing.T) {
 	s := must2(n.e.Stream("S"))
 	want, path := s.State(), n.e.dir.StoreFile(s.replica.Group)
 	n.crash()
-	b := must(os.ReadFile(path)) // so far the file contains only the stream's identity
+	b := must(os.ReadFile(path)) // so far the file contains only the store's identity
 	if err := os.WriteFile(path, bytes.Repeat([]byte{0xA5}, len(b)), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -36,9 +36,9 @@ func (r *Replicated) Ship(ctx context.Context, conn io.ReadWriter) (uint64, erro
 	return uint64(index), err
 }
 
-// snapshot holds the files received from the leader, in the directory of a new local group ID. The
-// catalog decides which directory is current, so one transaction installs the snapshot and nothing
-// is renamed.
+// snapshot holds the files received from another replica, in the directory of a new local group ID.
+// The catalog decides which directory is current, so one transaction installs the snapshot and
+// nothing is renamed.
 type snapshot struct {
 	r       *Replicated
 	g       *generation

@@ -120,8 +120,8 @@ func (p *forgetful) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) e
 	return p.Log.ProposeUrgent(g, tag, parts...)
 }
 
-// No caller waits forever for a lost proposal. An error always means that the proposal had no
-// effect, and a publisher gets no response if the outcome is unknown.
+// No caller waits forever for a lost proposal. An error response always means that the proposal had
+// no effect, and a publisher gets no response if the outcome is unknown.
 func TestLostProposals(t *testing.T) { bubble.Test(t, testLostProposals) }
 
 func testLostProposals(t *testing.T) {

@@ -38,8 +38,8 @@ func TestSweep(t *testing.T) {
 			interested(t, js, 300, "s.b")
 			s := must2(n.e.Stream("S"))
 			if end != "" {
-				// Apply the consumer's deletion and the first step of removing its messages, but no
-				// more.
+				// Apply the consumer's deletion and the first steps of removing its messages, but
+				// no more.
 				s.Follow() // a follower proposes no Sweep records, so the removal stops here
 				cmd := consumerDelete("A")
 				must(s.propose(cmd))

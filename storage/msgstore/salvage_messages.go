@@ -114,8 +114,8 @@ func (s *salvage) take(key, v []byte, off int64) (whole bool) {
 		}
 		s.have.add(m.Seq)
 		if x.first != 0 {
-			// Extend the previous entry of s.extents to this message only if no other existing
-			// message lies in between.
+			// Extend the current extent, x, to this message only if no other existing message lies
+			// in between.
 			if next, ok := s.gone.Next(x.last+1, m.Seq); ok && next == m.Seq {
 				x.last = m.Seq
 				return

@@ -87,7 +87,7 @@ func (l *Log) trimAll() error {
 	l.mu.Unlock()
 	switch {
 	case !room:
-		return nil // no file for a new segment; the next start just reads some unneeded records
+		return nil // no room for a new segment's name; the next start just reads some unneeded records
 	case err != nil:
 		return err
 	}

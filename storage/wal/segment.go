@@ -42,7 +42,8 @@ type segment struct {
 	// copyOnWrite is set if overwriting the file needs new space. Such a file is not recycled.
 	copyOnWrite bool
 	// held is the LSN of the oldest record from the file's earlier use that may remain in it, in
-	// parts not overwritten since. It is copied from spareFile.holds.
+	// parts not overwritten since. A new segment copies it from spareFile.holds. For a segment
+	// found by Open it is 1, because the earlier use is unknown.
 	held storage.LSN
 
 	// These fields are used only for the active segment, and only by the log's current writer.

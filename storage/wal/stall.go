@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// watchRole identifies whose file operation the watchdog times: the log's writer or the background
-// sync goroutine. Each makes one call at a time.
+// watchRole identifies whose file operation the watchdog times: the log's writer, the background
+// sync goroutine, a trim or a file allocation. Each makes one call at a time.
 type watchRole uint8
 
 const (

@@ -48,8 +48,8 @@ type Stream interface {
 	// Holds returns the first log record that the stream needs, or 0 if it needs none.
 	Holds() storage.LSN
 	// ToErase returns the sequences to erase from the stream's file (see List.InFile), and the last
-	// record that the stream has applied. The method Erased reports that the first n of them have
-	// been erased.
+	// record that the stream has applied. The method Erased tells the stream that the first n of
+	// them have been erased.
 	ToErase() (seqs []uint64, applied storage.LSN)
 	Erased(n int)
 	// Logged tells the stream that the log has been overwritten through upTo. It reports whether

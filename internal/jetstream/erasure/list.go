@@ -36,8 +36,9 @@ func (l *List) Add(seq uint64, at storage.LSN) {
 	l.msgs, l.dirty, l.used = append(l.msgs, message{seq, at}), true, true
 }
 
-// Repeat requests that the log be overwritten again, through the LSN at. It does so only if Lasting
-// is set and the list has ever had an entry. It reports whether the list has changed.
+// Repeat requests that the log be overwritten again, through the LSN at. It does so only if the
+// list is empty but has had an entry, which only a Lasting list remembers after it is reloaded. It
+// reports whether the list has changed.
 func (l *List) Repeat(at storage.LSN) bool {
 	if !l.used || len(l.msgs) > 0 {
 		return false

@@ -169,7 +169,8 @@ func (b *History) of(g storage.GroupID, uid [16]byte) *runs {
 	return r
 }
 
-// OpenedAt returns the last sequence that a stream had when the server started.
+// OpenedAt returns the last sequence that a stream had when it first came online in this run of the
+// server.
 func (b *History) OpenedAt(g storage.GroupID) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

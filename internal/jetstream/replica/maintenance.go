@@ -47,8 +47,8 @@ func (r Erasable) Erased(n int) {
 }
 
 // Repeat durably requests that this node's logs be overwritten again, if the stream has ever erased
-// a message. Call it after installing a snapshot: the snapshot may have skipped an erase command
-// while the logs still contain the message.
+// a message. Call it on a received snapshot, before installing it: the snapshot may skip an erase
+// command while the logs still contain the message.
 func (r Erasable) Repeat() error {
 	r.mu.Lock()
 	changed := r.erasures.Repeat(r.applied)

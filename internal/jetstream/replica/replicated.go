@@ -93,8 +93,8 @@ func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN)
 	return msgstore.ShipFrom(ctx, w, r.Store, index, kvs)
 }
 
-// Keep starts logging those consumers of a memory stream that a replicated stream would log. They
-// then survive the stream's conversion to a replica.
+// Keep marks a memory stream's consumers as logged if a replicated stream would log them. They then
+// survive the stream's conversion to a replica.
 func (cs *Consumers) Keep() error {
 	for _, c := range cs.byName {
 		if !c.logged && consumer.Kept(c.Machine.Config(), cs.m.Config(), true) {

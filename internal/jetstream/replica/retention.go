@@ -82,8 +82,8 @@ func (cs *Consumers) beginSweep() error {
 	return nil
 }
 
-// release removes the messages in span, which an export no longer needs, unless a consumer still
-// needs them.
+// release starts removing the messages in span, which an export no longer needs, unless a consumer
+// still needs them.
 func (cs *Consumers) release(span storage.Span) error {
 	if span.First > span.Last || cs.m.Config().Retention == api.LimitsPolicy {
 		return nil
