@@ -31,10 +31,10 @@ var targets = []target{
 // roles are the programs of the repository.
 var roles = []string{"edge", "hub"}
 
-// program is a built binary with its accompanying files.
+// program is a built binary, with the paths of the files that ship with it.
 type program struct {
 	role      string // edge or hub
-	name      string // petiole-edge or petiole-hub: Debian has another hub
+	name      string // petiole-edge or petiole-hub; the prefix is needed because Debian already has a program named hub
 	path      string
 	sbom      string // path of its software bill of materials
 	copyright string // path of its own and its dependencies' licences
@@ -77,7 +77,7 @@ func (r *release) build(ctx context.Context, t target, role string) (*program, e
 	cmd.Stderr = os.Stderr
 	vcs := "auto" // embed the commit
 	if exec.CommandContext(ctx, "git", "-C", r.source, "rev-parse", "HEAD").Run() != nil {
-		vcs = "false" // an unpacked archive, or another user's checkout
+		vcs = "false" // git cannot name the commit in an unpacked archive or in another user's checkout
 	}
 	// The builder's own Go settings must not affect the binary.
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+t.os, "GOARCH="+t.arch, "GOARM=7", "GOAMD64=v1", "GOARM64=v8.0",

@@ -141,14 +141,14 @@ func install(t *testing.T) {
 	}
 
 	hub, edge := start(t, "hub"), start(t, "edge")
-	connect(t, 4222) // both fit on one machine
+	connect(t, 4222) // edge and hub can run on one machine without a port conflict
 	connect(t, 4223)
 	for _, s := range []*service{edge, hub} {
 		s.stop(t)
 	}
 
 	command(t, "sh", "-c", "echo '# ours' >>/etc/petiole/edge.conf")
-	// The same version once more is an upgrade to dpkg.
+	// dpkg treats installing the same version again as an upgrade.
 	dpkg("-i "+deb("edge"), `try-restart petiole-edge\.service`, `preset|stop|disable`)
 	command(t, "grep", "-q", "# ours", "/etc/petiole/edge.conf")
 	dpkg("-r petiole-edge", `(?s)stop petiole-edge\.service.*disable`, `start`)
@@ -157,7 +157,7 @@ func install(t *testing.T) {
 	}
 	command(t, "test", "-e", "/var/lib/petiole/edge/wal")
 	command(t, "test", "!", "-e", "/etc/petiole/edge.conf")
-	command(t, "petiole-hub", "check") // is untouched
+	command(t, "petiole-hub", "check") // the hub's installation must still work
 	dpkg("-i "+deb("edge"), ` start .*petiole-edge\.service`, `restart`)
 }
 
@@ -221,7 +221,7 @@ func command(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// service is a program that runs as its unit says.
+// service is a program that the test has started as its systemd unit specifies.
 type service struct {
 	cmd    *exec.Cmd
 	notify *net.UnixConn

@@ -23,14 +23,14 @@ Each message arrives once, in the edge's order, across outages of either side.`,
 // linuxPackages makes the packages of a program for Debian's and RPM's package managers.
 func (r *release) linuxPackages(t target, p *program) error {
 	for kind, format := range map[string]nfpm.Packager{"deb": deb.Default, "rpm": rpm.DefaultRPM} {
-		info, err := r.describe(t, p) // each time, because the packagers modify it
+		info, err := r.describe(t, p) // describe the package again for each format, because the packagers modify the description
 		if err != nil {
 			return err
 		}
 		if kind == "deb" {
 			info.Deb.Predepends = []string{"passwd"}
 		} else {
-			info.Depends = []string{"/usr/sbin/useradd"} // by its file: distributions name the package differently
+			info.Depends = []string{"/usr/sbin/useradd"} // depend on the file, because distributions name its package differently
 		}
 		if err := nfpm.PrepareForPackager(info, kind); err != nil {
 			return err
@@ -81,7 +81,8 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 				file(own["unit.service"], "/usr/lib/systemd/system/"+p.name+".service", 0o644),
 				file(p.copyright, doc+"/copyright", 0o644),
 				file(p.sbom, doc+"/"+p.name+".cdx.json", 0o644),
-				// The configuration may contain passwords.
+				// Only root and the service's group may read the configuration, because it may
+				// contain passwords.
 				content(files.TypeDir, "", "/etc/petiole", "root", "petiole", 0o750),
 				content(files.TypeConfigNoReplace, filepath.Join(r.source, "packaging", "linux", p.role+".conf"), "/etc/petiole/"+p.role+".conf", "root", "petiole", 0o640),
 				content(files.TypeDir, "", store, "petiole", "petiole", 0o750),

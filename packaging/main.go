@@ -109,7 +109,7 @@ func (r *release) pack(ctx context.Context, t target) error {
 // manual returns the packaged pages, relative to the source directory.
 func (r *release) manual() []string {
 	list := []string{"README.md"}
-	pages, _ := filepath.Glob(filepath.Join(r.source, "docs", "*.md")) // the pattern is well-formed
+	pages, _ := filepath.Glob(filepath.Join(r.source, "docs", "*.md")) // Glob fails only for a malformed pattern
 	for _, page := range pages {
 		list = append(list, "docs/"+filepath.Base(page))
 	}

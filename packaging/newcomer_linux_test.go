@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	keystroke = 300 * time.Millisecond // 40 words a minute
+	keystroke = 300 * time.Millisecond // time per keystroke, at 40 words a minute
 	pasting   = 10 * time.Second       // copying a line from one terminal to another
 	// cliHere tells a machine's process where the nats CLI is.
 	cliHere = "PETIOLE_NATS_CLI"
@@ -114,8 +114,8 @@ func (m *machine) must(t *testing.T, line string) string {
 	return r.Output
 }
 
-// serveShell is the inside of a machine. It runs the lines from standard input, starts the
-// units that they ask systemd for, and answers on standard error.
+// serveShell runs inside a simulated machine. It runs the command lines from standard input, starts
+// the units that they ask systemd to start, and writes the results to standard error.
 func serveShell(t *testing.T, packages string) {
 	cli, err := os.ReadFile(os.Getenv(cliHere))
 	if err != nil {

@@ -103,7 +103,7 @@ func TestPackagesAreReproducible(t *testing.T) {
 		if err := errors.Join(err1, err2); err != nil {
 			t.Fatal(err)
 		}
-		if name != "SHA256SUMS" && !bytes.Equal(a, b) { // it also lists the other targets' files
+		if name != "SHA256SUMS" && !bytes.Equal(a, b) { // SHA256SUMS may differ, because it also lists the other targets' files
 			t.Errorf("%s is another one the second time", name)
 		}
 	}

@@ -37,8 +37,8 @@ func Readings() ([]Record, error) {
 			Subject string
 			Header  map[string][]string
 			Data    json.RawMessage // a JSON document, sent as it stands
-			Text    *string         // or text
-			Base64  *string         // or bytes
+			Text    *string         // the contents as text, in place of Data
+			Base64  *string         // the contents as base64, in place of Data
 		}
 		if err := dec.Decode(&row); err == io.EOF {
 			return out, nil
@@ -68,7 +68,7 @@ func Sales() ([]Record, error) {
 		return nil, fmt.Errorf("sales.csv: %w", err)
 	}
 	var out []Record
-	for _, row := range rows[1:] { // the first names the columns
+	for _, row := range rows[1:] { // skip the first row, which names the columns
 		out = append(out, Record{Subject: row[0], Header: map[string][]string{"Nats-Msg-Id": {row[1]}}, Data: []byte(row[2])})
 	}
 	return out, nil

@@ -100,7 +100,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 			log.Error("the hub's certificate is damaged; using the next one, which edges already trust; check the disk", "error", err)
 		}
 		cert, key := splitPEM(nextText)
-		if err := errors.Join(WriteFile(keyFile, key), WriteFile(certFile, cert)); err != nil { // a full disk: the next start tries again
+		if err := errors.Join(WriteFile(keyFile, key), WriteFile(certFile, cert)); err != nil { // the disk may be full: go on, and let the next start try again
 			log.Error("using the hub's next certificate, but cannot store it as the current one; the next start tries again", "error", err)
 			return next, nil, nil
 		}
@@ -108,7 +108,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 		own = next
 	case errors.Is(err, fs.ErrNotExist):
 		if _, there := os.Stat(certFile); there == nil {
-			return nil, nil, err // its key is missing
+			return nil, nil, err // the certificate exists, but its key is missing
 		}
 		if err := generate(certFile, keyFile); err != nil {
 			return nil, nil, err
@@ -126,7 +126,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 	if err == nil {
 		err = WriteFile(nextFile, append(cert, key...))
 	}
-	if err != nil { // a full disk: the next start tries again
+	if err != nil { // the disk may be full: go on, and let the next start try again
 		log.Warn("cannot store a next certificate; do not remove the current one", "error", err)
 		return own, nil, nil
 	}

@@ -56,7 +56,7 @@ func (id *Identity) Remedy(stream string) string {
 	if g := id.grant.Load(); g != nil {
 		return g.Remedy(stream)
 	}
-	if id.MayWrite(stream) { // by a wildcard
+	if id.MayWrite(stream) { // the edge may write the stream, but only through a wildcard
 		return "name it in the streams of this user at the hub"
 	}
 	return "add it to the streams of this user at the hub"
@@ -130,7 +130,7 @@ type Invited struct {
 	// Rights are the rights that its plan needs and any further ones; nil: none.
 	Rights *plan.Rights
 	Plan   *plan.Plan // the plan that the hub sends to the edge; nil: none
-	// Outdated says that an edge without plans lacks a part of Plan.
+	// Outdated says that an edge too old to receive plans from the hub would lack a part of Plan.
 	Outdated bool
 }
 

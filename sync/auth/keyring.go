@@ -72,7 +72,8 @@ type keyring struct {
 	// Others are the certificates that nodes presented before they joined. An edge gets one only if
 	// it has pinned it.
 	Others []keyPair `json:"others,omitempty"`
-	// Retired are the certificates that rotation has ended. A node that was away cannot bring them back.
+	// Retired lists the certificates that rotation has replaced, so that a node that was offline
+	// cannot bring them back.
 	Retired []pin `json:"retired,omitempty"`
 	// Inherited is true if Own, or a certificate that Own replaced, dates from the time when this node
 	// was a hub without a cluster. Since is when the first of those certificates was issued.
@@ -109,8 +110,10 @@ func (k keyring) rotated(next keyPair) keyring {
 	return k
 }
 
-// outranks reports whether a node's certificate replaces the cluster's. A former single hub's does,
-// unless the cluster's is older: edges may have pinned that. A day's allowance covers wrong clocks.
+// outranks reports whether this node's certificate should replace the cluster's. It should if the
+// node used it earlier as a single hub, because edges may have pinned it, unless the cluster's is
+// older. If the cluster's was generated for the cluster, it must be older by a day, to allow for
+// wrong clocks.
 func (k keyring) outranks(shared keyring) bool {
 	if shared.Inherited {
 		return k.Inherited && k.Since.Before(shared.Since)
@@ -183,14 +186,15 @@ func firstKeyring(dir string, log *slog.Logger) (k keyring, err error) {
 		return k, err
 	}
 	k.Since = k.Own.cert.Leaf.NotBefore
-	if k.Next, err = readKeyPair(dir, HubNextFile); err != nil { // a full disk
+	if k.Next, err = readKeyPair(dir, HubNextFile); err != nil { // the file may be missing because the disk was full
 		k.Next, err = newKeyPair()
 	}
 	return k, err
 }
 
-// save writes the files that differ. The keyring comes last: written before the certificate, a
-// crash in between would look like another request to rotate.
+// save writes the certificate files and the keyring file where they differ from k. The keyring file
+// comes last. If it came first, a crash before the certificate is written would look like another
+// request to rotate.
 func (k keyring) save(dir string, log *slog.Logger) {
 	ring, err := json.Marshal(k)
 	write := func(name string, content []byte) {

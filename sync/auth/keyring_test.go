@@ -53,7 +53,8 @@ func TestKeyring(t *testing.T) {
 		node := func(i int) *Certificates { return hubIn(t, dirs[i], true) }
 		pinned := hubIn(t, dirs[2], false).Pins()
 
-		// The former single hub's certificate wins although its node comes last.
+		// The certificate of the node that used to be a single hub becomes the cluster's, although
+		// that node merges last.
 		a, b := node(0), node(1)
 		early := b.Fingerprint()
 		shared := agree(t, nil, a.Fingerprint(), a, b)
@@ -62,12 +63,13 @@ func TestKeyring(t *testing.T) {
 			t.Errorf("restarted alone, a node has %v, want %v and %s", a.Pins(), pinned, early)
 		}
 
-		// A younger single hub's certificate does not win.
+		// The certificate of another former single hub does not replace the cluster's, because it
+		// is newer.
 		time.Sleep(time.Hour)
 		hubIn(t, dirs[3], false)
 		shared = agree(t, shared, pinned[0], node(3), a)
 
-		// Damage rotates nothing.
+		// A damaged certificate or keyring file does not cause a rotation.
 		for _, name := range []string{HubCertFile, HubKeyringFile} {
 			if err := os.WriteFile(filepath.Join(dirs[1], name), []byte("{}"), 0o600); err != nil {
 				t.Fatal(err)

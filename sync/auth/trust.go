@@ -38,7 +38,7 @@ func (a announced) with(pins []pin) announced {
 	next := announced{Config: a.Config, Hubs: [][]pin{pins}, Gone: slices.Clone(a.Gone)}
 	for _, old := range a.Hubs {
 		if !slices.ContainsFunc(old, func(p pin) bool { return slices.Contains(pins, p) }) {
-			next.Hubs = append(next.Hubs, old) // another hub's
+			next.Hubs = append(next.Hubs, old) // keep the announcement of another hub
 			continue
 		}
 		next.Gone = append(old[:len(old):len(old)], next.Gone...)

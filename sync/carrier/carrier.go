@@ -66,7 +66,8 @@ type Conn interface {
 	Close(reason *frame.Error)
 }
 
-// Lane is an ordered byte stream in both directions. Lanes do not wait for each other.
+// Lane is an ordered byte stream in both directions within a connection, like a QUIC stream. A
+// stalled lane does not block the others.
 type Lane interface {
 	io.ReadWriter
 	SetReadDeadline(time.Time) error

@@ -27,15 +27,17 @@ type SubjectExport struct {
 	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
 	// Reject for a capture stream, otherwise DropOldest.
 	OnFull OnFull
-	// Unchecked reports whether a former capture stream with kept copies is to be offered, because
-	// the hub may have lost some of them. It may be nil.
+	// Unchecked reports whether the stream with this UID should be offered to the hub again. It is
+	// asked about former capture streams that still store delivered messages, which the hub may
+	// have lost. It may be nil.
 	Unchecked func(uid [16]byte) bool
 }
 
 // Location says which stream holds the messages of a subject export.
 type Location struct {
 	Stream string // stream name; empty if Overlaps prevents capturing
-	// Draining says that new messages go to another stream. This one has only a backlog to send.
+	// Draining says that the export's new messages go to another stream. The stream named here has
+	// only older, unsent messages left.
 	Draining bool
 	// Captured says that the stream is a capture stream, even if Only is set.
 	Captured bool
@@ -51,7 +53,8 @@ type Finder interface {
 	Find(*SubjectExport) (Location, error)
 }
 
-// local describes one stream of the account, for placing subject exports.
+// local describes one stream of the account. It is used to decide which stream supplies each
+// subject of an export.
 type local struct {
 	name     string
 	subjects []string
@@ -89,15 +92,17 @@ func split(subjects []string, streams []local) (parts []part) {
 	return parts
 }
 
-// site describes an export's capture stream and the streams that share subjects with it.
+// site describes an export's capture stream (the stream that the edge creates for exported subjects
+// that no other stream stores), and the streams that share subjects with it.
 type site struct {
 	own      *local   // the capture stream; nil: there is none yet
 	donors   []string // capture streams of removed exports that have some of the subjects
 	overlaps []string // other streams with some of its subjects
 }
 
-// survey returns the site of the capture stream that takes subjects for the hub stream to. claimed
-// reports whether a subject export to a hub stream is configured.
+// survey finds the capture stream of the export to the hub stream named to, and the other streams
+// that overlap subjects. claimed reports whether a subject export to a given hub stream is
+// configured.
 func survey(to string, subjects []string, streams []local, claimed func(to string) bool) (at site) {
 	for i := range streams {
 		switch s := &streams[i]; {
@@ -116,7 +121,8 @@ func survey(to string, subjects []string, streams []local, claimed func(to strin
 // prefixMade begins the name of each capture stream.
 const prefixMade = "EXPORT_"
 
-// Named reports whether a stream is exported by name to the hub stream to.
+// Named reports whether the configuration has an export that names this stream (rather than
+// subjects) and sends it to the hub stream named to.
 type Named func(account, stream, to string) bool
 
 // SubjectSources returns the streams of a JetStream engine as Sources that implement [Finder].
@@ -153,8 +159,9 @@ func Parts(e *jetstream.Engine, c *SubjectExport) (groups [][]string) {
 
 func (c *SubjectExport) account() string { return cmp.Or(c.Account, accounts.Global) }
 
-// Find implements Finder. c may be one of the [Parts] of an export; its first subject identifies
-// the part. The first part also drains the export's former streams.
+// Find implements Finder. c may hold just one of the subject groups that [Parts] returns; its first
+// subject identifies the group. For the first group, Find also returns streams that the export used
+// earlier, while they have unsent messages.
 func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	first, unchecked := c.Subjects[0], c.Unchecked
 	if i := slices.IndexFunc(s.choices, func(o SubjectExport) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {
@@ -173,8 +180,9 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	return found, err
 }
 
-// former replaces found with a stream that takes no more messages for the export, if the hub may
-// lack some of that stream's messages. It deletes capture streams that are drained.
+// former looks for a stream that the export used earlier and whose messages the hub may still lack.
+// If there is one, it overwrites found with it, so that its messages are sent first. It also
+// deletes old capture streams that are empty.
 func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte) bool, found *Location) (err error) {
 	captures := slices.ContainsFunc(parts, func(p part) bool { return p.stream == "" })
 	for _, st := range s.e.StreamsOf(c.account()) {
@@ -197,8 +205,9 @@ func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte)
 	return err
 }
 
-// place returns the stream that takes the new messages of a part, and makes it hold them. The
-// exporter cannot do that: it starts later, and may have a former stream to drain first.
+// place returns the stream that stores new messages on the part's subjects, and makes that stream
+// keep them until the hub has them. This cannot be left to the exporter, which starts later and may
+// first have to send an older stream's backlog.
 func (s locator) place(p jetstream.Placer, c *SubjectExport, of part, streams []local) (found Location, err error) {
 	if of.stream == "" {
 		found, err = s.capture(p, c, of.subjects, streams)
@@ -216,9 +225,9 @@ func (s locator) place(p jetstream.Placer, c *SubjectExport, of part, streams []
 	return found, err
 }
 
-// holdOn returns the hold that an export needs on a stream, and whether the stream lacks that hold.
-// It adds to found the subjects that the stream no longer takes, because their messages may be
-// unsent.
+// holdOn returns the hold (the rule that keeps unsent messages in a stream) that an export needs on
+// st, and whether st's current hold must be replaced. It adds to found the exported subjects that
+// the stream no longer receives, because it may still store unsent messages on them.
 func (s locator) holdOn(st *jetstream.Stream, c *SubjectExport, found *Location) (want Hold, outdated bool) {
 	have, held := holdFor(st, c.To)
 	if found.Only != nil {
@@ -235,7 +244,8 @@ func (s locator) holdOn(st *jetstream.Stream, c *SubjectExport, found *Location)
 	return want, (have.Rules != want.Rules || !slices.Equal(have.Subjects, want.Subjects)) && !s.named(st.Account(), st.Name(), c.To)
 }
 
-// holdFor returns a stream's hold for the export to a stream of the hub.
+// holdFor returns the hold by which st keeps unsent messages for the export to the hub stream named
+// to, or false if it has none.
 func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 	for _, h := range st.Holds() {
 		if h.To == to {
@@ -248,7 +258,7 @@ func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 // unsent reports whether a stream takes no new messages for an export but still has unsent ones.
 func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
 	ended := !subject.AnyOverlap(st.Config().Subjects, h.Subjects)
-	if len(h.Subjects) == 0 { // the hold covers the whole stream
+	if len(h.Subjects) == 0 { // a hold without subjects applies to the whole stream
 		ended = captureOf(st) == h.To && closed(st)
 	}
 	if !ended || s.named(st.Account(), st.Name(), h.To) {
@@ -258,7 +268,8 @@ func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
 	return n > 0
 }
 
-// locals lists an account's streams. One that is being repaired keeps its subjects.
+// locals lists an account's streams. It includes streams that are offline for repair, because their
+// subjects are still taken.
 func locals(e *jetstream.Engine, account string) (list []local) {
 	for _, st := range e.StreamsOf(account) {
 		cfg := st.Config()
@@ -331,7 +342,9 @@ func fit(cfg *api.StreamConfig, to string, subjects []string) {
 	cfg.Metadata = meta
 }
 
-// plan implements [jetstream.Planner]: capture streams hand their subjects over to a client's stream.
+// plan implements [jetstream.Planner]. When a client creates or updates a stream with subjects that
+// a capture stream stores for an export, the capture stream gives those subjects up to the client's
+// stream.
 func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Plan, _ error) {
 	heir := localOf(cfg)
 	wanted := func(c SubjectExport) bool {
@@ -346,7 +359,7 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 			continue
 		}
 		for _, subj := range subjects {
-			if subject.AnyOverlap([]string{subj}, cfg.Subjects) && !heir.covers(subj) { // the export would lose the rest
+			if subject.AnyOverlap([]string{subj}, cfg.Subjects) && !heir.covers(subj) { // refuse: the part of the subject that the new stream does not store would no longer be exported
 				refused := *api.ErrStreamSubjectOverlap
 				refused.Description += fmt.Sprintf(": %s captures %q for the hub; take all of that subject, without a transform, or change the export", st.Name(), subj)
 				return plan, &refused

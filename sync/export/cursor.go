@@ -94,7 +94,8 @@ func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) 
 	}
 }
 
-// SetBrief enables brief frames. The caller must then send all batches, in order.
+// SetBrief allows the compact frame format, which encodes a batch relative to the previous one. The
+// caller must then send all batches, in order.
 func (c *Cursor) SetBrief(on bool) { c.b.SetBrief(on) }
 
 // SetLiteral sets whether the cursor refuses messages whose subject has a "*" or ">" token.
@@ -249,8 +250,8 @@ func (c *Cursor) missing(last, first uint64) {
 	c.b.Gap(last, frame.GapDeleted)
 }
 
-// Chain returns the Recompute function for a source. If only is not nil, just these subjects are
-// exported.
+// Chain returns a function that recomputes the hash chain from the messages stored in src. If only
+// is not nil, just these subjects are exported.
 func Chain(src Source, only []string) Recompute {
 	var ch frame.Chainer
 	if only != nil {

@@ -66,7 +66,8 @@ func (m meta) Get(key string) ([]byte, error) {
 	return b, err
 }
 
-// stored returns the value in the database, ignoring lazy writes.
+// stored returns the value in the database. It ignores any newer value that PutLazy has written to
+// its separate file.
 func (m meta) stored(key string) ([]byte, error) {
 	b, err := m.db.Get(bucket, key)
 	if errors.Is(err, storage.ErrNotFound) {

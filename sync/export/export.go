@@ -28,15 +28,17 @@ type Source interface {
 
 	// Runs returns the stream's export history, one entry per incarnation.
 	Runs() []Run
-	// NoteRuns durably adds runs to the history, replacing entries with the same incarnation. If
-	// the history is full, the entries recorded earliest are dropped. When the program next starts,
-	// a run that is Running ends at the stream's last sequence.
+	// NoteRuns durably adds runs to the stream's export history, replacing entries with the same
+	// incarnation. If the history is full, the entries recorded earliest are dropped. When the
+	// program next starts, an entry whose Last is [Running] gets the stream's last sequence
+	// instead.
 	NoteRuns(...Run) error
 	// Opened returns the stream's last sequence at the time the program started.
 	Opened() uint64
 }
 
-// Run records how far the stream was exported under one incarnation.
+// Run records how far the stream was exported under one incarnation, the number that identifies one
+// start of the edge to the hub.
 type Run = exports.Run
 
 // Running is the Run.Last of an incarnation that the current process uses.
@@ -92,14 +94,15 @@ type State struct {
 	Incarnation uint64 // from 1; 0: never started
 	Base        uint64 // first sequence of the incarnation
 	Origin      uint64 // first sequence that the export ever covered
-	// Adopted says that the edge resumed the incarnation at Base. The incarnation's chain begins
-	// earlier.
+	// Adopted says that the edge continued, at Base, an incarnation that the hub already had. So
+	// that incarnation's hash chain begins before Base.
 	Adopted     bool
 	History     []frame.ChainPoint // ends of the latest acknowledged batches, ascending
 	Regressions uint64             // number of times that the stream diverged from the hub
 	// Prior is the hub's position at the time Base was chosen. It is zero if the hub had none.
 	Prior Prior
-	// RunsRecorded says that the stream stores this export's runs; see Adopt.
+	// RunsRecorded says that the stream stores the history of this export's incarnations. It is
+	// false in states written by the first version; see Adopt.
 	RunsRecorded bool
 	// Only lists the exported subjects if the stream also has others. It is not encoded.
 	Only []string
@@ -114,7 +117,8 @@ type Prior struct {
 	End         frame.ChainPoint
 }
 
-// MaxHistory is the number of chain points that an edge keeps.
+// MaxHistory is the number of acknowledged batches for which an edge remembers the last sequence
+// and the hash.
 const MaxHistory = 64
 
 // Key returns the key of an export's state in a StateStore.

@@ -67,8 +67,9 @@ func (c *Cursor) end(last, first uint64) {
 // Ahead returns the first sequence that the cursor has not examined.
 func (c *Cursor) Ahead() uint64 { return max(c.next, c.filter.through+1) }
 
-// filteredChain returns a Recompute that skips other subjects as a cursor does. A different chain
-// may only mean that other subjects were exported at the time, so it proves no divergence.
+// filteredChain returns a function that recomputes the hash chain, skipping unexported subjects as
+// a cursor does. A mismatch does not prove that edge and hub have different messages: the export
+// may have had other subjects when the batch was sent.
 func filteredChain(src Source, only []string) Recompute {
 	var ch frame.Chainer
 	s := subjectFilter{only: only}

@@ -76,7 +76,7 @@ type store struct {
 	saved   State     // the state that a restart finds
 	acked   [2]uint64 // acknowledged sequence, per hub
 	noted   [2]uint64 // acked as a restart finds it
-	cut     bool      // this store, or another from the same backup, has diverged
+	cut     bool      // this store, or another restored from the same backup, has diverged from a hub
 	unsure  [2]bool   // per hub: its position was not verified
 	rival   bool      // another store has connected to a hub since this one started
 	stopped bool      // the store stopped because a clone runs
@@ -120,7 +120,7 @@ func (w *history) remove(s *store, seq uint64) {
 	s.src.remove(seq)
 }
 
-// spare records that messages a hub lacks may arrive from any copy of the store.
+// spare records that the messages that a hub lacks may later arrive from any copy of the store.
 func (w *history) spare() {
 	for i, h := range w.hubs {
 		held := h.holds()
@@ -227,8 +227,9 @@ func TestHistory(t *testing.T) {
 		src := newFake()
 		state := Begin(src.uid, src.DurableState())
 		w.stores[0] = &store{src: src, state: state, saved: state.clone()}
-		// A copy of a store that never connected to a hub has no runs, like one that lost them to
-		// damage; see TestResume.
+		// A copy of a store that never connected to a hub has no history of incarnations, and so
+		// looks like a store that lost it to damage. Connect once to avoid that case, which
+		// TestResume covers.
 		w.replay(w.stores[0], 1, 0, false)
 		any := func(t *rapid.T) *store {
 			if s := w.stores[rapid.IntRange(0, 1).Draw(t, "store")]; s != nil {

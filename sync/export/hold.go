@@ -7,10 +7,11 @@ type Hold = command.Hold
 
 // Holder is a Source that keeps messages until a hub has them.
 type Holder interface {
-	// Hold sets a hold and returns when it is durable. Confirm does the same without waiting.
+	// Hold sets the rule by which the stream keeps an export's unsent messages, and returns when
+	// that is durable. Confirm does the same without waiting.
 	Hold(*Hold) error
 	Confirm(*Hold) error
-	// Holds returns the stream's holds.
+	// Holds returns the stream's holds: one for each export whose unsent messages it keeps.
 	Holds() []Hold
 	// LostBy returns how many of an export's messages the stream's limits removed before the hub
 	// had them, and the sequence of the last one.
@@ -27,8 +28,8 @@ type Holder interface {
 	Replaces() bool
 }
 
-// Keeper is implemented by Sources whose streams ask for their exports' holds. A stream asks before
-// it takes messages or lets consumers remove any.
+// Keeper is implemented by Sources whose streams ask which messages they must keep for exports
+// (their holds). A stream asks before it stores messages or lets consumers remove any.
 type Keeper interface {
 	// OnKeep registers fn to supply a stream's holds, until cancel is called.
 	OnKeep(fn func(account, stream string) []Hold) (cancel func())
@@ -36,7 +37,8 @@ type Keeper interface {
 	// Such a stream takes no message that came from the hub. fn must not block.
 	OnExport(fn func(account, stream string, subject []byte) bool) (cancel func())
 	// OnPressure registers fn to be called before a message is refused for lack of room. fn must
-	// update the streams' holds, and return when they are applied.
+	// tell the streams how far the hub has their messages, so that they can free space, and return
+	// when they have applied that.
 	OnPressure(fn func()) (cancel func())
 }
 
@@ -49,14 +51,14 @@ const (
 	DropOldest OnFull = "drop_oldest" // remove the oldest messages, and report the loss
 )
 
-// HoldOf returns the hold that an export needs on a stream. The result is false if the stream needs
-// no hold.
+// HoldOf returns the hold with which a stream must keep the export's unsent messages. The result is
+// false if the stream needs no hold.
 func HoldOf(h Holder, c *SubjectExport, found *Location) (Hold, bool) {
 	hold := c.Hold(found)
 	return hold, h.Keeps() || hold.Rules != 0 || len(c.Subjects) > 0
 }
 
-// Hold returns the hold that the export needs on the stream in found.
+// Hold returns the rule by which the stream in found must keep the export's unsent messages.
 func (c *SubjectExport) Hold(found *Location) Hold {
 	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(c.Keep)}
 	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured

@@ -14,10 +14,11 @@ import (
 	"petiole/internal/subject"
 )
 
-// When exports are renamed or merged, the backlog of an export that is gone passes to the exports
-// that name its subjects. No message is copied. Each heir gets a hold on the old stream that starts
-// where the old export stopped, and drains that stream first. The old hold keeps the subjects that
-// no export names, so that their messages stay and show as waiting.
+// When exports are renamed or merged, the unsent messages of a removed export pass to the exports
+// that now list its subjects (its heirs). No message is copied. A hold is a stream's rule to keep
+// an export's unsent messages. Each heir gets a hold on the old stream that starts where the
+// removed export stopped, and sends that stream's messages first. The old hold remains for the
+// subjects that no export lists, so that their messages stay and are reported as waiting.
 
 // handedOver is appended to the metadata of a capture stream whose backlog has passed to other
 // exports. No stream name ends like that, so no export captures into the stream again.
@@ -48,7 +49,7 @@ func tidy(st *jetstream.Stream) (deleted bool, err error) {
 	last := st.State().Last
 	for _, h := range st.Holds() {
 		if n, _ := st.Pending(h.Subjects, h.Through); n == 0 && h.Through < last && len(h.Subjects) > 0 {
-			h.Through = last // the rest belongs to other exports
+			h.Through = last // the remaining messages are on the subjects of other exports
 			err = errors.Join(err, st.Hold(&h))
 		}
 	}
@@ -58,7 +59,7 @@ func tidy(st *jetstream.Stream) (deleted bool, err error) {
 	return true, st.Delete()
 }
 
-// gone reports whether the hold's export is no longer configured.
+// gone reports whether the export for which h keeps messages is no longer configured.
 func (s locator) gone(st *jetstream.Stream, h *Hold) bool {
 	return !s.claimed(st.Account())(h.To) && !s.named(st.Account(), st.Name(), h.To)
 }
@@ -77,7 +78,8 @@ func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
 	return state.History[len(state.History)-1].Through
 }
 
-// yields reports whether a hold has subjects that its export no longer names.
+// yields reports whether h keeps messages on subjects that its export no longer lists in the
+// configuration.
 func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
 	i := slices.IndexFunc(s.choices, func(c SubjectExport) bool { return c.To == h.To && c.account() == st.Account() })
 	if i < 0 || s.named(st.Account(), st.Name(), h.To) {
@@ -87,8 +89,9 @@ func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
 	return whole || slices.ContainsFunc(h.Subjects, func(subj string) bool { return !within(subj, s.choices[i].Subjects) })
 }
 
-// catchUp advances each hold that yields subjects to its last acknowledged position. An exporter
-// updates its hold with a delay, so an heir would otherwise send those messages again.
+// catchUp advances each hold whose export has given up subjects to the last sequence that the hub
+// acknowledged. Exporters update their holds with a delay, so the export that takes the subjects
+// over would otherwise send delivered messages again.
 func (s locator) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	for _, h := range st.Holds() {
 		if !s.yields(st, &h) {
@@ -118,15 +121,16 @@ func (s locator) inherited(st *jetstream.Stream, subjects []string) uint64 {
 		if i < 0 {
 			return start
 		}
-		if n, first := st.Pending([]string{subj}, holds[i].Through); n > 0 { // a quiet export's position lags
+		if n, first := st.Pending([]string{subj}, holds[i].Through); n > 0 { // start at the first unsent message: the position of an export with little traffic may be far before it
 			through = min(through, max(first.Seq, holds[i].Through+1)-1) // Seq is 0 if the read has failed
 		}
 	}
 	return max(start, through)
 }
 
-// inherit creates and widens the holds on clients' streams. It runs before other holds are
-// narrowed, which would hide how far their subjects were sent, and release their backlog.
+// inherit makes clients' streams keep unsent messages for new exports, and for subjects added to
+// exports. It must run before subjects are removed from other exports' holds. That removal would
+// erase how far those subjects were sent, and let the stream drop their unsent messages.
 func (s locator) inherit(p jetstream.Placer) {
 	for i := range s.choices {
 		c := &s.choices[i]
@@ -153,7 +157,7 @@ func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choice
 		return
 	}
 	states := Meta(e.Meta()).(meta)
-	defer states.Close() // it was only read
+	defer states.Close() // nothing was written, so an error of Close does not matter
 	s.catchUp(st, states, log)
 	want := c.Hold(&Location{})
 	want.Through = s.inherited(st, []string{">"})
@@ -197,8 +201,8 @@ func (s locator) handOver(st *jetstream.Stream, states StateStore, log *slog.Log
 	return stranded, nil
 }
 
-// heir returns the hold with which an export sends its share of an old backlog, and the number of
-// messages in that share.
+// heir returns the hold that lets export c take over the unsent messages on its subjects from a
+// removed export's hold, and the number of those messages.
 func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states StateStore) (heir Hold, n uint64) {
 	share := c.Subjects
 	if len(old.Subjects) > 0 {
@@ -208,7 +212,7 @@ func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states 
 		return heir, 0
 	}
 	n, first := st.Pending(share, old.Through)
-	if n == 0 || acknowledged(states, st, c.To) >= first.Seq { // the hub takes each sequence of a stream once
+	if n == 0 || acknowledged(states, st, c.To) >= first.Seq { // the hub accepts each sequence once per export, so c cannot send messages before its acknowledged position
 		return heir, 0
 	}
 	heir = c.Hold(&Location{Only: share, Captured: true})
@@ -228,8 +232,8 @@ func markHandedOver(st *jetstream.Stream) error {
 	return st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, of+handedOver, cfg.Subjects) })
 }
 
-// remainder returns patterns that match the hold's unsent messages outside the subjects taken. The
-// stream is closed, so no new subjects can appear.
+// remainder returns subject patterns that match the unsent messages kept by h, except those on the
+// subjects in taken. The stream accepts no more messages, so no new subjects can appear.
 func remainder(st *jetstream.Stream, h *Hold, taken []string) []string {
 	rest := map[string]bool{}
 	st.PendingSubjects(h.Through, func(subj string) {
@@ -279,8 +283,9 @@ func narrower(x, y []string) string {
 	return strings.Join(x, ".")
 }
 
-// passed counts the selection's messages after a sequence that hold h covers but has already moved
-// past. That hold's export took their subjects over too late to send them.
+// passed counts the messages on the selected subjects that lie between the sequence after and h's
+// position, and match h's subjects. They will never be sent: h's export was already beyond them
+// when it took their subjects over.
 func (s selection) passed(h *Hold, src Tallier, after uint64) uint64 {
 	if h.Through <= after {
 		return 0

@@ -34,7 +34,8 @@ const LazyFileName = "exports"
 const (
 	lazyPage   = 4096
 	lazyHeader = 14
-	// maxLazyEntries bounds the file's entries. Further states go into the database.
+	// maxLazyEntries bounds the number of export states in the file of unsynced writes. Further
+	// states go into the database.
 	maxLazyEntries = 1024
 )
 
@@ -99,7 +100,8 @@ func (n *lazyFile) read(page int) (key string, base uint32, state []byte, err er
 	return string(b[lazyHeader : lazyHeader+keyed]), le.Uint32(b[8:]), b[lazyHeader+keyed : end], nil
 }
 
-// get returns the state for key, or nil if the file has none that is based on base.
+// get returns the state for key. It returns nil unless the file's entry was written while the
+// database had the value base.
 func (n *lazyFile) get(key string, base []byte) []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -163,7 +165,7 @@ func (n *lazyFile) close() error {
 func (m meta) PutLazy(key string, value []byte) error {
 	base, err := m.stored(key)
 	if err == nil && base == nil {
-		return m.Put(key, value) // a lazy entry needs a base value in the database
+		return m.Put(key, value) // an entry in the unsynced file is valid only on top of a value in the database, and there is none yet
 	}
 	if err == nil {
 		err = m.lazy.put(key, base, value)

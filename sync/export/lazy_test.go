@@ -9,8 +9,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// Lazy writes do not touch the database. The last one is valid after a restart, unless a power cut
-// tore it or the database has a newer value.
+// Unsynced writes (PutLazy) do not touch the database. The last one is valid after a restart,
+// unless a power cut tore it or the database has a newer value.
 func TestLazyWrites(t *testing.T) {
 	dir := t.TempDir()
 	db, err := metadb.Open(filepath.Join(dir, "meta.db"))

@@ -13,7 +13,7 @@ import (
 type Ledger struct {
 	all     *Ledgers
 	record  *record
-	first   bool          // this is the first exporter that shares the record; only it shows the losses
+	first   bool          // several exporters may share one record; only the first reports its losses, so that they count once
 	current *streamLedger // counts of the stream that the exporter reads; guarded by all.mu
 }
 
@@ -29,7 +29,7 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	} else {
 		ls.attach(r, x.current, src, now)
 	}
-	if l := x.current; !l.Ended && !l.sending && through > l.Through { // the stream is about to release these
+	if l := x.current; !l.Ended && !l.sending && through > l.Through { // count the delivered messages as stored now, before the stream removes them
 		if t := tally(src, r.To, through, false); !t.Stopped && slices.Equal(t.Hold.Subjects, l.Only) {
 			l.catchUp(through, &t)
 		}
@@ -59,7 +59,7 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 			return
 		}
 		l.resume(hub, known, d, &t, now)
-		if d.Action == Renew { // nothing shows how many messages the lost store accepted and never sent
+		if d.Action == Renew { // the edge went back to an older state; how many unsent messages it lost cannot be known
 			r.Rest.Lost[fleet.EdgeRestored].Unknown, r.Epoch = true, newEpoch()
 		}
 		if hub.Others != nil {
@@ -86,8 +86,9 @@ func (x *Ledger) Read(batches []*Batch, through uint64) {
 	})
 }
 
-// Acknowledged records that the hub has acknowledged msgs more messages, up to a sequence. stored
-// is the hub's total from a complete position, or nil for a brief one.
+// Acknowledged records that the hub has acknowledged msgs more messages, up to the sequence
+// through. stored is the hub's total message count, or nil if the acknowledgement had the short
+// form, which omits it.
 func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
 	x.with(func(l *streamLedger) {
 		if !l.sending {
@@ -102,7 +103,7 @@ func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
 	})
 }
 
-// Pause records that the offer has ended.
+// Pause records that the export has stopped sending, so that no messages count as in flight.
 func (x *Ledger) Pause() { x.with((*streamLedger).pause) }
 
 // View is a snapshot of a ledger.

@@ -21,7 +21,8 @@ type Spec struct {
 	To       string   `json:"to"`
 }
 
-// key names the export's ledger. An export by subject keeps it when its subjects change.
+// key returns the name under which the export's ledger is stored. It omits the subjects, so an
+// export by subject keeps its ledger when they change.
 func (s *Spec) key() string { return accounts.Label(s.Account, s.Stream) + ">" + s.To }
 
 // same reports whether two exports share a ledger.
@@ -39,8 +40,8 @@ type Ledgers struct {
 	stale   atomic.Bool // streams or holds may have changed
 
 	mu      sync.Mutex
-	records []*record // of configured exports, then of retired ones
-	rows    []*Ledger // one for each of specs, then one for each retired export that is still relevant
+	records []*record // the records of the configured exports, then those of exports removed from the configuration
+	rows    []*Ledger // one for each of specs, then one for each removed export with waiting messages or recent losses or refusals
 }
 
 // OpenLedgers reads the ledgers and brings them up to date. Call it after [Settle], and before
@@ -82,13 +83,14 @@ func (ls *Ledgers) record(s *Spec) *record {
 	return r
 }
 
-// Rows returns a ledger for each configured export, in order, and then those of retired exports.
+// Rows returns a ledger for each configured export, in order, and then those of exports that were
+// removed from the configuration.
 func (ls *Ledgers) Rows() []*Ledger { return ls.rows }
 
 // Changed records that streams were created, deleted or updated. It does not block.
 func (ls *Ledgers) Changed() { ls.stale.Store(true) }
 
-// Update compares the ledgers with the streams.
+// Update brings the counts of waiting, lost and refused messages up to date from the streams.
 func (ls *Ledgers) Update(now time.Time) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -155,12 +157,13 @@ func (ls *Ledgers) locate(now time.Time) {
 	}
 }
 
-// discover begins a stream ledger for each hold that has none. Such a hold is a backlog that waits
-// for its turn, or whose export was removed.
+// discover starts counting for each stream that keeps messages for an export but has no stream
+// ledger yet. Such a stream has a backlog that its export will send later, or whose export was
+// removed.
 func (ls *Ledgers) discover(holds []Held, now time.Time) {
 	for _, h := range holds {
 		if ls.configured(h.Account, h.Stream, h.To) {
-			continue // its exporter calls Follow
+			continue // the export's own exporter starts its ledger, in Ledger.Follow
 		}
 		src, ok := ls.sources.Stream(h.Account, h.Stream)
 		if !ok {
@@ -194,8 +197,8 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 		l.rebase(t.Pending)
 		return l
 	}
-	// Holes from before the export began are no loss. Messages removed from the stream's head since
-	// then are.
+	// Sequences that were missing before the export began do not count as lost. Messages removed
+	// from the start of the stream since then do.
 	gone := t.Lost
 	if l.Only == nil {
 		gone = t.State.First - min(t.State.First, l.Through+1)
@@ -220,7 +223,8 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 	ls.compare(r, l, true, now)
 }
 
-// compare brings a stream ledger up to date with its stream. For first, see [hintsOf].
+// compare brings a stream ledger up to date with its stream. first says that this is the stream's
+// first comparison in this process; see [hintsOf].
 func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time) {
 	filtered := l.Only != nil
 	t := tally(l.src, r.To, l.after(), filtered)
@@ -272,7 +276,7 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 	after, old := l.after(), selecting(l.Only)
 	past := *t
 	if past.Pending = old.count(src, after); l.Only != nil || t.Hold.Subjects != nil {
-		past.Taken = l.Taken // the counts are not comparable
+		past.Taken = l.Taken // the two counts cover different subjects, so ignore their difference
 	}
 	l.compare(&past, hintsOf(l.src, after, true), now)
 	l.rebase(past.Pending)

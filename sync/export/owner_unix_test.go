@@ -12,8 +12,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// The lazy file belongs to the store's owner, even if root once started the program. Otherwise the
-// service could neither use it nor back it up.
+// The file of unsynced export states belongs to the store's owner, even if root once started the
+// program. Otherwise the service could neither use it nor back it up.
 func TestLazyFileBelongsToStore(t *testing.T) {
 	const uid = 4711
 	if os.Getuid() != 0 {

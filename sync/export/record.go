@@ -23,12 +23,13 @@ type record struct {
 	Streams []*streamLedger `json:"lives"`         // oldest first
 	// Closed says that the edge wrote the record as it stopped.
 	Closed bool `json:"closed,omitempty"`
-	// Puts counts the durable writes. It makes each one unique, so that a lazy write based on an
-	// earlier one never matches a later one.
+	// Puts counts the synced writes of the record, which makes each one's bytes unique. An unsynced
+	// write is valid only on top of the synced value that it followed, and must never match a later
+	// one.
 	Puts uint64 `json:"puts"`
 
 	retired bool         // the export is not configured
-	crashed bool         // the record was read without Closed
+	crashed bool         // the stored record lacked Closed, so the edge did not stop cleanly
 	logged  fleet.Losses // the losses already logged
 
 	// Guarded by the store's lock.
@@ -38,8 +39,8 @@ type record struct {
 	put      time.Time    // when the latest durable write was attempted
 }
 
-// maxStreams bounds the ended stream ledgers in a record, so that the record fits a page of the
-// lazy file.
+// maxStreams bounds the ended stream ledgers in a record, so that the record fits into one page of
+// the file [LazyFileName].
 const maxStreams = 8
 
 func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }
@@ -142,8 +143,8 @@ const (
 const (
 	// maxRetired bounds the records of former exports that are remembered.
 	maxRetired = 64
-	// putEvery bounds how often new losses or refusals cost a sync. In between they are written
-	// lazily.
+	// putEvery is the minimum interval between synced writes of new losses or refusals. In between
+	// they are written without a sync.
 	putEvery = time.Minute
 )
 
@@ -191,8 +192,9 @@ func (s *ledgerStore) read(spec *Spec) *record {
 	return r
 }
 
-// save writes the records that have changed, and the index. It writes mere progress lazily, because
-// the next comparison recovers it. If closing is set, all writes are durable.
+// save writes the records that have changed, and the index. A change that is only progress is
+// written without a sync, because it can be recomputed from the stream after a power cut. If
+// closing is set, all writes are synced.
 func (ls *Ledgers) save(now time.Time, closing bool) error {
 	s := &ls.store
 	s.mu.Lock()
@@ -245,8 +247,8 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 			r.durable, r.putEpoch = sum, epoch
 		}
 	}
-	// A lazy write also follows a Put. It allocates the file's page now, before the disk can fill
-	// up.
+	// Do the unsynced write even after a synced Put. It allocates the record's page in the file
+	// now, before the disk can fill up.
 	if notes && (!closing || err != nil) {
 		if noted := noter.PutLazy(key, b); noted == nil || !put {
 			err = noted

@@ -137,7 +137,8 @@ func prior(hub frame.Position) Prior {
 	return Prior{hub.Incarnation, frame.ChainPoint{Through: hub.Through, Chain: hub.Chain}}
 }
 
-// ownRuns holds the runs of this store, by incarnation.
+// ownRuns holds, by incarnation number, how far this store exported under each incarnation that it
+// has used.
 type ownRuns map[uint64]Run
 
 // copied reports whether another store has superseded the current run of this one at the hub. That
@@ -159,7 +160,7 @@ func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 	cut := d.Action == Renew
 	if cut || len(st.History) > 0 || st.Prior != prior(hub) || o[st.Incarnation].Last != Running {
 		d.Runs = o.list()
-		if r, mine := o[hub.Incarnation]; mine { // record it again, so that it is dropped last
+		if r, mine := o[hub.Incarnation]; mine { // record this incarnation again: a full history drops the entries recorded earliest, and this one is still needed
 			d.Runs = append(d.Runs, r)
 		}
 		last := max(hub.Incarnation, st.Incarnation)
@@ -200,7 +201,7 @@ func (o ownRuns) list() []Run {
 type agreement struct {
 	through  uint64
 	stands   bool // the hub has nothing after through
-	doubtful bool // not proven, only not contradicted
+	doubtful bool // agreement up to through is assumed because nothing contradicts it; it is not proven
 }
 
 // agree finds the last sequence up to which the hub has the messages that this stream holds or once
@@ -208,15 +209,16 @@ type agreement struct {
 func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Recompute) (a agreement, err error) {
 	last, mine := o[hub.Incarnation]
 	if !mine && st.Incarnation == hub.Incarnation {
-		// The stream lost its runs to damage, but the export's state still has the incarnation.
+		// Damage has destroyed the stream's list of incarnations, but the export's state shows that
+		// the hub's incarnation is this store's.
 		last, mine = Run{Incarnation: hub.Incarnation, Last: have.Last}, true
 	}
 	if last.Last == Running {
 		return agreement{through: hub.Through, stands: true}, nil
 	}
-	// Nothing after bound can agree. Only acknowledged messages count as agreed: one that was
-	// unacknowledged when the store was copied may have been removed from the other copy, and have
-	// reached the hub as a gap.
+	// bound is the last sequence at which edge and hub can have the same message. Only acknowledged
+	// messages count as the same without a check: one that was unacknowledged when the store was
+	// copied may have been removed from the other copy, and have reached the hub as a gap.
 	bound := have.Last
 	match := func(r Run, through uint64) {
 		bound = min(r.Last, have.Last)
@@ -238,8 +240,9 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 	if mine {
 		match(last, hub.Through)
 	}
-	// A legacy incarnation is a counter, so a clone may use the same number. Then the runs prove
-	// nothing. Neither does an empty list of runs.
+	// Edges of the first version numbered incarnations with a counter, so a clone may have used the
+	// same number. Then this store's list of incarnations proves nothing, and neither does an empty
+	// list. Only the hash chains can decide.
 	blind := frame.IsLegacy(hub.Incarnation) || len(o) == 0
 	stands := mine && hub.Through <= last.Last
 	if stands && !blind && a.through == hub.Through {
@@ -253,7 +256,7 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 	if err != nil {
 		return a, err
 	}
-	c.refuted = c.refuted && st.Only == nil // with a subject filter, the batch may date from an earlier set of subjects
+	c.refuted = c.refuted && st.Only == nil // with a subject filter a mismatch proves nothing: the batch may date from an earlier set of subjects
 	shown := c.joined
 	if blind {
 		shown = c.proven
@@ -324,12 +327,12 @@ func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 // if some of them are no longer stored.
 type Recompute func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error)
 
-// maxRecompute bounds the messages hashed for one comparison. It exceeds the size of a batch, so
-// only comparisons without a nearby chain point are abandoned.
+// maxRecompute bounds the messages hashed for one comparison with the hub. It exceeds the size of a
+// batch, so a comparison is abandoned only if the nearest known hash is more than one batch away.
 const maxRecompute = 1 << 17
 
-// same reports whether the stored messages lead from one chain point to the other. Both results are
-// false if that cannot be checked.
+// same reports whether hashing the stored messages between two points of the hash chain gives the
+// second point's hash. Both results are false if that cannot be checked.
 func same(from, to frame.ChainPoint, re Recompute) (yes, no bool, err error) {
 	if to.Through <= from.Through || to.Through-from.Through > maxRecompute {
 		return false, false, nil
@@ -347,8 +350,9 @@ func Begin(uid frame.UID, have storage.State) State {
 	return State{UID: uid, Incarnation: 1, Base: first, Origin: first, RunsRecorded: true}
 }
 
-// Adopt upgrades a state written by the first version: it derives the runs from the state and
-// records them in the stream. The caller must store the state afterwards.
+// Adopt upgrades an export state written by the first version, which kept no history of
+// incarnations in the stream. It derives that history from the state and records it. The caller
+// must store the state afterwards.
 func Adopt(st *State, src Source) error {
 	if st.RunsRecorded {
 		return nil

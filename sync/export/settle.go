@@ -28,7 +28,7 @@ func Settle(e *jetstream.Engine, choices []SubjectExport, named Named, log *slog
 
 func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	states := Meta(s.e.Meta()).(meta)
-	defer states.Close() // it was only read
+	defer states.Close() // nothing was written, so an error of Close does not matter
 	for _, st := range s.e.Streams() {
 		s.catchUp(st, states, log)
 	}
@@ -46,7 +46,7 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 					log.Debug("an export's subjects are not captured yet", "to", c.To, "err", err)
 				}
 				again = again || err != nil || len(found.Overlaps) > 0
-				for _, name := range append(found.Overlaps, found.Stream) { // a waiting export keeps its holds
+				for _, name := range append(found.Overlaps, found.Stream) { // while overlapping streams block an export, they go on keeping its unsent messages
 					chosen[[3]string{c.account(), name, c.To}] = true
 				}
 			}
@@ -111,7 +111,8 @@ func (s locator) warnNarrowed(c *SubjectExport, of part, log *slog.Logger) {
 	}
 }
 
-// abandoned counts a hold's unsent messages that are outside kept and that no other export sends.
+// abandoned counts the unsent messages that h keeps and that will never be sent: their subjects are
+// not in kept, and no other export sends them.
 func (s locator) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64 {
 	old, passed := selecting(h.Subjects), uint64(0)
 	for _, o := range st.Holds() {
@@ -122,7 +123,7 @@ func (s locator) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64
 	return passed + old.beyond(kept, st, h.Through)
 }
 
-// releaseHold ends the hold of a removed export on a client's stream.
+// releaseHold makes a client's stream stop keeping unsent messages for an export that was removed.
 func (s locator) releaseHold(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	waiting := s.abandoned(st, &h, selection{})
 	h.Rules = command.HoldEnds
@@ -137,7 +138,8 @@ func (s locator) releaseHold(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	}
 }
 
-// retireCapture closes the capture stream of a removed export, and hands its backlog over.
+// retireCapture stops the stream that captured messages for a removed export from accepting more,
+// and passes its unsent messages to the exports that now list their subjects.
 func (s locator) retireCapture(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	log = log.With("stream", label(st), "to", strings.TrimSuffix(captureOf(st), handedOver))
 	var stranded uint64

@@ -25,27 +25,29 @@ type streamLedger struct {
 	balance
 
 	src      Source // nil until the stream is found in this run, and while it is offline
-	seen     Tally  // the latest tally of src
+	seen     Tally  // the counts last read from src
 	sending  bool   // a hub has accepted the export
 	reading  bool   // a cursor is reading messages that inFlight does not count yet
 	read     uint64 // while sending: the cursor's position
 	looked   uint64 // the position at the last complete comparison; newly missing messages come after it
 	inFlight uint64 // messages after Through and up to read
-	recount  bool   // the next comparison must count again, even if the stream has removed nothing
+	recount  bool   // the next comparison with the stream must count its waiting messages again, even if it has removed nothing
 	skipped  uint64 // damaged messages that the cursor has passed since the last comparison
 }
 
-// balance holds the stored fields of a stream ledger that change.
+// balance holds the counters and positions of a stream ledger that are stored on disk.
 type balance struct {
 	Through uint64 `json:"through"` // the hub's position
 	Taken   uint64 `json:"taken"`   // Tally.Taken at the last comparison
 	Acked   uint64 `json:"acked"`   // messages that the stream accepted, including superseded ones
-	// DroppedAt, PurgedAt and DeletedAt are the tally's values at the last comparison. A stream
-	// that replays its log reports older removals again.
+	// DroppedAt, PurgedAt and DeletedAt are copied from the stream's Tally at each comparison.
+	// After a restart the stream replays its log and reports older removals again; these values
+	// identify them as old.
 	DroppedAt uint64 `json:"dropped_at,omitempty"`
 	PurgedAt  uint64 `json:"purged_at,omitempty"`
 	DeletedAt uint64 `json:"deleted_at,omitempty"`
-	// Counts has everything but Waiting, which is the remainder of Acked.
+	// Counts holds all counts except Waiting, which is computed: Acked minus the stored, lost and
+	// superseded messages.
 	Counts fleet.Ledger `json:"counts"`
 	// Doubt is the part of Counts that was removed while no hub was connected. These messages may
 	// have been in flight, so the hub may have them.
@@ -64,8 +66,8 @@ type hints struct {
 	limited  bool   // the stream has limits, and the number of messages that they removed is unknown
 }
 
-// waiting returns the remainder of Acked. It is negative if the hub has stored messages that no
-// comparison has seen yet.
+// waiting returns the number of accepted messages that are not stored at the hub, lost or
+// superseded. It is negative if the hub has stored messages that Acked does not include yet.
 func (l *streamLedger) waiting() int64 {
 	return int64(l.Acked - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
 }
@@ -82,7 +84,8 @@ func (l *streamLedger) ledger() fleet.Ledger {
 	return counts
 }
 
-// after returns the sequence after which a tally has to count.
+// after returns the last sequence that was acknowledged or read for sending. Messages after it
+// still wait in the stream.
 func (l *streamLedger) after() uint64 { return max(l.Through, l.read) }
 
 // take adds the messages that the stream has accepted since the last tally. It reports whether the
@@ -115,7 +118,7 @@ func (l *streamLedger) removed(cause fleet.Cause, n uint64, now time.Time) {
 	l.lose(cause, n, now)
 	if doubt := &l.Doubt.Lost[cause]; !l.sending && l.Synced && n > 0 {
 		if doubt.Msgs == 0 {
-			doubt.Last = before.Last // resolve restores this time if the loss is revoked
+			doubt.Last = before.Last // keep the time of the previous loss: resolve restores it if the hub turns out to have these messages
 		}
 		doubt.Msgs += l.Counts.Lost[cause].Msgs - before.Msgs
 	}
@@ -156,16 +159,16 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	default:
 		l.removed(fleet.Deleted, left, now)
 	}
-	if l.skipped = 0; !l.recount { // otherwise the next comparison needs the hints again
+	if l.skipped = 0; !l.recount { // if a recount is due, keep the old values, so that it can still find the cause of the removals
 		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
 		l.DeletedAt = max(l.DeletedAt, t.DeletedAt)
 	}
 }
 
-// catchUp advances the position to a later one from the stream's hold or the export's state. The
-// ledger lags if a power cut lost its latest version, or if an older program kept none. The
-// messages in between count as stored until a hub says otherwise. t must count after the new
-// position.
+// catchUp advances the ledger's record of the hub's position to through, which comes from the
+// stream or from the export's state. The ledger lags if a power cut lost its latest version, or if
+// an older program kept none. The messages in between count as stored until a hub says otherwise. t
+// must count the messages after through.
 func (l *streamLedger) catchUp(through uint64, t *Tally) {
 	l.take(t.Taken)
 	l.Through = through
@@ -181,7 +184,7 @@ func (l *streamLedger) end(cause fleet.Cause, now time.Time) {
 
 // pause records that no messages are in flight any more.
 func (l *streamLedger) pause() {
-	if l.inFlight > 0 { // removals of these messages were not counted yet, so their cause is still needed
+	if l.inFlight > 0 { // removals of messages in flight were not counted yet: rewind, so that the next comparison finds their cause
 		l.DroppedAt, l.PurgedAt, l.seen.Dropped, l.seen.Deleted = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0, 0
 	}
 	l.looked = min(l.looked, l.Through)
@@ -194,7 +197,7 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *T
 	l.take(t.Taken)
 	l.Through, l.looked, l.Counts.Stored = d.Next-1, d.Next-1, hub.Msgs
 	switch n := l.missing(t.Pending); {
-	case !l.Synced: // what happened before the ledger began is not known
+	case !l.Synced: // this is the first response of a hub, so a difference may predate the ledger and is not counted
 	case n > 0 && !known:
 		l.lose(fleet.HubDeleted, uint64(n), now)
 	case n > 0 && back:
@@ -205,10 +208,10 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *T
 		l.lose(fleet.Rejected, uint64(n), now)
 	case d.Action != Renew:
 		found := l.resolve(uint64(-n))
-		if back { // these are sent again
+		if back { // the hub's position went back, so messages that counted as lost are sent again
 			found = l.recover(found, fleet.Rejected, fleet.Damaged, fleet.Unexported)
 		}
-		l.recover(found, fleet.HubRestored, fleet.HubDeleted) // another hub has them
+		l.recover(found, fleet.HubRestored, fleet.HubDeleted) // this hub has messages that counted as lost at a hub earlier
 	}
 	l.rebase(t.Pending)
 	l.Doubt, l.Synced, l.sending = fleet.Ledger{}, true, true
@@ -227,15 +230,15 @@ func (l *streamLedger) reconcile(stored uint64, cause fleet.Cause, restored bool
 		left = l.recover(l.resolve(more), fleet.HubRestored, fleet.HubDeleted)
 	}
 	l.Counts.Stored += more - left
-	if l.Ended { // otherwise the stream may still have them, and the next offer settles the count
+	if l.Ended { // if the ledger has not ended, the stream may still store these messages, and its next offer corrects the count
 		l.Counts.Stored += left
 		l.Acked += left
 		l.Doubt = fleet.Ledger{}
 	}
 }
 
-// resolve revokes up to n counts in Doubt, because the hub has stored n more messages than
-// expected. It returns how many of the n remain unexplained.
+// resolve takes back up to n of the uncertain losses in Doubt, because the hub has stored n more
+// messages than expected. It returns how many of the n remain unexplained.
 func (l *streamLedger) resolve(n uint64) uint64 {
 	for c := range l.Doubt.Lost {
 		doubt, lost := &l.Doubt.Lost[c], &l.Counts.Lost[c]

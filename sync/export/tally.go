@@ -19,15 +19,16 @@ type Tallier interface {
 	Config() api.StreamConfig
 }
 
-// Auditor is implemented by Sources that give the ledgers facts that no exporter sees.
+// Auditor is implemented by Sources that report refused publishes, and which streams keep messages
+// for exports. The ledgers need both, and no exporter sees them.
 type Auditor interface {
-	// Holds returns the holds of all streams.
+	// Holds returns, for all streams, the holds by which they keep unsent messages for exports.
 	Holds() []Held
 	// TakeRefusals is [jetstream.Engine.TakeRefusals].
 	TakeRefusals() map[jetstream.Refusal]uint64
 }
 
-// Held is a hold with its stream.
+// Held is a hold (a rule to keep an export's unsent messages) with the name of its stream.
 type Held struct {
 	Account, Stream string // an empty account is the global account
 	Hold
@@ -57,8 +58,8 @@ func shortAccount(account string) string {
 	return account
 }
 
-// tally is [Tallier.Tally] for any Source. It assumes that a source without that method has no
-// holes.
+// tally returns a stream's message counts for an export, like [Tallier.Tally]. If src lacks that
+// method, tally assumes that no sequence between its first and last is missing.
 func tally(src Source, to string, after uint64, skip bool) Tally {
 	if t, ok := src.(Tallier); ok {
 		return t.Tally(to, after, skip)
@@ -91,7 +92,7 @@ type selection struct {
 	subjects []string
 }
 
-// selecting returns the selection of a hold's subjects.
+// selecting returns the selection for a list of subjects. An empty list selects all subjects.
 func selecting(subjects []string) selection { return selection{len(subjects) == 0, subjects} }
 
 func (s selection) with(o selection) selection {

@@ -69,8 +69,8 @@ type Batch struct {
 	Base        uint64 // first sequence of the incarnation
 	First       uint64
 	Through     uint64
-	Prev        Chain // chain before First
-	Chain       Chain // chain after Through
+	Prev        Chain // hash chain before the sequence First
+	Chain       Chain // hash chain after the sequence Through
 	Gaps        []Gap
 	Msgs        []Msg
 }

@@ -7,8 +7,9 @@ import (
 	"petiole/internal/varint"
 )
 
-// tagSize is the length in bytes of a brief frame's check value: a checksum, or a prefix of the
-// chain. The whole chain is compared when a connection begins.
+// tagSize is the length in bytes of the check value in a brief (compact) frame: a checksum, or the
+// first bytes of the hash chain. A prefix is enough, because the whole hash is compared when a
+// connection begins.
 const tagSize = 4
 
 // batchEnd identifies the end of a batch, where the next batch must begin.
@@ -71,12 +72,12 @@ func (d *Decoder) Brief(rest, buf []byte, b *Batch) ([]byte, error) {
 	return buf, nil
 }
 
-// Ack is the brief form of a position. The edge knows the omitted fields from the batches that it
-// sent.
+// Ack is the short form of an acknowledgement, used in place of a full [Position]. The edge knows
+// the omitted fields from the batches that it sent.
 type Ack struct {
 	Offer   uint32
 	Through uint64
-	Tag     [tagSize]byte // prefix of the chain at Through
+	Tag     [tagSize]byte // first bytes of the hash chain at Through
 }
 
 // AppendAck appends p as an acknowledgement of the offer.

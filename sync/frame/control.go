@@ -216,7 +216,7 @@ func DecodeOffer(content []byte) (Offer, error) {
 type Position struct {
 	Incarnation uint64
 	Through     uint64       // every sequence up to here is stored, or known as a gap
-	Chain       Chain        // the chain at Through
+	Chain       Chain        // the hash chain over all messages and gaps up to Through
 	History     []ChainPoint // ends of the latest batches, oldest first; the last is at Through
 	Gaps        uint64       // sequences that arrived as gaps so far
 	Msgs        uint64       // messages that arrived so far
@@ -338,7 +338,7 @@ func DecodeAccept(content []byte) (Accept, error) {
 	in := varint.NewReader(content)
 	id := in.Uint()
 	a := Accept{Offer: uint32(id), Known: in.Byte() != 0, Position: readPosition(&in), Error: readError(&in)}
-	if in.Len() > 0 { // hubs of the first version end here
+	if in.Len() > 0 { // an Accept from a hub of the first version has no further fields
 		a.Position.Past = readPast(&in)
 	}
 	if in.Len() > 0 {
@@ -397,8 +397,8 @@ const (
 	CodeSuperseded Code = 6  // a newer connection of the same edge id took over
 	CodeShutdown   Code = 7  // the peer is going away
 	CodeStale      Code = 8  // the hub has seen a later incarnation
-	CodeOrder      Code = 9  // a batch does not start right after the position
-	CodeDiverged   Code = 10 // a batch's chain does not continue the position's chain
+	CodeOrder      Code = 9  // a batch does not start right after the last sequence that the hub has
+	CodeDiverged   Code = 10 // a batch's hash chain does not continue the one that the hub has stored
 	CodeStorage    Code = 11 // the hub cannot store: full, or failed
 	CodeBusy       Code = 12 // the hub is overloaded
 	CodeInternal   Code = 13 // any other failure of the peer

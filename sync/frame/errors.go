@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// ErrIsolated is the error of a sink whose node is cut off from its cluster. The edge is sent away.
+// ErrIsolated says that the hub's node is cut off from its cluster. The hub then closes the
+// connection, so that the edge tries another node.
 var ErrIsolated = errors.New("this node of the hub reaches no majority of its cluster; the edge keeps its messages and tries the other nodes")
 
 // ErrorOf converts err to the error that is sent to the peer.

@@ -116,7 +116,8 @@ const (
 	// FeatureFeed allows feeds, which copy the hub's streams to the edge; frame types 0x40 to 0x4f
 	// belong to it.
 	FeatureFeed uint64 = 1 << 12
-	// FeaturePlan says that the hub sends an invited edge its plan.
+	// FeaturePlan says that the hub sends an invited edge its plan: the settings that the hub keeps
+	// for that edge.
 	FeaturePlan uint64 = 1 << 13
 	// FeatureMove says that the edge moves to another node when the hub asks it to.
 	FeatureMove uint64 = 1 << 15
@@ -140,7 +141,7 @@ const (
 	TypePong     Type = 10 // either, control
 	TypeError    Type = 11 // either, control: a typed failure
 
-	// These are brief frames only.
+	// These two types exist only in the compact format; see "Brief frames" in the package comment.
 	TypeBrief Type = 12 // edge → hub, export stream: a batch that directly follows the previous one
 	TypeAck   Type = 13 // hub → edge, control: a position
 

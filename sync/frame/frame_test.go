@@ -494,7 +494,7 @@ func TestIncarnations(t *testing.T) {
 			}
 		}
 	}
-	for _, after := range []uint64{1<<16 - 1, 1 << 20, 1<<64 - 1<<40} { // no generation left
+	for _, after := range []uint64{1<<16 - 1, 1 << 20, 1<<64 - 1<<40} { // the generation field is at its maximum and cannot rise
 		if n := NextIncarnation(after, true); n <= after {
 			t.Errorf("after %d comes %d", after, n)
 		}

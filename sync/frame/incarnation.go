@@ -22,8 +22,8 @@ type IncarnationEnd struct {
 	Through     uint64
 }
 
-// Generation returns one plus the number of divergences before an incarnation. Status and logs show
-// this number.
+// Generation returns how often the stream had diverged from the hub before this incarnation, plus
+// one. Status and logs show this number in place of the incarnation.
 func Generation(incarnation uint64) uint64 {
 	if IsLegacy(incarnation) {
 		return incarnation

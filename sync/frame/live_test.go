@@ -10,7 +10,7 @@ import (
 	"petiole/internal/varint"
 )
 
-// Interest that fills several frames has its version only in the last one.
+// If changes of subscriptions fill several frames, only the last frame carries the version.
 func TestInterestFrames(t *testing.T) {
 	want := slices.Repeat([]Interest{{InterestRemove, 300, strings.Repeat("s", 500), "q"}}, 200)
 	r := NewReader(bytes.NewReader(AppendInterest(nil, 7, want)), 0)

@@ -34,12 +34,12 @@ type edgeConn struct {
 	number      uint64    // see Connection.ID
 	limits      Limits    // the limits at the time of the welcome
 	welcomed    bool      // the welcome is queued, so notices may follow; under the hub's lock
-	askedToMove time.Time // under the hub's lock
+	askedToMove time.Time // when the hub last asked this edge to move to another node; under the hub's lock
 
 	done chan struct{} // closed when the connection is fully torn down
 
 	mu     sync.Mutex
-	expiry *time.Timer // see expire
+	expiry *time.Timer // triggers a new check of the edge's login when that expires
 
 	reviewing sync.Mutex
 }
@@ -91,7 +91,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 		c.Cancel(c.AcceptLanes())
 		c.close()
 	})
-	h.review(c) // a Review may have run between admit and register
+	h.review(c) // check the rights again: a Hub.Review between admit and register would have missed this connection
 }
 
 // attachServices registers the hub's services for an edge that has logged in.
@@ -123,7 +123,7 @@ func (c *edgeConn) reject(ctl carrier.Lane, refusal *frame.Error) {
 	if ctl != nil {
 		ctl.SetWriteDeadline(time.Now().Add(time.Second))
 		_, err := ctl.Write(refusal.Append(nil))
-		if err == nil && refusal.RetryAfter > 0 { // let the frame arrive first: the close carries no RetryAfter
+		if err == nil && refusal.RetryAfter > 0 { // give the refusal frame time to arrive before closing, because the close cannot carry RetryAfter
 			select {
 			case <-c.Context().Done():
 			case <-time.After(time.Second):
@@ -175,7 +175,7 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	case older != nil:
 	case len(h.edges) >= h.conf.MaxEdges:
 		refusal = &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("the hub has its %d edges: raise max_edges", h.conf.MaxEdges)}
-	case c.limits.Edges != 0 && h.perAccount[c.id.Account] >= c.limits.Edges: // others were admitted at the same time
+	case c.limits.Edges != 0 && h.perAccount[c.id.Account] >= c.limits.Edges: // other edges were admitted since the limit was checked
 		refusal = tooManyEdges(c.limits.Edges)
 	default:
 		h.perAccount[c.id.Account]++
@@ -204,8 +204,9 @@ func (h *Hub) unregister(c *edgeConn) {
 	}
 }
 
-// An edge sends only its hello and offers before the welcome. The hub checks that at intervals,
-// because the carrier would buffer far more for a peer that has not logged in.
+// Before the welcome an edge sends only its hello and offers. The hub checks the bytes received at
+// intervals, because the transport would otherwise buffer far more for a peer that has not logged
+// in.
 const (
 	maxEarlyBytes   = 512 << 10
 	earlyBytesCheck = 50 * time.Millisecond

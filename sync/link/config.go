@@ -64,8 +64,9 @@ func (t *Timing) defaults() {
 	set(&t.Part, DefaultPart)
 }
 
-// silence returns the QUIC idle timeout that the edge offers. The edge detects a dead hub earlier;
-// see [session.Session.Watch]. The hub has only its idle timeout.
+// silence returns the QUIC idle timeout that the edge proposes. It mainly matters to the hub, which
+// has no other way to detect a dead edge. The edge detects a dead hub earlier; see
+// [session.Session.Watch].
 func (t *Timing) silence() time.Duration { return 2*t.Ping + t.Idle }
 
 // HubConfig configures the hub's side of the links.

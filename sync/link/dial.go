@@ -85,9 +85,9 @@ type attempt struct {
 // status reports that the hub does not answer.
 const quietAttempts = 4
 
-// starved is the timer delay that shows a machine to be too busy to read the hub's answer. Such a
-// machine starts no further attempt to a URL that has one running, because it would slow that one
-// down.
+// starved is how late a timer must fire to show that the machine is too busy to read the hub's
+// answer. The edge then starts no further attempt to a URL that has one running, because the new
+// attempt would slow that one down.
 const starved = 250 * time.Millisecond
 
 // connect starts attempts until one succeeds; it fails only when ctx ends.
@@ -127,7 +127,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			}
 			// A target that refused gets one attempt per back-off interval.
 			interval := max(e.conf.Timing.Reconnect, t.backoff)
-			if t.learned { // in an outage all of them together cost as much as one configured URL
+			if t.learned { // URLs learned from the hub are tried less often, so that in an outage they together cost as much traffic as one configured URL
 				interval = max(interval, e.conf.Timing.Reconnect*time.Duration(len(targets)-len(e.targets)))
 			}
 			began := time.Now()
@@ -186,7 +186,7 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 	default:
 		err = fmt.Errorf("connect to %s: %w", t.url, err)
 	}
-	if t.learned && kind == failureUnreachable { // the status keeps the reason of a configured URL
+	if t.learned && kind == failureUnreachable { // do not let an unreachable learned URL replace the error of a configured URL in the status
 		e.log.Debug(what, "url", t.url, "error", err)
 		return
 	}
@@ -195,8 +195,8 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 
 // dial connects to a target. It returns errOvertaken if it yields to another attempt.
 func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
-	// The first answer stops the timeout, however busy both ends are. Starting over would only add
-	// to their load.
+	// The hub's first packet cancels the attempt's timeout, so that the handshake can finish
+	// however busy both ends are. Starting over would only add to their load.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := time.AfterFunc(e.conf.Timing.Attempt, func() { cancel(context.DeadlineExceeded) })

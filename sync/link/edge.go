@@ -77,7 +77,7 @@ type Edge struct {
 	mu         sync.Mutex
 	up         chan struct{} // closed, and replaced, when a hub has welcomed the edge
 	session    *uplink
-	learned    []*target // see nodes.go
+	learned    []*target // the URLs of other nodes, as the hub has announced them; see nodes.go
 	status     EdgeStatus
 	logLimiter loglimit.Limiter // cleared when the link comes up
 }
@@ -166,7 +166,8 @@ func (e *Edge) Close() error {
 func (e *Edge) run(ctx context.Context) {
 	var jitter time.Duration
 	var d *dialed
-	// At the start a configured URL gets time to answer: a second handshake would waste a slow line.
+	// Delay the URLs learned from the hub, so that a configured URL has time to answer. A second
+	// handshake would waste bandwidth on a slow connection.
 	e.schedule(e.allTargets()[len(e.targets):], time.Now().Add(e.conf.Timing.Reconnect))
 	for targets := e.targets; ctx.Err() == nil; {
 		if d == nil {
@@ -233,7 +234,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 		}
 		t.refused(now, &e.conf.Timing, fe.RetryAfter)
 		if code == frame.CodeAuth || code == frame.CodeDenied || code == frame.CodeSuperseded {
-			for _, other := range e.allTargets() { // the other nodes would refuse too
+			for _, other := range e.allTargets() { // delay the URLs learned from the hub as well, because the other nodes would refuse too
 				if other.learned {
 					other.next = t.next
 				}
@@ -246,7 +247,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 			t.next = now.Add(e.conf.Timing.Reconnect)
 		}
 	}
-	if code == frame.CodeMoved { // the next node may accept the edge and be isolated too
+	if code == frame.CodeMoved { // show the reason at the exports: the next node may accept the edge, yet be cut off from the cluster too
 		kind = code.String()
 		e.sender.SentAway(fe)
 	}

@@ -181,9 +181,10 @@ func TestReportArrives(t *testing.T) {
 	})
 }
 
-// Lingering messages share a batch. A backlog does not linger.
+// With Linger set, messages wait for each other and share a batch. A large backlog is sent without
+// waiting.
 func TestLinger(t *testing.T) {
-	const many = 256 // a backlog that does not linger
+	const many = 256 // a backlog large enough to be sent without waiting
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(many, 10)
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger = testwait.Patience })

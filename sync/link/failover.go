@@ -17,7 +17,8 @@ import (
 // it dials the other nodes. It moves only if one of them answers and its own node still does not.
 // It does this only while messages wait, so an idle link sends no more than with a single hub.
 
-// Fail-over counts ticks, so that a stalled edge does not blame its node.
+// Fail-over measures silence in timer ticks rather than elapsed time, so that an edge that was
+// itself stalled does not take its node for dead.
 const (
 	failoverTicks = 50 // ticks per Timing.Idle: 200 ms each by default
 	pingTicks     = 3  // ticks of silence before a ping, if no packet is due anyway
@@ -25,8 +26,9 @@ const (
 	spreadTicks   = 3  // ticks over which those attempts are spread
 )
 
-// falseAlarms limits the handshakes wasted on a line that often pauses, such as a radio that
-// sleeps between readings. The current session owns it.
+// falseAlarms remembers when the node was suspected to be dead but then answered. That limits the
+// handshakes wasted on a connection that often pauses, such as a radio that sleeps between
+// readings. Only the current session uses it.
 type falseAlarms struct {
 	budget *rate.Limiter
 	pause  int // duration of the last false alarm, in ticks
@@ -41,7 +43,7 @@ func (f *falseAlarms) add(ticks int) {
 	f.pause = ticks
 }
 
-// patience returns how many ticks a packet may be overdue.
+// patience returns for how many ticks a packet may be overdue before other nodes are dialed.
 func (f *falseAlarms) patience() int {
 	if f.budget.Tokens() >= 1 {
 		return suspectTicks
@@ -116,7 +118,8 @@ func (s *uplink) probe() *dialed {
 	return nil
 }
 
-// dialOthers is dialAny for all targets. The current one comes last: its name may stand for several nodes.
+// dialOthers makes one attempt to each of the hub's URLs, as dialAny does. The current URL comes
+// last; it is included because its host name may resolve to several nodes.
 func (e *Edge) dialOthers(ctx context.Context, current *target, spread time.Duration) (found <-chan *dialed, stop func()) {
 	targets := slices.DeleteFunc(e.rotation(current), func(t *target) bool { return t != current && t.backoff > 0 && time.Until(t.next) > 0 })
 	return e.dialAny(ctx, targets, spread)
@@ -150,8 +153,8 @@ func (e *Edge) dialAny(ctx context.Context, targets []*target, spread time.Durat
 	}
 }
 
-// rotation returns all targets with the lost one last. The others are in random order, which
-// spreads that node's edges.
+// rotation returns all targets, with the one whose connection was lost last. The others are in
+// random order, so that the lost node's edges spread over the remaining nodes.
 func (e *Edge) rotation(lost *target) []*target {
 	all := e.allTargets()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })

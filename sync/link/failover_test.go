@@ -132,7 +132,8 @@ func TestSlowLineKeepsItsNode(t *testing.T) {
 	})
 }
 
-// A line that pauses before each reading costs a few attempts, and then none.
+// On a connection that pauses before each reading, the edge dials other nodes a few times, and then
+// stops doing so.
 func TestPausingLineKeepsItsNode(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
 		e := c.connect(t)
@@ -169,13 +170,14 @@ func TestMove(t *testing.T) {
 		}
 		move(0, 2, false, 1, "c")
 
-		// An edge that does not reach the node stays, and is asked again only on request.
+		// An edge that cannot reach the other node keeps its connection. The hub asks it again only
+		// if Move is called with insist.
 		c.kill(c.urls[1])
 		move(2, 1, false, 1, "c")
 		move(2, 0, false, 0, "c")
 		move(2, 0, true, 1, "a")
 
-		// An older edge is disconnected, and only on request.
+		// An edge too old to move is disconnected instead, but only if Move is called with insist.
 		c.hubs[0].mu.Lock()
 		for _, conn := range c.hubs[0].edges {
 			conn.hello.Features &^= frame.FeatureMove

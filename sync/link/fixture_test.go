@@ -21,7 +21,7 @@ var quick = Timing{
 	Idle: 6 * time.Second, RetryMin: 200 * time.Millisecond, RetryMax: time.Second,
 }
 
-// brisk returns quick with a short idle timeout.
+// brisk returns the test timing with a short idle timeout.
 func brisk() Timing {
 	t := quick
 	t.Idle = 600 * time.Millisecond
@@ -45,7 +45,7 @@ type rig struct {
 }
 
 func newRigWithoutHub(t *testing.T) *rig {
-	t.Cleanup(func() { time.Sleep(testwait.Patience) }) // the clock stops with the test, so sleepers have to end first
+	t.Cleanup(func() { time.Sleep(testwait.Patience) }) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
 	r := &rig{stream: linktest.NewStream(1), states: linktest.NewStates(), sink: linktest.NewSink(), hubDir: t.TempDir(), device: linktest.Device(t), net: simcarrier.New()}
 	r.sources = linktest.NewSources("READINGS", r.stream)
 	return r

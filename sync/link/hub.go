@@ -73,7 +73,7 @@ type Hub struct {
 
 	addr     net.Addr
 	listener carrier.Listener      // after Start, only the goroutine that accepts uses it
-	down     atomic.Pointer[error] // see Err
+	down     atomic.Pointer[error] // why the hub is not listening; nil while it is
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -86,7 +86,7 @@ type Hub struct {
 	mu           sync.Mutex
 	edges        map[login]*edgeConn
 	perAccount   map[string]int // number of edges by account
-	nodes        []byte         // see SetNodes; nil: not known yet
+	nodes        []byte         // the URLs of the cluster's nodes, as sent to edges; nil: not known yet
 	err          string
 	errTime      time.Time
 	logged       map[string]*refusals   // logged refusals by peer

@@ -49,8 +49,8 @@ func (h *Hub) reviewReplaced(id *auth.Identity) {
 	h.ReviewNamesakes(id.Name)
 }
 
-// ReviewNamesakes reviews the edges that were not invited, and call themselves like the invited edge
-// with that name. They lose their rights to it.
+// ReviewNamesakes checks the rights of the connected edges that were not invited but use the name
+// of an invited edge. They lose the rights that come with that name.
 func (h *Hub) ReviewNamesakes(name string) {
 	token := plan.Token(name)
 	for _, c := range h.conns() {

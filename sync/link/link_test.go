@@ -61,10 +61,10 @@ func TestGapsAreReported(t *testing.T) {
 		r.sink.WaitCount(t, "PLANT", 100)
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
 		e.Close()
-		r.stream.AddN(100, 50) // the outage
+		r.stream.AddN(100, 50) // these are published while the edge has no link
 		var lost []uint64
 		for q := uint64(1); q <= 120; q++ {
-			lost = append(lost, q) // limits
+			lost = append(lost, q) // as if the stream's limits had removed it
 		}
 		r.stream.Remove(append(lost, 150, 151, 200)...)
 		e = r.edge(t, r.url(), nil)
@@ -142,7 +142,7 @@ func TestUnsavedStateSendsNothing(t *testing.T) {
 		r.states.PutError = nil
 		r.states.Unlock()
 		r.sink.WaitCount(t, "PLANT", 10)
-		// The same for a new incarnation.
+		// Likewise, nothing is sent under a new incarnation that could not be stored.
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
 		e.Close()
 		r.stream.Truncate(5)
@@ -533,7 +533,7 @@ func TestRefusals(t *testing.T) {
 				if st := e.Status(); st.Refused == st.Connected || st.Refused != (r.hub.Refused(st.EdgeID) != "") {
 					t.Errorf("connected %v, refused %v, at the hub for %q", st.Connected, st.Refused, r.hub.Refused(st.EdgeID))
 				}
-				// Tries again, slowly, and without filling the log.
+				// The refused edge keeps trying, slowly and without filling the log.
 				testwait.Until(t, "three refusals", func() bool { return r.hub.Status().Refused >= 3 })
 				if d := time.Since(start); d < 3*quick.RetryMin {
 					t.Errorf("refused three times within %v", d)

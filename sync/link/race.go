@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// After an outage each edge has about ten attempts under way. A hub that shook hands with all
-// would fall behind, and the edges would start more. So a busy hub answers with QUIC's Retry,
-// which is cheap, and the first attempt that hears anything cancels the others.
+// After an outage each edge has about ten connection attempts under way. A hub that completed a
+// handshake for each would fall behind, and the edges would start still more. So a busy hub answers
+// with QUIC's Retry packet, which is cheap, and the first attempt that receives any packet cancels
+// the others.
 
 // errOvertaken ends an attempt because the hub answered another one first.
 var errOvertaken = errors.New("another attempt was faster")
@@ -23,11 +24,11 @@ type dialRace struct {
 	running map[context.Context]*racer
 }
 
-// racer is one attempt.
+// racer is one connection attempt in a dialRace.
 type racer struct {
 	addr     netip.AddrPort
 	cancel   context.CancelCauseFunc
-	answered time.Time // zero: not yet
+	answered time.Time // when the hub first answered this attempt; zero: not yet
 }
 
 // enter adds an attempt until its context ends. It refuses while a handshake with that
@@ -52,8 +53,9 @@ func (r *dialRace) enter(ctx context.Context, cancel context.CancelCauseFunc, ad
 	return true
 }
 
-// win cancels the unanswered attempts to the same address, or returns why this one has ended.
-// Later attempts cannot cancel a winner.
+// win is called when the hub answers an attempt. It cancels the unanswered attempts to the same
+// address, or returns why this attempt has already ended. Later attempts cannot cancel an answered
+// one.
 func (r *dialRace) win(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -88,7 +88,7 @@ func TestStalledAddressDelaysNoOther(t *testing.T) {
 func TestStarvedEdgeTriesEachURL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, mute := muteEdge(t, 1, 2)
-		e.targets[0].starved, e.targets[1].starved = -time.Hour, -time.Hour // every timer is late
+		e.targets[0].starved, e.targets[1].starved = -time.Hour, -time.Hour // the negative threshold makes the edge consider itself short of CPU
 		e.Start()
 		defer e.Close()
 		mute.await(t, 1)

@@ -52,8 +52,8 @@ type refusedEdge struct {
 
 func (t *refusedEdge) current() bool { return time.Since(t.last) < refusalTTL }
 
-// recordRefusal records why such an edge is refused. badLogin says that its credentials are the
-// reason.
+// recordRefusal records why an edge with a verified device key is refused. badLogin says that its
+// credentials are the reason.
 func (c *edgeConn) recordRefusal(id *auth.Identity, why string, badLogin bool) {
 	h, now := c.h, time.Now()
 	e := fleet.Edge{

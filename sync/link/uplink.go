@@ -19,7 +19,7 @@ type uplink struct {
 	e         *Edge
 	d         *dialed
 	began     time.Time
-	moving    atomic.Bool            // see move
+	moving    atomic.Bool            // a move to another node, which the hub asked for, is under way
 	successor atomic.Pointer[dialed] // the connection that replaces this one
 }
 
@@ -128,7 +128,8 @@ func (s *uplink) clustered() bool {
 	return s.e.clustered
 }
 
-// handOver makes d the successor. If there already is one, it closes d.
+// handOver makes d the connection that replaces this one. If there already is a replacement, it
+// closes d.
 func (s *uplink) handOver(d *dialed) {
 	if !s.successor.CompareAndSwap(nil, d) {
 		d.Close(&frame.Error{Text: errOvertaken.Error()})

@@ -81,7 +81,8 @@ func runCuts(t *testing.T, r *rig, random *rand.Rand) {
 	const (
 		period = 30 * time.Second // between the starts of two cuts
 		pause  = period / 20
-		// A link is away this long after its line was cut, at the latest. Later requests get "no responders".
+		// detection is the longest time from a network cut until the link notices that its peer
+		// does not answer. Later requests get "no responders".
 		detection = pause + 3*time.Second
 	)
 	r.hub(2)

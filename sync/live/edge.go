@@ -20,13 +20,14 @@ import (
 // EdgeOptions holds the dependencies of an [Edge].
 type EdgeOptions struct {
 	Broker *broker.Server
-	Device nkeys.KeyPair // the key for replies is derived from it
+	Device nkeys.KeyPair // the device key; the key that authenticates reply subjects is derived from it
 	Log    *slog.Logger
 
 	mutants mutants
 }
 
-// Edge is an edge's end of the live subjects, over all its connections.
+// Edge is the edge's side of live subjects, whose messages cross the link as they are published,
+// without being stored. It outlives connections.
 type Edge struct {
 	o     EdgeOptions
 	seed  []byte
@@ -34,14 +35,14 @@ type Edge struct {
 	total tally
 	other tally // see Status.Other
 
-	mu       sync.Mutex // no holder calls a link
+	mu       sync.Mutex // never call a Link's methods while holding mu
 	settings *plan.Settings
 	tallies  map[plan.Live]*tally
 	writes   []*broker.Subscription // see handleWrites
 	link     *Link                  // nil without a connection that the hub has welcomed
 }
 
-// NewEdge returns an edge without entries.
+// NewEdge returns an edge with no live subjects configured.
 func NewEdge(o EdgeOptions) (*Edge, error) {
 	seed, err := o.Device.Seed()
 	if err != nil {
@@ -115,7 +116,8 @@ func wanted(s *plan.Settings) bool {
 	return len(s.Live) > 0 || s.Manage || s.HubAPI || len(bucketWrites(s)) > 0
 }
 
-// offer sends the changes of the entries to the hub. An edge that wants nothing sends nothing.
+// offer tells the hub which live subjects were added to or removed from the settings. An edge that
+// needs no live traffic sends nothing.
 func (e *Edge) offer(l *Link) {
 	settings, tallies := e.current()
 	if before := l.settings.Swap(settings); l.started && before.Account != settings.Account {
@@ -143,7 +145,8 @@ func (e *Edge) offer(l *Link) {
 	}
 }
 
-// onNotice handles the hub's start and its verdicts.
+// onNotice handles the hub's setup notices: the one that starts live traffic, and those that accept
+// or refuse a configured subject.
 func (e *Edge) onNotice(l *Link, n *notice) error {
 	switch en := l.entries[n.Channel]; {
 	case !l.started:

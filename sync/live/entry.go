@@ -14,13 +14,15 @@ const (
 	channelAPI       = 1  // a request to the receiver's JetStream
 	channelConsumers = 2  // interest: the sender's push consumers that deliver to the receiver
 	channelListeners = 3  // interest: the sender's subscriptions to the receiver's push consumers
-	FirstEntry       = 16 // the first live entry
+	FirstEntry       = 16 // the channel of the first configured live subject
 )
 
-// maxEntries bounds the entries of a link: the edge's own, and those of its plan.
+// maxEntries bounds the live subjects configured for a link: those in the edge's own configuration,
+// and those that the hub assigns to it.
 const maxEntries = 2 * plan.MaxEntries
 
-// entry is a live entry at one end. Subjects on the wire are the edge's, and the hub adds the prefix.
+// entry is one configured live subject with its direction, at one end of the link. Subjects on the
+// wire are the edge's, and the hub adds the prefix.
 type entry struct {
 	plan.Live
 	channel  uint64
@@ -28,12 +30,12 @@ type entry struct {
 	prefix   string // precedes the wire's subjects at this end; empty, or ends with a dot
 	tally    *tally
 
-	// The link's work guards these fields.
+	// The mutex Link.work guards these fields.
 	accepted      bool
-	refused       string // the hub's reason
+	refused       string // why the hub has refused the entry; empty if it has not
 	broken        string // how the peer has exceeded a limit; this lasts for the connection
 	unwatch       func()
-	peer          map[broker.Interest]*broker.LeafSubscription // nil values while the link is away
+	peer          map[broker.Interest]*broker.LeafSubscription // the local subscription for each of the peer's; values are nil while the peer does not answer or lacks the right
 	peerOverflows bool
 }
 
@@ -73,7 +75,8 @@ func (l *Link) table() *table {
 	return &noEntries
 }
 
-// applyEntries brings the broker in line with the entries. The caller holds work.
+// applyEntries updates the broker's subscriptions and watches to match the link's active entries.
+// The caller holds l.work.
 func (l *Link) applyEntries() {
 	t := &table{inbound: map[uint64]*entry{}}
 	for _, e := range l.entries {
@@ -98,7 +101,8 @@ func (l *Link) applyEntries() {
 	}
 }
 
-// stop ends the entry's subscriptions and its watch.
+// stop cancels the subscriptions made for the peer under this entry, and stops announcing this
+// end's subscriptions.
 func (l *Link) stop(e *entry) {
 	l.forgetPeer(e)
 	if e.unwatch != nil {
@@ -116,7 +120,8 @@ func (l *Link) remove(e *entry) {
 	delete(l.entries, e.channel)
 }
 
-// watch announces this end's subscriptions under an inbound entry, unless that is being done.
+// watch starts telling the peer about this end's subscriptions on the subjects of an entry that
+// this end receives. It does nothing if that is already set up.
 func (l *Link) watch(e *entry) {
 	l.mu.Lock()
 	old := l.announcers[e.channel]
@@ -159,8 +164,9 @@ func (l *Link) watch(e *entry) {
 	e.unwatch = unwatch
 }
 
-// appendInterest is the link's [session.Service.Pending]. Changes that cancel out while the line is
-// busy are never sent.
+// appendInterest appends frames with the unsent changes of this end's subscriptions. The session
+// calls it just before each write, so changes that cancel out while the connection is busy are
+// never sent.
 func (l *Link) appendInterest(dst []byte) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,7 +181,7 @@ func (l *Link) appendInterest(dst []byte) []byte {
 	return frame.AppendInterest(dst, l.version, changes)
 }
 
-// onInterest applies changes of the peer's interest.
+// onInterest applies a frame with changes of the peer's subscriptions.
 func (l *Link) onInterest(content []byte) error {
 	version, changes, err := frame.DecodeInterest(content)
 	if err != nil {
@@ -200,7 +206,8 @@ func (l *Link) onInterest(content []byte) error {
 	return nil
 }
 
-// changePeer applies one change. It returns the reason to end the entry, if there is one.
+// changePeer applies one change of the peer's subscriptions. It returns the reason to end the
+// entry, if there is one.
 func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 	item := broker.Interest{Subject: c.Subject, Queue: c.Queue}
 	_, known := e.peer[item]
@@ -225,8 +232,8 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 	return ""
 }
 
-// subscribe subscribes for an item of the peer's interest, or unsubscribes while the link is away or
-// the edge lacks the right.
+// subscribe mirrors one of the peer's subscriptions in the local broker. It unsubscribes instead
+// while the peer does not answer, or the edge lacks the right to subscribe.
 func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
 	switch wanted := !l.Away() && (l.id == nil || l.id.Rights().MaySubscribe(subj, item.Queue)); {
@@ -257,7 +264,8 @@ func (l *Link) forgetPeer(e *entry) {
 	e.peerOverflows = false
 }
 
-// advance records that the peer's interest is in effect up to the version, and wakes the readers.
+// advance records that the peer's subscription changes up to version have been applied, and wakes
+// the goroutines that wait in await.
 func (l *Link) advance(version uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -268,9 +276,9 @@ func (l *Link) advance(version uint64) {
 	}
 }
 
-// await waits until the link has its leaf, and the peer's interest is in effect up to the version.
-// So a client that subscribes and then publishes gets the reaction. It reports false if the session
-// ends first.
+// await waits until the link is registered with the broker, and the peer's subscription changes up
+// to version have been applied. So a client that subscribes and then publishes receives the
+// messages that its publish triggers. await reports false if the session ends first.
 func (l *Link) await(version uint64) bool {
 	for {
 		l.mu.Lock()

@@ -24,8 +24,9 @@ const keyRetry = 2 * time.Second
 // HubOptions holds the dependencies of a [Hub].
 type HubOptions struct {
 	Broker *broker.Server
-	// Key returns the secret for the tags of replies, which is the same on all nodes. It may block.
-	// While it fails, the edges' live subjects wait, and its error is their status.
+	// Key returns the secret with which reply subjects are authenticated, which is the same on all
+	// nodes. It may block. While it fails, no live messages cross, and its error shows in the
+	// edges' status.
 	Key func() ([]byte, error)
 	// Invited reports whether an invited edge of the account has the token as its {name}. Other edges
 	// cannot take such a name as their domain. It may be nil.
@@ -78,7 +79,8 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	s.Register(service)
 }
 
-// onNotice handles the edge's start and its entries.
+// onNotice handles the edge's setup notices: the one that starts live traffic, and those that add
+// or withdraw a live subject.
 func (h *Hub) onNotice(l *Link, n *notice) error {
 	switch {
 	case n.MaxPayload > 0 && !l.started:
@@ -121,7 +123,8 @@ func (l *Link) checkNew(n *notice) error {
 	return nil
 }
 
-// start opens the link as soon as the hub has its key.
+// start registers the link with the broker as soon as the hub has the secret for authenticating
+// reply subjects.
 func (h *Hub) start(l *Link) error {
 	key, err := h.o.Key()
 	for ; err != nil; key, err = h.o.Key() {
@@ -155,7 +158,8 @@ func (h *Hub) start(l *Link) error {
 	return nil
 }
 
-// judge checks the entries against the edge's rights, and sends the verdicts that have changed.
+// judge accepts or refuses each of the edge's live subjects according to its rights, and sends the
+// decisions that have changed.
 func (l *Link) judge() {
 	if l.Leaf() == nil {
 		return

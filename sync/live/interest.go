@@ -9,18 +9,21 @@ import (
 	"petiole/sync/frame"
 )
 
-// Limits of the interest that one end announces.
+// Limits on the subscriptions that one end announces to its peer. An entry is one configured live
+// subject.
 const (
-	maxSubjects = 256 // plain subjects under one entry; beyond that the entry itself is announced
+	maxSubjects = 256 // subjects without a queue group under one entry; beyond that the entry's whole pattern is announced instead
 	maxGroups   = 256 // queue groups under one entry; beyond that the entry is refused
 	maxInterest = 512 // bytes of one subject and its queue group
 
-	// An announcer adds before it removes, so the peer briefly holds two sets for one entry.
+	// An end announces new subscriptions before it withdraws old ones, so the peer must briefly
+	// hold twice the limit for one entry.
 	maxPeerInterest = 2 * (maxSubjects + maxGroups)
 	maxLinkInterest = 16 << 10 // the peer's subjects and groups under all entries
 )
 
-// announcer decides what an end announces about its subscriptions under one entry. It is pure.
+// announcer decides which of this end's subscriptions under one configured live subject to announce
+// to the peer. It does no I/O.
 type announcer struct {
 	channel   uint64
 	prefix    string // precedes the pattern in this end's subjects
@@ -29,7 +32,7 @@ type announcer struct {
 
 	plain, groups interestSet
 
-	sent     map[broker.Interest]struct{} // the interest that the peer knows; nil before the first changes
+	sent     map[broker.Interest]struct{} // the subscriptions announced to the peer so far; nil before the first announcement
 	overflow bool                         // the peer knows that there are too many groups
 	dirty    bool
 }
@@ -92,7 +95,8 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	return changed
 }
 
-// stale reports whether so many subscriptions have ended that a new announcer may stay within the limits.
+// stale reports whether the announcer went over a limit, and enough subscriptions have ended since
+// then that a new announcer may stay within it.
 func (a *announcer) stale() bool {
 	return a.plain.overAt > 0 && a.plain.count <= a.plain.overAt/2 || a.groups.count < a.groups.overAt
 }
@@ -100,7 +104,8 @@ func (a *announcer) stale() bool {
 // overflows reports whether the entry has too many queue groups.
 func (a *announcer) overflows() bool { return a.groups.over() }
 
-// succeed makes a continue where old, which may be nil, has stopped.
+// succeed makes a take over from the announcer old, which may be nil, so that a sends only what
+// differs from old's announcements.
 func (a *announcer) succeed(old *announcer) {
 	if a.dirty = true; old != nil {
 		a.sent, a.overflow = old.sent, old.overflow
@@ -139,7 +144,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 			}
 		}
 	}
-	for item := range a.sent { // after the additions, so that a subject in both sets has no gap
+	for item := range a.sent { // send removals after additions, so that a subject that stays subscribed is never uncovered at the peer
 		if plain[item]+a.groups.items[item] == 0 {
 			delete(a.sent, item)
 			emit(frame.InterestRemove, item)

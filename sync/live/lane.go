@@ -12,7 +12,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// partSize bounds the bytes that a writer copies at a time. All else stays shared with other links.
+// partSize bounds the bytes that a writer copies at a time. The rest of a message stays in memory
+// that is shared with other links.
 const partSize = 32 << 10
 
 // Limits of a message apart from max_payload, in bytes.
@@ -37,7 +38,7 @@ func exceeds(m *broker.LeafMsg, answer bool, maxPayload int) bool {
 // lane sends the messages of one urgency. It has a goroutine only while messages wait, and opens its
 // lane of the connection for the first one.
 type lane struct {
-	queue        // guarded by the link's mu, like writing
+	queue        // guarded by Link.mu, as is the field writing
 	writing bool // a goroutine runs write
 	urgency carrier.Urgency
 	out     carrier.SendLane

@@ -30,10 +30,11 @@ import (
 // topic is the topic of the notices that set up a link.
 const topic = "live"
 
-// notice is one step of the setup. The edge sends a start and its entries. The hub answers with its
-// own start, and with a verdict on each entry. Later changes take the same form.
+// notice is one step in setting up live traffic. The edge sends a start notice and one notice for
+// each configured live subject (entry). The hub answers with its own start notice, and accepts or
+// refuses each entry. Later changes take the same form.
 type notice struct {
-	MaxPayload int    `json:"max_payload,omitempty"` // a start: the sender's limit for header and data
+	MaxPayload int    `json:"max_payload,omitempty"` // set in a start notice: the sender's limit for header and data, in bytes
 	Waiting    string `json:"waiting,omitempty"`     // why the hub cannot start yet
 
 	Channel uint64     `json:"channel,omitempty"` // the entry's number, which a connection never reuses
@@ -41,23 +42,23 @@ type notice struct {
 	Refused string     `json:"refused,omitempty"` // from the hub; empty accepts the entry
 }
 
-// mutants plants faults, to show that the tests find them.
+// mutants switches on deliberate bugs, to show that the tests find them.
 type mutants struct{ statusFromLink, uncheckedTag bool }
 
 // Link is one end of the live subjects on one connection.
 type Link struct {
 	s        *session.Session
-	id       *auth.Identity                // the edge; nil at an edge
+	id       *auth.Identity                // at a hub, the connected edge's identity; nil at an edge
 	settings atomic.Pointer[plan.Settings] // nil at a hub
 	tally    *tally                        // counts the messages of no entry; its parent counts all
 	hub      *Hub                          // nil at an edge
 	log      *slog.Logger
 	mutants  mutants
-	decide   func() // updates the entries from the settings or rights; the caller holds work
+	decide   func() // updates the entries from the settings or rights; the caller holds the mutex work
 
 	// These fields are set before leaf, and are constant afterwards.
 	key                   []byte
-	replyPrefix           string // "_PR_.ID." for the peer's requests
+	replyPrefix           string // "_PR_.ID.", which precedes the reply subjects of the peer's requests
 	peerPrefix            string // the peer's replyPrefix
 	account               *broker.Account
 	maxPayload, peerLimit int // in bytes
@@ -69,11 +70,11 @@ type Link struct {
 
 	// work serializes changes to the broker. The broker's callbacks never take it.
 	work      sync.Mutex
-	started   bool   // the edge has sent its start
+	started   bool   // the edge has sent the notice that starts live traffic
 	waiting   string // see notice.Waiting
 	entries   map[uint64]*entry
 	last      uint64 // the highest channel so far
-	peerItems int    // size of the peer's interest under all entries
+	peerItems int    // number of subscriptions that the peer has announced, under all entries
 	domains   domains
 	pushes    pushes
 
@@ -84,13 +85,13 @@ type Link struct {
 	lanes      [carrier.UrgencyBulkLow + 1]*lane
 	reading    [carrier.UrgencyBulkLow + 1]bool // the lanes that the peer has opened
 	announcers map[uint64]*announcer
-	version    uint64        // counts the changes of this end's interest
-	announced  uint64        // the version that has been written
-	applied    uint64        // the version of the peer's interest that is in effect
+	version    uint64        // counts the changes of this end's subscriptions
+	announced  uint64        // the value of version when changes were last sent to the peer
+	applied    uint64        // the peer's version up to which its subscription changes have been applied
 	progress   chan struct{} // if not nil, it is closed when applied rises or leaf is set
 	refreshing bool          // a goroutine is about to call Refresh
 	presence   presence
-	ticker     *time.Timer // runs while presence needs ticks
+	ticker     *time.Timer // runs while a write waits for the peer's acknowledgement
 	running    sync.WaitGroup
 }
 
@@ -124,19 +125,21 @@ func (l *Link) notify(n notice) {
 // Session returns the link's session.
 func (l *Link) Session() *session.Session { return l.s }
 
-// Identity returns the edge at a hub, and nil at an edge.
+// Identity returns the connected edge's identity at a hub, and nil at an edge.
 func (l *Link) Identity() *auth.Identity { return l.id }
 
 // Settings returns the settings at an edge, and nil at a hub.
 func (l *Link) Settings() *plan.Settings { return l.settings.Load() }
 
-// Leaf returns the link's place in the broker, or nil before both ends have started.
+// Leaf returns the handle by which the link subscribes and publishes in the broker, or nil before
+// both ends have started.
 func (l *Link) Leaf() *broker.Leaf { return l.leaf.Load() }
 
 // Away reports whether the peer has stopped answering.
 func (l *Link) Away() bool { return l.away.Load() }
 
-// open enters the link into the account. The caller holds work, and has set the keys and limits.
+// open registers the link with the broker's account, and subscribes to replies to the peer's
+// requests. The caller holds l.work, and has set the keys and limits.
 func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID string) error {
 	l.replyPrefix, l.peerPrefix = broker.LinkReplyPrefix+id+".", broker.LinkReplyPrefix+peerID+"."
 	l.account, o.Congested = account, l.congested
@@ -202,7 +205,8 @@ func (l *Link) close() {
 	l.running.Wait()
 }
 
-// wrote starts to expect an acknowledgement from the peer's transport.
+// wrote records a write, and starts the timer that checks whether the peer's transport acknowledges
+// it.
 func (l *Link) wrote() {
 	l.s.Wrote()
 	arrivals := l.s.Arrivals()
@@ -214,7 +218,8 @@ func (l *Link) wrote() {
 	}
 }
 
-// tick looks whether the peer has answered. An idle link has no ticks, and sends nothing.
+// tick checks whether the peer has answered the last write, and pings it if that is overdue. The
+// timer does not run on an idle link, which therefore sends nothing.
 func (l *Link) tick() {
 	stats := l.s.Conn().Stats()
 	l.mu.Lock()

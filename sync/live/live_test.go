@@ -121,7 +121,8 @@ func TestSizes(t *testing.T) {
 	})
 }
 
-// Changed entries and rights apply to an open link. A refusal ends only its entry.
+// Changes of the live subjects and of rights apply to an open link. Refusing one live subject does
+// not affect the others.
 func TestChanges(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		node := r.hub(1)
@@ -177,7 +178,8 @@ func TestChanges(t *testing.T) {
 	})
 }
 
-// Beyond their limits, subjects are announced as their entry, and queue groups stop the entry.
+// With too many subscribed subjects, a live subject's whole pattern is announced instead. With too
+// many queue groups, it stops carrying messages.
 func TestManySubscriptions(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		node := r.hub(1)
@@ -302,7 +304,8 @@ func withMutant(t *testing.T, m mutants, holds func(*rig) bool) {
 	}
 }
 
-// The tag of one request opens only its own reply subject, and only to its own edge.
+// The tag in a request's reply subject permits answers only to that subject, and only from the edge
+// that got the request.
 func TestTags(t *testing.T) {
 	withMutant(t, mutants{uncheckedTag: true}, func(r *rig) bool {
 		hub, one, two := r.client(r.hub(1).broker), r.client(r.shop("s1").broker), r.client(r.shop("s2").broker)
@@ -418,7 +421,7 @@ func TestIdleLink(t *testing.T) {
 			packets[i] = r.net.Packets() - before
 		})
 	}
-	if packets[0] == 0 || packets[1] > packets[0]+2 { // the periods may cut one keep-alive differently
+	if packets[0] == 0 || packets[1] > packets[0]+2 { // one measured period may happen to include one more keep-alive exchange than the other
 		t.Errorf("%d packets without live subjects, %d with them", packets[0], packets[1])
 	}
 }

@@ -2,22 +2,24 @@ package live
 
 import "time"
 
-// presenceTick is the interval at which a link looks at its peer while an acknowledgement is due.
+// presenceTick is the interval at which a link checks for packets from its peer while a write is
+// unacknowledged.
 const presenceTick = 250 * time.Millisecond
 
 const ticksPerSecond = int(time.Second / presenceTick)
 
-// presence decides whether the peer is away. It is pure. It counts ticks and not time, so that a
-// stalled process does not blame its peer.
+// presence decides whether the peer has stopped answering. It does no I/O. It counts timer ticks
+// rather than elapsed time, so that a stall of this process is not mistaken for the peer's silence.
 type presence struct {
-	arrivals uint64 // the connection's arrivals at the latest write or tick
+	arrivals uint64 // the connection's count of received packets at the latest write or tick
 	due      bool   // something was written, and nothing has arrived since
-	silent   int    // ticks for which that has been so
+	silent   int    // number of ticks for which due has been true
 	pingedAt int    // the value of silent at the first ping; 0: no ping yet
 	away     bool
 }
 
-// observe takes the connection's count of arrivals.
+// observe takes the connection's count of received packets. If that has changed, the peer is alive,
+// and the state is reset.
 func (p *presence) observe(arrivals uint64) {
 	if arrivals != p.arrivals {
 		*p = presence{arrivals: arrivals}

@@ -31,7 +31,7 @@ type queued struct {
 
 func (m *queued) size() int { return m.msg.Size() + queuedOverhead }
 
-// queue holds the messages of one lane, oldest first. It is pure.
+// queue holds the messages that wait for one lane, oldest first. It does no I/O.
 type queue struct {
 	items []queued
 	bytes int

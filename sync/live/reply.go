@@ -13,35 +13,38 @@ import (
 )
 
 // The reply subject X of a request appears as _PR_.ID.TAG.X at the other end. The requesting end
-// makes the tag, and checks it when the answer returns. So an answer needs no right, and neither end
-// remembers requests. A tag is the request's urgency as a digit, and 64 bits of an HMAC.
+// computes TAG, and checks it when the answer returns. So an answer needs no publish permission,
+// and neither end has to remember requests. TAG is the request's priority as a digit, followed by
+// 64 bits of an HMAC.
 
 const (
 	tagBytes  = 8
 	tagLength = 1 + (8*tagBytes+5)/6 // in characters
 )
 
-// uplinkID is the ID in the replies of requests from the hub.
+// uplinkID is the ID in the reply subject _PR_.ID.TAG.X of a request that came from the hub.
 const uplinkID = "UP"
 
-// replyID returns the ID in the replies of requests from the edge with that device key.
+// replyID returns the ID in the reply subject _PR_.ID.TAG.X of a request that came from the edge
+// with that device key.
 func replyID(device string) string { return device[1:min(len(device), 17)] }
 
-// deriveKey returns the key for one edge and account.
+// deriveKey returns the HMAC key that authenticates reply subjects for one edge and account.
 func deriveKey(secret []byte, edge, account string) []byte {
 	mac := hmac.New(sha256.New, secret)
 	mac.Write([]byte("petiole reply tags\x00" + edge + "\x00" + account))
 	return mac.Sum(nil)
 }
 
-// Tagger makes and checks the tags of one link. It is not safe for concurrent use.
+// Tagger makes and checks the HMAC tags that authenticate the reply subjects of one link. It is not
+// safe for concurrent use.
 type Tagger struct {
 	key []byte
 	mac hash.Hash // created on first use
 	sum [sha256.Size]byte
 }
 
-// Append appends the tag for x.
+// Append appends the tag that authenticates the reply subject x.
 func (t *Tagger) Append(dst []byte, u carrier.Urgency, x []byte) []byte {
 	if t.mac == nil {
 		t.mac = hmac.New(sha256.New, t.key)
@@ -53,7 +56,7 @@ func (t *Tagger) Append(dst []byte, u carrier.Urgency, x []byte) []byte {
 	return base64.RawURLEncoding.AppendEncode(dst, t.mac.Sum(t.sum[:0])[:tagBytes])
 }
 
-// Check reports whether this end has made the tag for x.
+// Check reports whether tag was made by this end for the reply subject x.
 func (t *Tagger) Check(tag, x []byte) bool {
 	return len(tag) == tagLength && hmac.Equal(tag, t.Append(make([]byte, 0, tagLength), carrier.Urgency(tag[0]-'0'), x))
 }
@@ -76,8 +79,9 @@ func hasPrefix(s []byte, prefix string) bool {
 	return len(s) >= len(prefix) && string(s[:len(prefix)]) == prefix
 }
 
-// answerable reports whether the peer may be allowed to publish to the reply subject. A requester
-// must not be able to open a bucket or an API to the peer.
+// answerable reports whether the peer may be allowed to publish to the reply subject. It refuses
+// subjects of buckets and APIs: otherwise a requester could give the peer access to them by naming
+// one as its reply subject.
 func answerable(reply []byte) bool {
 	x := broker.InnerReply(reply)
 	switch string(subject.Token(x, 0)) {
@@ -89,8 +93,8 @@ func answerable(reply []byte) bool {
 	return true
 }
 
-// serverReply reports whether a server has chosen the reply subject. Only an answer to such a
-// subject may count as a request, on which the server's handlers act.
+// serverReply reports whether the reply subject was chosen by a server, such as a JetStream
+// acknowledgement subject. Only answers to such subjects may reach the server's internal handlers.
 func serverReply(reply []byte) bool {
 	x := broker.InnerReply(reply)
 	return hasPrefix(x, "$JS.ACK.") || hasPrefix(x, "$JS.FC.") || hasPrefix(x, "_R_.")

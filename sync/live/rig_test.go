@@ -61,7 +61,7 @@ type edgeNode struct {
 func simulate(t *testing.T, test func(*testing.T, *rig)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(testwait.Patience) }) // the clock stops with the test, so sleepers have to end first
+		t.Cleanup(func() { time.Sleep(testwait.Patience) }) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
 		r := &rig{t: t, net: simcarrier.New(), routes: simnet.New(), certs: t.TempDir()}
 		r.net.SetDelay(delay)
 		r.rights.Store(permit("{name}.>", "{name}.> news.>"))
@@ -80,7 +80,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-// settle waits until interest and messages have crossed a working line.
+// settle waits until subscriptions and messages have crossed the simulated network.
 func settle() { time.Sleep(25 * delay) }
 
 func (r *rig) newBroker(o broker.Options) *broker.Server {

@@ -13,9 +13,9 @@ import (
 // Route is the decision about a message that the broker offers to a link.
 type Route struct {
 	Channel uint64
-	Strip   int // bytes at the start of the subject that do not cross
+	Strip   int // length of the subject's prefix that is removed before the message is sent to the peer
 	Urgency carrier.Urgency
-	Refused string // why the message does not cross; empty if it does
+	Refused string // why the message is not sent to the peer; empty if it is sent
 
 	tally *tally
 	ack   bool // the subject is a long acknowledgement, which crosses as an answer
@@ -34,7 +34,8 @@ const (
 	dropTooLarge   = "a message exceeds max_payload of the other end; raise it there"
 )
 
-// route decides about a message of this end. It has no side effects.
+// route decides whether and how a message published at this end is sent to the peer. It has no side
+// effects.
 func (l *Link) route(m *broker.LeafMsg) Route {
 	r := l.routeBySubject(m)
 	if r.tally == nil {
@@ -84,8 +85,8 @@ func mayReceive(r *plan.Rights, subj string, groups []string) bool {
 	return !slices.ContainsFunc(groups, func(g string) bool { return !r.MayReceive(subj, g) })
 }
 
-// Why returns what keeps a message on this end's subject from crossing, apart from a lack of
-// subscribers. It returns "" if nothing does.
+// Why returns the reason why a message published here on subj would not be sent to the peer, apart
+// from a lack of subscribers. It returns "" if there is none.
 func (l *Link) Why(subj string) string {
 	if l.Leaf() == nil {
 		return refusedNoEntry

@@ -38,12 +38,12 @@ type Status struct {
 	DomainRefused string `json:"domain_refused,omitempty"`
 }
 
-// EntryStatus describes a live entry.
+// EntryStatus describes one configured live subject.
 type EntryStatus struct {
 	plan.Live
 	Refused  string `json:"refused,omitempty"` // why the entry carries nothing
 	Interest int    `json:"interest"`          // subjects and queue groups that the receiving end has announced
-	Backlog  int    `json:"backlog"`           // messages that wait for the line at this end
+	Backlog  int    `json:"backlog"`           // messages queued for sending at this end
 	Counters
 }
 
@@ -104,7 +104,7 @@ func (t *tally) counters() Counters {
 
 const tooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes; split the entry, or use fewer groups"
 
-// status returns the state of the link and of the entries that it knows.
+// status returns the state of the link and of its configured live subjects.
 func (l *Link) status() Status {
 	l.work.Lock()
 	defer l.work.Unlock()

@@ -1,8 +1,9 @@
-// Package plans carries an invited edge's plan from the hub to the edge, and the edge's response back.
+// Package plans carries an invited edge's plan (the settings that the hub keeps for it) from the
+// hub to the edge, and the edge's response back.
 //
-// Both are notices. The edge sends its [plan.Status] after the welcome and at each change. The hub
-// sends the plan when the status names another one. So nothing waits for a response, and a new
-// connection repairs whatever a cut has lost.
+// Both are one-way notices. The edge sends its [plan.Status] after the welcome and at each change.
+// The hub sends the plan when that status names a different plan. So neither end waits for a
+// response, and a notice lost with a connection is sent again on the next one.
 package plans
 
 import (
@@ -32,7 +33,7 @@ const (
 type Edge struct {
 	mu      sync.Mutex
 	status  plan.Status
-	session *session.Session // nil unless a hub with plans has welcomed the edge
+	session *session.Session // nil unless the edge is connected to a hub that supports plans
 }
 
 // Attach registers the service with a session. offered gets each plan that the hub sends, unchecked.

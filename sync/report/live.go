@@ -9,14 +9,15 @@ import (
 	"petiole/sync/internal/display"
 )
 
-// The hub counts the live messages that cross, and knows the entries that it refuses. So an edge
-// reports only the entries that are off or have dropped messages at its end.
+// The hub itself counts the live messages that cross the link, and knows which live subjects it
+// refuses. So an edge reports only the live subjects that are off or have dropped messages at its
+// end.
 
-// maxLive is the number of live entries in a report.
+// maxLive bounds the number of live subjects in a report.
 const maxLive = 8
 
-// troubled returns the entries to report, without the counts that the hub has. Of too many it keeps
-// those with the latest drops.
+// troubled returns the live subjects that are off or have dropped messages, without the counts that
+// the hub already has. If there are too many, it keeps those with the latest drops.
 func troubled(all []fleet.Live) (list []fleet.Live) {
 	for _, l := range all {
 		if l.Refused != "" || l.Dropped > 0 {
@@ -25,7 +26,7 @@ func troubled(all []fleet.Live) (list []fleet.Live) {
 			list = append(list, l)
 		}
 	}
-	if len(list) > maxLive { // otherwise keep the order, because a new one would trigger a report
+	if len(list) > maxLive { // sort only if some must be left out, because a changed order would trigger a report
 		slices.SortStableFunc(list, func(a, b fleet.Live) int {
 			return b.DroppedLast.Truncate(time.Minute).Compare(a.DroppedLast.Truncate(time.Minute))
 		})
@@ -67,7 +68,7 @@ func addLive(e *fleet.Edge, reported []fleet.Live, now time.Time) {
 	for _, r := range reported {
 		if !r.DroppedLast.IsZero() {
 			r.DroppedLast = r.DroppedLast.Add(-e.Clock.Round(time.Minute))        // rounded, so that it is the same in each call
-			if r.DroppedLast.Sub(now) > time.Minute || r.DroppedLast.Year() < 1 { // the edge chose the time, and JSON may not hold it
+			if r.DroppedLast.Sub(now) > time.Minute || r.DroppedLast.Year() < 1 { // the time comes from the edge and may be implausible, or outside the range that JSON can encode
 				r.DroppedLast = time.Time{}
 			}
 		}

@@ -17,13 +17,13 @@ import (
 	"petiole/sync/transfer"
 )
 
-// gauge watches whether an export keeps up.
+// gauge detects whether an export is falling behind its stream.
 type gauge struct {
-	lasts   []uint64 // the stream's last sequence at each recent step, oldest first
+	lasts   []uint64 // the stream's last sequence at each recent observation, oldest first
 	through uint64
 	inRate  replay.Meter
 	behind  bool
-	moved   bool      // something was acknowledged in the last step
+	moved   bool      // the hub acknowledged something since the previous observation
 	at      time.Time // when the hub's position last advanced
 }
 
@@ -67,7 +67,7 @@ type Observer struct {
 	curve  fleet.Curve
 }
 
-// NewObserver returns an observer with a gauge for each ledger of the sender.
+// NewObserver returns an observer that tracks each of the sender's exports.
 func NewObserver(o Options) *Observer {
 	return &Observer{opts: o, gauges: make([]gauge, o.Sender.Ledgers())}
 }
@@ -89,7 +89,7 @@ func (o *Observer) Run(ctx context.Context) {
 		wire  frame.Reporter
 		heard uint64    // packets received
 		since time.Time // when the last packet arrived
-		busy  int       // consecutive steps in which packets arrived
+		busy  int       // consecutive observations before which packets arrived
 	)
 	for {
 		select {
@@ -125,7 +125,8 @@ func (o *Observer) Run(ctx context.Context) {
 	}
 }
 
-// updateGauges updates the gauges. It reports whether messages flow.
+// updateGauges checks for each export whether it is falling behind. It reports whether messages
+// flow.
 func (o *Observer) updateGauges(now time.Time, step time.Duration) (moved bool) {
 	steps := int((maxDelay + o.opts.Linger + step - 1) / step)
 	o.mu.Lock()
@@ -223,7 +224,7 @@ func Errors(ofLink fleet.Error, exports []transfer.ExportStatus) []fleet.Error {
 	}
 	add(ofLink.Time, ofLink.Text)
 	for i := range exports {
-		if x := &exports[i]; !x.Retired { // that error is a state, without a time
+		if x := &exports[i]; !x.Retired { // skip removed exports: their error describes a lasting state and has no time
 			add(x.LastErrorTime, x.LastError)
 		}
 	}

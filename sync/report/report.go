@@ -28,7 +28,7 @@ type document struct {
 	Disk   *fleet.Disk   `json:"disk,omitempty"`
 	Clock  time.Time     `json:"clock,omitzero"` // the edge's wall clock
 	Errors []fleet.Error `json:"errors,omitempty"`
-	Live   []fleet.Live  `json:"live,omitempty"` // see troubled
+	Live   []fleet.Live  `json:"live,omitempty"` // the live subjects that are off or have dropped messages
 }
 
 // Limits of a report.
@@ -40,7 +40,7 @@ const (
 // The urgency of a change.
 const (
 	unchanged = iota
-	minor     // sent when packets leave anyway
+	minor     // sent only when the link is sending packets anyway
 	urgent    // sent soon
 )
 
@@ -51,8 +51,9 @@ const (
 	minorPause  = 4 * time.Second
 	// maxDelay is how long a message may stay unacknowledged before its export counts as behind.
 	maxDelay = 2 * time.Second
-	// busySteps is the number of consecutive steps with packets above which a link counts as busy.
-	// A ping and its response take fewer.
+	// busySteps is the number of consecutive observations with arriving packets above which a link
+	// counts as busy. A single ping and its response span fewer, so they do not make an idle link
+	// look busy.
 	busySteps = 3
 	// clockRefresh is the interval at which the clock is reported again, because it may drift.
 	clockRefresh = time.Hour
@@ -89,8 +90,8 @@ func exportChange(a, b *fleet.Export) int {
 	return unchanged
 }
 
-// ledgerChange is exportChange for the ledger. New losses and refusals are urgent, unless they add
-// little to those of the last minute.
+// ledgerChange returns how urgently a change of an export's message counts must be reported. New
+// losses and refusals are urgent, unless they add little to those of the last minute.
 func ledgerChange(r0, r *document) int {
 	a, b := r0.Status.Counts(), r.Status.Counts()
 	if r0.Sending != nil && r.Sending != nil {

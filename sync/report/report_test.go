@@ -11,7 +11,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// The gauge decides at each step whether the export is behind.
+// At each observation the gauge decides whether the export is falling behind.
 func TestGauge(t *testing.T) {
 	var g gauge
 	now := time.Now()

@@ -34,7 +34,8 @@ func (s *Session) read(control io.Reader) error {
 	for {
 		t, content, err := r.Next(buf)
 		if errors.Is(err, io.EOF) {
-			// A close with its reason follows; give it the time to arrive.
+			// The peer is about to close the connection with a reason. Wait for that, so that the
+			// reason is reported.
 			select {
 			case <-s.ctx.Done():
 			case <-time.After(time.Second):
@@ -86,7 +87,7 @@ func (s *Session) handle(t frame.Type, content []byte) error {
 		return frame.Errorf(frame.CodeProtocol, "the hub sent %v before its welcome", t)
 	case t == frame.TypePing:
 		s.Send(func(b []byte) []byte { return frame.AppendPong(b, content) })
-	case t == frame.TypePong: // Watch needs only its arrival
+	case t == frame.TypePong: // nothing to do: Watch only counts arriving packets
 	case t == frame.TypeRequest:
 		return s.rpc.onRequest(content)
 	case t == frame.TypeResponse:
@@ -137,7 +138,7 @@ func (s *Session) AcceptLanes() error {
 func (s *Session) serveLane(l carrier.ReceiveLane) error {
 	defer l.Cancel()
 	select {
-	case <-s.ready: // a hub's lane may overtake its welcome
+	case <-s.ready: // wait for the welcome: a lane opened by the hub may arrive before it
 	case <-s.ctx.Done():
 		return nil
 	}

@@ -29,7 +29,7 @@ type outbox struct {
 	mu    sync.Mutex
 	idle  bool // started, not failed, and no flush runs
 	buf   []byte
-	spare []byte // the buffer of the latest write
+	spare []byte // the buffer of the latest write, kept for reuse
 	large int    // bytes of responses in buf
 }
 

@@ -88,7 +88,7 @@ type Session struct {
 	welcome frame.Welcome // set before ready is closed
 	ready   chan struct{}
 
-	asked   atomic.Uint64 // one more than the connection's arrivals at the latest write
+	asked   atomic.Uint64 // the connection's count of received packets at the latest write, plus one
 	written chan struct{}
 	pings   atomic.Uint64
 }

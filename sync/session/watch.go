@@ -15,17 +15,17 @@ import (
 // WatchTicks is the number of ticks into which Watch divides its timeout.
 const WatchTicks = 10
 
-// probeTicks is the tick at which a large ping follows an unanswered keep-alive. It is late enough
-// for a radio to wake up, and early enough for an idle edge to reconnect within 30 s of a hub's
-// crash.
+// probeTicks is the number of Watch's ticks after which an unanswered keep-alive is followed by a
+// large ping. It is late enough for a radio to wake up, and early enough for an idle edge to
+// reconnect within 30 s of a hub's crash.
 const probeTicks = 3
 
 // legacyPing is the ping interval for older hubs, which end a connection after 5 s of silence. A
 // restarted hub answers such a ping with a reset. QUIC's keep-alives are too small for that.
 const legacyPing = 2 * time.Second
 
-// silence counts the ticks for which the hub's response is overdue. It counts ticks, not time, so
-// that a stopped or starved edge does not blame the hub.
+// silence measures for how long the hub's response is overdue. It counts timer ticks, not time, so
+// that an edge that was suspended or short of CPU does not take the hub for dead.
 type silence struct {
 	packets uint64 // packets received so far
 	quiet   int    // ticks without a packet
@@ -59,7 +59,8 @@ func (s *Session) Wrote() {
 // Written returns a channel that gets a value after Wrote. It has one receiver.
 func (s *Session) Written() <-chan struct{} { return s.written }
 
-// Unanswered reports whether something was written while Arrivals returned arrivals, or later.
+// Unanswered reports whether something was written since the count of received packets reached
+// arrivals. Given the current count, that means that no packet has arrived since the write.
 func (s *Session) Unanswered(arrivals uint64) bool { return s.asked.Load() > arrivals }
 
 // Ping sends a ping to the hub.

@@ -75,7 +75,8 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	return src, ok, nil
 }
 
-// unchecked implements [export.SubjectExport.Unchecked]: each connection offers such a stream once.
+// unchecked implements [export.SubjectExport.Unchecked]. It makes each connection offer a former
+// capture stream once, in case the hub has lost some of its messages.
 func (x *exporter) unchecked(uid [16]byte) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -96,7 +97,8 @@ func (x *exporter) begin(src export.Source) export.State {
 	return export.Begin(src.UID(), have)
 }
 
-// take records the export's location, and logs new overlaps.
+// take records which stream holds the export's messages, and logs streams that newly overlap its
+// subjects.
 func (x *exporter) take(found *export.Location) {
 	x.mu.Lock()
 	news := !slices.Equal(x.found.Overlaps, found.Overlaps)

@@ -24,9 +24,9 @@ type exporter struct {
 
 	saveMu sync.Mutex // orders writes of the state
 	holdMu sync.Mutex // orders updates of the stream's hold
-	// busy is a lock that is held during a run and while the state is loaded. It is a channel
-	// because a run lasts for days, and a simulated clock stops while a goroutine waits for a
-	// mutex.
+	// busy is a lock that is held while the export is offered or sending, and while the state is
+	// loaded. It is a channel because sending may last for days, and the tests' simulated clock
+	// stops while a goroutine waits for a mutex.
 	busy chan struct{}
 
 	mu          sync.Mutex
@@ -34,13 +34,14 @@ type exporter struct {
 	found       export.Location // set for an export by subject
 	held        holdState
 	state       export.State
-	loaded      bool // state belongs to src
+	loaded      bool // state has been loaded for the stream src
 	dirty       bool // state has to be saved
-	savedLazily bool // state was written lazily after its last durable save
-	// checked has the former streams that this connection has drained; nil without a connection.
+	savedLazily bool // state was written without a sync after its last durable save
+	// checked holds the UIDs of the export's former streams that were sent completely on this
+	// connection; nil without a connection.
 	checked map[[16]byte]bool
-	// need counts the states that must be durable before anything is sent under them. safe counts
-	// those that are.
+	// need counts the changes of state that must be durable before more is sent, and safe counts
+	// those that are. Sending may start when safe reaches need.
 	need, safe uint64
 	win        *replay.Window
 	active     bool
@@ -89,7 +90,7 @@ func (x *exporter) load() (export.Source, error) {
 	}
 	if !ok {
 		x.mu.Lock()
-		x.src, x.loaded, x.failing = nil, false, false // without a stream there is no offer, whose acceptance would clear the error
+		x.src, x.loaded, x.failing = nil, false, false // clear the failure here: without a stream, no accepted offer would ever clear it
 		x.mu.Unlock()
 		return nil, nil
 	}
@@ -113,7 +114,7 @@ func (x *exporter) load() (export.Source, error) {
 		st = x.begin(src)
 	}
 	if st.Only = x.only(); st.Only != nil {
-		st.MultiHub = true // the stream may have other exports, so its runs may refer to another hub stream
+		st.MultiHub = true // other exports may share the stream, so its history of incarnations may refer to another hub stream
 	}
 	adopted := !st.RunsRecorded
 	if err := export.Adopt(&st, src); err != nil {
@@ -246,7 +247,7 @@ func (x *exporter) drive(s *outbound) error {
 	x.checked = map[[16]byte]bool{}
 	x.mu.Unlock()
 	defer func() {
-		// A refusal on this connection may not apply to the next one.
+		// Clear the failure when the connection ends: the next connection may not be refused.
 		x.mu.Lock()
 		x.failing, x.checked = false, nil
 		x.mu.Unlock()
@@ -290,7 +291,7 @@ func (x *exporter) drive(s *outbound) error {
 			clear(x.logLimiter)
 			x.mu.Unlock()
 		}
-		if frame.CodeOf(err) == frame.CodeMoved { // routine in a cluster
+		if frame.CodeOf(err) == frame.CodeMoved { // a move to another node is routine in a cluster: retry soon, and log nothing
 			backoff = x.sender.opts.RetryMin / 100
 		} else {
 			x.fail(err)
@@ -318,7 +319,7 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	if errors.As(err, &fe) {
 		switch fe.Code {
 		case frame.CodeOrder, frame.CodeDiverged, frame.CodeStale, frame.CodeNone:
-			// A new offer fetches the hub's position, which fixes these.
+			// Retry soon: a new offer fetches the hub's position, which resolves these errors.
 			least = t.RetryMin / 100
 		}
 		least = max(least, time.Duration(fe.RetryAfter)*time.Second)
@@ -330,8 +331,9 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	return max(least, min(2*last, t.RetryMax))
 }
 
-// checkAnnotation refuses a prefix or origin that the hub would ignore. Other offers are sent with
-// the hello. These wait for the welcome, which lists the hub's features.
+// checkAnnotation returns an error if the export has a prefix or origin that the hub would ignore.
+// Such an export must wait for the hub's welcome, which lists its features. Other exports are
+// offered right after the hello.
 func (x *exporter) checkAnnotation(s *outbound) error {
 	if x.conf.Prefix == "" && !x.conf.Origin {
 		return nil
@@ -347,8 +349,8 @@ func (x *exporter) checkAnnotation(s *outbound) error {
 	return nil
 }
 
-// offerOnce makes one offer and sends messages until the run ends. It reports whether the hub
-// acknowledged anything.
+// offerOnce offers the export to the hub once, and sends messages until that attempt ends. It
+// reports whether the hub acknowledged anything.
 func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err error) {
 	if err := x.checkAnnotation(s); err != nil {
 		return false, err
@@ -417,7 +419,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	switch {
 	case d.Action == export.Renew:
 		level = slog.LevelWarn
-	case told: // it may fail again at once
+	case told: // a failure was logged, and the export may fail again at once, so do not flood the log
 		level = slog.LevelDebug
 	}
 	x.sender.log.Log(context.Background(), level, "export resumes", "stream", x.conf.String(), "to", x.conf.To, "how", d.Action.String(),

@@ -10,10 +10,11 @@ import (
 	"petiole/sync/export"
 )
 
-// A stream with a hold may remove only the messages that the hub has. The exporter updates the
+// A hold makes a stream keep an export's messages until the hub has them. The exporter advances the
 // hold's position with one log record for many messages (export.Holder).
 
-// holds returns the initial holds of the exports that name a stream.
+// holds returns the holds with which a stream must start: one for each export that names it, so
+// that it keeps that export's unsent messages.
 func (s *Sender) holds(account, stream string) (list []export.Hold) {
 	for _, x := range s.exports {
 		if x.conf.Stream != stream || cmp.Or(x.conf.Account, accounts.Global) != account {
@@ -25,22 +26,22 @@ func (s *Sender) holds(account, stream string) (list []export.Hold) {
 	return list
 }
 
-// holdState is the hold that an exporter last set on its stream.
+// holdState records what an exporter last told its stream about the messages to keep for the hub.
 type holdState struct {
 	holder export.Holder // nil: the stream needs no hold
 	hold   export.Hold   // the last hold sent
 	at     time.Time     // when it was sent
 	later  bool          // a timer for the next update is running
-	lazy   bool          // the stream may not have applied hold yet
+	lazy   bool          // the last update was sent without waiting, so the stream may not have applied it yet
 }
 
-// minConfirm is the number of acknowledged messages that justifies an immediate hold update. For
-// fewer, the update waits up to twice RetryMin, because each update is a write to a disk that may
-// be cheap flash.
+// minConfirm is the number of newly acknowledged messages at which the exporter tells the stream at
+// once that it may remove them. For fewer, it waits up to twice RetryMin, because each update is a
+// write to a disk that may be cheap flash.
 const minConfirm = 64
 
-// mayWait reports whether advancing the hold to through can be deferred. It cannot if the stream
-// refuses messages when it is full.
+// mayWait reports whether telling the stream that the hub has its messages up to through can be
+// deferred. It cannot if the stream refuses new messages when it is full.
 func (h *holdState) mayWait(through uint64, now time.Time, most time.Duration) bool {
 	return through > h.hold.Through && through-h.hold.Through < minConfirm && now.Sub(h.at) < most &&
 		!h.holder.Refuses(h.hold.Rules&command.HoldLimits != 0)
@@ -62,7 +63,7 @@ func (x *exporter) hold(src export.Source) error {
 	want.Through = through
 	have := h.Holds()
 	i := slices.IndexFunc(have, func(o export.Hold) bool { return o.To == want.To })
-	if i >= 0 { // keep the stream's position, which was durable at the hub
+	if i >= 0 { // keep the position that the stream has recorded: a hub had stored everything up to it
 		want.Through = have[i].Through
 	}
 	if outdated(have, &want, needed) {
@@ -89,8 +90,8 @@ func outdated(have []export.Hold, want *export.Hold, needed bool) bool {
 	return needed
 }
 
-// holdNamed brings the hold of an export by name up to date before the exporter runs.
-// [export.Settle] does that for exports by subject.
+// holdNamed makes a stream that is exported by name keep unsent messages as the current
+// configuration says, before the exporter runs. [export.Settle] does that for exports by subject.
 func (x *exporter) holdNamed() {
 	c, bySubject := x.conf.BySubject()
 	if bySubject {
@@ -106,14 +107,14 @@ func (x *exporter) holdNamed() {
 	}
 	x.busy <- struct{}{}
 	defer func() { <-x.busy }()
-	if _, err := x.load(); err != nil { // follow tries again
+	if _, err := x.load(); err != nil { // exporter.follow retries the load later
 		x.fail(err)
 	}
 }
 
 // leave ends the export of a drained stream. New messages are in another stream.
 func (x *exporter) leave(src export.Source, through uint64) error {
-	if err := x.save(false); err != nil { // the stream may be offered again
+	if err := x.save(false); err != nil { // save the position, because the stream may be offered to a hub again later
 		return err
 	}
 	x.holdMu.Lock()
@@ -136,14 +137,16 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 	return h.Hold(&last)
 }
 
-// confirm passes the hub's position to the stream's hold.
+// confirm tells the stream how far the hub has its messages, so that it need not keep them any
+// longer.
 func (x *exporter) confirm() error { return x.updateHold(false) }
 
-// confirmAll updates all holds at once, because room is short or the link ends.
+// confirmAll tells all exported streams at once how far the hub has their messages, so that they
+// can free space. It is called when room is short or the link ends.
 func (s *Sender) confirmAll() {
 	for _, x := range s.exports {
 		if err := x.updateHold(true); err != nil {
-			s.saveSoon() // the saver tries again, and reports it
+			s.saveSoon() // the saving goroutine retries the update, and reports a failure
 		}
 	}
 }
@@ -196,7 +199,8 @@ func (x *exporter) updateHold(urgent bool) error {
 // A work queue keeps its messages for a consumer that may come later, also after their delivery.
 // An operator who meant it as an outbox would see it grow without a hint.
 
-// adviseFrom is the number of delivered messages from which such a queue gets advice.
+// adviseFrom is the number of delivered messages in a work queue without consumers at which the
+// edge advises setting outbox.
 const adviseFrom = 20
 
 const outboxAdvice = "this work queue has no consumer, so it keeps the messages that the hub has; " +

@@ -12,7 +12,8 @@ import (
 	"petiole/sync/replay"
 )
 
-// intake is the hub's state for one offer, until the offer's lane ends.
+// intake is the hub's state for one export that an edge has offered. It lasts until the lane that
+// carries the export's batches ends.
 type intake struct {
 	c      *Receiver
 	o      frame.Offer
@@ -56,7 +57,7 @@ func (in *intake) logLost(now time.Time) {
 	}
 }
 
-// fail ends the intake, and sends the error to the edge unless its code is CodeNone.
+// fail stops receiving the export, and sends the error to the edge unless its code is CodeNone.
 func (in *intake) fail(fe *frame.Error) {
 	in.mu.Lock()
 	first := in.failed == nil
@@ -216,7 +217,8 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 	}
 }
 
-// settled records the result of a batch, and acknowledges it or stops the intake.
+// settled is called when the hub's stream has stored a batch or failed to. It acknowledges the
+// batch, or stops receiving the export.
 func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 	in.mu.Lock()
 	failed, leftOut := in.failed != nil, uint64(0)
@@ -267,14 +269,14 @@ func rejected(b *frame.Batch, before, after *frame.Position) uint64 {
 	return after.Gaps - min(after.Gaps, expected)
 }
 
-// stop ends the intake because its target takes no more. It logs the reason and sends it to the
-// edge.
+// stop ends the export because the hub's stream takes no more batches. It logs the reason and sends
+// it to the edge.
 func (in *intake) stop(err error) {
 	if in.ctx.Err() != nil {
 		return
 	}
 	fe := *frame.ErrorOf(err, frame.CodeInternal)
-	if fe.Code == frame.CodeMoved { // routine in a cluster
+	if fe.Code == frame.CodeMoved { // a move to another node is routine in a cluster
 		in.mu.Lock()
 		fe = in.c.compatible(fe, in.progress)
 		in.mu.Unlock()

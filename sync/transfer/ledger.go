@@ -28,7 +28,8 @@ func (x *exporter) followLedger(src export.Source) {
 	x.ledger.Follow(src, x.stream(), through)
 }
 
-// Ledgers returns the number of exports, with the retired ones.
+// Ledgers returns the number of exports, including those that were removed from the configuration
+// but are still reported.
 func (s *Sender) Ledgers() int { return len(s.ledgers.Rows()) }
 
 // UpdateLedgers compares the ledgers with the streams, and stores those that have changed.
@@ -46,7 +47,8 @@ func (s *Sender) saveLedgers(now time.Time) {
 	}
 }
 
-// Status describes the configured exports, and then the retired ones.
+// Status describes the configured exports, and then those that were removed from the configuration
+// but are still reported.
 func (s *Sender) Status(now time.Time) []ExportStatus {
 	s.ledgers.Update(now)
 	rows := s.ledgers.Rows()
@@ -83,7 +85,8 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	}
 }
 
-// Settled reports whether a retired export has nothing left to show.
+// Settled reports whether an export that was removed from the configuration has nothing left to
+// report.
 func (s *ExportStatus) Settled(now time.Time) bool {
 	return s.Retired && s.Ledger.Waiting == 0 && !s.Ledger.Recent(now)
 }

@@ -70,8 +70,8 @@ func (s *outbound) onAck(content []byte) error {
 	return err
 }
 
-// offer assigns a run's ID and queues its offer under one lock, because the hub requires ascending
-// IDs.
+// offer assigns the offer's ID and queues its frame under one lock, because the hub requires
+// ascending IDs.
 func (s *outbound) offer(r *run, o frame.Offer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

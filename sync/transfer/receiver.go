@@ -154,7 +154,7 @@ func (c *Receiver) offer(content []byte) error {
 	}
 	c.mu.Lock()
 	var older []*intake
-	others := 0 // offers of other exports; an earlier run of this export may still be ending
+	others := 0 // counts the offers of other exports only: an earlier offer of this export may still be ending
 	for _, x := range c.offers {
 		if x.o.To == o.To && x.o.UID == o.UID {
 			older = append(older, x)
@@ -184,8 +184,8 @@ func (c *Receiver) offer(content []byte) error {
 		return nil
 	}
 	c.s.Go(func() error {
-		// End earlier runs of this export first. Their batches in flight would make the position in
-		// the response stale.
+		// End earlier offers of this export first. Their batches in flight would make the position
+		// in the response stale.
 		for _, x := range older {
 			x.fail(&frame.Error{Code: frame.CodeNone, Offer: x.o.ID, Text: "offered anew"})
 			x.end()
@@ -252,8 +252,9 @@ func (c *Receiver) take(b *frame.Batch) error {
 	return nil
 }
 
-// compatible replaces CodeMoved for older edges. After CodeOrder they offer again at once, but
-// double their delay each time an offer makes no progress. CodeStorage has a fixed delay.
+// compatible replaces CodeMoved, which older edges do not know, with a code that makes them retry.
+// After CodeOrder they offer again at once, but double their delay each time an offer makes no
+// progress. After CodeStorage they wait for a fixed time.
 func (c *Receiver) compatible(fe frame.Error, progress bool) frame.Error {
 	switch {
 	case fe.Code != frame.CodeMoved || c.opts.KnowsNodes:
@@ -279,7 +280,7 @@ func (c *Receiver) sendAway() {
 type queuedPosition struct {
 	frame.Position
 	offer    uint32
-	complete bool // it must not go in its brief form
+	complete bool // send the full position with its counts, not the short acknowledgement
 }
 
 // acknowledge queues an acknowledgement, replacing an earlier one of the offer. complete says that
@@ -296,7 +297,8 @@ func (c *Receiver) acknowledge(offer uint32, p frame.Position, complete bool) {
 	c.s.Flush()
 }
 
-// appendAcks is the receiver's [session.Service.Pending].
+// appendAcks appends the queued acknowledgements as frames. The session calls it just before each
+// write; see [session.Service.Pending].
 func (c *Receiver) appendAcks(dst []byte) []byte {
 	c.ackMu.Lock()
 	defer c.ackMu.Unlock()

@@ -13,15 +13,16 @@ import (
 	"petiole/sync/replay"
 )
 
-// run is one offer of an export on a connection.
+// run is one attempt to send an export on a connection, from its offer until it fails or the
+// connection ends.
 type run struct {
 	x      *exporter
 	s      *outbound
 	id     uint32
 	accept chan frame.Accept
-	room   chan struct{} // signals an acknowledgement to send
-	acked  chan struct{} // signals an acknowledgement to encode
-	large  turn          // for messages larger than a frame
+	room   chan struct{} // wakes the goroutine in send when an acknowledgement arrives
+	acked  chan struct{} // wakes the goroutine in encode when an acknowledgement arrives
+	large  turn          // the permission to send messages larger than a frame
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
@@ -146,7 +147,8 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 	}
 }
 
-// noLinger is the backlog, in messages, from which batches are sent without lingering.
+// noLinger is the backlog, in messages, from which batches are sent at once, without waiting for
+// more messages.
 const noLinger = 256
 
 // linger waits for more messages if only a few are waiting from next on. It returns false if the
@@ -229,7 +231,7 @@ func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*exp
 	}
 }
 
-// brief handles an acknowledgement in its brief form.
+// brief handles an acknowledgement in its short form, which omits the hub's counts.
 func (r *run) brief(a frame.Ack) {
 	x := r.x
 	x.mu.Lock()
@@ -247,7 +249,8 @@ func (r *run) brief(a frame.Ack) {
 	r.ack(frame.Position{Through: point.Through, Chain: point.Chain}, nil)
 }
 
-// ack applies the hub's position. stored is the hub's message count, or nil for a brief position.
+// ack applies the hub's position. stored is the hub's message count, or nil if the acknowledgement
+// had the short form.
 func (r *run) ack(p frame.Position, stored *uint64) {
 	x := r.x
 	now := time.Now()

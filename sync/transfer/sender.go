@@ -26,7 +26,7 @@ type SenderOptions struct {
 	Exports            []Export
 	Sources            export.Sources
 	States             export.StateStore
-	Limiter            func() replay.Limiter // sizes the window of each run of an export
+	Limiter            func() replay.Limiter // returns the limit on bytes in flight, for each attempt to send an export
 	Linger             time.Duration         // how long a message waits for others to share its batch
 	NoCompression      bool
 	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal
@@ -42,7 +42,7 @@ type Sender struct {
 	unsaved atomic.Bool // the last attempt to save the ledgers failed
 
 	stop    func()        // undoes Start
-	saver   chan struct{} // wakes the saver
+	saver   chan struct{} // wakes the goroutine that saves the exports' states
 	closing atomic.Bool   // no further batch is sent
 	acked   chan struct{} // wakes Drain
 	advised sync.Map      // the exporters that have logged their advice
@@ -113,12 +113,12 @@ func (s *Sender) Close() error {
 	return errors.Join(errs...)
 }
 
-// SentAway records at each export why an isolated node ended the connection. The error remains
-// until a node accepts the export or its stream is deleted.
+// SentAway records, as each export's error, that a hub node ended the connection because it is cut
+// off from its cluster. The error remains until a node accepts the export or its stream is deleted.
 func (s *Sender) SentAway(reason error) {
 	for _, x := range s.exports {
 		x.mu.Lock()
-		if x.src != nil { // without a stream it offers nothing
+		if x.src != nil { // an export without a stream makes no offer, so nothing would clear the error
 			x.err, x.errTime, x.failing = reason.Error(), time.Now(), true
 		}
 		x.mu.Unlock()
@@ -205,7 +205,7 @@ func (s *Sender) save(ctx context.Context) {
 			}
 			quiet = true
 		}
-		s.saveLedgers(time.Now()) // before the streams release what the hub has
+		s.saveLedgers(time.Now()) // save the ledgers first, before the streams remove the messages that the hub has
 		for _, x := range s.exports {
 			if err := errors.Join(x.confirm(), x.saveLazy()); err != nil {
 				x.fail(err)
@@ -217,7 +217,7 @@ func (s *Sender) save(ctx context.Context) {
 	}
 }
 
-// saveSoon wakes the saver.
+// saveSoon wakes the goroutine that saves the exports' states.
 func (s *Sender) saveSoon() {
 	select {
 	case s.saver <- struct{}{}:

@@ -27,7 +27,7 @@ type ExportStatus struct {
 	Through     uint64   `json:"through"`     // hub holds everything up to here
 	Incarnation uint64   `json:"incarnation"` // 0: not started
 	Base        uint64   `json:"base"`
-	Regressions uint64   `json:"regressions"` // new incarnations after a lost tail
+	Regressions uint64   `json:"regressions"` // number of times that the stream diverged from the hub, because it lost its newest messages or was restored
 	LagMsgs     uint64   `json:"lag_msgs"`    // messages that wait for the hub
 	// LagBytes estimates their bytes from the stream's average message.
 	LagBytes uint64 `json:"lag_bytes"`
@@ -165,7 +165,7 @@ func (c *Receiver) Describe(now time.Time, e *fleet.Edge) {
 func (in *intake) describe(now time.Time, e *fleet.Edge) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.failed != nil && (in.failed.Code == frame.CodeNone || in.failed.Code == frame.CodeMoved) { // the edge offers it again
+	if in.failed != nil && (in.failed.Code == frame.CodeNone || in.failed.Code == frame.CodeMoved) { // this is no failure to show: the edge offers the export again
 		return
 	}
 	stream, to := in.names()

@@ -58,7 +58,7 @@ func (c *conn) Close(reason *frame.Error) {
 	const maxReason = 600 // it has to fit into one packet
 	c.CloseWithError(quicgo.ApplicationErrorCode(reason.Code), display.Shorten(reason.Text, maxReason))
 	if c.transport != nil {
-		_ = closeTransport(c.transport) // the connection has ended either way
+		_ = closeTransport(c.transport) // ignore the error: the connection has ended either way
 	}
 }
 

@@ -103,8 +103,8 @@ func TestGarbageOnThePort(t *testing.T) {
 	}
 }
 
-// From the hub's first answer to the first message stored: two round trips
-// are the handshake and the hello, the batch is in the third.
+// TestResumeRoundTrips measures the time from the hub's first packet to the first stored message.
+// The handshake and the hello take two round trips, and the first batch travels in the third.
 func TestResumeRoundTrips(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		const rtt = 150 * time.Millisecond
@@ -155,7 +155,7 @@ func TestIdleLinkToRestartedHub(t *testing.T) {
 		addr := r.hub.Addr().String()
 		var log linktest.Log
 		timing := quick
-		timing.Idle = 5 * time.Second // the reset comes after half of it
+		timing.Idle = 5 * time.Second // the ping that draws the hub's reset is sent after half of this timeout
 		e := r.edge(t, r.url(), func(o *link.EdgeOptions) { o.Config.Timing, o.Log = timing, log.Logger() })
 		testwait.Until(t, "the link is up", func() bool { return e.Status().Connected })
 		time.Sleep(time.Second) // the link falls idle

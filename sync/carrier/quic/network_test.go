@@ -54,7 +54,7 @@ func newNetwork(t *testing.T) *network {
 	n := &network{queue: make(chan flight, 4096), delay: time.Millisecond, sent: map[string]traffic{}}
 	done := make(chan struct{})
 	t.Cleanup(func() {
-		time.Sleep(testwait.Patience) // the clock stops with the test, so sleepers have to end first
+		time.Sleep(testwait.Patience) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
 		close(done)
 	})
 	go func() {

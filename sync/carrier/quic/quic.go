@@ -94,7 +94,7 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = -1, carrier.MaxLanes
 	qc, err := t.Dial(ctx, net.UDPAddrFromAddrPort(addr), o.TLS, conf)
 	if err != nil {
-		_ = closeTransport(t) // the cause of the failed dial matters more
+		_ = closeTransport(t) // ignore this error: the cause of the failed dial matters more
 		return nil, translate(err)
 	}
 	c.buffers.Do(func() { logBuffers(c.Log, slog.LevelInfo, sock) })
@@ -108,7 +108,7 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 		return nil, fmt.Errorf("listen on %s: %w", addr, err)
 	}
 	purpose := "stateless reset"
-	if o.Node != "" { // otherwise one node could reset another's connections (RFC 9000, section 21.11)
+	if o.Node != "" { // each node needs its own key, or one node could reset another's connections (RFC 9000, section 21.11)
 		purpose += " " + o.Node
 	}
 	reset, err := o.Key(purpose)

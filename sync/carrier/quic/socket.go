@@ -51,7 +51,7 @@ func onFirstPacket(sock net.PacketConn, fn func() bool) net.PacketConn {
 // watchedSocket has both methods by which quic-go reads, depending on the system.
 type watchedSocket struct {
 	*net.UDPConn
-	batch *ipv4.PacketConn // serves IPv6, too
+	batch *ipv4.PacketConn // reads several packets at once; despite its package it works for IPv6 too
 	first func() bool
 }
 

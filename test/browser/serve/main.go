@@ -69,7 +69,8 @@ func handler() http.Handler {
 	return mux
 }
 
-// keeper accepts one fixed password, or a signature by any key.
+// keeper checks logins to the sample pages. It accepts one fixed password, or a signature by any
+// key.
 type keeper struct{}
 
 func (keeper) Ways() page.Ways { return page.Ways{Password: true, File: true} }

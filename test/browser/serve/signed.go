@@ -8,7 +8,8 @@ import (
 	"petiole/internal/page"
 )
 
-// signed reports whether the nonce is signed by the nkey that is shown.
+// signed reports whether the credentials hold a valid signature of the nonce by the nkey that they
+// name.
 func signed(c *page.Credentials) bool {
 	key, err := nkeys.FromPublicKey(c.NKey)
 	if err != nil {

@@ -37,7 +37,8 @@ type Spec struct {
 	Stdout, Stderr io.Writer
 }
 
-// stageVar is the environment variable that selects a child process's stage.
+// stageVar is the environment variable that tells a child process which step of entering the
+// sandbox it performs.
 const stageVar = "PETIOLE_SANDBOX_STAGE"
 
 const (

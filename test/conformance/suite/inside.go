@@ -31,7 +31,7 @@ const (
 	Pass  Outcome = "pass"
 	Fail  Outcome = "fail"
 	Skip  Outcome = "skip"
-	Flaky Outcome = "flaky" // only in a baseline: passed at times
+	Flaky Outcome = "flaky" // only in a baseline: the test passed in some runs and failed in others
 )
 
 // Result is the outcome of one test, with what it printed if it failed.
@@ -42,7 +42,7 @@ type Result struct {
 	Output      string
 }
 
-// Results are those of a run.
+// Results holds the outcomes of all tests of one run.
 type Results []Result
 
 // Inside is what runs in the sandbox; see sandbox.Main.

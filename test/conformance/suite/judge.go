@@ -57,7 +57,8 @@ func (b Baseline) Merge(suite string, r Results) {
 	}
 }
 
-// Later lists the tests that need a missing feature, with the reason for each.
+// Later holds the contents of later.txt: the tests that need a feature that Petiole lacks, with the
+// reason for each.
 type Later map[string]string
 
 // ReadLater reads later.txt: a test and its reason on each line.

@@ -29,8 +29,8 @@ type part struct {
 	files *regexp.Regexp // selects the package's files
 }
 
-// suites are the suites by name. The package test holds core and, for the older
-// of the two JetStream interfaces, half of jetstream.
+// suites lists the parts of each suite, by name. The nats.go package "test" holds the suite core,
+// and the tests of the older JetStream API, which belong to the suite jetstream.
 var suites = map[string][]part{
 	"core":      {{"test", regexp.MustCompile(`^(auth|basic|cluster|conn|context|drain|enc|gob|headers|json|nats|nats_iter|netchan|protobuf|reconnect|sub|ws)_test\.go$`)}},
 	"micro":     {{"micro/test", regexp.MustCompile(``)}},
@@ -46,7 +46,7 @@ type Options struct {
 	Nodes    int // see [tester.Options]
 	Suites   []string
 	Run      *regexp.Regexp // tests, "test/TestName"; nil for all
-	Parallel int            // tests at a time; those that fail are tried again alone
+	Parallel int            // number of tests that run at once; those that fail are tried again alone
 	Bin      string         // cache directory for built suites and nats-server; empty: build each time
 	Verbose  bool           // print what failing tests print
 	Keep     bool           // leave the working directory

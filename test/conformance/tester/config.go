@@ -12,15 +12,15 @@ import (
 	"github.com/synadia-io/orbit.go/ntf-client/api"
 )
 
-// slots lists the parts of a configuration that a request may fill. Those with true get their own
-// port.
+// slots lists the configuration blocks for which a request may supply text. The value is true if
+// the block needs a port of its own.
 var slots = map[string]bool{
 	"accounts": false, "system_account": false, "authorization": false, "tls": false,
 	"websocket": true, "mqtt": true, "leafnode": true, "jetstream": false, "top": false,
 }
 
-// scope is what the templates of a request can refer to. The names are the
-// protocol's.
+// scope holds the values that a request's configuration templates can use. The field names are
+// fixed by the tester protocol.
 type scope struct {
 	ServerName, ShortID, InstanceID string
 	ServerIndex                     int
@@ -40,7 +40,8 @@ type scope struct {
 
 	Description, Kind string
 	Ports             map[string]int
-	// Snippets are paths, relative to the configuration file, by slot.
+	// Snippets maps the name of a configuration block to the file with its text, relative to the
+	// configuration file.
 	Snippets   map[string]string
 	TLSInclude string
 	TLS        *tlsFiles
@@ -110,7 +111,7 @@ func (s *server) write(snippets map[string]string, text string) error {
 	}
 	put := func(name string, text []byte) (string, error) {
 		path := filepath.Join("snippets", name+".conf")
-		// An empty file would not be a configuration.
+		// Begin with a comment line, because an empty file is not a valid configuration.
 		return path, os.WriteFile(filepath.Join(s.dir, path), append([]byte("# "+name+"\n"), text...), 0o600)
 	}
 	for name, body := range snippets {

@@ -117,7 +117,7 @@ func (s *server) start() error {
 	}
 	s.cmd, s.gone = cmd, make(chan struct{})
 	go func(gone chan struct{}) {
-		// Its log says how it ended.
+		// Ignore the error: the server's log says how it ended.
 		_ = cmd.Wait()
 		close(gone)
 	}(s.gone)
@@ -141,7 +141,8 @@ func (s *server) start() error {
 	}
 }
 
-// leaderLines are what the logs say when a node knows its meta leader: nats-server's, ours.
+// leaderLines are the log texts with which nats-server or Petiole reports that a node knows its
+// meta leader.
 var leaderLines = []string{"new metadata leader", "new JetStream cluster metadata leader", "has a new meta leader"}
 
 // await returns when the log has one of the lines.
@@ -167,7 +168,7 @@ func (s *server) logged() (string, error) {
 	return all.String(), nil
 }
 
-// said returns the end of that output.
+// said returns the last part of what the server's process has written.
 func (s *server) said() string {
 	text, err := s.logged()
 	if err != nil {

@@ -31,7 +31,7 @@ import (
 // Kind is what program the servers are.
 type Kind string
 
-// The kinds. Hub and Edge share their configuration.
+// The programs that the tester can start. Hub and Edge take the same configuration.
 const (
 	Edge       Kind = "edge"
 	Hub        Kind = "hub"
@@ -44,8 +44,9 @@ type Options struct {
 	Binary string // the program's path
 	Dir    string // must exist; Close removes what is created in it
 	Log    *slog.Logger
-	// Nodes, above 1, makes a single server the only visible node of a cluster of that size,
-	// unless its test brings a whole configuration.
+	// Nodes, if above 1, makes the tester start a cluster of that size when a test asks for a
+	// single server. The test sees only one of its nodes. This does not apply if the test supplies
+	// a whole configuration.
 	Nodes int
 }
 
@@ -70,7 +71,7 @@ type instance struct {
 	created               time.Time
 	tls                   *certificates
 	servers               []*server
-	hidden                []*server // see Options.Nodes
+	hidden                []*server // the other nodes of the cluster, which the test does not see; see Options.Nodes
 }
 
 // Start starts a tester.
@@ -181,7 +182,7 @@ func (t *Tester) serve(req micro.Request, handle func([]byte) (any, error)) {
 			if errors.As(err, &f) {
 				code = f.code
 			}
-			// The text travels in a header.
+			// Collapse line breaks, because the error's text is sent in a header.
 			err = req.Error(code, strings.Join(strings.Fields(err.Error()), " "), nil)
 		}
 		if err != nil {

@@ -22,7 +22,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// Statuses that the README documents.
+// The exit statuses that the README documents.
 const (
 	exitUsage       = 64
 	exitUnavailable = 69
@@ -87,8 +87,8 @@ func clientNoise(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// clientProtocol sends lines that break a rule each; the edge has to answer
-// with -ERR, or to hang up.
+// clientProtocol sends lines that each break one rule of the NATS protocol. The edge has to answer
+// with -ERR, or close the connection.
 func clientProtocol(_ context.Context, b *bench) error {
 	long := strings.Repeat("x", 1<<20)
 	for _, lines := range []string{
@@ -287,7 +287,7 @@ func refusedUplink(b *bench, name, config string, want ...string) error {
 		if err := waitLog(p, want...); err != nil {
 			return err
 		}
-		return rig.WaitReady(p, addr, rig.StartTimeout) // still serving
+		return rig.WaitReady(p, addr, rig.StartTimeout) // the edge must still serve clients
 	})
 }
 
@@ -389,10 +389,10 @@ func storeUnwritable(ctx context.Context, b *bench) error {
 		return err
 	}
 	var as *syscall.Credential
-	if os.Geteuid() == 0 { // root may write everywhere
+	if os.Geteuid() == 0 { // root may write anywhere, so the edge has to run as another user
 		const nobody = 65534
 		as = &syscall.Credential{Uid: nobody, Gid: nobody}
-		// The other user may lack access to the binary's directory.
+		// Copy the binary, because the other user may lack access to its directory.
 		program, err := os.ReadFile(b.site.Programs.Edge)
 		if err != nil {
 			return err

@@ -31,8 +31,8 @@ func (l latency) best() time.Duration { return l[0] }
 
 func (l latency) String() string { return fmt.Sprintf("%v (median round %v)", l[0], l[len(l)/2]) }
 
-// measure sends requests until patience is over, or from the third round on
-// until the best round is within enough.
+// measure samples request latency in rounds, for at most patience. From the third round on it stops
+// as soon as the best round's 99th percentile is at most enough.
 func measure(nc *nats.Conn, subject string, enough, patience time.Duration) (latency, error) {
 	const requests = 500
 	var rounds latency
@@ -66,7 +66,7 @@ type slowly struct {
 func hold(ctx context.Context, addr string, how slowly, open *atomic.Int64) {
 	for ctx.Err() == nil {
 		holdOne(ctx, addr, how, open)
-		select { // not a flood of connections: that is another check
+		select { // pause before reconnecting: this check is about stalled connections, not a flood of them
 		case <-ctx.Done():
 		case <-time.After(time.Duration(rand.Int64N(int64(time.Second)))):
 		}
@@ -125,7 +125,7 @@ type recorder struct {
 func (r *recorder) Write(b []byte) (int, error) { return r.Buffer.Write(b) }
 func (r *recorder) Read([]byte) (int, error)    { return 0, io.EOF }
 
-// clientHello is how a TLS connection begins.
+// clientHello returns the first bytes that a TLS client sends.
 func clientHello() string {
 	var r recorder
 	_ = tls.Client(&r, &tls.Config{ServerName: "edge.example"}).Handshake() // ends with EOF
@@ -330,8 +330,8 @@ func clientFloods(ctx context.Context, b *bench) error {
 	return errors.Join(err, usageErr)
 }
 
-// slowReaders has subscribers that read nothing beside one that does. The edge
-// may keep max_pending for each of them, then it has to cut them off.
+// slowReaders runs subscribers that read nothing beside one that reads. The edge may buffer
+// max_pending bytes for each stalled subscriber, and must then disconnect it.
 func slowReaders(ctx context.Context, b *bench) error {
 	const slow, pending, total, size = 8, 8 << 20, 256 << 20, 4 << 10
 	const mostAnon = slow*pending + 48<<20

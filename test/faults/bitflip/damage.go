@@ -30,7 +30,7 @@ const (
 // extent is the byte range of a message in a file, including its subject, header and checksums.
 type extent struct {
 	from, to int64
-	msg      *expected // nil for one that was removed
+	msg      *expected // nil if the message was removed from its stream
 }
 
 // unit is a byte range that is read as a whole: a batch of the log, or a database page with its
@@ -47,7 +47,8 @@ type file struct {
 	units   []unit   // sorted by from
 }
 
-// place is a part of a file that has a class.
+// place is a byte range of a file that belongs to one damage class, such as a log header or a leaf
+// page.
 type place struct {
 	file     *file
 	from, to int64
@@ -93,7 +94,7 @@ func (t *template) survey() error {
 		}
 		return nil
 	})
-	if t.name == "stopped" { // otherwise the log can recreate the streams
+	if t.name == "stopped" { // only for a cleanly stopped store: after a kill the log can recreate the streams that an old meta.db lacks
 		t.add(older, t.files["meta.db"], 0, 1)
 	}
 	return err
@@ -101,7 +102,7 @@ func (t *template) survey() error {
 
 func (t *template) add(class string, f *file, from, to int64) {
 	if class == "LOCK" && to == 0 {
-		to = 1 // an empty file can be written to
+		to = 1 // the lock file is empty, but damage can still write to it
 	}
 	if to > from {
 		t.places[class] = append(t.places[class], place{f, from, to})
@@ -232,9 +233,9 @@ func (d *damage) String() string {
 // copy lists only one stream. The others must lose no data.
 const older = "meta.db older"
 
-// choose draws a damage: first its class, so that rare classes get their share, then a place. If
-// turn is not negative, it selects the classes in rotation. choose returns nil if the store has no
-// place of that class.
+// choose picks a random damage. It picks the class (the kind of file structure to hit) first, so
+// that rare classes get their share, and then a byte range of that class. If turn is not negative,
+// it selects the classes in rotation. choose returns nil if the store has no range of that class.
 func (t *template) choose(r *rand.Rand, classes []string, turn int) *damage {
 	class := classes[r.IntN(len(classes))]
 	if turn >= 0 {

@@ -351,7 +351,7 @@ func (j *judge) checkStream(ctx context.Context, js jetstream.JetStream, t *stre
 	if ack.Sequence != state.LastSeq+1 {
 		j.fail("%s: a message published got sequence %d after %d", name, ack.Sequence, state.LastSeq)
 	}
-	if name == values { // one message a subject
+	if name == values { // this stream keeps one message per subject
 		clear(j.published[name])
 	}
 	if j.published[name] == nil {

@@ -15,8 +15,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// answerTimeout is how long a pull may be without an answer before its consumer
-// is taken for gone.
+// answerTimeout is how long a pull request may stay unanswered before its consumer is assumed to be
+// deleted.
 const answerTimeout = 15 * time.Second
 
 // errGone says that a consumer is not there any more.

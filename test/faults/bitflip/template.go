@@ -22,7 +22,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// The streams of a template store.
+// The streams in the prepared stores, whose copies get damaged.
 const (
 	packed   = "PACKED"   // small messages, some removed
 	large    = "LARGE"    // messages of 5 to 150 KiB
@@ -53,14 +53,15 @@ type streamTemplate struct {
 	consumers map[string]uint64
 }
 
-// template is a store as a stopped edge leaves it.
+// template is a prepared store, as a stopped or killed edge left it. Each case damages a copy of
+// it.
 type template struct {
 	name    string // "stopped" or "killed"
 	dir     string
 	older   string // a copy of meta.db from when only one stream existed
 	streams map[string]*streamTemplate
 	files   map[string]*file
-	places  map[string][]place // by class
+	places  map[string][]place // the byte ranges that can be damaged, by damage class
 }
 
 func (t *template) total() (n int) {
@@ -70,7 +71,8 @@ func (t *template) total() (n int) {
 	return n
 }
 
-// marker names a message inside its data, so that it is found again in files.
+// marker returns a text that is put into a message's data, so that the message can be located in
+// the store's files.
 func marker(stream string, n int) string { return fmt.Sprintf("<<%s/%08d>>", stream, n) }
 
 var markers = regexp.MustCompile(`<<([A-Z]+)/([0-9]{8})>>`)
@@ -112,8 +114,8 @@ func makeTemplates(ctx context.Context, dir string, programs rig.Programs) (ts [
 	if err := site.WaitHub(ctx, exported, uint64(len(streams[exported].messages))); err != nil {
 		return nil, "", err
 	}
-	// After an idle second the log marks its end as synced, and positions are saved. Before that,
-	// damage looks like a torn write.
+	// Wait before copying the store. After an idle second the log marks its end as synced, and
+	// positions are saved. Before that, damage would look like a torn write.
 	if err := idle(ctx, 2500*time.Millisecond); err != nil {
 		return nil, "", err
 	}

@@ -13,7 +13,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// backlog drains an edge into the cluster, and kills the stream's leader three times meanwhile.
+// backlog lets an edge send a backlog of messages to the cluster, and kills the stream's leader
+// three times meanwhile.
 func (o *options) backlog(ctx context.Context, c *rig.Cluster) error {
 	site := &rig.Site{Dir: c.Dir, Programs: o.programs, Exports: []rig.Export{{Stream: ledgerStream, To: ledgerStream}}}
 	defer site.Close()
@@ -32,7 +33,7 @@ func (o *options) backlog(ctx context.Context, c *rig.Cluster) error {
 	var have uint64
 	var dead []*rig.Node
 	for kill := range 3 {
-		// The edge has to go on while the last leader is still dead.
+		// The edge must resume sending while the previously killed leader is still down.
 		if have, err = arrived(ctx, c, min(max(have+1, uint64(kill*o.rows/4)), uint64(o.rows))); err != nil {
 			return err
 		}
@@ -84,7 +85,7 @@ func (o *options) fill(ctx context.Context, site *rig.Site) (*rig.Ledger, error)
 		return nil, err
 	}
 	for i := range samples {
-		samples[i].Header = nil // message ids would hide a doubled message
+		samples[i].Header = nil // remove the message IDs, because deduplication would hide a message sent twice
 	}
 	l := rig.Load{URL: site.EdgeURL(), Prefix: "rows.", Window: 1000, Ledger: rig.NewLedger(), Rows: rig.NewFinite(rig.Repeat(samples, o.rows))}
 	return l.Ledger, l.Run(ctx)

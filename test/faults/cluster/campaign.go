@@ -16,13 +16,13 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// faultsPerRound is how many faults one cluster lives through. An interrupted run loses only the
-// counts of its last round.
+// faultsPerRound is the number of faults injected into one cluster before a new one is started. An
+// interrupted run loses only the counts of its last cluster.
 const faultsPerRound = 25
 
 // nemesis is a kind of fault. strike causes the fault and then ends it.
 type nemesis struct {
-	disks, network bool // each node needs its own
+	disks, network bool // whether the fault needs a separate disk, or a separate network namespace, for each node
 	strike         func(*round, context.Context) error
 }
 
@@ -50,7 +50,8 @@ type counts struct {
 	Time                                    time.Duration
 }
 
-// campaign runs rounds until the faults are used up.
+// campaign injects the requested number of faults of one kind, starting a new cluster for each
+// round.
 func (o *options) campaign(ctx context.Context, name string) error {
 	tally, err := readTally(o.tally)
 	if err != nil {
@@ -120,7 +121,8 @@ func (r *round) run(ctx context.Context, n nemesis, faults int, sum *counts) (er
 	}
 	sum.Faults += faults
 	sum.Time += time.Since(begun)
-	// A deposed leader that still runs may deliver a message again.
+	// Allow repeated deliveries after network faults: a deposed leader that still runs may deliver
+	// a message again.
 	if err := r.load.check(ctx, n.network, sum); err != nil {
 		return err
 	}
@@ -168,7 +170,8 @@ func (r *round) progress(ctx context.Context) error {
 	return err
 }
 
-// acknowledged waits for more acknowledgements than can be on their way.
+// acknowledged waits for more acknowledgements than could have been in flight, which proves that
+// the cluster accepts new publishes.
 func (r *round) acknowledged(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
 	defer cancel()
@@ -180,7 +183,7 @@ func (r *round) note(format string, args ...any) {
 	r.story = append(r.story, time.Now().UTC().Format("15:04:05.000 ")+fmt.Sprintf(format, args...))
 }
 
-// victim picks a node, mostly a leader.
+// victim picks the node for the next fault, usually a leader.
 func (r *round) victim(ctx context.Context) (*rig.Node, error) {
 	switch r.rand.IntN(4) {
 	case 0:

@@ -15,7 +15,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// kill kills a node. It starts again at once, or after the others have gone on.
+// kill kills a node, and restarts it either at once or after the other nodes have made progress.
 func (r *round) kill(ctx context.Context) error {
 	n, err := r.victim(ctx)
 	if err != nil {
@@ -79,7 +79,7 @@ func (r *round) damage(ctx context.Context) error {
 	} else {
 		r.note("kill %s", n.Name)
 		r.load.rest(func() {
-			pause(ctx, 2*time.Second) // damage to a younger batch looks like a torn write
+			pause(ctx, 2*time.Second) // wait, because damage to a log batch that was just written looks like a torn write
 			n.Kill()
 		})
 	}
@@ -106,7 +106,7 @@ func (r *round) harm(store string) error {
 		return os.RemoveAll(store)
 	}
 	var paths []string
-	used := map[string][]byte{} // logs end in zeros, where damage means nothing
+	used := map[string][]byte{} // logs end in unused zeros, where damage would have no effect
 	if err := filepath.WalkDir(store, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
@@ -140,7 +140,8 @@ func (r *round) harm(store string) error {
 	return errors.Join(err, f.Close())
 }
 
-// partition cuts a node off in some way, for up to eight seconds. The others have to go on.
+// partition cuts a node off in a random way, for up to eight seconds. The other nodes must keep
+// working.
 func (r *round) partition(ctx context.Context) error {
 	n, err := r.victim(ctx)
 	if err != nil {

@@ -148,8 +148,8 @@ func (s *side) workAlone(ctx context.Context, round int) error {
 	return s.use(ctx, s, round)
 }
 
-// reachFar uses the other cluster, and checks that the local one still serves the shared queue
-// group.
+// reachFar sends requests and publishes to the other cluster, and checks that the local one still
+// serves the shared queue group.
 func (s *side) reachFar(ctx context.Context, round int) error {
 	if err := s.use(ctx, s.far, round); err != nil {
 		return err
@@ -195,7 +195,7 @@ func (s *side) publishUnwanted(ctx context.Context) error {
 	data, published := make([]byte, 64<<10), 0
 	for range 10 {
 		for _, js := range s.clients {
-			for _, subject := range []string{"nobody", "ask.any", s.Name + "0"} { // a stream without remote readers
+			for _, subject := range []string{"nobody", "ask.any", s.Name + "0"} { // the last subject belongs to a local stream that the other cluster does not read
 				if err := js.Conn().Publish(subject, data); err != nil {
 					return err
 				}

@@ -14,7 +14,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// idle measures what many streams cost at rest, and how soon all have a leader after a kill.
+// idle measures the CPU cost of many idle streams, and how soon all have a leader again after a
+// node is killed.
 func (o *options) idle(ctx context.Context, c *rig.Cluster) error {
 	if err := c.Start(c.Nodes...); err != nil {
 		return err
@@ -28,7 +29,7 @@ func (o *options) idle(ctx context.Context, c *rig.Cluster) error {
 	}
 	created := time.Since(begun)
 	rest := time.Second + time.Duration(o.streams)*10*time.Millisecond
-	pause(ctx, rest) // the new files are checkpointed and closed
+	pause(ctx, rest) // wait until the new streams' files are checkpointed and closed
 	share, err := busiest(ctx, c, rest)
 	if err != nil {
 		return err

@@ -21,14 +21,14 @@ const (
 	requestTimeout = 500 * time.Millisecond
 )
 
-// load is the clients of a round. Each stays with one node.
+// load holds the clients that keep the cluster busy during faults. Each connects to one node only.
 type load struct {
 	cluster  *rig.Cluster
 	ledger   *rig.Ledger
 	reader   reader
 	register register
 	clients  []jetstream.JetStream
-	gate     sync.RWMutex // each step holds it for reading
+	gate     sync.RWMutex // each client operation holds it for reading, so that rest can pause them all
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 }

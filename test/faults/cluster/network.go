@@ -23,7 +23,7 @@ type network struct {
 	cuts    []way
 }
 
-// way is one direction between two nodes.
+// way is one direction of the network path between two nodes.
 type way struct{ from, to *rig.Node }
 
 // ip runs commands of ip(8) in the namespace that wrapper enters.
@@ -65,7 +65,7 @@ func (w *network) build(c *rig.Cluster) error {
 }
 
 func hostOf(n *rig.Node) string {
-	host, _, _ := net.SplitHostPort(n.Addr) // build made it
+	host, _, _ := net.SplitHostPort(n.Addr) // cannot fail: network.build made the address
 	return host
 }
 

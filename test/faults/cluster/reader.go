@@ -15,7 +15,7 @@ import (
 
 const readerName = "reader"
 
-// reader consumes the ledger's stream through one durable consumer.
+// reader consumes the stream that the test publishers fill, through one durable consumer.
 type reader struct {
 	mu        sync.Mutex
 	seen      map[uint64]string    // the publish at each sequence

@@ -19,8 +19,8 @@ import (
 
 const registerStream, registerSubject = "REGISTER", "register"
 
-// register is a subject whose value is its last sequence. Clients read it, and advance it by
-// compare-and-set.
+// register models a shared variable for the linearizability check: a subject whose value is its
+// last sequence. Clients read it, and advance it by compare-and-set.
 type register struct {
 	clock atomic.Int64 // orders calls and returns
 
@@ -32,7 +32,7 @@ type register struct {
 // observation is an operation with its result.
 type observation struct {
 	write, refused bool
-	seq            uint64 // read, or expected by the write
+	seq            uint64 // the sequence that was read, or that the write expected
 }
 
 var registerModel = porcupine.Model{

@@ -16,15 +16,15 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// state is the expected state of a side stream.
+// state is the expected state of one of the extra streams; see beside.
 type state struct {
 	exists bool
 	msgs   uint64
 	last   uint64
 }
 
-// beside holds the side streams. They are created, filled, purged and deleted, one request at a
-// time.
+// beside holds the extra streams that are changed beside the main load. They are created, filled,
+// purged and deleted, one request at a time.
 type beside struct {
 	streams map[string]state // as the last answered request left them
 	// The request in flight, if any, and the state if it took effect.
@@ -94,7 +94,7 @@ func (b *beside) request(ctx context.Context, js jetstream.JetStream) (err error
 		err = js.DeleteStream(ctx, name)
 	}
 	if err != nil {
-		return err // it may have been done or not
+		return err // the request may or may not have taken effect
 	}
 	b.streams[name] = b.then
 	b.busy = ""

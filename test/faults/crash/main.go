@@ -49,11 +49,11 @@ func run(ctx context.Context, args []string) error {
 	})
 }
 
-// round is the number of kills per stream. It bounds the ledger, which is compared in full after
-// each kill.
+// round is the number of kills after which the rig switches to a new stream. That bounds the list
+// of publishes, which is compared in full after each kill.
 const round = 25
 
-// minAcked is how many acknowledged publishes make a kill count.
+// minAcked is the number of publishes that must be acknowledged before each kill.
 const minAcked = 100
 
 func killAll(ctx context.Context, o options, site *rig.Site) error {
@@ -126,7 +126,7 @@ func (r *roundOf) kill(ctx context.Context, o options, site *rig.Site, n int, la
 			if err != nil {
 				return err
 			}
-			// It takes some 50 to 300 ms until it serves.
+			// Kill the edge during its start, which takes some 50 to 300 ms.
 			select {
 			case <-p.Done():
 				return fmt.Errorf("the edge ended by itself with status %d while it was starting; its log ends with:\n%s", p.ExitCode(), p.Log(2000))

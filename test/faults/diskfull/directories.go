@@ -57,7 +57,7 @@ func directories(ctx context.Context, site *rig.Site, disk *rig.Disk) error {
 	return errors.Join(failed...)
 }
 
-// refused starts the edge as the given user and demands one clear error.
+// refused starts the edge as the given user, and checks that it fails with one clear error.
 func refused(ctx context.Context, site *rig.Site, store string, user uint32, says []string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// run is one seed.
+// run holds the state of the simulation for one seed.
 type run struct {
 	*site
 	rng   *rand.Rand
@@ -84,9 +84,10 @@ func (r *run) step() {
 		r.note("  (not now)")
 		return
 	}
-	if a.sudden && r.rng.IntN(6) == 0 && r.model.refused == refused { // a kill takes the last second's refusals
+	if a.sudden && r.rng.IntN(6) == 0 && r.model.refused == refused { // do not kill after new refusals: a kill loses the count of the last second's refusals
 		r.note("  and kill the edge")
-		// The next start deletes a former capture stream that drops have emptied, and with it the cause.
+		// Only the sum of the losses can be checked now. The next start deletes a former capture
+		// stream that limits have emptied, and the cause of those losses with it.
 		r.model.blurred = r.model.blurred || r.maxStore > 0
 		r.killEdge()
 	}
@@ -205,7 +206,7 @@ func (r *run) configure(routes ...string) []transfer.Export {
 
 // edit splits, merges, renames, narrows, widens, removes and adds exports.
 func (r *run) edit() bool {
-	if r.restored || r.unconfirmed { // a message could arrive in two streams
+	if r.restored || r.unconfirmed { // changing the exports now could deliver a message to two of the hub's streams
 		return false
 	}
 	routes := slices.Concat(
@@ -231,7 +232,7 @@ func (r *run) purge() bool { return r.request("$JS.API.STREAM.PURGE."+r.anyStrea
 
 func (r *run) deleteMessage() bool {
 	st, _ := r.edge.engine.Stream(r.anyStream())
-	if st.Name() == "VALUES" && r.unconfirmed { // counts cannot tell whether the hub has it, or a superseded one
+	if st.Name() == "VALUES" && r.unconfirmed { // skip: the counts cannot tell whether the hub has this message, or one that it superseded
 		return false
 	}
 	if have := st.State(); have.Msgs > 0 {
@@ -241,7 +242,7 @@ func (r *run) deleteMessage() bool {
 }
 
 func (r *run) deleteStream() bool {
-	if r.deletions++; r.deletions > 3 { // a ledger lists only the latest streams
+	if r.deletions++; r.deletions > 3 { // limit the deletions, because a ledger tracks only its latest streams separately
 		return false
 	}
 	r.request("$JS.API.STREAM.DELETE."+r.anyStream(), nil)
@@ -279,8 +280,9 @@ func (r *run) restoreHub() bool {
 	return true
 }
 
-// restoreEdge loses what the edge has taken since its backup. The model begins again, after a check
-// that the hub has forgotten no loss and that the gap shows as unknown.
+// restoreEdge restores the edge from its backup, which loses the messages accepted since. It checks
+// that the hub has forgotten no loss and that the new loss is reported with an unknown size. Then
+// it restarts the model.
 func (r *run) restoreEdge() bool {
 	if r.edgeBackup == "" {
 		r.note("  back up")
@@ -318,8 +320,9 @@ func (r *run) restoreEdge() bool {
 	return true
 }
 
-// replace puts new hardware in the edge's place. What the hub knew to be waiting is lost, and
-// so is what it had stored in a stream that was deleted without the edge's knowledge.
+// replace simulates replacing the edge with new hardware. The messages that the hub knew to be
+// waiting are lost. So are those that it had stored in a stream that was deleted without the edge's
+// knowledge.
 func (r *run) replace() bool {
 	known := slices.Clone(r.atHub().Exports)
 	before := sum(known)

@@ -24,7 +24,7 @@ var (
 const steps = 20
 
 func TestLedger(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small and the garbage large
+	defer debug.SetGCPercent(debug.SetGCPercent(800)) // collect less often: the live heap is small, but the test makes much garbage
 	n := *flagSeeds
 	if testing.Short() {
 		n = min(n, 3)
@@ -62,7 +62,7 @@ func simulate(t *testing.T, seed uint64) (err error) {
 			}
 			s.stopEdge()
 			s.stopHub()
-			time.Sleep(time.Minute) // the clock stops with the test, so sleepers have to end first
+			time.Sleep(time.Minute) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
 		}()
 		s.hub.dir, s.edge.dir, s.exports = s.newDir(), s.newDir(), r.configure("a>A", "b>B", "xy>X")
 		s.startHub()

@@ -20,7 +20,7 @@ const (
 	superseded
 )
 
-// message is one that the edge has acknowledged.
+// message is a published message that the edge has acknowledged.
 type message struct {
 	subject string
 	stream  string // the edge's stream, and the sequence there
@@ -45,8 +45,8 @@ func idOf(data []byte) int { return must(strconv.Atoi(string(bytes.TrimSpace(dat
 type model struct {
 	messages map[int]*message
 	refused  uint64
-	// stored is the message count of each hub stream when the edge last heard from it, minus
-	// uncounted.
+	// stored is the message count of each hub stream when the edge last heard from the hub, minus
+	// the count in uncounted.
 	stored, uncounted map[string]uint64
 	// base has the losses and refusals from before the model began.
 	base fleet.Ledger
@@ -71,7 +71,8 @@ func exportOf(exports []transfer.Export, subject string) (transfer.Export, bool)
 	return exports[i], true
 }
 
-// follow moves each message to its new fate. removal is why the last action has removed messages.
+// follow updates each message's state (waiting, stored or lost) from the streams. removal is the
+// cause of any removals by the last action.
 func (m *model) follow(s *site, removal fleet.Cause) {
 	atEdge, atHub, counts := map[int]bool{}, map[int]string{}, map[string]uint64{}
 	s.edge.messages(func(_ string, id int) { atEdge[id] = true })
@@ -114,8 +115,8 @@ func (m *model) hubGoesBack() {
 	}
 }
 
-// sum adds up ledgers. It counts a deleted stream at the hub as a restored one, which looks the
-// same if the backup is older than the stream.
+// sum adds up ledgers. It counts losses by a stream's deletion at the hub as losses by a restore of
+// the hub, because the two look the same if the backup is older than the stream.
 func sum(exports []fleet.Export) (all fleet.Ledger) {
 	for i := range exports {
 		l := exports[i].Counts()
@@ -126,8 +127,8 @@ func sum(exports []fleet.Export) (all fleet.Ledger) {
 	return all
 }
 
-// verify compares the edge's ledgers with the model. Equal parts imply the equation: each message
-// that was acknowledged is stored, waiting or lost.
+// verify compares the edge's ledgers with the model. If each count matches, every acknowledged
+// message is accounted for as stored, waiting or lost.
 func (m *model) verify(edge *fleet.Edge) {
 	want := m.base
 	want.Refused.Msgs += m.refused

@@ -9,9 +9,10 @@ import (
 	"petiole/internal/fleet"
 )
 
-// The simulation has to notice each count that a ledger leaves out.
+// TestMutants makes the ledgers omit one kind of count at a time. The simulation must notice each
+// omission.
 func TestMutants(t *testing.T) {
-	const most = 300 // seeds
+	const most = 300 // the number of seeds to try
 	defer func() { fleet.Omitted = "" }()
 	for _, count := range []string{
 		"stored", "waiting", "refused", "dropped", "deleted", "unexported", "rejected", "hub_restored", "hub_deleted", "edge_replaced", "carried",

@@ -35,7 +35,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// failure ends a seed.
+// failure wraps an error that aborts the simulation of one seed.
 type failure struct{ error }
 
 func failf(format string, args ...any) { panic(failure{fmt.Errorf(format, args...)}) }
@@ -84,7 +84,8 @@ func (n *network) listen(_ string, addr *net.UDPAddr) (net.PacketConn, error) {
 	return simnet.NewBlockingSimConn(local, n), nil
 }
 
-// sparse is a file system that reserves no room, which would be most of what a start costs.
+// sparse is a file system that skips preallocation, which would otherwise take most of the time of
+// each start.
 type sparse struct{ vfs.FS }
 
 type sparseFile struct{ vfs.File }
@@ -151,7 +152,7 @@ type site struct {
 	hub     node
 	server  *link.Hub
 	book    *edges.Tracker
-	blocked atomic.Bool // the hub takes the edge, and refuses its exports
+	blocked atomic.Bool // the hub accepts the edge's connection, but refuses its exports
 	pinned  string
 
 	edge     node
@@ -178,7 +179,7 @@ func (s *site) snapshot(dir string) string {
 	return to
 }
 
-// gate is the hub's sink.
+// gate passes exports to the hub's streams, or refuses them while site.blocked is set.
 type gate struct {
 	transfer.Sink
 	closed *atomic.Bool
@@ -325,7 +326,7 @@ func (s *site) cut(on bool) {
 
 func (s *site) connected() bool { return !s.net.fromHub.Load() }
 
-// flowing reports whether messages reach the hub, and its positions the edge.
+// flowing reports whether messages reach the hub, and its acknowledgements reach the edge.
 func (s *site) flowing() bool { return s.connected() && !s.blocked.Load() }
 
 // settle waits until the link is in the state that the network and the hub permit, and until all
@@ -351,7 +352,7 @@ func (s *site) settle() {
 		if s.connected() {
 			time.Sleep(reported)
 		} else {
-			time.Sleep(time.Second) // the ledger is saved
+			time.Sleep(time.Second) // wait until the edge has saved its ledger
 		}
 		if synctest.Wait(); settled() {
 			return

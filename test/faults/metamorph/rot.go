@@ -18,7 +18,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// flip overwrites a place after the meta pages in a stream's file, while the program has it open.
+// flip overwrites some bytes after bbolt's meta pages in a stream's file, while the program has it
+// open.
 func (w *work) flip(store string) error {
 	files, err := filepath.Glob(filepath.Join(store, "streams", "*", "msgs.db"))
 	if err != nil || len(files) == 0 {
@@ -153,7 +154,8 @@ func (w *work) rot(ctx context.Context, store string, places int, before *view) 
 	}
 	for what := range before.things {
 		stream, rest, _ := strings.Cut(what, " ")
-		// These values are checked against the remaining messages instead.
+		// After a loss the states of the stream and its consumers may change. They are checked
+		// against the remaining messages instead.
 		if lost[stream] > 0 && (rest == "state" || strings.HasPrefix(rest, "consumer ")) && after.things[what] != "" {
 			before.things[what] = after.things[what]
 		}

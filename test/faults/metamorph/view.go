@@ -24,7 +24,8 @@ type view struct {
 	wrong    []string // totals that do not match the messages
 }
 
-// look records a view. It fails if a message differs from what was published.
+// look records everything that a client can see. It fails if a message differs from what was
+// published.
 func (w *work) look(ctx context.Context) (*view, error) {
 	v := &view{things: map[string]string{}}
 	list := w.js.ListStreams(ctx)

@@ -31,7 +31,7 @@ type work struct {
 	lost map[string][]span // sequences reported as lost, by stream
 }
 
-// streams is how many there are.
+// streams is the number of streams that the operations use.
 const streams = 5
 
 func streamName(i int) string { return fmt.Sprintf("S%d", i) }
@@ -80,7 +80,7 @@ func (w *work) barrier(ctx context.Context) error {
 	return nil
 }
 
-// message makes a message whose data is known by its header.
+// message makes a message with a header that identifies it, so that its data can be checked later.
 func (w *work) message(subject string, size int) *nats.Msg {
 	m := nats.NewMsg(subject)
 	m.Data = make([]byte, size)
@@ -150,7 +150,7 @@ func (w *work) recent(n int) string {
 	return strings.Join(w.history[max(0, len(w.history)-n):], "\n")
 }
 
-// often is true once in n times.
+// often returns true with a probability of 1 in n.
 func (w *work) often(n int) bool { return w.r.IntN(n) == 0 }
 
 func subjects(name string) string { return strings.ToLower(name) + ".*" }
@@ -183,7 +183,7 @@ func (w *work) create(ctx context.Context, name string) error {
 	if w.often(4) {
 		c.FirstSeq = 1 + w.r.Uint64N(1000)
 		if w.often(3) {
-			c.FirstSeq = 1<<32 - 50 // keys and positions grow beyond 32 bits
+			c.FirstSeq = 1<<32 - 50 // start just below 2^32, so that sequences grow beyond 32 bits
 		}
 	}
 	if w.often(4) {
@@ -327,7 +327,7 @@ func (w *work) update(ctx context.Context, s jetstream.Stream) error {
 
 func (w *work) consumer(ctx context.Context, s jetstream.Stream) error {
 	name := s.CachedInfo().Config.Name
-	// No redelivery timer fires during a round.
+	// The long AckWait keeps redelivery timers from firing during a round.
 	c := jetstream.ConsumerConfig{Durable: w.durable(), AckPolicy: jetstream.AckExplicitPolicy, AckWait: time.Hour, MaxDeliver: -1}
 	if w.often(3) {
 		c.AckPolicy = jetstream.AckAllPolicy

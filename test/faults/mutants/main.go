@@ -34,8 +34,8 @@ import (
 type mutant struct {
 	tag     string // without "mutant_"
 	program string // edge or hub
-	small   bool   // built with small_budgets, too
-	rig     string // or goTest
+	small   bool   // also build with the tag small_budgets
+	rig     string // the name of the rig that must detect the mutant, or goTest
 	args    []string
 	needs   []string // programs that the rig runs beside it: edge, hub
 	// evidence is what the rig has to print: another failure does not count.
@@ -58,8 +58,8 @@ var mutants = []mutant{
 		evidence: `missing [1-9]`,
 	},
 	{
-		// On a real disk a later sync usually persists a new segment's name too. The simulated disk
-		// does not.
+		// This mutant needs the simulated disk. On a real disk a later sync usually persists a new
+		// segment's name too, which hides the fault.
 		tag: "nodirsync", rig: goTest, args: []string{"-run", "TestSimulation", "./internal/simtest", "-seeds", "200"},
 		evidence: `what was acknowledged is not what is there`,
 	},
@@ -68,7 +68,8 @@ var mutants = []mutant{
 		evidence: `records are left of \d+ that were synced`,
 	},
 	{
-		// With a real log, detection depends on where the damage happens to fall.
+		// This mutant uses a unit test, because with a real log detection depends on where the
+		// damage happens to fall.
 		tag: "truncatebad", rig: goTest, args: []string{"-run", "TestDamagedFiles", "./storage/wal"},
 		evidence: `nothing is said to be lost of what was damaged`,
 	},
@@ -115,8 +116,8 @@ func failing(tag, pkg, test string) mutant {
 	return mutant{tag: tag, rig: goTest, args: []string{"-count", "10", "-failfast", "-run", "^" + test + "$", pkg}, evidence: "--- FAIL: " + test}
 }
 
-// tries is how often a rig may look for a mutant. Rigs choose their faults at random, and a kill
-// may miss its moment.
+// tries is how many times a rig may run to detect a mutant. Rigs choose their faults at random, and
+// a kill may miss its moment.
 const tries = 3
 
 type options struct {
@@ -205,7 +206,7 @@ func (o options) all(ctx context.Context, chosen []mutant) error {
 		})
 	}
 	for _, m := range chosen {
-		if m.rig == goTest { // builds what it runs
+		if m.rig == goTest { // go test builds the mutant itself
 			start(m, "")
 			continue
 		}
@@ -230,7 +231,8 @@ func (o options) all(ctx context.Context, chosen []mutant) error {
 	return nil
 }
 
-// catch runs the rig and returns the line that shows that it has noticed.
+// catch runs the rig against a mutant, and returns the output line that shows that it detected the
+// fault.
 func (o options) catch(ctx context.Context, m mutant, binary string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()

@@ -22,7 +22,7 @@ const (
 	plainStream   = "PLAIN"
 )
 
-// traffic is the publishers of one variant.
+// traffic holds the publishers of one outage scenario.
 type traffic struct {
 	site     *rig.Site
 	total    int // rows on each of the two streams
@@ -33,7 +33,8 @@ type traffic struct {
 	done     chan error
 }
 
-// begin creates the streams and starts the publishers behind closed gates.
+// begin creates the streams and starts the publishers, which stay blocked until their gates are
+// opened.
 func begin(ctx context.Context, s *rig.Site, rows []rig.Row) (*traffic, error) {
 	if err := errors.Join(
 		s.CreateStream(ctx, rowsStream, "plant.>", "till.>", "rows.>"),
@@ -74,7 +75,7 @@ func (t *traffic) alongside(ctx context.Context) error {
 func (t *traffic) until(ctx context.Context, part float64) error {
 	n := int(part * float64(t.total))
 	t.open(n)
-	return t.acknowledged(ctx, part-0.01) // retries use up some of the gate's allowance
+	return t.acknowledged(ctx, part-0.01) // expect slightly fewer: retries use up some of the publishes that the gate allows
 }
 
 func (t *traffic) open(n int) {
@@ -106,8 +107,8 @@ func (t *traffic) killMidDrain(ctx context.Context, part float64) error {
 	return nil
 }
 
-// finish lets the rest through, waits until everything is at the hub, and
-// compares.
+// finish lets the publishers send the remaining rows, waits until the hub has everything, and
+// compares the streams.
 func (t *traffic) finish(ctx context.Context) error {
 	s := t.site
 	t.open(math.MaxInt)
@@ -151,7 +152,8 @@ func (t *traffic) finish(ctx context.Context) error {
 	return failed
 }
 
-// drain is the variant of the same name.
+// drain kills the hub, then kills the edge while clients publish, and then kills the hub twice more
+// while it catches up.
 func (o options) drain(ctx context.Context, s *rig.Site, rows []rig.Row) error {
 	if err := s.Prepare(); err != nil {
 		return err
@@ -228,7 +230,7 @@ func cutAfter(relay *udprelay.Relay, n int) <-chan struct{} {
 // rowBytes is well below a row's size on the link, which is about 190 bytes for the samples.
 const rowBytes = 30
 
-// blackHole is the variant of the same name.
+// blackHole makes the network drop every datagram for a while, as the hub is catching up.
 func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) error {
 	relay, err := relayed(s)
 	if err != nil {
@@ -257,7 +259,7 @@ func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) err
 	case <-wait.Done():
 		return fmt.Errorf("the drain does not begin: %w", wait.Err())
 	}
-	t.open(int(0.9 * float64(t.total))) // clients do not notice
+	t.open(int(0.9 * float64(t.total))) // clients must be able to publish during the outage
 	select {
 	case <-time.After(o.blackhole):
 	case <-ctx.Done():
@@ -288,7 +290,7 @@ func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) err
 
 // relayed prepares the site with a relay between edge and hub.
 func relayed(s *rig.Site) (*udprelay.Relay, error) {
-	relay, err := udprelay.New("127.0.0.1:9") // nothing is sent before the target is known
+	relay, err := udprelay.New("127.0.0.1:9") // a placeholder address: nothing is sent before the real target is set
 	if err != nil {
 		return nil, err
 	}

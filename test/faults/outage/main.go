@@ -46,8 +46,8 @@ type options struct {
 	blackhole time.Duration
 }
 
-// leastRows make a drain long enough to be interrupted twice, and keep what is
-// in flight at a kill (3 windows) a small part of the whole.
+// leastRows is the minimum number of rows. It makes catching up last long enough to be interrupted
+// twice, and keeps the data in flight at a kill (3 windows) a small part of the whole.
 const leastRows = 50_000
 
 var allVariants = []string{"drain", "blackhole", "reconnect", "rtt"}
@@ -122,7 +122,8 @@ func (o options) all(ctx context.Context, dir string, programs rig.Programs) err
 	cases := func(names ...string) error {
 		return rig.Cases("outage", slices.DeleteFunc(names, func(v string) bool { return !slices.Contains(o.variants, v) }), one)
 	}
-	// The drains would disturb the measurements. These mostly wait, so they run side by side.
+	// Run these variants apart from the timing measurements, which their load would disturb. The
+	// measurements mostly wait, so they run side by side.
 	err = cases("drain", "blackhole")
 	rtt := make(chan error, 1)
 	go func() { rtt <- cases("rtt") }()

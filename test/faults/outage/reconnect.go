@@ -22,7 +22,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// Limits of the two variants that measure.
+// Time limits for the variants that measure how fast the edge reconnects.
 const reconnectP95 = 2500 * time.Millisecond
 
 // relayDelays are one-way delays. The longer one is a fallback for a busy machine, whose own
@@ -61,8 +61,7 @@ func startTrickle(ctx context.Context, s *rig.Site) (*trickle, error) {
 	return t, nil
 }
 
-// settle halts the publishes until the hub holds everything, and returns how
-// much that is.
+// settle pauses the publishes until the hub holds all messages, and returns their number.
 func (t *trickle) settle(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -155,7 +154,8 @@ func (t *trickle) verify(ctx context.Context) error {
 	return nil
 }
 
-// reconnect is the variant of the same name.
+// reconnect restarts the hub repeatedly, and measures the time from its listening to the first
+// message that it stores.
 func (o options) reconnect(ctx context.Context, s *rig.Site) error {
 	s.Exports = s.Exports[:1]
 	if err := s.Prepare(); err != nil {
@@ -191,7 +191,8 @@ func (o options) reconnect(ctx context.Context, s *rig.Site) error {
 	return nil
 }
 
-// roundTrips is the variant rtt.
+// roundTrips runs the variant rtt: over a network with delay, it measures the time from the
+// restarted hub's first packet to its first stored message.
 func (o options) roundTrips(ctx context.Context, s *rig.Site) error {
 	s.Exports = s.Exports[:1]
 	relay, err := relayed(s)
@@ -199,7 +200,7 @@ func (o options) roundTrips(ctx context.Context, s *rig.Site) error {
 		return err
 	}
 	defer relay.Close()
-	var answered atomic.Int64 // when the relay first passed something on from the hub, ns
+	var answered atomic.Int64 // when the relay first forwarded a packet from the hub, in Unix nanoseconds
 	relay.OnDown(func(int) { answered.CompareAndSwap(0, time.Now().UnixNano()) })
 	if err := errors.Join(s.StartHub(), s.StartEdge()); err != nil {
 		return err
@@ -236,8 +237,8 @@ func (o options) roundTripsAt(ctx context.Context, t *trickle, delay time.Durati
 		if err != nil {
 			return fmt.Errorf("restart %d: %w", i+1, err)
 		}
-		// The hook sees an answer when it leaves the relay, a delay after the
-		// hub sent it.
+		// The relay reports a packet when it forwards it, so subtract the delay to get the time
+		// when the hub sent it.
 		first := time.Unix(0, answered.Load()).Add(-delay)
 		took = append(took, stored.Sub(first))
 		fmt.Printf("  the hub listens; its first answer after %v; the first message stored %v after that\n",
@@ -245,8 +246,8 @@ func (o options) roundTripsAt(ctx context.Context, t *trickle, delay time.Durati
 	}
 	rttLimit := 2*delay*5/2 + 20*time.Millisecond
 	p50, p95 := report(fmt.Sprintf("%d hub restarts at a round trip of %v, hub's first answer to first message stored", o.rttRuns, 2*delay), took)
-	// One round trip too many would show in every restart; in a short run single
-	// ones may be late because the machine is busy.
+	// Check the median. One round trip too many would show in every restart, whereas single
+	// restarts may be late because the machine is busy.
 	if p50 > rttLimit {
 		return fmt.Errorf("%w: p50 is %v, the limit %v (2.5 round trips and 20 ms)", errFar, p50, rttLimit)
 	}

@@ -59,7 +59,7 @@ func (i *image) unmount() error {
 	}
 	i.root.Close()
 	var err error
-	for range 40 { // the last process may just be closing its files
+	for range 40 { // retry, because the last process may still be closing its files
 		if err = unix.Unmount(i.mountPoint, 0); err == nil {
 			i.root = nil
 			return nil
@@ -69,5 +69,5 @@ func (i *image) unmount() error {
 	return fmt.Errorf("unmount %s: %w", i.mountPoint, err)
 }
 
-// shutdown cuts the file system off.
+// shutdown stops all writes of the file system to its image, as a power cut would.
 func (i *image) shutdown() error { return rig.Shutdown(i.root) }

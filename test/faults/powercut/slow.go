@@ -100,7 +100,7 @@ func (s *slowDisk) check(ctx context.Context, mountPoint string) (perWrite time.
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return 0, fmt.Errorf("slow disk: write to %s: %w: %s", mountPoint, err, out)
 	}
-	// The first slice may be free.
+	// Leave out the writes of the first 100 ms, which the kernel may grant without delay.
 	took, least := time.Since(start), time.Duration(probes-slowIOPS/10)*time.Second/slowIOPS/2
 	if took < least {
 		return 0, fmt.Errorf("slow disk: %d synchronous writes to %s took only %v: this machine does not throttle the disk (control group %s)",

@@ -32,7 +32,7 @@ func (h *growing) Range(from uint64, fn func(storage.Message) bool) error {
 	return nil
 }
 
-// behind is the case of the same name.
+// behind measures the hub's CPU time while many edges report growing backlogs.
 func (o options) behind(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err

@@ -17,15 +17,16 @@ import (
 )
 
 const (
-	// The rig compresses a minute with one reading per second into cardMinute. The sync comes
-	// cardInterval after the first reading.
+	// To save time the rig simulates a minute with one reading per second in the shorter time
+	// cardMinute. The sync comes cardInterval after the first reading.
 	cardMessages = 60
 	cardPause    = 20 * time.Millisecond
 	cardInterval = 3 * time.Second
 	cardMinute   = cardInterval + time.Second/2
 	// cardBefore is the number of warm-up minutes, in which the log prepares its pages.
 	cardBefore = 3
-	// cardLimit is in bytes per message: 35 MB a day.
+	// cardLimit is the most that may be written to the device per message, in bytes. At one message
+	// per second that is 35 MB a day.
 	cardLimit = 405
 )
 
@@ -37,7 +38,7 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
-	defer s.Close() // before the unmount
+	defer s.Close() // stop the programs before the disk is unmounted
 	// Speed up the journal's five-second commit interval too.
 	if err := disk.Remount("commit=1"); err != nil {
 		return err
@@ -81,8 +82,8 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 			minutes = append(minutes, after-before)
 		}
 	}
-	// On a busy machine a sync may fall among the readings, which only adds writes. So the quieter
-	// minutes count.
+	// On a busy machine a sync may fall among the readings, which only adds writes. So only the
+	// minutes with fewer writes are judged.
 	slices.Sort(minutes)
 	fmt.Printf("  bytes on the device in a minute: %d\n", minutes)
 	return limit("on the device for a message, synced once in sixty", float64(minutes[len(minutes)/4])/cardMessages, cardLimit, "bytes")
@@ -103,7 +104,7 @@ func taken(device string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	var f [7]int64 // Documentation/block/stat.rst of Linux
+	var f [7]int64 // the fields of the device's stat file; see Documentation/block/stat.rst in Linux
 	if _, err := fmt.Sscan(string(b), &f[0], &f[1], &f[2], &f[3], &f[4], &f[5], &f[6]); err != nil {
 		return 0, fmt.Errorf("%q of device %s: %w", b, device, err)
 	}

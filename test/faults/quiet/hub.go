@@ -53,11 +53,11 @@ func (s *states) Put(key string, v []byte) error {
 	return nil
 }
 
-// crowd is idle edges inside this process.
+// crowd is a set of idle edges that run inside this process.
 type crowd struct {
 	site  *rig.Site
 	edges []*link.Edge
-	// overlap is how many edges may still be linking when grow starts the next.
+	// overlap is how many edges may still be connecting when grow starts the next.
 	overlap int
 	// held returns each edge's backlog, which the hub refuses (nil: the edges have no messages).
 	held func(i int) export.Sources
@@ -71,7 +71,7 @@ func (c *crowd) close() {
 	wg.Wait()
 }
 
-// grow links edges until there are n, and returns when all their exports run.
+// grow starts and connects edges until there are n, and returns when all their exports run.
 func (c *crowd) grow(ctx context.Context, n int) error {
 	for i := len(c.edges); i < n; i++ {
 		device, err := nkeys.CreateUser()

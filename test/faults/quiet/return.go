@@ -38,14 +38,15 @@ func (o options) comeBack(ctx context.Context, s *rig.Site) error {
 		return err
 	}
 	err = errors.Join(err, c.hubLoad(ctx, o.sample), c.listing(ctx, o.short), c.stateSize(ctx))
-	if o.short { // idle edges notice a crash after up to 28 s, which leaves a busy machine no time
+	if o.short { // skip the kill in a short run: idle edges take up to 28 s to notice a crash, which leaves no margin on a busy machine
 		return err
 	}
 	s.Hub.Kill()
 	return errors.Join(err, c.restart(ctx, "kill -9"))
 }
 
-// outage is the case of the same name: the hub starts when all edges are dialling.
+// outage measures how soon all edges are back if the hub starts only when all of them are already
+// dialling.
 func (o options) outage(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err
@@ -80,7 +81,7 @@ func (c *crowd) restart(ctx context.Context, after string) error {
 	return errors.Join(
 		limit(fmt.Sprintf("%d edges linked again after %s", len(c.edges), after), took.Seconds(), 30, "s"),
 		limit("hub's processor time until then", u.CPU.Seconds(), 30, "s"),
-		// Handshakes leave garbage, so an edge may take twice as much as an idle one.
+		// Handshakes leave garbage on the hub's heap, so allow twice the memory of an idle edge.
 		limit("hub's resident memory then", float64(u.RSS)/1e6, float64(64+2*idleEdgeKB*len(c.edges)/1000), "MB"))
 }
 
@@ -142,7 +143,7 @@ func (c *crowd) stateSize(ctx context.Context) error {
 		} else if !errors.Is(err, jetstream.ErrStreamNotFound) { // the hub creates it with its first write
 			return fmt.Errorf("bucket %s: %w", edges.Bucket, err)
 		}
-		if st.Msgs > uint64(len(c.edges)) { // one key is the hub's own
+		if st.Msgs > uint64(len(c.edges)) { // one key of the bucket belongs to the hub itself, so more keys than edges means all are there
 			return limit("the fleet's state in its bucket", float64(st.Bytes)/1000, float64(len(c.edges)+1), "KB")
 		}
 		if err := wait(ctx, time.After(time.Second)); err != nil {

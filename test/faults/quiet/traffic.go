@@ -84,7 +84,7 @@ func (m *meter) quiet(ctx context.Context, d time.Duration) error {
 // linked starts hub and edge with a relay between them, and returns when a message has
 // got through. more is added to the edge's configuration.
 func linked(ctx context.Context, s *rig.Site, more string) (*meter, *nats.Conn, func(), error) {
-	relay, err := udprelay.New("127.0.0.1:9") // nothing is sent before the target is known
+	relay, err := udprelay.New("127.0.0.1:9") // a placeholder address: nothing is sent before the real target is set
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -167,7 +167,8 @@ func (o options) idle(ctx context.Context, s *rig.Site) error {
 		return err
 	}
 	const pause = 2 * time.Second // longer than any one exchange of packets
-	// The edge's first report may be late. This wait is free: the first ping comes after 25 s.
+	// Wait for the edge's first report, which may be late. This does not lengthen the run: the
+	// first ping comes only after 25 s.
 	if err := m.quiet(ctx, 5*pause); err != nil {
 		return err
 	}
@@ -196,12 +197,13 @@ func (o options) idle(ctx context.Context, s *rig.Site) error {
 	return errors.Join(limit("idle link, IPv4", per(headers4), 15, "MB a month"), limit("idle link, IPv6", per(headers6), 20, "MB a month"))
 }
 
-// messages is the case of the same name.
+// messages measures the bytes on the link per message, at one small message a second.
 func (o options) messages(ctx context.Context, s *rig.Site) error {
 	return o.oneASecond(ctx, s, "90 B once a second, UDP payload", 160)
 }
 
-// linger is the case of the same name.
+// linger measures the bytes on the link per message if messages may wait for others to share a
+// batch.
 func (o options) linger(ctx context.Context, s *rig.Site) error {
 	s.Linger = 5 * time.Second
 	return o.oneASecond(ctx, s, fmt.Sprintf("90 B once a second, linger %v, UDP payload", s.Linger), 60)

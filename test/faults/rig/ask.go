@@ -21,7 +21,7 @@ import (
 type Asker struct {
 	NC        *nats.Conn
 	Ledger    *Ledger
-	Publisher int // its number in the ledger; one Asker per number
+	Publisher int // the publisher's number in the ledger; no two Askers may share one
 	Prefix    string
 	Rows      Rows
 	number    int
@@ -29,7 +29,7 @@ type Asker struct {
 
 // Answer is the result of a publish.
 type Answer struct {
-	ID      string // the attempt
+	ID      string // the publish's value of AttemptHeader
 	Seq     uint64
 	Took    time.Duration
 	Refused *jetstream.APIError // nil if it was acknowledged
@@ -148,7 +148,7 @@ func (as *Askers) Stored(held []Held) error {
 	return nil
 }
 
-// Sized makes rows of the given length without end.
+// Sized is an endless source of rows (messages to publish) with lengths between Min and Max.
 type Sized struct {
 	Seed     uint64
 	Min, Max int // bytes

@@ -20,7 +20,7 @@ import (
 type Cluster struct {
 	Name         string
 	Dir, Program string
-	SyncAlways   bool // sets sync_interval, which nats-server needs to sync
+	SyncAlways   bool // sets sync_interval, without which nats-server does not sync before it acknowledges
 	Nodes        []*Node
 }
 
@@ -114,7 +114,7 @@ func Retry(ctx context.Context, fn func(context.Context) error) error {
 		}
 		select {
 		case <-ctx.Done():
-			return errors.Join(cmp.Or(last, err), ctx.Err()) // the final attempt was cut short
+			return errors.Join(cmp.Or(last, err), ctx.Err()) // report the previous error, because the timeout cut the final attempt short
 		case <-time.After(50 * time.Millisecond):
 			last = err
 		}
@@ -173,7 +173,7 @@ func (c *Cluster) Read(ctx context.Context, stream string) (held []Held, err err
 	if err != nil {
 		return nil, err
 	}
-	err = Retry(ctx, func(context.Context) error { // a long stream takes more than Patience
+	err = Retry(ctx, func(context.Context) error { // ignore Retry's context, because reading a long stream takes longer than Patience
 		return on(leader.URL(), func(nc *nats.Conn) error {
 			held, err = ReadStream(ctx, nc, stream, 1)
 			return err
@@ -187,8 +187,8 @@ func (c *Cluster) Verify(ctx context.Context) error {
 	return Retry(ctx, func(context.Context) error { return Tool(c.Program, "verify", "-c", c.Config(c.Nodes[0])) })
 }
 
-// Serve makes the cluster the hub of a prepared site. The first node takes over the store and the
-// link's address, which is the only one that the edge knows.
+// Serve makes the cluster act as the hub of a prepared Site. The first node takes over the hub's
+// store and its address for edges, which is the only address that the edge knows.
 func (c *Cluster) Serve(s *Site) error {
 	for _, n := range c.Nodes[1:] {
 		port, err := FreeUDPPort()

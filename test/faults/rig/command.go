@@ -32,8 +32,8 @@ func Main(name string, run func(ctx context.Context, args []string) error) {
 type Command struct {
 	*flag.FlagSet
 	Programs // set by -edge and -hub; Work builds the missing ones
-	// NeedsHub says that the rig needs a hub, Tags are the build tags of its edge. Both
-	// may change until Work.
+	// NeedsHub says that the rig needs the hub program. Tags are the build tags of its edge. Both
+	// may be changed until Work is called.
 	NeedsHub bool
 	Tags     []string
 	Mounts   bool          // the rig mounts something

@@ -71,7 +71,7 @@ func (d *Disk) Close() error {
 		return nil
 	}
 	err := d.Thaw()
-	for range 60 { // the last process may just be closing its files
+	for range 60 { // retry, because the last process may still be closing its files
 		if e := unix.Unmount(d.MountPoint, 0); e == nil {
 			d.mounted = false
 			return err
@@ -174,7 +174,7 @@ func InNamespace(ctx context.Context, network bool) (inside bool, err error) {
 		return false, errors.New("needs root to mount an image: run it with sudo")
 	}
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it cleans up before it ends
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // send SIGTERM rather than SIGKILL, so that the child can clean up
 	cmd.Env = append(os.Environ(), namespaceEnv+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGTERM}

@@ -59,7 +59,7 @@ type attempt struct {
 	// earlier is set if the acknowledgement said duplicate. It lists the earlier attempts with the
 	// same row, one of which must be stored.
 	earlier []*attempt
-	at      uint64 // during a check: where it was found
+	at      uint64 // during a check: the stream sequence at which the message was found
 }
 
 // Ledger remembers every publish of a run and which of them were acknowledged.

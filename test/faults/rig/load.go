@@ -14,12 +14,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Rows hands out what is to be published. Implementations are safe for
-// concurrent use.
+// Rows is a source of rows, the messages to publish. Implementations are safe for concurrent use.
 type Rows interface {
 	// Next returns the next row; ok is false when there is none left.
 	Next() (row int, what Row, ok bool)
-	// Again takes a row back whose publish was not acknowledged.
+	// Again takes back a row whose publish was not acknowledged, so that it can be published again.
 	Again(row int)
 }
 
@@ -27,7 +26,7 @@ type Rows interface {
 type Load struct {
 	URL       string
 	Prefix    string // prefix of the rows' subjects
-	Publisher int    // its number in the ledger; one Load per number
+	Publisher int    // the publisher's number in the ledger; no two Loads may share one
 	Window    int    // publishes that may wait for an acknowledgement; 1: a lone synchronous publisher
 	Plain     bool   // core NATS publishes without acknowledgements
 	Ledger    *Ledger
@@ -52,7 +51,7 @@ func (l *Load) Run(ctx context.Context) error {
 	defer nc.Close()
 	lost := nc.StatusChanged(nats.CLOSED)
 	var mu sync.Mutex
-	pending := map[string]int{} // attempt to row
+	pending := map[string]int{} // the row of each unacknowledged publish, by attempt ID
 	slots := make(chan struct{}, l.Window)
 	finish := func(id string) {
 		mu.Lock()
@@ -72,8 +71,8 @@ func (l *Load) Run(ctx context.Context) error {
 			finish(id)
 		}),
 		jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, m *nats.Msg, err error) {
-			// A refusal leaves the slot taken and the row pending: the run
-			// ends below and gives the row back.
+			// After a refusal the publish keeps its place in the window, and its row stays pending.
+			// Run then ends below and returns the row to Rows.
 			mu.Lock()
 			defer mu.Unlock()
 			if refused == nil {
@@ -143,7 +142,7 @@ func (l *Load) Run(ctx context.Context) error {
 		}
 		return nil
 	}
-	for range l.Window { // every slot free again: everything is acknowledged
+	for range l.Window { // when the whole window is free again, every publish has been acknowledged
 		select {
 		case slots <- struct{}{}:
 		case <-lost:

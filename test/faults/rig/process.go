@@ -189,7 +189,8 @@ func (p *Process) Stop(grace time.Duration) error {
 	return nil
 }
 
-// busy is the factor that Allow applies to the duration of a trivial run of the program.
+// busy is the factor by which Allow multiplies the duration of a trivial run of the program, to
+// allow for the machine's load.
 const busy = 20
 
 // Allow extends the time limit d for a busy machine. It measures the load by timing a trivial run

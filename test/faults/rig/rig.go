@@ -38,13 +38,13 @@ func ModuleRoot() (string, error) {
 // Build compiles package pkg of the module in moduleDir into the file out, with
 // the given build tags. The error carries the compiler's output.
 func Build(ctx context.Context, moduleDir, pkg, out string, tags ...string) error {
-	args := []string{"build", "-ldflags", "-s -w", "-o", out} // linking takes the longest
+	args := []string{"build", "-ldflags", "-s -w", "-o", out} // omit symbols to speed up linking, the slowest step
 	if len(tags) > 0 {
 		args = append(args, "-tags", strings.Join(tags, ","))
 	}
 	cmd := exec.CommandContext(ctx, "go", append(args, pkg)...)
 	cmd.Dir = moduleDir
-	cmd.Env = append(os.Environ(), "GOGC=400") // for the compiler
+	cmd.Env = append(os.Environ(), "GOGC=400") // speeds up the compiler
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w\n%s", pkg, err, text)
 	}

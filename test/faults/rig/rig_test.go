@@ -66,7 +66,8 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-// TestReadyIsOnesOwn: another process's server on the same port does not count as ready.
+// TestReadyIsOnesOwn checks that WaitReady is not satisfied by another process's server on the same
+// port.
 func TestReadyIsOnesOwn(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

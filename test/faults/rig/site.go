@@ -28,8 +28,8 @@ import (
 // Export is a stream that the edge sends to the hub.
 type Export struct{ Stream, To string }
 
-// The logins for edges that a site's hub knows: the one that the site's edge
-// uses, and one that may fill the stream LimitedStream only.
+// The logins that a Site's hub accepts from edges: the one that the Site's edge uses, and one that
+// may write only the stream LimitedStream.
 const (
 	EdgeUser        = "rig"
 	EdgePassword    = "rig-password"
@@ -138,7 +138,7 @@ func (s *Site) WriteEdgeConfig(more string) error {
 	fmt.Fprintf(&b, "listen: %q\nserver_name: rig-edge\njetstream { store_dir: %q, sync_interval: %q }\n", s.EdgeAddr, s.EdgeStore, sync)
 	if len(s.Exports) > 0 {
 		fmt.Fprintf(&b, "hub {\n  urls: [\"quic://%s\"]\n  user: %s, password: %q\n  tls { pinned: %q }\n", s.Uplink, EdgeUser, EdgePassword, s.Pin)
-		if s.Linger > 0 { // older edges do not know it
+		if s.Linger > 0 { // write linger only if it is set, because older edges do not know the key
 			fmt.Fprintf(&b, "  linger: %q\n", s.Linger)
 		}
 		b.WriteString("}\nexports: [\n")

@@ -168,7 +168,7 @@ func (t *test) publish(ctx context.Context) error {
 	return errors.Join(t.ledger.WaitAcknowledged(wait, before+t.o.rows), stop())
 }
 
-// status of the edge's only export.
+// status holds the status of the edge's only export.
 type status struct {
 	Through, Last, Incarnation, Regressions uint64
 	Gap                                     uint64 `json:"gap_msgs"`
@@ -244,8 +244,8 @@ func (t *test) compare(ctx context.Context, when string) error {
 	return nil
 }
 
-// regressed waits until all has arrived and demands a new incarnation that is
-// logged and counted.
+// regressed waits until the hub has all messages. It checks that the restored edge has begun a new
+// incarnation of its export, and has logged and counted that.
 func (t *test) regressed(ctx context.Context, before status) error {
 	st, err := t.arrived(ctx)
 	if err != nil {
@@ -263,7 +263,7 @@ func (t *test) regressed(ctx context.Context, before status) error {
 	return nil
 }
 
-// edge is the case of the same name.
+// edge runs the case in which the edge is restored from a copy made while it was idle.
 func (t *test) edge(ctx context.Context) error {
 	if err := t.publish(ctx); err != nil {
 		return err
@@ -285,8 +285,8 @@ func (t *test) edge(ctx context.Context) error {
 	return t.goBack(ctx, copied, st, func(int) {})
 }
 
-// goBack publishes, waits until the hub has it, restores the edge's copy, and
-// publishes again, o.rounds times.
+// goBack repeats the following o.rounds times: publish, wait until the hub has the messages,
+// restore the edge from its copy, and publish again.
 func (t *test) goBack(ctx context.Context, copied string, st status, before func(round int)) error {
 	for round := 1; round <= t.o.rounds; round++ {
 		if err := t.publish(ctx); err != nil {
@@ -304,7 +304,7 @@ func (t *test) goBack(ctx context.Context, copied string, st status, before func
 		if err := t.site.StartEdge(); err != nil {
 			return err
 		}
-		if round%2 == 0 { // before or after the edge reconnects
+		if round%2 == 0 { // in even rounds publish after the edge has reconnected, in odd rounds without waiting for that
 			if _, err := t.arrived(ctx); err != nil {
 				return err
 			}
@@ -322,7 +322,7 @@ func (t *test) goBack(ctx context.Context, copied string, st status, before func
 	return nil
 }
 
-// load is the case of the same name.
+// load runs the case in which the edge is restored from a copy made in the middle of publishing.
 func (t *test) load(ctx context.Context) error {
 	stop := t.begin(ctx, nil)
 	err := t.ledger.WaitAcknowledged(ctx, t.o.rows)
@@ -331,7 +331,7 @@ func (t *test) load(ctx context.Context) error {
 	case <-time.After(twice):
 	case <-ctx.Done():
 	}
-	// A snapshot of a machine that runs.
+	// Halt the edge while its store is copied, to simulate a snapshot of a running machine.
 	err = errors.Join(err, t.site.Edge.Halt())
 	var copied string
 	if err == nil {
@@ -349,7 +349,7 @@ func (t *test) load(ctx context.Context) error {
 	return t.goBack(ctx, copied, st, func(round int) { t.allowed = recent * round })
 }
 
-// hub is the case of the same name.
+// hub runs the case in which the hub is restored from an older copy.
 func (t *test) hub(ctx context.Context) error {
 	if err := t.publish(ctx); err != nil {
 		return err
@@ -385,7 +385,8 @@ func (t *test) hub(ctx context.Context) error {
 		if err := t.publish(ctx); err != nil {
 			return err
 		}
-		// The edge may not have noticed yet that the hub was restored.
+		// Wait for the hub's own count first: the edge may not have noticed yet that the hub was
+		// restored.
 		acked, _ := t.ledger.Acknowledged()
 		if err := t.atHub(ctx, acked); err != nil {
 			return err
@@ -407,8 +408,8 @@ func (t *test) hub(ctx context.Context) error {
 	return nil
 }
 
-// both is the case of the same name: the edge goes back to an earlier moment
-// than the hub, then to a later one.
+// both runs the case in which edge and hub are both restored: the edge to an earlier moment than
+// the hub, then to a later one.
 func (t *test) both(ctx context.Context) error {
 	var edges, hubs []string
 	for i := range 2 {
@@ -475,7 +476,8 @@ func (t *test) both(ctx context.Context) error {
 	return nil
 }
 
-// gap is the case of the same name.
+// gap runs the case in which the hub is restored to a point before the oldest message that the edge
+// still has.
 func (t *test) gap(ctx context.Context) error {
 	if err := t.publish(ctx); err != nil {
 		return err
@@ -505,7 +507,7 @@ func (t *test) gap(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The edge need not keep what its hub holds.
+	// Purge old messages at the edge. That is legitimate, because the hub has them.
 	acked, _ := t.ledger.Acknowledged()
 	keep := uint64(acked - t.o.rows/4)
 	if err := t.purge(ctx, keep); err != nil {
@@ -529,7 +531,7 @@ func (t *test) gap(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	want := held[0].Seq - 1 - uint64(copyHeld) // acknowledged and in neither store any more
+	want := held[0].Seq - 1 - uint64(copyHeld) // the number of acknowledged messages that neither store has any more
 	atHub, err := t.site.ReadHub(ctx, hubStream, 1)
 	if err != nil {
 		return err

@@ -18,12 +18,12 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// The limits.
+// The limits that the measured figures must not exceed.
 const (
 	backlogReady  = 5 * time.Second
 	backlogAnon   = 150 * mib
 	backlogMemory = 300 * 1000 * 1000
-	// Memory while publishing at full speed.
+	// The limit on memory while publishing at full speed.
 	backlogPublish = 200 * mib
 
 	storedReady = time.Second
@@ -36,14 +36,15 @@ const (
 	// 128 stores are open at a time, with at most two files each. The rest is for the log, the meta
 	// store, connections, and new streams whose stores are not closed yet.
 	streamsFiles = 320
-	// Streams used within the last 30 s borrow up to this many descriptors more.
+	// Streams used within the last 30 s may keep up to this many additional file descriptors open.
 	borrowedFiles = 2400
 	// Messages that are not checkpointed yet are held in memory. The garbage collector may double
 	// that.
 	streamsAnon = 256 * mib
-	// The log's budget is 128 MiB, plus the active segment and the spares for a full disk.
+	// The log may take its budget of 128 MiB, plus the active segment and the spare segments
+	// reserved for a full disk.
 	streamsLog = 320 * mib
-	// All stores are opened, and the log is replayed.
+	// The limit on the start time, which includes opening all stores and replaying the log.
 	streamsReady = 5 * time.Second
 )
 
@@ -108,7 +109,7 @@ func (b *bench) holds(ctx context.Context, stream string, want uint64) error {
 	return err
 }
 
-// backlog is the case of the same name.
+// backlog measures start time and memory while gigabytes of messages wait for a hub.
 func (b *bench) backlog(ctx context.Context) error {
 	if err := b.site.StartEdge(); err != nil {
 		return err
@@ -226,7 +227,8 @@ func (b *bench) read(ctx context.Context, d time.Duration) (msgs int, bytes int6
 	return msgs, bytes, err
 }
 
-// stored is the case of the same name.
+// stored measures the start time, and the bytes read for it, with millions of small messages in the
+// store.
 func (b *bench) stored(ctx context.Context) error {
 	if err := b.site.StartEdge(); err != nil {
 		return err
@@ -257,7 +259,7 @@ func (b *bench) stored(ctx context.Context) error {
 		p := m.take()
 		m.close()
 		within(b, "ready after "+how, took, storedReady, duration)
-		if how == "kill -9" { // the log has to be read
+		if how == "kill -9" { // after a kill the log has to be replayed, so no limit on reads applies
 			fmt.Printf("scale: read after %s: %s from disk, %s by system calls\n", how, inMB(read), inMB(rchar))
 		} else {
 			within(b, "read from disk until the stream's state was told, after "+how, read, storedRead, inMB)
@@ -269,8 +271,8 @@ func (b *bench) stored(ctx context.Context) error {
 	return nil
 }
 
-// drain is the case of the same name: half of the messages are in a work queue
-// and are consumed, half expire.
+// drain measures how soon files shrink, and how long publishes take, while many messages are
+// removed. Half of the messages are consumed from a work queue, and half expire.
 func (b *bench) drain(ctx context.Context) error {
 	if err := b.site.StartEdge(); err != nil {
 		return err
@@ -439,7 +441,7 @@ func (b *bench) empty(ctx context.Context, streams ...string) error {
 	return nil
 }
 
-// streams is the case of the same name.
+// streams measures open files, memory and log size with many streams, most of them idle.
 func (b *bench) streams(ctx context.Context) error {
 	if err := b.site.StartEdge(); err != nil {
 		return err
@@ -454,7 +456,7 @@ func (b *bench) streams(ctx context.Context) error {
 			name := fmt.Sprintf("IDLE%d", i)
 			cfg := jetstream.StreamConfig{Name: name, Storage: jetstream.FileStorage, Subjects: []string{fmt.Sprintf("idle.%d.>", i)}}
 			if i < busy {
-				// Bounded, so that ten minutes fit on the disk.
+				// Limit the stream's size, so that ten minutes of publishing fit on the disk.
 				cfg.Name, cfg.Subjects, cfg.MaxBytes = fmt.Sprintf("BUSY%d", i), []string{fmt.Sprintf("busy.%d.>", i)}, 64*mib
 			}
 			if _, err := js.CreateStream(ctx, cfg); err != nil {
@@ -508,7 +510,7 @@ func (b *bench) streams(ctx context.Context) error {
 	m.close()
 	mostFiles := streamsFiles + min(b.o.streams, borrowedFiles)
 	within(b, "open files", p.fds, mostFiles, number)
-	if b.o.minutes >= 1 { // the idle streams have released their descriptors
+	if b.o.minutes >= 1 { // only after a minute have the idle streams released their file descriptors
 		within(b, "open files at the end", last.fds, streamsFiles, number)
 	}
 	within(b, "anonymous memory", p.anon, streamsAnon, inMB)
@@ -532,7 +534,7 @@ func (b *bench) streams(ctx context.Context) error {
 	return b.site.Edge.Stop(rig.StopTimeout)
 }
 
-// idle is the case of the same name.
+// idle checks that the edge writes nothing to disk while its client and its link are idle.
 func (b *bench) idle(ctx context.Context) error {
 	if err := errors.Join(b.site.StartHub(), b.site.StartEdge()); err != nil {
 		return err

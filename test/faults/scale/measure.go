@@ -58,7 +58,7 @@ func watch(p *rig.Process) *monitor {
 func (m *monitor) look() {
 	u, err := m.p.Usage()
 	if err != nil {
-		return // it is ending
+		return // the process is ending
 	}
 	fds, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.p.PID()))
 	if err != nil {
@@ -137,7 +137,7 @@ type flood struct {
 	bytes    atomic.Int64
 }
 
-// floodConns are the connections, each with floodWindow publishes in flight.
+// floodConns is the number of connections. Each has up to floodWindow publishes in flight.
 const (
 	floodConns  = 4
 	floodWindow = 256
@@ -183,7 +183,7 @@ func (f *flood) one(ctx context.Context, i int, more func() bool) error {
 		size := f.min + r.IntN(f.max-f.min+1)
 		select {
 		case slots <- size:
-		default: // full: what is buffered has to go out before an answer comes
+		default: // the window is full: flush the buffered publishes, or no answer can come
 			if err := nc.Flush(); err != nil {
 				return fmt.Errorf("publish: %w", err)
 			}
@@ -206,7 +206,7 @@ func (f *flood) one(ctx context.Context, i int, more func() bool) error {
 	if err := nc.Flush(); err != nil {
 		return fmt.Errorf("publish: %w", err)
 	}
-	for range floodWindow { // every slot free again: everything is answered
+	for range floodWindow { // when the whole window is free again, every publish has been answered
 		select {
 		case slots <- 0:
 		case <-lost:
@@ -218,7 +218,7 @@ func (f *flood) one(ctx context.Context, i int, more func() bool) error {
 	return nil
 }
 
-// count lets n publishes through, over all connections.
+// count returns a function that returns true n times in total, over all connections.
 func count(n int) func() bool {
 	var used atomic.Int64
 	return func() bool { return used.Add(1) <= int64(n) }
@@ -279,7 +279,7 @@ func (p *prober) take() []time.Duration {
 	return took
 }
 
-// quantile of sorted durations.
+// quantile returns the q-quantile of sorted durations.
 func quantile(d []time.Duration, q float64) time.Duration {
 	if len(d) == 0 {
 		return 0

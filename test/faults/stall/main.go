@@ -85,7 +85,7 @@ func run(ctx context.Context, args []string) error {
 	})
 }
 
-// bench is an edge whose store lies on an image.
+// bench is an edge whose store is on a loop-mounted file system image.
 type bench struct {
 	o      options
 	site   *rig.Site
@@ -110,7 +110,7 @@ func (o options) one(ctx context.Context, name, dir string, programs rig.Program
 	if err := b.site.Prepare(); err != nil {
 		return err
 	}
-	defer b.site.Close() // before the unmount above
+	defer b.site.Close() // stop the programs before the deferred unmount above runs
 	defer disk.Thaw()    //nolint:errcheck // Close tries again and reports
 	if err := b.site.StartEdge(); err != nil {
 		return err
@@ -315,7 +315,7 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// freeze is the case of the same name.
+// freeze checks the edge while its file system is frozen for some seconds.
 func (b *bench) freeze(ctx context.Context) error {
 	l, err := b.load(ctx, b.o.freeze+time.Minute)
 	if err != nil {
@@ -395,7 +395,7 @@ func (b *bench) status(ctx context.Context) (string, error) {
 	return string(st.JetStream), nil
 }
 
-// slow is the case of the same name.
+// slow checks the edge on a disk that takes only a few writes a second.
 func (b *bench) slow(ctx context.Context) error {
 	group, err := rig.NewCgroup("blkio")
 	if err != nil {
@@ -432,7 +432,8 @@ func (b *bench) slow(ctx context.Context) error {
 	switch {
 	case after == before:
 		return errors.New("nothing was acknowledged on a slow disk")
-	// All publishers share a commit.
+	// One disk write can acknowledge a message of every publisher, so the bound includes their
+	// number.
 	case float64(after-before) > b.o.slow.Seconds()*iops*publishers*2:
 		return errors.New("that is more than the disk could have written: it was not slow, or not asked")
 	}
@@ -477,7 +478,7 @@ func (b *bench) rounds(ctx context.Context, fail func(context.Context) (time.Dur
 type failure struct {
 	mu    sync.Mutex
 	armed bool
-	acked int // acknowledged by then
+	acked int // number of publishes acknowledged before the failure
 	at    time.Time
 }
 
@@ -536,7 +537,7 @@ func (b *bench) failSync(ctx context.Context) (time.Duration, error) {
 		}
 	}
 	ended, e := b.ends(f, 0)
-	_ = l.stop() // the connection is lost, as it should be
+	_ = l.stop() // an error is expected, because the edge has exited
 	return ended, errors.Join(err, e, tr.Wait())
 }
 
@@ -581,7 +582,7 @@ func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	err = errors.Join(err, dir.Close(), b.site.Edge.Signal(syscall.SIGCONT))
 	// Each publisher may still receive one acknowledgement that was synced before.
 	ended, e := b.ends(f, publishers)
-	_ = l.stop() // the connection is lost, as it should be
+	_ = l.stop() // an error is expected, because the edge has exited
 	if err := errors.Join(err, e); err != nil {
 		return 0, err
 	}

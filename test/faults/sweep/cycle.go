@@ -22,7 +22,8 @@ import (
 const (
 	// exitWithin is how soon the edge has to end after a failed write or sync.
 	exitWithin = time.Second
-	// leastAcks is the minimum of acknowledgements in a cycle that begins with a store.
+	// leastAcks is the minimum number of acknowledgements in a cycle that starts on an existing
+	// store.
 	leastAcks = 100
 	// readyWithin bounds each start, and patience all other waits. Both allow for a busy machine.
 	readyWithin = time.Minute
@@ -44,10 +45,10 @@ const (
 // is repeated.
 var errLate = errors.New("the edge ended so long after the failure")
 
-// tries bounds the attempts for such a cycle.
+// tries bounds the attempts for a cycle that fails with errLate.
 const tries = 3
 
-// cycle is one run of the script, disturbed at one point.
+// cycle is one run of the workload, with a fault injected at one system call (the point).
 type cycle struct {
 	site  *rig.Site
 	point point
@@ -58,9 +59,9 @@ type cycle struct {
 	counts  map[string]int
 	reached bool
 	at      time.Time     // when the call failed
-	code    int           // the edge's exit code at the point, or running
+	code    int           // the edge's exit code after the fault, or the constant running if it did not exit
 	ended   time.Duration // time from a failed call to the exit
-	life    int           // which start of the edge it was
+	life    int           // which of the edge's starts in this cycle the fault hit
 }
 
 func (c *cycle) total() (n int) {
@@ -70,7 +71,7 @@ func (c *cycle) total() (n int) {
 	return n
 }
 
-// cycle prepares and runs one.
+// cycle prepares a store and runs the workload with a fault at p.
 func (o options) cycle(ctx context.Context, dir string, p point) (*cycle, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*patience)
 	defer cancel()
@@ -95,7 +96,7 @@ func (c *cycle) run(ctx context.Context) error {
 		return fmt.Errorf("%w; the edge's log ends with:\n%s", err, c.log())
 	}
 	if c.point.mode != "" && !c.reached {
-		return nil // counted; the undisturbed run is checked once
+		return nil // the chosen call never happened, so there is nothing new to verify: the run without faults is checked once
 	}
 	if err := c.verify(ctx); err != nil {
 		return fmt.Errorf("afterwards: %w; the edge's log ends with:\n%s", err, c.log())
@@ -114,7 +115,7 @@ func (c *cycle) log() string {
 	return string(b[max(0, len(b)-1500):])
 }
 
-// decide counts a call, and injects the fault if it is the cycle's point.
+// decide counts a system call, and injects the fault if this is the call chosen for the cycle.
 func (c *cycle) decide(call trap.Call) trap.Answer {
 	k := kind(c.site.EdgeStore, call)
 	c.mu.Lock()
@@ -134,7 +135,8 @@ func (c *cycle) decide(call trap.Call) trap.Answer {
 		return trap.Answer{Errno: syscall.ENOSPC, Before: c.fails}
 	}
 	if c.fatal() && strings.Contains(k, " wal/") {
-		// Nothing that the log did not take may be acknowledged.
+		// After this failed log write or sync nothing may be acknowledged. So let earlier
+		// acknowledgements arrive first, and record the moment.
 		return trap.Answer{Errno: syscall.EIO, Before: func() { c.truth.whenQuiet(); c.fails() }}
 	}
 	return trap.Answer{Errno: syscall.EIO, Before: c.fails}
@@ -146,10 +148,10 @@ func (c *cycle) fails() {
 	c.at = time.Now()
 }
 
-// fatal reports whether the edge has to end at the point.
+// fatal reports whether the injected fault must make the edge exit.
 func (c *cycle) fatal() bool {
 	name, _, _ := strings.Cut(c.point.kind, " ")
-	if c.point.mode == modeENOSPC { // other files may be new, and are rebuilt then
+	if c.point.mode == modeENOSPC { // a full disk must end the edge only at syncs of these files; others may be new, and are then rebuilt
 		return name == "fdatasync" && slices.ContainsFunc([]string{"/msgs.db", " meta.db"}, func(file string) bool {
 			return strings.HasSuffix(c.point.kind, file)
 		})
@@ -157,14 +159,15 @@ func (c *cycle) fatal() bool {
 	return c.point.mode == modeEIO && slices.Contains(keeps, name)
 }
 
-// syncs reports whether the point is a sync. Its failure may end the edge, whatever the cause.
+// syncs reports whether the fault is injected into a sync call. A failed sync may end the edge,
+// whatever the error.
 func (c *cycle) syncs() bool { return strings.Contains(c.point.kind, "sync ") }
 
-// setAside reports whether the point is a write into a preallocated log segment. A full disk cannot
-// refuse such a write, so the edge is right to exit if it fails.
+// setAside reports whether the fault is injected into a write to a preallocated log segment. A full
+// disk cannot refuse such a write, so the edge is right to exit if it fails.
 func (c *cycle) setAside() bool { return strings.HasPrefix(c.point.kind, "pwrite64 wal/") }
 
-// lives runs the script over two starts of the edge, until the point ends it.
+// lives runs the workload over two starts of the edge, or until the injected fault ends the edge.
 func (c *cycle) lives(ctx context.Context) error {
 	c.code = running
 	for c.life = 1; c.life <= 2; c.life++ {
@@ -208,8 +211,8 @@ func (c *cycle) start() (*rig.Process, *trap.Trap, error) {
 	return p, tr, nil
 }
 
-// live is one start of the edge with its part of the script. It returns when
-// the edge has ended at the point, or still runs.
+// live runs the part of the workload for one start of the edge. When it returns, the edge has
+// either exited at the injected fault or still runs.
 func (c *cycle) live(ctx context.Context, p *rig.Process) error {
 	err := rig.WaitReady(p, c.site.EdgeAddr, readyWithin)
 	if errors.Is(err, rig.ErrEnded) {
@@ -231,7 +234,7 @@ func (c *cycle) live(ctx context.Context, p *rig.Process) error {
 	stop := err == nil && c.life == 1
 	switch {
 	case errors.Is(err, errGone):
-		// It should be ending, unless what failed was only this request.
+		// The edge has stopped answering, so it should be exiting. Wait for that.
 		select {
 		case <-p.Done():
 		case <-time.After(c.ends()):
@@ -278,7 +281,7 @@ func (c *cycle) ends() time.Duration {
 	return rig.Allow(exitWithin, c.site.Programs.Edge) + 5*time.Second
 }
 
-// judge says whether the edge ended as it should have, at the point.
+// judge checks that the edge reacted to the injected fault as it should.
 func (c *cycle) judge(p *rig.Process, starting bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -300,7 +303,8 @@ func (c *cycle) judge(p *rig.Process, starting bool) error {
 		c.ended = p.Ended().Sub(c.at)
 	}
 	allowed := []int{exitStorage}
-	// The device key is created after the edge has begun to serve clients.
+	// The exit code for an unusable store is allowed during the start, and for the device key,
+	// which is created after the edge has begun to serve clients.
 	if starting || strings.Contains(c.point.kind, deviceKey) {
 		allowed = append(allowed, exitCannotStore)
 	}

@@ -7,8 +7,8 @@ import (
 	"hash/fnv"
 )
 
-// part selects one of several runs that share the points, to keep each run short. Its text form is
-// like 2/10, counted from 1.
+// part selects one of several runs that divide the system calls to test among them, to keep each
+// run short. Its text form is like 2/10, counted from 1.
 type part struct{ n, of int }
 
 func (p part) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%d/%d", p.n, p.of), nil }
@@ -20,8 +20,8 @@ func (p *part) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// take returns the points of this part. A point's part does not depend on the other points, because
-// runs may count slightly different numbers of calls.
+// take returns the fault points that belong to this run. Which run gets a point does not depend on
+// the other points, because runs may count slightly different numbers of calls.
 func (p part) take(points []point) (out []point) {
 	for _, at := range points {
 		h := fnv.New64a()

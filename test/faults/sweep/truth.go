@@ -31,7 +31,7 @@ type sent struct {
 // stream is what a client knows about one stream.
 type stream struct {
 	created, deleted, purged fate
-	publishes                map[string]*sent // by attempt
+	publishes                map[string]*sent // by attempt ID
 	before                   map[string]bool  // attempts acknowledged before a purge was asked for
 	removed                  map[uint64]fate  // single messages deleted
 }
@@ -40,8 +40,8 @@ func newStream() *stream {
 	return &stream{publishes: map[string]*sent{}, before: map[string]bool{}, removed: map[uint64]fate{}}
 }
 
-// truth is what the clients of one store know. Its methods may be called
-// concurrently.
+// truth records what the clients sent to one store and what was acknowledged, and so what the store
+// must contain. Its methods may be called concurrently.
 type truth struct {
 	mu       sync.Mutex
 	streams  map[string]*stream
@@ -52,7 +52,7 @@ type truth struct {
 	lastAck  time.Time       // when the latest acknowledgement came
 	failedAt time.Time       // from here on nothing may be acknowledged; zero: no such moment
 	late     []string        // requests acknowledged after failedAt
-	refused  map[string]int  // error answers
+	refused  map[string]int  // counts the error responses, by text
 }
 
 func newTruth() *truth {
@@ -81,7 +81,8 @@ func (t *truth) clone() *truth {
 	return c
 }
 
-// acknowledged records a response to the request named what. set updates the truth.
+// acknowledged records a response to the request named what. The function set records the request's
+// effect in t.
 func (t *truth) acknowledged(what string, set func()) {
 	now := time.Now()
 	t.mu.Lock()
@@ -145,8 +146,8 @@ func (y *tally) err() error {
 	return fmt.Errorf("acknowledged %d, found %d:\n  %s", y.acknowledged, y.found, strings.Join(y.wrong, "\n  "))
 }
 
-// settle compares the existing streams and their messages with the truth. It then resolves each
-// uncertain request as done or never sent.
+// settle compares the existing streams and their messages with what the clients know. It then marks
+// each unanswered request as done or never sent, according to what it found.
 func (t *truth) settle(y *tally, held map[string][]rig.Held) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -165,7 +166,8 @@ func (t *truth) settle(y *tally, held map[string][]rig.Held) {
 			y.badf("stream %s is there, which was deleted or never created", name)
 			continue
 		case !exists:
-			// Both are settled now; the same name may not come back.
+			// The stream does not exist, so forget its creation and deletion. It must not reappear
+			// later.
 			s.created, s.deleted, s.publishes = never, never, map[string]*sent{}
 			continue
 		}
@@ -196,7 +198,7 @@ func (s *stream) settle(y *tally, name string, msgs []rig.Held) {
 		at[h.Attempt] = h.Seq
 		delete(s.removed, h.Seq)
 	}
-	// A purge happened as a whole or not at all.
+	// A purge must have removed all of its messages or none.
 	purged := len(s.before) > 0
 	for id := range s.before {
 		purged = purged && at[id] == 0

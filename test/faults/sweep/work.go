@@ -17,7 +17,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// The streams: one that is kept, one that is created under the sweep, one that
+// The workload's streams: one that is kept, one that is created while faults are injected, one that
 // is purged and one that is deleted.
 const (
 	keepStream    = "KEEP"
@@ -30,7 +30,7 @@ const (
 // errGone says that the edge does not answer any more.
 var errGone = errors.New("the edge is gone")
 
-// client is a connection that notes in the truth what the edge acknowledges.
+// client is a connection that records in a truth which requests the edge acknowledges.
 type client struct {
 	nc   *nats.Conn
 	js   jetstream.JetStream
@@ -81,7 +81,7 @@ func (c *client) create(ctx context.Context, name string) error {
 func (c *client) publish(ctx context.Context, name string, n int) error {
 	t, s := c.t, c.t.streams[name]
 	if s.created != done {
-		return nil // its creation was refused
+		return nil // the stream's creation was refused
 	}
 	inbox := nats.NewInbox()
 	sub, err := c.nc.SubscribeSync(inbox + ".*")
@@ -210,7 +210,7 @@ var base = []struct {
 	msgs   int
 }{{keepStream, 150}, {oldStream, 40}, {goneStream, 20}}
 
-// fill makes the streams that the work needs, as far as they are not there.
+// fill creates the streams that the workload needs, unless they exist.
 func fill(ctx context.Context, url string, t *truth) error {
 	c, err := connect(url, t)
 	if err != nil {
@@ -231,7 +231,7 @@ func fill(ctx context.Context, url string, t *truth) error {
 	return nil
 }
 
-// work is the part of the script for the edge's first start.
+// work is the part of the workload for the edge's first start.
 func work(ctx context.Context, url string, t *truth) error {
 	c, err := connect(url, t)
 	if err != nil {
@@ -258,7 +258,7 @@ func work(ctx context.Context, url string, t *truth) error {
 	return nil
 }
 
-// again is the part of the script for the second start.
+// again is the part of the workload for the edge's second start.
 func again(ctx context.Context, url string, t *truth) error {
 	c, err := connect(url, t)
 	if err != nil {
@@ -273,7 +273,8 @@ func again(ctx context.Context, url string, t *truth) error {
 	return c.consume(ctx, 3)
 }
 
-// check compares what the edge at url holds with the truth, and settles it.
+// check compares what the edge at url holds with what its clients know, and resolves their
+// unanswered requests.
 func check(ctx context.Context, url string, t *truth) (*tally, error) {
 	nc, err := nats.Connect(url, nats.NoReconnect(), nats.Timeout(rig.StartTimeout))
 	if err != nil {
@@ -333,7 +334,8 @@ func (t *truth) checkConsumer(ctx context.Context, js jetstream.JetStream, y *ta
 		}
 		return n
 	}
-	// At most all unconfirmed messages remain, and at least those never acknowledged.
+	// The consumer may have at most the messages left whose acknowledgement was not confirmed, and
+	// must have at least those that were never acknowledged.
 	left, most, fewest := int(info.NumPending)+info.NumAckPending, s2(done), s2(perhaps)
 	if left > most || left < fewest {
 		y.badf("the consumer has %d messages left to deliver or to be acknowledged, want %d to %d", left, fewest, most)

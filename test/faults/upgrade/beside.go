@@ -17,7 +17,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// furnish creates streams of the other kinds, consumers with work in progress, and a bucket.
+// furnish creates the data that must survive an upgrade unchanged: further kinds of streams,
+// consumers with work in progress, and a bucket.
 func furnish(ctx context.Context, url string) error {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
@@ -75,7 +76,7 @@ func furnish(ctx context.Context, url string) error {
 	return errors.Join(kv.Delete(ctx, "key.3"), kv.Purge(ctx, "key.4"))
 }
 
-// view is what clients see of what furnish made.
+// view is what clients see of the streams, consumers and bucket that furnish created.
 type view map[string]string
 
 func look(ctx context.Context, url string) (view, error) {
@@ -95,7 +96,7 @@ func look(ctx context.Context, url string) (view, error) {
 			return nil, fmt.Errorf("stream %s: %w", name, err)
 		}
 		info := s.CachedInfo()
-		info.State.Consumers = 0 // the rig's own readers, which expire
+		info.State.Consumers = 0 // ignore the count: it includes the rig's own temporary consumers, which expire
 		cfg := info.Config
 		cfg.Metadata = nil
 		if err := v.add(name, struct {
@@ -135,7 +136,7 @@ func (v view) add(key string, what any) error {
 	return err
 }
 
-// same reports the first differences.
+// same returns an error that lists the first differences between two views, or nil.
 func (v view) same(now view) error {
 	var diffs []string
 	for key, was := range v {

@@ -40,8 +40,8 @@ const beforePlans = "b1a2fc5"
 const casePlans = "plans"
 
 const (
-	exported = "READINGS" // at the edge
-	arrived  = "PLANT"    // the same at the hub
+	exported = "READINGS" // the stream's name at the edge
+	arrived  = "PLANT"    // its name at the hub
 )
 
 type options struct {
@@ -115,7 +115,7 @@ func buildOld(ctx context.Context, p *rig.Programs, commit, dir string) error {
 		return out, err
 	}
 	if _, err := git("cat-file", "-e", commit+"^{commit}"); err != nil {
-		if _, err := git("fetch", "--quiet", "--unshallow"); err != nil { // a shallow clone does not have it
+		if _, err := git("fetch", "--quiet", "--unshallow"); err != nil { // a shallow clone lacks the old commit
 			return fmt.Errorf("the history of this clone has no commit %s: %w", commit, err)
 		}
 	}

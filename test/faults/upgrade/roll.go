@@ -18,7 +18,7 @@ import (
 // way is one order of upgrading the two programs.
 type way struct {
 	name string
-	// first and second are put in place of the old programs, in this order.
+	// first and second name the programs in the order in which they are upgraded.
 	first, second string
 	killed        bool // the old programs are killed, not stopped
 }
@@ -28,7 +28,7 @@ var ways = []way{
 	{"edge first and killed", "edge", "hub", true},
 }
 
-// roll is one upgrade.
+// roll holds the state of one rolling upgrade.
 type roll struct {
 	o        options
 	old, now rig.Programs
@@ -43,7 +43,7 @@ func (r *roll) run(ctx context.Context, w way, dir string) error {
 	}
 	r.site = &rig.Site{Dir: dir, Programs: r.old, Exports: []rig.Export{
 		{Stream: exported, To: arrived},
-		// Newer edges keep messages of these for the hub, too.
+		// Export this stream too: newer edges keep its messages until the hub has them.
 		{Stream: "WORK", To: arrived + "_WORK"},
 		{Stream: "INTEREST", To: arrived + "_INTEREST"},
 	}}
@@ -161,7 +161,7 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 		if err := errors.Join(r.ledger.WaitAcknowledged(ctx, acked+r.o.rows), stop()); err != nil {
 			return err
 		}
-		if _, err := c.Leader(ctx, arrived, 2); err != nil { // the stream gets its replicas by itself
+		if _, err := c.Leader(ctx, arrived, 2); err != nil { // the cluster adds the stream's replicas automatically
 			return err
 		}
 		if err := n.Stop(rig.StopTimeout); err != nil {
@@ -182,7 +182,7 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 	return c.Verify(ctx)
 }
 
-// refused checks that a released program refuses its store, which has something that it would
+// refused checks that a released program refuses to open a store with newer data that it would
 // mishandle.
 func refused(program, what string, start func() error) error {
 	switch err := start(); {

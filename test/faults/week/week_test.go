@@ -21,7 +21,7 @@ var full = flag.Bool("full", false, "run days of 24 hours with the engine's defa
 const (
 	perMinute = 60   // messages per minute; each stands for a sale
 	saleSize  = 1000 // bytes per message
-	warmDays  = 2    // the log reaches its working size within these
+	warmDays  = 2    // days within which the log reaches its steady size
 	outageDay = 4
 )
 
@@ -29,7 +29,7 @@ const (
 // disk stays flat while the hub is reachable, and the hub gets every sale of a day without it.
 func TestWeek(t *testing.T) {
 	minutes, sizes := 24*60, engine.Options{}
-	if !*full { // a day still writes more than the log holds
+	if !*full { // short days and small budgets; a day still writes more than the log holds
 		minutes, sizes = 20, engine.Options{WALBudget: 1 << 20, SegmentSize: 256 << 10, TableBudget: 128 << 10}
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestWeek(t *testing.T) {
 				if want := uint64(minutes * perMinute); kept != want {
 					t.Errorf("day %d: the shop keeps %d sales for the hub, want %d", day, kept, want)
 				}
-			case day == outageDay+1: // it starts with the backlog
+			case day == outageDay+1: // check nothing: this day starts with the outage's backlog
 			case kept > 0:
 				t.Errorf("day %d: the shop keeps %d sales for a minute although the hub is reachable", day, kept)
 			case day <= warmDays:

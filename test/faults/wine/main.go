@@ -32,7 +32,7 @@ func main() { rig.Main("wine", run) }
 const (
 	lives   = 3
 	streams = 3
-	// most bounds the file size of a stream with few messages.
+	// most bounds the file size of a stream with few messages, in bytes.
 	most = 4 << 20
 	// startTimeout allows for wine, which creates its drive at the first start.
 	startTimeout = 3 * time.Minute
@@ -75,11 +75,11 @@ type test struct {
 	dir       string
 	wine, exe string
 	url       string
-	sent      int // to each stream
+	sent      int // number of messages published to each stream
 }
 
-// random is the library that Go's programs take randomness from, which older wines
-// do not have.
+// random is the C source of the DLL from which Go programs get random numbers. Older versions of
+// wine lack it.
 const random = `#include <windows.h>
 BOOLEAN WINAPI SystemFunction036(PVOID, ULONG);
 __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE p, SIZE_T n) { return SystemFunction036(p, (ULONG)n); }

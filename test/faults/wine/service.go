@@ -28,7 +28,7 @@ func (t *test) service() error {
 		fmt.Printf("wine: %s\n", strings.TrimSpace(string(out)))
 		return nil
 	}
-	// Wine ends its services when no other program is left.
+	// Keep another program running, because wine ends its services when none is left.
 	other := exec.CommandContext(t.ctx, t.wine, "cmd", "/c", "pause")
 	other.Dir, other.Env = t.dir, t.env()
 	enter, err := other.StdinPipe()

@@ -131,7 +131,7 @@ func (g generator) pattern() string {
 	return g.one(">", "*", "*.*", "*.>", "*.*.*", "m.>", "p.>", "s.*", "q.*", "*.1") + ""
 }
 
-// worlds are the two servers under one configuration.
+// worlds holds Petiole and nats-server, both started with the same configuration.
 type worlds struct {
 	file   string
 	nats   *server.Server
@@ -228,7 +228,7 @@ func (w *worlds) live(t *testing.T, g generator, seed uint64, texts []string) {
 				subj = g.subject()
 			}
 			if g.IntN(4) == 0 {
-				queue, serves = "workers"+names[nc], false // whichever member gets it
+				queue, serves = "workers"+names[nc], false // the servers may choose different queue members, so members do not respond
 			}
 			what = fmt.Sprintf("%s: SUB %s %s, serves %v", names[nc], subj, queue, serves)
 			op = func(w *world) []string { return w.subscribe(nc, subj, queue, serves) }
@@ -251,7 +251,7 @@ func (w *worlds) live(t *testing.T, g generator, seed uint64, texts []string) {
 	}
 }
 
-// world is a client for each account of a server.
+// world holds one client for each account of a server.
 type world struct {
 	t     *testing.T
 	conns []*nats.Conn
@@ -286,7 +286,7 @@ func (w *world) subscribe(client int, subj, queue string, serves bool) []string 
 	}
 	label := fmt.Sprint(names[client], " #", len(w.subs))
 	if queue != "" {
-		label = queue // any member
+		label = queue // record only the queue group, because any member may get the message
 	}
 	w.subs = append(w.subs, &sub{s, client, label, serves})
 	return w.settle()

@@ -25,9 +25,8 @@ import (
 
 var record = flag.Bool("record", false, "write down what nats-server lets whom do in testdata/matrix.txt; remarks there stay")
 
-// matrixConfig has an account with everything that others could want, and three more: one
-// that has nothing to do with it, one that imports its JetStream and what the system account
-// exports to it, and the system account.
+// matrixConfig has four accounts: OWN, with the data that others must not reach; an unrelated one;
+// one that imports OWN's JetStream API and the system account's exports; and the system account.
 const matrixConfig = `
 listen: "127.0.0.1:-1"
 server_name: main
@@ -44,7 +43,7 @@ accounts {
 system_account: SYS
 `
 
-// private is in all that the account OWN has and others are not to see.
+// private is a marker text in all data of the account OWN that other accounts must not see.
 const private = "private"
 
 // setting is a configuration with the accounts of matrixConfig, and their logins.
@@ -53,7 +52,7 @@ type setting struct {
 	mark string
 	// conf is the configuration; %q stands for the store's directory.
 	conf string
-	// own is what the account OWN is called, and jwt its JWT.
+	// own is the name of the account OWN in this setting, and jwt is its JWT.
 	own, jwt string
 	// secrets are the JWTs of all accounts.
 	secrets []string
@@ -62,7 +61,8 @@ type setting struct {
 	refused map[string]*optest.User
 }
 
-// configured has the accounts in the configuration.
+// configured returns the setting whose accounts are defined in the configuration file, not by an
+// operator.
 func configured() *setting {
 	s := &setting{conf: matrixConfig, own: "OWN", jwt: "no JWT", logins: make(map[string]nats.Option)}
 	for _, who := range []string{"own", "other", "importing", "system"} {

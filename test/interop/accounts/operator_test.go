@@ -19,7 +19,8 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// ofOperator marks users of an operator in the table.
+// ofOperator is appended to a user's name in the table of results if the user belongs to operator
+// mode.
 const ofOperator = " of an operator"
 
 // operated returns the setting of matrixConfig in operator mode. An export that matrixConfig limits
@@ -147,7 +148,7 @@ func TestAccountOfOperator(t *testing.T) {
 			t.Fatal(err)
 		}
 		exports, _ := doc.Data.Detail["exports"].([]any)
-		for _, e := range exports { // nats-server lists what it exports itself, too
+		for _, e := range exports { // nats-server also lists the exports that it adds by itself
 			if e := e.(map[string]any); e["subject"] == "$JS.API.>" {
 				doc.Data.Detail["export"] = e
 			}

@@ -101,7 +101,7 @@ func fullResolvers(t *testing.T, hub string) {
 	})
 	a, b, c := o.Nodes[0], o.Nodes[1], o.Nodes[2]
 	o.push(app, 3)
-	js := o.jetStream(a, user) // b and c have no client of the account
+	js := o.jetStream(a, user) // nodes b and c have no client of the account
 	put := func(name string, replicas int) func() error {
 		return func() error {
 			_, err := js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{Name: name, Replicas: replicas})
@@ -197,7 +197,7 @@ func memoryResolvers(t *testing.T, hub string) {
 	})
 
 	idle.Edit(func(c *jwt.AccountClaims) { c.Revoke(revoked.Key) })
-	o.push(idle, 3) // no node has loaded it
+	o.push(idle, 3) // no node has loaded this account yet
 	o.awaitRefusal(revoked)
 	exporter.Edit(func(c *jwt.AccountClaims) { c.Revoke(user.Key) })
 	o.push(exporter, 3)

@@ -96,7 +96,7 @@ func clusterCommands(t *testing.T, cli, hub string) {
 	run("account info", `Domain: hub`)
 	run("stream add T --subjects t --replicas 3 --defaults", `max_ha_assets reached`)
 
-	run("stream cluster peer-remove S b -f", `10075`) // no spare node
+	run("stream cluster peer-remove S b -f", `10075`) // the request must fail, because no other node could replace b
 	run("stream edit S --replicas 2 -f", `Replicas: 2|No difference`)
 	run("stream info S", `Leader: [abc].*\s+Replica: [abc], current.*\s+State`)
 	gone, err := c.Leader(t.Context(), "S", 1)

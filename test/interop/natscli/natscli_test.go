@@ -28,7 +28,7 @@ var (
 	baseFlag   = flag.Bool("baseline-only", false, "run against nats-server only")
 )
 
-// leastShare is the part of what passes on nats-server that has to pass on edge.
+// leastShare is the share of the steps that pass on nats-server that must also pass on the edge.
 const leastShare = 0.90
 
 // TestCLI runs every step against nats-server and against edge. A step that
@@ -72,7 +72,7 @@ func TestCLI(t *testing.T) {
 			return
 		}
 	}
-	// Both at the same time: much of a step is waiting.
+	// Run both servers at the same time, because steps mostly wait.
 	var baseline, got []outcome
 	var baseErr, edgeErr error
 	var wg sync.WaitGroup

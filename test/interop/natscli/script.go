@@ -25,8 +25,8 @@ type command struct {
 // background is a CLI invocation that runs beside a step.
 type background struct {
 	command
-	on   string         // ready once this subject has interest, or
-	when *regexp.Regexp // once the output matches
+	on   string         // the command is ready once this subject has a subscriber
+	when *regexp.Regexp // alternatively, it is ready once its output matches
 }
 
 // step is one line of the script with its directives.

@@ -26,7 +26,7 @@ var (
 	baseFlag   = flag.Bool("baseline-only", false, "run against nats-server only")
 )
 
-// patience is how long the test waits for what is to happen anyway.
+// patience bounds the wait for events that must happen.
 const patience = time.Minute
 
 // TestOperator manages accounts with nsc while their users are connected. nats-server and the edge
@@ -111,7 +111,7 @@ func manage(t *testing.T, tool, program string, better bool) {
 	if _, err := s.login("cid"); err == nil {
 		t.Error("cid logs in after his account was removed")
 	}
-	s.nsc("push", "-a", "APP") // unchanged
+	s.nsc("push", "-a", "APP") // push the same JWT again, unchanged
 	if _, err := s.login("cid"); (err == nil) != better {
 		t.Errorf("cid after his account was pushed again: %v", err)
 	}

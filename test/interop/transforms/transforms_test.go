@@ -22,7 +22,7 @@ var (
 	seed  = flag.Uint64("seed", 1, "of the random mappings")
 )
 
-// generator makes mappings, most of them nearly right.
+// generator makes random subject mappings, most of them valid or nearly so.
 type generator struct{ *rand.Rand }
 
 func (g generator) one(of ...string) string { return of[g.IntN(len(of))] }
@@ -124,7 +124,8 @@ func (g generator) subject(source string) string {
 // delimiter.
 var refusedHereOnly = regexp.MustCompile(`\$-|[(,]\s*-\d|(?i:split)\s*\([^)]*,\s*\)`)
 
-// theirs maps a subject with nats-server's code. Cases that panic there are skipped.
+// theirs maps a subject with nats-server's code. panics reports that this code panicked, so that
+// the caller can skip the case.
 func theirs(source, destination, subj string) (to string, matches bool, err error, panics bool) {
 	defer func() { panics = recover() != nil }()
 	if err := server.ValidateMapping(source, destination); err != nil {

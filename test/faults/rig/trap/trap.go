@@ -24,7 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// trapped are the system calls that stop, by number.
+// trapped names the system calls that are intercepted, by number.
 var trapped = map[int32]string{
 	unix.SYS_OPENAT: "openat", unix.SYS_MKDIRAT: "mkdirat", unix.SYS_UNLINKAT: "unlinkat",
 	unix.SYS_RENAMEAT: "renameat", unix.SYS_RENAMEAT2: "renameat2", unix.SYS_LINKAT: "linkat",
@@ -34,7 +34,7 @@ var trapped = map[int32]string{
 	unix.SYS_FLOCK: "flock", unix.SYS_FCHMOD: "fchmod", unix.SYS_FCHMODAT: "fchmodat", unix.SYS_MMAP: "mmap",
 }
 
-// Names returns the names of the system calls that can stop.
+// Names returns the names of the system calls that can be intercepted.
 func Names() []string {
 	var names []string
 	for _, n := range trapped {
@@ -58,7 +58,8 @@ type Answer struct {
 	Errno syscall.Errno
 	// Kill ends the program with SIGKILL before the call is made.
 	Kill bool
-	// Torn, with Kill, first performs half of a pwrite64.
+	// Torn, together with Kill, writes the first half of a pwrite64 before the kill, to simulate a
+	// torn write.
 	Torn bool
 	// Before, if set, runs before the call continues. The program's other threads keep running
 	// meanwhile.
@@ -71,12 +72,12 @@ type Answer struct {
 type Handler func(Call) Answer
 
 const (
-	childEnv = "PETIOLE_RIG_TRAP" // marks the process that becomes the program
-	childFD  = 3                  // its end of the socket over which the listener is sent
+	childEnv = "PETIOLE_RIG_TRAP" // marks the child process that installs the filter and then execs the program
+	childFD  = 3                  // the child's end of the socket over which it sends the seccomp listener's descriptor
 )
 
-// Child has to be the first call of a rig's main: in a process that Command has
-// prepared it installs the filter and becomes the program. Otherwise it returns.
+// Child must be the first call of a rig's main. In a process that Command has prepared, it installs
+// the seccomp filter and execs the program. In other processes it returns at once.
 func Child() {
 	if os.Getenv(childEnv) == "" {
 		return
@@ -87,7 +88,7 @@ func Child() {
 }
 
 func become() error {
-	runtime.LockOSThread() // the filter is this thread's, and exec keeps this thread
+	runtime.LockOSThread() // the filter applies to this thread only, and exec keeps this thread
 	if err := os.Unsetenv(childEnv); err != nil {
 		return err
 	}
@@ -211,7 +212,7 @@ func (t *Trap) Wait() error {
 // From seccomp.h: struct seccomp_notif and struct seccomp_notif_resp.
 type notification struct {
 	id    uint64
-	pid   uint32 // of the thread
+	pid   uint32 // the ID of the calling thread, not of its process
 	flags uint32
 	nr    int32
 	arch  uint32
@@ -236,7 +237,7 @@ func (t *Trap) listen(fd int) error {
 	defer unix.Close(fd)
 	defer answers.Wait()
 	for {
-		// A blocking receive would not return when the program has ended.
+		// Poll first, because a blocking receive would not return when the program has ended.
 		p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
 		if _, err := unix.Poll(p, -1); err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("trap: poll: %w", err)
@@ -360,8 +361,8 @@ func opened(pid int, fd uint64) string {
 // named resolves a directory descriptor and a name in the program's memory to a path.
 func named(pid int, dirfd, ptr uint64) string {
 	buf := make([]byte, unix.PathMax)
-	// A read may not cross into a page that is not mapped: up to the end of
-	// the first page, then the rest.
+	// A read must not cross into an unmapped page. So read up to the end of the first page, and
+	// then the rest.
 	var name string
 	for got := 0; got < len(buf); {
 		want := min(len(buf)-got, 4096-int((ptr+uint64(got))%4096))

@@ -80,7 +80,7 @@ func TestCompare(t *testing.T) {
 	})
 }
 
-// Users find each meant difference in README.md, by its name.
+// Each intended difference must be named in README.md, so that users can look it up.
 func TestMeantAreNamed(t *testing.T) {
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {

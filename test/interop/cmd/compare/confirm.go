@@ -2,7 +2,7 @@ package main
 
 import "time"
 
-// repetitions is how often a history that differed is run again.
+// repetitions is how often a sequence of steps is run again after the servers differed on it.
 const repetitions = 3
 
 // pace says how much time the servers get.
@@ -13,20 +13,20 @@ type pace struct {
 }
 
 var (
-	// brisk finds candidates quickly.
+	// brisk is the fast pace used to search for differences.
 	brisk = pace{patience: time.Second, stretch: 1}
-	// careful leaves a busy machine enough time.
+	// careful is the slow pace used to confirm a difference. It leaves a busy machine enough time.
 	careful = pace{patience: 5 * time.Second, rest: 50 * time.Millisecond, stretch: 10}
 )
 
-// sighting is what a server showed in one part after one step.
+// sighting is the value that a server showed for one part of its state after one step.
 type sighting struct {
 	step       int
 	part, text string
 }
 
-// confirm repeats a history at the careful pace and returns a difference that timing
-// does not explain, or nil. One such run is enough, so a race in the edge counts.
+// confirm repeats a sequence of steps slowly, and returns a difference that timing does not
+// explain, or nil. One run with such a difference is enough, so a race in the edge is reported too.
 func (p *pair) confirm(steps []step) (*difference, error) {
 	defer func(was pace) { p.pace, p.oracle = was, nil }(p.pace)
 	p.pace, p.oracle = careful, map[sighting]bool{}
@@ -54,7 +54,8 @@ func unexplained(found []*difference, oracle map[sighting]bool) *difference {
 	return nil
 }
 
-// witness notes what nats-server showed after a step, while confirm runs.
+// witness records the state that nats-server showed after a step. It does so only while confirm
+// runs.
 func (p *pair) witness(step int, v view) {
 	if p.oracle == nil {
 		return

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// themes lists the topics of histories. Each is a few traits joined by "+".
+// themes lists the topics for random histories (sequences of steps). Each is a few feature names,
+// called traits, joined by "+".
 var themes = []string{
 	// Publishing and storage.
 	"publish", "publish+edit", "publish+restart", "publish+edit+restart", "publish+get", "publish+values", "publish+twice",
@@ -23,22 +24,21 @@ var themes = []string{
 
 var subjects = []string{"s.a.1", "s.a.2", "s.b.1", "s.b.2", "s.c"}
 
-// author generates a random history.
+// author generates a history: a random sequence of steps to run on both servers.
 type author struct {
 	*rand.Rand
 	traits    []string
 	steps     []step
-	stream    object            // configuration of S
+	stream    object            // configuration of the test stream S
 	copy      object            // configuration of C; nil until it exists
 	consumers map[string]object // the consumers that should exist, by name
 	published int
-	extra     int // steps that do not count towards the length: a feed counts once
+	extra     int // steps that do not count towards the history's length: the publishes of one feed call count as one
 	batches   int
-	open      map[int]int // next number in batches that are not committed
+	open      map[int]int // the next message number of each atomic batch that is not committed yet
 }
 
-// draw returns the history of a seed: n steps about a theme, or one that the seed
-// decides on.
+// draw generates n random steps about a theme from a seed. If theme is empty, the seed chooses one.
 func draw(seed uint64, theme string, n int) (string, []step) {
 	a := &author{Rand: rand.New(rand.NewPCG(seed, 0)), consumers: map[string]object{}, open: map[int]int{}}
 	decided := themes[a.IntN(len(themes))]
@@ -60,7 +60,7 @@ func draw(seed uint64, theme string, n int) (string, []step) {
 	return theme, inJSON(a.steps)
 }
 
-// about reports whether the history has one of the traits.
+// about reports whether the history's theme includes one of the given features.
 func (a *author) about(traits ...string) bool {
 	return slices.ContainsFunc(traits, func(t string) bool { return slices.Contains(a.traits, t) })
 }
@@ -82,7 +82,7 @@ func (a *author) add(verb string, args object) { a.steps = append(a.steps, step{
 // move is a possible next step. One is chosen at random by weight.
 type move struct {
 	weight int
-	about  []string // one of these traits; none: always
+	about  []string // the move applies only if the theme has one of these features; empty: always
 	do     func(*author)
 }
 

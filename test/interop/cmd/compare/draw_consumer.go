@@ -17,7 +17,7 @@ func (a *author) feed() {
 	a.extra += n - 1
 }
 
-// some returns the name of a consumer that should be there.
+// some returns the name of a random consumer that should exist.
 func (a *author) some() (name string, ok bool) {
 	names := sortedKeys(a.consumers)
 	if len(names) == 0 {
@@ -28,7 +28,7 @@ func (a *author) some() (name string, ok bool) {
 
 func pushes(c object) bool { return c["deliver_subject"] != nil }
 
-// consumer adds a new consumer, unless there are three.
+// consumer adds a step that creates a consumer, unless there are three already.
 func (a *author) consumer() {
 	name := fmt.Sprint("c", a.IntN(3))
 	if a.consumers[name] != nil {
@@ -36,7 +36,8 @@ func (a *author) consumer() {
 	}
 	c := object{"name": name, "ack_policy": one(a, "explicit", "explicit", "explicit", "all", "none")}
 	if a.stream["max_msgs"] != nil || a.stream["max_msgs_per_subject"] != nil {
-		// With nats-server the removal of a message acknowledges those before it.
+		// Avoid the policy "all" with limits: in nats-server the removal of a message then
+		// acknowledges those before it.
 		c["ack_policy"] = one(a, "explicit", "explicit", "explicit", "none")
 	}
 	if a.about("work") {
@@ -74,7 +75,7 @@ func (a *author) consumer() {
 	a.add("consumer", c)
 }
 
-// start draws where the consumer begins.
+// start chooses at random where the consumer begins in the stream.
 func (a *author) start(c object) {
 	switch a.IntN(9) {
 	case 0:
@@ -82,7 +83,8 @@ func (a *author) start(c object) {
 	case 1:
 		c["deliver_policy"] = "new"
 	case 2, 3:
-		// nats-server's pending count for this policy changes after removals and restarts.
+		// Use this policy only without removals and restarts, after which nats-server's pending
+		// count for it changes.
 		if a.published > 0 && !a.about("interest", "restart", "limits", "priority", "reset") && a.stream["max_msgs"] == nil && a.stream["max_msgs_per_subject"] == nil {
 			c["deliver_policy"], c["filter_subject"] = "last_per_subject", one(a, "s.>", "s.a.*")
 		}
@@ -119,7 +121,7 @@ func (a *author) fetch() {
 		q["no_wait"], q["expires"] = true, 60*second/1000
 	}
 	if c["max_ack_pending"] != nil && q["expires"] == nil {
-		delete(q, "no_wait") // such a request never ends once it has a message and is blocked
+		delete(q, "no_wait") // a no_wait request without expiry never ends once it has a message and max_ack_pending blocks it
 	}
 	a.maybe(q, 16, "max_bytes", 50, 150, 300, 1000)
 	if a.about("priority") && a.chance(88) {
@@ -145,7 +147,7 @@ func (a *author) acknowledge() {
 	say := []string{"", "+ACK", "+ACK", "+ACK", "-NAK {\"delay\":60000000000}", "+WPI", "+TERM"}
 	if !a.about("restart") {
 		say = append(say, "-NAK", "-NAK", "+TERM why", "+NXT")
-		if a.consumers[name]["max_ack_pending"] == nil { // see fetch
+		if a.consumers[name]["max_ack_pending"] == nil { // with max_ack_pending, a no_wait request may never end
 			say = append(say, "+NXT {\"batch\":2,\"no_wait\":true}")
 		}
 	}
@@ -177,11 +179,11 @@ func (a *author) editConsumer() {
 	a.add("consumer", c)
 }
 
-// thin removes messages from the consumers' stream.
+// thin adds a step that removes messages from the consumers' stream.
 func (a *author) thin() {
 	for _, c := range a.consumers {
 		if c["ack_policy"] == "all" || c["deliver_policy"] == "last_per_subject" {
-			return // for the reasons above
+			return // with these policies nats-server's consumer state changes on removals; see consumer and start
 		}
 	}
 	if a.chance(50) {

@@ -1,6 +1,6 @@
 package main
 
-// bucket draws the bucket that keys are put into.
+// bucket adds a step that creates a key-value bucket with random settings.
 func (a *author) bucket() {
 	b := object{"history": 1 + a.IntN(4), "memory": a.chance(50) && !a.about("restart")}
 	if b["memory"] == false {

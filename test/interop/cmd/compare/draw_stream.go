@@ -9,7 +9,7 @@ import (
 
 const second = int64(time.Second)
 
-// create draws the stream.
+// create adds a step that creates the stream with random settings.
 func (a *author) create() {
 	c := object{"storage": one(a, "file", "memory"), "allow_direct": true}
 	a.stream = c
@@ -64,7 +64,7 @@ func (a *author) create() {
 	}
 }
 
-// limits draws the stream's limits.
+// limits sets random limits in the stream configuration c.
 func (a *author) limits(c object) {
 	for _, k := range []string{"max_msgs", "max_msgs_per_subject", "max_bytes", "max_msg_size", "discard", "discard_new_per_subject"} {
 		delete(c, k)
@@ -81,7 +81,7 @@ func (a *author) limits(c object) {
 	}
 }
 
-// lifetimes draws how long messages live.
+// lifetimes sets random message lifetimes in the stream configuration c.
 func (a *author) lifetimes(c object) {
 	a.maybe(c, 80, "allow_msg_ttl", true)
 	a.maybe(c, 30, "subject_delete_marker_ttl", second)
@@ -169,7 +169,7 @@ func (a *author) delete() {
 	a.add("delete", q)
 }
 
-// get asks for messages in a way that may have no answer.
+// get adds a step that requests stored messages, which may not exist.
 func (a *author) get() {
 	q := object{}
 	patterns := []any{"s.a.1", "s.a.*", "s.>", "s.c", ">", "s.*.1", "t", ""}
@@ -200,7 +200,7 @@ func (a *author) get() {
 	a.add("direct", args)
 }
 
-// header draws the lines of a message's header that mean something to the server.
+// header returns random header lines that the server acts on.
 func (a *author) header() []string {
 	var lines []string
 	line := func(percent int, name string, values ...string) {
@@ -263,7 +263,7 @@ func (a *author) publish() {
 	a.published++
 }
 
-// batch draws an atomic batch, whole or, if batches mix, a part of one.
+// batch adds a random atomic batch, or only a part of one if the theme interleaves batches.
 func (a *author) batch() {
 	n := 1 + a.IntN(4)
 	messages := make([]object, n)

@@ -134,7 +134,8 @@ var consumerChoices = []struct {
 	{2, choice{"unknown_field", []any{1}}},
 }
 
-// consumerValues creates or edits a consumer, in one of the ways there are.
+// consumerValues adds a step that creates or edits a consumer, through one of the API's ways to do
+// so.
 func (a *author) consumerValues() {
 	name := one(a, "c0", "c0", "c1", "c2")
 	if a.chance(16) {
@@ -165,7 +166,7 @@ func (a *author) consumerValues() {
 	a.add("request", object{"subject": subject, "body": body})
 }
 
-// request draws bodies that hand-written clients send.
+// request adds an API request with a random body, such as hand-written clients send.
 func (a *author) request() {
 	if a.chance(15) {
 		a.feed()

@@ -11,12 +11,12 @@ import (
 	"petiole/storage"
 )
 
-// This file holds the questions that the rules in meant.go ask about a difference.
+// This file holds the predicates with which the rules in meant.go recognize an intended difference.
 
-// snapshot is one server at one moment.
+// snapshot is the state of one server at one moment.
 type snapshot struct {
 	view   view
-	stream contents // S, or the bucket
+	stream contents // the test stream S, or the key-value bucket's stream
 	at     time.Time
 }
 
@@ -66,7 +66,8 @@ func (c contents) beyond(other contents) []stored {
 	return slices.DeleteFunc(slices.Clone(c.messages), other.has)
 }
 
-// exceeds reports whether c holds all messages of other and more, each of which is ok.
+// exceeds reports whether c holds all messages of other and some more, and ok returns true for each
+// extra message.
 func (c contents) exceeds(other contents, ok func(stored) bool) bool {
 	extra := c.beyond(other)
 	return len(extra) > 0 && len(other.beyond(c)) == 0 && len(slices.DeleteFunc(extra, ok)) == 0
@@ -105,7 +106,7 @@ func (d *difference) behind(r *regexp.Regexp) bool {
 	return slices.ContainsFunc(d.before, func(s step) bool { return r.MatchString(s.String()) })
 }
 
-// met reports whether the step or an earlier one matches.
+// met reports whether the step that differed, or an earlier one, matches r.
 func (d *difference) met(r *regexp.Regexp) bool {
 	return r.MatchString(d.after.String()) || d.behind(r)
 }
@@ -191,16 +192,17 @@ func (d *difference) filters() (had []string) {
 	return slices.Compact(had)
 }
 
-// noFilter is the entry of filters for a consumer without a filter.
+// noFilter is the value that difference.filters returns for a consumer without a filter.
 const noFilter = "nullnull"
 
-// count returns a number in the state of a consumer.
+// count returns the numeric field key from the state of a consumer.
 func (s snapshot) count(consumer, key string) float64 {
 	n, _ := fields(s.view["consumer "+consumer])[key].(float64)
 	return n
 }
 
-// lead returns by how much a number of the consumer is higher on the edge.
+// lead returns by how much a numeric field of the consumer's state is higher on the edge than on
+// nats-server.
 func (d *difference) lead(key string) float64 {
 	return d.ofEdge.count(d.consumer(), key) - d.ofNats.count(d.consumer(), key)
 }

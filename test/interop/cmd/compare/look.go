@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// view is what a client sees of a server, in parts that have names.
+// view is what a client sees of a server: a text for each named part, such as a stream's messages
+// or a consumer.
 type view map[string]string
 
 // delivers reports whether the client has asked a consumer for messages.
@@ -23,7 +24,7 @@ type memory struct {
 	last   uint64            // sequence of stream S
 	of     map[string]uint64 // last sequences of its subjects
 	stored map[string]stored // messages by stream and sequence
-	stream contents          // S, or the bucket
+	stream contents          // the test stream S, or the key-value bucket's stream
 	timers timers
 }
 
@@ -142,7 +143,7 @@ func (p *peer) lookAtStream(v view, name string) error {
 		gone = append(gone, "first_seq", "deleted", "num_deleted")
 	}
 	// Unlike nats-server, the edge counts the bytes of memory streams as it does for files.
-	if info.Config.Storage == "memory" || name == "T" { // T holds timestamps, whose length varies
+	if info.Config.Storage == "memory" || name == "T" { // the messages of stream T hold timestamps, whose length varies
 		gone = append(gone, "bytes")
 	}
 	v["state of "+name] = text(without(info.State, gone...))
@@ -203,7 +204,7 @@ func (p *peer) lookAtConsumers(v view, stream string) error {
 			return err
 		}
 		p.seen.timers.add(life.Created, life.Config.Inactive, inactiveLag)
-		// Consumers without a durable name belong to the client library.
+		// Skip consumers without a durable name: the client library creates those for itself.
 		if name, _ := c.part("config")["durable_name"].(string); name != "" && !copyConsumer.MatchString(name) {
 			v["consumer "+name] = consumerState(c)
 			v["configuration of "+name] = plain(c)

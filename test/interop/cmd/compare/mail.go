@@ -18,7 +18,7 @@ type mail struct {
 	mu      sync.Mutex
 	boxes   map[string]*box
 	got     map[string][]delivery // by consumer
-	pins    map[string]string     // by consumer
+	pins    map[string]string     // the pin ID of each consumer with a pinned client
 	notices []string              // republished messages and advisories
 	named   []string              // consumers whose names the server made
 	changed chan struct{}         // closed at the next change
@@ -47,11 +47,10 @@ func (m *mail) clear() {
 	m.boxes, m.got, m.pins, m.notices, m.named = map[string]*box{}, map[string][]delivery{}, map[string]string{}, nil, nil
 }
 
-// generated stands for the name that a server made for a consumer.
+// generated is the placeholder for a consumer name that a server generated.
 const generated = "GENERATED"
 
-// nameless returns s with the names that the server made as [generated]. The caller
-// holds mu.
+// nameless replaces the server-generated consumer names in s with [generated]. The caller holds mu.
 func (m *mail) nameless(s string) string {
 	for _, name := range m.named {
 		s = strings.ReplaceAll(s, name, generated)
@@ -120,7 +119,7 @@ func headerText(h nats.Header) string {
 	return "{" + strings.Join(lines, "; ") + "}"
 }
 
-// open subscribes to a subject, unless it is open.
+// open subscribes to a subject, unless the client is already subscribed to it.
 func (p *peer) open(subject, queue string) (*box, error) {
 	p.mail.mu.Lock()
 	defer p.mail.mu.Unlock()
@@ -177,7 +176,7 @@ func (m *mail) change() {
 	m.changed = make(chan struct{})
 }
 
-// note returns the line for a message, and whether it is a status.
+// note returns the text that describes a received message, and whether it is a status message.
 func (m *mail) note(msg *nats.Msg) (line string, status bool) {
 	if s := msg.Header.Get("Status"); s != "" {
 		return "status " + headerText(msg.Header), true

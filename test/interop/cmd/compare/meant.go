@@ -12,16 +12,18 @@ import (
 // direction of its difference, so that it hides no fault nearby.
 type meantDifference struct {
 	name string
-	// Each pattern that is set must match. They apply to the step as a line of a case, an earlier
-	// step, the part that differs, and each server's value of it.
+	// Each pattern that is set must match. step applies to the step's text, behind to an earlier
+	// step, and part to the name of the part that differs. edge and nats apply to each server's
+	// value of that part.
 	step, behind, part, edge, nats *regexp.Regexp
-	// life has to match the steps of the consumer that differs, one a line.
+	// life must match the steps that named the consumer that differs, joined by newlines.
 	life *regexp.Regexp
 	// only lists the keys in which the two JSON objects may differ.
 	only []string
 	// also is a further condition.
 	also func(*difference) bool
-	// rare is set if nats-server does it only sometimes, so that no case can show it.
+	// rare is set if nats-server shows the difference only sometimes, so that no test case can
+	// reproduce it.
 	rare bool
 }
 
@@ -41,14 +43,15 @@ var (
 	aRestart       = re(`^restart`)
 	anAnswer       = re(`^answer$`)
 	aRemoval       = re(`^(delete|purge)`)
-	ofStream       = re(`^(messages of S|consumer )`) // consumers count what the stream holds
+	ofStream       = re(`^(messages of S|consumer )`) // includes consumers, because their counts depend on the stream's messages
 	lastPerSubject = re(`"last_per_subject"`)
 )
 
 var meantDifferences = slices.Concat(meantOfPublishing, meantOfStreams, meantOfConsumers)
 
 var meantOfPublishing = []meantDifference{
-	// For other requests [pair.severalReasons] proves that there are several.
+	// A request with several mistakes may be refused for a different one by each server. This rule
+	// covers publishes; for other requests [pair.severalReasons] proves it.
 	{name: "several-reasons", step: re(`^(publish .*"header":\["[^"]*",|batch)`), part: anAnswer, edge: aRefusal, nats: aRefusal},
 	{name: "several-reasons", part: anAnswer, edge: re(`error 10077`), nats: re(`error 10077`)},
 	{
@@ -59,7 +62,8 @@ var meantOfPublishing = []meantDifference{
 		name: "ids-after-restart", nats: re(`error 10070`),
 		also: func(d *difference) bool { return d.forgottenID("Nats-Expected-Last-Msg-Id") },
 	},
-	// Both refuse, and only the edge can name the last id.
+	// After a restart both servers refuse the publish, but only the edge can name the last message
+	// ID.
 	{name: "ids-after-restart", behind: aRestart, edge: re(`error 10070`), nats: re(`error 10070: wrong last msg ID: $`)},
 	{
 		name: "room-by-replacing", step: re(`^(publish|batch|key) `), nats: re(`(error |err_code=)10077`),

@@ -84,8 +84,8 @@ type difference struct {
 	after      step
 	part       string // "answer", or the name of a part of view
 	edge, nats string
-	// was is the edge before the step, when both agreed. ofEdge and ofNats are the servers
-	// after it, unless the answers differ.
+	// was is the edge's state before the step, when both servers agreed. ofEdge and ofNats are the
+	// servers' states after it. They are not set if the responses already differ.
 	was, ofEdge, ofNats snapshot
 	// raced is set if this step or an earlier one overlapped a timer (timers.go).
 	raced bool
@@ -134,7 +134,7 @@ func (p *pair) run(steps []step) (*difference, error) {
 type verdict int
 
 const (
-	alike     verdict = iota // the history goes on
+	alike     verdict = iota // the servers agree, and the next step can run
 	parted                   // an intended difference has left the servers in different states
 	different                // no rule covers the difference
 )
@@ -209,7 +209,7 @@ func (p *pair) settle(d *difference) (err error) {
 		part, differ := unlike(d.ofEdge.view, d.ofNats.view)
 		d.part, d.edge, d.nats = part, d.ofEdge.view[part], d.ofNats.view[part]
 		switch {
-		case start.After(end.Add(p.pace.patience)): // they keep changing
+		case start.After(end.Add(p.pace.patience)): // give up: the servers' states keep changing
 			return nil
 		case since.IsZero() || !maps.Equal(edge, d.ofEdge.view) || !maps.Equal(nats, d.ofNats.view):
 			since = time.Now()

@@ -32,7 +32,7 @@ type peer struct {
 	nc     *nats.Conn
 	mail   mail
 	seen   memory
-	// stretch is copied from the pair's pace.
+	// stretch multiplies the expiry of short pull requests. It is copied from the pair's pace.
 	stretch int
 }
 
@@ -95,12 +95,12 @@ func (p *peer) awaitJetStream() error {
 	return fmt.Errorf("JetStream of %s does not answer: %w", p.name, errors.Join(last, p.nc.LastError()))
 }
 
-// restart ends the server, killed or in order, and starts it on the same store.
+// restart kills the server or stops it cleanly, and starts it on the same store.
 func (p *peer) restart(kill bool) error {
 	if kill {
 		p.proc.Kill()
 	} else if err := p.proc.Stop(rig.StopTimeout); err != nil && p.name == edgeName {
-		return err // nats-server ends with 1
+		return err // only the edge's exit status is checked, because nats-server exits with 1
 	}
 	if err := p.start(); err != nil {
 		return err

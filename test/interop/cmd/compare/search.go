@@ -20,14 +20,14 @@ type search struct {
 	servers programs.Programs
 	work    string // directory of the stores
 	first   uint64
-	count   int // 0: until limit
+	count   int // number of seeds to try; 0: until the time limit
 	limit   time.Duration
 	steps   int
 	workers int
 	theme   string
 	report  io.Writer
 
-	alone    sync.RWMutex // held for writing while a single pair may work
+	alone    sync.RWMutex // held for writing while one pair of servers runs with all others paused
 	mu       sync.Mutex
 	begun    int
 	done     int
@@ -87,7 +87,8 @@ func (s *search) worker(ctx context.Context, number int, end time.Time) error {
 	}
 }
 
-// again tries a seed that could not be run with new servers, alone.
+// again retries a seed whose run failed. It starts new servers for that, while all other pairs are
+// paused.
 func (s *search) again(seed uint64, why error) (*pair, error) {
 	s.alone.Lock()
 	p, err := newPair(s.servers, filepath.Join(s.work, fmt.Sprint("again-", seed)))

@@ -77,7 +77,7 @@ func decode[T any](args object) (v T, err error) {
 	return v, err
 }
 
-// without returns a copy of o that lacks some keys.
+// without returns a copy of o without the given keys.
 func without(o object, keys ...string) object {
 	c := object{}
 	maps.Copy(c, o)
@@ -99,5 +99,6 @@ func inJSON(steps []step) []step {
 	return out
 }
 
-// comment makes text part of a case without being a step.
+// comment prefixes the continuation lines of text with "# ", so that a case file does not read them
+// as steps.
 func comment(text string) string { return strings.ReplaceAll(text, "\n", "\n# ") }

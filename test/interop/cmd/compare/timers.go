@@ -9,11 +9,12 @@ import (
 // may come before it on one server and after it on the other. Histories wait for such
 // timers, and a run in which a step overlapped one all the same proves nothing.
 const (
-	// stepTime is the time that a step gets before the next timer.
+	// stepTime is the time that must remain for a step before the next timer fires.
 	stepTime = 250 * time.Millisecond
 	// expiryLag is how late a server may remove a message or forget its id.
 	expiryLag = 300 * time.Millisecond
-	// inactiveLag is the same for an inactive consumer: nats-server adds up to 1 s at random.
+	// inactiveLag is how late a server may remove an inactive consumer. nats-server adds up to 1 s
+	// at random.
 	inactiveLag = time.Second + expiryLag
 )
 

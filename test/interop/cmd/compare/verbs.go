@@ -74,7 +74,7 @@ func common(v any) any {
 			v[i] = common(v[i])
 		}
 		if len(v) == 0 {
-			return nil // nats-server has null for some lists
+			return nil // treat an empty list as null, which nats-server sends for some lists
 		}
 	}
 	return v
@@ -94,7 +94,7 @@ func tags(v any) any {
 	return all
 }
 
-// plain is the configuration in an answer.
+// plain returns the configuration in a response as text.
 func plain(a answer) string {
 	if err := a.err(); err != nil {
 		return err.Error()

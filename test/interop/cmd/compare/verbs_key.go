@@ -34,7 +34,7 @@ func makeBucket(p *peer, args object, _ int) (string, error) {
 	if a.Memory {
 		c.Storage = jetstream.MemoryStorage
 	}
-	for { // see makeStream
+	for { // retry while nats-server is still deleting an earlier stream of that name
 		if _, err = js.CreateKeyValue(ctx, c); err == nil || ctx.Err() != nil || !strings.Contains(err.Error(), "10049") {
 			return fmt.Sprint(err), nil
 		}
@@ -56,7 +56,7 @@ type keyArgs struct {
 	History       bool
 }
 
-// useKey does what nats.go offers to the keys of bucket B.
+// useKey performs one of nats.go's key-value operations on bucket B.
 func useKey(p *peer, args object, _ int) (string, error) {
 	a, err := decode[keyArgs](args)
 	if err != nil {

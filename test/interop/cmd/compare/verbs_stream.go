@@ -36,12 +36,12 @@ func editStream(p *peer, args object, _ int) (string, error) {
 	return plain(p.request(fmt.Sprint("STREAM.UPDATE.", c["name"]), c)), nil
 }
 
-// purge takes the request's body.
+// purge purges the test stream. args is the request's body.
 func purge(p *peer, args object, _ int) (string, error) {
 	return told(p.request("STREAM.PURGE.S", args)), nil
 }
 
-// deleteMessage takes the request's body.
+// deleteMessage deletes a message of the test stream. args is the request's body.
 func deleteMessage(p *peer, args object, _ int) (string, error) {
 	return told(p.request("STREAM.MSG.DELETE.S", args)), nil
 }
@@ -56,7 +56,7 @@ func awaitGone(p *peer, args object, _ int) (string, error) {
 	return "it is still there", nil
 }
 
-// getMessage takes the request's body.
+// getMessage requests a stored message of the test stream. args is the request's body.
 func getMessage(p *peer, args object, _ int) (string, error) {
 	a := p.request("STREAM.MSG.GET.S", p.resolve(args, ""))
 	if m := a.part("message"); m != nil {
@@ -113,7 +113,8 @@ func directGet(p *peer, args object, number int) (string, error) {
 	}
 }
 
-// message is what is published: its data are zeros, its header lines "Name: value".
+// message describes a message to publish. Its data is all zeros, and its header lines have the form
+// "Name: value".
 type message struct {
 	To     string
 	Size   int

@@ -31,7 +31,8 @@ type benchCase struct {
 	most int
 	// accounts is the number of accounts with clients; 0: no accounts.
 	accounts int
-	// replicated runs the case on the leader of three nodes; Petiole's are hubs.
+	// replicated runs the case on the leader of a three-node cluster. For Petiole the nodes are
+	// hubs.
 	replicated bool
 	// hop runs the case on two nodes, with a route, a gateway or a link between them.
 	hop  string
@@ -378,7 +379,7 @@ func benchDisk(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 			return nil, 0, 0, err
 		}
 	}
-	// Every case must leave a running server.
+	// Start the server again, because the caller expects it to be running after each case.
 	if err := e.start(); err != nil {
 		return nil, 0, 0, err
 	}
@@ -389,8 +390,8 @@ func benchDisk(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 	}, 0, 0, nil
 }
 
-// allocated returns the disk space under dir, in bytes: that for messages, and Petiole's reserve
-// (its preallocated log and its ballast).
+// allocated returns the disk space under dir, in bytes: the space for messages, and the space that
+// Petiole reserves (its preallocated log, and the file that it frees when the disk is full).
 func allocated(dir string) (size, reserved int64, err error) {
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -172,17 +172,17 @@ func benchSubjects(ctx context.Context, e *env) ([]metric, int, time.Duration, e
 	}, e.messages, cpu, nil
 }
 
-// step grows something from one size to the next.
+// step is one stage of a benchmark that grows its data from one size to the next.
 type step struct {
 	name     string
 	from, to int
 }
 
-// steps reaches n by way of a tenth of it.
+// steps returns two stages: from 0 to a tenth of n, and from there to n.
 func steps(n int) []step { return []step{{metricTenth, 0, n / 10}, {metricAll, n / 10, n}} }
 
-// inSteps runs one with a tenth of the messages, and then with all. cpu is the server's CPU time
-// for the second run.
+// inSteps calls the function one with a tenth of the messages, and then with all. cpu is the
+// server's CPU time for the second call.
 func inSteps(e *env, grow func(from, to int) error, one func(n int) (time.Duration, error)) (ms []metric, cpu time.Duration, err error) {
 	for _, step := range steps(e.messages) {
 		if err := grow(step.from, step.to); err != nil {
@@ -235,7 +235,7 @@ func benchKeys(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 	return ms, e.messages, cpu, err
 }
 
-// lastAsked is how often the case "last-of-pattern" asks.
+// lastAsked is the number of requests in the case "last-of-pattern".
 const lastAsked = 50
 
 // benchLast asks for the last message of a pattern that selects a thousandth of the
@@ -370,7 +370,7 @@ func (r *report) judgeGoals(w io.Writer, ran func(name string) bool) (missed int
 			continue
 		}
 		limit := g.most
-		if peer := f.peers[peerNATS]; len(peer) > 0 && f.Unit == "ms" { // memory does not depend on what else runs
+		if peer := f.peers[peerNATS]; len(peer) > 0 && f.Unit == "ms" { // a slower nats-server raises only time limits, because memory does not depend on the machine's load
 			limit = max(limit, median(peer))
 		}
 		verdict := "met"

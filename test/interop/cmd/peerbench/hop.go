@@ -82,8 +82,8 @@ func (e *env) writeHop(hop string, i int, listen, other string) error {
 	return err
 }
 
-// awaitFar waits until this node knows the subscriptions that the far one has now. They travel in
-// order, so it waits for a later one.
+// awaitFar waits until this node knows the other node's current subscriptions. Subscriptions
+// propagate in order, so it is enough to wait for one made later.
 func (e *env) awaitFar(ctx context.Context) error {
 	const subject = "bench.hop"
 	if e.far == nil {
@@ -103,7 +103,7 @@ func (e *env) awaitFar(ctx context.Context) error {
 	return rig.AwaitResponder(ctx, near, subject)
 }
 
-// cpu returns the processor time of the server, and of the far one.
+// cpu returns the CPU time of this server plus that of the second node, if there is one.
 func (e *env) cpu() (time.Duration, error) {
 	u, err := e.proc.Usage()
 	if err != nil || e.far == nil {

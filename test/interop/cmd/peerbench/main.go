@@ -57,7 +57,7 @@ type options struct {
 	steal      float64
 }
 
-// errMissed says that -check failed.
+// errMissed says that Petiole missed a target of -check.
 var errMissed = errors.New("targets were missed")
 
 func main() {
@@ -156,7 +156,7 @@ func mainErr(ctx context.Context, args []string) error {
 			continue
 		}
 		rep.measure(ctx, &o, c, binaries, work)
-		if o.accounts > 0 && c.name != casePublishers { // which has no target
+		if o.accounts > 0 && c.name != casePublishers { // skip js-publishers, which has no target to check
 			c.accounts = o.accounts
 			rep.measure(ctx, &o, c, binaries, work)
 		}
@@ -233,7 +233,7 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 			fmt.Fprintln(os.Stderr, summary(m))
 			r.Samples = append(r.Samples, sample{Case: name, Peer: peer, Metrics: m})
 		}
-		if stolen := readTicks().stolenSince(before); stolen > o.steal { // discard both servers' results, good or bad
+		if stolen := readTicks().stolenSince(before); stolen > o.steal { // the hypervisor took too much CPU time: discard both servers' results, good or bad
 			fmt.Fprintf(os.Stderr, "%s %d/%d is repeated: the host took %.1f %% of the processors\n", name, i+1, count, stolen)
 			r.Samples = r.Samples[:kept]
 			continue

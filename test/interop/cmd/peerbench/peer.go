@@ -30,10 +30,10 @@ type env struct {
 	proc     *rig.Process // under mu; nil before the first start
 	expired  bool         // under mu: the time limit has passed, so start nothing more
 	url      string
-	ready    time.Duration // process creation to first PONG
+	ready    time.Duration // time from the process's creation to its first PONG
 	duration time.Duration
 	messages int  // number of messages in a busy stream
-	accounts int  // 0: there are none
+	accounts int  // number of accounts with clients; 0: no accounts
 	replicas int  // replicas of the stream; 0: the default
 	window   int  // publishes in flight; 0: asyncWindow
 	far      *env // the subscribers' node; nil: this one
@@ -107,7 +107,7 @@ func (e *env) kill() {
 	}
 }
 
-// stop closes the clients and ends the server in order.
+// stop closes the clients and stops the server cleanly.
 func (e *env) stop() error {
 	for _, nc := range e.conns {
 		nc.Close()

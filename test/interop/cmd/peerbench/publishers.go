@@ -20,16 +20,18 @@ import (
 // not.
 const casePublishers = "js-publishers"
 
-// publisherCounts are the lines of its table.
+// publisherCounts are the numbers of publishers that js-publishers measures, one per line of its
+// table.
 var publisherCounts = []int{1, 2, 4, 8, 16, 32, 64, 128, 256}
 
 const metricBare = "bare fdatasync loop"
 
-// ofPublishers names a figure of one line.
+// ofPublishers returns the name of a metric that was measured with n publishers.
 func ofPublishers(what string, n int) string { return fmt.Sprintf("%s, %d publishers", what, n) }
 
 func benchPublishers(ctx context.Context, e *env) (ms []metric, messages int, cpu time.Duration, err error) {
-	// Each line has half the load time: there are nine.
+	// Each number of publishers gets only half the usual duration, because there are nine to
+	// measure.
 	during := e.duration / 2
 	bare, err := bareSyncs(e.dir, during)
 	if err != nil {
@@ -53,7 +55,7 @@ func benchPublishers(ctx context.Context, e *env) (ms []metric, messages int, cp
 			}
 			all = append(all, js)
 		}
-		if _, err := publishEach(ctx, all[:n], during/10); err != nil { // all is warm from here on
+		if _, err := publishEach(ctx, all[:n], during/10); err != nil { // a warm-up run, which is not measured
 			return nil, 0, 0, err
 		}
 		m, err := e.meter()

@@ -110,7 +110,7 @@ func (r *rawConn) receive(size int, want func(got int64) int64) (n int64, err er
 		have += k
 		at := 0
 		for at < have {
-			if buf[at] == 'P' || buf[at] == 'I' { // PING or INFO, in between
+			if buf[at] == 'P' || buf[at] == 'I' { // a PING or INFO line between the messages
 				eol := bytes.IndexByte(buf[at:have], '\n')
 				if eol < 0 {
 					break

@@ -92,7 +92,7 @@ func (f *figures) ratio() (ratio float64, ok bool) {
 	return median(p) / median(n), true
 }
 
-// cell is the median of a peer's samples, for the table.
+// cell formats the median of one server's samples for the table.
 func (f *figures) cell(peer string) string {
 	if f == nil || len(f.peers[peer]) == 0 {
 		return "-"

@@ -22,7 +22,7 @@ func parseTicks(stat string) ticks {
 	return ticks{user + nice + system + idle + wait + irq + softirq + steal, steal}
 }
 
-// stolenSince returns a percentage.
+// stolenSince returns the percentage of CPU time that the hypervisor has taken since before.
 func (t ticks) stolenSince(before ticks) float64 {
 	if t.all <= before.all {
 		return 0

@@ -12,7 +12,7 @@ const slack = 1.05
 
 // target bounds the ratio of Petiole's median to nats-server's.
 type target struct {
-	name, metric string  // of the case
+	name, metric string  // the case, and one of its metrics
 	min, max     float64 // one of them is set
 }
 
@@ -41,7 +41,7 @@ func targets() []target {
 	for _, c := range []string{"core-pubonly", "core-1x1", "core-4x4"} {
 		ts = append(ts, target{name: c, metric: "rate", min: 1.5}, target{name: c, metric: metricCPU, max: 0.65})
 	}
-	for _, c := range []string{"core-1x1-8KiB", "core-1x10"} { // mostly the kernel's work
+	for _, c := range []string{"core-1x1-8KiB", "core-1x10"} { // a looser target, because the kernel does most of the work in these cases
 		ts = append(ts, target{name: c, metric: metricCPU, max: 0.95})
 	}
 	for _, c := range []string{"route-128B", "route-16KiB", "gateway-128B", "gateway-16KiB", "link-128B-up", "link-128B-down"} {
@@ -50,7 +50,8 @@ func targets() []target {
 	for _, c := range []string{"nats.go-pubonly", "nats.go-1x1", "nats.go-1x1-8KiB", "nats.go-4x4", "nats.go-1x10"} {
 		ts = append(ts, target{name: c, metric: "rate", min: 1 / slack}, target{name: c, metric: metricCPU, max: slack})
 	}
-	// The rest of the resident set is mapped files, mostly program code, which the kernel can drop.
+	// Compare only anonymous memory. The rest of the resident set is mapped files, mostly program
+	// code, which the kernel can drop.
 	for _, c := range []string{"start", "core-4x4", "core-1x10", "core-request"} {
 		ts = append(ts, target{name: c, metric: metricAnon, max: slack})
 	}
@@ -81,7 +82,8 @@ func (t target) met(ratio float64) bool {
 	return ratio <= t.max
 }
 
-// judgeAll is judge with the limits of waits.
+// judgeAll prints and checks the ratio targets, the limits of the "wait-*" cases, and the absolute
+// goals. It returns how many were missed.
 func (r *report) judgeAll(w io.Writer, ran func(name string) bool) (missed int, err error) {
 	if missed, err = r.judge(w, ran); err != nil {
 		return 0, err

@@ -49,7 +49,7 @@ type waitCase struct {
 	crowded bool // the stream has many consumers
 }
 
-// newMessages is how many a stream with many consumers gets at once.
+// newMessages is the number of messages published at once to a stream with many consumers.
 const newMessages = 5000
 
 func few(int) int          { return 1000 }
@@ -327,7 +327,7 @@ func (p *probe) stop() (time.Duration, error) {
 	return p.longest, p.err
 }
 
-// benchNever publishes beside messages that never expire in a stream where others do.
+// benchNever measures publishing to a stream in which some messages expire and others never do.
 func benchNever(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	return e.beside(ctx, jetstream.StreamConfig{MaxAge: time.Second, Duplicates: time.Second}, e.messages/10, func(i int) *nats.Msg {
 		return &nats.Msg{Subject: busySubject(i, 1000), Data: make([]byte, 100), Header: nats.Header{jetstream.MsgTTLHeader: {"never"}}}

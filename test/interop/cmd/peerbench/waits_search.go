@@ -70,7 +70,7 @@ func expiryBesideBacklogs() waitCase {
 				}
 				time.Sleep(apart)
 			}
-			time.Sleep(time.Second) // the others outlast the measurement
+			time.Sleep(time.Second) // wait, so that the remaining messages expire only after the measurement
 			for i := range min(consumers, e.crowd()) {
 				if _, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{
 					Durable: fmt.Sprint("c", i), FilterSubject: "busy.*.1",
