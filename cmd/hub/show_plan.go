@@ -18,7 +18,7 @@ const doPlan = "edge-plan"
 // planView describes what the hub has set for an invited edge.
 type planView struct {
 	devices.Target
-	Domain string `json:"domain"` // the edge's JetStream domain at the hub; the edge answers API requests there only if its plan has the manage option
+	Domain string `json:"domain"` // the edge's JetStream domain at the hub; the edge answers API requests there only if manage is on, by its plan or its own configuration
 }
 
 // planOf returns the plan of the named edge, or nil if it is not invited.

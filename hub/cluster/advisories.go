@@ -17,7 +17,7 @@ const quorumLostAfter = 10 * time.Second
 // advisor publishes advisories. It has its own goroutine, because a stream may capture them.
 type advisor struct {
 	n     *Node
-	lead  leaderClaim  // the node's claim to lead the meta group, as seen at the last check
+	lead  leaderClaim  // the meta leader's group and term at the last check
 	nodes []*meta.Node // the members at the last check
 }
 

@@ -19,8 +19,8 @@ type nodeInfo struct {
 	Founders        []string `json:",omitempty"` // sorted; empty while unknown
 	// Ready means that the node has caught up with the meta state and acts on it.
 	Ready bool `json:",omitempty"`
-	// Adopting means that the node has unreplicated streams from before it joined, which the meta
-	// state may not list yet.
+	// Adopting means that the node has started with unreplicated streams that its saved meta state
+	// did not list, and may still have to add them.
 	Adopting bool `json:",omitempty"`
 	Stopping bool `json:",omitempty"`
 }

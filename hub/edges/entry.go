@@ -148,7 +148,7 @@ const (
 	// when the hub stops.
 	minWriteInterval = 10 * time.Second
 	// If only an edge's numbers have changed, its record is written at most every countEvery for a
-	// change of the backlog, and every restEvery for any other number.
+	// change of the backlog, and every restEvery for its history, free disk space or clock.
 	countEvery = 5 * time.Minute
 	restEvery  = 30 * time.Minute
 )
@@ -160,7 +160,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	case e.wrote.IsZero():
 		return soon
 	case is.State == fleet.Awaited:
-		return never // the hub has just restarted and awaits the edge; write nothing until it reconnects or counts as silent
+		return never // the hub has just restarted or lost the edge's node; write nothing until it reconnects or counts as silent
 	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
 		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan):

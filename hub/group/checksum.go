@@ -27,8 +27,8 @@ func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	return former
 }
 
-// count sets r.checksum and calls write. If r is a restart point (the record that creates or
-// removes a replica), the set of replicas is updated first. That update is undone if write fails.
+// count sets r.checksum and calls write. If r is a restart point, its replica is first added to the
+// set of replicas, or removed if r has the flag replicaRemoved. That is undone if write fails.
 func (c *replicaChecksum) count(r *record, write func() error) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

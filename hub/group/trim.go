@@ -25,8 +25,8 @@ type round struct {
 
 func (h *Host) trimLoop() {
 	for n := 1; wait.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
-		// The log may exceed its budget by twice the size of the entries that the last round
-		// copied. Otherwise each round would copy them again.
+		// The log may exceed its budget by twice the size of the still needed entries that earlier
+		// rounds have copied. Otherwise each round would copy them again.
 		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
 		if h.full() {
 			r.cut = h.wal.Horizon(2 * h.carried)

@@ -146,7 +146,7 @@ func (s *groupSet) take(list []*Group) []*Group {
 		list = append(list, g)
 	}
 	if clear(s.groups); len(list) > 64 {
-		s.groups = nil // drop the map instead of clearing it, because a large map is slow to walk even when it is nearly empty
+		s.groups = nil // do not reuse the map, because a large map is slow to walk even when it is nearly empty
 	}
 	s.filled.Store(false)
 	return list

@@ -57,7 +57,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		case err == nil && pos.Through >= in.Through:
 			done(position(pos), nil)
 			return nil
-		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // fail unless waiting for space can help; it cannot for a batch without messages, which only a sealed stream refuses as full
+		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // fail unless waiting for space can help; it cannot for a batch without messages, which a sealed stream refuses as full too
 			done(position(pos), t.failure(err))
 			return nil
 		}

@@ -10,8 +10,8 @@ import (
 const (
 	// maxReplies is how many reply subjects are remembered for one client and consumer.
 	maxReplies = 8
-	// pullsBudget is the number of bytes of remembered pull requests at which the older half is
-	// dropped.
+	// pullsBudget is the size in bytes at which the map pulls.newer is full. Up to twice as much
+	// is remembered.
 	pullsBudget = 8 << 20
 )
 

@@ -58,7 +58,7 @@ const (
 	// wait for them. So a client that sends little rarely waits because of the bursts of others.
 	freeBytes = 32 << 10
 	// freeChanges is the number of SUBs and UNSUBs that a client may send before it has to wait
-	// until other servers have received them.
+	// for other servers that lag far behind these changes.
 	freeChanges = 256
 	// maxHold limits how long a publisher waits for backlogs after one batch. After that time it
 	// waits only for backlogs that are full.
@@ -232,8 +232,8 @@ func (p *Publisher) holdForOverrun() {
 // until other servers have caught up with [Options.Interest], or done is closed.
 func (s *Server) PaceInterest(await func(done <-chan struct{})) { s.awaitInterest.Store(&await) }
 
-// awaitInterest makes a client that has sent many SUBs and UNSUBs wait until other servers have
-// received those changes. It runs after the input from one read has been processed.
+// awaitInterest makes a client that has sent many SUBs and UNSUBs wait while other servers lag far
+// behind those changes. It runs after the input from one read has been processed.
 func (c *client) awaitInterest() {
 	if c.pub.changes >= freeChanges {
 		c.pub.changes = 0

@@ -216,7 +216,7 @@ type ClientInfo struct {
 	Admission *Admission
 
 	c     *client
-	start time.Time     // when a client of another server connected; used if c is nil
+	start time.Time     // when a leaf or a client of another server connected; used if c is nil
 	rtt   time.Duration // round-trip time of a client of another server; used if c is nil
 	// unshared is set if the request came through an import that hides the requester's details.
 	unshared  bool

@@ -27,7 +27,7 @@ const (
 	KindClient  ReceiverKind = "client"  // Name is the name from CONNECT, or else the user
 	KindStream  ReceiverKind = "stream"  // Name is the stream's name
 	KindHandler ReceiverKind = "handler" // a service of the server itself; Name is empty
-	KindImport  ReceiverKind = "import"  // Name is the importing account, whose receivers follow in the list
+	KindImport  ReceiverKind = "import"  // Name is the account that the message enters, whose receivers follow in the list
 	KindNode    ReceiverKind = "node"    // Name is the other node of this cluster
 	KindCluster ReceiverKind = "cluster" // Name is the connected node of the other cluster
 	KindLeaf    ReceiverKind = "leaf"    // Name is LeafOptions.Name

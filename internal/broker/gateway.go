@@ -118,8 +118,9 @@ func (p *Publisher) routeReply(m message) bool {
 // the request.
 const replyGrace = 2 * time.Second
 
-// recentReplies remembers the reply subjects of recent requests from other clusters. Each counts as
-// having a subscriber until the requester's subscription arrives or replyGrace has passed.
+// recentReplies remembers the reply subjects of recent requests that other clusters have forwarded
+// to this node's handlers. Each counts as having a subscriber until the requester's subscription
+// arrives or replyGrace has passed.
 type recentReplies struct {
 	mu       sync.Mutex
 	new, old map[string]time.Time

@@ -12,7 +12,7 @@ import (
 
 // leafGroup is prepended to a queue group's name, in the subject index and on routes, to hold the
 // group's members at leaves. They thus form a separate group, which gets a message only if no
-// client does. No client can use such a name.
+// client of this cluster does. No client can use such a name.
 const leafGroup = "\n"
 
 // QueueName removes internal prefixes from the queue group in an [InterestChange], and returns the

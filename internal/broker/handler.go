@@ -174,7 +174,7 @@ func (m *Msg) Decline() { m.declined = true }
 
 // Later defers fn until the publisher has processed all input from its current read. So if the
 // client cancels its request within that input, the request has no effect. Reply, Header and Data
-// stay valid until fn has run.
+// stay valid until fn has run. If the publisher is not a client of this server, fn runs at once.
 func (m *Msg) Later(fn func()) {
 	if r := m.pub.root; r.client != nil {
 		r.later = append(r.later, fn)

@@ -11,7 +11,6 @@ import (
 // subscriber, but other nodes cannot see the inbox in the importing account. So each such inbox
 // gets its own token in the reply subjects of the exporting account. The subscription for that
 // token ends when the inbox's subscription does.
-
 const pullPrefix = "$JS.API.CONSUMER.MSG.NEXT."
 
 // inboxName is the token that stands for a client's inbox subscription in the reply subjects of one

@@ -15,7 +15,7 @@ type LeafMsg struct {
 	// Groups lists the queue groups that the receiving side must deliver to.
 	Groups []string
 	// Request is set if a client chose the subject and had the permission to publish there.
-	// Handlers act only on such messages; see [FromClient].
+	// Handlers that act for a client take only such messages; see [Requests].
 	Request bool
 	// Exported is set if an exported stream at the edge took the message. No stream at the hub takes
 	// it, because the export will bring it.

@@ -125,7 +125,7 @@ func (o *outbound) done(n int) {
 	}
 }
 
-// wakeWaiters wakes the goroutines that are blocked in the function below, waiting for the queue to
+// wakeWaiters wakes the goroutines that are blocked in a call of [below], waiting for the queue to
 // shrink. The caller holds the lock.
 func (o *outbound) wakeWaiters() {
 	if o.wake != nil {

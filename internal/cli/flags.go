@@ -64,7 +64,7 @@ func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
 // read is like Load, but does not add a joined hub.
 func (f *Flags) read(cmd *cobra.Command) (*config.Config, error) {
 	if f.Config == "" {
-		if cmd.Flags().Changed("config") { // an empty -c is probably an unset shell variable; running without the file would disable all logins
+		if cmd.Flags().Changed("config") { // an empty -c is probably an unset shell variable; running without the file would admit clients without authentication
 			return nil, app.Exit(app.ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
 		}
 		cfg := config.Default()

@@ -265,7 +265,7 @@ func stringKey(to *string) func(*decoder, value, string) {
 		case string:
 			*to = raw
 		case int64:
-			// Accept any scalar as text: in `user: 4711`, the parser sees a number, but it is a
+			// Accept an integer as text: in `user: 4711`, the parser sees a number, but it is a
 			// name.
 			if text, ok := d.text(v); ok {
 				*to = text

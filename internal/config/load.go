@@ -59,7 +59,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"max_control_line"}, accepts: "bytes, 64 to 64MB", set: intKey(&c.MaxControlLine, 64, 64<<20)},
 		{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients; 0 or -1 for none", set: func(d *decoder, v value, accepts string) {
 			intKey(&c.MaxConnections, -1, math.MaxInt32)(d, v, accepts)
-			if c.MaxConnections == 0 { // 0 means the default, as with nats-server
+			if c.MaxConnections == 0 { // 0 admits no client, as with nats-server
 				c.MaxConnections = -1
 			}
 		}},

@@ -120,8 +120,8 @@ func (d *Documents) down(o *healthOptions) (list []healthProblem) {
 }
 
 // unready lists the reasons why this node has not caught up with its cluster. A rolling upgrade
-// waits until there are none. A check of just one account or stream requires only that its streams
-// have leaders.
+// waits until there are none. A check of just one account or stream requires only that the meta
+// group and the streams in question have leaders.
 func (d *Documents) unready(o *healthOptions) (list []healthProblem) {
 	c := d.o.Cluster
 	if o.Account == "" && !o.MetaOnly {

@@ -180,8 +180,8 @@ func (d *Documents) stats() *serverStats {
 	return &serverStats{s.Describe(), doc}
 }
 
-// statsz responds to $SYS.REQ.SERVER.PING with the server's statistics. A request without a reply
-// subject makes the server publish them as an event instead.
+// statsz responds to $SYS.REQ.SERVER.PING and to STATSZ with the server's statistics. A request
+// without a reply subject makes the server publish them as an event instead.
 func (m *Monitor) statsz(msg *broker.Msg) {
 	f, err := options[filter](msg.Data)
 	switch {

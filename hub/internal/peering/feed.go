@@ -31,7 +31,7 @@ type Feed struct {
 	confirming chan struct{} // closed when the peer has answered the pending request to confirm its progress; nil if there is none
 }
 
-// change is a change of a key's weight: the number of subscriptions that is announced for it.
+// change is a change of a key's weight: 0 or 1, or for a queue group the announced number of members.
 type change struct{ from, to int }
 
 func (f *Feed) send(k Key, c change) {
@@ -83,9 +83,9 @@ func (f *Feed) await(done <-chan struct{}) {
 	}
 }
 
-// confirm asks the peer how many subscription changes it has applied, once it lags by half of
-// Window. It returns nil if the peer is within Window of change number n. Otherwise it returns a
-// channel that is closed when the peer responds.
+// confirm asks the peer to confirm all subscription changes so far, once more than half of Window
+// is unconfirmed. It returns nil if the peer is within Window of change number n. Otherwise it
+// returns a channel that is closed when the peer responds.
 func (f *Feed) confirm(n uint64) <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -94,8 +94,8 @@ func appendInterest(dst []byte, k Key, weight int) []byte {
 	return endFrame(binary.AppendUvarint(dst, k.Term), at)
 }
 
-// DecodeInterest decodes a frame of TypeInterest. weight is the peer's number of subscriptions to
-// k; 0 means that none is left.
+// DecodeInterest decodes a frame of TypeInterest. weight is 0 if the peer has no subscription to k
+// left. Otherwise it is 1, or for a queue group the number of members that the peer announces.
 func DecodeInterest(content []byte) (k Key, weight int, err error) {
 	in := varint.NewReader(content)
 	n := in.Uint()

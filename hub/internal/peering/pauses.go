@@ -27,7 +27,7 @@ type pauses struct {
 
 	mu     sync.Mutex // also guards the fields of each pause
 	byID   map[streamID]*pause
-	excess int // the bytes that were sent despite a pause, summed over all pauses
+	excess int // the bytes that were sent despite a pause and are still queued at the peer, summed over all pauses
 }
 
 // pause implements [broker.Pause].

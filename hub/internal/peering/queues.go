@@ -52,7 +52,7 @@ type entry struct {
 	stream  streamID
 	typ     Type
 	size    int    // approximate
-	paced   bool   // the sender applies backpressure to this message's publisher, so the message is never dropped
+	paced   bool   // a consumer's delivery: the consumer slows down with the connection, so the message is never dropped
 	early   bool   // the interest in its reply subject has not arrived yet, see Origins
 	subject string // the subject that the stream's leader subscribes to, by which a sender in another cluster knows the stream
 }
