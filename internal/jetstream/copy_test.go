@@ -108,9 +108,9 @@ func (f *fakeFeed) read() (*origin.Batch, <-chan struct{}, error) {
 	case o.down != nil:
 		return nil, nil, o.down
 	case f.at.Origin != "" && f.at.Origin != o.identity:
-		return nil, nil, &origin.Diverged{Resume: command.CopyPosition{Origin: o.identity}}
+		return nil, nil, &origin.DivergedError{Resume: command.CopyPosition{Origin: o.identity}}
 	case f.at.Through > last:
-		return nil, nil, &origin.Diverged{Resume: command.CopyPosition{Origin: o.identity, Through: last}}
+		return nil, nil, &origin.DivergedError{Resume: command.CopyPosition{Origin: o.identity, Through: last}}
 	}
 	b := new(origin.Batch)
 	for _, m := range o.msgs[f.at.Through:] {

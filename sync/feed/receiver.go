@@ -125,7 +125,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 			resume.Through = min(pos.Through, g.Last)
 		}
 	}
-	return &origin.Diverged{Resume: resume}
+	return &origin.DivergedError{Resume: resume}
 }
 
 // streamOf returns the stream that asks for a feed, or nil if it is gone.
@@ -325,7 +325,7 @@ func (f *edgeFeed) stopTimer() {
 
 // fail makes the copy wait longer before it asks again, unless the feed has simply ended.
 func (f *edgeFeed) fail(ctx context.Context, err error) {
-	_, diverged := errors.AsType[*origin.Diverged](err)
+	_, diverged := errors.AsType[*origin.DivergedError](err)
 	if ctx.Err() == nil && !diverged && !errors.Is(err, errAgain) && !errors.Is(err, origin.ErrNotServed) {
 		code, most := frame.CodeOf(err), maxRetry
 		if code == frame.CodeMoved || code == frame.CodeStorage { // a cluster soon has a leader again

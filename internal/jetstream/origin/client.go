@@ -144,13 +144,13 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	info.ConsumerInfo, info.identity = res.ConsumerInfo, cmp.Or(string(identity), pos.Origin)
 	switch {
 	case errors.Is(err, api.ErrConsumerStreamIdentityMismatch) && pos.Origin != "":
-		return nil, &Diverged{} // the origin was recreated; the response to the next request will have its new identity
+		return nil, &DivergedError{} // the origin was recreated; the response to the next request will have its new identity
 	case err != nil:
 		return nil, err
 	case info.ConsumerInfo == nil || info.Config == nil || !validIdentity.MatchString(info.identity):
 		return nil, errMalformed
 	case pos.Origin != "" && info.identity != pos.Origin:
-		return nil, &Diverged{Resume: command.CopyPosition{Origin: info.identity}}
+		return nil, &DivergedError{Resume: command.CopyPosition{Origin: info.identity}}
 	case src.Consumer != nil && info.Config.AckPolicy != api.AckFlowControl && c.req.Mirror:
 		return nil, api.ErrMirrorConsumerRequiresAckFC
 	case src.Consumer != nil && info.Config.AckPolicy != api.AckFlowControl:
@@ -213,7 +213,7 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	return cfg
 }
 
-// checkHistory returns [Diverged] if the origin stream's last sequence is below pos. The request
+// checkHistory returns [DivergedError] if the origin stream's last sequence is below pos. The request
 // may be denied without any response, so the check is skipped unless a response comes about as fast
 // as the previous one, which took rtt.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
@@ -227,7 +227,7 @@ func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *comm
 	case errors.Is(err, errRerouted):
 		return err
 	case err == nil && s != nil && s.State.LastSeq < pos.Through && (s.Cluster == nil || s.Cluster.Leader != ""):
-		return &Diverged{Resume: command.CopyPosition{Origin: pos.Origin, Through: s.State.LastSeq}}
+		return &DivergedError{Resume: command.CopyPosition{Origin: pos.Origin, Through: s.State.LastSeq}}
 	}
 	return ctx.Err()
 }

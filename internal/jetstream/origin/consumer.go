@@ -35,7 +35,7 @@ type Consumers struct {
 }
 
 // consumerFeed reads an origin stream through a consumer. After each failure it reports the error
-// and creates a new consumer. So Next returns only [Diverged] or the context's error.
+// and creates a new consumer. So Next returns only [DivergedError] or the context's error.
 type consumerFeed struct {
 	client
 	all     *Consumers
@@ -113,7 +113,7 @@ func (f *consumerFeed) Next(ctx context.Context) (*Batch, error) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		if diverged, ok := errors.AsType[*Diverged](err); ok {
+		if diverged, ok := errors.AsType[*DivergedError](err); ok {
 			return nil, diverged
 		}
 		f.fail(ctx, err)

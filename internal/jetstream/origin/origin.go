@@ -78,17 +78,19 @@ type Batch struct {
 // read through a consumer instead.
 var ErrNotServed = errors.New("the link does not serve this origin")
 
-// Diverged is the error of Open or Next if the origin stream no longer has the history that was
+// DivergedError is the error of Open or Next if the origin stream no longer has the history that was
 // already copied. A mirror then stops permanently, and a source continues at Resume. The feed of an
 // import must not return it.
-type Diverged struct {
+type DivergedError struct {
 	// Resume has the origin's current identity, and the last sequence that both histories share.
 	// An identity other than the position's means that the origin was recreated. The same identity
 	// means that it was restored to an older state.
 	Resume command.CopyPosition
 }
 
-func (d *Diverged) Error() string { return "the origin was recreated or restored to an older state" }
+func (d *DivergedError) Error() string {
+	return "the origin was recreated or restored to an older state"
+}
 
 // Feeds chooses how each mirror or source reads its origin: over the link if the link's provider
 // accepts the origin, and otherwise through Consumer.

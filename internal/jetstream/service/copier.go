@@ -135,7 +135,7 @@ func (d *driver) run() {
 		d.unsynced = true // the previous driver may have written the position without syncing it
 		step := d.pos.Step
 		err := d.follow()
-		if diverged, ok := errors.AsType[*origin.Diverged](err); ok {
+		if diverged, ok := errors.AsType[*origin.DivergedError](err); ok {
 			err = d.diverge(diverged.Resume)
 		}
 		if d.pos.Step != step {
