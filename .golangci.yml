@@ -52,7 +52,8 @@ linters:
     depguard:
       rules:
         edge-without-hub:
-          files: ["**/cmd/edge/**", "**/internal/**", "**/storage/**", "**/sync/**"]
+          # One test of live subjects runs a whole cluster. No program links it.
+          files: ["**/cmd/edge/**", "**/internal/**", "**/storage/**", "**/sync/**", "!**/sync/live/mesh_test.go"]
           deny:
             - pkg: petiole/hub
               desc: the edge program never links the hub

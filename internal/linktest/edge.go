@@ -241,7 +241,7 @@ func (m *Sources) Exports(n, msgs, size int) []transfer.Export {
 		s.uid[1], s.uid[2] = byte(i>>8), 1
 		for range msgs {
 			d := make([]byte, size)
-			rnd.Read(d) // never fails
+			_, _ = rnd.Read(d) // never fails
 			s.Add(d)
 		}
 		m.Set(name, s)
