@@ -21,7 +21,7 @@ func AddJoinedHub(cfg *config.Config) {
 	if h != nil {
 		cfg.SetJoined(h)
 	}
-	if p, ok := errors.AsType[*fileProblem](err); ok {
+	if p, ok := errors.AsType[*planFileError](err); ok {
 		cfg.Warnings = append(cfg.Warnings, (*config.Problem)(p))
 		if h == nil {
 			cfg.HubUnknown = p.Error()

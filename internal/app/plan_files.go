@@ -49,7 +49,7 @@ func (s joinedStore) read() (*config.JoinedHub, error) {
 		h.Uplink, h.Exports, err = config.Joined(h.File, text)
 	}
 	if err != nil {
-		return nil, &fileProblem{
+		return nil, &planFileError{
 			File: h.File, What: "cannot read which hub the edge has joined: " + err.Error(),
 			Remedy: "let this user read it, or get a new invitation with `hub edges replace` and join again",
 		}
@@ -69,17 +69,17 @@ func (s joinedStore) read() (*config.JoinedHub, error) {
 			return h, nil
 		}
 	}
-	return h, &fileProblem{File: file, What: "cannot read the hub's plan, so only its exports run: " + err.Error(), Remedy: "the hub sends it again when the edge links"}
+	return h, &planFileError{File: file, What: "cannot read the hub's plan, so only its exports run: " + err.Error(), Remedy: "the hub sends it again when the edge links"}
 }
 
 func hasPlanFile(joined []byte) bool {
 	return bytes.Contains(joined, []byte("\n"+strings.TrimSpace(followsPlan)))
 }
 
-// fileProblem is an error in joined.conf, plan.conf or link.conf.
-type fileProblem config.Problem
+// planFileError is an error in joined.conf, plan.conf or link.conf.
+type planFileError config.Problem
 
-func (p *fileProblem) Error() string { return (*config.Problem)(p).String() }
+func (p *planFileError) Error() string { return (*config.Problem)(p).String() }
 
 // decodePlan parses a plan and its exports, and checks both.
 func decodePlan(data []byte) (*plan.Plan, []config.Export, error) {
@@ -106,7 +106,7 @@ func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
 		c, err = config.ParseChoices(file, text)
 	}
 	if err != nil {
-		return c, true, &fileProblem{File: file, What: "cannot read what the edge permits its hub: " + err.Error(), Remedy: "correct the file, or let this user read it"}
+		return c, true, &planFileError{File: file, What: "cannot read what the edge permits its hub: " + err.Error(), Remedy: "correct the file, or let this user read it"}
 	}
 	return c, true, nil
 }
