@@ -36,8 +36,8 @@ type SubjectExport struct {
 // Location says which stream holds the messages of a subject export.
 type Location struct {
 	Stream string // stream name; empty if Overlaps prevents capturing
-	// Draining says that the export's new messages go to another stream. The stream named here has
-	// only older, unsent messages left.
+	// Draining says that the export's new messages go to another stream. The stream named here is
+	// offered only for older messages that the hub may lack.
 	Draining bool
 	// Captured says that the stream is a capture stream, even if Only is set.
 	Captured bool
@@ -161,7 +161,7 @@ func (c *SubjectExport) account() string { return cmp.Or(c.Account, accounts.Glo
 
 // Find implements Finder. c may hold just one of the subject groups that [Parts] returns; its first
 // subject identifies the group. For the first group, Find also returns streams that the export used
-// earlier, while they have unsent messages.
+// earlier, while the hub may lack some of their messages.
 func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	first, unchecked := c.Subjects[0], c.Unchecked
 	if i := slices.IndexFunc(s.choices, func(o SubjectExport) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {

@@ -37,8 +37,9 @@ type Source interface {
 	Opened() uint64
 }
 
-// Run records how far the stream was exported under one incarnation, the number that identifies one
-// start of the edge to the hub.
+// Run records how far the stream was exported under one incarnation, the number under which the
+// edge sends an export. The edge draws a new number when it cannot continue the hub's, such as
+// after a restart or a restore.
 type Run = exports.Run
 
 // Running is the Run.Last of an incarnation that the current process uses.

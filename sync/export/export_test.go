@@ -24,7 +24,7 @@ type fake struct {
 	stamp int
 	bad   map[uint64]int // damaged messages: the number of reads that still fail
 	runs  []Run          // see Source.Runs
-	most  int            // limit on the length of runs; 0: none
+	most  int            // limit on the number of entries in runs; 0: none
 	from  uint64         // the stream's last sequence when the simulated program started
 }
 

@@ -76,7 +76,7 @@ type store struct {
 	saved   State     // the state that a restart finds
 	acked   [2]uint64 // acknowledged sequence, per hub
 	noted   [2]uint64 // acked as a restart finds it
-	cut     bool      // this store, or another restored from the same backup, has diverged from a hub
+	cut     bool      // this store may have diverged from a hub: it lost messages, was restored, or has a clone
 	unsure  [2]bool   // per hub: its position was not verified
 	rival   bool      // another store has connected to a hub since this one started
 	stopped bool      // the store stopped because a clone runs

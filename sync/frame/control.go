@@ -216,7 +216,7 @@ func DecodeOffer(content []byte) (Offer, error) {
 type Position struct {
 	Incarnation uint64
 	Through     uint64       // every sequence up to here is stored, or known as a gap
-	Chain       Chain        // the hash chain over all messages and gaps up to Through
+	Chain       Chain        // the hash chain over this incarnation's messages and gaps up to Through
 	History     []ChainPoint // ends of the latest batches, oldest first; the last is at Through
 	Gaps        uint64       // sequences that arrived as gaps so far
 	Msgs        uint64       // messages that arrived so far

@@ -118,8 +118,9 @@ func (s *uplink) probe() *dialed {
 	return nil
 }
 
-// dialOthers makes one attempt to each of the hub's URLs, as dialAny does. The current URL comes
-// last; it is included because its host name may resolve to several nodes.
+// dialOthers makes one attempt to each of the hub's URLs, as dialAny does. It skips other URLs that
+// are in back-off after a refusal. The current URL comes last; it is included because its host name
+// may resolve to several nodes.
 func (e *Edge) dialOthers(ctx context.Context, current *target, spread time.Duration) (found <-chan *dialed, stop func()) {
 	targets := slices.DeleteFunc(e.rotation(current), func(t *target) bool { return t != current && t.backoff > 0 && time.Until(t.next) > 0 })
 	return e.dialAny(ctx, targets, spread)

@@ -25,8 +25,8 @@ const keyRetry = 2 * time.Second
 type HubOptions struct {
 	Broker *broker.Server
 	// Key returns the secret with which reply subjects are authenticated, which is the same on all
-	// nodes. It may block. While it fails, no live messages cross, and its error shows in the
-	// edges' status.
+	// nodes. It may block. Each link calls it as it starts. While it fails, that link's live
+	// subjects wait, and their status shows the error.
 	Key func() ([]byte, error)
 	// Invited reports whether an invited edge of the account has the token as its {name}. Other edges
 	// cannot take such a name as their domain. It may be nil.

@@ -10,7 +10,8 @@ import (
 	"petiole/sync/export"
 )
 
-// A hold makes a stream keep an export's messages until the hub has them. The exporter advances the
+// A hold makes a stream keep an export's messages until the hub has them. The stream's limits may
+// still remove them, unless the hold has the rule [command.HoldLimits]. The exporter advances the
 // hold's position with one log record for many messages (export.Holder).
 
 // holds returns the holds with which a stream must start: one for each export that names it, so
@@ -142,7 +143,7 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 func (x *exporter) confirm() error { return x.updateHold(false) }
 
 // confirmAll tells all exported streams at once how far the hub has their messages, so that they
-// can free space. It is called when room is short or the link ends.
+// can free space. It is called when room is short, and when the sender is closed.
 func (s *Sender) confirmAll() {
 	for _, x := range s.exports {
 		if err := x.updateHold(true); err != nil {

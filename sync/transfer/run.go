@@ -13,15 +13,15 @@ import (
 	"petiole/sync/replay"
 )
 
-// run is one attempt to send an export on a connection, from its offer until it fails or the
-// connection ends.
+// run is one attempt to send an export on a connection, from its offer until it fails, its stream
+// is drained or gone, or the connection ends.
 type run struct {
 	x      *exporter
 	s      *outbound
 	id     uint32
 	accept chan frame.Accept
 	room   chan struct{} // wakes the goroutine in send when an acknowledgement arrives
-	acked  chan struct{} // wakes the goroutine in encode when an acknowledgement arrives
+	acked  chan struct{} // wakes the goroutine that waits in drain when an acknowledgement arrives
 	large  turn          // the permission to send messages larger than a frame
 	ctx    context.Context
 	cancel context.CancelCauseFunc

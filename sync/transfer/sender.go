@@ -26,7 +26,7 @@ type SenderOptions struct {
 	Exports            []Export
 	Sources            export.Sources
 	States             export.StateStore
-	Limiter            func() replay.Limiter // returns the limit on bytes in flight, for each attempt to send an export
+	Limiter            func() replay.Limiter // returns the limiter of the bytes in flight, for each attempt to send an export
 	Linger             time.Duration         // how long a message waits for others to share its batch
 	NoCompression      bool
 	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal

@@ -155,7 +155,7 @@ func TestIdleLinkToRestartedHub(t *testing.T) {
 		addr := r.hub.Addr().String()
 		var log linktest.Log
 		timing := quick
-		timing.Idle = 5 * time.Second // the ping that draws the hub's reset is sent after half of this timeout
+		timing.Idle = 5 * time.Second // a ping draws the hub's reset after half of this timeout at the latest
 		e := r.edge(t, r.url(), func(o *link.EdgeOptions) { o.Config.Timing, o.Log = timing, log.Logger() })
 		testwait.Until(t, "the link is up", func() bool { return e.Status().Connected })
 		time.Sleep(time.Second) // the link falls idle

@@ -31,8 +31,8 @@ func (l latency) best() time.Duration { return l[0] }
 
 func (l latency) String() string { return fmt.Sprintf("%v (median round %v)", l[0], l[len(l)/2]) }
 
-// measure samples request latency in rounds, for at most patience. From the third round on it stops
-// as soon as the best round's 99th percentile is at most enough.
+// measure samples request latency in rounds. From the third round on it stops as soon as patience
+// has passed, or the best round's 99th percentile is at most enough.
 func measure(nc *nats.Conn, subject string, enough, patience time.Duration) (latency, error) {
 	const requests = 500
 	var rounds latency

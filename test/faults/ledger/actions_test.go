@@ -86,8 +86,9 @@ func (r *run) step() {
 	}
 	if a.sudden && r.rng.IntN(6) == 0 && r.model.refused == refused { // do not kill after new refusals: a kill loses the count of the last second's refusals
 		r.note("  and kill the edge")
-		// Only the sum of the losses can be checked now. The next start deletes a former capture
-		// stream that limits have emptied, and the cause of those losses with it.
+		// If the store has a size limit, only the sum of the losses can be checked after the kill.
+		// The next start deletes a former capture stream that limits have emptied, and the cause of
+		// those losses with it.
 		r.model.blurred = r.model.blurred || r.maxStore > 0
 		r.killEdge()
 	}

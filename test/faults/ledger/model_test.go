@@ -71,8 +71,8 @@ func exportOf(exports []transfer.Export, subject string) (transfer.Export, bool)
 	return exports[i], true
 }
 
-// follow updates each message's state (waiting, stored or lost) from the streams. removal is the
-// cause of any removals by the last action.
+// follow updates each message's state (waiting, stored, lost or superseded) from the streams.
+// removal is the cause of any removals by the last action.
 func (m *model) follow(s *site, removal fleet.Cause) {
 	atEdge, atHub, counts := map[int]bool{}, map[int]string{}, map[string]uint64{}
 	s.edge.messages(func(_ string, id int) { atEdge[id] = true })

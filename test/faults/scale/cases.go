@@ -510,7 +510,7 @@ func (b *bench) streams(ctx context.Context) error {
 	m.close()
 	mostFiles := streamsFiles + min(b.o.streams, borrowedFiles)
 	within(b, "open files", p.fds, mostFiles, number)
-	if b.o.minutes >= 1 { // only after a minute have the idle streams released their file descriptors
+	if b.o.minutes >= 1 { // idle streams release their file descriptors after 30 s, so skip this check in shorter runs
 		within(b, "open files at the end", last.fds, streamsFiles, number)
 	}
 	within(b, "anonymous memory", p.anon, streamsAnon, inMB)
@@ -534,7 +534,7 @@ func (b *bench) streams(ctx context.Context) error {
 	return b.site.Edge.Stop(rig.StopTimeout)
 }
 
-// idle checks that the edge writes nothing to disk while its client and its link are idle.
+// idle checks that edge and hub write nothing to disk while a client and the link are idle.
 func (b *bench) idle(ctx context.Context) error {
 	if err := errors.Join(b.site.StartHub(), b.site.StartEdge()); err != nil {
 		return err

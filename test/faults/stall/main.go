@@ -395,7 +395,7 @@ func (b *bench) status(ctx context.Context) (string, error) {
 	return string(st.JetStream), nil
 }
 
-// slow checks the edge on a disk that takes only a few writes a second.
+// slow checks the edge on a disk that takes only 20 writes a second.
 func (b *bench) slow(ctx context.Context) error {
 	group, err := rig.NewCgroup("blkio")
 	if err != nil {

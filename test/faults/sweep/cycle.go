@@ -151,7 +151,7 @@ func (c *cycle) fails() {
 // fatal reports whether the injected fault must make the edge exit.
 func (c *cycle) fatal() bool {
 	name, _, _ := strings.Cut(c.point.kind, " ")
-	if c.point.mode == modeENOSPC { // a full disk must end the edge only at syncs of these files; others may be new, and are then rebuilt
+	if c.point.mode == modeENOSPC { // on a full disk, an exit is required only for syncs of these files; others may be new, and are then rebuilt
 		return name == "fdatasync" && slices.ContainsFunc([]string{"/msgs.db", " meta.db"}, func(file string) bool {
 			return strings.HasSuffix(c.point.kind, file)
 		})

@@ -43,7 +43,7 @@ func (r *roll) run(ctx context.Context, w way, dir string) error {
 	}
 	r.site = &rig.Site{Dir: dir, Programs: r.old, Exports: []rig.Export{
 		{Stream: exported, To: arrived},
-		// Export this stream too: newer edges keep its messages until the hub has them.
+		// Export these two streams too: newer edges keep their messages until the hub has them.
 		{Stream: "WORK", To: arrived + "_WORK"},
 		{Stream: "INTEREST", To: arrived + "_INTEREST"},
 	}}

@@ -35,7 +35,7 @@ type author struct {
 	published int
 	extra     int // steps that do not count towards the history's length: the publishes of one feed call count as one
 	batches   int
-	open      map[int]int // the next message number of each atomic batch that is not committed yet
+	open      map[int]int // the last message number used in each atomic batch that is not committed yet
 }
 
 // draw generates n random steps about a theme from a seed. If theme is empty, the seed chooses one.
