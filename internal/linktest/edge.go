@@ -142,7 +142,7 @@ func (s *Stream) reopen() {
 	}
 }
 
-// Clone returns the stream as a repair would rebuild it: another value with the same contents.
+// Clone returns a new Stream with the same contents, as if a repair had rebuilt the stream.
 func (s *Stream) Clone() *Stream {
 	c := NewStream(0)
 	s.mu.Lock()
@@ -172,7 +172,7 @@ func (s *Stream) NoteRuns(list ...export.Run) error {
 	return nil
 }
 
-// Sources are the streams of an edge, by label.
+// Sources holds the streams of an edge, keyed by account and name.
 type Sources struct {
 	mu       sync.Mutex
 	streams  map[string]*Stream
@@ -230,8 +230,8 @@ func (m *Sources) WatchStreams(fn func()) func() {
 	return func() {}
 }
 
-// Exports makes streams S0, S1 and so on with msgs messages of that size each, and
-// returns exports of them to PLANTS0, PLANTS1 and so on.
+// Exports creates n streams named S0, S1 and so on, each with msgs messages of size bytes. It
+// returns exports of them to the hub streams PLANTS0, PLANTS1 and so on.
 func (m *Sources) Exports(n, msgs, size int) []transfer.Export {
 	var out []transfer.Export
 	rnd := rand.NewChaCha8([32]byte{1})

@@ -15,11 +15,12 @@ import (
 	"petiole/sync/transfer"
 )
 
-// Sink is a hub's streams in memory; it outlives hubs, as a disk does.
+// Sink holds a hub's streams in memory. A test can pass it to a restarted hub, so it plays the role
+// of the disk.
 type Sink struct {
 	sync.Mutex
 	Streams map[string]*HubStream
-	Delay   time.Duration // duration of each apply
+	Delay   time.Duration // how long storing each batch takes
 	Fail    *frame.Error  // if set, every batch fails with this error
 	stored  chan struct{} // closed and replaced whenever something is stored
 	After   func(n int)   // if set, called after each batch with the stream's message count
@@ -198,7 +199,7 @@ func (s *Sink) WaitCount(t *testing.T, name string, n int) {
 	s.wait(t, fmt.Sprintf("%d messages", n), name, func(h *HubStream) bool { return len(h.Msgs) >= n })
 }
 
-// InOrder checks that the hub holds first to last, each once, in order.
+// InOrder checks that seqs holds the sequences from first to last, each once and in order.
 func InOrder(t *testing.T, seqs []uint64, first, last uint64) {
 	t.Helper()
 	want := first

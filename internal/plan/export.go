@@ -16,9 +16,9 @@ type Export struct {
 	To       string   `json:"to"`                 // the stream at the hub
 	Prefix   string   `json:"prefix,omitempty"`   // the hub prepends it to subjects
 	Origin   bool     `json:"origin,omitempty"`   // the hub adds headers that say where messages came from
-	Keep     string   `json:"keep,omitempty"`     // how long the edge keeps delivered messages, such as "7d"
+	Keep     string   `json:"keep,omitempty"`     // how long the edge keeps messages after the hub has stored them, such as "7d"
 	OnFull   string   `json:"on_full,omitempty"`  // "reject" or "drop_oldest"
-	Outbox   bool     `json:"outbox,omitempty"`   // the edge removes delivered messages from a work queue
+	Outbox   bool     `json:"outbox,omitempty"`   // the edge removes messages from a work queue once the hub has stored them
 }
 
 // String returns the export as `hub invite --export` takes it, such as "pos.>=SALES".
@@ -49,8 +49,8 @@ func (x Export) Validate() error {
 	return checkStream(x.To)
 }
 
-// Conflicts reports whether both exports name the same stream or overlapping subjects, or send
-// subjects to the same stream.
+// Conflicts reports whether the two exports read the same stream or overlapping subjects, or are
+// both exports by subject to the same hub stream.
 func (x Export) Conflicts(other Export) bool {
 	if x.Stream != "" || other.Stream != "" {
 		return x.Stream == other.Stream

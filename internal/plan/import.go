@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The beginnings of the stream names of key-value buckets and object stores.
+// Prefixes of the names of the streams behind key-value buckets and object stores.
 const (
 	BucketPrefix = "KV_"
 	objectPrefix = "OBJ_"
@@ -20,8 +20,8 @@ type Import struct {
 	Priority Priority `json:"priority,omitempty"`
 }
 
-// ParseImport splits "STREAM" or "STREAM:FILTER". It does not validate, because the text may have
-// placeholders.
+// ParseImport splits "STREAM" or "STREAM:FILTER". It does not validate the parts, because they may
+// still contain placeholders such as {name}.
 func ParseImport(text string) Import {
 	stream, filter, _ := strings.Cut(text, ":")
 	return Import{Stream: stream, Filter: filter}
@@ -53,7 +53,7 @@ func (i Import) bound() string {
 	return i.Subject()
 }
 
-// Validate checks the import by itself.
+// Validate checks the import's own fields. It does not look for conflicts with other imports.
 func (i Import) Validate() error {
 	if err := checkStream(i.Stream); err != nil {
 		return err

@@ -14,8 +14,9 @@ import (
 type Live struct {
 	Up        string `json:"up,omitempty"`        // from the edge to the hub
 	Down      string `json:"down,omitempty"`      // from the hub to the edge
-	Broadcast string `json:"broadcast,omitempty"` // like Down, but queue groups get a copy at every edge
-	// Prefix precedes the subject at the hub. The edge adds and strips it. A broadcast has none.
+	Broadcast string `json:"broadcast,omitempty"` // like Down, but a queue group gets each message at every edge, not at just one
+	// Prefix is put before the subject at the hub. Clients at the edge do not see it. A broadcast
+	// has no prefix.
 	Prefix   string   `json:"prefix,omitempty"`
 	Priority Priority `json:"priority,omitempty"`
 }
@@ -40,7 +41,8 @@ func (l Live) Subject() string { return cmp.Or(l.Up, l.Down, l.Broadcast) }
 // HubSubject returns the entry's pattern as the hub sees it.
 func (l Live) HubSubject() string { return l.ToHub(l.Subject()) }
 
-// ToHub returns a subject of the edge with the entry's prefix.
+// ToHub converts a subject as the edge sees it to the subject at the hub, by adding the entry's
+// prefix.
 func (l Live) ToHub(subj string) string {
 	if l.Prefix == "" {
 		return subj
@@ -66,7 +68,7 @@ func (l Live) String() string { return l.Direction() + " " + l.Subject() }
 // neverLive lists the reserved subject prefixes that a [Live] entry may not use.
 var neverLive = []string{"$JS", "$KV", "$OBJ", "$SYS", "$NRG", "_"}
 
-// Validate checks the entry by itself.
+// Validate checks the entry's own fields. It does not look for conflicts with other entries.
 func (l Live) Validate() error {
 	s := l.Subject()
 	if s == "" || len(l.Up)+len(l.Down)+len(l.Broadcast) != len(s) {

@@ -7,7 +7,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// Consent says how an edge treats a changed plan.
+// Consent says whether an edge applies a changed plan from the hub at once, or waits for its
+// owner's approval.
 type Consent string
 
 // The values of `link { plan }`. The zero value means that the key is not set.
@@ -25,15 +26,17 @@ type Local struct {
 	Account string
 	Deny    []string // subjects that no entry of a plan may touch
 	Plan    Consent
-	// Manage and HubAPI override the plan, unless they are nil.
+	// Manage and HubAPI override the fields of the same name in the hub's [Plan], unless they are
+	// nil.
 	Manage, HubAPI *bool
 }
 
-// Settings are what an edge's link runs with. They are immutable.
+// Settings is the result of merging an edge's own configuration with the hub's plan; the link runs
+// with it. It is immutable.
 type Settings struct {
 	Account string   // the edge account that the link serves; empty is the global account
-	Live    []Live   // the edge's own entries first; none conflicts with another
-	Imports []Import // the edge's own imports first; none conflicts with another
+	Live    []Live   // the edge's own live entries, then the plan's; no two conflict
+	Imports []Import // the edge's own imports, then the plan's; no two conflict
 	// Exports are the plan's exports that the edge permits. Package config merges them with the
 	// edge's own.
 	Exports        []Export
@@ -47,8 +50,8 @@ type Refusal struct {
 	Reason string `json:"reason"`
 }
 
-// Merge combines an edge's own configuration with a valid plan, which may be nil. The own
-// configuration wins every conflict.
+// Merge combines an edge's own configuration with a valid plan from the hub, which may be nil.
+// Where the two conflict, the edge's configuration wins.
 func Merge(own *Local, p *Plan) *Settings {
 	s := &Settings{Account: own.Account, Live: slices.Clone(own.Live), Imports: slices.Clone(own.Imports)}
 	if p == nil {
@@ -92,7 +95,8 @@ func Merge(own *Local, p *Plan) *Settings {
 	return s
 }
 
-// conflict returns the reason why e cannot join the edge's own entries, or "".
+// conflict returns a text that names the edge's own entry with which the plan's entry e conflicts,
+// or "" if there is none.
 func conflict[E Entry[E]](e E, own []E) string {
 	if i := slices.IndexFunc(own, e.Conflicts); i >= 0 {
 		return fmt.Sprintf("the edge's own configuration has %q, which takes precedence", own[i].String())

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Token returns an edge's name as one subject token, which is the value of {name}. Each run of
-// characters other than ASCII letters, digits, "-" and "_" becomes "_".
+// Token converts an edge's name to one subject token, which replaces the placeholder {name}. Each
+// sequence of characters other than ASCII letters, digits, "-" and "_" becomes one "_".
 func Token(name string) string {
 	var b strings.Builder
 	inRun := false

@@ -16,7 +16,7 @@ import (
 
 // Limits of a plan, and of an edge's own configuration.
 const (
-	MaxEntries = 256      // live entries, and separately imports and exports
+	MaxEntries = 256      // limit on the number of live entries; imports and exports each have the same limit
 	MaxSubject = 255      // bytes of a subject, prefix or filter
 	MaxSize    = 48 << 10 // bytes of a plan's JSON, which has to fit into one control frame
 )
@@ -33,7 +33,8 @@ type Plan struct {
 	Changed time.Time `json:"changed,omitzero"`
 }
 
-// Touch records a change at now, or just after the previous change if the clock is behind that.
+// Touch sets Changed to now. If the clock has gone back, it sets Changed to just after its previous
+// value.
 func (p *Plan) Touch(now time.Time) {
 	if now = now.UTC().Truncate(time.Millisecond); !now.After(p.Changed) {
 		now = p.Changed.Add(time.Millisecond)
@@ -41,7 +42,8 @@ func (p *Plan) Touch(now time.Time) {
 	p.Changed = now
 }
 
-// OnlyExports reports whether the plan has nothing but exports, which every edge understands.
+// OnlyExports reports whether the plan has nothing but exports. Even edges too old for plans
+// understand those.
 func (p *Plan) OnlyExports() bool {
 	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI
 }

@@ -78,7 +78,8 @@ func TestLeadingWildcard(t *testing.T) {
 	}
 }
 
-// The rights of a plan cover that plan, and nothing of another edge's.
+// The rights derived from an edge's plan permit everything in that plan, and nothing in another
+// edge's plan.
 func TestRightsOfAPlan(t *testing.T) {
 	own, other := expanded(t, "store-1"), expanded(t, "store-10")
 	r := own.Rights(Rights{})

@@ -13,23 +13,24 @@ import (
 type Rights struct {
 	Publish   Permission `json:"publish,omitzero"`
 	Subscribe Permission `json:"subscribe,omitzero"`
-	Read      []Import   `json:"read,omitempty"` // the streams that it may import, each within its filter
+	Read      []Import   `json:"read,omitempty"` // the streams that the edge may import, each limited to its filter
 	// ReadByPublish also permits importing a stream if Publish permits creating a consumer on it.
 	// It is set for an edge that logs in with a JWT, because a JWT has no other way to name
 	// streams.
 	ReadByPublish bool `json:"-"`
 }
 
-// Permission permits the subjects that Allow or Live matches and Deny does not. Unlike a client's,
-// it permits nothing if both are empty. For subscribing, an item of Allow or Deny may have the form
-// "subject queue", and then applies only to those queue groups.
+// Permission permits the subjects that match Allow or Live, and do not match Deny. Unlike a NATS
+// client's permission, it permits nothing if Allow and Live are both empty. For subscribing, an
+// item of Allow or Deny may have the form "subject queue", and then applies only to those queue
+// groups.
 type Permission struct {
 	Allow []string `json:"allow,omitempty"`
 	Live  []string `json:"live,omitempty"` // the patterns of live entries; see [Matches]
 	Deny  []string `json:"deny,omitempty"`
 }
 
-// Rights returns the rights that the plan needs, added to extra.
+// Rights returns the rights that an edge needs to carry out the plan, together with those in extra.
 func (p *Plan) Rights(extra Rights) *Rights {
 	r := extra
 	r.Publish.Live, r.Subscribe.Live = slices.Clip(r.Publish.Live), slices.Clip(r.Subscribe.Live)
@@ -44,7 +45,7 @@ func (p *Plan) Rights(extra Rights) *Rights {
 	return &r
 }
 
-// IsZero reports whether the rights permit nothing because they are empty.
+// IsZero reports whether the rights are empty, and so permit nothing.
 func (r Rights) IsZero() bool {
 	return len(r.Publish.Allow)+len(r.Publish.Live)+len(r.Subscribe.Allow)+len(r.Subscribe.Live)+len(r.Read) == 0
 }
@@ -52,8 +53,9 @@ func (r Rights) IsZero() bool {
 // MayPublish reports whether the edge may publish a message on subj.
 func (r *Rights) MayPublish(subj string) bool { return r.Publish.covers(subj, "", false) }
 
-// MayReceive reports whether the edge may get a message on subj, for a queue group or, with "", for
-// a plain subscription. Check each message: a permitted subscription can match denied subjects.
+// MayReceive reports whether the edge may get a message on subj for the queue group, or for a plain
+// subscription if queue is "". Call it for each message, because a permitted wildcard subscription
+// can match denied subjects.
 func (r *Rights) MayReceive(subj, queue string) bool { return r.Subscribe.covers(subj, queue, false) }
 
 // MaySubscribe reports whether the edge may subscribe to pattern.
@@ -61,7 +63,8 @@ func (r *Rights) MaySubscribe(pattern, queue string) bool {
 	return r.Subscribe.covers(pattern, queue, true)
 }
 
-// covers reports whether the permission covers s, which is a pattern or a published subject.
+// covers reports whether the permission allows s. s is a subscription's pattern if isPattern is
+// true, and otherwise a published subject.
 func (p *Permission) covers(s, queue string, isPattern bool) bool {
 	within := subject.Matches[string, string]
 	if isPattern {
@@ -96,8 +99,8 @@ func (r *Rights) CheckLive(l Live) error {
 	return nil
 }
 
-// ReadSubject returns the subject that a JWT must permit publishing to, for an import of stream.
-// filter is a subject of the stream, or "" for the whole stream.
+// ReadSubject returns the subject that an edge's JWT must allow it to publish to, in order to
+// import stream. filter is a subject of the stream, or "" for the whole stream.
 func ReadSubject(stream, filter string) string {
 	s := "$JS.API.CONSUMER.CREATE." + stream + ".import"
 	if filter != "" {

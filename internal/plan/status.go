@@ -21,7 +21,7 @@ const (
 type Status struct {
 	ID      string    `json:"id"` // the plan's hash
 	State   State     `json:"state"`
-	Reason  string    `json:"reason,omitempty"` // why the edge has not applied it; empty if it has not reached the edge
+	Reason  string    `json:"reason,omitempty"` // why the edge has not applied the plan; empty if the plan has not reached the edge yet
 	Refused []Refusal `json:"refused,omitempty"`
 }
 

@@ -22,7 +22,7 @@ type Host struct {
 	ip   net.IP
 
 	listeners map[int]*listener
-	ports     int // ephemeral ports given out
+	ports     int // number of ephemeral ports assigned so far
 	paused    bool
 	dead      bool
 	silent    bool // the host is powered off, so it does not even answer with TCP resets
@@ -31,8 +31,9 @@ type Host struct {
 // IP returns the host's address.
 func (h *Host) IP() net.IP { return h.ip }
 
-// Pause holds back all traffic to and from the host. Other hosts can still connect to it, as to a
-// stopped process. Its goroutines and timers keep running.
+// Pause delays all traffic to and from the host until Resume. Other hosts can still open
+// connections to it, as they can to a stopped process. The host's goroutines and timers keep
+// running.
 func (h *Host) Pause() { h.net.update(func() { h.paused = true }) }
 
 // Resume ends a pause.
@@ -130,7 +131,7 @@ func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return near, nil
 }
 
-// reachLocked waits for the named host's answer to a connection request.
+// reachLocked waits until the named host can answer a connection request, and returns that host.
 func (h *Host) reachLocked(ctx context.Context, name string) (*Host, error) {
 	n, began := h.net, time.Now()
 	for {
@@ -157,10 +158,10 @@ func (h *Host) reachLocked(ctx context.Context, name string) (*Host, error) {
 // Dialer gives a host the Dial method of net.Dialer, for nats.SetCustomDialer.
 type Dialer struct {
 	Host    *Host
-	Timeout time.Duration // 0: two minutes
+	Timeout time.Duration // timeout for connecting; 0 means two minutes
 }
 
-// Dial is [Host.Dial]. It ignores the network.
+// Dial calls [Host.Dial]. It ignores its first argument, the name of the network.
 func (d Dialer) Dial(_, address string) (net.Conn, error) {
 	ctx := context.Background()
 	if d.Timeout > 0 {

@@ -21,12 +21,12 @@ type Network struct {
 	links  map[route]*link
 	conns  map[*conn]struct{}
 	delay  time.Duration
-	change signal // wakes dialers
+	change signal // wakes the goroutines that wait in Dial when the network changes
 }
 
 type route struct{ from, to string }
 
-// link is one direction between two hosts.
+// link holds the state of the traffic from one host to another.
 type link struct {
 	cut     bool
 	delay   time.Duration
@@ -38,7 +38,8 @@ func New() *Network {
 	return &Network{hosts: map[string]*Host{}, links: map[route]*link{}, conns: map[*conn]struct{}{}}
 }
 
-// Host returns the named host. It boots one that is new or has died. A name keeps its IP address.
+// Host returns the named host. If the name is new or its host has died, it boots a new one. A
+// rebooted host has the same IP address as before.
 func (n *Network) Host(name string) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -81,7 +82,7 @@ func (n *Network) Partition(a, b []string) {
 	})
 }
 
-// Heal ends all cuts and extra delays.
+// Heal restores all traffic that Cut or Partition has stopped, and removes the delays set by Slow.
 func (n *Network) Heal() {
 	n.update(func() {
 		for _, l := range n.links {
@@ -150,8 +151,8 @@ func (s *signal) fire() {
 	}
 }
 
-// wait unlocks mu and blocks until the signal fires, the time until is reached, or done is closed.
-// until may be zero and done may be nil.
+// wait unlocks mu and blocks until the signal fires, the deadline passes, or done is closed. The
+// deadline is the argument until, where zero means none. done may be nil.
 func (s *signal) wait(mu *sync.Mutex, until time.Time, done <-chan struct{}) {
 	if s.fired == nil {
 		s.fired = make(chan struct{})
@@ -172,5 +173,5 @@ func (s *signal) wait(mu *sync.Mutex, until time.Time, done <-chan struct{}) {
 	}
 }
 
-// passed reports whether t is set and has come.
+// passed reports whether t is not zero and has been reached.
 func passed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }

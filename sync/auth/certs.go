@@ -21,9 +21,10 @@ import (
 	"petiole/sync/frame"
 )
 
-// A hub has a generated certificate, and a next one that will replace it. Edges that pin
-// certificates learn both at each connection. So neither a rotation nor a renewal of configured
-// files locks them out: an edge lists its pins in the handshake, and the hub presents one of these.
+// A hub has a current generated certificate, and a next one that will replace it. Edges that pin
+// certificates (trust them by fingerprint) learn both fingerprints at each connection. An edge
+// lists its pins in the handshake, and the hub presents a certificate that matches one. So neither
+// rotating the generated certificate nor renewing a configured one locks an edge out.
 
 // ServerTLS configures the hub's certificate. Without files the hub presents a certificate that it
 // generates in Dir as hub.crt and hub.key. An edge that has learned the generated certificate's pin
@@ -41,8 +42,8 @@ type Certificates struct {
 	dir  string
 	log  *slog.Logger
 	file *certs.File // the configured certificate, or nil
-	// ring holds the generated certificates. On a single hub Own or Next may be missing, and Others
-	// is empty.
+	// ring holds the generated certificates. On a hub without a cluster, ring.Own or ring.Next may
+	// be missing, and ring.Others is empty.
 	ring atomic.Pointer[keyring]
 }
 
@@ -93,7 +94,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 	own, err = loadOwn(certFile, keyFile)
 	switch {
 	case err == nil:
-	case errors.Is(err, fs.ErrPermission): // not damage: an administrator may have restored it with the wrong owner
+	case errors.Is(err, fs.ErrPermission): // do not treat the file as damaged: an administrator may have restored it with the wrong owner
 		return nil, nil, fmt.Errorf("%w; let the user that runs the hub read them", err)
 	case next != nil:
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -251,8 +252,8 @@ func (p *pin) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// trustPrefix marks a pin's hint in the list of ALPN protocols that an edge offers. Hubs ignore
-// hints that they do not know.
+// trustPrefix begins each ALPN protocol name by which an edge tells the hub, during the handshake,
+// one of the certificates that it trusts. Hubs ignore those that match none of their certificates.
 const trustPrefix = "pin/"
 
 // hint returns a prefix of the pin that is long enough to select one of a hub's certificates.
@@ -262,7 +263,8 @@ func (p pin) hint() string { return hex.EncodeToString(p[:6]) }
 // certificate.
 const TopicCertificates = "certificates"
 
-// Announcement returns the data of the [TopicCertificates] notice.
+// Announcement returns the body of the [TopicCertificates] notice, which tells edges the
+// certificates to trust.
 func (id *Certificates) Announcement() []byte {
 	var pins []byte
 	for _, c := range id.toAnnounce() {
@@ -280,8 +282,8 @@ func (id *Certificates) Pins() (pins []string) {
 	return pins
 }
 
-// Key derives a stable secret for a purpose from the hub's private key. With it a restarted hub can
-// reset its former connections.
+// Key derives a secret for the given purpose from the hub's private key. The secret is the same
+// after a restart, which lets a restarted hub send valid QUIC resets for its former connections.
 func (id *Certificates) Key(purpose string) (out [32]byte, err error) {
 	der, err := x509.MarshalPKCS8PrivateKey(id.toAnnounce()[0].PrivateKey)
 	if err != nil {

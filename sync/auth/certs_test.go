@@ -78,11 +78,11 @@ func TestAnnounced(t *testing.T) {
 	}
 	a := announced{}
 	for _, step := range []struct{ hears, trusts string }{
-		{"AB", "ABX"}, // X is configured, and so is A
+		{"AB", "ABX"}, // A and X are the configured pins
 		{"AB", "ABX"},
-		{"CD", "CDABX"}, // another hub
-		{"BE", "BECDX"}, // A is retired, although it is configured
-		{"AB", "ABCDX"}, // a hub that was restored
+		{"CD", "CDABX"}, // a second hub announces C and D
+		{"BE", "BECDX"}, // the first hub drops A, so A is no longer trusted although it is configured
+		{"AB", "ABCDX"}, // the first hub was restored from a backup, and announces A again
 	} {
 		a = a.with(p(step.hears))
 		if got := a.trusted(p("XA")); !slices.Equal(got, p(step.trusts)) {
@@ -91,7 +91,7 @@ func TestAnnounced(t *testing.T) {
 	}
 }
 
-// A hub uses its next certificate even if it cannot write it to the current one's files.
+// A hub rotates to its next certificate even if it cannot overwrite the files of the current one.
 func TestNextCertificateNotKept(t *testing.T) {
 	dir := t.TempDir()
 	log := slog.New(slog.DiscardHandler)

@@ -22,8 +22,8 @@ const DeviceFile = "device.nk"
 // ErrDeviceKey says that neither the device key's file nor its copy can be used.
 var ErrDeviceKey = errors.New("the device key is damaged")
 
-// copyKey is the key of the device key's backup in the state store. It cannot collide with an
-// export's key, which begins with a stream's UID.
+// copyKey is the name under which the state store holds a backup of the device key. It cannot
+// collide with the name of an export's state, which begins with a stream's UID.
 const copyKey = "/device key"
 
 // LoadDevice returns the device key in dir, and creates it at first use. The key is a user nkey
@@ -84,8 +84,9 @@ func parseDevice(seed []byte) (nkeys.KeyPair, error) {
 	return kp, err
 }
 
-// keepCopy stores a backup of the seed in kept. A full disk or a damaged database must not keep the
-// edge from connecting, so it only logs these. The next start tries again.
+// keepCopy stores a backup of the device key's seed in the store kept. If the disk is full or the
+// database is damaged, it only logs the error, because that must not keep the edge from connecting.
+// The next start tries again.
 func keepCopy(kept export.StateStore, seed []byte, log *slog.Logger) error {
 	if kept == nil {
 		return nil

@@ -53,7 +53,8 @@ func TestDeviceKey(t *testing.T) {
 	}
 }
 
-// Concurrent calls of LoadDevice, as by a start during a join, get the same key.
+// Concurrent calls of LoadDevice get the same key. This happens if the edge starts while `edge
+// join` runs.
 func TestOneDeviceKey(t *testing.T) {
 	for range 20 {
 		dir := t.TempDir()
@@ -135,7 +136,8 @@ func TestDeviceKeyRepaired(t *testing.T) {
 		t.Errorf("the restored file: %v, %v", st.Mode(), err)
 	}
 
-	// The backup follows the file, both for a replaced key and for a new one.
+	// The backup is updated to match the key file, both when the file is replaced and when a new
+	// key is generated.
 	other := t.TempDir()
 	want := idOf(t, other, linktest.NewStates())
 	b, err := os.ReadFile(filepath.Join(other, auth.DeviceFile))

@@ -16,7 +16,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Identity is an edge whose proof has been verified.
+// Identity describes an edge that has proven that it owns its device key.
 type Identity struct {
 	EdgeID  string   // public device nkey
 	Name    string   // server name that the edge claims
@@ -29,13 +29,14 @@ type Identity struct {
 	welcome []byte // response for an edge that has just joined
 
 	jwt   *JWTLogin             // its JWT login, or nil
-	grant atomic.Pointer[Grant] // rights from the JWT or invitation; if set, it replaces Streams
+	grant atomic.Pointer[Grant] // rights from the JWT or invitation; if set, they apply instead of the field Streams
 
-	rights   atomic.Pointer[plan.Rights] // nil: none
+	rights   atomic.Pointer[plan.Rights] // rights for live subjects, imports and the JetStream API; nil permits nothing
 	onRights []func()
 }
 
-// Grant returns the edge's current rights, or nil if the hub's configuration lists them.
+// Grant returns the rights that the edge currently has from its JWT or invitation. It returns nil
+// if the edge's rights come from the hub's configuration file instead.
 func (id *Identity) Grant() *Grant { return id.grant.Load() }
 
 // Joined returns the hub's message to an edge that has just joined, and nil for any other edge.
@@ -104,7 +105,7 @@ func match(p, name string) bool {
 // Grant holds the identity and rights of an edge with a JWT or an invitation. It is immutable.
 type Grant struct {
 	User, Account string
-	Expires       time.Time // ends the connection; zero: never
+	Expires       time.Time // the hub ends the connection at this time; zero means never
 	Payload       int       // the user's limit on header and data, in bytes; 0: none; negative: nothing is allowed
 	// MayWrite reports whether the edge may write the account's stream. named says that the
 	// permission names the stream, and does not come from a wildcard or a lack of restrictions.
@@ -113,7 +114,7 @@ type Grant struct {
 	Remedy func(stream string) string
 	// Rights are the rights for live subjects, imports and the JetStream API; nil: none.
 	Rights *plan.Rights
-	// Plan and Outdated are as in [Invited]. Plan is nil for a JWT.
+	// Plan and Outdated are as in [Invited]. Plan is nil for an edge that logs in with a JWT.
 	Plan     *plan.Plan
 	Outdated bool
 
@@ -127,10 +128,12 @@ type Invited struct {
 	Streams []string // hub streams that it may write; "*" matches any run of characters
 	// Exports lists the invitation's exports. The hub enforces their prefix and origin.
 	Exports []invite.Export
-	// Rights are the rights that its plan needs and any further ones; nil: none.
+	// Rights are the rights that the edge's plan needs, plus any granted separately. nil permits
+	// nothing.
 	Rights *plan.Rights
 	Plan   *plan.Plan // the plan that the hub sends to the edge; nil: none
-	// Outdated says that an edge too old to receive plans from the hub would lack a part of Plan.
+	// Outdated says that Plan has settings that an edge would lack if its version is too old to
+	// receive plans from the hub.
 	Outdated bool
 }
 
@@ -145,8 +148,9 @@ func (i *Invited) grant() *Grant {
 	}
 }
 
-// Enforce gives an offer the prefix and origin that the edge's invitation sets for the hub's stream,
-// and reports whether that changed it. The edge may extend the prefix by further tokens.
+// Enforce overrides the subject prefix and the origin setting in an export offer with those that
+// the edge's invitation prescribes for the hub stream. It reports whether the offer changed. The
+// edge may extend the prescribed prefix by further tokens.
 func (id *Identity) Enforce(o *frame.Offer) (changed bool) {
 	g := id.grant.Load()
 	if g == nil {
@@ -156,7 +160,7 @@ func (id *Identity) Enforce(o *frame.Offer) (changed bool) {
 	if i < 0 {
 		return false
 	}
-	x := &g.exports[i] // all exports to one stream have the same prefix and origin
+	x := &g.exports[i] // the first match is enough: all exports to one hub stream have the same prefix and origin
 	if x.Prefix != "" && !strings.HasPrefix(o.Prefix+".", x.Prefix+".") {
 		o.Prefix, changed = x.Prefix, true
 	}

@@ -14,11 +14,12 @@ import (
 	"time"
 )
 
-// The nodes of a cluster share their generated certificates in a keyring. Each node starts with
-// the copy in its directory, so that it needs no majority, and merges that with the cluster's.
+// The nodes of a cluster share their generated certificates in a keyring. Each node starts with the
+// copy in its own directory, so that it can start without a majority of the cluster. It later
+// merges that copy with the cluster's keyring.
 
-// HubKeyringFile is a node's copy of the keyring. [HubCertFile], [HubKeyFile] and [HubNextFile]
-// are written from it. Removing the first two rotates the certificate, as on a single hub.
+// HubKeyringFile is a node's copy of the keyring. [HubCertFile], [HubKeyFile] and [HubNextFile] are
+// written from it. Removing HubCertFile and HubKeyFile rotates the certificate, as on a single hub.
 const HubKeyringFile = "hub-keyring.json"
 
 // maxOthers bounds keyring.Others.
@@ -69,8 +70,8 @@ func (p *keyPair) UnmarshalText(text []byte) error {
 type keyring struct {
 	Own  keyPair `json:"own"`
 	Next keyPair `json:"next"`
-	// Others are the certificates that nodes presented before they joined. An edge gets one only if
-	// it has pinned it.
+	// Others are the certificates that nodes used before they joined the cluster. The hub presents
+	// one of them only to an edge that has pinned it.
 	Others []keyPair `json:"others,omitempty"`
 	// Retired lists the certificates that rotation has replaced, so that a node that was offline
 	// cannot bring them back.
@@ -91,7 +92,7 @@ func decodeKeyring(b []byte) (k keyring, err error) {
 	return k, nil
 }
 
-// presented returns Own and Others.
+// presented returns the certificates that the hub may present to edges: k.Own and k.Others.
 func (k keyring) presented() []keyPair { return append([]keyPair{k.Own}, k.Others...) }
 
 func (k keyring) retired(p keyPair) bool { return slices.Contains(k.Retired, pinOf(p.cert)) }
@@ -100,7 +101,8 @@ func (k keyring) knows(p keyPair) bool {
 	return k.retired(p) || slices.ContainsFunc(k.presented(), func(o keyPair) bool { return pinOf(o.cert) == pinOf(p.cert) })
 }
 
-// rotated returns the keyring with Next in the place of all presented certificates.
+// rotated returns the keyring after a rotation, in which k.Next replaces all the certificates
+// presented so far.
 func (k keyring) rotated(next keyPair) keyring {
 	k.Retired = slices.Clone(k.Retired)
 	for _, p := range k.presented() {
@@ -110,10 +112,10 @@ func (k keyring) rotated(next keyPair) keyring {
 	return k
 }
 
-// outranks reports whether this node's certificate should replace the cluster's. It should if the
-// node used it earlier as a single hub, because edges may have pinned it, unless the cluster's is
-// older. If the cluster's was generated for the cluster, it must be older by a day, to allow for
-// wrong clocks.
+// outranks reports whether this node's certificate should replace the cluster's. That is so if the
+// node used it earlier as a single hub, because edges may have pinned it. But an older certificate
+// of the cluster stays. If that one was generated for the cluster, it stays only if it is older by
+// a day, to allow for wrong clocks.
 func (k keyring) outranks(shared keyring) bool {
 	if shared.Inherited {
 		return k.Inherited && k.Since.Before(shared.Since)
@@ -176,7 +178,8 @@ func missing(dir, name string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// firstKeyring takes the certificates of the single hub that has used dir, or generates some.
+// firstKeyring builds a node's first keyring. It uses the certificates in dir if the node ran there
+// as a single hub before, and otherwise generates new ones.
 func firstKeyring(dir string, log *slog.Logger) (k keyring, err error) {
 	k.Inherited = !missing(dir, HubCertFile) || !missing(dir, HubNextFile)
 	if _, _, err := ownCertificates(dir, log); err != nil {
@@ -213,9 +216,10 @@ func (k keyring) save(dir string, log *slog.Logger) {
 	}
 }
 
-// Merge merges this node's keyring with the cluster's, which is nil at first. If the node adds
-// something, update must replace the cluster's keyring. Otherwise the node adopts that keyring, and
-// changed reports whether its pins differ. Calls must not overlap.
+// Merge merges this node's keyring with shared, the cluster's keyring, which is nil if the cluster
+// has none yet. If the node has certificates to add, the caller must store update as the cluster's
+// keyring. Otherwise the node adopts shared, and changed reports whether that changed the
+// fingerprints that edges should trust. Calls must not overlap.
 func (id *Certificates) Merge(shared []byte) (update []byte, changed bool, err error) {
 	next := *id.ring.Load()
 	adds := shared == nil

@@ -77,8 +77,8 @@ func TestKeyring(t *testing.T) {
 			shared = agree(t, shared, pinned[0], node(1), a)
 		}
 
-		// Rotation is requested on two stopped nodes, and happens once. A node that was offline
-		// follows.
+		// Two stopped nodes are both asked to rotate the certificate, but it rotates only once. A
+		// node that was offline meanwhile adopts the new certificate.
 		for _, dir := range dirs[:2] {
 			os.Remove(filepath.Join(dir, HubCertFile))
 			os.Remove(filepath.Join(dir, HubKeyFile))

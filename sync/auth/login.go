@@ -29,9 +29,9 @@ type Login struct {
 // Credentials holds an edge's loaded keys, ready to sign.
 type Credentials struct {
 	device   nkeys.KeyPair
-	DeviceID string // public key of device
+	DeviceID string // the public half of the device key
 	auth     Login
-	nkey     nkeys.KeyPair // nil without NKeyFile and Credentials
+	nkey     nkeys.KeyPair // the user's key; nil unless Login.NKeyFile or Login.Credentials is set
 	nkeyID   string
 	jwt      string // from the credentials file
 }
@@ -69,7 +69,8 @@ func LoadCredentials(device nkeys.KeyPair, a Login) (*Credentials, error) {
 	return c, nil
 }
 
-// Renewed reloads the credentials file. It returns c if there is none or it is unusable.
+// Renewed returns credentials freshly loaded from the credentials file. It returns c itself if no
+// such file is configured or the file is unusable.
 func (c *Credentials) Renewed(log *slog.Logger) *Credentials {
 	if c.auth.Credentials == "" {
 		return c
@@ -82,7 +83,8 @@ func (c *Credentials) Renewed(log *slog.Logger) *Credentials {
 	return now
 }
 
-// SignHello signs a hello for the connection with that exported secret.
+// SignHello signs a hello frame. exporter is the secret exported from the connection's TLS session,
+// which makes the signature valid only on that connection.
 func (c *Credentials) SignHello(h frame.Hello, exporter []byte) (frame.Hello, error) {
 	h.EdgeID = c.DeviceID
 	switch {

@@ -78,10 +78,10 @@ func parsePin(text string) (pin, error) {
 	return pin(b), nil
 }
 
-// helloCurves keeps the edge's first flight within one datagram. A hybrid key share
-// (X25519MLKEM768) needs two. If the first is lost, or arrives just before the hub listens, the
-// handshake waits several round trips for a retransmission. The price is that recorded traffic is
-// not safe from a future quantum computer.
+// helloCurves lists key exchanges that keep the edge's TLS ClientHello within one datagram. A
+// hybrid key share (X25519MLKEM768) needs two. If the first of them is lost, or arrives just before
+// the hub listens, the handshake waits several round trips for a retransmission. The price is that
+// recorded traffic is not safe from a future quantum computer.
 var helloCurves = []tls.CurveID{tls.X25519, tls.CurveP256}
 
 // ClientConfig returns the TLS configuration for one URL. It rejects a certificate with a
@@ -96,7 +96,8 @@ func ClientConfig(c *ClientTLS, url, host string) (*tls.Config, error) {
 		NextProtos:       []string{frame.ALPN},
 		ServerName:       name,
 		CurvePreferences: helloCurves,
-		// VerifyConnection below always verifies, so that the error can name the received and the
+		// Skipping the built-in verification is safe, because VerifyConnection below always
+		// verifies the certificate. Doing it there lets the error name the received and the
 		// expected certificate.
 		InsecureSkipVerify: true,
 	}
@@ -174,8 +175,8 @@ func wrongTime(err error, now time.Time) string {
 	return fmt.Sprintf("renew the certificate, it was valid until %s; or set this machine's clock, if it is not %s", invalid.Cert.NotAfter.UTC().Format(form), is)
 }
 
-// generate writes a self-signed certificate and its key. The key comes first: a
-// certificate without one would look complete.
+// generate writes a self-signed certificate and its key. It writes the key first, because a crash
+// must not leave a certificate that looks complete but has no key.
 func generate(certFile, keyFile string) error {
 	cert, key, err := selfSigned()
 	if err != nil {

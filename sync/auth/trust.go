@@ -14,7 +14,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// trustKey is the key of the announced pins in the state store.
+// trustKey is the name under which the state store holds the certificate fingerprints (pins) that
+// hubs have announced.
 const trustKey = "/hub certificates"
 
 // Limits of what an edge remembers of its hubs.
@@ -26,19 +27,19 @@ const (
 
 // announced holds the pins that hubs have announced to an edge. It is immutable.
 type announced struct {
-	// Config is the digest of the configured pins. If they change, earlier announcements are
+	// Config is the digest of the configured pins. If these change, the pins learned from hubs are
 	// discarded.
 	Config [sha256.Size]byte `json:"config"`
-	Hubs   [][]pin           `json:"hubs"`    // each hub's latest announcement, newest first
+	Hubs   [][]pin           `json:"hubs"`    // for each hub, the pins that it announced last; the most recently heard hub comes first
 	Gone   []pin             `json:"retired"` // pins that their hub no longer announces
 }
 
-// with returns a copy of a that includes a hub's new announcement.
+// with returns a copy of a that is updated with the pins that a hub has just announced.
 func (a announced) with(pins []pin) announced {
 	next := announced{Config: a.Config, Hubs: [][]pin{pins}, Gone: slices.Clone(a.Gone)}
 	for _, old := range a.Hubs {
 		if !slices.ContainsFunc(old, func(p pin) bool { return slices.Contains(pins, p) }) {
-			next.Hubs = append(next.Hubs, old) // keep the announcement of another hub
+			next.Hubs = append(next.Hubs, old) // these pins belong to a different hub, so keep them
 			continue
 		}
 		next.Gone = append(old[:len(old):len(old)], next.Gone...)
@@ -69,8 +70,8 @@ type Trust struct {
 	learned announced
 }
 
-// NewTrust parses space-separated pins, and loads the announcements that were stored for the same
-// pins.
+// NewTrust parses the configured pins, which are separated by spaces. It also loads the pins
+// learned from hubs, if they were stored under the same configured pins.
 func NewTrust(pinned string, states export.StateStore, log *slog.Logger) (*Trust, error) {
 	t := &Trust{states: states}
 	var err error
@@ -113,7 +114,7 @@ func (t *Trust) pins() []pin {
 	return t.learned.trusted(t.configured)
 }
 
-// Learn applies and stores a trusted hub's announcement.
+// Learn adds the certificate fingerprints that a trusted hub has announced, and stores them.
 func (t *Trust) Learn(data []byte) error {
 	var pins []pin
 	for ; len(data) >= sha256.Size && len(pins) < maxPins; data = data[sha256.Size:] {

@@ -50,9 +50,10 @@ type JWTLogin struct {
 
 // Devices is a hub's registry of invited edges.
 type Devices interface {
-	// Find returns the edge with a device key, or nil if the key is unknown. An error means that
-	// the edge may no longer connect, and is sent to it. [frame.ErrIsolated] says that only other
-	// nodes may know the key.
+	// Find returns the invited edge with that device key, or nil if the key is unknown. An error
+	// means that the edge may no longer connect, and is sent to the edge. The error
+	// [frame.ErrIsolated] says that this node is cut off from its cluster, so other nodes may know
+	// the key.
 	Find(edge string) (*Invited, error)
 	// Join redeems the invitation with that secret for the edge, and returns the response for the
 	// edge. The registration is durable when Join returns.
@@ -64,7 +65,8 @@ var ErrNoOperator error = &frame.Error{
 	Code: frame.CodeAuth, Text: "this hub has no operator, and takes no credentials file: set `user` and `password` of the link instead, or `nkey_seed_file`",
 }
 
-// OldHub is a hub's error text for an unknown AuthKind. The edge appends OldHubRemedy.
+// OldHub is the error text with which a hub refuses a kind of login that it does not know. The edge
+// appends OldHubRemedy to it.
 const (
 	OldHub       = "this hub does not know this kind of credentials"
 	OldHubRemedy = "; update the hub, or set `user` and `password` of the link instead, or `nkey_seed_file`"
@@ -72,8 +74,8 @@ const (
 
 // Verifier checks hellos against a hub's users and nkeys.
 type Verifier struct {
-	// Rights returns the rights of an edge that was not invited, or nil for none. If it is nil, such
-	// edges may only export. Set it before the first use.
+	// Rights returns the rights of an edge that was not invited, or nil for none. If the function
+	// itself is nil, such edges may only export. Set it before the Verifier is first used.
 	Rights func(*Identity) *plan.Rights
 
 	users   map[string]User
@@ -81,8 +83,9 @@ type Verifier struct {
 	devices Devices                                          // nil: invitations are refused
 	login   func(context.Context, *JWTLogin) (*Grant, error) // nil: JWTs are refused
 
-	// bcrypt takes a tenth of a second by design. ok caches accepted passwords, so that a mass
-	// reconnect is not delayed. Its entries are HMACs under key, which never leaves the process.
+	// The field ok caches accepted passwords, because bcrypt takes a tenth of a second by design
+	// and would delay a mass reconnect. The cache stores HMACs computed with key, which never
+	// leaves the process.
 	key [32]byte
 	mu  sync.Mutex
 	ok  map[[32]byte]struct{}
@@ -295,7 +298,7 @@ func (v *Verifier) recheck(id *Identity) error {
 	case g == nil:
 		return &frame.Error{Code: frame.CodeAuth, Text: "the hub does not know this edge any more: have it invited there with `hub invite`"}
 	case g.Account != id.Account || g.User != id.User:
-		return &frame.Error{Code: frame.CodeAuth, Text: "this edge has another name or account at the hub now"} // it reconnects under the new identity
+		return &frame.Error{Code: frame.CodeAuth, Text: "this edge has another name or account at the hub now"} // disconnect the edge, so that it reconnects under its new identity
 	}
 	id.grant.Store(g)
 	return nil

@@ -29,11 +29,13 @@ type Options struct {
 	Idle      time.Duration // idle timeout of a connection; the shorter of both ends' values applies
 	KeepAlive time.Duration // idle time after which the carrier sends its own ping; 0: never
 
-	// Answered is for Dial, which calls it when the peer first answers. A false result ends the attempt.
+	// Answered is used only by Dial, which calls it when the first packet from the peer arrives. If
+	// it returns false, Dial gives up.
 	Answered func() bool
-	// Key is for Listen. It returns a secret that is the same after a restart and on all nodes of a hub.
+	// Key is used only by Listen. It returns a secret that is the same after a restart and on all
+	// nodes of a hub.
 	Key func(purpose string) ([32]byte, error)
-	// Node is for Listen. It names this node of a cluster, and is empty for a single hub.
+	// Node is used only by Listen. It names this node of a cluster, and is empty for a single hub.
 	Node string
 }
 
@@ -46,12 +48,13 @@ type Listener interface {
 	Close() error
 }
 
-// Conn is an encrypted connection. It has one control lane, which the dialing end opens and whose
-// bytes leave first, and any number of one-way lanes. The peer accepts a lane after its first write.
+// Conn is an encrypted connection with independent byte streams, called lanes. It has one control
+// lane, which the dialing end opens and which has the highest send priority, and any number of
+// one-way lanes. The peer can accept a lane only after something has been written to it.
 type Conn interface {
 	OpenControl() (Lane, error)
 	AcceptControl(ctx context.Context) (Lane, error)
-	// OpenLane waits while the peer allows no more lanes.
+	// OpenLane opens a one-way lane. It blocks while the peer's limit on open lanes is reached.
 	OpenLane(ctx context.Context) (SendLane, error)
 	AcceptLane(ctx context.Context) (ReceiveLane, error)
 
@@ -59,7 +62,8 @@ type Conn interface {
 	Secret() ([]byte, error)
 	Stats() Stats
 	RemoteAddr() net.Addr
-	// Context ends with the connection. Err then returns the cause, and nil before.
+	// Context is canceled when the connection ends. Err returns nil until then, and the cause
+	// afterwards.
 	Context() context.Context
 	Err() error
 	// Close ends the connection, and sends the reason's code and text to the peer. Unsent bytes are lost.
@@ -81,14 +85,14 @@ type SendLane interface {
 	Cancel()            // ends the lane at both ends, and discards its unread bytes
 }
 
-// Urgency orders the lanes of a connection. Bytes of a lower value leave first.
+// Urgency is the send priority of a lane. Lanes with a lower value send first.
 type Urgency uint8
 
 // Urgencies of lanes. The control lane has 0.
 const (
 	UrgencyLiveHigh Urgency = iota + 1 // live messages of high priority
 	UrgencyLive                        // other live messages, and JetStream requests
-	UrgencyBulkHigh                    // exports, feeds and consumers' deliveries, by priority
+	UrgencyBulkHigh                    // this and the following values are for exports, imports and consumers' deliveries, from high to low priority
 	UrgencyBulk
 	UrgencyBulkLow
 )
@@ -106,7 +110,7 @@ type ReceiveLane interface {
 
 // Stats are the measurements of a connection.
 type Stats struct {
-	RTT, RTTDeviation        time.Duration // smoothed
+	RTT, RTTDeviation        time.Duration // smoothed round-trip time and its deviation
 	Arrivals                 uint64        // rises whenever anything arrives, also a transport acknowledgement
 	BytesReceived, BytesSent uint64        // on the wire
 }

@@ -14,37 +14,40 @@ import (
 	"petiole/internal/subject"
 )
 
-// SubjectExport is an export that selects messages by subject. It takes each subject from the
-// stream that covers it. A capture stream takes the subjects that no stream covers.
+// SubjectExport is an export that selects messages by subject. It reads each subject from the
+// existing stream that stores it. For subjects that no stream stores, the edge creates a stream of
+// its own, called the capture stream.
 type SubjectExport struct {
 	Account  string   // account of the messages; empty: the global account
 	Subjects []string // must not overlap each other
 	To       string   // stream at the hub; unique among the account's subject exports
-	// Keep is how long a message stays after its delivery.
+	// Keep is how long a message stays at the edge after the hub has stored it.
 	Keep time.Duration
-	// Outbox makes a work queue remove delivered messages that no consumer waits for.
+	// Outbox makes a work queue remove the messages that the hub has stored, unless a consumer
+	// still waits for them.
 	Outbox bool
 	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
-	// Reject for a capture stream, otherwise DropOldest.
+	// Reject for a stream that the edge has created for the export, and otherwise DropOldest.
 	OnFull OnFull
-	// Unchecked reports whether the stream with this UID should be offered to the hub again. It is
-	// asked about former capture streams that still store delivered messages, which the hub may
-	// have lost. It may be nil.
+	// Unchecked reports whether the stream with this UID should be offered to the hub again, in
+	// case the hub has lost messages. It is called for streams that the edge once created for this
+	// export, and that still store messages already sent to the hub. It may be nil.
 	Unchecked func(uid [16]byte) bool
 }
 
 // Location says which stream holds the messages of a subject export.
 type Location struct {
-	Stream string // stream name; empty if Overlaps prevents capturing
+	Stream string // stream name; empty if the streams in Overlaps prevent the creation of a stream for the export
 	// Draining says that the export's new messages go to another stream. The stream named here is
 	// offered only for older messages that the hub may lack.
 	Draining bool
-	// Captured says that the stream is a capture stream, even if Only is set.
+	// Captured says that the edge created the stream for an export (a capture stream). This can be
+	// true even if Only is set.
 	Captured bool
 	// Only lists the subjects to export; nil: the whole stream.
 	Only []string
-	// Overlaps lists the streams that cover only part of an exported subject. While there are any,
-	// no further subjects are captured.
+	// Overlaps lists the streams that store only a part of an exported wildcard subject. While
+	// there are any, no further subjects are added to the export's own capture stream.
 	Overlaps []string
 }
 
@@ -58,11 +61,12 @@ type Finder interface {
 type local struct {
 	name     string
 	subjects []string
-	of       string // for a capture stream, the hub stream of its export; empty for a client's stream
+	of       string // if the edge created this stream for an export, that export's hub stream; empty if a client created it
 	mapped   bool   // the stream has a subject transform
 }
 
-// covers reports whether a client's stream stores all messages of a subject under that subject.
+// covers reports whether s was created by a client and stores all messages that match subj, without
+// transforming their subjects.
 func (s *local) covers(subj string) bool { return s.of == "" && !s.mapped && within(subj, s.subjects) }
 
 // within reports whether subj is a subset of one of the patterns.
@@ -72,11 +76,12 @@ func within(subj string, patterns []string) bool {
 
 // part holds the subjects of an export that come from one stream.
 type part struct {
-	stream   string // empty: the capture stream
+	stream   string // name of the stream; empty for the stream that the edge creates for the export
 	subjects []string
 }
 
-// split groups subjects by the stream that covers them, in the order of their first subjects.
+// split groups an export's subjects by the stream that stores them. The groups are ordered by where
+// their first subject appears in subjects.
 func split(subjects []string, streams []local) (parts []part) {
 	for _, subj := range subjects {
 		name := ""
@@ -95,9 +100,9 @@ func split(subjects []string, streams []local) (parts []part) {
 // site describes an export's capture stream (the stream that the edge creates for exported subjects
 // that no other stream stores), and the streams that share subjects with it.
 type site struct {
-	own      *local   // the capture stream; nil: there is none yet
-	donors   []string // capture streams of removed exports that have some of the subjects
-	overlaps []string // other streams with some of its subjects
+	own      *local   // the export's own capture stream; nil if there is none yet
+	donors   []string // streams created for exports that are no longer configured, and that store some of this export's subjects
+	overlaps []string // any other streams that store some of the export's subjects
 }
 
 // survey finds the capture stream of the export to the hub stream named to, and the other streams
@@ -118,7 +123,8 @@ func survey(to string, subjects []string, streams []local, claimed func(to strin
 	return at
 }
 
-// prefixMade begins the name of each capture stream.
+// prefixMade begins the name of each stream that the edge creates to store an export's subjects (a
+// capture stream).
 const prefixMade = "EXPORT_"
 
 // Named reports whether the configuration has an export that names this stream (rather than
@@ -126,7 +132,8 @@ const prefixMade = "EXPORT_"
 type Named func(account, stream, to string) bool
 
 // SubjectSources returns the streams of a JetStream engine as Sources that implement [Finder].
-// choices must list all subject exports, and named must report all exports by name.
+// choices must list all exports that select subjects, and named must recognize all exports that
+// name a stream.
 func SubjectSources(e *jetstream.Engine, choices []SubjectExport, named Named) Sources {
 	return locator{engine{e}, choices, named}
 }
@@ -145,8 +152,8 @@ func (s locator) claimed(account string) func(to string) bool {
 	}
 }
 
-// Parts returns the subjects of an export, grouped by the stream that they come from. Each group
-// needs its own exporter. The groups change when streams do.
+// Parts returns the subjects of an export, grouped by the stream that stores them. Each group needs
+// its own exporter. Creating, changing or deleting streams can change the groups.
 func Parts(e *jetstream.Engine, c *SubjectExport) (groups [][]string) {
 	if len(c.Subjects) == 1 {
 		return [][]string{c.Subjects}
@@ -255,7 +262,8 @@ func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 	return Hold{}, false
 }
 
-// unsent reports whether a stream takes no new messages for an export but still has unsent ones.
+// unsent reports whether st receives no new messages for the export that h belongs to, but still
+// has messages that the export has not sent.
 func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
 	ended := !subject.AnyOverlap(st.Config().Subjects, h.Subjects)
 	if len(h.Subjects) == 0 { // a hold without subjects applies to the whole stream
@@ -287,7 +295,8 @@ func localOf(cfg *api.StreamConfig) local {
 	return local{cfg.Name, cfg.Subjects, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil}
 }
 
-// capture creates or reconfigures an export's capture stream so that it takes the subjects.
+// capture creates or reconfigures the stream that the edge maintains for an export, so that it
+// stores the subjects.
 func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string, streams []local) (found Location, _ error) {
 	account := c.account()
 	at := survey(c.To, subjects, streams, s.claimed(account))
@@ -322,7 +331,7 @@ func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string
 	return found, nil
 }
 
-// online returns the named streams that are in service.
+// online returns those of the named streams that exist and are not offline.
 func (s locator) online(account string, names []string) (list []*jetstream.Stream) {
 	for _, name := range names {
 		if st, ok := s.e.StreamOf(account, name); ok {
@@ -332,8 +341,8 @@ func (s locator) online(account string, names []string) (list []*jetstream.Strea
 	return list
 }
 
-// fit configures a capture stream. It clears the maximum age, which older versions used to
-// implement Keep.
+// fit sets cfg up as the stream that stores an export's subjects. It clears the maximum age, which
+// older versions used to implement the export's Keep setting.
 func fit(cfg *api.StreamConfig, to string, subjects []string) {
 	cfg.Subjects, cfg.MaxAge = subjects, 0
 	meta := map[string]string{}

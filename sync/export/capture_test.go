@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// Each subject of an export comes from the stream that covers it, or from the capture stream.
+// Each subject of an export is read from the existing stream that stores it, or else from a stream
+// created for the export.
 func TestSplit(t *testing.T) {
 	pos := []string{"pos.>", "stock.*.count"}
 	for name, c := range map[string]struct {
@@ -53,7 +54,7 @@ func TestIntersection(t *testing.T) {
 }
 
 func TestWiden(t *testing.T) {
-	for _, c := range [][4]string{ // subject, bounds, to avoid, result
+	for _, c := range [][4]string{ // each case lists widen's arguments (subject, bounds, patterns to avoid) and the expected result
 		{"a.b.c", "", "x.>", "a.>"}, {"a.b.c", "", "a.x.>", "a.b.>"}, {"a.b.c", "", "a.*.x", "a.b.c"}, {"a.b.c", "a.b.>", "x", "a.b.>"}, {"a", "", "x", "a"},
 	} {
 		if got := widen(c[0], strings.Fields(c[1]), strings.Fields(c[2])); got != c[3] {

@@ -36,7 +36,7 @@ func (e *SubjectError) Error() string {
 type Batch struct {
 	Frames  []byte           // encoded frames, to be written in one call
 	First   uint64           // first sequence covered
-	End     frame.ChainPoint // last sequence covered, and the chain there
+	End     frame.ChainPoint // last sequence covered, and the value of the hash chain at that sequence
 	Msgs    uint64           // number of messages
 	Gaps    uint64           // number of gaps (ranges of missing sequences)
 	Missing uint64           // number of sequences in the gaps
@@ -84,8 +84,9 @@ const firstBatch = 8 << 10
 // maxLost bounds the sequences listed as damaged in one batch.
 const maxLost = 1 << 16
 
-// NewCursor returns a cursor for an offer that starts where d says. The cursor refuses messages
-// whose header and data exceed limit bytes (0: no limit).
+// NewCursor returns a cursor that starts at the sequence d.Next, and labels its batches with the
+// offer's ID. The cursor refuses messages whose header and data exceed limit bytes. A limit of 0
+// means none.
 func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) *Cursor {
 	return &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
@@ -105,8 +106,8 @@ func (c *Cursor) SetLiteral(only bool) { c.literal = only }
 func (c *Cursor) Next() uint64 { return c.next }
 
 // Read appends the batches that can be built now to out, and returns out. It stops after about room
-// bytes, but not before the first batch. It does not wait for new messages. The appended batches
-// are valid even if it also returns an error.
+// bytes, but always builds at least one batch if messages are available. It does not wait for new
+// messages. The appended batches are valid even if it also returns an error.
 func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	st := c.src.DurableState()
 	if max(c.next, c.filter.through+1) > st.Last {
@@ -185,7 +186,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			err = nil
 			break
 		}
-		if seq == suspect { // the read failed twice; a gap cannot be revoked once it is sent
+		if seq == suspect { // report the message as damaged only after the second failed read, because a gap cannot be taken back once it is sent
 			if !c.b.Fits(0) {
 				emit()
 				if room <= 0 {
@@ -223,8 +224,8 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	return out, nil
 }
 
-// gap adds the sequences up to last as missing. Those below first were removed by the stream's
-// limits.
+// gap adds the sequences up to last to the batch as missing. first is the stream's first sequence;
+// sequences below it were removed by the stream's limits.
 func (c *Cursor) gap(last, first uint64) {
 	c.b.Gap(min(c.filter.through, last), frame.GapOther)
 	if l, ok := c.src.(LossReporter); ok && c.b.Through() < last {

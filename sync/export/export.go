@@ -26,7 +26,8 @@ type Source interface {
 	// block.
 	Watch(fn func()) (cancel func())
 
-	// Runs returns the stream's export history, one entry per incarnation.
+	// Runs returns the stream's export history: how far it was exported after each start of the
+	// edge. See [Run].
 	Runs() []Run
 	// NoteRuns durably adds runs to the stream's export history, replacing entries with the same
 	// incarnation. If the history is full, the entries recorded earliest are dropped. When the
@@ -92,13 +93,14 @@ type LazyStore interface {
 // State is the edge's stored progress of one export: from one stream instance to one hub stream.
 type State struct {
 	UID         frame.UID
-	Incarnation uint64 // from 1; 0: never started
-	Base        uint64 // first sequence of the incarnation
+	Incarnation uint64 // identifies the start of the edge under which messages are being sent; 0 if the export never started
+	Base        uint64 // first sequence sent under the current incarnation number
 	Origin      uint64 // first sequence that the export ever covered
-	// Adopted says that the edge continued, at Base, an incarnation that the hub already had. So
-	// that incarnation's hash chain begins before Base.
+	// Adopted says that the edge did not start the incarnation, but continued one that the hub
+	// already had, from the sequence Base on. That incarnation's hash chain therefore begins before
+	// Base.
 	Adopted     bool
-	History     []frame.ChainPoint // ends of the latest acknowledged batches, ascending
+	History     []frame.ChainPoint // last sequence and hash of each of the latest acknowledged batches, ascending
 	Regressions uint64             // number of times that the stream diverged from the hub
 	// Prior is the hub's position at the time Base was chosen. It is zero if the hub had none.
 	Prior Prior

@@ -68,7 +68,7 @@ func (f *fake) NoteRuns(list ...Run) error {
 
 func (f *fake) Opened() uint64 { return f.from }
 
-// reopen simulates a restart of the program.
+// reopen simulates a restart of the edge.
 func (f *fake) reopen() {
 	f.from = f.last
 	for i := range f.runs {
@@ -129,13 +129,14 @@ func decode(t interface{ Fatal(...any) }, bs []*Batch) []*frame.Batch {
 	return out
 }
 
-// fill sends everything in batches of five and returns hub and state.
+// fill exports all messages of src to a simulated hub, in batches of five. It returns that hub and
+// the export's state.
 func fill(t *testing.T, src *fake) (*model, State) {
 	t.Helper()
 	return fillAs(t, src, 0)
 }
 
-// fillAs is fill under the given incarnation, unless that is 0.
+// fillAs is like fill, but uses the given incarnation number unless that is 0.
 func fillAs(t *testing.T, src *fake, incarnation uint64) (*model, State) {
 	t.Helper()
 	hub, state := &model{}, Begin(src.uid, src.DurableState())
@@ -170,7 +171,8 @@ func fillAs(t *testing.T, src *fake, incarnation uint64) (*model, State) {
 }
 
 func TestResume(t *testing.T) {
-	// another makes a different copy of the store send n messages under its own incarnation.
+	// another simulates a clone of the store that sends n messages to the hub under its own
+	// incarnation number.
 	another := func(h *model, inc, base uint64, n int) {
 		b := &frame.Batch{Incarnation: inc, Base: base, First: base, Through: base + uint64(n) - 1, Prev: frame.Seed(frame.UID{7}, inc, base), Chain: frame.Chain{9}}
 		if err := h.apply(frame.UID{7}, b); err != nil {
@@ -262,8 +264,8 @@ func TestResume(t *testing.T) {
 			if d.Action != Renew {
 				return
 			}
-			// The connection ends before anything is sent. The same divergence must not count
-			// twice.
+			// The connection ends before anything is sent. When the export resumes again, the same
+			// divergence from the hub must not be counted a second time.
 			if err := src.NoteRuns(d.Runs...); err != nil {
 				t.Fatal(err)
 			}
@@ -303,7 +305,8 @@ func TestResumeAfterManyRuns(t *testing.T) {
 	}
 }
 
-// If two clones of a store run at once, the superseded one stops. A restored store does not stop.
+// If two clones of a store run at once, the one that the other has displaced at the hub stops
+// exporting. A store restored from a backup does not stop.
 func TestResumeCopied(t *testing.T) {
 	src := newFake()
 	for range 50 {
@@ -355,7 +358,7 @@ func TestResumeFirstVersion(t *testing.T) {
 			hub, st := fillAs(t, src, 1)
 			src.runs, st.RunsRecorded = nil, false
 			c.change(src, &st)
-			src.reopen() // by a version that records runs
+			src.reopen() // restart as a newer version, which records the export's history in the stream
 			st, err := DecodeState(st.Encode())
 			if err != nil {
 				t.Fatal(err)

@@ -8,23 +8,25 @@ import (
 	"petiole/sync/frame"
 )
 
-// A stream may have messages on subjects that are not exported. The cursor sends each run of them
-// as one gap with the reason GapOther, which is no loss. While only such messages arrive, it sends
-// nothing, up to maxPassed of them.
+// A stream may have messages on subjects that are not exported. The cursor sends consecutive
+// messages of that kind as one gap with the reason GapOther, which does not count as a loss. While
+// only such messages arrive, the cursor sends nothing until maxPassed of them have accumulated.
 
 // subjectFilter skips messages that are not exported.
 type subjectFilter struct {
 	only    []string // subjects exported; nil: all
-	through uint64   // all sequences after the cursor's batch and up to this one are skipped
+	through uint64   // the sequences after the cursor's last batch, up to and including this one, have been skipped
 	lost    func() uint64
 }
 
 // SetLost sets a function that returns how many unsent messages of the export the stream's limits
-// have removed. Other sequences removed from the stream's head then count as not exported.
+// have removed. Any further sequences missing from the start of the stream are then taken to have
+// had subjects that are not exported.
 func (c *Cursor) SetLost(lost func() uint64) { c.filter.lost = lost }
 
-// maxPassed is the number of skipped sequences after which the cursor sends a gap anyway. A restart
-// has to read unreported ones again.
+// maxPassed is the number of skipped sequences after which the cursor reports them to the hub as a
+// gap, even if no exported message follows. This bounds how many must be read again after a
+// restart.
 const maxPassed = 1 << 14
 
 func (s *subjectFilter) takes(subj string) bool {
@@ -51,8 +53,8 @@ func (c *Cursor) pass(last, first uint64) {
 	c.filter.through = last
 }
 
-// end covers the remaining sequences up to last, the end of the stream. If all of them are skipped,
-// it may defer their gap.
+// end handles the sequences that remain up to last, the end of the stream. If none of them holds an
+// exported message, it may postpone reporting them to the hub as a gap.
 func (c *Cursor) end(last, first uint64) {
 	if c.filter.only == nil {
 		c.gap(last, first)

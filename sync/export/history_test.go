@@ -10,7 +10,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// model is a hub with one position that follows the link's protocol.
+// model is a simulated hub that stores one export's position and follows the link's protocol.
 type model struct {
 	known bool
 	first bool // a hub of the first version, which lists no past incarnations
@@ -75,9 +75,9 @@ type store struct {
 	state   State
 	saved   State     // the state that a restart finds
 	acked   [2]uint64 // acknowledged sequence, per hub
-	noted   [2]uint64 // acked as a restart finds it
+	noted   [2]uint64 // the value of the field acked that would survive a restart
 	cut     bool      // this store may have diverged from a hub: it lost messages, was restored, or has a clone
-	unsure  [2]bool   // per hub: its position was not verified
+	unsure  [2]bool   // for each hub: the store accepted that hub's position without being able to verify it
 	rival   bool      // another store has connected to a hub since this one started
 	stopped bool      // the store stopped because a clone runs
 }
@@ -108,8 +108,9 @@ type history struct {
 	// doubled holds the messages that a hub may get twice: they were unacknowledged when the store
 	// was copied.
 	doubled [2]map[string]bool
-	// removed holds the messages that some store has removed. If it removed them unsent, and
-	// nothing distinguishes that from a crash, a copy of the store assumes that they were sent.
+	// removed holds the messages that some copy of the store has removed. If that copy removed them
+	// before sending them, and this looks the same as a crash, other copies assume that they were
+	// sent.
 	removed map[string]bool
 }
 
@@ -177,7 +178,7 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 	}
 	c := NewCursor(s.src, 1, &d, false, 0)
 	for batches > 0 && c.Next() <= s.src.last {
-		view := s.src.clone() // a truncated view gives short batches
+		view := s.src.clone() // hide the stream's later messages, so that the batches are short
 		view.last = min(view.last, c.Next()+uint64(rapid.IntRange(0, 9).Draw(t, "len")))
 		c.src = view
 		bs, err := c.Read(nil, 1)
@@ -196,7 +197,8 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 	}
 }
 
-// arrived checks that a hub has all of a store's messages, and only permitted duplicates.
+// arrived checks that a hub has all of a store's messages, and no duplicates other than those that
+// w.doubled permits.
 func (w *history) arrived(s *store, to int) {
 	if s == nil || s.stopped {
 		return
@@ -214,10 +216,10 @@ func (w *history) arrived(s *store, to int) {
 	}
 }
 
-// TestHistory plays random histories of edges and hubs: publishes, removals, outages, crashes, lost
-// tails, restores, running clones, and moves to another hub and back. A hub must get every message
-// that the edge holds. It may get a message twice only if that was unacknowledged when a copy was
-// made. Two running clones must stop superseding each other.
+// TestHistory plays random sequences of events on edges and hubs: publishes, removals, outages,
+// crashes, loss of the newest messages, restores, running clones, and moves to another hub and
+// back. A hub must get every message that the edge holds. It may get a message twice only if that
+// was unacknowledged when the store was copied. Two running clones must stop displacing each other.
 func TestHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &history{t: t, doubled: [2]map[string]bool{{}, {}}, removed: map[string]bool{}}
@@ -317,7 +319,7 @@ func TestHistory(t *testing.T) {
 			"delete the hub's stream": func(t *rapid.T) { w.hubs[hub(t)] = &model{}; w.spare() },
 			"":                        func(*rapid.T) {},
 		})
-		for range 3 { // the history may end in the middle of anything
+		for range 3 { // the random events may have stopped in any state, so let the stores reconnect a few times
 			for _, s := range w.stores {
 				w.replay(s, 0, 1000, false)
 				w.arrived(s, 0)

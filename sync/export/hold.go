@@ -2,7 +2,8 @@ package export
 
 import "petiole/internal/jetstream/command"
 
-// Hold tells a stream how far the hub has its messages, and which rules apply to the later ones.
+// Hold is a rule that makes a stream keep an export's unsent messages. It says up to which sequence
+// the hub has the messages, and how limits treat the later ones.
 type Hold = command.Hold
 
 // Holder is a Source that keeps messages until a hub has them.
@@ -20,21 +21,23 @@ type Holder interface {
 	Keeps() bool
 	// Unconsumed reports whether the stream is a work queue without consumers.
 	Unconsumed() bool
-	// Refuses reports whether the stream may refuse new messages when it is full. held says that
-	// the export forbids the limits to remove unsent messages.
+	// Refuses reports whether the stream may refuse new messages when it is full. Pass true for
+	// held if the export forbids the stream's limits to remove unsent messages.
 	Refuses(held bool) bool
 	// Replaces reports whether the stream removes messages before any stream-wide limit is reached,
 	// because newer ones replace them or their TTL expires.
 	Replaces() bool
 }
 
-// Keeper is implemented by Sources whose streams ask which messages they must keep for exports
-// (their holds). A stream asks before it stores messages or lets consumers remove any.
+// Keeper is implemented by Sources whose streams call back to learn which unsent messages they must
+// keep for exports (their holds). A stream calls back before it stores messages or lets consumers
+// remove any.
 type Keeper interface {
 	// OnKeep registers fn to supply a stream's holds, until cancel is called.
 	OnKeep(fn func(account, stream string) []Hold) (cancel func())
 	// OnExport registers fn to report whether a stream exports a subject, until cancel is called.
-	// Such a stream takes no message that came from the hub. fn must not block.
+	// The stream then does not store messages on that subject that came from the hub. fn must not
+	// block.
 	OnExport(fn func(account, stream string, subject []byte) bool) (cancel func())
 	// OnPressure registers fn to be called before a message is refused for lack of room. fn must
 	// tell the streams how far the hub has their messages, so that they can free space, and return
@@ -42,7 +45,7 @@ type Keeper interface {
 	OnPressure(fn func()) (cancel func())
 }
 
-// OnFull is what the limits of a stream do to messages that its hub does not have yet.
+// OnFull says what a stream's limits do to messages that the hub does not have yet.
 type OnFull string
 
 // Policies for a full stream.

@@ -20,19 +20,21 @@ import (
 // removed export stopped, and sends that stream's messages first. The old hold remains for the
 // subjects that no export lists, so that their messages stay and are reported as waiting.
 
-// handedOver is appended to the metadata of a capture stream whose backlog has passed to other
-// exports. No stream name ends like that, so no export captures into the stream again.
+// handedOver is a suffix that marks a capture stream (one created for an export) whose unsent
+// messages have passed to other exports. It is appended to the hub stream's name in the stream's
+// metadata. No real stream name ends with it, so no export reuses the stream for new messages.
 const handedOver = "."
 
-// captureOf returns the hub's stream that a capture stream was made for, or "" for another stream.
+// captureOf returns the hub stream of the export for which the edge created st. It returns "" if st
+// was not created for an export.
 func captureOf(st *jetstream.Stream) string { return st.Config().Metadata[jetstream.MetaExport] }
 
-// closed reports whether st is a capture stream that takes no more messages.
+// closed reports whether st was created for an export and no longer accepts messages.
 func closed(st *jetstream.Stream) bool {
 	return captureOf(st) != "" && slices.Equal(st.Config().Subjects, jetstream.NoSubjects(st.Name()))
 }
 
-// closeCapture makes a capture stream take no more messages.
+// closeCapture makes a stream that was created for an export stop accepting messages.
 func closeCapture(st *jetstream.Stream) error {
 	if closed(st) {
 		return nil
@@ -43,13 +45,13 @@ func closeCapture(st *jetstream.Stream) error {
 	return nil
 }
 
-// tidy lets a closed capture stream remove what its exports have delivered, and deletes it if
-// nothing is left.
+// tidy cleans up a stream that was created for an export and no longer accepts messages. It lets
+// the stream remove the messages that the hub has, and deletes the stream if it is then empty.
 func tidy(st *jetstream.Stream) (deleted bool, err error) {
 	last := st.State().Last
 	for _, h := range st.Holds() {
 		if n, _ := st.Pending(h.Subjects, h.Through); n == 0 && h.Through < last && len(h.Subjects) > 0 {
-			h.Through = last // the remaining messages are on the subjects of other exports
+			h.Through = last // this export has nothing left to send here: the remaining messages are on other exports' subjects
 			err = errors.Join(err, st.Hold(&h))
 		}
 	}
@@ -78,8 +80,8 @@ func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
 	return state.History[len(state.History)-1].Through
 }
 
-// yields reports whether h keeps messages on subjects that its export no longer lists in the
-// configuration.
+// yields reports whether the hold h keeps messages on subjects that have been removed from its
+// export's configuration.
 func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
 	i := slices.IndexFunc(s.choices, func(c SubjectExport) bool { return c.To == h.To && c.account() == st.Account() })
 	if i < 0 || s.named(st.Account(), st.Name(), h.To) {
@@ -89,9 +91,10 @@ func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
 	return whole || slices.ContainsFunc(h.Subjects, func(subj string) bool { return !within(subj, s.choices[i].Subjects) })
 }
 
-// catchUp advances each hold whose export has given up subjects to the last sequence that the hub
-// acknowledged. Exporters update their holds with a delay, so the export that takes the subjects
-// over would otherwise send delivered messages again.
+// catchUp updates the holds (the rules that keep unsent messages) of exports that have given up
+// subjects. It advances each to the last sequence that the hub acknowledged. Exporters update their
+// holds with a delay, so the export that takes the subjects over would otherwise resend messages
+// that the hub already has.
 func (s locator) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	for _, h := range st.Holds() {
 		if !s.yields(st, &h) {
@@ -122,7 +125,7 @@ func (s locator) inherited(st *jetstream.Stream, subjects []string) uint64 {
 			return start
 		}
 		if n, first := st.Pending([]string{subj}, holds[i].Through); n > 0 { // start at the first unsent message: the position of an export with little traffic may be far before it
-			through = min(through, max(first.Seq, holds[i].Through+1)-1) // Seq is 0 if the read has failed
+			through = min(through, max(first.Seq, holds[i].Through+1)-1) // first.Seq is 0 if the message could not be read; max then falls back to the former export's position
 		}
 	}
 	return max(start, through)
@@ -138,15 +141,16 @@ func (s locator) inherit(p jetstream.Placer) {
 		for _, of := range split(c.Subjects, streams) {
 			if st, ok := s.e.StreamOf(c.account(), of.stream); ok {
 				if h, held := holdFor(st, c.To); !held || !s.yields(st, &h) {
-					_, _ = s.place(p, c, of, streams) // settle tries again, and logs a failure
+					_, _ = s.place(p, c, of, streams) // ignore the error: settle makes the same call later, and logs a failure
 				}
 			}
 		}
 	}
 }
 
-// InheritBacklog passes the backlog of a removed export to a new export of the same whole
-// work-queue or interest stream. Call it before [Settle], which would release that backlog.
+// InheritBacklog passes the unsent messages of a removed export to a new export that names the same
+// work-queue or interest stream. Call it before [Settle], which would let the stream drop those
+// messages.
 func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choices []SubjectExport, named Named, log *slog.Logger) {
 	s := locator{engine{e}, choices, named}
 	st, ok := e.StreamOf(c.account(), stream)
@@ -161,13 +165,13 @@ func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choice
 	s.catchUp(st, states, log)
 	want := c.Hold(&Location{})
 	want.Through = s.inherited(st, []string{">"})
-	if err := st.Hold(&want); err != nil { // the exporter tries again
+	if err := st.Hold(&want); err != nil { // this failure is not fatal: the exporter sets the hold again when it starts
 		log.Warn("a stream does not keep messages for its export yet", "err", err)
 	}
 }
 
-// handOver passes the backlog of a closed capture stream to the exports that name its subjects. It
-// returns the number of messages that no export takes.
+// handOver passes the unsent messages in the stream of a removed export to the exports that now
+// list their subjects. It returns the number of messages that no export takes over.
 func (s locator) handOver(st *jetstream.Stream, states StateStore, log *slog.Logger) (stranded uint64, _ error) {
 	for _, old := range st.Holds() {
 		if !s.gone(st, &old) {
@@ -283,9 +287,9 @@ func narrower(x, y []string) string {
 	return strings.Join(x, ".")
 }
 
-// passed counts the messages on the selected subjects that lie between the sequence after and h's
-// position, and match h's subjects. They will never be sent: h's export was already beyond them
-// when it took their subjects over.
+// passed counts the messages that the export of h will never send, because it was already beyond
+// them when it took their subjects over. These are the messages that match both s and h's subjects,
+// and whose sequences lie between the argument after and h's position.
 func (s selection) passed(h *Hold, src Tallier, after uint64) uint64 {
 	if h.Through <= after {
 		return 0

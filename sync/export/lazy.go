@@ -59,8 +59,8 @@ func lazyFileOf(meta string) *lazyFile {
 	return &lazyFile{path: filepath.Join(filepath.Dir(meta), LazyFileName)}
 }
 
-// open opens the file and indexes its entries. If create is set, it creates a missing file. The
-// caller holds mu.
+// open opens the file and indexes its entries. If create is set, it creates the file if that is
+// missing. The caller holds mu.
 func (n *lazyFile) open(create bool) error {
 	if n.f != nil {
 		return nil
@@ -100,8 +100,9 @@ func (n *lazyFile) read(page int) (key string, base uint32, state []byte, err er
 	return string(b[lazyHeader : lazyHeader+keyed]), le.Uint32(b[8:]), b[lazyHeader+keyed : end], nil
 }
 
-// get returns the state for key. It returns nil unless the file's entry was written while the
-// database had the value base.
+// get returns the state that the file holds for key. base is the database's current value for key.
+// If the entry was written when the database had another value, it is outdated, and get returns
+// nil.
 func (n *lazyFile) get(key string, base []byte) []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()

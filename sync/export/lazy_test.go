@@ -53,7 +53,7 @@ func TestLazyWrites(t *testing.T) {
 		return b
 	}
 
-	noted("a", "first") // the database has no base value yet
+	noted("a", "first") // the database has no value for this key yet, so the write goes to the database
 	put("b", "first")
 	before := contents("meta.db")
 	for _, v := range []string{"second", "third, which is longer", "4th"} {

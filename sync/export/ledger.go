@@ -9,7 +9,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// Ledger is an exporter's handle on its export's counts.
+// Ledger gives one exporter access to its export's message counts: how many were stored at the hub,
+// still wait, or were lost.
 type Ledger struct {
 	all     *Ledgers
 	record  *record
@@ -29,14 +30,15 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	} else {
 		ls.attach(r, x.current, src, now)
 	}
-	if l := x.current; !l.Ended && !l.sending && through > l.Through { // count the delivered messages as stored now, before the stream removes them
+	if l := x.current; !l.Ended && !l.sending && through > l.Through { // count the messages that the hub has acknowledged as stored now, before the stream removes them and they look lost
 		if t := tally(src, r.To, through, false); !t.Stopped && slices.Equal(t.Hold.Subjects, l.Only) {
 			l.catchUp(through, &t)
 		}
 	}
 }
 
-// with calls fn for the current stream's ledger, unless that ledger has ended.
+// with calls fn with the counts of the stream that the exporter reads, unless counting for that
+// stream has ended.
 func (x *Ledger) with(fn func(*streamLedger)) {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
@@ -48,7 +50,7 @@ func (x *Ledger) with(fn func(*streamLedger)) {
 // Resume records the hub's response to an offer, and the resulting decision.
 func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 	r, now := x.record, time.Now()
-	x.all.Changed() // an earlier stream may have just been deleted
+	x.all.Changed() // make Update look at the streams again, because one that the export used earlier may have just been deleted
 	x.all.Update(now)
 	x.with(func(l *streamLedger) {
 		if l.src == nil {
@@ -69,7 +71,8 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 	})
 }
 
-// Reading records that the cursor begins to read. The caller must call [Ledger.Read] afterwards.
+// Reading records that the exporter's cursor is starting to read messages from the stream. The
+// caller must call [Ledger.Read] when the cursor has finished.
 func (x *Ledger) Reading() { x.with(func(l *streamLedger) { l.reading = l.sending }) }
 
 // Read records the batches that the cursor has built, and the last sequence that it examined.
@@ -114,9 +117,11 @@ type View struct {
 	Key                  string
 	Epoch                uint32
 	Provisional, Retired bool
-	// Sending is the part of Counts.Stored that is from the stream being sent; nil if none is.
+	// Sending is how many of the messages in Counts.Stored came from the stream that is being sent.
+	// It is nil if no stream is being sent.
 	Sending *uint64
-	// Queued is the part of Counts.Waiting that is in other streams than the exporter's.
+	// Queued is how many of the messages in Counts.Waiting are in streams other than the one that
+	// the exporter reads.
 	Queued     uint64
 	LastStream string // name of the export's most recent stream
 

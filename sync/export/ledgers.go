@@ -25,7 +25,7 @@ type Spec struct {
 // export by subject keeps its ledger when they change.
 func (s *Spec) key() string { return accounts.Label(s.Account, s.Stream) + ">" + s.To }
 
-// same reports whether two exports share a ledger.
+// same reports whether two configured exports are counted in the same ledger.
 func (s *Spec) same(o *Spec) bool {
 	return s.Account == o.Account && s.Stream == o.Stream && s.To == o.To
 }
@@ -37,11 +37,11 @@ type Ledgers struct {
 	store   ledgerStore
 	log     *slog.Logger
 	specs   []Spec
-	stale   atomic.Bool // streams or holds may have changed
+	stale   atomic.Bool // streams, or their rules for keeping unsent messages, may have changed since the last update
 
 	mu      sync.Mutex
 	records []*record // the records of the configured exports, then those of exports removed from the configuration
-	rows    []*Ledger // one for each of specs, then one for each removed export with waiting messages or recent losses or refusals
+	rows    []*Ledger // one for each configured export, then one for each removed export that has waiting messages, or recent losses or refusals
 }
 
 // OpenLedgers reads the ledgers and brings them up to date. Call it after [Settle], and before
@@ -70,8 +70,8 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	return ls
 }
 
-// record returns an export's record, loading or creating it if needed. A newly added record is
-// marked retired.
+// record returns an export's stored counts, loading or creating them if needed. A record that it
+// has to load or create is marked as retired, which means not configured.
 func (ls *Ledgers) record(s *Spec) *record {
 	for _, r := range ls.records {
 		if r.same(s) {
@@ -114,7 +114,8 @@ func (ls *Ledgers) Update(now time.Time) {
 	}
 }
 
-// refused counts each refused publish for the exports that would have taken it.
+// refused adds each publish that a stream has refused to the counts of the exports that would have
+// sent the message.
 func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 	for refusal, n := range counts {
 		account, stream := shortAccount(refusal.Stream.Account), refusal.Stream.Name
@@ -130,7 +131,8 @@ func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 	}
 }
 
-// locate finds the stream of each stream ledger, and ends the ledgers of deleted streams.
+// locate looks up the stream for each set of per-stream counts. If the stream was deleted, it ends
+// the counting for that stream.
 func (ls *Ledgers) locate(now time.Time) {
 	repairer, repairs := ls.sources.(Repairer)
 	for _, r := range ls.records {
@@ -157,9 +159,9 @@ func (ls *Ledgers) locate(now time.Time) {
 	}
 }
 
-// discover starts counting for each stream that keeps messages for an export but has no stream
-// ledger yet. Such a stream has a backlog that its export will send later, or whose export was
-// removed.
+// discover starts counting for each stream that keeps messages for an export but is not being
+// counted yet. Such a stream has a backlog that its export will send later, or belongs to an export
+// that was removed.
 func (ls *Ledgers) discover(holds []Held, now time.Time) {
 	for _, h := range holds {
 		if ls.configured(h.Account, h.Stream, h.To) {
@@ -176,12 +178,14 @@ func (ls *Ledgers) discover(holds []Held, now time.Time) {
 	}
 }
 
-// configured reports whether an export names a stream. An empty to stands for any hub stream.
+// configured reports whether a configured export names this stream and sends it to the hub stream
+// named to. If to is empty, any hub stream matches.
 func (ls *Ledgers) configured(account, stream, to string) bool {
 	return slices.ContainsFunc(ls.specs, func(s Spec) bool { return s.Account == account && s.Stream == stream && (to == "" || s.To == to) })
 }
 
-// begin starts a stream ledger at the hub's position, or reopens one that has ended.
+// begin starts counting an export's messages in one stream, from the hub's position through. If
+// counting for that stream had ended, it resumes.
 func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, now time.Time) *streamLedger {
 	l := r.find(src)
 	if l == nil {
@@ -209,7 +213,8 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 	return l
 }
 
-// attach connects a stream ledger with its stream, after a start or a repair.
+// attach connects the stored counts l with their stream src, after the program has started or the
+// stream was repaired.
 func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time) {
 	if l.src == src {
 		return
@@ -223,8 +228,8 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 	ls.compare(r, l, true, now)
 }
 
-// compare brings a stream ledger up to date with its stream. first says that this is the stream's
-// first comparison in this process; see [hintsOf].
+// compare updates the counts l from their stream. first says that this process has not done so for
+// the stream before; see [hintsOf].
 func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time) {
 	filtered := l.Only != nil
 	t := tally(l.src, r.To, l.after(), filtered)
@@ -264,9 +269,9 @@ func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time
 	l.compare(&t, h, now)
 }
 
-// reselect handles an export whose subjects in a stream have changed, or that has left the stream.
-// Waiting messages that another export takes over move to that export's ledger. The others count as
-// lost.
+// reselect updates the counts when an export's subjects in a stream have changed, or the export no
+// longer uses the stream. Waiting messages that another export takes over move to that export's
+// ledger. The other messages that will no longer be sent count as lost.
 func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, now time.Time) {
 	src, ok := l.src.(Tallier)
 	if !ok {
@@ -276,7 +281,7 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 	after, old := l.after(), selecting(l.Only)
 	past := *t
 	if past.Pending = old.count(src, after); l.Only != nil || t.Hold.Subjects != nil {
-		past.Taken = l.Taken // the two counts cover different subjects, so ignore their difference
+		past.Taken = l.Taken // the old and new numbers of accepted messages cover different subjects, so their difference means nothing
 	}
 	l.compare(&past, hintsOf(l.src, after, true), now)
 	l.rebase(past.Pending)

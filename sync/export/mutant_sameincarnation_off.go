@@ -2,6 +2,6 @@
 
 package export
 
-// sameIncarnation is true in the mutant that starts no new incarnation when edge and hub have
-// diverged.
+// sameIncarnation is true in the test build with a deliberate bug: the export keeps its incarnation
+// number although edge and hub have diverged.
 const sameIncarnation = false

@@ -19,13 +19,13 @@ import (
 type record struct {
 	Spec
 	Epoch   uint32          `json:"epoch"`         // see [fleet.Export]
-	Rest    fleet.Ledger    `json:"rest,omitzero"` // refusals, and the sum of the stream ledgers that are no longer listed
-	Streams []*streamLedger `json:"lives"`         // oldest first
-	// Closed says that the edge wrote the record as it stopped.
+	Rest    fleet.Ledger    `json:"rest,omitzero"` // refused publishes, and the summed counts of old streams that were dropped from Streams
+	Streams []*streamLedger `json:"lives"`         // the counts for each stream that the export has used, oldest first
+	// Closed says that the edge wrote the record during a clean shutdown.
 	Closed bool `json:"closed,omitempty"`
-	// Puts counts the synced writes of the record, which makes each one's bytes unique. An unsynced
-	// write is valid only on top of the synced value that it followed, and must never match a later
-	// one.
+	// Puts counts the synced writes of the record, so that no two of them have the same bytes. An
+	// unsynced write is valid only while the database still has the synced value that preceded it,
+	// so a later value must never look the same.
 	Puts uint64 `json:"puts"`
 
 	retired bool         // the export is not configured
@@ -39,8 +39,8 @@ type record struct {
 	put      time.Time    // when the latest durable write was attempted
 }
 
-// maxStreams bounds the ended stream ledgers in a record, so that the record fits into one page of
-// the file [LazyFileName].
+// maxStreams bounds how many streams that the export no longer uses keep separate counts in a
+// record, so that the record fits into one page of the file [LazyFileName].
 const maxStreams = 8
 
 func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }
@@ -56,7 +56,8 @@ func (r *record) find(src Source) *streamLedger {
 	return nil
 }
 
-// add begins a stream ledger. If there are too many, it folds the oldest ended one into Rest.
+// add starts separate counts for a stream. If the record then lists too many streams, the counts of
+// the oldest finished one are merged into r.Rest.
 func (r *record) add(src Source, stream string) *streamLedger {
 	if i := slices.IndexFunc(r.Streams, func(l *streamLedger) bool { return l.Ended }); i >= 0 && len(r.Streams) >= maxStreams {
 		r.Rest.Add(&r.Streams[i].Counts)
@@ -84,7 +85,7 @@ func (r *record) equal(o *record) bool {
 		})
 }
 
-// sum returns the losses and refusals of all stream ledgers.
+// sum returns the export's lost and refused messages, added up over all its streams.
 func (r *record) sum() fleet.Ledger {
 	sum := r.Rest
 	for _, l := range r.Streams {
@@ -108,7 +109,7 @@ func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, kn
 		}
 		if i := slices.IndexFunc(others, func(o frame.OtherStream) bool { return o.UID.String() == l.UID }); i >= 0 {
 			l.reconcile(others[i].Msgs, cause, restored, now)
-		} else if len(others) < frame.MaxOthers { // otherwise the hub may have evicted the position
+		} else if len(others) < frame.MaxOthers { // the hub's list is complete, so it has nothing from this stream; a full list might merely have dropped the entry
 			l.reconcile(0, cause, restored, now)
 		}
 	}
@@ -134,7 +135,7 @@ func (r *record) report(log *slog.Logger) {
 	r.logged = lost
 }
 
-// Keys in the StateStore. Released versions ignore both.
+// Keys under which the ledgers are saved in the StateStore. Versions without ledgers ignore both.
 const (
 	indexKey     = "ledgers" // the Spec of each record
 	recordPrefix = "ledger/" // followed by the export's key
@@ -247,8 +248,8 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 			r.durable, r.putEpoch = sum, epoch
 		}
 	}
-	// Do the unsynced write even after a synced Put. It allocates the record's page in the file
-	// now, before the disk can fill up.
+	// Do the unsynced write even after a synced Put, so that the record's page in the file is
+	// allocated now, before the disk can fill up.
 	if notes && (!closing || err != nil) {
 		if noted := noter.PutLazy(key, b); noted == nil || !put {
 			err = noted
@@ -263,7 +264,7 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 // MarkRestored records in the ledgers of a restored store that an unknown number of messages is
 // lost. Messages that the edge accepted after the backup and never sent left no trace at the hub.
 func MarkRestored(states StateStore) error {
-	s := ledgerStore{states: states, log: slog.New(slog.DiscardHandler)} // the next start reports damage
+	s := ledgerStore{states: states, log: slog.New(slog.DiscardHandler)} // discard log lines: the next start of the edge reports any damage
 	for _, spec := range s.index() {
 		r := s.read(&spec)
 		r.Rest.Lost[fleet.EdgeRestored].Unknown = true

@@ -44,7 +44,8 @@ type Decision struct {
 	// stream and store State durably before it sends anything.
 	State State
 	Runs  []Run
-	// Next is the first sequence to send, Chain the chain before it.
+	// Next is the first sequence to send. Chain is the value of the hash chain just before that
+	// sequence.
 	Next  uint64
 	Chain frame.Chain
 	// Verified is false if the hub's position was accepted only because nothing contradicts it.
@@ -127,7 +128,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 		d.Runs = own.list()
 		st.Incarnation, st.Base, st.Adopted, st.History = hub.Incarnation, d.Next, true, nil
 	}
-	st.Base = min(st.Base, d.Next) // a restored hub may be behind the point where the incarnation was resumed
+	st.Base = min(st.Base, d.Next) // a hub restored from a backup may need messages from before the point where this incarnation began
 	st.Acknowledge(frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
 	d.State, d.Chain = st, hub.Chain
 	return d, nil
@@ -141,9 +142,10 @@ func prior(hub frame.Position) Prior {
 // has used.
 type ownRuns map[uint64]Run
 
-// copied reports whether another store has superseded the current run of this one at the hub. That
-// store is a running clone, and the two would keep superseding each other. A restored store also
-// finds foreign incarnations, but only before it has sent anything.
+// copied reports whether a clone of this store has exported to the hub since this process began to.
+// If the edge went on, the two would keep displacing each other. A store restored from a backup
+// also finds incarnation numbers of another store at the hub, but only before it has sent anything
+// itself.
 func (o ownRuns) copied(st *State, hub frame.Position) bool {
 	if _, mine := o[hub.Incarnation]; mine {
 		return false
@@ -154,8 +156,8 @@ func (o ownRuns) copied(st *State, hub frame.Position) bool {
 	return slices.ContainsFunc(hub.Past, func(p frame.IncarnationEnd) bool { return o[p.Incarnation].Last == Running })
 }
 
-// begin makes d use an incarnation that the hub has not seen. It reuses the incarnation that the
-// current run began for this same hub position, or draws a new one.
+// begin sets an incarnation number in d that the hub has not seen. If this process has already
+// drawn one for the same hub position, begin reuses it. Otherwise it draws a new one.
 func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 	cut := d.Action == Renew
 	if cut || len(st.History) > 0 || st.Prior != prior(hub) || o[st.Incarnation].Last != Running {
@@ -184,7 +186,7 @@ func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 	return d
 }
 
-// ack records how far a hub has acknowledged an incarnation.
+// ack records the last sequence that a hub has acknowledged under an incarnation number.
 func (o ownRuns) ack(incarnation, through uint64) {
 	if r, mine := o[incarnation]; mine {
 		r.Acked = max(r.Acked, min(through, r.Last))
@@ -192,7 +194,7 @@ func (o ownRuns) ack(incarnation, through uint64) {
 	}
 }
 
-// list returns the runs, oldest first.
+// list returns the entries of o, oldest first.
 func (o ownRuns) list() []Run {
 	return slices.SortedFunc(maps.Values(o), func(a, b Run) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
 }
@@ -200,8 +202,8 @@ func (o ownRuns) list() []Run {
 // agreement says how far a hub and a stream have the same messages.
 type agreement struct {
 	through  uint64
-	stands   bool // the hub has nothing after through
-	doubtful bool // agreement up to through is assumed because nothing contradicts it; it is not proven
+	stands   bool // the hub has no messages after the sequence through
+	doubtful bool // edge and hub are assumed to agree up to the sequence through because nothing contradicts it, but it is not proven
 }
 
 // agree finds the last sequence up to which the hub has the messages that this stream holds or once
@@ -217,8 +219,8 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 		return agreement{through: hub.Through, stands: true}, nil
 	}
 	// bound is the last sequence at which edge and hub can have the same message. Only acknowledged
-	// messages count as the same without a check: one that was unacknowledged when the store was
-	// copied may have been removed from the other copy, and have reached the hub as a gap.
+	// messages are assumed to be the same without comparing hashes. If a message was unacknowledged
+	// when the store was cloned, the clone may have removed it and sent the hub a gap instead.
 	bound := have.Last
 	match := func(r Run, through uint64) {
 		bound = min(r.Last, have.Last)
@@ -276,10 +278,11 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 type comparison struct {
 	refuted bool   // one batch differs from the stored messages
 	proven  uint64 // end of the last matching batch before any that differs
-	joined  uint64 // like proven, but stops at the first batch that cannot be checked
+	joined  uint64 // like the field proven, but stops at the first batch whose hash cannot be recomputed
 }
 
-// compare checks the batches that end after from and not after bound.
+// compare recomputes the hashes of the hub's batches from the stored messages. It checks the
+// batches whose last sequence is greater than from and at most bound.
 func compare(points []frame.ChainPoint, from, bound uint64, re Recompute) (c comparison, err error) {
 	c.joined = from
 	for i := 1; i < len(points) && !c.refuted; i++ {
@@ -301,9 +304,9 @@ func compare(points []frame.ChainPoint, from, bound uint64, re Recompute) (c com
 	return c, nil
 }
 
-// hubPoints returns the ends of the hub's latest batches. If the start of the incarnation is known,
-// it comes first. Unless certain is set, an incarnation is assumed to start right after the
-// previous one.
+// hubPoints returns the last sequence and hash of each of the hub's latest batches. If the start of
+// the hub's incarnation is known, that point comes first. Unless the argument certain is true, an
+// incarnation is assumed to start right after the previous one.
 func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 	points := hub.History
 	if n := len(points); n == 0 || points[n-1].Through != hub.Through {
@@ -315,7 +318,7 @@ func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 	} else if n := len(hub.Past); n > 0 && !certain {
 		base = hub.Past[n-1].Through + 1
 	} else if hub.Past != nil && !certain {
-		base = st.Origin // this is the first incarnation
+		base = st.Origin // the hub lists no earlier incarnation, so this one began at the export's first sequence
 	}
 	if base == 0 || base > points[0].Through {
 		return points
@@ -323,8 +326,8 @@ func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 	return append([]frame.ChainPoint{{Through: base - 1, Chain: frame.Seed(st.UID, hub.Incarnation, base)}}, points...)
 }
 
-// Recompute computes the chain of the stored messages after from, up to through. It returns false
-// if some of them are no longer stored.
+// Recompute continues the hash chain from the point from over the stored messages up to the
+// sequence through. It returns false if some of these messages are no longer stored.
 type Recompute func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error)
 
 // maxRecompute bounds the messages hashed for one comparison with the hub. It exceeds the size of a

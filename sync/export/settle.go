@@ -12,9 +12,10 @@ import (
 	"petiole/internal/subject"
 )
 
-// Settle makes the streams match the configured exports: the subject exports in choices, and the
-// exports by name that named reports. Streams stop capturing and holding messages that no export
-// wants. Captured messages pass to the exports that name their subjects.
+// Settle makes the streams match the configured exports. choices lists the exports that select
+// subjects, and named recognizes those that name a stream. Streams stop storing and keeping
+// messages for exports that no longer exist. Messages already stored for such an export pass to the
+// exports that now list their subjects.
 //
 // Call it when a link starts. Call it also on an edge without a link, so that messages are kept for
 // a later export.
@@ -71,7 +72,8 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	}
 }
 
-// releaseSubjects makes capture streams release the subjects that other exports now name.
+// releaseSubjects removes from each export's own stream the subjects that now belong to other
+// exports.
 func (s locator) releaseSubjects(log *slog.Logger) {
 	for i := range s.choices {
 		c := &s.choices[i]
@@ -94,8 +96,8 @@ func (s locator) releaseSubjects(log *slog.Logger) {
 
 func label(st *jetstream.Stream) string { return accounts.Label(st.Account(), st.Name()) }
 
-// warnNarrowed logs the unsent messages that an export abandons by dropping subjects of a stream
-// that it still uses.
+// warnNarrowed logs a warning if subjects were removed from an export while a stream that it still
+// uses has unsent messages on them.
 func (s locator) warnNarrowed(c *SubjectExport, of part, log *slog.Logger) {
 	st, ok := s.e.StreamOf(c.account(), of.stream)
 	if !ok {
@@ -111,8 +113,8 @@ func (s locator) warnNarrowed(c *SubjectExport, of part, log *slog.Logger) {
 	}
 }
 
-// abandoned counts the unsent messages that h keeps and that will never be sent: their subjects are
-// not in kept, and no other export sends them.
+// abandoned counts the unsent messages under the hold h that will never be sent: their subjects are
+// not among those that the export retains (kept), and no other export sends them.
 func (s locator) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64 {
 	old, passed := selecting(h.Subjects), uint64(0)
 	for _, o := range st.Holds() {

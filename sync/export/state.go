@@ -13,11 +13,12 @@ const stateVersion = 1
 
 var errState = errors.New("export state cannot be read")
 
-// Acknowledge appends ascending chain points that the hub has acknowledged, and keeps the latest
-// MaxHistory.
+// Acknowledge appends the ends of batches that the hub has acknowledged, in ascending order, to
+// s.History. It keeps the latest MaxHistory of them.
 func (s *State) Acknowledge(points ...frame.ChainPoint) {
 	for _, r := range points {
-		// A hub that went back to an older position gets messages again: drop the points after it.
+		// If the hub went back to an older position, messages are sent again. Drop the recorded
+		// batch ends from that position on.
 		for n := len(s.History); n > 0 && s.History[n-1].Through >= r.Through; n-- {
 			s.History = s.History[:n-1]
 		}

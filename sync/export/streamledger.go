@@ -29,8 +29,8 @@ type streamLedger struct {
 	sending  bool   // a hub has accepted the export
 	reading  bool   // a cursor is reading messages that inFlight does not count yet
 	read     uint64 // while sending: the cursor's position
-	looked   uint64 // the position at the last complete comparison; newly missing messages come after it
-	inFlight uint64 // messages after Through and up to read
+	looked   uint64 // the export's position at the last complete comparison with the stream; messages that have gone missing since then come after it
+	inFlight uint64 // number of messages that were read for sending and are not acknowledged yet
 	recount  bool   // the next comparison with the stream must count its waiting messages again, even if it has removed nothing
 	skipped  uint64 // damaged messages that the cursor has passed since the last comparison
 }
@@ -38,8 +38,8 @@ type streamLedger struct {
 // balance holds the counters and positions of a stream ledger that are stored on disk.
 type balance struct {
 	Through uint64 `json:"through"` // the hub's position
-	Taken   uint64 `json:"taken"`   // Tally.Taken at the last comparison
-	Acked   uint64 `json:"acked"`   // messages that the stream accepted, including superseded ones
+	Taken   uint64 `json:"taken"`   // how many messages the stream had accepted (Tally.Taken) when the ledger was last compared with it
+	Acked   uint64 `json:"acked"`   // number of messages that the stream accepted, including those that newer messages have since replaced
 	// DroppedAt, PurgedAt and DeletedAt are copied from the stream's Tally at each comparison.
 	// After a restart the stream replays its log and reports older removals again; these values
 	// identify them as old.
@@ -49,19 +49,19 @@ type balance struct {
 	// Counts holds all counts except Waiting, which is computed: Acked minus the stored, lost and
 	// superseded messages.
 	Counts fleet.Ledger `json:"counts"`
-	// Doubt is the part of Counts that was removed while no hub was connected. These messages may
-	// have been in flight, so the hub may have them.
+	// Doubt holds those losses in Counts that are uncertain, because the messages were removed
+	// while no hub was connected. They may have been in flight, so the hub may have them.
 	Doubt fleet.Ledger `json:"doubt,omitzero"`
 	// Synced says that a hub has answered, so that Counts.Stored is known.
 	Synced bool `json:"synced,omitempty"`
-	// Ended says that the export has left the stream, or that the stream is gone.
+	// Ended says that the export no longer uses the stream, or that the stream is gone.
 	Ended bool `json:"ended,omitempty"`
 }
 
-// hints help to find the cause of missing messages.
+// hints holds facts about a stream that help to tell why messages are missing from it.
 type hints struct {
 	damaged  uint64 // sequences that the stream lost to damage
-	replaces bool   // the stream removes messages that others supersede
+	replaces bool   // the stream removes messages when newer ones replace them
 	bucket   bool   // the stream is a key-value or object bucket, whose clients delete by purging subjects
 	limited  bool   // the stream has limits, and the number of messages that they removed is unknown
 }
@@ -72,7 +72,7 @@ func (l *streamLedger) waiting() int64 {
 	return int64(l.Acked - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
 }
 
-// ledger returns the counts with Waiting.
+// ledger returns l.Counts with the field Waiting filled in.
 func (l *streamLedger) ledger() fleet.Ledger {
 	counts := l.Counts
 	if !fleet.Omits("waiting") {
@@ -97,7 +97,9 @@ func (l *streamLedger) take(taken uint64) (wentBack bool) {
 	return wentBack
 }
 
-// missing returns the number of messages that are not stored, lost, in flight or pending.
+// missing returns the number of accepted messages that are unaccounted for: not stored at the hub,
+// not yet counted as lost, not in flight, and not among the pending ones that still wait in the
+// stream.
 func (l *streamLedger) missing(pending uint64) int64 { return l.waiting() - int64(l.inFlight+pending) }
 
 // rebase sets the number of waiting messages to pending, without counting a loss.
@@ -159,7 +161,7 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	default:
 		l.removed(fleet.Deleted, left, now)
 	}
-	if l.skipped = 0; !l.recount { // if a recount is due, keep the old values, so that it can still find the cause of the removals
+	if l.skipped = 0; !l.recount { // if the messages must be counted again, keep the old values, so that the next comparison can still tell why messages were removed
 		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
 		l.DeletedAt = max(l.DeletedAt, t.DeletedAt)
 	}
@@ -175,7 +177,7 @@ func (l *streamLedger) catchUp(through uint64, t *Tally) {
 	l.Counts.Stored += uint64(max(l.missing(t.Pending+t.Lost), 0))
 }
 
-// end closes the stream ledger. Messages that still wait count as lost for the cause.
+// end stops counting for this stream. Messages that still wait count as lost, with the given cause.
 func (l *streamLedger) end(cause fleet.Cause, now time.Time) {
 	l.pause()
 	l.removed(cause, uint64(max(l.waiting(), 0)), now)
@@ -184,14 +186,15 @@ func (l *streamLedger) end(cause fleet.Cause, now time.Time) {
 
 // pause records that no messages are in flight any more.
 func (l *streamLedger) pause() {
-	if l.inFlight > 0 { // removals of messages in flight were not counted yet: rewind, so that the next comparison finds their cause
+	if l.inFlight > 0 { // the stream may have removed messages while they were in flight, which was not counted; rewind, so that the next comparison finds the cause
 		l.DroppedAt, l.PurgedAt, l.seen.Dropped, l.seen.Deleted = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0, 0
 	}
 	l.looked = min(l.looked, l.Through)
 	l.sending, l.reading, l.read, l.inFlight, l.recount = false, false, 0, 0, true
 }
 
-// resume records a hub's response to an offer. t must count from d.Next on.
+// resume records a hub's response to an offer of the export. t must count the stream's messages
+// from the sequence d.Next on.
 func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
 	back := !known || hub.Through < l.Through || hub.Msgs < l.Counts.Stored && d.Next <= l.Through
 	l.take(t.Taken)
@@ -230,7 +233,7 @@ func (l *streamLedger) reconcile(stored uint64, cause fleet.Cause, restored bool
 		left = l.recover(l.resolve(more), fleet.HubRestored, fleet.HubDeleted)
 	}
 	l.Counts.Stored += more - left
-	if l.Ended { // if the ledger has not ended, the stream may still store these messages, and its next offer corrects the count
+	if l.Ended { // only for a stream that the export has finished with; otherwise the stream may still store these messages, and its next offer corrects the count
 		l.Counts.Stored += left
 		l.Acked += left
 		l.Doubt = fleet.Ledger{}
@@ -253,7 +256,8 @@ func (l *streamLedger) resolve(n uint64) uint64 {
 	return n - k
 }
 
-// recover revokes up to n losses with the given causes, and returns the rest of n.
+// recover takes back up to n messages that were counted as lost with the given causes. It returns
+// how many of the n it could not take back.
 func (l *streamLedger) recover(n uint64, causes ...fleet.Cause) uint64 {
 	for _, c := range causes {
 		lost := &l.Counts.Lost[c]

@@ -7,7 +7,8 @@ import (
 	"petiole/internal/fleet"
 )
 
-// A loss keeps its cause when the cursor passes the gap before the next comparison.
+// A lost message is attributed to the right cause even if the cursor has already read past it when
+// the ledger is next compared with the stream.
 func TestCauseBehindTheCursor(t *testing.T) {
 	l := streamLedger{sending: true, read: 14, inFlight: 11}
 	tally := Tally{Taken: 14}
@@ -23,7 +24,7 @@ func TestCauseBehindTheCursor(t *testing.T) {
 func TestDeletedOrSuperseded(t *testing.T) {
 	for _, c := range []struct {
 		bucket              bool
-		at, counted         uint64 // counted: DeletedAt before a crash
+		at, counted         uint64 // at is the stream's DeletedAt; counted is the DeletedAt that the ledger had saved before a crash
 		deleted, superseded uint64
 	}{{false, 10, 0, 3, 2}, {true, 10, 0, 0, 5}, {false, 0, 0, 0, 5}, {false, 10, 10, 0, 5}} {
 		l := streamLedger{balance: balance{DeletedAt: c.counted}}

@@ -14,13 +14,14 @@ type Tallier interface {
 	Holder
 	// Tally is [jetstream.Stream.Tally].
 	Tally(to string, after uint64, skip bool) Tally
-	// Pending counts the messages on the subjects after a sequence, and returns the first.
+	// Pending counts the messages on the subjects that come after the given sequence, and returns
+	// the first of them.
 	Pending(subjects []string, after uint64) (n uint64, first storage.Message)
 	Config() api.StreamConfig
 }
 
-// Auditor is implemented by Sources that report refused publishes, and which streams keep messages
-// for exports. The ledgers need both, and no exporter sees them.
+// Auditor is implemented by Sources that report refused publishes, and which streams keep unsent
+// messages for exports. The ledgers need both facts, and cannot get them from the exporters.
 type Auditor interface {
 	// Holds returns, for all streams, the holds by which they keep unsent messages for exports.
 	Holds() []Held
@@ -109,9 +110,9 @@ func (s selection) count(src Tallier, after uint64) (n uint64) {
 	return n
 }
 
-// beyond returns how many messages after a sequence are in the selection and not in another.
+// beyond returns how many messages after the given sequence match s but not o.
 func (s selection) beyond(o selection, src Tallier, after uint64) uint64 {
-	theirs := o.count(src, after) // count before and after: a message that arrives meanwhile may be in both selections
+	theirs := o.count(src, after) // count o's messages both before and after the union's, and use the larger number, so that a message for o that arrives meanwhile is not attributed to s alone
 	both := s.with(o).count(src, after)
 	if again := o.count(src, after); again > theirs {
 		theirs = again

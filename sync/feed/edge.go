@@ -20,15 +20,18 @@ import (
 )
 
 const (
-	// After a failure a copy waits before it asks again. The wait doubles from minRetry to maxRetry. A
-	// new connection or new settings end it.
+	// After a feed has failed, the edge waits before it requests the feed again. The wait doubles
+	// with each failure, from minRetry to maxRetry. A new connection or new settings end the wait
+	// early.
 	minRetry = 250 * time.Millisecond
 	maxRetry = 30 * time.Second
-	// linkGrace is how long a copy waits for a connection before it reports that there is none.
+	// linkGrace is how long an import, mirror or source waits for a connection to the hub before it
+	// reports that there is none.
 	linkGrace = 10 * time.Second
 )
 
-// errAgain makes the driver open the feed again without reporting a failure.
+// errAgain ends a feed without a failure being reported. The engine's driver (the goroutine that
+// fills the import, mirror or source) then opens a new feed.
 var errAgain = fmt.Errorf("the feed has ended: %w", context.Canceled)
 
 var errOldHub = errors.New("the hub cannot serve imports yet: upgrade it")
@@ -36,45 +39,50 @@ var errOldHub = errors.New("the hub cannot serve imports yet: upgrade it")
 // EdgeOptions configure an [Edge].
 type EdgeOptions struct {
 	Engine *jetstream.Engine
-	// KeepUnlisted keeps the imports that the settings do not name. It is for a start that has neither
-	// a configuration file nor a plan.
+	// KeepUnlisted keeps existing imports instead of deleting them, as long as the settings list no
+	// imports at all. Set it when the edge starts with neither a configuration file nor a plan from
+	// the hub.
 	KeepUnlisted bool
 	Log          *slog.Logger
 
-	stored func(*edgeFeed) // for tests; called after each batch
+	stored func(*edgeFeed) // test hook; called after the edge has stored each batch
 }
 
-// Edge is an edge's end of the feeds. It creates and deletes the edge's imports, and provides the
-// feeds of all copies whose origin is at the hub.
+// Edge is the edge's end of the feeds, each of which copies one hub stream to the edge. It creates
+// and deletes the edge's imports, and supplies the messages for all imports, mirrors and sources
+// that read from the hub.
 type Edge struct {
 	o    EdgeOptions
-	wake chan struct{} // wakes the manager
+	wake chan struct{} // wakes the goroutine that runs manage
 	stop chan struct{}
-	// swapping is a lock that keeps the manager from changing streams during a swap.
+	// swapping is a lock. It keeps manage from creating or deleting an import's stream while a
+	// newly built stream replaces the one that clients see.
 	swapping chan struct{}
 	manager  sync.WaitGroup
 	unwatch  func()
 
 	mu       sync.Mutex
-	settings *plan.Settings // nil until Set
+	settings *plan.Settings // nil until Set is called
 	link     *edgeSession   // nil without a connection
-	changed  chan struct{}  // closed and replaced when settings or link change
+	changed  chan struct{}  // closed and replaced whenever the field settings or link changes
 	copies   map[copyKey]*copyState
 	imports  map[string]*importState
 }
 
-// copyKey identifies the copy of one origin.
+// copyKey identifies an import, mirror or source by its local stream and the hub stream that it
+// reads.
 type copyKey struct {
 	account, stream, origin string
 }
 
-// copyState is what a copy remembers between two feeds. Its driver owns it.
+// copyState holds the retry state of an import, mirror or source from one feed to the next. Only
+// the goroutine that fills that stream uses it.
 type copyState struct {
-	retry time.Duration // the next wait
-	last  *edgeFeed     // the failed feed that the hub still lists; nil if none
+	retry time.Duration // how long to wait before the feed is requested again
+	last  *edgeFeed     // the previous feed, if it failed and the hub still shows it in its status; otherwise nil
 }
 
-// NewEdge returns an edge's end of the feeds. It does nothing until Set.
+// NewEdge returns an edge's end of the feeds. The Edge does nothing until Set is called.
 func NewEdge(o EdgeOptions) *Edge {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	return &Edge{
@@ -107,7 +115,8 @@ func (e *Edge) Close() {
 	}
 }
 
-// notify wakes the copies that wait for settings or a link. The caller holds mu.
+// notify wakes the imports, mirrors and sources that wait for new settings or for a connection. The
+// caller holds mu.
 func (e *Edge) notify() {
 	close(e.changed)
 	e.changed = make(chan struct{})
@@ -144,12 +153,13 @@ func (e *Edge) Open(ctx context.Context, req *origin.Request) (origin.Feed, erro
 	f.fail(ctx, err)
 	f.Close()
 	if denied := frame.CodeOf(err) == frame.CodeDenied || errors.Is(err, errOldHub); denied && !isImport && settings.HubAPI {
-		return nil, origin.ErrNotServed // the edge may have the rights for a consumer
+		return nil, origin.ErrNotServed // let the engine read the hub's stream through a consumer instead, which the edge may be permitted to create
 	}
 	return nil, cmp.Or(ctx.Err(), plain(err))
 }
 
-// plain returns the hub's refusal without its code, and errAgain if the feed has only moved.
+// plain turns an error from the hub into an ordinary error without the protocol code. If the hub
+// only says that another node leads the stream now, plain returns errAgain.
 func plain(err error) error {
 	if fe, ok := errors.AsType[*frame.Error](err); ok && fe.Code == frame.CodeMoved {
 		return errAgain
@@ -159,7 +169,8 @@ func plain(err error) error {
 	return err
 }
 
-// Release implements [origin.Provider]. The hub keeps nothing for a copy.
+// Release implements [origin.Provider]. There is little to release, because the hub stores no state
+// for an import, mirror or source.
 func (e *Edge) Release(_ context.Context, req *origin.Request) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -169,7 +180,8 @@ func (e *Edge) Release(_ context.Context, req *origin.Request) {
 	}
 }
 
-// forget ends the failed feed at the hub.
+// forget tells the hub to drop the previous feed, which the hub otherwise keeps listing with its
+// error.
 func (c *copyState) forget() {
 	if c.last != nil {
 		c.last.link.s.Send(control(typeEnd, c.last.id, nil))
@@ -177,7 +189,8 @@ func (c *copyState) forget() {
 	}
 }
 
-// awaitLink returns the connection, after the wait that a failure has earned.
+// awaitLink waits until the edge is connected to the hub, and returns the connection. If the
+// previous feed failed, it first waits for the retry delay.
 func (e *Edge) awaitLink(ctx context.Context, state *copyState, report func(error)) (*edgeSession, error) {
 	_, link, changed := e.state()
 	if state.retry > 0 && link != nil {
@@ -233,7 +246,7 @@ func (e *Edge) Attach(s *session.Session) {
 	})
 }
 
-// add gives a feed its ID.
+// add registers the feed with the connection and assigns it an ID.
 func (l *edgeSession) add(f *edgeFeed) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -250,7 +263,7 @@ func (l *edgeSession) remove(f *edgeFeed) {
 	delete(l.feeds, f.id)
 }
 
-// find returns the feed that a frame names, or nil if it has ended.
+// find returns the feed whose ID begins the frame's content, or nil if that feed has ended.
 func (l *edgeSession) find(content []byte) (f *edgeFeed, body []byte, err error) {
 	id, body, err := splitID(content)
 	l.mu.Lock()
@@ -266,7 +279,8 @@ func (l *edgeSession) onEnd(content []byte) error {
 	return err
 }
 
-// onLane hands a lane to its feed's driver, and keeps it open until the feed ends.
+// onLane passes a lane that the hub has opened to the goroutine that reads the feed. It blocks
+// until the feed ends, because returning would cancel the lane.
 func (l *edgeSession) onLane(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error {
 	f, _, err := l.find(first)
 	if f == nil {

@@ -75,8 +75,9 @@ func TestBucket(t *testing.T) {
 	})
 }
 
-// A watcher and a waiting pull survive the rebuild after a restore, and get the hub's new messages
-// although their sequences were used before.
+// The hub is restored from a backup, so the edge rebuilds its import. A watcher and a waiting pull
+// request at the edge survive the rebuild. They get the hub's new messages, although these reuse
+// earlier sequences.
 func TestClientsFollowARestoredHub(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
@@ -104,7 +105,8 @@ func TestClientsFollowARestoredHub(t *testing.T) {
 	})
 }
 
-// An object arrives through five cuts, and no part of it crosses twice but the batches under way.
+// An object is imported completely although the connection breaks five times. Only the batches in
+// flight at each break are sent again.
 func TestObjectThroughCuts(t *testing.T) {
 	size := 3 << 20
 	if *long {
@@ -136,8 +138,9 @@ func TestObjectThroughCuts(t *testing.T) {
 	})
 }
 
-// An edge that was away gets the changes, and at most 1.5 bytes more for each key. An idle import
-// causes no traffic, even while the stream changes outside its filter.
+// An edge that reconnects after an outage receives the changed messages, plus at most 1.5 bytes of
+// overhead for each key in the stream. An idle import causes no traffic, even while the stream
+// changes outside its filter.
 func TestTraffic(t *testing.T) {
 	keys := 10_000
 	if *long {
@@ -165,7 +168,7 @@ func TestTraffic(t *testing.T) {
 		r.disconnect()
 
 		changes := 0
-		for key := 0; key < keys; key += 100 { // every range of the search differs
+		for key := 0; key < keys; key += 100 { // spread the changes evenly, so that every sequence range that edge and hub compare differs
 			if changes += put(key); key%200 == 0 {
 				check(s.DeleteMsg(r.ctx, uint64(key+50)))
 			}
@@ -176,13 +179,13 @@ func TestTraffic(t *testing.T) {
 		r.await(Current, "")
 		extra := int(r.traffic()) - changes
 		t.Logf("%d keys: %d bytes of changes, and %d more", keys, changes, extra)
-		if extra > keys*3/2+10_000*min(100_000-keys, 1) { // the handshake matters only in the short form
+		if extra > keys*3/2+10_000*min(100_000-keys, 1) { // allow 10,000 bytes for the handshake, except with -long, where it is negligible
 			t.Errorf("%d bytes beyond the changes", extra)
 		}
 		equal(t, "messages", r.edgeFeeds.Status()[0].Messages, uint64(keys-keys/200))
 
 		idle := func() uint64 {
-			time.Sleep(time.Minute) // a ping follows the last frame
+			time.Sleep(time.Minute) // wait for the ping that follows the last frame, so that it is not counted as traffic
 			before := r.traffic()
 			for range 20 {
 				r.publish("s.out=x")
@@ -225,7 +228,9 @@ func TestRights(t *testing.T) {
 	})
 }
 
-// An import waits for its origin and for its name, refuses changes, and goes with its entry.
+// An import waits until the hub has the stream, and until no local stream has the same name or
+// subjects. Clients cannot change the import, and it is deleted when it is removed from the
+// settings.
 func TestLifeOfAnImport(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "S"}))
@@ -271,8 +276,9 @@ func TestLifeOfAnImport(t *testing.T) {
 	})
 }
 
-// A mirror and a source ignore removals. After a restore the mirror stops, and the source continues
-// where the histories part.
+// A mirror and a source keep messages that the hub removes. After the hub is restored from a
+// backup, the mirror stops, and the source continues from the last sequence that it shares with the
+// hub.
 func TestMirrorAndSource(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		s := r.stream(natsjs.StreamConfig{})
@@ -300,7 +306,7 @@ func TestMirrorAndSource(t *testing.T) {
 	})
 }
 
-// An import that has lost a message is read again.
+// An import that has lost a message is rebuilt from the hub.
 func TestDamagedImport(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream(natsjs.StreamConfig{})
@@ -319,7 +325,8 @@ func TestDamagedImport(t *testing.T) {
 	})
 }
 
-// Edges with one query share a batch, and only maxBuilders of them read a whole stream at a time.
+// Edges that request the same messages share one encoded batch, and only maxBuilders edges download
+// a stream from its start at the same time.
 func TestSharing(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream(natsjs.StreamConfig{})

@@ -11,7 +11,8 @@ func indexOf(epochs []command.Epoch, id uint64) int {
 	return slices.IndexFunc(epochs, func(e command.Epoch) bool { return e.ID == id })
 }
 
-// valid reports whether a stream in state st still has the history up to a copy's position.
+// valid reports whether the edge can continue from the position in its request w. It cannot if the
+// hub's stream, whose state is st, was recreated or was restored to a point before that position.
 func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bool {
 	if w.Origin == "" && w.Epoch == 0 {
 		return w.Through <= st.Last
@@ -19,7 +20,7 @@ func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bo
 	if w.Origin != origin {
 		return false
 	}
-	if w.Epoch == 0 { // the position is the consumer feed's
+	if w.Epoch == 0 { // the position has no epoch because it was reached by reading through a consumer, so only sequences can be compared
 		return w.Through <= st.Last
 	}
 	i := indexOf(epochs, w.Epoch)
@@ -30,14 +31,16 @@ func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bo
 	if i+1 < len(epochs) && !planted(noEpoch) {
 		end = epochs[i+1]
 	}
-	if !w.Import || planted(byLast) { // a mirror or source ignores removals, so it has lost nothing if they are undone
+	if !w.Import || planted(byLast) { // compare only sequences: a mirror or source ignores removals at the hub, so a restore that undoes removals does not affect it
 		return w.Through <= end.Last
 	}
 	return w.Through <= end.Last && !command.Newer(w.Version, end.Version)
 }
 
-// shared returns the last sequence up to which a copy has the hub's history. That is the earlier end
-// of the newest epoch that both know, or 0. through and last end the newest epoch of each.
+// shared returns the last sequence up to which the edge's copy and the hub's stream have the same
+// history, or 0 if they share none. An epoch is the period from one start of the hub's stream to
+// the next. shared finds the newest epoch that is in both lists, and returns the lower of the two
+// sequences at which it ends. The edge's last epoch ends at through, and the hub's at last.
 func shared(own []command.Epoch, through uint64, hubs []command.Epoch, last uint64) uint64 {
 	end := func(list []command.Epoch, i int, last uint64) uint64 {
 		if i+1 < len(list) {

@@ -19,7 +19,8 @@ import (
 	"petiole/sync/session"
 )
 
-// maxFeeds bounds the feeds of one edge. Each needs a lane.
+// maxFeeds bounds the number of streams that one edge may copy from the hub at a time. Each feed
+// occupies one lane of the connection.
 const maxFeeds = plan.MaxEntries
 
 // HubOptions configure a [Hub].
@@ -78,15 +79,16 @@ type HubStatus struct {
 	Stream  string   `json:"stream"`
 	Filters []string `json:"filters,omitempty"`
 	Import  bool     `json:"import"` // false for a mirror or a source
-	// Building is set until an edge that reads the whole stream has caught up.
+	// Building is true while an edge that started from an empty stream has not caught up yet.
 	Building bool `json:"building,omitempty"`
-	// Through is the last sequence that the edge has confirmed. Lacks is the number of later messages
-	// within the filters, as of the last batch.
+	// Through is the last sequence that the edge has confirmed as stored. Lacks is the number of
+	// later messages that match the filters, as counted when the last batch was read.
 	Through uint64 `json:"through"`
 	Lacks   uint64 `json:"lacks"`
-	// BehindSince is when the edge last had all changes. It is zero while the edge has them.
+	// BehindSince is when the edge fell behind the hub's stream. It is zero while the edge is up to
+	// date.
 	BehindSince time.Time `json:"behind_since,omitzero"`
-	// Error says why the hub has refused or ended the feed. The edge asks again.
+	// Error says why the hub has refused or ended the feed. The edge retries by itself.
 	Error string `json:"error,omitempty"`
 }
 
@@ -116,10 +118,10 @@ type hubSession struct {
 	id  *auth.Identity
 
 	mu sync.Mutex
-	// feeds holds each feed by ID until the edge ends it. An edge ends a failed feed only when it asks
-	// again, so the failure stays visible.
+	// feeds holds each feed by ID until the edge ends it. The edge ends a failed feed only just
+	// before it retries, so the failure stays visible in the hub's status until then.
 	feeds   map[uint64]*hubFeed
-	running int // goroutines of serve
+	running int // number of goroutines that are running serve
 }
 
 type hubFeed struct {
@@ -207,7 +209,7 @@ func (e *hubSession) onFrame(t frame.Type, content []byte) error {
 	return err
 }
 
-// review ends the feeds that the edge may no longer read.
+// review ends the feeds of streams that the edge is no longer permitted to read.
 func (e *hubSession) review() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -216,7 +218,8 @@ func (e *hubSession) review() {
 	}
 }
 
-// authorize ends a feed unless the edge's rights cover all its filters.
+// authorize ends a feed unless the edge is permitted to read all the subjects that the feed
+// selects.
 func (e *hubSession) authorize(f *hubFeed) {
 	filters := f.req.Filters
 	if len(filters) == 0 {
@@ -231,7 +234,8 @@ func (e *hubSession) authorize(f *hubFeed) {
 	}
 }
 
-// serve runs a feed and returns why it ended. It opens the lane for the first frames.
+// serve runs a feed and returns why it ended. It opens the feed's lane only when there is a first
+// frame to send.
 func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -11,13 +11,13 @@ import (
 	"petiole/internal/plan"
 )
 
-// importState is what the edge knows about an import beyond its streams. Edge.mu guards it.
+// importState holds the edge's in-memory state of one import. Edge.mu guards it.
 type importState struct {
-	invalid [16]byte  // the UID of a stream that cannot continue from its position
-	waits   error     // why the manager cannot build the import; nil if it can
-	feed    *edgeFeed // the feed that runs; nil if none
-	equal   bool      // the last batch left the import equal to the hub's stream
-	equalAt time.Time // when equal was last true; zero if not since the start
+	invalid [16]byte  // the UID of a local stream that can no longer follow the hub and must be rebuilt
+	waits   error     // why the import's stream could not be created; nil if nothing failed
+	feed    *edgeFeed // the import's open feed; nil if there is none
+	equal   bool      // after the last batch, the import had the same messages as the hub's stream
+	equalAt time.Time // when the field equal was last true; zero if it has not been true since the link started
 }
 
 // importOf returns the state of the import of a stream. The caller holds mu.
@@ -28,7 +28,8 @@ func (e *Edge) importOf(name string) *importState {
 	return e.imports[name]
 }
 
-// listed returns the settings' entry for an import's stream.
+// listed returns the configured import that the local stream st belongs to, or false if the
+// settings have none.
 func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
 	i := slices.IndexFunc(s.Imports, func(im plan.Import) bool { return im.Stream == st.SharedConfig().Name })
 	if i < 0 || st.Account() != accountOf(s) {
@@ -37,7 +38,8 @@ func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
 	return s.Imports[i], true
 }
 
-// usable reports whether st is an import that can go on following the hub for im. The caller holds mu.
+// usable reports whether the local stream st can keep serving as the import im: it must be an
+// import with the same filter, and must not be marked for a rebuild. The caller holds mu.
 func (e *Edge) usable(st *jetstream.Stream, im plan.Import) bool {
 	cfg := st.SharedConfig()
 	return cfg.Import != nil && (cfg.Mirror.FilterSubject == im.Subject() || planted(oldFilter)) && e.importOf(im.Stream).invalid != st.UID()
@@ -46,7 +48,8 @@ func (e *Edge) usable(st *jetstream.Stream, im plan.Import) bool {
 // DeleteImports deletes all imports of an edge that no longer has a hub.
 func DeleteImports(o EdgeOptions) { NewEdge(o).prune(&plan.Settings{}) }
 
-// manage makes the imports match the settings, until Close.
+// manage creates and deletes the streams of imports so that they match the settings. It runs until
+// Close.
 func (e *Edge) manage() {
 	for retry := (<-chan time.Time)(nil); ; {
 		select {
@@ -94,14 +97,16 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	return ok
 }
 
-// streams returns an import's hidden stream, and the stream that has its name. Each may be nil.
+// streams returns two streams of an import: the one that is still being built and is hidden from
+// clients, and the one that clients see under the import's name. Either may be nil.
 func (e *Edge) streams(account, name string) (hidden, visible *jetstream.Stream) {
 	hidden, _ = e.o.Engine.HiddenImport(account, name)
 	visible, _ = e.o.Engine.StreamOf(account, name)
 	return hidden, visible
 }
 
-// provide starts to build an import unless it has a usable stream, and reports whether it succeeded.
+// provide creates a hidden stream in which to build the import, unless the import already has a
+// usable stream. It reports whether it succeeded.
 func (e *Edge) provide(account string, im plan.Import) bool {
 	e.swapping <- struct{}{}
 	defer func() { <-e.swapping }()
@@ -114,7 +119,7 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	case building:
 	case !following:
 		err = e.o.Engine.BuildImport(account, api.ImportConfig(im.Stream, im.Subject(), &api.StreamConfig{}))
-	case hidden != nil: // the filter was changed back
+	case hidden != nil: // the visible stream is usable again because the filter was changed back, so its replacement is not needed
 		err = hidden.Delete()
 	}
 	e.mu.Lock()
@@ -124,13 +129,14 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 		e.o.Log.Warn("cannot create an import", "stream", im.Stream, "err", err)
 	}
 	if state.waits = err; hidden != nil && !building {
-		e.notify() // the visible stream may continue
+		e.notify() // wake the visible stream's feed, which has been waiting in admit while a replacement existed
 	}
 	return err == nil
 }
 
-// admit makes f the feed of its import, and completes its want. If another stream is to follow the
-// hub instead, admit waits until that may have changed, and returns errAgain.
+// admit registers f as the open feed of its import, and sets the priority in the request w. If f's
+// stream is outdated or a replacement is being built, admit instead waits until that may have
+// changed, and returns errAgain.
 func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 	hidden, _ := e.streams(f.stream.Account(), w.Stream)
 	e.mu.Lock()
@@ -146,16 +152,17 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 	select {
 	case <-changed:
 	case <-ctx.Done():
-	case <-time.After(maxRetry): // the hidden stream may have gone since it was looked up
+	case <-time.After(maxRetry): // do not wait forever: the replacement stream may have disappeared just after the lookup above
 	}
 	return errAgain
 }
 
-// rebuild has the manager replace f's stream, and returns the error that ends f.
+// rebuild marks f's stream as invalid, so that manage builds a replacement from the start. It
+// returns the error with which to end f.
 func (e *Edge) rebuild(f *edgeFeed, why string) error {
 	name := f.req.Config.Name
 	e.o.Log.Warn("an import is read again from the start; clients see the old copy until the new one is complete", "stream", name, "reason", why)
-	if f.stream.Hidden() { // pause, in case the cause remains
+	if f.stream.Hidden() { // a rebuild has failed in turn: pause, so that a lasting cause does not lead to a busy loop
 		select {
 		case <-time.After(minRetry):
 		case <-f.ctx.Done():
@@ -168,8 +175,10 @@ func (e *Edge) rebuild(f *edgeFeed, why string) error {
 	return errAgain
 }
 
-// stored records that f's import has stored a batch. It shows a hidden stream to clients once it is
-// current, so that no key is missing. A plain stream without a predecessor shows at once.
+// stored records that f's import has stored a batch. If the import's stream is still hidden, stored
+// makes it visible to clients once it has caught up with the hub, so that clients never see a
+// bucket with missing keys. A stream that is no bucket and replaces no earlier stream becomes
+// visible after its first batch.
 func (e *Edge) stored(f *edgeFeed, equal bool) error {
 	cfg := f.stream.SharedConfig()
 	e.mu.Lock()
@@ -200,7 +209,8 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 	return cmp.Or(e.o.Engine.SwapImport(f.stream, common), errAgain)
 }
 
-// closed forgets a feed, and keeps what its copy needs for the next one.
+// closed unregisters a feed that has ended. If the feed failed, closed keeps the retry state for
+// the next attempt.
 func (e *Edge) closed(f *edgeFeed) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -220,11 +230,11 @@ type State string
 
 // The states of an import.
 const (
-	Waiting  State = "waiting"  // no stream can be created for it; see Error
-	Building State = "building" // a hidden stream is being filled; clients see the previous one, if any
-	Behind   State = "behind"   // it receives changes
-	Current  State = "current"  // it equals the hub's stream
-	Offline  State = "offline"  // it has no feed, and keeps its messages
+	Waiting  State = "waiting"  // the import's stream cannot be created; Status.Error says why
+	Building State = "building" // a stream hidden from clients is being filled; meanwhile they see the previous stream, if there is one
+	Behind   State = "behind"   // the import is receiving changes and has not caught up yet
+	Current  State = "current"  // the import has the same messages as the hub's stream
+	Offline  State = "offline"  // the import receives nothing from the hub at the moment, but keeps its messages
 )
 
 // Status describes an import at its edge.
@@ -237,11 +247,11 @@ type Status struct {
 	Messages uint64 `json:"messages"`
 	Bytes    uint64 `json:"bytes"`
 	Through  uint64 `json:"through"` // the hub's last sequence that the import covers
-	Lag      uint64 `json:"lag"`     // messages still to come, as of the last batch
-	// CurrentAt is when the import last equalled the hub's stream. It is zero if it has not since the
-	// link started.
+	Lag      uint64 `json:"lag"`     // number of messages still to be received, as of the last batch
+	// CurrentAt is when the import last had the same messages as the hub's stream. It is zero if
+	// that has not happened since the link started.
 	CurrentAt time.Time `json:"current_at,omitzero"`
-	Error     string    `json:"error,omitempty"` // why it makes no progress
+	Error     string    `json:"error,omitempty"` // why the import makes no progress
 }
 
 // Status describes the imports, in the order of the settings.

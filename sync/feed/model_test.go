@@ -24,19 +24,19 @@ var (
 	long  = flag.Bool("long", false, "use 100,000 keys and an object of 50 MB")
 )
 
-// history is one random run of a real hub and a real edge: puts, roll-ups, deletions, purges, restarts,
-// restores, edited filters, and cuts after any batch.
+// history plays a random sequence of events on a real hub and a real edge: publishes, rollups,
+// deletions, purges, restarts, restores, changed filters, and feeds that break after any batch.
 type history struct {
 	*rig
-	lock   chan struct{} // guards the fields below, which the import's driver uses too
+	lock   chan struct{} // guards the fields below, which afterBatch also uses on the goroutine that fills the import
 	rand   *rand.Rand
 	keys   int
 	filter string
 	puts   int
-	busy   int             // number of batches after which the hub still changes
-	steady map[string]bool // keys that the hub has kept since the edge last had them
-	due    map[string]bool // messages that the edge's consumer has yet to get
-	seen   map[string]bool // messages that it has acknowledged
+	busy   int             // the hub's stream is changed at random after each of this many further batches
+	steady map[string]bool // keys that the edge must have: it had them when it was last up to date, and the hub has had them ever since
+	due    map[string]bool // payloads of the hub's messages, all of which the edge's consumer must get
+	seen   map[string]bool // payloads of the messages that the edge's consumer has acknowledged
 	fault  error
 }
 
@@ -53,7 +53,7 @@ func (h *history) key() string {
 	return fmt.Sprintf("s.%d.%d", k%2, k)
 }
 
-// act changes the hub's stream once.
+// act makes one random change to the hub's stream.
 func (h *history) act() {
 	all := h.hub.messages("S")
 	request := func(verb, body string) {
@@ -70,17 +70,18 @@ func (h *history) act() {
 		h.due[string(m.Data)] = true
 	case x < 88:
 		request("MSG.DELETE", fmt.Sprintf(`{"seq":%d,"no_erase":true}`, all[h.rand.IntN(len(all))].Seq))
-	case x < 92: // as an expiry does
+	case x < 92: // purge the oldest messages, as expiry would
 		request("PURGE", fmt.Sprintf(`{"seq":%d}`, all[h.rand.IntN(min(3, len(all)))].Seq+1))
 	case x < 99:
 		request("PURGE", fmt.Sprintf(`{"filter":%q,"keep":%d}`, h.key(), h.rand.IntN(3)/2))
-	default: // leaves a gap
+	default: // purge up to a sequence beyond the stream's end, which leaves a gap in the sequences
 		request("PURGE", fmt.Sprintf(`{"seq":%d}`, all[len(all)-1].Seq+5))
 	}
 	h.kept()
 }
 
-// kept forgets the keys and messages that the hub no longer has within the filter.
+// kept removes from h.steady and h.due the keys and messages that the hub no longer has, or that
+// the filter excludes.
 func (h *history) kept() {
 	has := map[string]bool{}
 	for _, m := range h.atHub() {
@@ -91,7 +92,8 @@ func (h *history) kept() {
 	}
 }
 
-// look checks that no steady key is missing, and reports whether the edge equals the hub.
+// look checks that the edge has every key in h.steady, and reports whether the edge has the same
+// messages as the hub.
 func (h *history) look() (equal bool) {
 	own := h.edge.messages("S")
 	for key := range h.steady {
@@ -107,7 +109,8 @@ func (h *history) look() (equal bool) {
 	return equal
 }
 
-// afterBatch runs on the import's driver.
+// afterBatch is called after the import has stored each batch, on the goroutine that fills the
+// import.
 func (h *history) afterBatch(f *edgeFeed) {
 	h.lock <- struct{}{}
 	defer func() { <-h.lock }()
@@ -119,11 +122,11 @@ func (h *history) afterBatch(f *edgeFeed) {
 		h.act()
 	}
 	if h.rand.IntN(100) < 15 {
-		f.end(errAgain) // discards the batches that are on their way
+		f.end(errAgain) // break the feed, which discards the batches in flight
 	}
 }
 
-// consume reads and acknowledges what the edge's consumer has.
+// consume fetches and acknowledges all messages available to the edge's consumer.
 func (h *history) consume() {
 	c := must(h.edge.js.Consumer(h.ctx, "S", "C"))
 	for m := range must(c.FetchNoWait(1000)).Messages() {
@@ -136,14 +139,15 @@ func (h *history) consume() {
 	}
 }
 
-// unlocked lets the import's driver run while fn does.
+// unlocked releases h.lock while fn runs, so that the import can make progress.
 func (h *history) unlocked(fn func()) {
 	<-h.lock
 	defer func() { h.lock <- struct{}{} }()
 	fn()
 }
 
-// settle waits until the edge equals the hub, and checks what the consumer has got.
+// settle waits until the edge has the same messages as the hub, and checks that the edge's consumer
+// has missed none.
 func (h *history) settle() {
 	for range 240 {
 		h.unlocked(func() { time.Sleep(500 * time.Millisecond) })
@@ -214,7 +218,7 @@ func (h *history) run() {
 	}
 }
 
-// runHistory returns the first fault of the history with that seed.
+// runHistory plays the random events for that seed, and returns the first failed check.
 func runHistory(t *testing.T, seed int) (fault error) {
 	h := &history{filter: "s.>", steady: map[string]bool{}, due: map[string]bool{}, seen: map[string]bool{}}
 	h.rand = rand.New(rand.NewPCG(uint64(seed), 0))
@@ -230,8 +234,9 @@ func runHistory(t *testing.T, seed int) (fault error) {
 	return h.fault
 }
 
-// At rest both ends are equal. A key that the hub has kept is never missing. The consumer neither
-// repeats nor misses a message.
+// After random changes and failures, an import ends up equal to the hub's stream. A key that the
+// hub has had all along is never missing at the edge. A consumer at the edge neither repeats nor
+// misses a message.
 func TestRandomHistories(t *testing.T) {
 	n := *seeds
 	if testing.Short() {
@@ -246,8 +251,10 @@ func TestRandomHistories(t *testing.T) {
 	}
 }
 
-// runRestore restores the hub after the edge has followed lost, and returns the first fault. The hub
-// then does again before the edge is back. Random histories seldom end with such similar streams.
+// runRestore backs up the hub, calls lost to change the hub's stream, and waits until the edge has
+// imported that change. It then restores the backup, and calls again to make other changes before
+// the edge reconnects. It returns an error unless the edge ends up equal to the hub. Random tests
+// seldom produce streams that differ so little.
 func runRestore(t *testing.T, lost, again func(*rig)) (fault error) {
 	simulate(t, func(_ *testing.T, r *rig) {
 		r.stream(natsjs.StreamConfig{})
@@ -272,12 +279,14 @@ func runRestore(t *testing.T, lost, again func(*rig)) (fault error) {
 	return fault
 }
 
-// restoreOvertakes gives the lost sequence to another message.
+// restoreOvertakes tests a restored hub that stores a different message under a sequence that the
+// edge already has.
 func restoreOvertakes(t *testing.T) error {
 	return runRestore(t, func(r *rig) { r.publish("s.a=4") }, func(r *rig) { r.publish("s.a=5") })
 }
 
-// restoreUndeletes brings back a deleted message, and keeps the last sequence.
+// restoreUndeletes tests a restore that brings back a deleted message and leaves the stream's last
+// sequence unchanged.
 func restoreUndeletes(t *testing.T) error {
 	return runRestore(t, func(r *rig) { check(must(r.hub.js.Stream(r.ctx, "S")).DeleteMsg(r.ctx, 2)) }, func(*rig) {})
 }

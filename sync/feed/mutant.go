@@ -1,13 +1,14 @@
 package feed
 
-// mutant names a fault that the build tag mutant_feed can plant, to show that the tests find it.
+// mutant names a deliberate bug that the build tag mutant_feed can switch on, to show that the
+// tests detect it.
 type mutant string
 
 const (
-	earlyFirst mutant = "earlyfirst" // a batch that is not current removes below the first sequence
-	earlyList  mutant = "earlylist"  // such a batch removes the unlisted messages
-	noCount    mutant = "nocount"    // the counts are not compared
-	noEpoch    mutant = "noepoch"    // a restored stream continues its last epoch
-	byLast     mutant = "bylast"     // sequences are compared instead of versions
+	earlyFirst mutant = "earlyfirst" // the import removes messages below the hub's first sequence before it has caught up
+	earlyList  mutant = "earlylist"  // the import removes messages that the hub no longer lists before it has caught up
+	noCount    mutant = "nocount"    // the import does not compare its number of messages with the hub's
+	noEpoch    mutant = "noepoch"    // the hub ignores where an epoch ended, so it overlooks that its stream was restored
+	byLast     mutant = "bylast"     // the hub validates an import's position by sequence instead of by version, so it overlooks undone removals
 	oldFilter  mutant = "oldfilter"  // an import keeps its position when its filter changes
 )

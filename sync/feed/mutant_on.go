@@ -9,10 +9,11 @@ import (
 	"petiole/storage"
 )
 
-// ownLimit makes an import apply the per-subject limit itself, instead of the hub's floors.
+// ownLimit is a deliberate bug: the import applies the per-subject message limit itself, instead of
+// removing the messages that the hub says are gone.
 const ownLimit mutant = "ownlimit"
 
-// chosen is the mutant that is on.
+// chosen is the deliberate bug that is switched on.
 var chosen mutant
 
 func planted(m mutant) bool { return m == chosen }

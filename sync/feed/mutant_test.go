@@ -4,7 +4,7 @@ package feed
 
 import "testing"
 
-// The tests find each mutant. Run with -tags mutant_feed.
+// The tests detect each deliberate bug in mutant.go. Run with -tags mutant_feed.
 func TestMutantsAreFound(t *testing.T) {
 	defer func() { chosen = "" }()
 	random := func(t *testing.T) (fault error) {

@@ -8,19 +8,22 @@ import (
 	"petiole/storage"
 )
 
-// batchMsgs bounds the messages of a batch, and so the time for which its floors hold the lock.
+// batchMsgs bounds the number of messages in a batch. That also bounds how long the stream's lock
+// is held to look up the first sequence of each message's subject.
 const batchMsgs = 2048
 
-// query selects a batch.
+// query says which messages to read from the hub's stream for the next batch.
 type query struct {
 	filter   storage.Filter
 	after    uint64
-	size     int  // the batch ends with the message that reaches this many bytes
-	isImport bool // the batch needs floors, first and count
+	size     int  // target size in bytes; the message that reaches it is the last one in the batch
+	isImport bool // the batch is for an import, so it must also carry the data from which the edge infers removals
 }
 
-// readChanges reads a batch. It reads most messages without the lock. Under the lock it reads those
-// that have arrived meanwhile, and the floors and the count, which must be of one moment.
+// readChanges reads a batch from the hub's stream. It reads most messages without holding the
+// stream's lock. It then takes the lock to read the messages that have arrived meanwhile, the first
+// sequence of each message's subject, and the message count, because these must all describe the
+// same moment.
 func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, error) {
 	c := &changes{through: q.after}
 	size := 0
@@ -43,7 +46,7 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 		return nil, err
 	}
 	if q.isImport && !full() {
-		store.NumPending(q.filter, 0) // fills the store's cache of matching subjects
+		store.NumPending(q.filter, 0) // warm the store's cache of matching subjects, so that the same call under the lock is quick
 	}
 	err := func() error {
 		lock.Lock()
@@ -92,8 +95,12 @@ func countIn(store storage.Store, f storage.Filter, span storage.Span) uint64 {
 	return store.NumIn(f, []storage.Span{span})
 }
 
-// answer replaces the edge's counts with the hub's, and lists the small ranges that differ. It needs
-// no lock: these ranges only lose messages, so a list at worst keeps one until the next search.
+// answer turns the edge's message counts for some sequence ranges into the hub's response. It
+// replaces each count with the hub's. Where the counts differ and the hub has at most most
+// messages, it also lists their sequences.
+//
+// It needs no lock, because these ranges can only lose messages. At worst the edge keeps a
+// just-removed message until it next compares counts.
 func answer(store storage.Store, f storage.Filter, list []tally, most uint64) error {
 	for i := range list {
 		t := &list[i]

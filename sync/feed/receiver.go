@@ -21,17 +21,21 @@ import (
 )
 
 const (
-	// searchEvery is the minimum time between the starts of two searches for removed messages.
+	// searchEvery is the minimum interval at which an import starts to search for messages that the
+	// hub has removed.
 	searchEvery = 5 * time.Second
-	// slowSlack is the size in bytes that an import may have beyond twice its origin's, before it
-	// removes old messages early.
+	// slowSlack is a margin in bytes. An import that lags behind normally removes no old messages
+	// until it has caught up. It removes them early once it is larger than twice the hub's stream
+	// plus this margin.
 	slowSlack = 1 << 20
 )
 
-// errSlowLine is reported while an import removes old messages early.
+// errSlowLine is reported while an import lags so far behind that it must remove old messages
+// before their replacements have arrived.
 var errSlowLine = errors.New("the line is too slow for the stream's changes, so the import lacks messages: filter the import, or use a faster line")
 
-// edgeFeed implements [origin.Feed]. The driver's goroutine reads the lane.
+// edgeFeed is the edge's end of one feed, and implements [origin.Feed]. It has no goroutine of its
+// own: the caller of Next reads the feed's lane.
 type edgeFeed struct {
 	edge     *Edge
 	req      *origin.Request
@@ -40,27 +44,27 @@ type edgeFeed struct {
 	isImport bool
 	priority plan.Priority
 
-	// Set before the want is sent.
+	// These fields are set before the feed is requested from the hub.
 	link  *edgeSession
 	id    uint64
-	ctx   context.Context // ends with the feed
+	ctx   context.Context // canceled when the feed ends
 	end   context.CancelCauseFunc
 	lanes chan *frame.Reader
 
 	lane      *frame.Reader
 	origin    string
-	epochs    []command.Epoch // the hub's
-	newEpochs bool            // the copy has yet to store epochs
+	epochs    []command.Epoch // the hub's list of the stream's epochs (one for each start of the stream)
+	newEpochs bool            // the list in epochs differs from the stored one, and must be stored with the next batch
 	batch     *changes        // the last batch, without its messages
 	refused   bool            // the hub has ended the feed with an error
 
 	mu        sync.Mutex // guards the fields below, which a timer uses too
 	search    search
-	nextStart time.Time   // when the next search may start
-	timer     *time.Timer // starts the next search; nil if none is due
+	nextStart time.Time   // earliest time for the next search for messages that the hub has removed
+	timer     *time.Timer // starts that search; nil if none is scheduled
 }
 
-// open asks for the feed, and reads the grant.
+// open requests the feed from the hub, and reads the hub's response (the grant frame).
 func (f *edgeFeed) open(ctx context.Context) error {
 	e, req := f.edge, f.req
 	if f.stream = e.streamOf(req); f.stream == nil {
@@ -128,7 +132,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	return &origin.DivergedError{Resume: resume}
 }
 
-// streamOf returns the stream that asks for a feed, or nil if it is gone.
+// streamOf returns the local stream that req is for, or nil if that stream no longer exists.
 func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
 	for _, find := range []func(string, string) (*jetstream.Stream, bool){e.o.Engine.StreamOf, e.o.Engine.HiddenImport} {
 		if s, ok := find(req.Account.Name(), req.Config.Name); ok && s.UID() == req.UID {
@@ -138,7 +142,8 @@ func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
 	return nil
 }
 
-// configure follows the hub's configuration of the stream.
+// configure checks that the hub's stream, whose configuration is cfg, has limits retention. For an
+// import it also updates the local stream's configuration from cfg.
 func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 	switch limits := cfg.Retention == api.LimitsPolicy; {
 	case !f.isImport && limits:
@@ -151,9 +156,9 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 	return f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg))
 }
 
-// read returns the next frame of the lane. Its content is the caller's.
+// read returns the next frame on the feed's lane. The caller owns the returned content.
 func (f *edgeFeed) read() (frame.Type, []byte, error) {
-	err := f.lane.Wait() // an idle feed holds no buffer
+	err := f.lane.Wait() // wait before allocating a buffer, so that an idle feed holds none
 	if err == nil {
 		var t frame.Type
 		var content []byte
@@ -163,7 +168,7 @@ func (f *edgeFeed) read() (frame.Type, []byte, error) {
 	}
 	if _, lost := errors.AsType[*carrier.Error](err); lost || errors.Is(err, io.EOF) || f.link.s.Conn().Err() != nil || f.ctx.Err() != nil {
 		select {
-		case <-f.ctx.Done(): // the reason comes on the control lane
+		case <-f.ctx.Done(): // the lane has ended: wait for the hub's reason, which arrives separately on the control lane
 			return 0, nil, context.Cause(f.ctx)
 		case <-time.After(maxRetry):
 		}
@@ -199,7 +204,7 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 	}
 }
 
-// local calls fn with the import's store and the lock of the search.
+// local calls fn with the import's message store, while it holds f.mu.
 func (f *edgeFeed) local(fn func(storage.Store) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -217,7 +222,7 @@ func (f *edgeFeed) onCheck(content []byte) error {
 	return err
 }
 
-// toBatch turns the hub's changes into the copy's record.
+// toBatch converts a batch received from the hub into the batch that the engine stores.
 func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	b := &origin.Batch{Pending: c.pending, Repeatable: true}
 	b.Msgs, c.msgs, f.batch = c.msgs, nil, c
@@ -229,8 +234,9 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 		return b
 	}
 	f.plantOwnLimit(b.Msgs)
-	// A removal may concern a message whose successor is still to come. So only a current batch
-	// removes, unless the import would otherwise grow without bound.
+	// The hub may have removed a message because a newer one replaced it, and the newer one may not
+	// have arrived yet. So old messages are removed only with a batch that reaches the hub's last
+	// sequence, unless the import would otherwise grow without bound.
 	if st := f.stream.State(); c.first > st.First && (c.current || f.overgrown() || planted(earlyFirst)) {
 		b.First = min(c.first, c.through+1)
 	}
@@ -242,7 +248,8 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	return b
 }
 
-// overgrown reports whether an import that lags is more than twice as large as its origin.
+// overgrown reports whether the import lags behind and is more than twice as large as the hub's
+// stream.
 func (f *edgeFeed) overgrown() bool {
 	return !f.batch.current && f.stream.State().Bytes/2 > f.batch.bytes+slowSlack/2
 }
@@ -261,7 +268,9 @@ func (f *edgeFeed) Confirm(command.CopyPosition) {
 	}
 }
 
-// compare compares an import's count with the hub's after a batch, and does what follows from it.
+// compare compares the import's number of messages with the hub's, once a batch has reached the
+// hub's last sequence. With fewer messages the import is damaged and is rebuilt. With more, it
+// searches for those that the hub has removed.
 func (f *edgeFeed) compare() error {
 	c, have := f.batch, f.stream.State().Msgs
 	if f.overgrown() {
@@ -293,7 +302,8 @@ func (f *edgeFeed) compare() error {
 	})
 }
 
-// startSearch compares all of the import with the hub.
+// startSearch starts to search the import's whole range of sequences for messages that the hub has
+// removed.
 func (f *edgeFeed) startSearch() {
 	if err := f.local(func(store storage.Store) error {
 		f.timer = nil
@@ -308,14 +318,15 @@ func (f *edgeFeed) startSearch() {
 	}
 }
 
-// ask sends the search's next check, if it has one. The caller holds mu.
+// ask sends the hub the next sequence ranges whose message counts are to be compared, if any are
+// left. The caller holds mu.
 func (f *edgeFeed) ask(store storage.Store) {
 	if list := f.search.ask(store); len(list) > 0 {
 		f.link.s.Send(control(typeCheck, f.id, appendTallies(nil, list)))
 	}
 }
 
-// stopTimer cancels the next search. The caller holds mu.
+// stopTimer cancels the scheduled search for removed messages. The caller holds mu.
 func (f *edgeFeed) stopTimer() {
 	if f.timer != nil {
 		f.timer.Stop()
@@ -323,12 +334,13 @@ func (f *edgeFeed) stopTimer() {
 	}
 }
 
-// fail makes the copy wait longer before it asks again, unless the feed has simply ended.
+// fail increases the delay before the feed is requested again, unless err is a normal end rather
+// than a failure.
 func (f *edgeFeed) fail(ctx context.Context, err error) {
 	_, diverged := errors.AsType[*origin.DivergedError](err)
 	if ctx.Err() == nil && !diverged && !errors.Is(err, errAgain) && !errors.Is(err, origin.ErrNotServed) {
 		code, most := frame.CodeOf(err), maxRetry
-		if code == frame.CodeMoved || code == frame.CodeStorage { // a cluster soon has a leader again
+		if code == frame.CodeMoved || code == frame.CodeStorage { // keep the delay short, because a cluster soon elects a new leader
 			most = time.Second
 		}
 		f.state.retry, f.refused = min(max(2*f.state.retry, minRetry), most), code != frame.CodeNone

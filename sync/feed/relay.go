@@ -22,27 +22,32 @@ type Cluster interface {
 	Name() string
 	// Leader returns the node that leads a stream as far as this node knows, or "". It does not wait.
 	Leader(account, stream string) string
-	// Locate waits for a stream's leader. It returns [api.ErrStreamNotFound] only if a majority
-	// confirms that.
+	// Locate waits until the stream has a leader, and returns that node. It returns
+	// [api.ErrStreamNotFound] only if a majority of the nodes confirms that the stream does not
+	// exist.
 	Locate(ctx context.Context, account, stream string) (node string, err error)
-	// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "".
+	// Elsewhere returns the name of another cluster that has the stream, if this cluster lacks it.
+	// Otherwise it returns "".
 	Elsewhere(ctx context.Context, account, stream string) (cluster string, err error)
-	// Dial returns a connection that the other node hands to [Hub.Serve]. It closes when that node
-	// goes down.
+	// Dial connects to another node, which passes its end of the connection to [Hub.Serve]. The
+	// connection closes when that node goes down.
 	Dial(ctx context.Context, node string) (net.Conn, error)
 }
 
-// A node relays a feed over a connection of its own, so a slow edge delays no other.
+// If the edge's node does not lead the stream, it relays the feed from the leader. Each relayed
+// feed has its own connection between the nodes, so a slow edge delays no other edge. The table
+// lists the direction, type and content of the frames on that connection:
 //
-//	to the leader    want         a request
-//	                 have, check  as the edge sent them
-//	from the leader  changes      a progress, then frames for the edge's lane
-//	                 end          an error
+//	to the leader    want         a request value, as JSON
+//	                 have, check  unchanged from the edge
+//	from the leader  changes      a progress value, then frames for the edge's lane
+//	                 end          the error that ended the feed
 
 // leaderTimeout is how long a feed waits for its stream's leader before the edge gets an error.
 const leaderTimeout = 5 * time.Second
 
-// route is a feed that a node of a cluster serves or relays.
+// route records which node leads the stream of an open feed, so that the feed can be ended when the
+// leader changes.
 type route struct {
 	req  *request
 	node string
@@ -70,7 +75,7 @@ func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) er
 		defer h.mu.Unlock()
 		delete(h.routed, r)
 	}()
-	if h.checkLeader(r); node == c.Name() { // Reroute may have run just before
+	if h.checkLeader(r); node == c.Name() { // check the leader once more: a Reroute just before r was registered would have missed this feed
 		return h.lead(ctx, req, in, out)
 	}
 	dial, cancel := context.WithTimeout(ctx, leaderTimeout)
@@ -97,8 +102,9 @@ func (h *Hub) locate(ctx context.Context, req *request) (string, error) {
 	return "", h.missing(req)
 }
 
-// Reroute ends the feeds whose streams have changed or lost their leader. A leader that is paused or
-// cut off cannot end them itself. Call it after each change of the cluster.
+// Reroute ends the feeds whose streams have a different leader now, or none. This is needed because
+// a leader that is paused or unreachable cannot end its feeds itself. Call it after each change of
+// the cluster.
 func (h *Hub) Reroute() {
 	h.mu.Lock()
 	routes := slices.Collect(maps.Keys(h.routed))
@@ -165,7 +171,8 @@ func relay(ctx context.Context, conn net.Conn, req *request, in *inbox, out outp
 	}
 }
 
-// Serve serves a feed that another node relays. It returns when the feed has ended.
+// Serve sends a feed of a stream that this node leads to another node, which relays it to the edge.
+// It returns when the feed has ended.
 func (h *Hub) Serve(_ string, conn net.Conn) {
 	var reader sync.WaitGroup
 	defer reader.Wait()
@@ -195,5 +202,5 @@ func (h *Hub) Serve(_ string, conn net.Conn) {
 		return err
 	})
 	_ = conn.SetWriteDeadline(time.Now().Add(leaderTimeout))
-	_, _ = conn.Write(frame.Append(nil, typeEnd, appendFailure(nil, frame.ErrorOf(err, frame.CodeInternal)), false)) // a closed connection ends the feed too
+	_, _ = conn.Write(frame.Append(nil, typeEnd, appendFailure(nil, frame.ErrorOf(err, frame.CodeInternal)), false)) // ignore a failed write: closing the connection ends the feed too
 }

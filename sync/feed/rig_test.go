@@ -31,10 +31,10 @@ import (
 	"petiole/sync/session"
 )
 
-// delay is the line's delay in each direction.
+// delay is the simulated network's delay in each direction.
 const delay = 20 * time.Millisecond
 
-// server is a broker with an engine, and a client of both.
+// server is a broker with JetStream, and a client connected to it.
 type server struct {
 	dir    string
 	broker *broker.Server
@@ -43,7 +43,7 @@ type server struct {
 	js     natsjs.JetStream
 }
 
-// rig is a real hub and a real edge on a simulated clock and line.
+// rig is a real hub and a real edge on a simulated clock and network.
 type rig struct {
 	t      *testing.T
 	ctx    context.Context
@@ -63,7 +63,7 @@ type rig struct {
 	edgeLink  *link.Edge
 	settings  *plan.Settings
 	stored    func(*edgeFeed)
-	session   atomic.Pointer[session.Session] // the edge's latest
+	session   atomic.Pointer[session.Session] // the edge's latest session with the hub
 }
 
 type lockedLog struct {
@@ -112,7 +112,7 @@ func simulate(t *testing.T, test func(*testing.T, *rig), prepare ...func(*rig)) 
 			if t.Failed() {
 				t.Log(r.log.String())
 			}
-			time.Sleep(testwait.Patience) // the clock stops with the test, so sleepers have to end first
+			time.Sleep(testwait.Patience) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
 		}()
 		test(t, r)
 	})
@@ -125,7 +125,7 @@ func parseImports(list []string) (imports []plan.Import) {
 	return imports
 }
 
-// permit sets what the edge may read.
+// permit sets the hub streams that the edge may import.
 func (r *rig) permit(list ...string) {
 	if r.rights.Store(&plan.Rights{Read: parseImports(list)}); r.hubLink != nil {
 		r.hubLink.Review()
@@ -158,7 +158,8 @@ func (s *server) stop() {
 	check(s.engine.Close())
 }
 
-// image copies the store of a running server, as a kill would leave it.
+// image copies the store directory of a running server, as it would be after the process was
+// killed.
 func (r *rig) image(dir string) string {
 	synctest.Wait()
 	to := r.t.TempDir()
@@ -194,7 +195,8 @@ func (r *rig) stopHub() {
 	r.hub.stop()
 }
 
-// startEdge starts the edge without a link. It removes few messages in one record.
+// startEdge starts the edge without connecting it to the hub. In tests that lower the hub's limits,
+// the edge removes only two messages per log record.
 func (r *rig) startEdge(dir string) {
 	sweep := 0
 	if r.hubOpts.maxListed != 0 {
@@ -282,7 +284,7 @@ func eventually(cond func() bool) bool {
 	return false
 }
 
-// await waits until the first import has the state, and an error that contains text.
+// await waits until the edge's first import is in the given state, and its error contains text.
 func (r *rig) await(state State, text string) {
 	r.t.Helper()
 	var st Status
@@ -294,7 +296,8 @@ func (r *rig) await(state State, text string) {
 	}
 }
 
-// expect waits until the edge's stream has the messages.
+// expect waits until the edge's stream holds exactly the messages in want, in the format of
+// listing.
 func (r *rig) expect(stream, want string) {
 	r.t.Helper()
 	if !eventually(func() bool { return listing(r.edge.messages(stream)) == want }) {
@@ -316,7 +319,7 @@ func (r *rig) stream(cfg natsjs.StreamConfig) natsjs.Stream {
 	return must(r.hub.js.CreateStream(r.ctx, cfg))
 }
 
-// restoreHub restarts the hub from a copy of an image.
+// restoreHub restarts the hub from a copy of a backup that [rig.image] has made.
 func (r *rig) restoreHub(image string) {
 	r.stopHub()
 	r.startHub(r.image(image))

@@ -6,26 +6,28 @@ import (
 	"petiole/storage"
 )
 
-// splitInto is the number of parts of a range that differs.
+// splitInto is the number of parts into which a range of sequences is split when edge and hub count
+// different numbers of messages in it.
 const splitInto = 16
 
 // errDamaged says that an import lacks a message that it has received, and that the hub still has.
 var errDamaged = errors.New("the import has lost messages that the hub still has")
 
-// search finds the messages that an import has and its hub has removed. It relies on the import
-// having all of the hub's messages up to its position, so equal counts prove equal contents.
+// search finds the messages that an import still has although the hub has removed them. It compares
+// message counts in ever smaller ranges of sequences. The import has all of the hub's messages up
+// to its position, so equal counts in a range prove equal contents.
 type search struct {
-	queue    []storage.Span // ranges to ask about, ascending
-	asked    bool           // a check is under way, or its result waits for a current batch
+	queue    []storage.Span // sequence ranges still to be compared with the hub, ascending
+	asked    bool           // ranges were sent to the hub, and its response has not arrived or has not been applied yet
 	answered bool
-	drop     []storage.Span // what the answer's lists leave out
-	unlisted []tally        // the answer's other ranges
+	drop     []storage.Span // sequences to remove from the import, because the hub's response does not list them
+	unlisted []tally        // the ranges for which the hub's response has only a count, not a list of sequences
 }
 
 // active reports whether the search is unfinished.
 func (s *search) active() bool { return s.asked || len(s.queue) > 0 }
 
-// split appends the parts of span to list.
+// split divides span into up to splitInto ranges, and appends them to list.
 func split(list []storage.Span, span storage.Span) []storage.Span {
 	width := (span.Last-span.First)/splitInto + 1
 	for first := span.First; first <= span.Last; first += width {
@@ -34,7 +36,8 @@ func split(list []storage.Span, span storage.Span) []storage.Span {
 	return list
 }
 
-// ask returns the ranges of the next check, with the import's counts. It may return none.
+// ask returns the next sequence ranges to compare with the hub, each with the import's number of
+// messages in it. The result may be empty.
 func (s *search) ask(store storage.Store) (list []tally) {
 	for len(s.queue) > 0 && len(list) < maxRanges {
 		if n := countIn(store, storage.Filter{}, s.queue[0]); n > 0 {
@@ -46,7 +49,8 @@ func (s *search) ask(store storage.Store) (list []tally) {
 	return list
 }
 
-// take processes the hub's answer. The import must hold exactly the batches that preceded it.
+// take processes the hub's response to the ranges from ask, and records which messages to remove.
+// The import must have stored exactly the batches that the hub sent before this response.
 func (s *search) take(store storage.Store, list []tally) error {
 	if !s.asked || s.answered {
 		return malformed("a check that was not asked for")
@@ -71,8 +75,9 @@ func (s *search) take(store storage.Store, list []tally) error {
 	return nil
 }
 
-// advance ends a check once its removals are stored, and queues the parts of the ranges that still
-// differ.
+// advance finishes one round of the search, after the import has removed the messages found in it.
+// Ranges in which the import still has more messages than the hub are split and queued for the next
+// round.
 func (s *search) advance(store storage.Store) {
 	var parts []storage.Span
 	for _, t := range s.unlisted {

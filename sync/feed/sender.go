@@ -15,34 +15,38 @@ import (
 )
 
 const (
-	// window is the number of batches that may be unconfirmed.
+	// window is the number of batches that the hub may send before the edge has confirmed them.
 	window = 4
-	// A feed's batch size follows its line, so that a cut loses little. It doubles when a batch is
-	// confirmed within fast, and halves when that takes more than slow.
+	// A feed's batch size adapts to the speed of the network, so that little is sent again after a
+	// disconnect. The size doubles when the edge confirms a batch within the duration fast, and
+	// halves when it needs longer than the duration slow.
 	minBatch = 16 << 10
 	maxBatch = 512 << 10
 	fast     = time.Second
 	slow     = 4 * time.Second
 )
 
-// errMoved ends a feed that the edge must ask for again at once.
+// errMoved ends a feed because its stream's leader has changed. The edge then requests the feed
+// again.
 var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has another leader"}
 
-// request is a want, and what the edge's node knows about the edge.
+// request is an edge's request for a feed, together with facts about the edge that the hub node
+// connected to it adds.
 type request struct {
 	want
 	Account string `json:"account"`
-	Pack    bool   `json:"pack,omitempty"` // the edge takes compressed frames
+	Pack    bool   `json:"pack,omitempty"` // the edge accepts compressed frames
 }
 
-// progress says how far an edge has confirmed a feed.
+// progress says up to which sequence the edge has confirmed a feed's messages, and how many it
+// still lacks.
 type progress struct {
 	through, lacks uint64
 	current        bool
 }
 
-// output takes a feed's frames for the edge, which may be none, and its progress. It blocks while
-// the line is busy.
+// output sends a feed's frames toward the edge, and records the feed's progress. frames may be
+// empty. The call blocks while the connection cannot take more data.
 type output func(frames []byte, p progress) error
 
 // inbox holds what an edge has sent about a feed, until the feed's goroutine takes it.
@@ -51,12 +55,13 @@ type inbox struct {
 
 	mu    sync.Mutex
 	haves int
-	check []byte // nil: none
+	check []byte // body of the edge's pending typeCheck frame; nil if there is none
 }
 
 func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
 
-// put adds a frame of typeHave or typeCheck. An edge has one check under way at most.
+// put adds a frame of typeHave or typeCheck. One slot is enough for typeCheck, because an edge
+// waits for the response before it sends the next one.
 func (in *inbox) put(t frame.Type, body []byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -75,7 +80,7 @@ func (in *inbox) take() (haves int, check []byte) {
 	return haves, check
 }
 
-// sender serves one feed on the stream's leader.
+// sender sends one feed to an edge. It runs on the node that leads the stream.
 type sender struct {
 	*source
 	hub   *Hub
@@ -84,12 +89,12 @@ type sender struct {
 	out   output
 	query query
 
-	granted     *api.StreamConfig // the configuration of the last grant
-	version     uint64            // no batch may be older than this
-	count       uint64            // the count of the last current batch
-	owed        bool              // the edge waits for a current batch, even one without changes
+	granted     *api.StreamConfig // the stream configuration that was last sent to the edge
+	version     uint64            // the next batch must reflect at least this version of the stream
+	count       uint64            // the number of matching messages that the edge was told when it last caught up
+	owed        bool              // a batch that reaches the stream's last sequence must be sent, even if it is empty, because the edge waits for one
 	unconfirmed []sent
-	pending     uint64 // messages after the last batch
+	pending     uint64 // number of matching messages after the last batch read
 	confirmed   progress
 }
 
@@ -131,7 +136,7 @@ func (h *Hub) lead(ctx context.Context, req *request, in *inbox, out output) err
 	return err
 }
 
-// missing explains why a single hub has no online stream for a request.
+// missing returns the error for a request whose stream is offline or does not exist.
 func (h *Hub) missing(req *request) error {
 	if _, offline := h.o.Engine.OfflineSpec(req.Account, req.Stream); offline {
 		return frame.Errorf(frame.CodeStorage, "the hub's stream %q is offline: see `hub status`", req.Stream)
@@ -140,7 +145,8 @@ func (h *Hub) missing(req *request) error {
 }
 
 // confirmLeader waits until a majority has confirmed that this node leads the stream. A deposed
-// leader would not know the newest epoch, and would call a good position invalid.
+// leader may lack the stream's latest history, and would then wrongly reject the edge's position as
+// invalid.
 func confirmLeader(ctx context.Context, st *jetstream.Stream) error {
 	done := make(chan error, 1)
 	st.Read(func(err error) { done <- err })
@@ -152,7 +158,8 @@ func confirmLeader(ctx context.Context, st *jetstream.Stream) error {
 	}
 }
 
-// open sends the first grant, and reports whether changes follow.
+// open answers the edge's request with a grant frame, and reports whether batches of messages will
+// follow.
 func (s *sender) open(ctx context.Context) (bool, error) {
 	if err := confirmLeader(ctx, s.stream); err != nil {
 		return false, err
@@ -184,11 +191,12 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	return g.Valid && s.granted.Retention == api.LimitsPolicy, err
 }
 
-// grant sends g with the stream's current configuration.
+// grant adds the stream's current configuration to g, and sends g to the edge.
 func (s *sender) grant(g *grant) error {
 	s.granted = s.stream.SharedConfig()
 	g.Config = *s.granted
-	// An edge may read the messages, but need not learn where they come from or go to.
+	// Remove the settings that name other streams, subjects or servers. An edge that may read the
+	// messages need not learn where they come from or go to.
 	g.Config.Mirror, g.Config.Sources, g.Config.RePublish, g.Config.Placement, g.Config.SubjectTransform = nil, nil, nil, nil, nil
 	return s.out(frame.Append(nil, typeGrant, mustJSON(g), s.req.Pack), s.progress())
 }
@@ -196,14 +204,14 @@ func (s *sender) grant(g *grant) error {
 func (s *sender) run(ctx context.Context) error {
 	if ok, err := s.open(ctx); err != nil || !ok {
 		if err == nil {
-			<-ctx.Done() // the edge ends the feed when it has read the grant
+			<-ctx.Done() // no batches will follow; wait for the edge to end the feed, so that it reads the response first
 		}
 		return err
 	}
 	var turnOver <-chan struct{}
 	endTurn := func() {}
 	defer func() { endTurn() }()
-	var changed <-chan struct{} // nil while the stream may have more for the edge
+	var changed <-chan struct{} // signals the stream's next change once the edge has caught up; nil while more may be left to send
 	for building := s.req.Building; ; {
 		if answered, err := s.receive(); err != nil {
 			return err
@@ -248,7 +256,8 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// receive handles the edge's confirmations and its check, and reports whether it answered a check.
+// receive handles the edge's confirmations of batches, and its request to compare message counts
+// (typeCheck). It reports whether it answered such a request.
 func (s *sender) receive() (answered bool, _ error) {
 	haves, check := s.in.take()
 	for _, b := range s.unconfirmed[:min(haves, len(s.unconfirmed))] {
@@ -275,14 +284,15 @@ func (s *sender) receive() (answered bool, _ error) {
 	}); err != nil {
 		return false, err
 	}
-	// The batch that follows must have the messages that replaced the unlisted ones.
+	// The edge will remove the messages that this response omits. Require a fresh batch next, so
+	// that it includes any newer messages that replaced them.
 	st := s.stream.State()
 	s.version, s.owed = command.Version(&st), true
 	return true, s.out(frame.Append(nil, typeCheck, appendTallies(nil, list), s.req.Pack), s.progress())
 }
 
 // send reads the next batch, and sends it unless nothing has changed for the edge. It reports
-// whether the batch is current.
+// whether the batch reaches the stream's last sequence.
 func (s *sender) send(ctx context.Context) (current bool, _ error) {
 	if s.stream.SharedConfig() != s.granted {
 		if err := s.grant(&grant{Origin: s.stream.Identity(), Valid: true, More: true}); err != nil {
@@ -294,7 +304,7 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 		return false, fmt.Errorf("reading stream %q: %w", s.req.Stream, err)
 	}
 	s.query.after, s.version, s.pending = b.through, b.version, b.pending
-	if b.current && b.msgs == 0 && b.count == s.count && !s.owed || b.through > s.stream.State().Last { // or the start is yet to come
+	if b.current && b.msgs == 0 && b.count == s.count && !s.owed || b.through > s.stream.State().Last { // send nothing if nothing has changed, or if the stream has not reached the requested start sequence yet
 		return true, nil
 	}
 	s.count, s.owed = b.count, !b.current

@@ -15,30 +15,31 @@ import (
 const (
 	// collect is how long a stream's changes are collected before its feeds read them.
 	collect = 100 * time.Millisecond
-	// maxShared bounds the bytes of a stream's batches that are kept for other edges.
+	// maxShared bounds the total bytes of a stream's encoded batches that are cached for reuse by
+	// other edges.
 	maxShared = 8 << 20
-	// maxBuilders is the number of edges that read a whole stream at a time. After turn, an edge lets
-	// the waiting ones go first.
+	// maxBuilders is the number of edges that may download a stream from its start at the same
+	// time. When an edge has done so for the duration turn, it lets waiting edges go first.
 	maxBuilders = 16
 	turn        = 10 * time.Second
 )
 
-// source is what the feeds of one stream share on its leader.
+// source holds the state that all feeds of one stream share on the stream's leader.
 type source struct {
 	stream  *jetstream.Stream
-	users   int // guarded by Hub.mu
+	users   int // number of feeds that use this source; guarded by Hub.mu
 	unwatch func()
-	turns   chan struct{} // holds one token for each edge that reads the whole stream
+	turns   chan struct{} // semaphore with one element for each edge that is downloading the stream from its start
 
 	mu      sync.Mutex
-	timer   *time.Timer   // runs tick; nil if none is due
+	timer   *time.Timer   // runs tick; nil if no tick is scheduled
 	dirty   bool          // the stream has changed since the last tick
-	changed chan struct{} // closed and replaced by tick
+	changed chan struct{} // closed and replaced by tick if the stream has changed
 	batches map[batchKey]*batch
-	bytes   int // total size of batches
+	bytes   int // total size of the cached batches
 }
 
-// batchKey is a query in comparable form.
+// batchKey is a query in a form that can be a map key.
 type batchKey struct {
 	filters        string
 	after          uint64
@@ -46,10 +47,11 @@ type batchKey struct {
 	isImport, pack bool
 }
 
-// batch is an encoded batch. Its fields are constant once ready is closed.
+// batch is an encoded batch of messages that several feeds may send. Its fields do not change after
+// the channel ready is closed.
 type batch struct {
 	ready   chan struct{}
-	changes // without msgs
+	changes // the batch's metadata; changes.msgs is nil, because frames holds the messages
 	msgs    int
 	frames  []byte
 	err     error
@@ -62,7 +64,7 @@ func newSource(st *jetstream.Stream) *source {
 		state := st.State()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if v, c := command.Version(&state), st.SharedConfig(); v != version || c != config { // not just a consumer's record
+		if v, c := command.Version(&state), st.SharedConfig(); v != version || c != config { // wake the feeds only if messages or configuration have changed, not for a log record that only concerns a consumer
 			version, config = v, c
 			s.schedule(true)
 		}
@@ -70,14 +72,15 @@ func newSource(st *jetstream.Stream) *source {
 	return s
 }
 
-// schedule makes tick run soon. changed says that it must wake the feeds. The caller holds mu.
+// schedule makes tick run soon. If changed is true, the stream has changed and tick will wake the
+// feeds. The caller holds mu.
 func (s *source) schedule(changed bool) {
 	if s.dirty = s.dirty || changed; s.timer == nil {
 		s.timer = time.AfterFunc(collect, s.tick)
 	}
 }
 
-// tick forgets the shared batches, and wakes the feeds if the stream has changed.
+// tick empties the cache of batches, and wakes the feeds if the stream has changed.
 func (s *source) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,14 +91,15 @@ func (s *source) tick() {
 	s.timer, s.dirty, s.batches, s.bytes = nil, false, nil, 0
 }
 
-// watch returns a channel that is closed when batches read from now on may be out of date.
+// watch returns a channel that is closed soon after the stream's next change.
 func (s *source) watch() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.changed
 }
 
-// read returns a durable batch of at least the given version. Edges with the same query share it.
+// read returns a batch whose messages are durable, and which reflects at least the given version of
+// the stream. Feeds with the same query share one batch.
 func (s *source) read(ctx context.Context, q *query, pack bool, version uint64) (*batch, error) {
 	key := batchKey{strings.Join(q.filter.Patterns, " "), q.after, q.size, q.isImport, pack}
 	b, found := s.claim(key)
@@ -128,7 +132,8 @@ func (s *source) read(ctx context.Context, q *query, pack bool, version uint64) 
 	return b, b.err
 }
 
-// claim returns the batch for key, or a new one that the caller must fill.
+// claim returns the cached batch for key. If there is none, it returns a new batch that the caller
+// must fill.
 func (s *source) claim(key batchKey) (b *batch, found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,8 +150,9 @@ func (s *source) claim(key batchKey) (b *batch, found bool) {
 	return b, false
 }
 
-// takeTurn waits until the caller may read the whole stream. The turn ends at the call of end, or
-// after a while, so that a slow line cannot keep it. over is closed in both cases.
+// takeTurn waits until the caller may be one of the few that download the stream from its start.
+// The turn lasts until the caller calls end or a timeout passes, so that a slow edge cannot keep
+// others waiting. The channel over is closed when the turn has ended.
 func (s *source) takeTurn(ctx context.Context) (over <-chan struct{}, end func(), _ error) {
 	select {
 	case s.turns <- struct{}{}:

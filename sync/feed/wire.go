@@ -28,36 +28,38 @@ import (
 
 // Frame types. On the control lane, each frame begins with the feed's ID.
 const (
-	typeWant    frame.Type = 0x40 // edge → hub; with only the ID, also the first frame of the feed's lane
-	typeGrant   frame.Type = 0x41 // hub → edge; repeated when the stream's configuration changes
-	typeChanges frame.Type = 0x42 // hub → edge
-	typeCheck   frame.Type = 0x43 // edge → hub: ranges; hub → edge: their contents
-	typeHave    frame.Type = 0x44 // edge → hub: the oldest unconfirmed changes are stored
-	typeEnd     frame.Type = 0x45 // either; the hub adds an error
+	typeWant    frame.Type = 0x40 // edge → hub: requests a feed; the hub also begins the feed's lane with this type, carrying only the ID
+	typeGrant   frame.Type = 0x41 // hub → edge: describes the stream; sent again when the stream's configuration changes
+	typeChanges frame.Type = 0x42 // hub → edge: a batch of messages
+	typeCheck   frame.Type = 0x43 // edge → hub: message counts in sequence ranges; hub → edge: its own counts or sequences in those ranges
+	typeHave    frame.Type = 0x44 // edge → hub: confirms that the oldest unconfirmed batch is stored
+	typeEnd     frame.Type = 0x45 // either direction: ends the feed; the hub includes the reason
 )
 
 const (
 	maxFilters = 256
-	maxRanges  = 256       // ranges in one check
-	maxListed  = 512       // the hub lists the sequences of a range that has at most this many
-	maxContent = 128 << 20 // bytes of a frame on a feed's lane; it covers a batch with the largest message
+	maxRanges  = 256       // limit on the sequence ranges in one typeCheck frame
+	maxListed  = 512       // in its typeCheck response, the hub lists a range's sequences only if it has at most this many messages there
+	maxContent = 128 << 20 // size limit in bytes for a frame on a feed's lane; a batch with the largest possible message fits
 )
 
-// want asks for a feed.
+// want is an edge's request for a feed of one hub stream.
 type want struct {
 	Stream   string        `json:"stream"`
 	Filters  []string      `json:"filters,omitempty"`
-	Import   bool          `json:"import,omitempty"`   // the copy follows removals
-	Building bool          `json:"building,omitempty"` // the copy reads the whole stream
+	Import   bool          `json:"import,omitempty"`   // true for an import, which also removes the messages that the hub removes; false for a mirror or source
+	Building bool          `json:"building,omitempty"` // the edge's stream is being filled from the start
 	Priority plan.Priority `json:"priority,omitempty"`
 
-	// Origin, Through, Epoch and Version are the copy's position.
+	// Origin, Through, Epoch and Version say how far the edge has already copied the stream; see
+	// [command.CopyPosition].
 	Origin  string `json:"origin,omitempty"`
 	Through uint64 `json:"through,omitempty"`
 	Epoch   uint64 `json:"epoch,omitempty"`
 	Version uint64 `json:"version,omitempty"`
-	Known   uint64 `json:"known,omitempty"` // the newest epoch in the copy's list
-	// Without an Origin, the feed starts at StartSeq or StartTime.
+	Known   uint64 `json:"known,omitempty"` // ID of the newest epoch of the stream that the edge knows; the hub sends only later ones
+	// If the edge has copied nothing yet (Origin is empty), the feed starts at StartSeq or
+	// StartTime.
 	StartSeq  uint64     `json:"start_seq,omitempty"`
 	StartTime *time.Time `json:"start_time,omitempty"`
 }
@@ -71,18 +73,21 @@ func decodeWant(b []byte) (*want, error) {
 	return w, nil
 }
 
-// grant describes the hub's stream. Changes follow only if the position is valid.
+// grant is the hub's response to a request for a feed, and describes the hub's stream. Batches
+// follow only if Valid says that the edge can continue from its position.
 type grant struct {
 	Origin string           `json:"origin"`
 	Config api.StreamConfig `json:"config"`
 	Valid  bool             `json:"valid"`
-	// Epochs continues the copy's list if More is set, and otherwise replaces it.
+	// Epochs holds encoded epochs of the stream (one for each start). If More is set, the edge
+	// appends them to its own list. Otherwise they replace that list.
 	Epochs []byte `json:"epochs,omitempty"`
 	More   bool   `json:"more,omitempty"`
 	Last   uint64 `json:"last,omitempty"` // the stream's last sequence
 }
 
-// decodeGrant returns a grant with the hub's whole list of epochs. known is the copy's list.
+// decodeGrant decodes a grant frame, and also returns the hub's complete list of the stream's
+// epochs. known is the list that the edge already has, which the frame may only extend.
 func decodeGrant(b []byte, known []command.Epoch) (*grant, []command.Epoch, error) {
 	g := new(grant)
 	err := json.Unmarshal(b, g)
@@ -98,13 +103,14 @@ func decodeGrant(b []byte, known []command.Epoch) (*grant, []command.Epoch, erro
 	return g, epochs[max(len(epochs)-command.MaxEpochs, 0):], nil
 }
 
-// changes is a batch: the messages up to through that the hub has at one moment.
+// changes is one batch of a feed. It holds the hub's messages after the previous batch, up to the
+// sequence through.
 type changes struct {
 	version, through uint64
-	pending          uint64 // messages within the filter after through
-	current          bool   // through is the stream's last sequence
-	first, bytes     uint64 // the stream's first sequence and its size; only for imports
-	count            uint64 // messages within the filter; only for imports, and only if current
+	pending          uint64 // number of messages that match the filter and come after the sequence through
+	current          bool   // the batch reaches the stream's last sequence, so the edge has caught up
+	first, bytes     uint64 // the stream's first sequence and its size in bytes; set only for imports
+	count            uint64 // number of the stream's messages that match the filter; set only for imports, and only if the field current is true
 	msgs             []command.CopyMsg
 }
 
@@ -125,7 +131,8 @@ func (c *changes) append(dst []byte) []byte {
 	return dst
 }
 
-// decodeChanges returns a batch whose messages alias b. The stream's machine checks their order.
+// decodeChanges returns a batch whose messages alias b. It leaves checking their order to the
+// stream's state machine.
 func decodeChanges(b []byte) (*changes, error) {
 	r := varint.NewReader(b)
 	c := &changes{current: r.Uint() == 1, version: r.Uint(), through: r.Uint(), pending: r.Uint(), first: r.Uint(), bytes: r.Uint(), count: r.Uint()}
@@ -152,8 +159,9 @@ func decodeChanges(b []byte) (*changes, error) {
 	return c, nil
 }
 
-// tally is the number of messages that one end has in a range. The hub adds their sequences if the
-// edge's number differs, and they are few.
+// tally is the number of messages that the edge or the hub has in a range of sequences. In its
+// response the hub also lists its sequences in the range, if the two counts differ and the list is
+// short.
 type tally struct {
 	storage.Span
 	count  uint64
@@ -178,7 +186,8 @@ func appendTallies(dst []byte, list []tally) []byte {
 	return dst
 }
 
-// decodeTallies returns ranges that are ascending and disjoint.
+// decodeTallies decodes the body of a typeCheck frame. It fails unless the ranges are ascending and
+// disjoint.
 func decodeTallies(b []byte) (list []tally, _ error) {
 	r := varint.NewReader(b)
 	for end := uint64(0); r.Len() > 0 && !r.Failed(); {
@@ -205,14 +214,14 @@ func decodeTallies(b []byte) (list []tally, _ error) {
 	return list, nil
 }
 
-// control returns a function that appends a frame of the control lane.
+// control returns a function that appends a control-lane frame for the feed with that ID.
 func control(t frame.Type, id uint64, body []byte) func([]byte) []byte {
 	return func(dst []byte) []byte {
 		return frame.Append(dst, t, append(binary.AppendUvarint(nil, id), body...), false)
 	}
 }
 
-// splitID returns the ID at the start of a frame's content, and the rest.
+// splitID returns the feed ID at the start of a frame's content, and the remaining bytes.
 func splitID(content []byte) (id uint64, body []byte, _ error) {
 	id, n := binary.Uvarint(content)
 	if n <= 0 {
@@ -234,7 +243,7 @@ func decodeFailure(b []byte) *frame.Error {
 func malformed(what string) error { return fmt.Errorf("%s: %w", what, frame.ErrMalformed) }
 
 func mustJSON(v any) []byte {
-	b, _ := json.Marshal(v) // the documents hold only valid strings, numbers and times
+	b, _ := json.Marshal(v) // cannot fail: the values hold only valid strings, numbers and times
 	return b
 }
 

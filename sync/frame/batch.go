@@ -37,7 +37,7 @@ func (r GapReason) String() string {
 	return fmt.Sprintf("reason %d", uint8(r))
 }
 
-// Gap is a run of sequences, First to Last inclusive, without messages.
+// Gap is a range of consecutive sequences, from First to Last inclusive, that have no messages.
 type Gap struct {
 	First, Last uint64
 	Reason      GapReason
@@ -66,7 +66,7 @@ type Msg struct {
 type Batch struct {
 	Offer       uint32 // ID of the [Offer] on this connection
 	Incarnation uint64
-	Base        uint64 // first sequence of the incarnation
+	Base        uint64 // first sequence that the export sent under this incarnation number
 	First       uint64
 	Through     uint64
 	Prev        Chain // hash chain before the sequence First
@@ -107,7 +107,8 @@ type Builder struct {
 	delta  deltaEncoder
 }
 
-// Reset starts a new batch at sequence first. prev is the chain before it.
+// Reset starts a new batch at sequence first. prev is the value of the hash chain just before that
+// sequence.
 func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev Chain) {
 	b.head = Batch{
 		Offer: offer, Incarnation: incarnation, Base: base,
@@ -170,7 +171,7 @@ func (b *Builder) Gap(last uint64, reason GapReason) {
 // Through returns the last sequence covered, First-1 if the batch is empty.
 func (b *Builder) Through() uint64 { return b.head.Through }
 
-// End returns the batch's last sequence so far, and the chain there.
+// End returns the batch's last sequence so far, and the value of the hash chain at that sequence.
 func (b *Builder) End() ChainPoint { return ChainPoint{b.head.Through, b.head.Chain} }
 
 // Counts returns the number of messages, of gaps and of sequences in gaps, and the messages' bytes.
@@ -226,9 +227,9 @@ func (d *Decoder) subject(b []byte) string {
 	return s
 }
 
-// Batch decodes a batch's content into b, reusing its slices, and verifies
-// that its records cover First to Through and that its chain follows from
-// Prev. Headers and data alias content.
+// Batch decodes a batch's content into b, reusing b's slices. It verifies that the records cover
+// the sequences b.First to b.Through, and that hashing them onto b.Prev gives b.Chain. The
+// messages' headers and data alias content.
 func (d *Decoder) Batch(content []byte, b *Batch) error {
 	in := varint.NewReader(content)
 	offer := in.Uint()
@@ -259,8 +260,8 @@ func (d *Decoder) Batch(content []byte, b *Batch) error {
 	return nil
 }
 
-// records decodes up to count records, and returns how many the input lacked. It sets b.Chain and
-// b.Through, which must not exceed through.
+// records decodes up to count records into b, and returns by how many records the input fell short.
+// It sets b.Chain and b.Through; b.Through must not exceed the argument through.
 func (d *Decoder) records(in *varint.Reader, b *Batch, through, count uint64) (missing uint64, err error) {
 	b.Gaps, b.Msgs = b.Gaps[:0], b.Msgs[:0]
 	seq, chain := b.First-1, b.Prev

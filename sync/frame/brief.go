@@ -23,8 +23,9 @@ func (b *Batch) end() batchEnd {
 	return batchEnd{b.Offer, b.Incarnation, b.Base, ChainPoint{b.Through, b.Chain}}
 }
 
-// SetBrief enables brief frames for small batches that directly follow the previous batch. The
-// caller must then send every batch.
+// SetBrief enables the compact ("brief") frame format for small batches that directly follow the
+// previous batch. The caller must then send every batch, because each is encoded relative to the
+// one before.
 func (b *Builder) SetBrief(on bool) { b.brief = on }
 
 // appendBrief appends the batch as a brief frame, if it qualifies:

@@ -14,7 +14,7 @@ func reading(r *rand.Rand, i int) []byte {
 		i/60%60, i%60, r.IntN(1000), 60+5*r.Float64(), 6+r.Float64(), 470+r.IntN(50))
 }
 
-// Batches of any size survive a round trip, and readings take few bytes.
+// Batches of any size survive encoding and decoding, and typical sensor messages take few bytes.
 func TestBriefBatches(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var b Builder
@@ -107,7 +107,8 @@ func TestBriefRefuses(t *testing.T) {
 		if err := d.Batch(content, &bt); err != nil {
 			t.Fatal(err)
 		}
-		// The change may move a copy's source to another offset with the same bytes.
+		// A changed byte may still decode to the same message, if it only makes the delta decoder
+		// copy identical bytes from another offset. Any other result must be an error.
 		if _, err := d.Brief(bad, nil, &bt); err == nil && (len(bt.Msgs) != 1 || string(bt.Msgs[0].Data) != "two" || bt.Msgs[0].Time != 2) {
 			t.Errorf("taken with byte %d changed: %+v", i, bt)
 		}

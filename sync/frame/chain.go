@@ -26,7 +26,8 @@ type ChainPoint struct {
 	Chain   Chain
 }
 
-// Seed returns the chain before the first message of an incarnation:
+// Seed returns the initial value of the hash chain, before the first message sent under an
+// incarnation number:
 //
 //	sha256("petiole chain v1" | uid | incarnation uint64 | base uint64)[:16]
 func Seed(uid UID, incarnation, base uint64) Chain {
@@ -51,8 +52,8 @@ type Chainer struct {
 	h       hash.Hash
 }
 
-// small is the message size up to which one copy is cheaper than several
-// writes to the hash.
+// small is the message size in bytes up to which copying all fields into one buffer is cheaper than
+// writing them to the hash separately.
 const small = 4 << 10
 
 // Msg returns the chain after a message:

@@ -28,9 +28,9 @@ type Hello struct {
 	Name                   string // server name
 	Software               string // version of the program, for display
 	Auth                   AuthKind
-	User, Password         string // AuthPassword, AuthInvite
-	NKey                   string // AuthNKey, AuthJWT: public user nkey
-	JWT                    string // AuthJWT
+	User, Password         string // set for AuthPassword and AuthInvite
+	NKey                   string // the user's public nkey; set for AuthNKey and AuthJWT
+	JWT                    string // set for AuthJWT
 
 	// Signed is the encoded form of the fields above, which the signatures cover. DecodeHello sets
 	// it, and it aliases the frame's content.
@@ -100,7 +100,7 @@ func DecodeHello(content []byte) (Hello, error) {
 // Welcome is the hub's answer to Hello.
 type Welcome struct {
 	Version    uint64 // the negotiated protocol version
-	Features   uint64 // features both have
+	Features   uint64 // the feature bits that both ends support
 	HubID      string
 	Name       string
 	Software   string
@@ -143,8 +143,8 @@ func DecodeWelcome(content []byte) (Welcome, error) {
 	return w, nil
 }
 
-// Offer proposes an export. The edge numbers its offers from 1 and never reuses an ID on a
-// connection. An export that has to start over gets a new offer.
+// Offer is the frame with which an edge asks to start an export. The edge numbers its offers from 1
+// and never reuses an ID on a connection. An export that has to start over gets a new offer.
 type Offer struct {
 	ID          uint32
 	Stream      string // the edge's stream, at most MaxName bytes
@@ -215,11 +215,11 @@ func DecodeOffer(content []byte) (Offer, error) {
 // Position is an export's progress at the hub. The hub stores it atomically with the messages.
 type Position struct {
 	Incarnation uint64
-	Through     uint64       // every sequence up to here is stored, or known as a gap
+	Through     uint64       // every sequence up to and including this one is stored, or was reported as missing
 	Chain       Chain        // the hash chain over this incarnation's messages and gaps up to Through
-	History     []ChainPoint // ends of the latest batches, oldest first; the last is at Through
-	Gaps        uint64       // sequences that arrived as gaps so far
-	Msgs        uint64       // messages that arrived so far
+	History     []ChainPoint // last sequence and hash of each of the latest batches, oldest first; the last batch ends at Through
+	Gaps        uint64       // number of sequences that the edge has reported as missing so far
+	Msgs        uint64       // number of messages received so far
 	// Past lists where earlier incarnations ended, oldest first. Only an Accept carries it. It is
 	// nil from an older hub.
 	Past []IncarnationEnd
@@ -302,11 +302,11 @@ func readOthers(in *varint.Reader) []OtherStream {
 	return list
 }
 
-// Accept is the hub's response to an offer. Unless Error is set, the export may start, from
-// Position if Known is set.
+// Accept is the hub's response to an offer. Unless Error is set, the export may start. If Known is
+// set, Position says which messages the hub already has.
 type Accept struct {
 	Offer    uint32
-	Known    bool // the hub has a position
+	Known    bool // the hub has received this export before, so Position is valid
 	Position Position
 	Error    Error // Code is CodeNone if accepted
 }
@@ -396,7 +396,7 @@ const (
 	CodeDenied     Code = 5  // the edge may not write this stream
 	CodeSuperseded Code = 6  // a newer connection of the same edge id took over
 	CodeShutdown   Code = 7  // the peer is going away
-	CodeStale      Code = 8  // the hub has seen a later incarnation
+	CodeStale      Code = 8  // the hub has already received this export under a higher incarnation number
 	CodeOrder      Code = 9  // a batch does not start right after the last sequence that the hub has
 	CodeDiverged   Code = 10 // a batch's hash chain does not continue the one that the hub has stored
 	CodeStorage    Code = 11 // the hub cannot store: full, or failed

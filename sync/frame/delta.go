@@ -22,7 +22,7 @@ import (
 // Limits of delta encoding, in bytes.
 const (
 	maxDelta    = 3 << 10 // largest content; encoding adds at most a fifth, which still fits a brief frame
-	deltaWindow = 2 << 10 // minimum of earlier text that both ends keep
+	deltaWindow = 2 << 10 // both ends keep at least this much of the earlier contents
 	maxMove     = 1 << 16 // largest move of the source offset
 )
 
@@ -49,8 +49,8 @@ func (t *text) end(at int) { t.last = at }
 // deltaEncoder delta-encodes contents. The zero value is ready to use.
 type deltaEncoder struct {
 	text
-	seen [1 << 11]uint16 // maps the hash of four bytes to the offset after them
-	done int             // offsets below this one are in seen
+	seen [1 << 11]uint16 // maps the hash of four bytes of the text to the offset just after them
+	done int             // the text before this offset has been indexed in seen
 }
 
 // If fewer than goodMatch bytes match at the source offset, the encoder looks for a match
@@ -62,7 +62,7 @@ const (
 
 func deltaHash(b []byte) uint32 { return binary.LittleEndian.Uint32(b) * 2654435761 >> 21 }
 
-// index adds the text before end to seen.
+// index adds the text before the offset end to the lookup table e.seen.
 func (e *deltaEncoder) index(end int) {
 	for ; e.done+4 <= end; e.done++ {
 		e.seen[deltaHash(e.b[e.done:])] = uint16(e.done + 4)
@@ -79,7 +79,7 @@ func (e *deltaEncoder) append(dst, content []byte) []byte {
 	from := e.last
 	e.b = append(e.b, content...)
 	e.index(start)
-	lit := start // literals not written yet begin here
+	lit := start // offset of the first literal byte that has not been written yet
 	for at := start; at < len(e.b); {
 		n := e.equal(from, at)
 		if n < goodMatch && at+4 <= len(e.b) {
@@ -105,8 +105,8 @@ func (e *deltaEncoder) append(dst, content []byte) []byte {
 	return dst
 }
 
-// equal returns the length of the match between two offsets of the text, or 0 if from is not before
-// at.
+// equal returns how many bytes match at the offsets from and at of the text. It returns 0 unless
+// the offset from is the smaller one.
 func (e *deltaEncoder) equal(from, at int) int {
 	n := 0
 	for from < at && at+n < len(e.b) && e.b[from+n] == e.b[at+n] {
@@ -115,7 +115,8 @@ func (e *deltaEncoder) equal(from, at int) int {
 	return n
 }
 
-// appendToken appends a token, unless it would have neither literals nor copies.
+// appendToken appends a token that adds the literal bytes and then copies that many bytes of
+// earlier text. It appends nothing if there is nothing to add or copy.
 func appendToken(dst, literals []byte, copies int) []byte {
 	l := len(literals)
 	if l == 0 && copies == 0 {

@@ -136,14 +136,14 @@ const (
 	TypeOpen     Type = 5  // edge → hub, export stream: names the offer; the first frame
 	TypeBatch    Type = 6  // edge → hub, export stream: messages and gaps
 	TypeContinue Type = 7  // either: continues the previous frame
-	TypePosition Type = 8  // hub → edge, control: durable up to here
+	TypePosition Type = 8  // hub → edge, control: acknowledges that the export's messages are durable up to a sequence
 	TypePing     Type = 9  // either, control: answer with Pong and the same payload
 	TypePong     Type = 10 // either, control
 	TypeError    Type = 11 // either, control: a typed failure
 
 	// These two types exist only in the compact format; see "Brief frames" in the package comment.
 	TypeBrief Type = 12 // edge → hub, export stream: a batch that directly follows the previous one
-	TypeAck   Type = 13 // hub → edge, control: a position
+	TypeAck   Type = 13 // hub → edge, control: the short form of TypePosition
 
 	TypeRequest  Type = 14 // either, control: a request
 	TypeResponse Type = 15 // either, control: the response to a request
@@ -240,7 +240,8 @@ func Append(dst []byte, t Type, content []byte, compress bool) []byte {
 	}
 }
 
-// Continued reports whether the first of the frames is continued by the next ones.
+// Continued reports whether the first frame in frames has FlagMore set, so that its content
+// continues in the following frames.
 func Continued(frames []byte) bool { return len(frames) >= HeaderSize && frames[5]&FlagMore != 0 }
 
 func appendOne(dst []byte, t Type, flags uint8, payload []byte, compress bool) []byte {
@@ -272,9 +273,10 @@ func appendOne(dst []byte, t Type, flags uint8, payload []byte, compress bool) [
 // already buffer, and a second buffer would cost memory for each idle export. It is not safe for
 // concurrent use.
 type Reader struct {
-	// More, if set, is called before each continuation frame. Its error ends the read.
+	// More, if set, is called before each further frame of a content that spans several frames. If
+	// it returns an error, the read fails with that error.
 	More func() error
-	// Brief allows brief frames. It is set when the peer has agreed to them.
+	// Brief allows frames in the compact format. Set it once the peer has agreed to that format.
 	Brief bool
 	// Handles, if set, reports whether the caller takes a type that this package does not define.
 	Handles func(Type) bool
@@ -283,11 +285,12 @@ type Reader struct {
 	limit int
 	wire  []byte // buffer for a compressed payload
 	head  [HeaderSize]byte
-	begun bool // head holds the next frame's header
+	begun bool // the next frame's header has already been read into head
 }
 
-// NewReader returns a reader of r that refuses content of more than limit bytes (0: [MaxPayload],
-// so no continuation). It never holds more than limit bytes plus two frames.
+// NewReader returns a reader of r that refuses content of more than limit bytes. A limit of 0 means
+// [MaxPayload], which is what one frame can hold. The reader never holds more than limit bytes plus
+// two frames.
 func NewReader(r io.Reader, limit int) *Reader {
 	if limit <= 0 {
 		limit = MaxPayload
@@ -385,7 +388,8 @@ func (r *Reader) Next(buf []byte) (Type, []byte, error) {
 	}
 }
 
-// one reads one frame, except for a header already read, and appends its expanded payload to buf.
+// one reads a single frame and appends its decompressed payload to buf. It does not read the header
+// again if Wait has already done so.
 func (r *Reader) one(buf []byte) (Type, uint8, []byte, error) {
 	if !r.begun {
 		if err := r.header(); err != nil {

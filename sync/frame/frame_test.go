@@ -93,7 +93,7 @@ func TestBatchChangedIsRefused(t *testing.T) {
 		if d.Batch(content, &got) != nil {
 			return
 		}
-		// Only what the chain does not cover may differ.
+		// Only fields that the hash chain does not cover may differ.
 		got.Offer, got.Incarnation, got.Base = want.Offer, want.Incarnation, want.Base
 		for i := range got.Msgs {
 			got.Msgs[i].Time = want.Msgs[i].Time
@@ -198,7 +198,8 @@ func TestReaderRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 	}
-	// Unknown skippable types are skipped.
+	// A frame of an unknown type from 0x80 on is skipped, together with the frames that continue
+	// it.
 	wire := append(head(2, 0x90, FlagMore, []byte{1, 2}), head(1, TypeContinue, 0, []byte{3})...)
 	typ, _, err := NewReader(bytes.NewReader(append(wire, ping...)), 100).Next(nil)
 	if typ != TypePing || err != nil {
@@ -206,7 +207,7 @@ func TestReaderRefuses(t *testing.T) {
 	}
 }
 
-// endless is a stream of fragments without end.
+// endless is a reader that repeats the same continuation frame forever.
 type endless struct{ frame, left []byte }
 
 func (e *endless) Read(p []byte) (int, error) {
@@ -332,7 +333,7 @@ func TestLongNames(t *testing.T) {
 	}
 }
 
-// The chain is part of the protocol: it must never change.
+// The hash chain is part of the protocol, so its values for given inputs must never change.
 func TestChainIsFixed(t *testing.T) {
 	var c Chainer
 	uid := UID{0: 0xaa, 15: 0x55}
@@ -479,7 +480,8 @@ func BenchmarkBatch(b *testing.B) {
 	b.ReportMetric(float64(msgs)/b.Elapsed().Seconds(), "msgs/s")
 }
 
-// Incarnations rise, differ between two clones, and are displayed as generations.
+// Incarnation numbers rise, differ between two clones of a store, and are displayed as their
+// generation (see Generation).
 func TestIncarnations(t *testing.T) {
 	for _, c := range []struct{ after, same, cut uint64 }{
 		{1, 1, 2},

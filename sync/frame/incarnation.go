@@ -35,8 +35,8 @@ func Generation(incarnation uint64) uint64 {
 // then use the same number.
 func IsLegacy(incarnation uint64) bool { return incarnation < 1<<runBits }
 
-// NextIncarnation draws a number above after. cut says that the stream has diverged, which raises
-// the generation.
+// NextIncarnation draws a random incarnation number that is greater than after. If cut is true, the
+// stream has diverged from the hub, and the number's generation part rises.
 func NextIncarnation(after uint64, cut bool) uint64 {
 	step := 1 + rand.Uint64N(runStep)
 	generation := max(Generation(after), 1)

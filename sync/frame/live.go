@@ -16,23 +16,23 @@ import (
 // The version counts the changes of the sender's interest. Messages name the version at which they
 // left, and the receiver applies the interest up to that version first.
 const (
-	TypeInterest Type = 0x20 // control: changes of the sender's interest
+	TypeInterest Type = 0x20 // on the control lane: changes of the sender's subscriptions
 	TypeMessages Type = 0x21 // live lane: one or more messages
 	TypeLiveLane Type = 0x22 // live lane: the first frame
 )
 
-// InterestOp says what an [Interest] changes.
+// InterestOp says how an [Interest] changes the set of subscriptions that one end has announced.
 type InterestOp uint8
 
-// Changes of interest.
+// Kinds of change to the announced subscriptions.
 const (
 	InterestAdd      InterestOp = iota
 	InterestRemove              // undoes InterestAdd
-	InterestReset               // forgets all earlier interest in the channel
-	InterestOverflow            // like InterestReset; the sender has too many queue groups to announce
+	InterestReset               // withdraws all subscriptions announced earlier on the channel
+	InterestOverflow            // like InterestReset, and also says that the sender has too many queue groups to announce
 )
 
-// Interest is one change of an end's interest in a channel.
+// Interest is one change of the subscriptions that an end has announced on a channel.
 type Interest struct {
 	Op             InterestOp
 	Channel        uint64
@@ -42,7 +42,8 @@ type Interest struct {
 // interestFrame is the size in bytes at which AppendInterest begins another frame.
 const interestFrame = 32 << 10
 
-// AppendInterest appends the changes as frames. The last frame has the version, and others have 0.
+// AppendInterest appends the subscription changes as one or more frames. Only the last frame
+// carries version; the others carry 0.
 func AppendInterest(dst []byte, version uint64, changes []Interest) []byte {
 	var body []byte
 	for _, c := range changes {
@@ -76,13 +77,13 @@ type Message struct {
 	Channel uint64 // the live entry, or another kind of traffic that package live defines
 	Subject []byte // the subject that routes the message, without the channel's prefix
 	Shown   []byte // the subject that subscribers see, if it differs; only consumers' deliveries have one
-	Reply   []byte // "TAG.X"
+	Reply   []byte // the reply subject X with its authentication tag, as "TAG.X"
 	Groups  []string
 
 	Header, Data []byte
 
 	Request  bool // a client chose the subject under its own permissions
-	Exported bool // an exported stream has taken the message
+	Exported bool // an exported stream at the edge has also stored the message
 }
 
 // Flags of a message.
@@ -98,7 +99,8 @@ const (
 // MaxGroups bounds the queue groups of one message.
 const MaxGroups = 512
 
-// AppendHead appends the message up to the length of its data. The bytes of Data have to follow.
+// AppendHead appends the encoded message up to and including the length of m.Data. The caller must
+// append the bytes of m.Data.
 func (m *Message) AppendHead(dst []byte) []byte {
 	var flags byte
 	for i, set := range [...]bool{m.Request, m.Exported, len(m.Shown) > 0, len(m.Reply) > 0, len(m.Groups) > 0} {

@@ -11,7 +11,8 @@ import (
 	_ "petiole/internal/seeded"
 )
 
-// Each document survives a round trip, and a small change takes few bytes.
+// Each report survives encoding and decoding, and one that differs little from the previous report
+// takes few bytes.
 func TestReports(t *testing.T) {
 	var enc Reporter
 	var dec ReportDecoder

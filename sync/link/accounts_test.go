@@ -78,8 +78,8 @@ func TestReview(t *testing.T) {
 	})
 }
 
-// An edge that loses its rights during an outage learns the reason afterwards. None of its batches
-// in flight is stored.
+// An edge that loses its rights during a network outage learns the reason afterwards. The hub
+// stores none of the batches that were in flight.
 func TestReviewDuringOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var closed atomic.Bool

@@ -31,7 +31,7 @@ type edgeConn struct {
 	reports  report.Collector
 	plan     plans.Hub
 
-	number      uint64    // see Connection.ID
+	number      uint64    // unique number of the connection; see Connection.ID
 	limits      Limits    // the limits at the time of the welcome
 	welcomed    bool      // the welcome is queued, so notices may follow; under the hub's lock
 	askedToMove time.Time // when the hub last asked this edge to move to another node; under the hub's lock
@@ -69,7 +69,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	}
 	leave()
 	c.SendWelcome(welcome)
-	h.mu.Lock() // so that no change is missed between these notices and setting c.welcomed
+	h.mu.Lock() // hold the lock, so that no change is missed between sending these notices and setting c.welcomed
 	c.Notify(auth.TopicCertificates, h.certs.Announcement())
 	if h.nodes != nil && c.knowsNodes() {
 		c.Notify(topicNodes, h.nodes)
@@ -153,7 +153,7 @@ func (c *edgeConn) close() {
 	explained := carrier.Explain(cause, c.id.Addr, h.silence())
 	reason := explained.Error()
 	if bye.Code == frame.CodeShutdown {
-		reason = bye.Text // more useful than the context's error
+		reason = bye.Text // the reason that the edge gave is more useful than the context's error
 	}
 	if bye.Code == frame.CodeProtocol || bye.Code == frame.CodeTooLarge {
 		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
@@ -299,7 +299,7 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 	if err == nil && h.opts.Admit != nil {
 		err = h.opts.Admit(c.id)
 	}
-	if err == nil && c.id.Joined() == nil { // a joining edge disconnects at once, so limits do not apply
+	if err == nil && c.id.Joined() == nil { // an edge that is only redeeming its invitation disconnects at once, so limits do not apply to it
 		limits = h.limitsOf(ctx, c.id.Account, c.id.Grant())
 		err = h.checkEdges(c, limits.Edges)
 	}
@@ -345,7 +345,7 @@ func (h *Hub) Review(of ...string) {
 // review closes the connection if the edge is no longer authorized, and ends its exports to streams
 // that it may no longer write.
 func (h *Hub) review(c *edgeConn) {
-	c.reviewing.Lock() // one at a time, so that the latest result wins
+	c.reviewing.Lock() // run one review at a time, so that an older result cannot overwrite a newer one
 	defer c.reviewing.Unlock()
 	if c.Context().Err() != nil {
 		return

@@ -15,7 +15,8 @@ import (
 	"petiole/sync/auth"
 )
 
-// An edge with a pinned certificate follows a rotation that happened while it was offline.
+// An edge that pins the hub's certificate can still connect after the hub rotated it while the edge
+// was offline.
 func TestCertificateChanges(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		first := r.hub.Fingerprint()
@@ -41,8 +42,8 @@ func TestCertificateChanges(t *testing.T) {
 		testwait.Until(t, "first one given up", func() bool { return !slices.Contains(trusted(e), "pin/"+first[len("sha256:"):][:12]) })
 		e.Close()
 
-		// A certificate from files is presented to edges that know no other, and may be renewed at
-		// any time.
+		// A certificate configured in files is presented to edges that have not pinned a generated
+		// one, and may be renewed at any time.
 		dir := t.TempDir()
 		cert, key := filepath.Join(dir, "c.pem"), filepath.Join(dir, "k.pem")
 		renew := func() {
@@ -69,11 +70,12 @@ func TestCertificateChanges(t *testing.T) {
 		testwait.Until(t, "linked after the renewal", func() bool { return e.Status().Connected })
 		e.Close()
 
-		// After the configured pins change, earlier announcements are no longer trusted.
+		// After the configured pins change, the edge no longer trusts the pins that it learned from
+		// the hub earlier.
 		e = r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.TLS.Pinned, o.States = first, states })
 		testwait.Until(t, "refused", func() bool { return strings.Contains(e.Status().LastError, "is not trusted") })
 	})
 }
 
-// trusted returns the hints of the certificates that the edge would accept.
+// trusted returns the ALPN names by which the edge tells the hub which certificates it accepts.
 func trusted(e *Edge) []string { return e.trust.Client(&tls.Config{}, "").NextProtos }

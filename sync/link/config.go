@@ -36,10 +36,10 @@ type EdgeConfig struct {
 	// Window is the number of bytes under way per export (0:
 	// replay.DefaultWindow).
 	Window int64
-	// Linger is how long a message waits for others to share its batch. One batch of several
-	// readings takes far fewer bytes than one batch for each.
+	// Linger is how long a message waits for further messages to share its batch. One batch of
+	// several small messages takes far fewer bytes than one batch for each.
 	Linger time.Duration
-	// NoCompression switches S2 off.
+	// NoCompression turns off the S2 compression of frames.
 	NoCompression bool
 	Timing        Timing
 }
@@ -76,7 +76,8 @@ type HubConfig struct {
 	// Name is the hub's server name, ID its identity, for display.
 	Name, ID string
 	TLS      auth.ServerTLS
-	// Users and NKeys may connect. With both empty no edge may.
+	// Users and NKeys list the logins with which edges may connect. If both are empty, no edge can
+	// log in with a password or an nkey.
 	Users []auth.User
 	NKeys []auth.NKey
 	// MaxMessage limits a message's header and data, in bytes (0: DefaultMaxMsg).

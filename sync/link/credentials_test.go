@@ -97,7 +97,7 @@ func TestCredentialsFile(t *testing.T) {
 		})
 
 		d.set(user, grantOf("press", "OTHER"), "")
-		r.hub.Review("B") // another account
+		r.hub.Review("B") // reviewing a different account does not affect this edge
 		if !e.Status().Exports[0].Active {
 			t.Error("the export has ended")
 		}
@@ -174,7 +174,7 @@ func TestCredentialsExpire(t *testing.T) {
 	})
 }
 
-// A hub without an operator says what to use instead.
+// A hub without an operator refuses an edge's JWT, and its error says which login to use instead.
 func TestCredentialsWithoutOperator(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		file := filepath.Join(t.TempDir(), "edge.creds")

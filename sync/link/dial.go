@@ -23,7 +23,7 @@ type target struct {
 	url, addr string
 	tls       *tls.Config
 	next      time.Time     // earliest next attempt
-	backoff   time.Duration // after refusals; 0: none
+	backoff   time.Duration // current delay after a refusal; 0 if the hub has not refused
 	refusedAt time.Time     // the last refusal
 	race      dialRace
 	learned   bool // the URL came from the hub, not from the configuration
@@ -70,7 +70,7 @@ type dialed struct {
 
 // port returns the hub's UDP port.
 func (t *target) port() string {
-	_, port, _ := net.SplitHostPort(t.addr) // newTarget joined them
+	_, port, _ := net.SplitHostPort(t.addr) // cannot fail: newTarget built addr from a host and a port
 	return port
 }
 
@@ -85,9 +85,9 @@ type attempt struct {
 // status reports that the hub does not answer.
 const quietAttempts = 4
 
-// starved is how late a timer must fire to show that the machine is too busy to read the hub's
-// answer. The edge then starts no further attempt to a URL that has one running, because the new
-// attempt would slow that one down.
+// starved is a threshold: if a timer fires later than this, the machine is taken to be too busy to
+// read the hub's answer. The edge then starts no further attempt to a URL that already has one
+// running, because the new attempt would slow that one down.
 const starved = 250 * time.Millisecond
 
 // connect starts attempts until one succeeds; it fails only when ctx ends.
@@ -125,7 +125,8 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 				t.next = time.Now().Add(e.conf.Timing.Reconnect)
 				continue
 			}
-			// A target that refused gets one attempt per back-off interval.
+			// A URL at which the hub has refused the edge gets only one attempt per back-off
+			// interval.
 			interval := max(e.conf.Timing.Reconnect, t.backoff)
 			if t.learned { // URLs learned from the hub are tried less often, so that in an outage they together cost as much traffic as one configured URL
 				interval = max(interval, e.conf.Timing.Reconnect*time.Duration(len(targets)-len(e.targets)))
@@ -159,7 +160,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 
 func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 	refused := func() {
-		// Concurrent attempts count as one refusal.
+		// Increase the back-off only once for attempts that ran concurrently.
 		if began.After(t.refusedAt) {
 			t.refused(time.Now(), &e.conf.Timing, 0)
 		}
@@ -193,7 +194,8 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 	e.fail(kind, what, t.url, err)
 }
 
-// dial connects to a target. It returns errOvertaken if it yields to another attempt.
+// dial connects to one URL of the hub. It returns errOvertaken if it gives up because the hub has
+// answered another attempt first.
 func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 	// The hub's first packet cancels the attempt's timeout, so that the handshake can finish
 	// however busy both ends are. Starting over would only add to their load.
@@ -227,7 +229,7 @@ func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 	timing := &e.conf.Timing
 	conn, err := e.carrier.Dial(ctx, addr, carrier.Options{
 		TLS: tc, Idle: timing.silence(), KeepAlive: timing.Ping,
-		Handshake: 3 * timing.Attempt, // without an answer the timer ends the attempt earlier
+		Handshake: 3 * timing.Attempt, // this applies only once the hub has answered; until then the attempt's own timer expires first
 		Answered: func() bool {
 			if t.race.win(ctx) != nil {
 				return false

@@ -51,7 +51,7 @@ func TestOutageIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// An outage is one line when it begins and one when it ends.
+// An outage causes one log line when it begins and one when it ends.
 func TestOutageInTheLog(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		addr := r.hub.Addr().String()

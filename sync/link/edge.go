@@ -34,8 +34,8 @@ type EdgeOptions struct {
 	Sources  export.Sources
 	States   export.StateStore
 	Software string // version for display
-	// Limiter sizes the window of each export run (nil: Fixed of
-	// Config.Window).
+	// Limiter returns the limit on bytes in flight, for each attempt to send an export. If it is
+	// nil, the limit is fixed at Config.Window.
 	Limiter func() replay.Limiter
 	// Respond handles the hub's requests and notices that no service has registered. It may be nil.
 	Respond session.Responder
@@ -67,9 +67,9 @@ type Edge struct {
 	observer *report.Observer
 
 	failed    func(failure)     // called for each failed attempt; set it before Start
-	latest    *auth.Credentials // the credentials loaded for the last connection; only run uses them
+	latest    *auth.Credentials // the credentials loaded for the last connection; only the method run uses them
 	alarms    falseAlarms
-	clustered bool // the last session was with a node of a cluster; run writes it between sessions
+	clustered bool // the last session was with a node of a cluster; the method run sets this between sessions
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -207,7 +207,8 @@ func (e *Edge) run(ctx context.Context) {
 	}
 }
 
-// schedule spreads the first attempts to the targets over one interval, from start on.
+// schedule spreads the first connection attempts to the targets over one reconnect interval,
+// beginning at start.
 func (e *Edge) schedule(targets []*target, start time.Time) {
 	for i, t := range targets {
 		if at := start.Add(e.conf.Timing.Reconnect * time.Duration(i) / time.Duration(len(targets))); t.next.Before(at) {
@@ -247,7 +248,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 			t.next = now.Add(e.conf.Timing.Reconnect)
 		}
 	}
-	if code == frame.CodeMoved { // show the reason at the exports: the next node may accept the edge, yet be cut off from the cluster too
+	if code == frame.CodeMoved { // record the reason as each export's error, so that it stays visible: the next node may accept the edge, yet be cut off from the cluster too
 		kind = code.String()
 		e.sender.SentAway(fe)
 	}

@@ -12,7 +12,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// arrived reports whether every export runs, and the hub has it up to last.
+// arrived returns a function that reports whether every export is active and the hub has its
+// messages up to the sequence last.
 func arrived(e *Edge, last uint64) func() bool {
 	return func() bool {
 		for _, x := range e.Status().Exports {
@@ -112,7 +113,7 @@ func TestTooManyOffers(t *testing.T) {
 				break
 			}
 		}
-		h.export(goodBatch(1)) // the first one still works
+		h.export(goodBatch(1)) // the first offer, which was accepted, still works
 		r.sink.WaitCount(t, "PLANT", 1)
 	})
 }

@@ -17,18 +17,18 @@ import (
 // it dials the other nodes. It moves only if one of them answers and its own node still does not.
 // It does this only while messages wait, so an idle link sends no more than with a single hub.
 
-// Fail-over measures silence in timer ticks rather than elapsed time, so that an edge that was
-// itself stalled does not take its node for dead.
+// Failover measures a node's silence in timer ticks rather than elapsed time, so that an edge that
+// was itself stalled does not conclude that its node is dead.
 const (
 	failoverTicks = 50 // ticks per Timing.Idle: 200 ms each by default
-	pingTicks     = 3  // ticks of silence before a ping, if no packet is due anyway
+	pingTicks     = 3  // ticks of silence after which the edge pings the node, unless it already expects a packet
 	suspectTicks  = 4  // ticks that a packet may be overdue before other nodes are dialed
 	spreadTicks   = 3  // ticks over which those attempts are spread
 )
 
-// falseAlarms remembers when the node was suspected to be dead but then answered. That limits the
-// handshakes wasted on a connection that often pauses, such as a radio that sleeps between
-// readings. Only the current session uses it.
+// falseAlarms remembers the times when the node was suspected to be dead but then answered. That
+// limits the handshakes wasted on a connection that often pauses, such as a radio that sleeps
+// between transmissions. Only the current session uses it.
 type falseAlarms struct {
 	budget *rate.Limiter
 	pause  int // duration of the last false alarm, in ticks
@@ -51,8 +51,8 @@ func (f *falseAlarms) patience() int {
 	return max(suspectTicks, 2*f.pause)
 }
 
-// failover watches the node while messages wait. It returns an error, and sets s.successor, when
-// another node has to take over.
+// failover monitors the connected hub node while messages wait to be acknowledged. If another node
+// has to take over, it sets s.successor and returns an error.
 func (s *uplink) failover() error {
 	for ready := s.Ready(); ready != nil || s.clustered(); {
 		for s.Context().Err() == nil && s.clustered() && s.Waiting() {
@@ -72,8 +72,8 @@ func (s *uplink) failover() error {
 	return nil
 }
 
-// probe returns nil when the node sends a packet. If the node stays silent, it returns a connection
-// to another node.
+// probe returns nil as soon as the connected node sends a packet. If the node stays silent, it
+// returns a connection to another node.
 func (s *uplink) probe() *dialed {
 	step := s.e.conf.Timing.Idle / failoverTicks
 	tick := time.NewTicker(step)
@@ -107,7 +107,7 @@ func (s *uplink) probe() *dialed {
 	found, stop := s.e.dialOthers(s.Context(), s.d.t, spreadTicks*step)
 	defer stop()
 	if silent(failoverTicks, func() bool { return len(found) > 0 }) && len(found) > 0 {
-		s.Ping() // the line may have come back just now
+		s.Ping() // ping once more, because the network may have recovered just now
 		if silent(2+roundTrip, nil) {
 			return <-found
 		}
@@ -126,8 +126,8 @@ func (e *Edge) dialOthers(ctx context.Context, current *target, spread time.Dura
 	return e.dialAny(ctx, targets, spread)
 }
 
-// dialAny makes one attempt to each target until one succeeds. stop closes the connections that
-// were not taken.
+// dialAny makes one attempt to each target until one succeeds. The returned function stop closes
+// any connection that the caller has not received from found.
 func (e *Edge) dialAny(ctx context.Context, targets []*target, spread time.Duration) (found <-chan *dialed, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	conns := make(chan *dialed, len(targets))
@@ -154,8 +154,9 @@ func (e *Edge) dialAny(ctx context.Context, targets []*target, spread time.Durat
 	}
 }
 
-// rotation returns all targets, with the one whose connection was lost last. The others are in
-// random order, so that the lost node's edges spread over the remaining nodes.
+// rotation returns all targets in the order in which to try them. The target whose connection was
+// lost comes at the end. The others are in random order, so that the lost node's edges spread over
+// the remaining nodes.
 func (e *Edge) rotation(lost *target) []*target {
 	all := e.allTargets()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })

@@ -13,7 +13,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// nodes are hubs with one sink and one keyring, and the default timing.
+// nodes is a simulated cluster: several hubs that share their streams and certificates, and use the
+// default timeouts.
 type nodes struct {
 	*rig
 	hubs []*Hub
@@ -132,8 +133,8 @@ func TestSlowLineKeepsItsNode(t *testing.T) {
 	})
 }
 
-// On a connection that pauses before each reading, the edge dials other nodes a few times, and then
-// stops doing so.
+// The network stalls for two seconds whenever the edge sends a message. The edge dials other nodes
+// the first few times, then learns that its node is alive and stops doing so.
 func TestPausingLineKeepsItsNode(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
 		e := c.connect(t)

@@ -15,7 +15,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// quick is a timing for tests, at most a tenth of the real one, except for the idle timeout.
+// quick holds intervals for tests that are at most a tenth of the defaults, except for the idle
+// timeout.
 var quick = Timing{
 	Reconnect: 100 * time.Millisecond, Attempt: 2 * time.Second, Ping: 100 * time.Millisecond,
 	Idle: 6 * time.Second, RetryMin: 200 * time.Millisecond, RetryMax: time.Second,
@@ -89,7 +90,7 @@ func (r *rig) start(t *testing.T, h *Hub) {
 	r.hub = h
 }
 
-// startHub starts a hub at an address, and leaves the previous one as it is.
+// startHub starts a hub at an address. It does not stop the previous hub.
 func (r *rig) startHub(t *testing.T, listen string, mod func(*HubConfig)) {
 	t.Helper()
 	r.start(t, r.newHub(t, func(o *HubOptions) {

@@ -209,7 +209,7 @@ func TestHostileEdges(t *testing.T) {
 		if n := r.sink.Count("PLANT"); n != 0 {
 			t.Errorf("%d messages of hostile edges stored", n)
 		}
-		// A correct edge is still served.
+		// A well-behaved edge can still export afterwards.
 		r.stream.AddN(10, 10)
 		r.edge(t, r.url(), nil)
 		r.sink.WaitCount(t, "PLANT", 10)
@@ -294,7 +294,8 @@ func largeBatch() []byte {
 	return b.AppendFrames(nil, false)
 }
 
-// A peer that reads nothing costs the hub only a bounded outbox.
+// A peer that sends pings and reads no responses can make the hub queue only a bounded amount of
+// data.
 func TestPingFloodIsBounded(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		h := r.dialRaw(t)
@@ -309,8 +310,8 @@ func TestPingFloodIsBounded(t *testing.T) {
 	})
 }
 
-// Random kills of connections, hub and packets: nothing missing, nothing
-// twice, everything in order.
+// Connections, the hub and the edge are killed at random, and packets are dropped. Every message
+// still arrives exactly once and in order.
 func TestRandomKills(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		rnd := mrand.New(mrand.NewPCG(1, 0))
@@ -421,7 +422,7 @@ func TestMaxEdgesAtOnce(t *testing.T) {
 	if n := admitted.Load(); n != 3 || len(h.edges) != 3 {
 		t.Errorf("%d edges are admitted, %d connected", n, len(h.edges))
 	}
-	for id, c := range h.edges { // a connection that supersedes another does not count twice
+	for id, c := range h.edges { // an edge that reconnects replaces its old connection, and must not count twice against the limit
 		if older, refusal := h.register(&edgeConn{h: h, id: &auth.Identity{EdgeID: id.edge}}); older != c || refusal != nil {
 			t.Errorf("%s: %v", id, refusal)
 		}

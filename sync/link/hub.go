@@ -48,7 +48,8 @@ type HubOptions struct {
 	Live func(*auth.Identity) []fleet.Live
 	// Limits returns an account's limits (nil: no limits). [Hub.Review] calls it again.
 	Limits func(ctx context.Context, account string) Limits
-	// CountOlder adds up [Hub.CountOlder] of all nodes (nil: this hub is alone).
+	// CountOlder returns the sum of [Hub.CountOlder] over all nodes of the cluster. It is nil for a
+	// single hub.
 	CountOlder func(Seniority) int
 	// Observe is called when a connection has begun, and when it has ended. It may be nil.
 	Observe func(*Connection)
@@ -66,7 +67,7 @@ type login struct{ account, edge string }
 // Hub is the listening side of links.
 type Hub struct {
 	conf     HubConfig
-	opts     HubOptions // with defaults; conf replaces its Config
+	opts     HubOptions // the options with defaults applied; use the field conf instead of opts.Config
 	log      *slog.Logger
 	verifier *auth.Verifier
 	certs    *auth.Certificates
@@ -149,16 +150,18 @@ func (h *Hub) greet(conn carrier.Conn) {
 const (
 	// maxPendingLogins bounds the connections that have not logged in.
 	maxPendingLogins = 256
-	// pendingGrace is how long a pending login is safe from eviction by others from its address.
+	// pendingGrace is how long a connection that has not logged in yet cannot be evicted by newer
+	// connections from the same address.
 	pendingGrace = 2 * time.Second
 )
 
 // Pins returns the fingerprints of the hub's current and next certificate.
 func (h *Hub) Pins() []string { return h.certs.Pins() }
 
-// MergeKeyring takes the cluster's keyring, nil if it has none yet. If this node has something to
-// add, the result has to replace the cluster's. Otherwise the result is nil, and the hub presents the
-// cluster's certificates from now on. Calls must not overlap. Keyrings contain private keys.
+// MergeKeyring merges this node's generated certificates with shared, the cluster's keyring, which
+// is nil if the cluster has none yet. If this node has something to add, the caller must store the
+// result as the cluster's keyring. Otherwise the result is nil, and the hub presents the cluster's
+// certificates from now on. Calls must not overlap. Keyrings contain private keys.
 func (h *Hub) MergeKeyring(shared []byte) (update []byte, err error) {
 	update, changed, err := h.certs.Merge(shared)
 	if changed {
@@ -168,8 +171,8 @@ func (h *Hub) MergeKeyring(shared []byte) (update []byte, err error) {
 	return update, err
 }
 
-// Notify sends a notice to all connected edges, and does not wait for them. Other edges have to
-// ask when they connect.
+// Notify sends a one-way notice to all connected edges, and does not wait for them. Edges that
+// connect later do not get it, and must request the data themselves.
 func (h *Hub) Notify(topic string, data []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -38,8 +38,9 @@ func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
 	c.Conn().Close(&frame.Error{Text: "joined"})
 }
 
-// reviewReplaced disconnects the edges that a join has replaced: those with the same name, and the
-// same device under another name. An edge that only calls itself by that name loses its rights.
+// reviewReplaced checks the connected edges again after the edge id has joined. It disconnects
+// those that the new edge replaces: an invited edge with the same name, or the same device under
+// another name. An edge that was not invited but uses that name loses the rights that come with it.
 func (h *Hub) reviewReplaced(id *auth.Identity) {
 	for _, c := range h.conns() {
 		if c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID) || !c.id.Invited() && plan.Token(c.id.Name) == plan.Token(id.Name) {

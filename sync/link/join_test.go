@@ -56,7 +56,7 @@ func (b *book) set(fn func()) {
 	fn()
 }
 
-// invite restarts the hub with one open invitation.
+// invite restarts the hub with one unused invitation.
 func (r *rig) invite(t *testing.T) *book {
 	b := &book{secret: "s3cret", who: auth.Invited{Name: "store-1", Streams: []string{"PLANT"}}}
 	r.prepareHub(t, func(o *HubOptions) { o.Devices = b })
@@ -83,7 +83,7 @@ func TestJoin(t *testing.T) {
 		if !errors.As(err, &fe) || fe.Code != frame.CodeAuth || fe.Text != "no such invitation" {
 			t.Fatalf("a wrong secret: %v", err)
 		}
-		for range 2 { // the second time as if the answer had been lost
+		for range 2 { // the second join simulates a retry after the hub's response was lost
 			if w, err := r.join(t, "s3cret", nil); err != nil || string(w) != "welcome" {
 				t.Fatalf("%q, %v", w, err)
 			}
@@ -92,7 +92,8 @@ func TestJoin(t *testing.T) {
 			t.Errorf("%d edges are connected that have only joined", n)
 		}
 
-		// From now on the device key is enough, and the registry supplies the name.
+		// From now on the edge logs in with its device key alone, and the hub takes its name from
+		// the registry of invited edges.
 		var log linktest.Log
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Name, o.Log = auth.Login{}, "NCXY", log.Logger() })
 		r.stream.AddN(10, 8)
@@ -105,7 +106,8 @@ func TestJoin(t *testing.T) {
 		b.set(func() { b.who.Streams = []string{"OTHER"} })
 		r.hub.Review()
 		testwait.Until(t, "export refused", func() bool {
-			// The next refusal soon replaces this reason in the status.
+			// Look for the reason in the log, because the next refusal soon replaces it in the
+			// status.
 			return e.Status().Exports[0].Failing && log.Count("hub edges set 'store-1' --streams 'PLANT'") > 0
 		})
 		b.set(func() { b.why = errors.New("shut out") })
@@ -143,7 +145,8 @@ func TestRevokedAndListed(t *testing.T) {
 	})
 }
 
-// A revoked edge retries when the hub says, not every minute.
+// A revoked edge waits as long as the hub tells it to before it retries, instead of retrying every
+// minute.
 func TestShutOutWaits(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		key, err := r.device.PublicKey()

@@ -16,8 +16,8 @@ type Limits struct {
 	Payload int // bytes of header and data of a message
 }
 
-// Seniority ranks an edge's connection by age within its account. At the limit the older
-// connections stay.
+// Seniority ranks an edge's connection by age within its account. When the account has more edges
+// than its limit allows, the oldest connections are kept.
 type Seniority struct {
 	Account string        `json:"account"`
 	Edge    string        `json:"edge"` // public device key
@@ -37,7 +37,8 @@ func (h *Hub) CountOlder(s Seniority) (n int) {
 	return n
 }
 
-// limitsOf returns the limits of the edge's account, with its user's payload if that is lower.
+// limitsOf returns the limits of the edge's account. If the edge's user has a lower payload limit
+// than the account, the result has the user's.
 func (h *Hub) limitsOf(ctx context.Context, account string, g *auth.Grant) (l Limits) {
 	if h.opts.Limits != nil {
 		l = h.opts.Limits(ctx, account)
@@ -71,5 +72,6 @@ func (c *edgeConn) maxMessage() int {
 	return min(max(c.limits.Payload, 1), c.h.conf.MaxMessage)
 }
 
-// errPayloadChanged makes the edge connect again at once: only a welcome can carry the new limit.
+// errPayloadChanged ends the connection and makes the edge reconnect at once, because the hub can
+// send a new payload limit only in the welcome frame of a new connection.
 var errPayloadChanged = &frame.Error{Code: frame.CodeShutdown, Text: "the payload limit of this edge has changed; it connects again"}

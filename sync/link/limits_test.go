@@ -31,7 +31,8 @@ func TestEdgesLimit(t *testing.T) {
 			all = append(all, r.edge(t, r.url(), func(o *EdgeOptions) { o.Device, o.Config.Exports = linktest.Device(t), nil }))
 			time.Sleep(time.Second)
 		}
-		// The first n are connected, and the others say why not.
+		// expect checks that the first n edges are connected, and that the others report why they
+		// are refused.
 		expect := func(n int) {
 			t.Helper()
 			time.Sleep(5 * time.Second)

@@ -27,7 +27,7 @@ func TestReplay(t *testing.T) {
 		r.stream.AddN(5000, 128)
 		e := r.edge(t, r.url(), nil)
 		r.sink.WaitCount(t, "PLANT", 5000)
-		r.stream.AddN(1, 128) // now live
+		r.stream.AddN(1, 128) // the backlog has been sent, so this message is sent as soon as it is published
 		r.sink.WaitCount(t, "PLANT", 5001)
 		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 5001)
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5001 })
@@ -116,8 +116,7 @@ func TestDamagedIsReported(t *testing.T) {
 	})
 }
 
-// Nothing is sent under a state that could not be stored, however often it is
-// tried.
+// While the export's state cannot be saved, no messages are sent, however often the edge retries.
 func TestUnsavedStateSendsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(10, 10)
@@ -162,8 +161,8 @@ func TestUnsavedStateSendsNothing(t *testing.T) {
 	})
 }
 
-// An export begins when its stream exists, even without a hub. The status shows the backlog, and
-// messages lost meanwhile become a gap.
+// An export starts tracking its stream as soon as the stream exists, even without a hub. The status
+// shows the backlog, and messages lost meanwhile are later reported to the hub as a gap.
 func TestExportBeginsWithoutHub(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		addr := r.hub.Addr().String()
@@ -267,7 +266,7 @@ func TestTooLargeForHubIsReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
 		r.startHub(t, anyPort, func(c *HubConfig) { c.MaxMessage = 1000 })
-		r.stream.Add(make([]byte, 1000), make([]byte, 1001), []byte("after")) // with subjects
+		r.stream.Add(make([]byte, 1000), make([]byte, 1001), []byte("after")) // the limit counts only the payload, so the first message fits despite its subject, and the second does not
 		e := r.edge(t, r.url(), nil)
 		r.sink.WaitCount(t, "PLANT", 1)
 		testwait.Until(t, "the cause in the status", func() bool {
@@ -289,7 +288,7 @@ func TestHubRestart(t *testing.T) {
 			r.sink.WaitCount(t, "PLANT", total)
 			if round%2 == 0 {
 				r.hub.Close()
-			} else { // like a kill: the edge gets no close
+			} else { // as if the hub had been killed: the edge is not told that the connection has ended
 				r.hub.listener.Close()
 				r.hub.Close()
 			}
@@ -305,8 +304,8 @@ func TestHubRestart(t *testing.T) {
 	})
 }
 
-// The network drops everything in the middle of a drain. The edge notices in time, and resumes
-// soon after packets flow again.
+// The network drops all packets while the edge is sending its backlog. The edge notices in time,
+// and resumes soon after packets flow again.
 func TestBlackHole(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.net.SetDelay(5 * time.Millisecond)
@@ -350,7 +349,7 @@ func TestBlackHole(t *testing.T) {
 func TestSeveralURLs(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(10, 10)
-		// The first two lead nowhere; the third answers.
+		// Nothing listens at the first two URLs; the hub answers at the third.
 		e := r.edge(t, "quic://127.0.0.1:9", func(o *EdgeOptions) {
 			o.Config.URLs = []string{"quic://127.0.0.1:9", "quic://127.0.0.1:10", r.url()}
 		})
@@ -367,10 +366,10 @@ func TestLostTail(t *testing.T) {
 			testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == uint64(10*i+10) })
 		}
 		e.Close()
-		r.stream.Truncate(95) // 96 to 100 are lost at the edge, the hub has them
+		r.stream.Truncate(95) // the edge loses messages 96 to 100, which the hub already has
 		e = r.edge(t, r.url(), nil)
 		testwait.Until(t, "connected", func() bool { return e.Status().Exports[0].Active })
-		r.stream.AddN(20, 20) // 96 to 115, new ones
+		r.stream.AddN(20, 20) // new messages reuse the sequences from 96 on, up to 115
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 115 })
 		x := e.Status().Exports[0]
 		if x.Incarnation != 2 || x.Base != 96 || x.Regressions != 1 {
@@ -511,7 +510,7 @@ func TestRefusals(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		mod  func(*EdgeOptions)
-		want string // in the link's or the export's last error
+		want string // text expected in the last error of the link or of the export
 	}{
 		{"wrong password", func(o *EdgeOptions) { o.Config.Auth.Password = "wrong" }, "check user and password"},
 		{"unknown user", func(o *EdgeOptions) { o.Config.Auth.User = "nobody" }, "check user and password"},
@@ -630,7 +629,7 @@ func TestNewestConnectionWins(t *testing.T) {
 		r.stream.AddN(10, 10)
 		one := r.edge(t, r.url(), nil)
 		r.sink.WaitCount(t, "PLANT", 10)
-		// A clone: same device key, a stream of its own.
+		// Start a clone of the edge: it has the same device key, but its own stream.
 		clone := linktest.NewStream(9)
 		clone.AddN(5, 10)
 		r.edge(t, r.url(), func(o *EdgeOptions) {

@@ -48,14 +48,15 @@ func (h *Hub) accept() error {
 	}
 }
 
-// reopen replaces a listener that has failed: quic-go closes its transport for good at the first
-// read error. It tries until it succeeds or the hub closes. The edges connect again by themselves.
+// reopen replaces a listener that has failed, because quic-go closes its transport permanently at
+// the first read error. reopen retries until it succeeds or the hub closes. The edges reconnect by
+// themselves.
 func (h *Hub) reopen(err error) {
 	if h.ctx.Err() != nil {
 		return
 	}
 	h.log.Error("the listener for edges has failed; the hub opens it again", "addr", h.addr.String(), "error", err)
-	_ = h.listener.Close() // it has failed already
+	_ = h.listener.Close() // ignore the error: the listener has already failed
 	for pause := h.conf.Timing.Reconnect; err != nil; pause = min(2*pause, h.conf.Timing.RetryMin) {
 		down := fmt.Errorf("no edge can connect, because listening on UDP %s has failed (%w): the hub keeps trying; if this lasts, check that address and the machine's memory", h.addr, err)
 		h.down.Store(&down)

@@ -21,8 +21,8 @@ var errMoving = &frame.Error{Text: "the edge moves to another node, as it was as
 
 // Move asks up to n edges to move to the node with these URLs, and returns how many it asked.
 //
-// It asks once per connection, unless insist is set. Then it also disconnects older edges, which
-// choose one of the other nodes at random.
+// Each connection is asked only once, unless insist is set. With insist, Move also disconnects
+// edges whose version is too old to move; they then choose one of the other nodes at random.
 func (h *Hub) Move(urls []string, n int, insist bool) int {
 	notice := []byte(strings.Join(urls, " "))
 	h.mu.Lock()

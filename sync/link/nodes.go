@@ -48,7 +48,7 @@ type storedNodes struct {
 	Learned    []string `json:"learned"`
 }
 
-// loadNodes reads the URLs that earlier runs have learned.
+// loadNodes reads the node URLs that the edge learned and stored before it was restarted.
 func (e *Edge) loadNodes() {
 	var stored storedNodes
 	b, err := e.states.Get(nodesKey)
@@ -99,8 +99,9 @@ func (e *Edge) setLearned(urls []string) (learned []string, changed bool) {
 	return learned, !slices.Equal(all, before)
 }
 
-// learnedTarget returns nil for an invalid URL. The node's certificate may name its own host or a
-// configured one: nodes often share a certificate and advertise IP addresses.
+// learnedTarget returns the target for a node URL that the hub has announced, or nil if the URL is
+// invalid. The node's certificate may be issued for the URL's host or for the host of a configured
+// URL, because nodes often share one certificate and advertise IP addresses.
 func (e *Edge) learnedTarget(url string) *target {
 	t, err := newTarget(url, &e.conf.TLS)
 	if err != nil {

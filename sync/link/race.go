@@ -31,8 +31,8 @@ type racer struct {
 	answered time.Time // when the hub first answered this attempt; zero: not yet
 }
 
-// enter adds an attempt until its context ends. It refuses while a handshake with that
-// address is under way and younger than patience.
+// enter registers a connection attempt, which stays registered until its context ends. It refuses
+// the attempt if a handshake with that address is in progress and began less than patience ago.
 func (r *dialRace) enter(ctx context.Context, cancel context.CancelCauseFunc, addr netip.AddrPort, patience time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

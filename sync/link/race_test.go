@@ -64,7 +64,8 @@ func muteEdge(t *testing.T, ports ...int) (*Edge, muteCarrier) {
 	return e, mute
 }
 
-// An address that answers and then stalls does not hold up the name's other addresses.
+// If a host name has several addresses, one that answers and then stalls does not delay attempts to
+// the others.
 func TestStalledAddressDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, mute := muteEdge(t, 1)
@@ -84,7 +85,8 @@ func TestStalledAddressDelaysNoOther(t *testing.T) {
 	})
 }
 
-// An edge that lacks processor time does not wait for a dead URL before it tries the next.
+// An edge that is short of CPU time still tries the next URL, without waiting for its attempt to a
+// dead URL to end.
 func TestStarvedEdgeTriesEachURL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, mute := muteEdge(t, 1, 2)

@@ -46,7 +46,7 @@ func (h *Hub) refuse(peer, kind, what string, args ...any) {
 
 // refusedEdge is an edge that was refused after its device key was verified.
 type refusedEdge struct {
-	edge fleet.Edge // Seen is the time of its first attempt
+	edge fleet.Edge // edge.Seen is the time of the edge's first refused attempt
 	last time.Time
 }
 

@@ -9,7 +9,8 @@ import (
 	"petiole/sync/session"
 )
 
-// Review passes changed rights to the services of an open link, and only changed ones.
+// Review notifies the services of an open connection when the edge's rights have changed, and only
+// then.
 func TestReviewChangesRights(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var granted atomic.Bool

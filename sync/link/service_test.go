@@ -18,8 +18,8 @@ const (
 	typeEcho    frame.Type = 0x71
 )
 
-// echoService calls its peer when the session is ready, echoes the peer's call, and then sends a
-// request. It writes all that it receives to got.
+// echoService sends its peer a frame when the session is ready, echoes the peer's frame, and then
+// sends a request. It writes all that it receives to got.
 func echoService(s *session.Session, name string, got chan<- string) {
 	send := func(t frame.Type, content []byte) {
 		s.Send(func(b []byte) []byte { return frame.Append(b, t, content, false) })
@@ -89,7 +89,7 @@ func TestService(t *testing.T) {
 	}
 }
 
-// A service's frame is a breach of the protocol if the peer has not set the service's bit.
+// It is a protocol error to send a service's frame without having set that service's feature bit.
 func TestFrameWithoutItsFeature(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.prepareHub(t, func(o *HubOptions) {

@@ -26,7 +26,7 @@ type EdgeStatus struct {
 	Connects      uint64                  `json:"connects"` // connections so far
 	LastError     string                  `json:"last_error,omitempty"`
 	LastErrorTime time.Time               `json:"last_error_time,omitzero"`
-	Refused       bool                    `json:"refused,omitempty"` // the hub was reachable, but the link failed with LastError
+	Refused       bool                    `json:"refused,omitempty"` // the hub was reachable, but the connection failed for the reason in LastError
 	Exports       []transfer.ExportStatus `json:"exports"`
 	Live          []fleet.Live            `json:"live,omitempty"`
 }
@@ -82,8 +82,8 @@ func (h *Hub) Status() HubStatus {
 	return st
 }
 
-// findNamesakes marks edges with the same name that write to the same stream. A consumer cannot
-// tell their messages apart.
+// findNamesakes marks edges that have the same name and write to the same hub stream. This deserves
+// a warning, because a consumer cannot tell their messages apart.
 func (st *HubStatus) findNamesakes() {
 	type place struct{ name, account, to string }
 	first := map[place]*transfer.IntakeStatus{}

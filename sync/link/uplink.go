@@ -119,8 +119,8 @@ func (e *Edge) learnCertificates(pins []byte) {
 	}
 }
 
-// clustered reports whether the hub has other nodes. Before the welcome it returns the previous
-// session's value.
+// clustered reports whether the hub has other nodes. Until the hub's welcome frame has arrived, it
+// returns what the previous connection found.
 func (s *uplink) clustered() bool {
 	if s.IsReady() {
 		return s.Has(frame.FeatureNodes)

@@ -14,11 +14,15 @@ import (
 	"petiole/sync/frame"
 )
 
-// This file converts and checks the messages of JetStream.
+// This file converts and checks JetStream's requests and acknowledgements as they cross the link. D
+// stands for the JetStream domain of the other end.
 //
-// A request to $JS.D.API.X crosses as X, and arrives as $JS.API.X. A delivery's reply crosses like any
-// other, as TAG.$JS.ACK.REST. Clients parse that subject, so it arrives as $JS.ACK.D.TAG.REST, the long
-// form of an acknowledgement. The acknowledgement returns as an ordinary answer.
+// A request to $JS.D.API.X is sent as X, and is published at the other end as $JS.API.X.
+//
+// The reply subject $JS.ACK.REST of a consumer's delivery is sent with an authentication tag like
+// any reply subject, as TAG.$JS.ACK.REST. Clients parse that subject, so the other end rewrites it
+// to $JS.ACK.D.TAG.REST, the long form that they understand. A client's acknowledgement then
+// returns over the link like any reply.
 
 const (
 	apiPrefix  = "$JS.API."
@@ -28,7 +32,8 @@ const (
 	opPull      = "CONSUMER.MSG.NEXT."
 	opDirectGet = "DIRECT.GET."
 
-	// headerStalled repeats the reply subject of unanswered flow control in a heartbeat.
+	// headerStalled is the header in which a consumer's heartbeat repeats the reply subject of a
+	// flow control request that the client has not answered.
 	headerStalled = "Nats-Consumer-Stalled"
 )
 
@@ -37,8 +42,8 @@ const (
 	refusedManage    = "the edge does not serve its JetStream to the hub; set `link { manage: true }`"
 )
 
-// routeToDomain decides about a request or an acknowledgement for the peer's JetStream. It reports
-// false for any other message.
+// routeToDomain decides how to send an API request or an acknowledgement that is addressed to the
+// peer's JetStream. It returns false for any other message.
 func (l *Link) routeToDomain(m *broker.LeafMsg) (r Route, ok bool) {
 	p, to := l.domainPrefixes(), m.Target()
 	if p.ack != "" && hasPrefix(to, p.ack) {
@@ -60,14 +65,16 @@ func (l *Link) routeToDomain(m *broker.LeafMsg) (r Route, ok bool) {
 	return r, ok
 }
 
-// isShortAck reports whether the tokens after $JS.ACK are those of an acknowledgement without a domain.
+// isShortAck reports whether rest, the part of a subject after "$JS.ACK.", has the seven tokens of
+// an acknowledgement subject that names no domain.
 func isShortAck(rest []byte) bool { return bytes.Count(rest, []byte(".")) == 6 }
 
-// asksForMore reports whether an acknowledgement with that payload also pulls messages.
+// asksForMore reports whether an acknowledgement with that payload also requests further messages,
+// like a pull request.
 func asksForMore(payload []byte) bool { return hasPrefix(bytes.TrimSpace(payload), "+NXT") }
 
-// replyUrgency returns the urgency of the answers to a message. Only a request for many stored
-// messages has bulk answers.
+// replyUrgency returns the send priority for the replies to a message. Only replies to a request
+// for many stored messages, such as a pull request, get the low priority of bulk data.
 func replyUrgency(r *Route, f *frame.Message) carrier.Urgency {
 	switch {
 	case r.ack && asksForMore(f.Data), f.Channel == channelAPI && hasPrefix(f.Subject, opPull):
@@ -80,7 +87,8 @@ func replyUrgency(r *Route, f *frame.Message) carrier.Urgency {
 	return min(r.Urgency, carrier.UrgencyLive)
 }
 
-// encodeJetStream finishes the frame of an acknowledgement, a heartbeat or a request for a push consumer.
+// encodeJetStream rewrites the subjects inside a JetStream message that is about to be sent to the
+// peer. This concerns acknowledgements, heartbeats, and requests that create a push consumer.
 func (c *codec) encodeJetStream(r *Route, f *frame.Message) {
 	switch {
 	case r.ack:
@@ -89,7 +97,7 @@ func (c *codec) encodeJetStream(r *Route, f *frame.Message) {
 		f.Subject = c.subject
 	case f.Channel == channelAPI && createsConsumer(f.Subject):
 		f.Data = c.wrapDeliverSubject(f.Data)
-	case len(f.Data) == 0 && !f.Request && len(f.Shown) == 0: // neither a client's message nor a stored one
+	case len(f.Data) == 0 && !f.Request && len(f.Shown) == 0: // the message may be a consumer's heartbeat: it is empty, and is neither from a client nor from a stream
 		if flow, _ := wire.HeaderValue(f.Header, headerStalled); hasPrefix(broker.InnerReply(flow), flowPrefix) {
 			tag := c.tags.Append(nil, replyUrgency(r, f), flow)
 			f.Header = wire.ReplaceHeader(nil, f.Header, headerStalled, string(tag)+"."+string(flow))
@@ -97,7 +105,8 @@ func (c *codec) encodeJetStream(r *Route, f *frame.Message) {
 	}
 }
 
-// decodeReply returns the reply subject at this end for the peer's "TAG.X".
+// decodeReply returns the local reply subject for a message from the peer. x is the original reply
+// subject at the peer, and tag authenticates it.
 func (c *codec) decodeReply(tag, x []byte) []byte {
 	if prefix := c.l.domainPrefixes().ack; prefix != "" && hasPrefix(x, ackPrefix) && isShortAck(x[len(ackPrefix):]) {
 		c.reply, x = append(c.reply[:0], prefix...), x[len(ackPrefix):]
@@ -108,8 +117,9 @@ func (c *codec) decodeReply(tag, x []byte) []byte {
 	return c.reply
 }
 
-// confineStalled returns the header of a message without data. Clients publish to the subject in
-// Nats-Consumer-Stalled, so the function makes that subject lead back to the peer.
+// confineStalled returns hdr with the link's reply prefix added to the subject in
+// Nats-Consumer-Stalled. Clients publish to that subject automatically. The prefix sends their
+// message back to the peer, so the peer cannot make them publish to a subject of its choice.
 func (l *Link) confineStalled(hdr []byte) []byte {
 	isStalled := func(key []byte) bool { return bytes.EqualFold(bytes.TrimSpace(key), []byte(headerStalled)) }
 	for key, value := range wire.Headers(hdr) {
@@ -120,7 +130,8 @@ func (l *Link) confineStalled(hdr []byte) []byte {
 	return hdr
 }
 
-// decodeAPI fills m from a request to this end's JetStream, and returns the reason to refuse it.
+// decodeAPI fills m from the peer's request to this end's JetStream API. It returns the reason to
+// refuse the request, or "".
 func (c *codec) decodeAPI(f *frame.Message, m *broker.LeafMsg) (refused string) {
 	if c.subject = c.subject[:0]; !hasPrefix(f.Subject, "$KV.") && !hasPrefix(f.Subject, "$OBJ.") {
 		c.subject = append(c.subject, apiPrefix...)
@@ -136,7 +147,8 @@ func (c *codec) decodeAPI(f *frame.Message, m *broker.LeafMsg) (refused string) 
 	return refused
 }
 
-// refusesUse returns why the peer may not use a subject of this end's JetStream, or "".
+// refusesUse returns why the peer may not publish to subj, a subject of this end's JetStream. It
+// returns "" if the peer may.
 func (l *Link) refusesUse(subj string) string {
 	switch {
 	case l.id == nil && !l.Settings().Manage:
@@ -147,8 +159,9 @@ func (l *Link) refusesUse(subj string) string {
 	return ""
 }
 
-// refusesEffects returns why the peer may not do what a permitted message does besides, or "". An
-// acknowledgement can pull messages, and a header can purge a stream.
+// refusesEffects checks the side effects of a message whose subject the peer may publish to: an
+// acknowledgement can also pull messages, and a rollup header can purge a stream. It returns the
+// reason to refuse the message, or "".
 func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 	if m.Answer && asksForMore(m.Data) && hasPrefix(m.Subject, ackPrefix) && isShortAck(m.Subject[len(ackPrefix):]) {
 		return l.refusesUse(fmt.Sprintf("%s%s%s.%s", apiPrefix, opPull, subject.Token(m.Subject, 2), subject.Token(m.Subject, 3)))
@@ -163,7 +176,7 @@ func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 	if !purges {
 		return ""
 	}
-	stream := "*" // the link does not know which stream takes the subject, so it takes the right to purge any
+	stream := "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
 	if hasPrefix(m.Subject, "$KV.") {
 		stream = "KV_" + string(subject.Token(m.Subject, 1))
 	}

@@ -7,18 +7,20 @@ import (
 	"petiole/sync/carrier"
 )
 
-// The bulk lane carries the deliveries of consumers and their status messages. They do not expire.
-// Instead the consumers pause while the queue is long.
+// The bulk lane is the low-priority lane that carries consumers' deliveries and status messages.
+// Unlike other live messages, these are not dropped when they have waited too long. Instead the
+// consumers pause while the lane's queue is long.
 
-// Limits of the bulk queues, in bytes.
+// Limits, in bytes, of the queues in which consumers' deliveries wait to be sent.
 const (
-	maxBulkQueued = 8 << 20   // of one link; a larger message may wait alone
-	maxBulkTotal  = 256 << 20 // of all links of a hub's node
+	maxBulkQueued = 8 << 20   // for the queue of one link; a larger message is accepted if the queue is empty
+	maxBulkTotal  = 256 << 20 // for the queues of all links of one hub node together
 	minPauseAt    = 32 << 10
 	maxPauseAt    = 2 << 20
 )
 
-// bulkWait is the longest time that a delivery should wait for the line.
+// bulkWait is the longest time that a consumer's delivery should wait in the queue before it is
+// sent.
 const bulkWait = 2 * time.Second
 
 const (
@@ -26,8 +28,9 @@ const (
 	dropBulkTotal = "more than 256 MiB of deliveries were waiting for all edges, and most of them for this one"
 )
 
-// nextPauseAt returns the size of the queue at which consumers pause. It follows the speed of the
-// line. queued is the size when the writer took a message, which had waited for so long.
+// nextPauseAt adapts the queue size at which consumers pause to the speed of the network, and
+// returns the new value. waited is how long the oldest message has been in the queue, and queued is
+// the queue's current size in bytes.
 func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 	switch {
 	case waited > bulkWait:
@@ -38,7 +41,9 @@ func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 	return pauseAt
 }
 
-// congested is the link's [broker.LeafOptions.Congested].
+// congested implements [broker.LeafOptions.Congested]. If a consumer that delivers to the subject
+// to must pause, it returns a channel that is closed when the consumer may continue. Otherwise it
+// returns nil.
 func (l *Link) congested(to []byte) <-chan struct{} {
 	if len(to) <= len(l.replyPrefix) || !hasPrefix(to, l.replyPrefix) || answerUrgency(to[len(l.replyPrefix):]) != carrier.UrgencyBulk {
 		return nil
@@ -55,7 +60,8 @@ func (l *Link) congested(to []byte) <-chan struct{} {
 	return ln.short
 }
 
-// pace adapts a bulk lane before its writer takes messages. The caller holds the link's mu.
+// pace updates the queue size at which consumers pause. The lane's writer calls it before it takes
+// messages from the queue. The caller holds the link's mu.
 func (ln *lane) pace(now time.Time) {
 	if ln.bulk && len(ln.items) > 0 {
 		ln.pauseAt = nextPauseAt(ln.pauseAt, ln.bytes, now.Sub(ln.items[0].since))
@@ -70,7 +76,8 @@ func (ln *lane) resume() {
 	}
 }
 
-// discardDeliveries removes the waiting deliveries for a subject that has lost its subscriber.
+// discardDeliveries removes the queued deliveries for a deliver subject whose subscriber at the
+// peer is gone.
 func (l *Link) discardDeliveries(to string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,7 +95,8 @@ func (l *Link) discardDeliveries(to string) {
 	ln.resume()
 }
 
-// shed drops the longest bulk queues while all together exceed their limit.
+// shed discards the longest queues of consumers' deliveries, until the queues of all links together
+// are within the node's limit.
 func (h *Hub) shed() {
 	if h.bulk.Load() <= h.maxBulk || !h.shedding.TryLock() {
 		return

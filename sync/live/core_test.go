@@ -38,7 +38,8 @@ func TestIntersect(t *testing.T) {
 	}
 }
 
-// Whenever the changes are sent, the peer gets exactly the subjects that have a subscriber.
+// Whenever subscription changes are sent, the peer ends up knowing exactly the subjects that have a
+// subscriber.
 func TestAnnouncer(t *testing.T) {
 	random, patterns := rand.New(rand.NewPCG(1, 2)), allSubjects("p", "a", "*", ">")
 	a := &announcer{prefix: "p.", pattern: "*.>"}

@@ -17,7 +17,7 @@ import (
 
 var seeds = flag.Uint64("seeds", 1, "how many schedules of cuts TestCuts tries")
 
-// traffic records the requests of one direction.
+// traffic records what became of the requests sent in one direction over the link.
 type traffic struct {
 	mu       sync.Mutex
 	requests []request
@@ -36,7 +36,8 @@ func (f *traffic) update(number string, change func(*request)) {
 	change(&f.requests[i])
 }
 
-// run sends the requests, and serves them at the other end. Every second one goes to a queue group.
+// run sends the requests from one client and answers them with the other. Every second request goes
+// to a queue group.
 func (f *traffic) run(from, to client, sendAs, serveAs string, pause time.Duration) {
 	for _, queue := range []string{"", "group"} {
 		_, err := to.QueueSubscribe(serveAs+queue, queue, func(m *nats.Msg) {
@@ -64,7 +65,8 @@ func (f *traffic) run(from, to client, sendAs, serveAs string, pause time.Durati
 	}
 }
 
-// No request is served twice, and none vanishes, through cuts of the line and changes of node.
+// While the network fails repeatedly and the edge moves between hub nodes, no request is served
+// twice and none is lost without being accounted for.
 func TestCuts(t *testing.T) {
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -79,7 +81,7 @@ func runCuts(t *testing.T, r *rig, random *rand.Rand) {
 		requests, cuts = 200, 10
 	}
 	const (
-		period = 30 * time.Second // between the starts of two cuts
+		period = 30 * time.Second // time from the start of one network outage to the start of the next
 		pause  = period / 20
 		// detection is the longest time from a network cut until the link notices that its peer
 		// does not answer. Later requests get "no responders".
@@ -93,7 +95,7 @@ func runCuts(t *testing.T, r *rig, random *rand.Rand) {
 	wg.Go(func() { up.run(shop, hub, "alarm.x", "s1.alarm.x", pause) })
 	wg.Go(func() { down.run(hub, shop, "s1.cmd.x", "cmd.x", pause) })
 
-	var fatal []time.Time // the starts of the cuts that ended a connection
+	var fatal []time.Time // start times of the outages that ended a connection
 	moves, start := 0, time.Now()
 	for i := range cuts {
 		time.Sleep(time.Until(start.Add(time.Duration(i)*period + time.Second + time.Duration(random.Int64N(int64(2*time.Second))))))
@@ -103,7 +105,7 @@ func runCuts(t *testing.T, r *rig, random *rand.Rand) {
 		}
 		r.net.SetBlackhole(true)
 		node := r.nodes[slices.IndexFunc(r.nodes, func(n *hubNode) bool { return before.URL == "quic://"+n.addr })]
-		if i%3 == 0 { // the node stops taking edges, and the edge does not hear of it
+		if i%3 == 0 { // stop the node's listener during the outage, so that the edge is not told
 			r.must(node.link.Close())
 		}
 		time.Sleep(time.Second + time.Duration(random.Int64N(int64(19*time.Second))))

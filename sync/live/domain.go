@@ -14,8 +14,9 @@ import (
 	"petiole/sync/internal/display"
 )
 
-// This file names the JetStream of the other end. Each end adds the names to the subjects that
-// arrive, and strips them from those that leave, so a peer cannot speak under another name.
+// This file decides under which domain name each end of the link knows the other end's JetStream.
+// Each end itself adds that name to the subjects that arrive, and strips it from those that leave.
+// So a peer cannot pose as another domain.
 
 // hubDomain is the name under which an edge knows its hub, besides the hub's configured domain.
 const hubDomain = "hub"
@@ -25,30 +26,33 @@ const domainTopic = "domain"
 // maxDomain bounds the length of a domain's name, in bytes.
 const maxDomain = 255
 
-// domainNotice is an edge's wish or the hub's verdict. Each replaces the one before.
+// domainNotice is a message about JetStream domains. The edge says which access it wants, and the
+// hub replies with the domain name that it has given the edge. Each notice replaces the sender's
+// previous one.
 type domainNotice struct {
 	Domain string `json:"domain,omitempty"` // the sender's configured domain
 
-	Manage bool `json:"manage,omitempty"`  // from the edge
-	HubAPI bool `json:"hub_api,omitempty"` // from the edge
+	Manage bool `json:"manage,omitempty"`  // from the edge: the hub's clients may use the edge's JetStream API
+	HubAPI bool `json:"hub_api,omitempty"` // from the edge: the edge's clients want to use the hub's JetStream API
 
-	Name    string `json:"name,omitempty"`    // from the hub: the edge's name there
-	Refused string `json:"refused,omitempty"` // from the hub: why the edge has no name
+	Name    string `json:"name,omitempty"`    // from the hub: the domain name under which the hub's clients reach the edge
+	Refused string `json:"refused,omitempty"` // from the hub: why the edge gets no domain name
 }
 
-// domains is a link's state for JetStream. The link's work guards it.
+// domains holds a link's state concerning JetStream domains. The mutex Link.work guards it.
 type domains struct {
 	own         string // this end's configured domain
 	sent, heard domainNotice
-	term        uint64 // at a hub, the time of the connection: the newest one wins
+	term        uint64 // at a hub, when the edge connected; if two nodes subscribe for the same edge, the newer connection gets the messages
 	subs        map[string]*broker.LeafSubscription
-	claim       *nameClaim // nil unless an edge that was not invited wants a name
+	claim       *nameClaim // reserves the edge's domain name; nil unless the edge was not invited and wants a name
 }
 
-// domainPrefixes holds the prefixes that lead to the peer's JetStream. It is immutable.
+// domainPrefixes holds the prefixes of the subjects that are forwarded to the peer's JetStream. D
+// in the comments below is the peer's domain name. The value is immutable.
 type domainPrefixes struct {
 	api []string // "$JS.D.API.", or a longer prefix if only a part of the API may be used
-	ack string   // "$JS.ACK.D."; empty if the peer has no name
+	ack string   // "$JS.ACK.D."; empty if the peer has no domain name
 }
 
 var noPrefixes domainPrefixes
@@ -78,13 +82,14 @@ func (l *Link) onDomainNotice(data []byte) {
 	l.refresh()
 }
 
-// applyDomains brings the broker and the peer in line with the settings and rights. The caller
-// holds work, and the link has its leaf.
+// applyDomains updates the broker's subscriptions for the peer's JetStream to match the settings
+// and rights, and notifies the peer of changes. The caller holds l.work, and the link must be
+// registered with the broker.
 func (l *Link) applyDomains() {
 	d := &l.domains
 	var n domainNotice
-	var names []string // of the peer
-	var open []string  // see domainPrefixes.api
+	var names []string // the domain names of the peer
+	var open []string  // the prefixes of the peer's API that this end's clients may use
 	if l.id == nil {
 		s := l.Settings()
 		if s.Manage || s.HubAPI {
@@ -126,8 +131,9 @@ func apiPrefixes(names []string) (prefixes []string) {
 // imported reports whether the account imports a service below the API prefix of that domain.
 func (l *Link) imported(name string) bool { return l.account.Asks("$JS." + name + ".API.>") }
 
-// subscribeDomains subscribes to the acknowledgements for the peer, and to the open parts of its API.
-// A link that is away keeps only the former, so that requests get "no responders".
+// subscribeDomains subscribes in the local broker to the acknowledgements for the peer's consumers,
+// and to the API prefixes in open. While the peer does not answer, it drops the API subscriptions,
+// so that requests get "no responders".
 func (l *Link) subscribeDomains(names, open []string) {
 	d := &l.domains
 	if len(names) == 0 && len(d.subs) == 0 {
@@ -136,7 +142,8 @@ func (l *Link) subscribeDomains(names, open []string) {
 	p := domainPrefixes{api: open}
 	var wanted []string
 	if len(names) > 0 {
-		// The number of tokens excludes the short acknowledgements of a local stream with that name.
+		// Match an exact number of tokens, so that the subscription does not catch the
+		// acknowledgements of a local stream that has the same name as the domain.
 		p.ack = ackPrefix + names[0] + "."
 		wanted = append(wanted, p.ack+"*.*.*.*.*.*.*.*")
 	}
@@ -151,7 +158,7 @@ func (l *Link) subscribeDomains(names, open []string) {
 		sub := d.subs[subj]
 		switch { // the subjects are valid, so subscribing fails only if the link has ended
 		case sub != nil:
-		case l.account.Clustered(): // the edge's previous node may not have noticed yet that the edge is gone
+		case l.account.Clustered(): // the newest connection must win, because the edge's previous node may not have noticed yet that the edge has left
 			sub, _ = l.Leaf().SubscribeLeader(subj, "$JS."+names[0], d.term)
 		default:
 			sub, _ = l.Leaf().Subscribe(subj, "")
@@ -168,8 +175,8 @@ func (l *Link) subscribeDomains(names, open []string) {
 	d.subs = subs
 }
 
-// nameEdge returns the domain of the edge at the hub, or the reason why it has none. Both are empty
-// if the edge does not serve its JetStream.
+// nameEdge returns the edge's JetStream domain name at the hub, or the reason why it gets none.
+// Both are empty if the edge does not let the hub's clients use its JetStream.
 func (l *Link) nameEdge() (name, refused string) {
 	d, id := &l.domains, l.id
 	name, remedy := plan.Token(id.Name), "invite the edge under another name"
@@ -194,24 +201,25 @@ func (l *Link) nameEdge() (name, refused string) {
 		refused = "belongs to an invited edge"
 	case l.claimName(name):
 		return name, ""
-	default: // the claim stays, so that the edge gets the name when it is free
+	default: // another edge has the name; keep watching it, so that this edge gets the name when it becomes free
 		return "", fmt.Sprintf("the domain %q belongs to another linked edge; %s", name, remedy)
 	}
 	l.releaseName()
 	return "", fmt.Sprintf("the domain %.64q %s; %s", name, refused, remedy)
 }
 
-// nameClaim keeps two edges that chose their own names from having the same domain D. The holder
-// subscribes to $JS.D.EDGE.ID, which all nodes see. Nothing is published there.
+// nameClaim reserves a domain name D for an edge that chose the name itself, so that no two edges
+// have the same one. The link of the edge that has the name subscribes to $JS.D.EDGE.ID. Nothing is
+// published there: the subscription is only a marker that all nodes see.
 type nameClaim struct {
 	name    string
 	unwatch func()
-	marker  *broker.LeafSubscription // nil while another edge holds the name
-	rivals  map[string]struct{}      // the markers of other edges; guarded by the link's mu
+	marker  *broker.LeafSubscription // the subscription that reserves the name; nil while another edge has the name
+	rivals  map[string]struct{}      // the subjects of other edges' reservations of this name; guarded by the link's mu
 }
 
-// claimName reports whether the edge holds the name. It takes a name that is free. If two nodes do so
-// at the same moment, the edge with the lower ID keeps it.
+// claimName reserves the domain name for the edge if it is free, and reports whether the edge has
+// it. If two nodes reserve a name at the same moment, the edge with the lower ID keeps it.
 func (l *Link) claimName(name string) bool {
 	prefix := "$JS." + name + ".EDGE."
 	own, c := prefix+replyID(l.id.EdgeID), l.domains.claim
@@ -263,7 +271,7 @@ func (l *Link) releaseName() {
 	}
 }
 
-// verdict returns the hub's latest word on the edge's name. The caller holds work.
+// verdict returns the hub's latest notice about the edge's domain name. The caller holds l.work.
 func (l *Link) verdict() *domainNotice {
 	if l.id == nil {
 		return &l.domains.heard

@@ -32,7 +32,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// single starts a hub of one node. It and all later edges have JetStream.
+// single starts a hub of one node. The hub, and all edges started afterwards, have JetStream.
 func (r *rig) single() *hubNode {
 	r.jetStream = true
 	return r.hubOf(r.newBroker(broker.Options{ServerName: "hub"}))
@@ -44,7 +44,8 @@ func (r *rig) cluster() {
 	r.jetStream = true
 }
 
-// opened starts an edge with manage and hub_api.
+// opened starts an edge that exposes its JetStream to the hub (manage) and may use the hub's
+// (hub_api).
 func (r *rig) opened(name string, entries ...plan.Live) *edgeNode {
 	e := r.edge(name)
 	e.live.Set(&plan.Settings{Manage: true, HubAPI: true, Live: entries})
@@ -52,7 +53,8 @@ func (r *rig) opened(name string, entries ...plan.Live) *edgeNode {
 	return e
 }
 
-// js returns the JetStream of a domain, or with "" the client's own.
+// js returns a JetStream client for the domain. With "" it uses the JetStream of the client's own
+// server.
 func (c client) js(domain string) jetstream.JetStream {
 	if domain == "" {
 		return must(jetstream.New(c.Conn))
@@ -73,7 +75,8 @@ func (c client) fill(name string, retention jetstream.RetentionPolicy, n, size i
 
 func count(s jetstream.Stream) uint64 { return must(s.Info(ctx)).State.Msgs }
 
-// useDomain uses all kinds of consumers and a bucket from the other end of the link. Names end in suffix.
+// useDomain uses all kinds of consumers and a bucket across the link, through a JetStream domain.
+// The names that it creates end in suffix.
 func useDomain(t *testing.T, near, far client, domain, suffix string) {
 	js, work, log := far.js(domain), "W"+suffix, "L"+suffix
 	queue := near.fill(work, jetstream.WorkQueuePolicy, 3, 1)
@@ -98,7 +101,7 @@ func useDomain(t *testing.T, near, far client, domain, suffix string) {
 	must(kv.Create(ctx, "a", []byte("1")))
 	w := must(kv.WatchAll(ctx))
 	equal(t, "watched", (<-w.Updates()).Key(), "a")
-	<-w.Updates() // the end of the initial values
+	<-w.Updates() // skip the marker that ends the watcher's initial values
 	must(kv.Update(ctx, "a", []byte("2"), 1))
 	equal(t, "watched", string((<-w.Updates()).Value()), "2")
 	equal(t, "value", string(must(kv.Get(ctx, "a")).Value()), "2")
@@ -116,7 +119,7 @@ func TestDomains(t *testing.T) {
 		for i, n := range r.nodes {
 			hub := r.client(n.broker)
 			useDomain(t, shop, hub, "store_42", fmt.Sprint(i))
-			useDomain(t, hub, shop, []string{"hub", "hq"}[i%2], fmt.Sprint(i)) // the same names exist at both ends
+			useDomain(t, hub, shop, []string{"hub", "hq"}[i%2], fmt.Sprint(i)) // the suffix repeats, so edge and hub have streams with the same names
 		}
 		equal(t, "dropped at the edge", e.live.Status().DropReason, "")
 
@@ -127,7 +130,8 @@ func TestDomains(t *testing.T) {
 	})
 }
 
-// A push consumer needs flow control for this much data, and goes on after the edge has changed nodes.
+// A push consumer keeps delivering after the edge has moved to another hub node. The test sends
+// enough data to need flow control.
 func TestPushConsumersOutliveConnections(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit("$JS.API.>", ""))
@@ -183,7 +187,8 @@ func TestCopiesAcrossDomains(t *testing.T) {
 	})
 }
 
-// A write to an imported bucket needs no hub_api, but the right and a link.
+// A write to an imported bucket works without the setting hub_api, but needs the right to publish
+// at the hub and a connection.
 func TestWritesToImportedBuckets(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit("$KV.B.{name}.> $KV.OTHER.> $JS.API.>", ""))
@@ -247,7 +252,8 @@ func TestDomainNames(t *testing.T) {
 	})
 }
 
-// An edge that reads nothing makes its consumers pause. All edges together have a limit too.
+// Consumers pause while the edge that they deliver to reads nothing. The deliveries queued for all
+// edges together are bounded too.
 func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit("$JS.API.>", ""))

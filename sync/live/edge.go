@@ -31,14 +31,14 @@ type EdgeOptions struct {
 type Edge struct {
 	o     EdgeOptions
 	seed  []byte
-	id    string // see replyID
+	id    string // identifies this edge in reply subjects at the hub; see replyID
 	total tally
-	other tally // see Status.Other
+	other tally // counts the messages that belong to no configured live subject, such as replies
 
 	mu       sync.Mutex // never call a Link's methods while holding mu
 	settings *plan.Settings
 	tallies  map[plan.Live]*tally
-	writes   []*broker.Subscription // see handleWrites
+	writes   []*broker.Subscription // handlers that refuse writes to imported buckets while the hub cannot be reached
 	link     *Link                  // nil without a connection that the hub has welcomed
 }
 
@@ -111,7 +111,8 @@ func (e *Edge) Attach(s *session.Session) {
 	s.Register(service)
 }
 
-// wanted reports whether an edge with these settings has to start the link.
+// wanted reports whether these settings need any live traffic, so that the edge must set it up with
+// the hub.
 func wanted(s *plan.Settings) bool {
 	return len(s.Live) > 0 || s.Manage || s.HubAPI || len(bucketWrites(s)) > 0
 }

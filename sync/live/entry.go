@@ -8,12 +8,13 @@ import (
 	"petiole/sync/frame"
 )
 
-// Channels say what a message or an interest on the link is. The numbers in between are reserved.
+// Each message and each subscription change on the link has a channel number that says what kind it
+// is. The numbers not listed below FirstEntry are reserved.
 const (
 	ChannelAnswer    = 0  // an answer to a request
 	channelAPI       = 1  // a request to the receiver's JetStream
-	channelConsumers = 2  // interest: the sender's push consumers that deliver to the receiver
-	channelListeners = 3  // interest: the sender's subscriptions to the receiver's push consumers
+	channelConsumers = 2  // only for subscription changes: announces the sender's push consumers that deliver to the receiver's clients
+	channelListeners = 3  // only for subscription changes: announces the sender's subscriptions to the deliver subjects of the receiver's push consumers
 	FirstEntry       = 16 // the channel of the first configured live subject
 )
 
@@ -27,15 +28,15 @@ type entry struct {
 	plan.Live
 	channel  uint64
 	outbound bool   // this end sends the entry's messages
-	prefix   string // precedes the wire's subjects at this end; empty, or ends with a dot
+	prefix   string // prefix that this end adds to received subjects and strips from sent ones; empty, or ends with a dot
 	tally    *tally
 
 	// The mutex Link.work guards these fields.
 	accepted      bool
 	refused       string // why the hub has refused the entry; empty if it has not
-	broken        string // how the peer has exceeded a limit; this lasts for the connection
+	broken        string // why the entry was switched off, such as a limit that the peer has exceeded; it stays off until the connection ends
 	unwatch       func()
-	peer          map[broker.Interest]*broker.LeafSubscription // the local subscription for each of the peer's; values are nil while the peer does not answer or lacks the right
+	peer          map[broker.Interest]*broker.LeafSubscription // maps each of the peer's subscriptions to its counterpart in the local broker, which is nil while the peer does not answer or may not subscribe
 	peerOverflows bool
 }
 
@@ -60,7 +61,8 @@ func (e *entry) urgency() carrier.Urgency {
 	return carrier.UrgencyLive
 }
 
-// table holds the active entries. It is immutable, so that messages are checked without a lock.
+// table holds the live subjects that currently carry messages. It is immutable, so that messages
+// are checked without a lock.
 type table struct {
 	outbound []*entry
 	inbound  map[uint64]*entry
@@ -75,8 +77,9 @@ func (l *Link) table() *table {
 	return &noEntries
 }
 
-// applyEntries updates the broker's subscriptions and watches to match the link's active entries.
-// The caller holds l.work.
+// applyEntries updates the link's registrations in the broker to match the active live subjects. It
+// subscribes for the peer where this end sends, and watches local subscriptions where this end
+// receives. The caller holds l.work.
 func (l *Link) applyEntries() {
 	t := &table{inbound: map[uint64]*entry{}}
 	for _, e := range l.entries {
@@ -114,7 +117,7 @@ func (l *Link) stop(e *entry) {
 	}
 }
 
-// remove ends the entry for good.
+// remove stops a configured live subject and deletes it from the link.
 func (l *Link) remove(e *entry) {
 	l.stop(e)
 	delete(l.entries, e.channel)
@@ -206,8 +209,8 @@ func (l *Link) onInterest(content []byte) error {
 	return nil
 }
 
-// changePeer applies one change of the peer's subscriptions. It returns the reason to end the
-// entry, if there is one.
+// changePeer applies one change of the peer's subscriptions under the live subject e. If the change
+// is invalid or exceeds a limit, it returns the reason to switch e off.
 func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 	item := broker.Interest{Subject: c.Subject, Queue: c.Queue}
 	_, known := e.peer[item]
@@ -238,7 +241,7 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
 	switch wanted := !l.Away() && (l.id == nil || l.id.Rights().MaySubscribe(subj, item.Queue)); {
 	case wanted && sub == nil:
-		sub, _ = l.Leaf().Subscribe(subj, item.Queue) // a group with a reserved name gets nothing
+		sub, _ = l.Leaf().Subscribe(subj, item.Queue) // ignore the error: a queue group with a reserved name simply gets no messages
 	case !wanted && sub != nil:
 		sub.Close()
 		sub = nil

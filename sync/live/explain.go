@@ -11,23 +11,25 @@ import (
 	"petiole/sync/frame"
 )
 
-// This file runs the link's checks on an imaginary message, for `why`. Nothing is sent or counted.
+// This file runs the link's checks on a hypothetical message, for the `why` command. Nothing is
+// sent or counted.
 
 // Crossing describes what a link does with a message.
 type Crossing struct {
-	Entry   string // the entry that covers the subject, such as "up alarm.>"; empty if there is none
-	Subject string // the message's subject at the other end, if an entry covers it
+	Entry   string // the configured live subject that matches the message, such as "up alarm.>"; empty if there is none
+	Subject string // the message's subject at the other end; set only if Entry is
 	Stopped string // why the message does not cross; empty if it does
 }
 
-// Crossings that involve no entry.
+// Results for messages that match no configured live subject.
 var (
-	Uncovered = Crossing{Stopped: refusedNoEntry} // the subject has nothing to do with the link
+	Uncovered = Crossing{Stopped: refusedNoEntry} // the link is not configured to carry the subject
 	TooOld    = Crossing{Stopped: edgeTooOld}
 )
 
-// Outgoing describes what happens to a message that is published at this end. offered says that
-// the broker's dry run has chosen this link, which shows that the other end subscribes.
+// Outgoing describes what the link would do with a message that is published at this end. offered
+// says that the broker would route the message to this link, which shows that a client at the other
+// end subscribes.
 func (l *Link) Outgoing(subj string, offered bool) Crossing {
 	l.work.Lock()
 	defer l.work.Unlock()
@@ -40,7 +42,8 @@ func (l *Link) Outgoing(subj string, offered bool) Crossing {
 	return c
 }
 
-// whyNotOffered explains why the broker passes over a link that would accept the message. e may be nil.
+// whyNotOffered explains why the broker would not route a message on subj to the link, although the
+// link would accept it. e may be nil.
 func (e *entry) whyNotOffered(subj string) string {
 	switch {
 	case e == nil:
@@ -56,8 +59,9 @@ func (e *entry) whyNotOffered(subj string) string {
 	return "no client at the other end subscribes to it"
 }
 
-// Incoming describes what happens to a message from the other end that would have the subject subj
-// here. Unless the link stops it, x says where it goes.
+// Incoming describes what would happen to a message that arrives from the other end, and whose
+// subject at this end is subj. If the link accepts the message, x says where the broker would
+// deliver it.
 func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 	l.work.Lock()
 	c, e := l.covering(subj, false)
@@ -74,8 +78,8 @@ func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 	return c, x
 }
 
-// covering finds the entry for a subject of this end, even if the entry is off. It prefers one that
-// is on. The caller holds work.
+// covering finds the configured live subject that matches subj, a subject as this end sees it. It
+// prefers an active one, but also finds one that is switched off. The caller holds l.work.
 func (l *Link) covering(subj string, outbound bool) (c Crossing, found *entry) {
 	for _, channel := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[channel]

@@ -24,7 +24,8 @@ func (h *Hub) Fleet(id *auth.Identity) (list []fleet.Live) {
 	if l.s.Has(frame.FeatureLive) {
 		return l.status().fleet()
 	}
-	// The edge has named no entries, so its rights show what its plan wants.
+	// The edge is too old to announce live subjects. List those that its rights allow instead,
+	// because the rights were derived from the live subjects that the hub has planned for it.
 	for _, s := range id.Rights().Publish.Live {
 		list = append(list, fleet.Live{Direction: "up", Subject: s, Refused: edgeTooOld})
 	}
@@ -34,7 +35,8 @@ func (h *Hub) Fleet(id *auth.Identity) (list []fleet.Live) {
 	return list
 }
 
-// fleet returns an item for each entry, and one for the other messages if there were any.
+// fleet returns an item for each configured live subject. It adds one item for all other messages,
+// such as replies, if there were any.
 func (st Status) fleet() (list []fleet.Live) {
 	for _, e := range st.Entries {
 		l := e.Counters.fleet()

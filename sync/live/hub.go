@@ -18,7 +18,7 @@ import (
 	"petiole/sync/session"
 )
 
-// keyRetry is the pause after [HubOptions.Key] has failed.
+// keyRetry is the delay before [HubOptions.Key] is called again after it has failed.
 const keyRetry = 2 * time.Second
 
 // HubOptions holds the dependencies of a [Hub].
@@ -28,8 +28,9 @@ type HubOptions struct {
 	// nodes. It may block. Each link calls it as it starts. While it fails, that link's live
 	// subjects wait, and their status shows the error.
 	Key func() ([]byte, error)
-	// Invited reports whether an invited edge of the account has the token as its {name}. Other edges
-	// cannot take such a name as their domain. It may be nil.
+	// Invited reports whether the account has an invited edge whose name, converted by
+	// [plan.Token], equals token. Other edges cannot take such a name as their JetStream domain.
+	// Invited may be nil.
 	Invited func(account, token string) bool
 	Log     *slog.Logger
 
@@ -41,9 +42,9 @@ type Hub struct {
 	o     HubOptions
 	total tally
 
-	bulk     atomic.Int64 // bytes in the bulk queues of all links
+	bulk     atomic.Int64 // total bytes of consumers' deliveries that are queued for all links
 	maxBulk  int64
-	shedding sync.Mutex // held by shed
+	shedding sync.Mutex // lets only one goroutine at a time run shed
 
 	mu    sync.Mutex
 	links map[*auth.Identity]*Link
@@ -97,7 +98,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 		return frame.Errorf(frame.CodeProtocol, "live entry %d comes after %d", n.Channel, l.last)
 	default:
 		l.last = n.Channel
-		if err := l.checkNew(n); err != nil { // the entry is not kept, because it may be large
+		if err := l.checkNew(n); err != nil { // refuse the live subject without storing it, because an invalid one may be large
 			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
 			return nil
 		}
@@ -107,7 +108,8 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 	return nil
 }
 
-// checkNew checks an offered entry, apart from the rights that it needs.
+// checkNew validates a live subject that the edge has announced. It does not check the edge's
+// rights.
 func (l *Link) checkNew(n *notice) error {
 	if len(l.entries) >= maxEntries {
 		return fmt.Errorf("an edge may have at most %d live entries; use fewer, with wildcards", maxEntries)
@@ -214,8 +216,8 @@ type LinkStatus struct {
 	Status
 }
 
-// Links describes the connected edges that use live subjects, or are too old for those of their
-// plan. They are sorted by account and name.
+// Links describes the connected edges that use live subjects, and those that should use some but
+// whose version is too old. They are sorted by account and name.
 func (h *Hub) Links() (list []LinkStatus) {
 	for _, l := range h.all() {
 		st := l.status()

@@ -14,42 +14,44 @@ import (
 const (
 	maxSubjects = 256 // subjects without a queue group under one entry; beyond that the entry's whole pattern is announced instead
 	maxGroups   = 256 // queue groups under one entry; beyond that the entry is refused
-	maxInterest = 512 // bytes of one subject and its queue group
+	maxInterest = 512 // limit in bytes on the length of one subscription's subject and queue group together
 
 	// An end announces new subscriptions before it withdraws old ones, so the peer must briefly
 	// hold twice the limit for one entry.
 	maxPeerInterest = 2 * (maxSubjects + maxGroups)
-	maxLinkInterest = 16 << 10 // the peer's subjects and groups under all entries
+	maxLinkInterest = 16 << 10 // limit on the subscriptions that the peer may announce under all live subjects together
 )
 
 // announcer decides which of this end's subscriptions under one configured live subject to announce
 // to the peer. It does no I/O.
 type announcer struct {
 	channel   uint64
-	prefix    string // precedes the pattern in this end's subjects
+	prefix    string // this end's prefix before the live subject's pattern; it is stripped from announced subjects
 	pattern   string
 	broadcast bool
 
 	plain, groups interestSet
 
 	sent     map[broker.Interest]struct{} // the subscriptions announced to the peer so far; nil before the first announcement
-	overflow bool                         // the peer knows that there are too many groups
+	overflow bool                         // the peer has been told that there are too many queue groups to announce
 	dirty    bool
 }
 
-// interestSet counts subscriptions by their announced form. Once it is over its limit it keeps only
-// their number, because a hub may have many subscriptions and a set for each edge.
+// interestSet counts the local subscriptions for each subject and queue group that is announced to
+// the peer. Once the set exceeds its limit it keeps only a total, to save memory: a hub may have
+// many subscriptions, and has such a set for each edge.
 type interestSet struct {
 	items  map[broker.Interest]int
 	count  int
-	overAt int // count when the set went over its limit; 0: it has not
-	long   int // subscriptions that are too long to announce; count leaves them out
+	overAt int // the value of count when the set exceeded its limit; 0 if it has not
+	long   int // number of subscriptions whose subject and group are too long to announce; not included in count
 }
 
-// over reports whether the set cannot be announced item by item.
+// over reports whether the subscriptions are too many or too long to be announced to the peer one
+// by one.
 func (s *interestSet) over() bool { return s.overAt > 0 || s.long > 0 }
 
-// change adds delta to the item's count, and reports whether the announcement changes.
+// change adds delta to the item's count, and reports whether the peer must be sent an update.
 func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
 	if len(item.Subject)+len(item.Queue) > maxInterest {
 		s.long += delta
@@ -72,7 +74,8 @@ func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
 	return n == max(delta, 0)
 }
 
-// change records that a subscription has begun or ended, and reports whether the announcement changes.
+// change records that a local subscription has begun or ended, and reports whether the peer must be
+// sent an update.
 func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	common, ok := intersect(in.Subject, a.prefix+a.pattern)
 	if !ok {
@@ -95,8 +98,9 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	return changed
 }
 
-// stale reports whether the announcer went over a limit, and enough subscriptions have ended since
-// then that a new announcer may stay within it.
+// stale reports whether the announcer should be replaced by a new one. That is the case if it
+// exceeded a limit and stopped tracking single subscriptions, but so many have ended since that
+// they may fit again.
 func (a *announcer) stale() bool {
 	return a.plain.overAt > 0 && a.plain.count <= a.plain.overAt/2 || a.groups.count < a.groups.overAt
 }
@@ -104,15 +108,16 @@ func (a *announcer) stale() bool {
 // overflows reports whether the entry has too many queue groups.
 func (a *announcer) overflows() bool { return a.groups.over() }
 
-// succeed makes a take over from the announcer old, which may be nil, so that a sends only what
-// differs from old's announcements.
+// succeed copies from old, the announcer that a replaces, what the peer has already been told. a
+// then sends only the differences. old may be nil.
 func (a *announcer) succeed(old *announcer) {
 	if a.dirty = true; old != nil {
 		a.sent, a.overflow = old.sent, old.overflow
 	}
 }
 
-// appendChanges appends what the peer does not know yet, and records it as sent.
+// appendChanges appends the subscription changes that the peer does not know yet, and records them
+// as sent.
 func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	if !a.dirty {
 		return dst
@@ -144,7 +149,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 			}
 		}
 	}
-	for item := range a.sent { // send removals after additions, so that a subject that stays subscribed is never uncovered at the peer
+	for item := range a.sent { // send removals after additions, so that the peer keeps forwarding a subject while one announced pattern replaces another
 		if plain[item]+a.groups.items[item] == 0 {
 			delete(a.sent, item)
 			emit(frame.InterestRemove, item)

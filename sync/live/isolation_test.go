@@ -16,7 +16,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// ownRights limit each shop to the subjects, the stream and the bucket with its name.
+// ownRights lets each edge publish only to the subjects, the stream and the bucket that carry its
+// own name.
 const ownRights = "{name}.> $JS.API.CONSUMER.CREATE.J{name}.> $JS.API.CONSUMER.MSG.NEXT.J{name}.> $KV.{name}.>"
 
 func (r *rig) shopWithEveryFlag(name string) *edgeNode {
@@ -28,8 +29,9 @@ func (c client) pull(domain, stream string) jetstream.Msg {
 	return must(must(c.js(domain).CreateConsumer(ctx, stream, jetstream.ConsumerConfig{Durable: "C", AckWait: time.Hour})).Next())
 }
 
-// The shop s1 tries everything that belongs to s2, to other accounts and to the system account: first
-// through a client, then with frames that no edge of ours would send.
+// The edge s1 cannot reach anything that belongs to the edge s2, to other accounts or to the system
+// account. It tries first through a client, then with forged frames that a correct edge would never
+// send.
 func TestShopsAreIsolated(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit(ownRights, "{name}.> news.>"))
@@ -40,8 +42,9 @@ func TestShopsAreIsolated(t *testing.T) {
 		atHub, atVictim := hub.fill("Js2", jetstream.WorkQueuePolicy, 1, 1), victim.fill("W", jetstream.WorkQueuePolicy, 1, 1)
 		must(hub.js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "s1"}))
 
-		// The victim has a delivery from the hub, a push consumer there, and a command to answer. The
-		// hub has a delivery from the victim.
+		// Set up what s1 will try to interfere with. The victim (s2) has an unacknowledged delivery
+		// from the hub, a push consumer at the hub, and a request to answer. The hub has an
+		// unacknowledged delivery from the victim.
 		own, fromHub, fromVictim := thief.pull("hub", "Js1").Reply(), victim.pull("hub", "Js2").Reply(), hub.pull("s2", "W").Reply()
 		r.rights.Store(permit(ownRights+" $JS.API.CONSUMER.CREATE.P.>", "{name}.> news.>"))
 		node.link.Review("")
@@ -63,7 +66,8 @@ func TestShopsAreIsolated(t *testing.T) {
 			"$SYS.REQ.SERVER.PING", "$SYS.REQ.ACCOUNT.OTHER.CONNZ", "$NRG.a", "_R_.a.b", "_GR_.a.b.c",
 			fromHub, fromVictim, command, deliver, strings.Replace(own, "Js1", "Js2", 1),
 		}
-		// Tags that the hub has issued, to the thief and to the victim.
+		// Collect the authentication tags that the hub has put into reply subjects, for both s1
+		// (the thief) and s2 (the victim).
 		tags := []string{strings.Split(own, ".")[3], strings.Split(fromHub, ".")[3], strings.Split(command, ".")[2], strings.Split(deliver, ".")[2]}
 
 		var strays atomic.Int32
@@ -107,7 +111,7 @@ func TestShopsAreIsolated(t *testing.T) {
 		contains(t, "a purge by header", thief.ask("$JS.hub.API.$KV.s1.a", "", "Nats-Rollup", "all"), "STREAM.PURGE.KV_s1")
 		contains(t, "a pull", thief.ask("$JS.hub.API.CONSUMER.MSG.NEXT.Js2.C", ""), "does not permit")
 
-		for _, s := range strings.Fields(heardAtHub()) { // refusals go straight to the link
+		for _, s := range strings.Fields(heardAtHub()) { // the hub's clients must have received nothing: even refusals are sent directly over the link, not published
 			t.Errorf("the hub has heard %s", s)
 		}
 		equal(t, "heard by the victim", heardByVictim(), "")
@@ -136,7 +140,8 @@ func TestShopsAreIsolated(t *testing.T) {
 	})
 }
 
-// The tag of a delivery acknowledges that delivery alone.
+// The authentication tag in a delivery's reply subject cannot be reused to acknowledge another
+// delivery.
 func TestAcknowledgementTags(t *testing.T) {
 	withMutant(t, mutants{uncheckedTag: true}, func(r *rig) bool {
 		r.rights.Store(permit(ownRights, ""))
@@ -150,7 +155,8 @@ func TestAcknowledgementTags(t *testing.T) {
 	})
 }
 
-// An edge cannot make the hub's clients or handlers act for it, and cannot be managed against its will.
+// An edge cannot trick the hub's clients or internal handlers into publishing or acting on its
+// behalf. The hub cannot use the JetStream API of an edge that has not enabled manage.
 func TestPeerCannotBorrowRights(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		node := r.single()
@@ -178,7 +184,8 @@ func TestPeerCannotBorrowRights(t *testing.T) {
 	})
 }
 
-// Flow control that a heartbeat repeats can be answered.
+// A client at the other end of the link can unblock a stalled consumer by publishing to the subject
+// in the heartbeat's Nats-Consumer-Stalled header.
 func TestStalledHeartbeat(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		hub := r.client(r.single().broker)

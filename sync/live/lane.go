@@ -12,15 +12,15 @@ import (
 	"petiole/sync/frame"
 )
 
-// partSize bounds the bytes that a writer copies at a time. The rest of a message stays in memory
-// that is shared with other links.
+// partSize bounds the bytes of messages that a lane's writer copies into its own buffer at a time.
+// The rest of a large message stays in memory that is shared with other links.
 const partSize = 32 << 10
 
-// Limits of a message apart from max_payload, in bytes.
+// Limits, in bytes, on the parts of a message that max_payload does not cover.
 const (
-	maxSubjectBytes = 64 << 10  // its subjects together
-	headerRoom      = 64 << 10  // the headers that a server adds to an answer or a delivery
-	maxEnvelope     = 512 << 10 // both of these, its queue groups, and all lengths
+	maxSubjectBytes = 64 << 10  // for all subjects of the message together
+	headerRoom      = 64 << 10  // for the headers that a server adds to a reply or to a consumer's delivery
+	maxEnvelope     = 512 << 10 // for everything besides the payload: subjects, added headers, queue groups and length fields
 )
 
 // exceeds reports whether the message is too large for an end with that max_payload.
@@ -35,17 +35,18 @@ func exceeds(m *broker.LeafMsg, answer bool, maxPayload int) bool {
 	return payload > maxPayload
 }
 
-// lane sends the messages of one urgency. It has a goroutine only while messages wait, and opens its
-// lane of the connection for the first one.
+// lane queues and sends the live messages of one priority. It has a goroutine only while messages
+// wait. It opens its one-way stream on the connection when the first message is sent.
 type lane struct {
 	queue        // guarded by Link.mu, as is the field writing
 	writing bool // a goroutine runs write
 	urgency carrier.Urgency
 	out     carrier.SendLane
 
-	// These fields apply to the bulk lane, and are guarded by the link's mu.
-	pauseAt int           // bytes in the queue at which consumers pause
-	short   chan struct{} // if not nil, it is closed when the queue is no longer than that
+	// These fields are used only by the lane for consumers' deliveries, and are guarded by the
+	// link's mu.
+	pauseAt int           // consumers pause while the queue holds more bytes than this
+	short   chan struct{} // paused consumers wait on this channel, which is closed when the queue has shrunk to pauseAt; nil if none waits
 }
 
 // send queues a message that the broker has routed to the link. It never blocks.
@@ -54,7 +55,7 @@ func (l *Link) send(m *broker.LeafMsg) {
 	if r.Refused == "" && exceeds(m, r.Channel == ChannelAnswer, l.peerLimit) {
 		r.Refused = dropTooLarge
 	}
-	if r.Refused != "" { // unless the message is too large, something has changed since the broker asked
+	if r.Refused != "" { // the message is too large, or the link's state has changed since the broker chose this link for it
 		r.tally.drop(r.Refused, now)
 		return
 	}
@@ -97,9 +98,9 @@ type writer struct {
 	ln    *lane
 	batch []queued
 	head  []byte     // the current message without its data
-	part  []byte     // content that has not been written
-	wire  []byte     // part as a frame
-	next  frame.Type // the type of that frame
+	part  []byte     // frame content that has not been written yet
+	wire  []byte     // the field part, encoded as a frame
+	next  frame.Type // the type of the next frame to write
 	err   error
 }
 
@@ -151,7 +152,8 @@ func (l *Link) write(ln *lane) error {
 	return w.err
 }
 
-// add appends to the frame's content, and writes each part that is full.
+// add appends b to the content being sent. Whenever partSize bytes have accumulated, it writes them
+// as a frame.
 func (w *writer) add(b []byte) {
 	for len(w.part)+len(b) > partSize {
 		n := partSize - len(w.part)
@@ -172,7 +174,8 @@ func (w *writer) flush(more bool) {
 
 var readBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// read publishes the messages on a lane of the peer.
+// read reads the messages on a lane that the peer has opened, and publishes them in the local
+// broker.
 func (l *Link) read(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error {
 	l.mu.Lock()
 	valid := len(first) == 1 && first[0] > 0 && int(first[0]) < len(l.reading) && !l.reading[first[0]]
@@ -189,7 +192,7 @@ func (l *Link) read(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error 
 	r.SetLimit(l.maxPayload + maxEnvelope)
 	r.Handles = func(t frame.Type) bool { return t == frame.TypeMessages }
 	for c := l.newCodec(); ; {
-		if err := r.Wait(); err != nil { // an idle lane holds no buffer
+		if err := r.Wait(); err != nil { // wait before taking a buffer, so that an idle lane holds none
 			return l.s.LaneError(err)
 		}
 		buf := readBuffers.Get().(*[]byte)
@@ -232,8 +235,9 @@ func (l *Link) publish(c *codec, content []byte) error {
 			}
 			continue
 		}
-		// The link never answers "no responders". Another receiver may have the request, and clients
-		// publish again after that status.
+		// The link sends no "no responders" status if the message finds no subscriber here. Another
+		// subscriber at the sending end may have received the request, and the status would make
+		// the client publish it a second time.
 		switch v := b.Publish(&m); v {
 		case broker.Delivered, broker.NoReceiver, broker.DroppedByMapping:
 			t.receive(v == broker.Delivered)

@@ -27,7 +27,7 @@ import (
 	"petiole/sync/session"
 )
 
-// topic is the topic of the notices that set up a link.
+// topic is the topic of the one-way control messages (notices) that set up live traffic.
 const topic = "live"
 
 // notice is one step in setting up live traffic. The edge sends a start notice and one notice for
@@ -37,9 +37,9 @@ type notice struct {
 	MaxPayload int    `json:"max_payload,omitempty"` // set in a start notice: the sender's limit for header and data, in bytes
 	Waiting    string `json:"waiting,omitempty"`     // why the hub cannot start yet
 
-	Channel uint64     `json:"channel,omitempty"` // the entry's number, which a connection never reuses
-	Entry   *plan.Live `json:"entry,omitempty"`   // from the edge; nil withdraws the entry
-	Refused string     `json:"refused,omitempty"` // from the hub; empty accepts the entry
+	Channel uint64     `json:"channel,omitempty"` // the number that identifies the live subject; it is never reused on a connection
+	Entry   *plan.Live `json:"entry,omitempty"`   // from the edge: the live subject to add; nil withdraws the one with this Channel
+	Refused string     `json:"refused,omitempty"` // from the hub: why it refuses the live subject; empty if it accepts it
 }
 
 // mutants switches on deliberate bugs, to show that the tests find them.
@@ -50,45 +50,46 @@ type Link struct {
 	s        *session.Session
 	id       *auth.Identity                // at a hub, the connected edge's identity; nil at an edge
 	settings atomic.Pointer[plan.Settings] // nil at a hub
-	tally    *tally                        // counts the messages of no entry; its parent counts all
+	tally    *tally                        // counts the messages that belong to no configured live subject; its parent counts all messages
 	hub      *Hub                          // nil at an edge
 	log      *slog.Logger
 	mutants  mutants
-	decide   func() // updates the entries from the settings or rights; the caller holds the mutex work
+	decide   func() // updates the link's live subjects from the settings or rights; the caller holds the mutex Link.work
 
-	// These fields are set before leaf, and are constant afterwards.
+	// These fields are set before the field leaf is, and do not change afterwards.
 	key                   []byte
 	replyPrefix           string // "_PR_.ID.", which precedes the reply subjects of the peer's requests
-	peerPrefix            string // the peer's replyPrefix
+	peerPrefix            string // the prefix that the peer puts before the reply subjects of this end's requests
 	account               *broker.Account
-	maxPayload, peerLimit int // in bytes
+	maxPayload, peerLimit int // max_payload of this end and of the peer, in bytes
 
 	leaf     atomic.Pointer[broker.Leaf] // nil until both ends have started
 	active   atomic.Pointer[table]
 	prefixes atomic.Pointer[domainPrefixes]
 	away     atomic.Bool
 
-	// work serializes changes to the broker. The broker's callbacks never take it.
+	// work is the mutex that serializes the link's changes to the broker. Callbacks from the broker
+	// never take it.
 	work      sync.Mutex
 	started   bool   // the edge has sent the notice that starts live traffic
-	waiting   string // see notice.Waiting
+	waiting   string // why the hub cannot start live traffic yet
 	entries   map[uint64]*entry
-	last      uint64 // the highest channel so far
+	last      uint64 // the highest channel number given to a live subject so far
 	peerItems int    // number of subscriptions that the peer has announced, under all entries
 	domains   domains
 	pushes    pushes
 
-	// mu guards the rest. Its holder calls neither the broker nor the session, which both take it
-	// under their own locks.
+	// mu guards the fields below. Do not call the broker or the session while holding mu: both take
+	// mu while they hold their own locks, so that could deadlock.
 	mu         sync.Mutex
 	closed     bool
 	lanes      [carrier.UrgencyBulkLow + 1]*lane
-	reading    [carrier.UrgencyBulkLow + 1]bool // the lanes that the peer has opened
+	reading    [carrier.UrgencyBulkLow + 1]bool // for each priority, whether the peer has opened a lane
 	announcers map[uint64]*announcer
 	version    uint64        // counts the changes of this end's subscriptions
 	announced  uint64        // the value of version when changes were last sent to the peer
-	applied    uint64        // the peer's version up to which its subscription changes have been applied
-	progress   chan struct{} // if not nil, it is closed when applied rises or leaf is set
+	applied    uint64        // the version number of the peer's latest subscription change that this end has applied
+	progress   chan struct{} // goroutines in await wait on this channel, which is closed when the field applied rises or leaf is set; may be nil
 	refreshing bool          // a goroutine is about to call Refresh
 	presence   presence
 	ticker     *time.Timer // runs while a write waits for the peer's acknowledgement
@@ -151,7 +152,8 @@ func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID st
 	return err
 }
 
-// Refresh applies changed settings, rights and presence.
+// Refresh updates the link after a change of the settings, of the edge's rights, or of whether the
+// peer answers.
 func (l *Link) Refresh() {
 	l.work.Lock()
 	defer l.work.Unlock()
@@ -183,7 +185,8 @@ func (l *Link) refreshSoon() {
 	})
 }
 
-// close leaves the broker, and drops the messages that wait. The session has ended.
+// close unregisters the link from the broker, and drops the queued messages. It is called after the
+// session has ended.
 func (l *Link) close() {
 	l.work.Lock()
 	if leaf := l.Leaf(); leaf != nil {
@@ -238,7 +241,8 @@ func (l *Link) tick() {
 	}
 }
 
-// overdue reports whether a ping is unanswered. An edge then tries the other nodes of its hub.
+// overdue reports whether the peer has not answered a ping. An edge then tries to connect to the
+// other nodes of its hub.
 func (l *Link) overdue() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,7 +32,8 @@ func contains(t *testing.T, what, got, want string) {
 	}
 }
 
-// Requests cross in both directions, from any node, and reach only the edge that they name.
+// Requests cross the link in both directions and from any hub node, and reach only the edge whose
+// name is in the subject.
 func TestRequests(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub(2)
@@ -64,7 +65,8 @@ func TestRequests(t *testing.T) {
 	})
 }
 
-// A queue group gets one copy of a message for all edges, unless it is a broadcast.
+// A queue group with members at several edges gets a message at only one edge. A broadcast message
+// reaches the group at every edge.
 func TestGroupsAndBroadcasts(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit("both.>", "news.> jobs.> both.>"))
@@ -88,7 +90,8 @@ func TestGroupsAndBroadcasts(t *testing.T) {
 	})
 }
 
-// The hub knows a subscription before it gets a later message of the same client.
+// If a client subscribes and then publishes, the hub learns of the subscription before it gets the
+// message.
 func TestInterestPrecedesMessages(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		hub, shop := r.client(r.hub(1).broker), r.client(r.shop("s1").broker)
@@ -220,7 +223,8 @@ func TestManySubscriptions(t *testing.T) {
 	})
 }
 
-// With an older peer, or while the cluster has older nodes, the link is up and says what it waits for.
+// If the peer or some nodes of the cluster are too old for live subjects, the link still connects,
+// and its status says what it waits for.
 func TestOlderPeers(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.oldHub = true
@@ -294,7 +298,8 @@ func TestReceiverChecks(t *testing.T) {
 	})
 }
 
-// withMutant runs a check on the real code, where it must hold, and on a mutant, where it must not.
+// withMutant requires that holds returns true for the real code, and false when the deliberate bugs
+// in m are switched on.
 func withMutant(t *testing.T, m mutants, holds func(*rig) bool) {
 	for _, planted := range []mutants{{}, m} {
 		simulate(t, func(t *testing.T, r *rig) {
@@ -327,7 +332,8 @@ func TestTags(t *testing.T) {
 	})
 }
 
-// A request that finds no subscriber beyond the link may be served elsewhere.
+// The link sends no "no responders" status for a request that finds no subscriber at the other end,
+// because another subscriber may answer it.
 func TestLinkNeverSaysNoResponders(t *testing.T) {
 	withMutant(t, mutants{statusFromLink: true}, func(r *rig) bool {
 		hub, shop := r.client(r.hub(1).broker), r.client(r.shop("s1").broker)
@@ -340,7 +346,7 @@ func TestLinkNeverSaysNoResponders(t *testing.T) {
 		settle()
 		r.must(leaving.Unsubscribe())
 		_, err = hub.Request("s1.cmd.a", nil, 2*time.Second)
-		time.Sleep(time.Second) // the subscriber answers in any case
+		time.Sleep(time.Second) // let the slow subscriber at the hub send its answer before the test ends, even if the request has already failed
 		return err == nil
 	})
 }
@@ -352,7 +358,8 @@ func heapInUse() int {
 	return int(m.HeapAlloc)
 }
 
-// Edges that read nothing delay no publisher, and share one bounded set of messages at the hub.
+// Edges that read nothing do not delay publishers. The messages queued for them at the hub are
+// bounded, and are held in memory only once.
 func TestEdgesThatReadNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		const edges, count, size = 4, 8000, 4 << 10
@@ -374,7 +381,7 @@ func TestEdgesThatReadNothing(t *testing.T) {
 		}
 		settle()
 		flood(count / 8)
-		time.Sleep(2 * maxWait) // the lanes are full, and the queues have expired
+		time.Sleep(2 * maxWait) // wait until the connections accept no more data and the queued messages have expired
 		before := heapInUse()
 		flood(count - count/8)
 		if grown := heapInUse() - before; grown > 2*maxQueued {
@@ -397,7 +404,7 @@ func TestEdgesThatReadNothing(t *testing.T) {
 	})
 }
 
-// Subscriptions cost an idle link nothing.
+// Subscriptions cause no traffic on an idle link.
 func TestIdleLink(t *testing.T) {
 	var packets [2]int
 	for i := range packets {

@@ -13,8 +13,8 @@ const ticksPerSecond = int(time.Second / presenceTick)
 type presence struct {
 	arrivals uint64 // the connection's count of received packets at the latest write or tick
 	due      bool   // something was written, and nothing has arrived since
-	silent   int    // number of ticks for which due has been true
-	pingedAt int    // the value of silent at the first ping; 0: no ping yet
+	silent   int    // number of ticks since the unanswered write
+	pingedAt int    // the value of the field silent when the first ping was sent; 0 if none was sent yet
 	away     bool
 }
 
@@ -32,7 +32,8 @@ func (p *presence) wrote(arrivals uint64) {
 	p.due = true
 }
 
-// tick counts one tick, and reports whether to send a ping. Ticks may stop once due is false.
+// tick counts one timer tick, and reports whether to send a ping. The caller may stop its timer
+// once p.due is false.
 func (p *presence) tick(arrivals uint64, rtt time.Duration) (ping bool) {
 	if p.observe(arrivals); !p.due {
 		return false

@@ -15,57 +15,65 @@ import (
 
 // This file serves push consumers whose client is at the other end of the link.
 //
-// The client's end treats the deliver subject X like a reply subject: the consumer is created with
-// _PR_.ID.TAG.X, and its deliveries are answers. So an edge can neither receive nor disturb another
-// one's deliveries, and no end has to remember a consumer.
+// The client's end treats the deliver subject X like a reply subject: it rewrites X to
+// _PR_.ID.TAG.X in the request that creates the consumer, and the deliveries return like replies.
+// So an edge can neither receive nor disturb another edge's deliveries, and neither end has to
+// store anything about a consumer.
 //
-// A push consumer needs exact interest. The consumer's end lists such consumers on channelConsumers.
-// The client's end watches each X, and lists the subscriptions on channelListeners.
+// A push consumer delivers only while its exact deliver subject has a subscriber. So the consumer's
+// end announces such consumers to the peer on channelConsumers. The client's end watches each X,
+// and announces the subscriptions to it on channelListeners.
 
-// Limits of one link.
+// Limits on the push consumers of one link.
 const (
-	maxPushes        = 4096 // deliver subjects of the peer's consumers; also the peer's subscriptions to ours
-	maxDeliverLength = 256  // bytes of X
+	maxPushes        = 4096 // bounds the peer's consumers that deliver to this end, and separately the peer's subscriptions to this end's consumers
+	maxDeliverLength = 256  // bounds the length of a client's deliver subject, in bytes
 )
 
 const dropPushes = "more than 4096 push consumers deliver over the link; delete some, or use pull consumers"
 
-// pushes is a link's state for push consumers. The link's work guards it, except where noted.
+// pushes holds a link's state for push consumers. The mutex Link.work guards it, except where
+// noted.
 type pushes struct {
-	watching  bool                                         // this end lists its consumers
-	listeners map[broker.Interest]*broker.LeafSubscription // the peer's; nil values while it has no right
-	watches   map[string]*pushWatch                        // the peer's consumers, by "TAG.X"
+	watching  bool                                         // this end has started to announce its push consumers to the peer
+	listeners map[broker.Interest]*broker.LeafSubscription // maps the peer's subscriptions to deliver subjects to their local counterparts, which are nil while the peer may not use this end's consumers
+	watches   map[string]*pushWatch                        // one watch for each of the peer's push consumers, by tagged deliver subject ("TAG.X")
 
-	// changes holds what the peer does not know yet. The link's mu guards it.
+	// changes holds the changes of consumers and subscriptions that have not been sent to the peer
+	// yet. The link's mu guards it.
 	changes map[pushItem]frame.InterestOp
 }
 
-// pushItem is a consumer or a subscription. Its subject is "TAG.X".
+// pushItem identifies a push consumer, or a subscription to its deliver subject, in a message to
+// the peer. Its subject has the form "TAG.X", where X is the deliver subject and TAG authenticates
+// it.
 type pushItem struct {
 	channel uint64
 	broker.Interest
 }
 
-// pushWatch follows the subscriptions to one deliver subject.
+// pushWatch tracks the local subscriptions to the deliver subject of one push consumer at the peer.
 type pushWatch struct {
 	cancel func()
-	queues map[string]struct{} // their groups, with "" for none; guarded by the link's mu
+	queues map[string]struct{} // the subscriptions' queue groups, with "" for a plain subscription; guarded by the link's mu
 }
 
-// createsConsumer reports whether the request, without the API prefix, has a consumer's configuration.
+// createsConsumer reports whether op, an API subject without its prefix, is a request to create a
+// consumer.
 func createsConsumer(op []byte) bool {
 	return hasPrefix(op, "CONSUMER.CREATE.") || hasPrefix(op, "CONSUMER.DURABLE.CREATE.")
 }
 
-// isInbox reports whether x is a deliver subject that a client or a copy has made up for itself. Such
-// a subject needs no escaping in JSON.
+// isInbox reports whether the deliver subject x is a private inbox that a client, mirror or source
+// has generated for itself. It accepts only subjects that need no escaping in JSON.
 func isInbox(x string) bool {
 	return (strings.HasPrefix(x, "_INBOX") || strings.HasPrefix(x, "$JS.M.") || strings.HasPrefix(x, "$JS.S.")) &&
 		len(x) <= maxDeliverLength && subject.ValidLiteral(x) &&
 		!strings.ContainsFunc(x, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`"\<>&`, r) })
 }
 
-// deliverSubject returns the deliver subject in a request for a consumer, as the engine reads it.
+// deliverSubject returns the deliver subject in a request to create a consumer. It decodes the JSON
+// as the JetStream engine does, so that both see the same subject.
 func deliverSubject(body []byte) (string, error) {
 	var req struct {
 		Config struct {
@@ -76,8 +84,9 @@ func deliverSubject(body []byte) (string, error) {
 	return req.Config.DeliverSubject, err
 }
 
-// wrapDeliverSubject returns the request with a deliver subject that leads back over the link. It
-// leaves a subject other than an inbox alone, because that names subscribers at the consumer's end.
+// wrapDeliverSubject rewrites the deliver subject in a request to create a consumer at the peer, so
+// that the deliveries come back over the link. It rewrites only inboxes. Any other subject is meant
+// for subscribers at the consumer's end, and stays unchanged.
 func (c *codec) wrapDeliverSubject(body []byte) []byte {
 	var req, config map[string]json.RawMessage
 	x, err := deliverSubject(body)
@@ -112,8 +121,9 @@ func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
 	}
 }
 
-// refusesDeliverSubject returns why the peer may not create this consumer, or "". A consumer
-// publishes to its deliver subject, so an edge needs the right to that, unless it leads back to it.
+// refusesDeliverSubject returns why the peer may not create the consumer in this request, or "". A
+// consumer publishes to its deliver subject. So an edge must have the right to publish to that
+// subject, unless the subject only routes the deliveries back to the same edge.
 func (l *Link) refusesDeliverSubject(body []byte) string {
 	if l.id == nil {
 		return ""
@@ -128,7 +138,8 @@ func (l *Link) refusesDeliverSubject(body []byte) string {
 	return fmt.Sprintf("the hub does not permit this edge to publish to the deliver subject %.256q; use an inbox", to)
 }
 
-// servesPushes reports whether this end's push consumers may deliver to the peer. The caller holds work.
+// servesPushes reports whether this end's push consumers may deliver to the peer. The caller holds
+// l.work.
 func (l *Link) servesPushes() bool {
 	if l.id == nil {
 		return l.Settings().Manage
@@ -136,7 +147,8 @@ func (l *Link) servesPushes() bool {
 	return l.domains.heard.HubAPI && len(l.id.Rights().Publish.Allow) > 0
 }
 
-// applyPushes starts or stops this end's push consumers for the peer. The caller holds work.
+// applyPushes enables or disables deliveries from this end's push consumers to the peer, according
+// to the current settings and rights. The caller holds l.work.
 func (l *Link) applyPushes() {
 	for item := range l.pushes.listeners {
 		l.subscribeListener(item)
@@ -145,7 +157,7 @@ func (l *Link) applyPushes() {
 		return
 	}
 	prefix := broker.ListenerWatchPrefix + l.replyPrefix
-	_, err := l.Leaf().Watch(prefix+">", func(in broker.Interest, present bool) { // ends with the leaf
+	_, err := l.Leaf().Watch(prefix+">", func(in broker.Interest, present bool) { // the watch needs no cancel function: it ends when the link is unregistered from the broker
 		if s, ok := strings.CutPrefix(in.Subject, prefix); ok && in.Queue == "" && len(s) <= maxInterest && !subject.HasWildcard(s) {
 			l.mu.Lock()
 			l.announcePush(pushItem{channelConsumers, broker.Interest{Subject: s}}, interestOp(present))
@@ -163,8 +175,9 @@ func interestOp(present bool) frame.InterestOp {
 	return frame.InterestRemove
 }
 
-// announcePush records a change for the peer. An item's changes alternate, so two that wait cancel
-// out. The caller holds mu, and flushes the session afterwards.
+// announcePush queues, for the peer, the start or end of a consumer or subscription. Starts and
+// ends of one item alternate, so if a change is already queued, the two cancel out. The caller
+// holds mu, and flushes the session afterwards.
 func (l *Link) announcePush(item pushItem, op frame.InterestOp) {
 	if _, waits := l.pushes.changes[item]; waits {
 		delete(l.pushes.changes, item)
@@ -177,7 +190,8 @@ func (l *Link) announcePush(item pushItem, op frame.InterestOp) {
 	l.version++
 }
 
-// appendChanges appends what the peer does not know yet. The caller holds the link's mu.
+// appendChanges appends the queued changes of consumers and subscriptions to dst, and empties the
+// queue. The caller holds the link's mu.
 func (p *pushes) appendChanges(dst []frame.Interest) []frame.Interest {
 	for item, op := range p.changes {
 		dst = append(dst, frame.Interest{Op: op, Channel: item.channel, Subject: item.Subject, Queue: item.Queue})
@@ -186,7 +200,8 @@ func (p *pushes) appendChanges(dst []frame.Interest) []frame.Interest {
 	return dst
 }
 
-// changeConsumer starts or ends the watch for a push consumer of the peer. The caller holds work.
+// changeConsumer starts or stops watching the local subscriptions to a deliver subject, when the
+// peer announces or withdraws a push consumer. The caller holds l.work.
 func (l *Link) changeConsumer(c frame.Interest) {
 	p := &l.pushes
 	item := func(queue string) pushItem {
@@ -197,7 +212,7 @@ func (l *Link) changeConsumer(c frame.Interest) {
 			w.cancel()
 			delete(p.watches, c.Subject)
 			l.mu.Lock()
-			for queue := range w.queues { // the subscribers are still there, and get what is under way
+			for queue := range w.queues { // send a reset rather than a removal: the subscribers still exist, so the peer must not discard the deliveries that it has queued for them
 				l.announcePush(item(queue), frame.InterestReset)
 			}
 			l.mu.Unlock()
@@ -235,7 +250,8 @@ func (l *Link) changeConsumer(c frame.Interest) {
 	p.watches[c.Subject] = w
 }
 
-// changeListener applies a change of the peer's subscriptions to a deliver subject. The caller holds work.
+// changeListener applies a change of the peer's subscriptions to the deliver subject of a local
+// push consumer. The caller holds l.work.
 func (l *Link) changeListener(c frame.Interest) {
 	p, item := &l.pushes, broker.Interest{Subject: c.Subject, Queue: c.Queue}
 	sub, known := p.listeners[item]
@@ -258,12 +274,13 @@ func (l *Link) changeListener(c frame.Interest) {
 	}
 }
 
-// subscribeListener subscribes for the peer, or unsubscribes while the peer has no right.
+// subscribeListener subscribes to a local push consumer's deliver subject on behalf of the peer. It
+// unsubscribes instead while the peer may not use this end's consumers.
 func (l *Link) subscribeListener(item broker.Interest) {
 	sub := l.pushes.listeners[item]
 	switch wanted := l.servesPushes(); {
 	case wanted && sub == nil:
-		sub, _ = l.Leaf().Subscribe(l.replyPrefix+item.Subject, item.Queue) // a group with a reserved name gets nothing
+		sub, _ = l.Leaf().Subscribe(l.replyPrefix+item.Subject, item.Queue) // ignore the error: a queue group with a reserved name simply gets no messages
 	case !wanted && sub != nil:
 		sub.Close()
 		sub = nil

@@ -10,21 +10,21 @@ import (
 // Limits of the queue of one lane.
 const (
 	maxWait   = 5 * time.Second
-	maxQueued = 1 << 20 // bytes; a larger message may wait alone
+	maxQueued = 1 << 20 // in bytes; a larger message is accepted if the queue is empty
 
 	queuedOverhead = 32 // bytes that each message counts in addition to its size
 )
 
-// Reasons for dropping a message that waits.
+// Reasons for dropping a queued message.
 const (
 	dropFull    = "more than 1 MiB was waiting for the line; publish less, or to fewer live subjects"
 	dropExpired = "it waited 5 s for the line; export the subject if its messages must not be lost"
 	dropClosed  = "the connection ended; export the subject if its messages must not be lost"
 )
 
-// queued is a message that waits for its lane.
+// queued is a message that waits to be sent to the peer.
 type queued struct {
-	msg   *broker.LeafMsg // shares its bytes with the other links
+	msg   *broker.LeafMsg // its bytes are shared with the queues of other links that send the same message
 	route Route
 	since time.Time
 }
@@ -35,8 +35,8 @@ func (m *queued) size() int { return m.msg.Size() + queuedOverhead }
 type queue struct {
 	items []queued
 	bytes int
-	bulk  bool          // see bulk.go
-	total *atomic.Int64 // counts the bytes of several queues; may be nil
+	bulk  bool          // the queue holds consumers' deliveries, which have other limits; see bulk.go
+	total *atomic.Int64 // running total of the bytes in this and other queues; may be nil
 }
 
 func (q *queue) count(bytes int) {
@@ -91,7 +91,7 @@ func (q *queue) discard(reason string, now time.Time) {
 	}
 }
 
-// take moves the oldest messages to dst: as many as fit into limit bytes, or one.
+// take moves the oldest messages to dst: as many as fit into limit bytes, but at least one.
 func (q *queue) take(dst []queued, limit int) []queued {
 	for first := true; len(q.items) > 0; first = false {
 		if limit -= q.items[0].size(); limit < 0 && !first {

@@ -61,13 +61,14 @@ func (t *Tagger) Check(tag, x []byte) bool {
 	return len(tag) == tagLength && hmac.Equal(tag, t.Append(make([]byte, 0, tagLength), carrier.Urgency(tag[0]-'0'), x))
 }
 
-// splitTag splits "TAG.X".
+// splitTag splits "TAG.X" into the authentication tag and the original reply subject X.
 func splitTag(s []byte) (tag, x []byte, ok bool) {
 	tag, x, _ = bytes.Cut(s, []byte("."))
 	return tag, x, len(tag) == tagLength && len(x) > 0
 }
 
-// answerUrgency returns the urgency of the request that the tag belongs to.
+// answerUrgency returns the send priority for a reply, which is encoded in the tag of the reply
+// subject.
 func answerUrgency(tag []byte) carrier.Urgency {
 	if u := carrier.Urgency(tag[0] - '0'); u == carrier.UrgencyLiveHigh || u == carrier.UrgencyBulk {
 		return u
@@ -79,8 +80,8 @@ func hasPrefix(s []byte, prefix string) bool {
 	return len(s) >= len(prefix) && string(s[:len(prefix)]) == prefix
 }
 
-// answerable reports whether the peer may be allowed to publish to the reply subject. It refuses
-// subjects of buckets and APIs: otherwise a requester could give the peer access to them by naming
+// answerable reports whether it is safe to let the peer publish to the reply subject. It is not for
+// subjects of buckets and APIs: a requester could otherwise give the peer access to them by naming
 // one as its reply subject.
 func answerable(reply []byte) bool {
 	x := broker.InnerReply(reply)

@@ -23,24 +23,25 @@ import (
 	"petiole/sync/session"
 )
 
-// delay is the line's delay in each direction.
+// delay is the simulated network's delay in each direction.
 const delay = 20 * time.Millisecond
 
-// rig is a hub of real brokers and its edges, on a simulated clock and line, with the real timing.
+// rig is a hub and its edges, with real brokers and the default timeouts, on a simulated clock and
+// network.
 type rig struct {
 	t       *testing.T
 	net     *simcarrier.Network
 	routes  *simnet.Network
 	certs   string
 	nodes   []*hubNode
-	rights  atomic.Pointer[plan.Rights] // for all edges, with placeholders
+	rights  atomic.Pointer[plan.Rights] // the rights of all edges; they may contain placeholders such as {name}
 	keyErr  atomic.Pointer[error]
 	mutants mutants
-	oldHub  bool // nodes that start lack the service
+	oldHub  bool // hub nodes started from now on do not support live subjects
 	oldEdge bool
 
-	jetStream bool   // brokers that start have JetStream
-	domain    string // and this domain
+	jetStream bool   // brokers started from now on have JetStream
+	domain    string // the JetStream domain of those brokers
 	invited   string // the name of an invited edge
 }
 
@@ -57,7 +58,8 @@ type edgeNode struct {
 	link   *link.Edge
 }
 
-// simulate runs a test. Edges may publish and subscribe below their name, and subscribe to news.
+// simulate runs a test. Edges may publish and subscribe to subjects that begin with their name, and
+// may subscribe to news.>.
 func simulate(t *testing.T, test func(*testing.T, *rig)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
@@ -130,7 +132,7 @@ func (r *rig) hubOf(brokers ...*broker.Server) *hubNode {
 	return r.nodes[0]
 }
 
-// listen lets a node take edges.
+// listen makes a hub node accept connections from edges.
 func (r *rig) listen(n *hubNode, clustered bool) {
 	o := link.HubOptions{
 		Config:  link.HubConfig{Listen: n.addr, TLS: auth.ServerTLS{Dir: r.certs}, Clustered: clustered, Users: []auth.User{{Name: "shop", Password: "a"}}},
@@ -174,7 +176,8 @@ func (r *rig) edge(name string, entries ...plan.Live) *edgeNode {
 	return e
 }
 
-// shop starts an edge that sends alarms up, and gets its own commands and all news.
+// shop starts an edge that sends its alarm subjects to the hub, and receives the commands addressed
+// to it and all news.
 func (r *rig) shop(name string) *edgeNode {
 	return r.edge(name, plan.Live{Up: "alarm.>", Prefix: name, Priority: plan.High}, plan.Live{Down: "cmd.>", Prefix: name}, plan.Live{Broadcast: "news.>"})
 }
@@ -192,10 +195,10 @@ func (r *rig) client(b *broker.Server) client {
 	return client{nc, r}
 }
 
-// serve answers requests with the name and the subject that it sees.
+// serve answers each request with name, followed by the request's subject as this client sees it.
 func (c client) serve(subject, queue, name string) *nats.Subscription {
 	sub, err := c.QueueSubscribe(subject, queue, func(m *nats.Msg) {
-		_ = m.Respond([]byte(name + " " + m.Subject)) // the requester notices a failure
+		_ = m.Respond([]byte(name + " " + m.Subject)) // ignore the error: the test fails at the requester if no answer arrives
 	})
 	c.r.must(err)
 	return sub
@@ -220,7 +223,8 @@ var (
 	noAnswer     = nats.ErrTimeout.Error()
 )
 
-// listen subscribes, and returns a function that lets the line settle and lists the new subjects.
+// listen subscribes, and returns a function that waits for messages in flight and then lists the
+// subjects received since its last call.
 func (c client) listen(subject, queue string) func() string {
 	sub, err := c.QueueSubscribeSync(subject, queue)
 	c.r.must(err)

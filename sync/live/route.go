@@ -10,7 +10,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Route is the decision about a message that the broker offers to a link.
+// Route says whether and how a link sends a message from the local broker to its peer.
 type Route struct {
 	Channel uint64
 	Strip   int // length of the subject's prefix that is removed before the message is sent to the peer
@@ -18,10 +18,10 @@ type Route struct {
 	Refused string // why the message is not sent to the peer; empty if it is sent
 
 	tally *tally
-	ack   bool // the subject is a long acknowledgement, which crosses as an answer
+	ack   bool // the message acknowledges a delivery from one of the peer's consumers, and is sent like a reply
 }
 
-// Reasons for which a message does not cross.
+// Reasons for which a message is not passed over the link.
 const (
 	refusedNoEntry = "no live entry covers the subject"
 	refusedClosed  = "the connection has ended"
@@ -76,8 +76,8 @@ func (l *Link) routeBySubject(m *broker.LeafMsg) Route {
 	return Route{Refused: refusedNoEntry}
 }
 
-// mayReceive reports whether the rights permit a message for all the groups, or for a plain
-// subscription if there are none.
+// mayReceive reports whether the edge may receive a message on subj for each of the queue groups.
+// With no groups, it checks the right for a plain subscription.
 func mayReceive(r *plan.Rights, subj string, groups []string) bool {
 	if len(groups) == 0 {
 		return r.MayReceive(subj, "")
@@ -103,7 +103,7 @@ type codec struct {
 
 func (l *Link) newCodec() *codec { return &codec{l: l, tags: Tagger{key: l.key}} }
 
-// encode fills f, which is valid until the next call.
+// encode fills f with the wire form of the queued message. f is valid until the next call.
 func (c *codec) encode(q *queued, f *frame.Message) {
 	m := q.msg
 	*f = frame.Message{
@@ -120,8 +120,8 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 	c.encodeJetStream(&q.route, f)
 }
 
-// decode checks a message of the peer and fills m, which is valid until the next call. It returns
-// where to count the message, and the reason to drop it.
+// decode checks a message from the peer and fills m, which is valid until the next call. It returns
+// the counters in which to record the message, and the reason to drop it, or "".
 func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused string) {
 	l := c.l
 	*m = broker.LeafMsg{Header: f.Header, Data: f.Data, Groups: f.Groups, Request: f.Request}
@@ -139,8 +139,10 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 		refused = l.refusesEffects(m)
 	}
 	if len(f.Shown) > 0 && refused == "" {
-		// Subscribers trust the subject that they see, so an edge needs the right to it, unless the
-		// subscriber has asked for the edge's stored messages. Handlers must not act on that subject.
+		// A consumer's delivery is routed by one subject and shows another to its subscribers. They
+		// trust the shown subject, so it is used only if the edge may publish to it, or if the
+		// subscriber has asked for the edge's stored messages. Request is cleared so that the
+		// server's internal handlers do not act on the shown subject.
 		c.shown = append(append(c.shown[:0], prefix...), f.Shown...)
 		if l.id == nil || m.Answer && answerUrgency(f.Subject) == carrier.UrgencyBulk || l.id.Rights().MayPublish(string(c.shown)) {
 			m.To, m.Subject, m.Request = m.Subject, c.shown, false

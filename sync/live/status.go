@@ -29,11 +29,11 @@ type Status struct {
 	State    State         `json:"state"`
 	Reason   string        `json:"reason,omitempty"` // cause and remedy, for StateUpgrade and StateWaiting
 	Counters               // all messages, including answers
-	Other    Counters      `json:"other"` // the messages that belong to no entry, such as answers
+	Other    Counters      `json:"other"` // the messages that belong to no configured live subject, such as replies
 	Entries  []EntryStatus `json:"entries,omitempty"`
 
-	// Domain is the name under which the hub's clients reach the edge's JetStream. DomainRefused says
-	// why an edge with manage has none.
+	// Domain is the name under which the hub's clients reach the edge's JetStream. DomainRefused
+	// says why the edge has no such name although its setting `manage` is on.
 	Domain        string `json:"domain,omitempty"`
 	DomainRefused string `json:"domain_refused,omitempty"`
 }
@@ -41,8 +41,8 @@ type Status struct {
 // EntryStatus describes one configured live subject.
 type EntryStatus struct {
 	plan.Live
-	Refused  string `json:"refused,omitempty"` // why the entry carries nothing
-	Interest int    `json:"interest"`          // subjects and queue groups that the receiving end has announced
+	Refused  string `json:"refused,omitempty"` // why this live subject carries no messages; empty if it works
+	Interest int    `json:"interest"`          // number of subscriptions (subjects and queue groups) that the receiving end has announced
 	Backlog  int    `json:"backlog"`           // messages queued for sending at this end
 	Counters
 }
@@ -60,7 +60,8 @@ type Counters struct {
 	DropReason string    `json:"drop_reason,omitempty"` // for the last drop
 }
 
-// tally is the concurrent form of [Counters]. Each count also goes to its parents.
+// tally holds [Counters] that are safe for concurrent use. Each count is also added to the parent
+// tally, and to that one's parents.
 type tally struct {
 	parent                     *tally
 	sent, received, noReceiver atomic.Uint64

@@ -11,10 +11,11 @@ import (
 	"petiole/internal/plan"
 )
 
-// Clients see an imported bucket as a mirror of the hub's, and send their writes to the hub's API.
-// These writes cross even without hub_api. The hub checks the edge's rights as for any request.
+// Clients see an imported bucket as a mirror of the hub's bucket, so they send their writes to the
+// hub's JetStream API. The link forwards these writes even if the setting hub_api is off. The hub
+// checks the edge's rights as for any request.
 
-// bucketWrites returns the prefixes of the writes to the imported buckets.
+// bucketWrites returns the subject prefixes on which clients write to the imported buckets.
 func bucketWrites(s *plan.Settings) (prefixes []string) {
 	for _, im := range s.Imports {
 		if bucket, ok := strings.CutPrefix(im.Stream, plan.BucketPrefix); ok {
@@ -30,12 +31,13 @@ func refusedWrite(reason string) []byte {
 	return b
 }
 
-// handleWrites replaces the handlers that answer writes while the link does not take them.
+// handleWrites replaces the broker handlers that answer writes to imported buckets with an error
+// while the link cannot forward them to the hub.
 func (e *Edge) handleWrites(s *plan.Settings) {
 	var subs []*broker.Subscription
 	for _, prefix := range bucketWrites(s) {
 		account := e.o.Broker.Account().Named(cmp.Or(s.Account, accounts.Global))
-		if sub, err := account.Handle(prefix+">", broker.Requests(e.refuseWrite)); err == nil { // imports have valid names
+		if sub, err := account.Handle(prefix+">", broker.Requests(e.refuseWrite)); err == nil { // the subject is valid, because the import's name was validated
 			subs = append(subs, sub)
 		}
 	}

@@ -20,24 +20,26 @@ import (
 	"petiole/sync/session"
 )
 
-// topic is the topic of both notices.
+// topic is the topic of the hub's notice with the plan, and of the edge's notice with its status.
 const topic = "plan"
 
-// Limits of a status. The hub stores it with the edge's health.
+// Size limits of the status with which an edge responds to a plan. They are needed because the hub
+// stores that status with the edge's health data.
 const (
 	maxRefusals = 16
-	maxText     = 300 // bytes
+	maxText     = 300 // bytes of each text
 )
 
-// Edge is the edge's end. It outlives connections. It is safe for concurrent use.
+// Edge is the edge's end of the exchange of plans. It outlives connections, and is safe for
+// concurrent use.
 type Edge struct {
 	mu      sync.Mutex
 	status  plan.Status
 	session *session.Session // nil unless the edge is connected to a hub that supports plans
 }
 
-// Attach registers the service with a session. offered gets each plan that the hub sends, unchecked.
-// It must not block.
+// Attach registers the service with a session. The callback offered gets each plan that the hub
+// sends, encoded and not yet validated. The callback must not block.
 func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
 	s.Register(session.Service{
 		Feature: frame.FeaturePlan,
@@ -67,7 +69,8 @@ func (e *Edge) Status() plan.Status {
 	return e.status
 }
 
-// SetStatus sets that response, sends it to the hub, and reports whether it has changed.
+// SetStatus sets the edge's response to the hub's latest plan, and reports whether the response has
+// changed. A changed response is sent to the hub.
 func (e *Edge) SetStatus(st plan.Status) (changed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -85,7 +88,8 @@ func (e *Edge) send() {
 	}
 }
 
-// bounded returns a status that is short, and safe to show.
+// bounded returns st with its texts and its list of refusals shortened, and made safe to show on a
+// terminal.
 func bounded(st plan.Status) plan.Status {
 	text := func(s string) string { return display.Shorten(display.Readable(s), maxText) }
 	st.ID, st.Reason = text(st.ID), text(st.Reason)
@@ -99,13 +103,13 @@ func bounded(st plan.Status) plan.Status {
 	return st
 }
 
-// Hub is the hub's end for one connection.
+// Hub is the hub's end of the exchange of plans with one connected edge.
 type Hub struct {
 	s  *session.Session // nil unless the edge was invited
 	id *auth.Identity
 
 	mu     sync.Mutex
-	status *plan.Status // nil until the edge has sent one
+	status *plan.Status // the edge's latest response to a plan; nil until the edge has sent one
 	sent   string       // the hash of the last plan sent on this connection
 }
 
@@ -121,7 +125,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 func (h *Hub) onStatus(data []byte) {
 	var st plan.Status
 	if json.Unmarshal(data, &st) != nil {
-		return // it may come from a later version
+		return // ignore an unreadable status: it may come from a later version of the edge
 	}
 	st = bounded(st)
 	h.mu.Lock()
@@ -130,7 +134,8 @@ func (h *Hub) onStatus(data []byte) {
 	h.offer()
 }
 
-// offer sends the plan unless the edge has it. It sends each plan once, whatever the edge responds.
+// offer sends the edge its plan, unless the edge already has it. Each version of the plan is sent
+// only once on a connection, even if the edge refuses it.
 func (h *Hub) offer() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

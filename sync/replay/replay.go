@@ -14,7 +14,8 @@ import (
 // DefaultWindow is the default limit on an export's bytes in flight.
 const DefaultWindow = 8 << 20
 
-// Limiter sizes a window. An adaptive one learns from the acknowledgements.
+// Limiter decides how many bytes of an export may be in flight. An adaptive Limiter learns from the
+// acknowledgements.
 type Limiter interface {
 	// Limit returns the bytes that may be under way now.
 	Limit() int64
@@ -31,7 +32,8 @@ func (f Fixed) Limit() int64 { return int64(f) }
 // Acked does nothing.
 func (Fixed) Acked(int64, time.Duration) {}
 
-// Capped is a Limiter with an upper bound, such as the hub's window.
+// Capped is a Limiter whose result has an upper bound, such as the limit on bytes in flight that
+// the hub has set.
 type Capped struct {
 	Limiter
 	Bound int64
@@ -42,7 +44,7 @@ func (c Capped) Limit() int64 { return min(c.Limiter.Limit(), c.Bound) }
 
 // Item is one batch under way.
 type Item struct {
-	End     frame.ChainPoint // last sequence covered, and the chain there
+	End     frame.ChainPoint // last sequence covered, and the value of the hash chain at that sequence
 	Wire    int64            // bytes on the wire
 	Bytes   int64            // bytes of its messages
 	Msgs    uint64
@@ -74,8 +76,8 @@ func NewWindow(through uint64, limit Limiter) *Window {
 	return &Window{limit: limit, through: through}
 }
 
-// Room returns how many bytes may be sent now. A batch may exceed it: one is
-// always let through when nothing is under way.
+// Room returns how many bytes may be sent now. A batch may be larger than that: one batch is always
+// allowed when nothing is in flight.
 func (w *Window) Room() int64 {
 	if w.head == len(w.items) {
 		return max(1, w.limit.Limit())
@@ -91,7 +93,8 @@ func (w *Window) InFlight() (bytes int64, batches int) {
 // Through returns the sequence acknowledged.
 func (w *Window) Through() uint64 { return w.through }
 
-// BatchEnd returns the chain point of the batch in flight that ends at through.
+// BatchEnd returns the end (sequence and hash) of the batch in flight whose last sequence is
+// through.
 func (w *Window) BatchEnd(through uint64) (frame.ChainPoint, bool) {
 	for _, it := range w.items[w.head:] {
 		if it.End.Through == through {

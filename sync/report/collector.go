@@ -64,7 +64,7 @@ func (t *Collector) onReport(rest []byte) error {
 		return nil
 	}
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
-	x.Key, x.Carried, x.Replaced, x.Rejected = display.Readable(x.Key), nil, nil, 0 // the hub adds these
+	x.Key, x.Carried, x.Replaced, x.Rejected = display.Readable(x.Key), nil, nil, 0 // clear the fields that only the hub may set
 	if x.Ledger != nil {
 		x.SetLedger(*x.Ledger)
 	}
@@ -78,7 +78,7 @@ func (t *Collector) onReport(rest []byte) error {
 	return nil
 }
 
-// ahead returns how far the edge's clock is ahead of ours now.
+// ahead returns how far the edge's clock is ahead of the hub's.
 func (t *Collector) ahead(now time.Time, rtt time.Duration) time.Duration {
 	if t.clock.IsZero() {
 		return 0
@@ -89,7 +89,8 @@ func (t *Collector) ahead(now time.Time, rtt time.Duration) time.Duration {
 	return off.Round(100 * time.Millisecond)
 }
 
-// Describe completes e, whose RTT and Live are set, from the reports and from the edge's receiver.
+// Describe fills in e from the edge's reports, and from c, which receives the edge's exports. The
+// caller must have set e.RTT and e.Live.
 func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,7 +117,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		x.Oldest = here(x.Oldest)
 		if x.Ledger != nil {
 			l := *x.Ledger
-			l.Shift(-e.Clock.Round(time.Minute)) // rounded, so that a loss has the same time in each call
+			l.Shift(-e.Clock.Round(time.Minute)) // round the clock offset, so that jitter does not change the time of a loss from one call to the next
 			if stored, ok := c.Stored(&x); ok && r.Sending != nil && l.Waiting == 0 {
 				l.Stored += stored - min(l.Stored, *r.Sending)
 			}

@@ -34,8 +34,8 @@ func troubled(all []fleet.Live) (list []fleet.Live) {
 	return list[:min(len(list), maxLive)]
 }
 
-// liveChange returns the urgency of a change of the reported entries. Drops are urgent when they
-// begin, and once a minute while they continue.
+// liveChange returns how urgently a change of the live subjects' status must be reported. Dropped
+// messages are urgent when the drops begin, and once a minute while they continue.
 func liveChange(was, is []fleet.Live) (how int) {
 	if len(was) != len(is) {
 		return urgent
@@ -51,7 +51,8 @@ func liveChange(was, is []fleet.Live) (how int) {
 	return how
 }
 
-// acceptLive bounds the entries of a received report, and makes them safe to show.
+// acceptLive limits the number of live subjects in a received report, and makes their texts safe to
+// show.
 func acceptLive(list []fleet.Live) []fleet.Live {
 	list = slices.Clone(list[:min(len(list), maxLive)])
 	for i, l := range list {
@@ -63,11 +64,12 @@ func acceptLive(list []fleet.Live) []fleet.Live {
 	return list
 }
 
-// addLive adds the reported entries to the hub's own view in e, whose Clock is set.
+// addLive merges the live subjects that the edge has reported into the hub's own data in e. The
+// caller must have set e.Clock.
 func addLive(e *fleet.Edge, reported []fleet.Live, now time.Time) {
 	for _, r := range reported {
 		if !r.DroppedLast.IsZero() {
-			r.DroppedLast = r.DroppedLast.Add(-e.Clock.Round(time.Minute))        // rounded, so that it is the same in each call
+			r.DroppedLast = r.DroppedLast.Add(-e.Clock.Round(time.Minute))        // round the clock offset, so that jitter does not change the time of the drop from one call to the next
 			if r.DroppedLast.Sub(now) > time.Minute || r.DroppedLast.Year() < 1 { // the time comes from the edge and may be implausible, or outside the range that JSON can encode
 				r.DroppedLast = time.Time{}
 			}

@@ -9,7 +9,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// Traffic triggers no report. Drops and refusals do, and continued drops once a minute.
+// Ordinary live traffic triggers no report. Dropped messages and refused live subjects do, and
+// continued drops trigger one report a minute.
 func TestLiveReports(t *testing.T) {
 	var rep reporter
 	now, entry := time.Now(), fleet.Live{Direction: "up", Subject: "a"}

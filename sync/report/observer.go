@@ -27,8 +27,8 @@ type gauge struct {
 	at      time.Time // when the hub's position last advanced
 }
 
-// step records the stream's last sequence and the hub's position. The export is behind if a message
-// stays unacknowledged for the given number of steps.
+// step records one observation of the stream's last sequence and the hub's position. The export
+// counts as behind if a message stays unacknowledged for steps observations.
 func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 	if n := len(g.lasts); n > 0 && last > g.lasts[n-1] {
 		g.inRate.Add(now, last-g.lasts[n-1], 0)
@@ -89,7 +89,7 @@ func (o *Observer) Run(ctx context.Context) {
 		wire  frame.Reporter
 		heard uint64    // packets received
 		since time.Time // when the last packet arrived
-		busy  int       // consecutive observations before which packets arrived
+		busy  int       // number of consecutive observations that found newly arrived packets
 	)
 	for {
 		select {
@@ -113,8 +113,9 @@ func (o *Observer) Run(ctx context.Context) {
 		} else {
 			busy = 0
 		}
-		// A report sent just before a ping is due replaces the ping. On a link that is busy anyway,
-		// an occasional extra packet is negligible.
+		// Time minor reports so that they add little traffic. A report sent just before a ping is
+		// due replaces the ping. On a link that is busy anyway, an occasional extra packet is
+		// negligible.
 		ping := o.opts.Ping
 		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping
 		for _, r := range rep.next(now, o.state(now), along) {
@@ -145,7 +146,7 @@ func (o *Observer) updateGauges(now time.Time, step time.Duration) (moved bool) 
 	return moved
 }
 
-// state returns the current documents for the edge and all its exports.
+// state returns up-to-date reports about the edge and about each of its exports.
 func (o *Observer) state(now time.Time) []*document {
 	exports, disk := o.opts.Sender.Status(now), o.disk()
 	list := []*document{{Disk: &disk, Clock: now, Errors: Errors(o.opts.LinkError(), exports)}}
@@ -159,7 +160,8 @@ func (o *Observer) state(now time.Time) []*document {
 		if !o.gauges[i].behind && v.Queued == 0 { // the export keeps up: omit its backlog and rate
 			x.Ledger.Waiting, x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, 0, time.Time{}, 0
 		}
-		// An older hub reads the summary, and adds the messages that it has rejected.
+		// Subtract the messages that the hub has rejected. An older hub reads these summary fields
+		// and adds that number itself, so it would count them twice.
 		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}
 		x.Leaves = 0
 		x.Stream, x.Error = accounts.Label(exports[i].Account, exports[i].Stream), bounded(x.Error)
@@ -175,7 +177,8 @@ func (o *Observer) disk() fleet.Disk {
 	return o.opts.Disk()
 }
 
-// Describe adds the disk, the backlog's history and the rates of the configured exports to e.
+// Describe adds to e the state of the disk, the recent history of the backlog, and the message
+// rates of the configured exports.
 func (o *Observer) Describe(e *fleet.Edge, exports []transfer.ExportStatus, now time.Time) {
 	e.Disk = o.disk()
 	o.mu.Lock()
@@ -186,7 +189,8 @@ func (o *Observer) Describe(e *fleet.Edge, exports []transfer.ExportStatus, now 
 	e.History = o.curve.Values()
 }
 
-// Export describes an export from its status alone.
+// Export converts an export's status to the fleet view, without the history that an [Observer]
+// would add.
 func Export(s *transfer.ExportStatus, now time.Time) fleet.Export { return describe(s, now, nil) }
 
 // describe converts an export's status to the fleet view. g may be nil.
@@ -202,7 +206,8 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	if g != nil {
 		x.Comes, _ = g.inRate.Rate(now)
 	}
-	// An export that keeps failing is not Failing between its attempts, so check for progress too.
+	// s.Failing is false between the attempts of an export that keeps failing. So also treat the
+	// export as failing if it is behind and has made no progress since its last error.
 	if s.Failing || g != nil && g.behind && s.LastErrorTime.After(g.at) {
 		x.Error = s.LastError
 	}

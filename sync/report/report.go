@@ -21,8 +21,9 @@ type document struct {
 	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself.
 	Export int           `json:"n"`
 	Status *fleet.Export `json:"export,omitempty"`
-	// Sending is the part of the ledger's stored messages that is from the stream being sent. The
-	// hub substitutes its own count, so progress needs no report.
+	// Sending is how many of the export's messages stored at the hub came from the stream that is
+	// being sent. The hub replaces this number with its own current count, so mere progress needs
+	// no new report.
 	Sending *uint64 `json:"sending,omitempty"`
 
 	Disk   *fleet.Disk   `json:"disk,omitempty"`
@@ -37,7 +38,7 @@ const (
 	maxErrorText = 400 // bytes
 )
 
-// The urgency of a change.
+// How urgently a change must be reported to the hub.
 const (
 	unchanged = iota
 	minor     // sent only when the link is sending packets anyway
@@ -45,8 +46,9 @@ const (
 )
 
 const (
-	// urgentPause and minorPause are the minimum intervals between reports. Including the time to
-	// detect it, the hub learns of a lagging export within 5 s.
+	// urgentPause and minorPause are the minimum intervals between reports, for urgent and for
+	// minor changes. With these values the hub learns of a lagging export within 5 s, including the
+	// time that the edge needs to detect it.
 	urgentPause = time.Second
 	minorPause  = 4 * time.Second
 	// maxDelay is how long a message may stay unacknowledged before its export counts as behind.
@@ -67,7 +69,7 @@ func (r *document) changeSince(r0 *document) int {
 	if r.Status != nil {
 		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r))
 	}
-	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // by the monotonic clock; Round(0) gives the wall clock
+	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
 	switch {
 	case r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
@@ -127,7 +129,8 @@ type reporter struct {
 	last time.Time         // time of the last report
 }
 
-// next returns the documents of state to send now. along says that packets are leaving anyway.
+// next returns those documents in state that should be sent now. along says that the link is
+// sending packets anyway, so minor changes can be sent too.
 func (t *reporter) next(now time.Time, state []*document, along bool) (send []*document) {
 	worst := unchanged
 	for _, r := range state {

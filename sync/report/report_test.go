@@ -26,7 +26,7 @@ func TestGauge(t *testing.T) {
 	}{
 		{10, 0, false},
 		{20, 10, false},
-		{30, 20, false}, // each arrives after a while
+		{30, 20, false}, // the hub lags, but acknowledges each message in time
 		{40, 20, false},
 		{50, 20, true},
 		{50, 45, false},
@@ -67,11 +67,11 @@ func TestReporter(t *testing.T) {
 		{time.Minute, true, []*document{self(fleet.Disk{Free: 990, Size: 4000}), export(fleet.Export{Stream: "A"})}, 0},
 		{time.Minute, true, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{Stream: "A"})}, 1},
 		{time.Minute, false, []*document{self(fleet.Disk{Free: 800, Size: 4000}), export(fleet.Export{Stream: "A", Waiting: 1})}, 2},
-		{time.Second / 2, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 2})}, 0}, // too soon
+		{time.Second / 2, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 2})}, 0}, // not sent: too soon after the previous report
 		{time.Second, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3000})}, 2},
 		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001})}, 0},
 		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1},
-		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1}, // the clock is due again
+		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1}, // sent because the edge's clock is due to be reported again
 	} {
 		now = now.Add(s.after)
 		if s.state[0].Clock = now; len(rep.next(now, s.state, s.along)) != s.want {
@@ -88,7 +88,8 @@ func TestReporter(t *testing.T) {
 	}
 }
 
-// Progress costs no report, because the hub counts what it stores. A loss is reported at once.
+// An export's progress triggers no report, because the hub itself counts what it stores. A loss is
+// reported at once.
 func TestLedgerChange(t *testing.T) {
 	now := time.Now()
 	state := func(stored, sending, dropped uint64) *document {

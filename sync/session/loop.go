@@ -11,7 +11,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// lookup returns the handler for key in a table of the services that are on, or the zero value.
+// lookup returns the handler that an enabled service has registered for key, or the zero value.
+// table selects which of a service's handler maps to search.
 func lookup[K comparable, H any](s *Session, key K, table func(*Service) map[K]H) (handler H) {
 	for i := range s.services {
 		if h, ok := table(&s.services[i])[key]; ok && s.Has(s.services[i].Feature) {
@@ -25,7 +26,7 @@ func (s *Session) frameHandler(t frame.Type) func([]byte) error {
 	return lookup(s, t, func(v *Service) map[frame.Type]func([]byte) error { return v.Frames })
 }
 
-// read is the control loop.
+// read reads and handles the frames on the control lane until the session ends.
 func (s *Session) read(control io.Reader) error {
 	r := frame.NewReader(control, ControlLimit)
 	r.Handles = func(t frame.Type) bool { return s.frameHandler(t) != nil }
@@ -54,7 +55,7 @@ func (s *Session) read(control io.Reader) error {
 	}
 }
 
-// applyFeatures lets r read what the agreed features allow.
+// applyFeatures configures r to accept the frame formats and sizes that both ends have agreed on.
 func (s *Session) applyFeatures(r *frame.Reader) {
 	if s.side == Edge && s.Has(frame.FeatureRequests) {
 		r.SetLimit(MaxResponse)

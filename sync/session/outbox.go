@@ -11,7 +11,7 @@ import (
 // Limits of an outbox, in bytes.
 const (
 	maxOutbox    = 1 << 20 // control frames that the peer has not read yet
-	maxResponses = 8 << 20 // responses, which count separately: one may be large, and the line slow
+	maxResponses = 8 << 20 // queued responses; they have a limit of their own, because one may be large and the network slow
 )
 
 // Send queues the frames that fn appends, and never blocks. It ends the session if the peer does not read.
@@ -20,14 +20,15 @@ func (s *Session) Send(fn func(dst []byte) []byte) { s.out.add(fn) }
 // Flush makes the session collect and send the frames of [Service.Pending] soon.
 func (s *Session) Flush() { s.out.kick() }
 
-// outbox writes the frames of many goroutines to the control lane, without blocking them. It only
-// queues until the first flush. It has a goroutine only while it writes: a hub has thousands of idle links.
+// outbox writes the frames of many goroutines to the control lane, without blocking them. Until
+// flush is first called, it only queues them. It has a goroutine only while it writes, because a
+// hub has thousands of idle links.
 type outbox struct {
 	s *Session
 	w io.Writer
 
 	mu    sync.Mutex
-	idle  bool // started, not failed, and no flush runs
+	idle  bool // the outbox has been started and has not failed, and no goroutine is writing
 	buf   []byte
 	spare []byte // the buffer of the latest write, kept for reuse
 	large int    // bytes of responses in buf
@@ -60,7 +61,7 @@ func (o *outbox) addResponse(fn func([]byte) []byte) (queued bool) {
 	return queued
 }
 
-// kick starts a flush unless one runs.
+// kick starts a goroutine that writes the queued frames, unless one is running.
 func (o *outbox) kick() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

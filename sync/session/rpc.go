@@ -41,7 +41,7 @@ type rpc struct {
 	serving int // requests of the peer that have no response yet
 }
 
-// fits returns an error if n bytes exceed the peer's limit.
+// fits returns an error if n bytes exceed the peer's frame size limit.
 func (r *rpc) fits(n int) error {
 	if n+rpcOverhead <= r.limit {
 		return nil

@@ -17,7 +17,8 @@ const HelloTimeout = 10 * time.Second
 
 // Limits of the content of one frame on the control lane, in bytes.
 const (
-	// ControlLimit applies to a hello and to every other frame, except as MaxResponse says.
+	// ControlLimit applies to every frame, including the hello, to which MaxResponse does not
+	// apply.
 	ControlLimit = 64 << 10
 	// MaxResponse applies to frames from a hub that has [frame.FeatureRequests].
 	MaxResponse = 2 << 20
@@ -35,38 +36,45 @@ const (
 // Service is one end of a protocol on the connection, such as exports or reports. All fields are
 // optional. A handler's error ends the session, and is sent to the peer.
 type Service struct {
-	// Feature is the service's bit in hello and welcome. Unless both ends set it, Frames, Lanes,
-	// Notices and Requests get nothing. A service without a bit is always on.
+	// Feature is the service's bit in the hello and welcome frames. Unless both ends set it, the
+	// handlers in Frames, Lanes, Notices and Requests are never called. A service without a bit is
+	// always enabled.
 	Feature uint64
 	// Options are further feature bits that this end sets; see [Session.Has].
 	Options uint64
 
 	// Frames handles frames on the control lane, by type. Notices handles requests that want no
-	// response, by topic. The control loop calls both, in order, so they must not wait for the peer.
-	// It reuses the bytes afterwards.
+	// response, by topic. The goroutine that reads the control lane calls both kinds of handler in
+	// order of arrival, so they must not wait for the peer. Their argument is valid only during the
+	// call.
 	Frames  map[frame.Type]func(content []byte) error
 	Notices map[string]func(data []byte)
-	// Requests handles other requests by topic, or under [AnyTopic], each on its own goroutine.
+	// Requests handles the requests that want a response, by topic or under [AnyTopic]. Each call
+	// runs on its own goroutine.
 	Requests map[string]Responder
 	// Lanes reads the one-way lanes that the peer opens, by the type of their first frame. Each has
 	// its own goroutine, and is canceled when the handler returns.
 	Lanes map[frame.Type]LaneHandler
-	// Failed gets the peer's errors that concern one offer and not the connection.
+	// Failed is called with each error from the peer that concerns one offered export rather than
+	// the whole connection.
 	Failed func(*frame.Error)
 
-	// Start is called when the session starts, at an edge before the welcome. It may call [Session.Go].
+	// Start is called when the session starts. At an edge that is before the hub's welcome frame
+	// has arrived. Start may call [Session.Go].
 	Start func()
 	// Welcomed is called at an edge after the welcome, before the next frame is handled.
 	Welcomed func()
-	// Pending appends frames just before each write, so that only the latest state is sent; see
-	// [Session.Flush]. It must not send or flush.
+	// Pending is called just before each write to the control lane, and appends further frames.
+	// That lets a service send only its latest state; see [Session.Flush]. Pending must not call
+	// Send or Flush.
 	Pending func(dst []byte) []byte
 	// Waiting reports whether the service waits for a frame from the peer; see [Session.Watch].
 	Waiting func() bool
 	// Review is called at a hub when the edge's rights may have changed, and once after Start.
 	Review func()
-	// Closed is called when the session's goroutines have ended, even if Start was never called. At a
-	// hub it precedes the Start of the same edge's next session, unless it takes seconds.
+	// Closed is called when the session's goroutines have ended, even if Start was never called. At
+	// a hub, the same edge's next session waits a few seconds for Closed to return before it calls
+	// Start.
 	Closed func()
 }
 
@@ -88,7 +96,7 @@ type Session struct {
 	welcome frame.Welcome // set before ready is closed
 	ready   chan struct{}
 
-	asked   atomic.Uint64 // the connection's count of received packets at the latest write, plus one
+	asked   atomic.Uint64 // one more than the number of packets that had been received at the time of the latest write; see Unanswered
 	written chan struct{}
 	pings   atomic.Uint64
 }
@@ -124,8 +132,8 @@ func (s *Session) SendWelcome(w *frame.Welcome) {
 	close(s.ready)
 }
 
-// Start starts the services and the control loop. An edge has queued its hello before. A hub has
-// read the hello from control, and called SendWelcome.
+// Start starts the services and the goroutine that reads the control lane. An edge must have queued
+// its hello frame first. A hub must have read the hello from control, and called SendWelcome.
 func (s *Session) Start(control carrier.Lane) {
 	for i := range s.services {
 		if start := s.services[i].Start; start != nil {
@@ -155,7 +163,8 @@ func (s *Session) Go(fn func() error) {
 	})
 }
 
-// Close closes the connection of a session that has ended, and waits for the goroutines of Go.
+// Close closes the connection of a session that has ended, and waits for the goroutines started by
+// [Session.Go].
 func (s *Session) Close(reason *frame.Error) {
 	s.conn.Close(reason)
 	s.wg.Wait()
@@ -175,7 +184,7 @@ func (s *Session) Review() {
 	}
 }
 
-// Ready returns a channel that is closed at the welcome.
+// Ready returns a channel that is closed once the hub has welcomed the edge.
 func (s *Session) Ready() <-chan struct{} { return s.ready }
 
 // IsReady reports whether the hub has welcomed the edge.
@@ -191,7 +200,8 @@ func (s *Session) IsReady() bool {
 // Welcome returns the hub's welcome. The session must be ready.
 func (s *Session) Welcome() *frame.Welcome { return &s.welcome }
 
-// Has reports whether both ends have set the feature bits. Before the welcome none is set.
+// Has reports whether both ends have set the feature bits. Until the hub has welcomed the edge, no
+// bit counts as set.
 func (s *Session) Has(bits uint64) bool {
 	return bits == 0 || s.IsReady() && s.welcome.Features&bits == bits
 }

@@ -46,7 +46,7 @@ func (s *silence) tick(packets uint64, due bool) {
 
 // Wrote records a write that the hub has to answer.
 func (s *Session) Wrote() {
-	if s.side == Hub { // only the edge watches
+	if s.side == Hub { // only the edge checks for overdue responses
 		return
 	}
 	s.asked.Store(s.Arrivals() + 1)
@@ -56,7 +56,8 @@ func (s *Session) Wrote() {
 	}
 }
 
-// Written returns a channel that gets a value after Wrote. It has one receiver.
+// Written returns a channel that receives a value after each call of Wrote. Only one goroutine may
+// receive from it.
 func (s *Session) Written() <-chan struct{} { return s.written }
 
 // Unanswered reports whether something was written since the count of received packets reached
@@ -78,9 +79,9 @@ func (s *Session) Waiting() bool {
 }
 
 // Watch monitors the hub until the session ends. It ends the session if a response is overdue for
-// idle. Before that it sends pings, which are large enough for a restarted hub to answer with a
-// reset. It pings soon if no packet has arrived since a write, and otherwise after probeTicks and
-// after half of idle.
+// the duration idle. Before that it sends pings, which are large enough for a restarted hub to
+// answer with a QUIC reset. It pings soon if no packet has arrived since a write. Otherwise it
+// pings after probeTicks ticks, and again after half of idle.
 func (s *Session) Watch(url string, idle, ping time.Duration) {
 	step := idle / WatchTicks
 	tick := time.NewTicker(step)

@@ -17,10 +17,10 @@ type Export struct {
 	Stream   string        // local stream; empty for an export by subject
 	Subjects []string      // see export.SubjectExport
 	To       string        // stream in the login's account at the hub (default: the same name)
-	Keep     time.Duration // how long a message stays after its delivery
+	Keep     time.Duration // how long a message stays at the edge after the hub has stored it
 	Outbox   bool          // see export.SubjectExport
 	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
-	// Reject for a capture stream, otherwise DropOldest.
+	// Reject for a stream that the edge has created for the export, and otherwise DropOldest.
 	OnFull export.OnFull
 	// Prefix is prepended to the messages' subjects at the hub. Origin adds headers that name their
 	// source.
@@ -75,16 +75,18 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	return src, ok, nil
 }
 
-// unchecked implements [export.SubjectExport.Unchecked]. It makes each connection offer a former
-// capture stream once, in case the hub has lost some of its messages.
+// unchecked implements [export.SubjectExport.Unchecked]. It makes the edge offer each stream that
+// it created earlier for this export once per connection, in case the hub has lost some of its
+// messages.
 func (x *exporter) unchecked(uid [16]byte) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.checked != nil && !x.checked[uid]
 }
 
-// begin returns the state of an export that never ran on a stream. An export that has taken over
-// from another one starts after the messages that the other has delivered.
+// begin returns the initial state for a stream that the export has never sent. If the export has
+// taken over from another one, it starts after the messages that the other one has already sent to
+// the hub.
 func (x *exporter) begin(src export.Source) export.State {
 	have := src.DurableState()
 	if h, ok := src.(export.Holder); ok {
@@ -109,8 +111,8 @@ func (x *exporter) take(found *export.Location) {
 	}
 }
 
-// overlap returns the error text for streams that cover only part of the subjects. made is the
-// export's existing capture stream, if any.
+// overlap returns the error text for streams that store only a part of the exported subjects. made
+// names the stream that the edge has already created for the export, if any.
 func overlap(streams []string, made string) string {
 	what := "the export waits"
 	if made != "" {

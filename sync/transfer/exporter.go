@@ -23,7 +23,7 @@ type exporter struct {
 	ledger *export.Ledger
 
 	saveMu sync.Mutex // orders writes of the state
-	holdMu sync.Mutex // orders updates of the stream's hold
+	holdMu sync.Mutex // serializes the updates that tell the stream which unsent messages to keep
 	// busy is a lock that is held while the export is offered or sending, and while the state is
 	// loaded. It is a channel because sending may last for days, and the tests' simulated clock
 	// stops while a goroutine waits for a mutex.
@@ -40,8 +40,9 @@ type exporter struct {
 	// checked holds the UIDs of the export's former streams that were sent completely on this
 	// connection; nil without a connection.
 	checked map[[16]byte]bool
-	// need counts the changes of state that must be durable before more is sent, and safe counts
-	// those that are. Sending may start when safe reaches need.
+	// need and safe are counters. need rises with each change of the export's state that must be
+	// durable before more is sent. safe is the value of need that has been saved durably. Sending
+	// may start when safe reaches need.
 	need, safe uint64
 	win        *replay.Window
 	active     bool
@@ -54,7 +55,7 @@ type exporter struct {
 	through    uint64 // the hub's last known position
 	err        string // the last failure
 	errTime    time.Time
-	failing    bool // err still applies: the export has not resumed, and the connection has not ended
+	failing    bool // the failure in err still applies: the export has not resumed, and the connection has not ended
 	copied     bool // err reports a running clone of this store; a new connection does not clear it
 	logLimiter loglimit.Limiter
 	errLogged  bool // err has been logged, and nothing was acknowledged since
@@ -100,7 +101,7 @@ func (x *exporter) load() (export.Source, error) {
 	x.src = src
 	x.mu.Unlock()
 	if same {
-		if err := x.hold(src); err != nil { // the stream may have been changed
+		if err := x.hold(src); err != nil { // reapply the rule that keeps unsent messages, because the stream's configuration may have changed
 			return nil, err
 		}
 		x.followLedger(src)
@@ -224,7 +225,8 @@ func (x *exporter) save(always bool) error {
 	return nil
 }
 
-// copiedRetry is the delay before the edge retries a hub to which its clone exports.
+// copiedRetry is how long an edge waits before it reconnects, after it has found that a clone of
+// its store exports to the same hub.
 const copiedRetry = time.Hour
 
 // copied returns the error that ends the connection when a clone of this edge exports too. Both
@@ -240,7 +242,8 @@ func copied() *frame.Error {
 // alone is not enough: a full hub may accept a few messages in each attempt.
 const settledAfter = time.Minute
 
-// drive offers the export to the hub and replays it, until the session ends.
+// drive offers the export to the hub and sends its messages, retrying after failures, until the
+// session ends.
 func (x *exporter) drive(s *outbound) error {
 	var backoff time.Duration
 	x.mu.Lock()
@@ -331,9 +334,9 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	return max(least, min(2*last, t.RetryMax))
 }
 
-// checkAnnotation returns an error if the export has a prefix or origin that the hub would ignore.
-// Such an export must wait for the hub's welcome, which lists its features. Other exports are
-// offered right after the hello.
+// checkAnnotation returns an error if the export sets a subject prefix or origin headers, and the
+// hub is too old to apply them. To know that, such an export must wait for the hub's welcome frame,
+// which lists its features. Other exports are offered right after the hello.
 func (x *exporter) checkAnnotation(s *outbound) error {
 	if x.conf.Prefix == "" && !x.conf.Origin {
 		return nil

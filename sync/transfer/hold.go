@@ -29,9 +29,9 @@ func (s *Sender) holds(account, stream string) (list []export.Hold) {
 
 // holdState records what an exporter last told its stream about the messages to keep for the hub.
 type holdState struct {
-	holder export.Holder // nil: the stream needs no hold
-	hold   export.Hold   // the last hold sent
-	at     time.Time     // when it was sent
+	holder export.Holder // the stream; nil if it need not be told to keep unsent messages
+	hold   export.Hold   // the last rule for keeping unsent messages that was passed to the stream
+	at     time.Time     // when that rule was passed to the stream
 	later  bool          // a timer for the next update is running
 	lazy   bool          // the last update was sent without waiting, so the stream may not have applied it yet
 }
@@ -81,7 +81,8 @@ func (x *exporter) hold(src export.Source) error {
 	return nil
 }
 
-// outdated reports whether a stream lacks a needed hold, or has one from an earlier configuration.
+// outdated reports whether a stream's rule for keeping an export's unsent messages must be updated:
+// the stream lacks a rule that it needs, or has one from an earlier configuration.
 func outdated(have []export.Hold, want *export.Hold, needed bool) bool {
 	for _, h := range have {
 		if h.To == want.To {
@@ -113,7 +114,8 @@ func (x *exporter) holdNamed() {
 	}
 }
 
-// leave ends the export of a drained stream. New messages are in another stream.
+// leave stops exporting a stream whose messages the hub now has completely. The export's new
+// messages are in another stream.
 func (x *exporter) leave(src export.Source, through uint64) error {
 	if err := x.save(false); err != nil { // save the position, because the stream may be offered to a hub again later
 		return err
@@ -132,7 +134,7 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 	}
 	last.Through = through
 	if err := h.Hold(&last); err != nil || last.Rules&command.HoldFrees != 0 || len(last.Subjects) == 0 {
-		return err // a capture stream keeps its hold until it is deleted
+		return err // a stream created for an export keeps its hold (its record of the hub's position) until it is deleted
 	}
 	last.Rules = command.HoldEnds
 	return h.Hold(&last)
@@ -152,10 +154,10 @@ func (s *Sender) confirmAll() {
 	}
 }
 
-// updateHold implements confirm. If urgent is set, it returns only after the stream has removed the
-// acknowledged messages.
+// updateHold tells the stream how far the hub has its messages. If urgent is set, it returns only
+// after the stream has removed the acknowledged messages.
 func (x *exporter) updateHold(urgent bool) error {
-	x.holdMu.Lock() // an old hub's position must not overwrite the lower one of a new hub
+	x.holdMu.Lock() // serialize updates, so that the position of a previous hub cannot overwrite the lower position of a new one
 	defer x.holdMu.Unlock()
 	x.mu.Lock()
 	h, next, through := x.held.holder, x.held.hold, x.through
@@ -197,11 +199,12 @@ func (x *exporter) updateHold(urgent bool) error {
 	return nil
 }
 
-// A work queue keeps its messages for a consumer that may come later, also after their delivery.
-// An operator who meant it as an outbox would see it grow without a hint.
+// A work queue keeps its messages for a consumer that may come later, even after the hub has stored
+// them. An operator who meant the queue only as a buffer for the export would see it grow without
+// explanation, so the edge advises setting outbox.
 
-// adviseFrom is the number of delivered messages in a work queue without consumers at which the
-// edge advises setting outbox.
+// adviseFrom is a number of messages. When a work queue without consumers keeps this many that the
+// hub has already stored, the edge advises setting outbox.
 const adviseFrom = 20
 
 const outboxAdvice = "this work queue has no consumer, so it keeps the messages that the hub has; " +

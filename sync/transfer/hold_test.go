@@ -12,7 +12,8 @@ import (
 	"petiole/sync/export"
 )
 
-// recordingHolder records its hold updates. It calls meanwhile during the first one.
+// recordingHolder is a fake stream that records the updates of its hold. During the first update it
+// calls the function in its field meanwhile.
 type recordingHolder struct {
 	export.Holder
 	meanwhile func()
@@ -31,8 +32,9 @@ func (h *recordingHolder) Hold(x *export.Hold) error {
 	return nil
 }
 
-// If a new hub lacks messages that the previous hub had, its lower position is the stream's last
-// update. Otherwise the stream would remove messages that no hub has.
+// If a new hub lacks messages that the previous hub had, the stream must end up with the new hub's
+// lower position, even if the two updates race. Otherwise the stream would remove messages that the
+// new hub lacks.
 func TestHubThatLacksHasTheLastWord(t *testing.T) {
 	h, second := new(recordingHolder), make(chan error, 1)
 	x := &exporter{sender: &Sender{}, through: 100, held: holdState{holder: h}}
@@ -61,8 +63,8 @@ func TestHubThatLacksHasTheLastWord(t *testing.T) {
 	}
 }
 
-// The edge warns if the hub has lost messages that are gone here too, with or without a subject
-// filter.
+// The edge warns if the hub has lost messages that the edge no longer has either, with or without a
+// subject filter.
 func TestHubLacksWhatIsGone(t *testing.T) {
 	log, src := new(bytes.Buffer), fixedSource{state: storage.State{Msgs: 5, First: 6, Last: 10}}
 	x := &exporter{sender: &Sender{log: slog.New(slog.NewTextHandler(log, nil))}, src: src, through: 5}

@@ -17,22 +17,22 @@ import (
 type intake struct {
 	c      *Receiver
 	o      frame.Offer
-	ready  chan struct{} // closed when the sink has answered
+	ready  chan struct{} // closed when Sink.Open has returned
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
 	mu      sync.Mutex
-	target  Target // nil before ready, if refused, or after end
+	target  Target // the hub stream's end of the export; nil until ready is closed, if the offer was refused, and after the method end
 	open    bool   // the offer's lane has been opened
-	pending int    // batches under way
+	pending int    // number of batches passed to the target and not yet stored
 	idle    chan struct{}
 	pos     frame.Position
 	failed  *frame.Error
 	meter   replay.Meter
-	lost    [frame.GapDamaged + 1]uint64 // sequences in gaps not logged yet, by reason
+	lost    [frame.GapDamaged + 1]uint64 // number of sequences that the edge reported as missing and that are not logged yet, by reason
 	lostLog time.Time
 
-	rejected uint64 // messages that the target's settings left out
+	rejected uint64 // number of messages that the hub stream did not store because of its settings
 	progress bool   // a batch was acknowledged
 }
 
@@ -106,7 +106,7 @@ func (in *intake) end() {
 
 // batchBuffer is a batch with the buffer that it aliases.
 type batchBuffer struct {
-	buf   []byte // the frame's content; for a brief batch, the expanded records
+	buf   []byte // the frame's content; for a batch in the compact format, its decoded records
 	batch frame.Batch
 }
 
@@ -257,7 +257,7 @@ func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 	in.mu.Unlock()
 }
 
-// rejected returns how many messages of a batch the target left out. The target's position counts
+// rejected returns how many messages of a batch the hub stream did not store. Its position counts
 // them as gaps, in addition to the gaps that the edge sent.
 func rejected(b *frame.Batch, before, after *frame.Position) uint64 {
 	expected := before.Gaps
@@ -276,7 +276,7 @@ func (in *intake) stop(err error) {
 		return
 	}
 	fe := *frame.ErrorOf(err, frame.CodeInternal)
-	if fe.Code == frame.CodeMoved { // a move to another node is routine in a cluster
+	if fe.Code == frame.CodeMoved { // do not log this: a move to another node is routine in a cluster
 		in.mu.Lock()
 		fe = in.c.compatible(fe, in.progress)
 		in.mu.Unlock()

@@ -34,7 +34,7 @@ func largest(maxMessage int) int64 { return int64(maxMessage) + 2*frame.MaxFrame
 
 // Budget limits the bytes of the large messages being received, for one edge or for the whole hub.
 type Budget struct {
-	of   *Budget // the hub's budget; nil in that budget itself
+	of   *Budget // the hub-wide budget that this one is part of; nil in the hub-wide budget itself
 	Max  int64
 	used atomic.Int64
 }
@@ -66,8 +66,8 @@ func (p *Budget) give(n int64) {
 // largeAtOnce is how many exports of an edge send large messages at a time.
 const largeAtOnce = 2
 
-// turns is a semaphore for the exports that send large messages. A turn ends when the hub has
-// acknowledged them.
+// turns is a semaphore that limits how many exports send large messages at once. An export's turn
+// ends when the hub has acknowledged its large messages.
 type turns struct {
 	free    chan struct{}
 	waiting atomic.Int32
@@ -75,7 +75,7 @@ type turns struct {
 
 func newTurns() *turns { return &turns{free: make(chan struct{}, largeAtOnce)} }
 
-// turn is one export's handle on that semaphore.
+// turn is one export's handle on the semaphore turns.
 type turn struct {
 	of *turns
 

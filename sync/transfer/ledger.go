@@ -75,7 +75,7 @@ func retired(v *export.View, now time.Time) ExportStatus {
 	return st
 }
 
-// setLedger sets the ledger, and the older fields that summarize it.
+// setLedger sets s.Ledger, and the summary fields that predate it.
 func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	s.Ledger, s.view = v.Counts, v
 	s.LagMsgs, s.DroppedMsgs = v.Counts.Waiting, v.Counts.Lost[fleet.Dropped].Msgs+v.Counts.Lost[fleet.Deleted].Msgs

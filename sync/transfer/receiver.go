@@ -20,10 +20,9 @@ import (
 
 // Sink stores exported messages at the hub.
 type Sink interface {
-	// Open finds (or creates) the stream that an offer asks for and checks
-	// that the edge may write it. A failure the edge should see is a
-	// *frame.Error; any other reaches it as CodeInternal. The target is in use
-	// until ctx ends.
+	// Open finds or creates the hub stream that an offer names, and checks that the edge may write
+	// it. An error of type *frame.Error is sent to the edge as it is; any other is sent with
+	// CodeInternal. The returned target is in use until ctx ends.
 	Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (Target, error)
 }
 
@@ -57,7 +56,7 @@ const DrainTimeout = 5 * time.Second
 type ReceiverOptions struct {
 	Sink        Sink
 	MaxMessage  int           // the hub's limit for one message, in bytes
-	Payload     int           // this edge's limit for header and data; 0: none; negative: nothing is allowed
+	Payload     int           // this edge's limit on a message's header and data, in bytes; 0 means no limit, and a negative value allows nothing
 	Large       *Budget       // shared by all receivers of the hub
 	PartTimeout time.Duration // timeout for the next frame of a large message
 	KnowsNodes  bool          // the edge has [frame.FeatureNodes]
@@ -78,8 +77,8 @@ type Receiver struct {
 	offers map[uint32]*intake
 	lastID uint32
 
-	ackMu sync.Mutex       // the session takes it while it holds a lock of its own
-	acks  []queuedPosition // at most one for each offer
+	ackMu sync.Mutex       // guards acks; the session takes this mutex while it holds a lock of its own
+	acks  []queuedPosition // acknowledgements waiting to be written, at most one for each offered export
 }
 
 // NewReceiver registers a receiver with the session of the edge id.
@@ -238,7 +237,8 @@ func (c *Receiver) target(o *frame.Offer) string {
 	return display.Printable(accounts.Label(c.id.Account, o.To))
 }
 
-// take counts a batch that has arrived, or refuses it if the edge has ignored its payload limit.
+// take counts a batch that has arrived. It refuses the batch if a message exceeds the edge's
+// payload limit.
 func (c *Receiver) take(b *frame.Batch) error {
 	if limit := c.opts.Payload; limit != 0 {
 		for i := range b.Msgs {
@@ -266,8 +266,8 @@ func (c *Receiver) compatible(fe frame.Error, progress bool) frame.Error {
 	return fe
 }
 
-// sendAway ends the connection so that the edge tries another node. An older edge returns to its
-// first URL unless it was refused there.
+// sendAway ends the connection so that the edge tries another node. An edge of an older version
+// would return to its first URL, unless the end looks like a refusal.
 func (c *Receiver) sendAway() {
 	fe := &frame.Error{Code: frame.CodeMoved, Text: frame.ErrIsolated.Error()}
 	if !c.opts.KnowsNodes {
@@ -283,8 +283,9 @@ type queuedPosition struct {
 	complete bool // send the full position with its counts, not the short acknowledgement
 }
 
-// acknowledge queues an acknowledgement, replacing an earlier one of the offer. complete says that
-// the edge needs its counts, because the hub has not stored all that it was sent.
+// acknowledge queues an acknowledgement for an offered export, replacing any that is still queued
+// for it. If complete is true, the hub's message counts are sent too. The edge needs them when the
+// hub has not stored every message that it was sent.
 func (c *Receiver) acknowledge(offer uint32, p frame.Position, complete bool) {
 	p.History = nil
 	c.ackMu.Lock()

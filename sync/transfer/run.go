@@ -35,7 +35,7 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	stream, err := r.s.Conn().OpenLane(r.ctx)
 	if err != nil {
 		r.cancel(fmt.Errorf("open export stream: %w", err))
-		return false, context.Cause(r.ctx) // the hub's reason, if it has ended the offer
+		return false, context.Cause(r.ctx) // return the hub's reason if the hub has ended the export
 	}
 	x.mu.Lock()
 	limit := x.sender.opts.Limiter()
@@ -60,7 +60,8 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	err = r.send(stream, win, batches)
 	if err != nil {
 		if carrier.KindOf(err) == carrier.LaneCanceledByPeer {
-			// The hub's reason is on its way on the control stream.
+			// Wait for the hub's reason for ending the export, which arrives separately on the
+			// control lane.
 			select {
 			case <-r.ctx.Done():
 			case <-time.After(time.Second):
@@ -76,7 +77,8 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	return progress, context.Cause(r.ctx)
 }
 
-// encode builds batches ahead of the sender, until the run ends.
+// encode builds batches ahead of the goroutine that sends them, until this attempt to send the
+// export ends.
 func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export.Batch) error {
 	grew := make(chan struct{}, 1)
 	unwatch := src.Watch(func() {
@@ -104,7 +106,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 			if !ok || now != src {
 				return errGone
 			}
-			if looked != nil { // the stream's retention policy may have changed
+			if looked != nil { // streams have changed, perhaps this one's retention policy, so update its rule for keeping unsent messages
 				if err := errors.Join(r.x.hold(src), r.x.confirm()); err != nil {
 					return err
 				}
@@ -125,7 +127,8 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 			}
 		}
 		if err != nil {
-			// Deliver the batches read before the failure.
+			// Let the hub acknowledge the batches that were read before the failure, and then
+			// report the failure.
 			return r.drain(c.Next()-1, err)
 		}
 		if len(bs) > 0 {
@@ -151,8 +154,8 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 // more messages.
 const noLinger = 256
 
-// linger waits for more messages if only a few are waiting from next on. It returns false if the
-// run ends first.
+// linger waits for more messages to fill a batch, if the stream has only a few from the sequence
+// next on. It returns false if this attempt to send the export ends first.
 func (r *run) linger(src export.Source, next uint64) bool {
 	d := r.x.sender.opts.Linger
 	last := src.DurableState().Last
@@ -186,7 +189,8 @@ func (r *run) drain(through uint64, err error) error {
 	}
 }
 
-// send writes batches as the window allows, until the run ends.
+// send writes batches as fast as the limit on bytes in flight allows, until this attempt to send
+// the export ends.
 func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*export.Batch) error {
 	stop := context.AfterFunc(r.ctx, stream.Cancel)
 	defer stop()

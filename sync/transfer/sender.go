@@ -66,7 +66,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 	return s, nil
 }
 
-// Start follows the exported streams, with or without a hub, until ctx ends.
+// Start begins to track the exported streams, whether or not a hub is connected, until ctx ends.
 func (s *Sender) Start(ctx context.Context) {
 	unwatch := s.opts.Sources.WatchStreams(func() {
 		s.ledgers.Changed()
@@ -94,7 +94,7 @@ func (s *Sender) Start(ctx context.Context) {
 	})
 }
 
-// selects reports whether an export takes the messages that a stream stores for a subject.
+// selects reports whether any export sends the messages that the stream stores on the subject.
 func (s *Sender) selects(account, stream string, subj []byte) bool {
 	return slices.ContainsFunc(s.exports, func(x *exporter) bool {
 		return cmp.Or(x.conf.Account, accounts.Global) == account &&
@@ -140,8 +140,9 @@ func (s *Sender) Position(i int) (last, through uint64) {
 // closeWait bounds how long Close waits for acknowledgements.
 const closeWait = time.Second
 
-// Drain waits for the acknowledgements of the batches under way. If the next configuration
-// sends their stream elsewhere, an unacknowledged batch arrives in both places.
+// Drain waits until the hub has acknowledged the batches in flight. Otherwise, if a new
+// configuration sent their stream to another destination, an unacknowledged batch would arrive at
+// both destinations.
 func (s *Sender) Drain() {
 	if s.closing.Swap(true) {
 		return
@@ -175,17 +176,19 @@ func (s *Sender) streamsChanged() <-chan struct{} {
 	return s.streams
 }
 
-// Acknowledged positions are saved after saveQuiet without an acknowledgement, and every saveEvery
-// while they keep coming. Losing some in a power cut only costs comparing a few more batches. For a
-// backup they decide how much is sent twice after a restore: everything after the saved position,
-// if the hub has moved on by more batches than its chain history holds. So an idle edge saves soon,
-// and a busy one does not compete with publishers for the disk.
+// Acknowledged positions are saved once no acknowledgement has come for saveQuiet, and every
+// saveEvery while they keep coming. So an idle edge saves soon, and a busy one does not compete
+// with publishers for the disk.
+//
+// If a power cut loses the latest positions, the edge only has to compare a few more batches with
+// the hub. They matter more for a backup. After a restore, everything after the saved position is
+// sent again if the hub has since received more batches than it keeps hashes for.
 const (
 	saveQuiet = 50 * time.Millisecond
 	saveEvery = time.Second
 )
 
-// save stores states that changed, coalesced.
+// save saves the exports' changed states until ctx ends. It combines many changes into one write.
 func (s *Sender) save(ctx context.Context) {
 	for {
 		select {
@@ -209,8 +212,8 @@ func (s *Sender) save(ctx context.Context) {
 		for _, x := range s.exports {
 			if err := errors.Join(x.confirm(), x.saveLazy()); err != nil {
 				x.fail(err)
-				// Retry on a timer: only this update may free room, and no further acknowledgement
-				// may come.
+				// Retry on a timer: the stream may be full until this update succeeds, and then no
+				// further acknowledgement would come to trigger a retry.
 				time.AfterFunc(s.opts.RetryMin, s.saveSoon)
 			}
 		}
@@ -240,7 +243,7 @@ func (x *exporter) follow(ctx context.Context) {
 		var again <-chan time.Time
 		if err != nil {
 			x.fail(err)
-			again = time.After(x.sender.opts.RetryMax) // no event signals that the stream can be created now
+			again = time.After(x.sender.opts.RetryMax) // poll, because no event signals that the export's stream can be created now
 		}
 		select {
 		case <-ctx.Done():

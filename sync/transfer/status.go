@@ -25,11 +25,12 @@ type ExportStatus struct {
 	First       uint64   `json:"first"`       // first sequence held here
 	Last        uint64   `json:"last"`        // last durable sequence here
 	Through     uint64   `json:"through"`     // hub holds everything up to here
-	Incarnation uint64   `json:"incarnation"` // 0: not started
+	Incarnation uint64   `json:"incarnation"` // identifies the start of the edge that the export is sent under; 0 if it has not started
 	Base        uint64   `json:"base"`
 	Regressions uint64   `json:"regressions"` // number of times that the stream diverged from the hub, because it lost its newest messages or was restored
 	LagMsgs     uint64   `json:"lag_msgs"`    // messages that wait for the hub
-	// LagBytes estimates their bytes from the stream's average message.
+	// LagBytes estimates the bytes of the messages in LagMsgs, from the stream's average message
+	// size.
 	LagBytes uint64 `json:"lag_bytes"`
 	// LagAge is the age of the oldest message that the hub does not have.
 	LagAge      time.Duration `json:"lag_age_ns"`
@@ -52,10 +53,10 @@ type ExportStatus struct {
 	// Retired is as in [fleet.Export].
 	Retired bool `json:"retired,omitempty"`
 
-	view *export.View // nil in a status that was decoded
+	view *export.View // nil in a status that was decoded from JSON
 }
 
-// View returns the ledger's details. It is nil in a status that was decoded.
+// View returns the ledger's details. It returns nil for a status that was decoded from JSON.
 func (s *ExportStatus) View() *export.View { return s.view }
 
 // Lost returns how many messages the hub does not have and will not get.
@@ -182,7 +183,7 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 			x.Waiting = in.o.Last - max(in.pos.Through, in.o.First-min(in.o.First, 1))
 		}
 	}
-	if x.Ledger == nil { // an older edge does not count these
+	if x.Ledger == nil { // an older edge does not count the messages that the hub has rejected, so add them here
 		x.Lost, x.Rejected = x.Lost+in.rejected, x.Rejected+in.rejected
 	}
 	x.Leaves, _ = in.meter.Rate(now)

@@ -27,8 +27,8 @@ func idleSession(t *testing.T) *outbound {
 	return &outbound{Session: session.New(t.Context(), fullConn{}, session.Edge)}
 }
 
-// An older edge offers again within a second, however often the leader changes. It computes its
-// delay as exporter.wait does.
+// An edge of an older version offers its export again within a second, however often the hub
+// stream's leader changes. The test computes that edge's delay as exporter.wait does.
 func TestMovedForOlderEdges(t *testing.T) {
 	x, older := &exporter{sender: &Sender{opts: SenderOptions{RetryMin: 5 * time.Second, RetryMax: time.Minute}}}, &Receiver{}
 	var delay time.Duration
@@ -44,7 +44,8 @@ func TestMovedForOlderEdges(t *testing.T) {
 	}
 }
 
-// The hub may end an offer between its answer and the first batch. Its reason decides on the delay.
+// The hub may end an export after it has accepted the offer and before the first batch is sent. The
+// edge then chooses its retry delay by the hub's reason.
 func TestOfferEndsBeforeItsStream(t *testing.T) {
 	r := &run{x: &exporter{}, s: idleSession(t)}
 	r.ctx, r.cancel = context.WithCancelCause(t.Context())

@@ -29,7 +29,7 @@ type conn struct {
 	handshake *lane
 	state     tls.ConnectionState
 	stats     carrier.Stats
-	packets   []packet // under way to the peer, in order
+	packets   []packet // packets in flight to the peer, in order
 	controls  []*lane  // control lanes that the peer has opened and this end has not accepted yet
 	lanes     []*lane
 }
@@ -93,7 +93,7 @@ func (c *conn) deliver() {
 		}
 		if c.n.blackhole || gone && c.n.listeners[c.peer.addr] == nil {
 			if c.Err() != nil {
-				c.packets = nil // a closed end does not retransmit
+				c.packets = nil // discard the packets: a closed end does not retransmit them
 			} else {
 				c.after(retransmit+2*c.n.delay, c.deliver)
 			}
@@ -102,7 +102,7 @@ func (c *conn) deliver() {
 		pop(&c.packets)
 		if !gone {
 			c.peer.receive(p)
-		} else if p.size > 0 { // the peer is gone: reset just after one delay, so that a close that it sent arrives first
+		} else if p.size > 0 { // the peer is gone, so simulate a reset; it comes just after one network delay, so that a close frame from the peer arrives first
 			c.after(c.n.delay+time.Nanosecond, func() { c.end(failure(carrier.PeerRestarted, "the connection was reset")) })
 		}
 	}
@@ -176,8 +176,8 @@ func (c *conn) AcceptLane(ctx context.Context) (carrier.ReceiveLane, error) {
 	return c.accept(ctx, &c.lanes)
 }
 
-// open creates a lane (a stream within the connection) and returns this end. The other end is added
-// to the peer's accept queue, queue, when the first bytes arrive.
+// open creates a lane (a stream within the connection) and returns this end of it. When the first
+// bytes arrive, the other end is added to queue, from which the peer accepts lanes.
 func (c *conn) open(ctx context.Context, queue *[]*lane) (*lane, error) {
 	here, there := lanePair(c)
 	there.announce = queue

@@ -18,7 +18,7 @@ const window = 512 << 10
 type lane struct {
 	c        *conn
 	peer     *lane
-	announce *[]*lane // the accept queue that the lane joins with its first bytes
+	announce *[]*lane // the peer's accept queue, to which the lane is added when its first bytes arrive
 
 	arrived         bytes.Buffer
 	unread          int   // bytes written here that the peer has not read
@@ -84,7 +84,7 @@ func (l *lane) receive(data []byte) {
 	}
 }
 
-// SetUrgency does nothing, because the network has no limit on its rate.
+// SetUrgency does nothing: the simulated network has unlimited bandwidth, so lanes never compete.
 func (l *lane) SetUrgency(carrier.Urgency) {}
 
 func (l *lane) Cancel() {
@@ -114,7 +114,7 @@ func (l *lane) setDeadline(deadline *time.Time, t time.Time) error {
 type tlsLane struct {
 	net.Conn
 	lane     *lane
-	answered func() bool // see [carrier.Options]; nil after the first read
+	answered func() bool // the callback Answered of [carrier.Options]; nil after the first read
 }
 
 func (t *tlsLane) Write(p []byte) (int, error) { return t.lane.Write(p) }

@@ -27,7 +27,7 @@ type Network struct {
 	mu        sync.Mutex // guards all state of the network, its listeners, connections and lanes
 	delay     time.Duration
 	blackhole bool
-	port      uint16 // the last one assigned
+	port      uint16 // the port number that was assigned last
 	listeners map[netip.AddrPort]*listener
 	sent      map[netip.AddrPort]int
 }
@@ -44,7 +44,8 @@ func (n *Network) SetDelay(d time.Duration) {
 	n.delay = d
 }
 
-// SetBlackhole stops or resumes all traffic. Connections that survive deliver what was held back.
+// SetBlackhole stops or resumes all traffic. When traffic resumes, connections that have not timed
+// out deliver the data that was delayed.
 func (n *Network) SetBlackhole(on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

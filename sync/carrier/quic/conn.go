@@ -55,7 +55,7 @@ func (c *conn) Stats() carrier.Stats {
 }
 
 func (c *conn) Close(reason *frame.Error) {
-	const maxReason = 600 // it has to fit into one packet
+	const maxReason = 600 // bytes; the reason has to fit into one packet
 	c.CloseWithError(quicgo.ApplicationErrorCode(reason.Code), display.Shorten(reason.Text, maxReason))
 	if c.transport != nil {
 		_ = closeTransport(c.transport) // ignore the error: the connection has ended either way
@@ -95,7 +95,7 @@ func translate(err error) error {
 		switch e.Kind = carrier.Refused; {
 		case tr.ErrorCode == quicgo.ConnectionRefused:
 			e.Kind = carrier.Busy
-		case tr.ErrorCode == quicgo.InternalError && !tr.Remote && tr.ErrorMessage != "": // quic-go keeps only the text of a failed send
+		case tr.ErrorCode == quicgo.InternalError && !tr.Remote && tr.ErrorMessage != "": // a local send has failed; quic-go reports that only as an internal error with a text
 			e.Kind, e.Text = carrier.Unsent, tr.ErrorMessage
 		}
 	} else if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "write" {

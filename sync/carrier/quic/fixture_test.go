@@ -14,8 +14,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// quick is a timing for tests, at most a tenth of the real one. Only the idle timeout is longer,
-// because a busy machine may stall.
+// quick holds intervals for tests that are at most a tenth of the defaults. The exception is the
+// idle timeout, which stays long because a busy machine may stall.
 var quick = link.Timing{
 	Reconnect: 100 * time.Millisecond, Attempt: 2 * time.Second, Ping: 100 * time.Millisecond,
 	Idle: 6 * time.Second, RetryMin: 200 * time.Millisecond, RetryMax: time.Second,

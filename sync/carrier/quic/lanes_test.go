@@ -13,7 +13,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// Full lanes that their receiver does not read leave room for the control lane, in both directions.
+// One-way lanes that are full because their receiver does not read them do not block the control
+// lane, in either direction.
 func TestUnreadLanes(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		check := func(err error) {
@@ -41,7 +42,7 @@ func TestUnreadLanes(t *testing.T) {
 		for _, c := range []carrier.Conn{edge, edge, edge, hub, hub} {
 			l, err := c.OpenLane(t.Context())
 			check(err)
-			go l.Write(bulk) // ends with the connection
+			go l.Write(bulk) // this write blocks until the connection ends
 		}
 		time.Sleep(5 * time.Second)
 

@@ -20,7 +20,8 @@ import (
 	"petiole/sync/link"
 )
 
-// arrived reports whether every export runs, and the hub has it up to last.
+// arrived returns a function that reports whether every export is active and the hub has its
+// messages up to the sequence last.
 func arrived(e *link.Edge, last uint64) func() bool {
 	return func() bool {
 		for _, x := range e.Status().Exports {
@@ -120,7 +121,7 @@ func TestResumeRoundTrips(t *testing.T) {
 	})
 }
 
-// An idle link costs two packets per ping, and still detects a dead hub.
+// An idle link sends only two packets per ping interval, and still detects a dead hub.
 func TestIdleLink(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		timing := quick
@@ -132,7 +133,7 @@ func TestIdleLink(t *testing.T) {
 		})
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 1 })
 		testwait.Until(t, "the edge to have told of itself", func() bool { return r.hub.Fleet(time.Now())[0].Disk.Size == 2 })
-		time.Sleep(timing.Ping / 2) // for the last acknowledgements
+		time.Sleep(timing.Ping / 2) // wait until the last acknowledgements have been exchanged
 		before, _ := r.net.total()
 		const pings = 10
 		time.Sleep(pings * timing.Ping)
@@ -159,7 +160,7 @@ func TestIdleLinkToRestartedHub(t *testing.T) {
 		e := r.edge(t, r.url(), func(o *link.EdgeOptions) { o.Config.Timing, o.Log = timing, log.Logger() })
 		testwait.Until(t, "the link is up", func() bool { return e.Status().Connected })
 		time.Sleep(time.Second) // the link falls idle
-		r.sock.Close()          // like a kill: the edge gets no close
+		r.sock.Close()          // as if the hub had been killed: the edge is not told that the connection has ended
 		r.hub.Close()
 		r.startHub(t, addr, long)
 		testwait.Until(t, "the link is up again", func() bool { return e.Status().Connects == 2 })
@@ -169,7 +170,8 @@ func TestIdleLinkToRestartedHub(t *testing.T) {
 	})
 }
 
-// Readings that are sent one by one take few bytes on the wire, in both directions.
+// Small sensor messages that are exported one at a time take few bytes on the wire, and so do their
+// acknowledgements.
 func TestBytesOfReadings(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		timing := quick

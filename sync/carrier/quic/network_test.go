@@ -97,7 +97,7 @@ func (n *network) SendPacket(p simnet.Packet) error {
 	n.sent[from] = traffic{was.packets + 1, was.bytes + len(p.Data), was.first}
 	select {
 	case n.queue <- flight{p, time.Now().Add(n.delay)}:
-	default: // a full router drops it
+	default: // the queue is full, so drop the packet as a router would
 	}
 	return nil
 }

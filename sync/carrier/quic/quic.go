@@ -35,13 +35,14 @@ const packetSize = 1200
 // Receive windows, in bytes. Unread bytes of all lanes count against the connection's window, and
 // the control lane stops when that is full. A window takes memory only while bytes are unread.
 const (
-	// The edge's connection has room for all lanes. quic-go extends a window only after a quarter
-	// of it has been read, hence the factor.
+	// The edge's connection window is large enough for the windows of all lanes together. It
+	// includes a margin, because quic-go extends a window only after a quarter of it has been read.
 	edgeStreamWindow = 512 << 10
 	edgeConnWindow   = (carrier.MaxLanes + 1) * edgeStreamWindow * 4 / 3
 
-	// The hub has thousands of connections, so it gives each less: room for 47 unread lanes. A
-	// lane's window grows only while the lane is read quickly.
+	// The hub has thousands of connections, so its connection window is smaller: it has room for
+	// the initial windows of 47 lanes that are not being read. A lane's window grows only while the
+	// lane is read quickly.
 	hubInitialStream = 256 << 10
 	hubStreamWindow  = 8 << 20
 	hubConnWindow    = 16 << 20
@@ -124,8 +125,9 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 		return nil, err
 	}
 	t.ConnectionIDLength, t.StatelessResetKey, t.TokenGeneratorKey = 8, (*quicgo.StatelessResetKey)(&reset), (*quicgo.TokenGeneratorKey)(&token)
-	// When many edges connect at once they get a Retry, at the price of a round trip. That keeps
-	// forged addresses out, and lets each edge cancel its other attempts (see Options.Answered).
+	// When many edges connect at once, the hub answers with a QUIC Retry packet, which costs them a
+	// round trip. That keeps out packets with forged source addresses, and lets each edge cancel
+	// its other attempts early (see Options.Answered).
 	limit := rate.NewLimiter(10, 50)
 	t.VerifySourceAddress = func(net.Addr) bool { return !limit.Allow() }
 	conf := config(&o)
@@ -136,7 +138,8 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	if l.ln, err = t.Listen(o.TLS, conf); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	// A socket for all addresses is an IPv6 socket that takes IPv4 too. Show what was configured.
+	// A socket that listens on all addresses reports the IPv6 address "::", although it accepts
+	// IPv4 too. Report 0.0.0.0 if that is what was configured.
 	if a, ok := l.addr.(*net.UDPAddr); ok && a.IP.IsUnspecified() && strings.HasPrefix(addr, "0.0.0.0:") {
 		l.addr = &net.UDPAddr{IP: net.IPv4zero, Port: a.Port}
 	}

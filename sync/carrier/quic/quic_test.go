@@ -73,7 +73,8 @@ func TestTranslate(t *testing.T) {
 	}
 }
 
-// Any first packet counts as an answer, long before the handshake ends. A false result ends the attempt.
+// Options.Answered is called for the first packet of any kind, long before the handshake ends. If
+// it returns false, the dial fails.
 func TestAnswered(t *testing.T) {
 	hub, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -82,7 +83,7 @@ func TestAnswered(t *testing.T) {
 	defer hub.Close()
 	go func() {
 		if _, from, err := hub.ReadFrom(make([]byte, 2*packetSize)); err == nil {
-			_, _ = hub.WriteTo([]byte{0}, from) // a failure shows as a timeout
+			_, _ = hub.WriteTo([]byte{0}, from) // ignore the error: if the write fails, the test times out
 		}
 	}()
 	var calls atomic.Int32

@@ -17,8 +17,8 @@ import (
 //
 //	go test -tags rig -run Rig -v ./sync/carrier/quic
 
-// A hub that was killed listens again: how long until the first message that
-// waited is stored?
+// Measures the time from the restart of a killed hub until it stores the first message that waited
+// at the edge.
 func TestRigHubRestart(t *testing.T) {
 	r := newRig(t)
 	addr := r.hub.Addr().String()
@@ -31,7 +31,7 @@ func TestRigHubRestart(t *testing.T) {
 		r.stream.AddN(1, 100)
 		total++
 		r.sink.WaitCount(t, "PLANT", total)
-		r.sock.Close() // like a kill: the edge gets no close
+		r.sock.Close() // as if the hub had been killed: the edge is not told that the connection has ended
 		r.hub.Close()
 		r.stream.AddN(1, 100)
 		total++
@@ -50,7 +50,7 @@ func TestRigHubRestart(t *testing.T) {
 	}
 }
 
-// The network drops all packets for 20 s in the middle of a drain.
+// The network drops all packets for 20 s while the edge is sending its backlog.
 func TestRigBlackHole(t *testing.T) {
 	r := newRig(t)
 	r.hub.Close()

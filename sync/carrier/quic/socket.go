@@ -48,7 +48,8 @@ func onFirstPacket(sock net.PacketConn, fn func() bool) net.PacketConn {
 	return &watchedSocket{UDPConn: udp, batch: ipv4.NewPacketConn(udp), first: sync.OnceValue(fn)}
 }
 
-// watchedSocket has both methods by which quic-go reads, depending on the system.
+// watchedSocket detects the first packet that a socket receives. It overrides both ReadBatch and
+// ReadFrom, because quic-go uses one or the other depending on the operating system.
 type watchedSocket struct {
 	*net.UDPConn
 	batch *ipv4.PacketConn // reads several packets at once; despite its package it works for IPv6 too
