@@ -30,20 +30,22 @@ type Account struct {
 type Export struct {
 	Subject string
 	Service bool
-	// Accounts lists the accounts that may import it. If it is empty, all may.
+	// Accounts lists the accounts that may import the subject. If the list is empty, all accounts
+	// may.
 	Accounts []string
 	// Position is the 1-based index of the subject token that must equal the importing account's
-	// name, or 0.
+	// name. 0 means that no token has to.
 	Position int
-	// Private requires an activation token for the import. Position takes precedence.
+	// Private means that an importing account needs an activation token. If Position is set,
+	// Position decides instead.
 	Private bool
 
 	// Answers, Threshold and the following fields apply only to exported services, not to streams.
 	Answers   ResponseType
 	Threshold time.Duration // how long to wait for a response; 0 means DefaultThreshold
 	Latency   Latency
-	// AllowTrace lets the trace of a request continue in this account. For a stream, the import
-	// decides.
+	// AllowTrace lets the message trace of a request continue in the exporting account. For an
+	// exported stream, the importing account decides that, with Import.AllowTrace.
 	AllowTrace bool
 }
 
@@ -74,8 +76,9 @@ type Import struct {
 	Service bool
 	Account string // the exporting account
 	Subject string // the subject in the exporting account
-	// To is the subject in the importing account; empty means the same as Subject. It refers to the
-	// wildcards of Subject in order with "*", or in any order with $1, $2, ...
+	// To is the subject in the importing account; empty means the same as Subject. A "*" in To
+	// stands for the next wildcard of Subject, and $1, $2, ... stand for its first, second, ...
+	// wildcard.
 	To    string
 	Share bool // services only: the exporting account learns the requester's details
 	// AllowTrace lets the trace of a stream's message continue in the importing account.
@@ -89,7 +92,7 @@ type Import struct {
 type Route struct {
 	From, Into string // account names
 	Source     string // the subjects in From that take this route; may have wildcards
-	to         string // subject in Into, if there is no transform
+	to         string // the subject in the account Into; used as it is if the route has no subject transform
 	transform  *transform.Transform
 }
 
@@ -241,7 +244,7 @@ func Check(list []Account) (wrong []*Error) {
 			from := offers[im.Account]
 			once := *im
 			once.Share, once.AllowTrace = false, false
-			if im.Service { // compare only account and local subject, so that no request reaches an account twice
+			if im.Service { // Two service imports are duplicates if exporter and local subject match: that account would get each request twice.
 				once = Import{Service: true, Account: im.Account, To: cmp.Or(im.To, im.Subject)}
 			}
 			switch {

@@ -69,7 +69,7 @@ func TestGrants(t *testing.T) {
 		name    string
 		exports []Export
 		im      Import
-		want    string // which of B, C and D may import it
+		want    string // the accounts among B, C and D that are allowed the import
 	}{
 		{"public, then restricted", []Export{{Subject: "s"}, {Subject: "s", Accounts: []string{"C"}}}, Import{Subject: "s"}, "C"},
 		{"restricted, then public", []Export{{Subject: "s.*", Accounts: []string{"C"}}, {Subject: "s.*"}}, Import{Subject: "s.x"}, "C"},
@@ -128,7 +128,7 @@ func TestCheck(t *testing.T) {
 			{Name: "A", Exports: all, Imports: []Import{service("B", "q", "p")}},
 			{Name: "B", Exports: all, Imports: []Import{service("A", "r", "s")}},
 		}, ""},
-		{"other subjects of one pattern", []Account{ // q.1 arrives as 1.q and goes no further
+		{"other subjects of one pattern", []Account{ // a request to q.1 arrives as 1.q, which matches no further import, so there is no cycle
 			{Name: "A", Exports: all, Imports: []Import{service("B", "*.q", "q.*")}},
 			{Name: "B", Exports: all, Imports: []Import{service("A", "s.*", "r.*")}},
 		}, ""},
@@ -143,7 +143,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// The check terminates even if an import leads into a cycle that has been refused.
+// Check terminates even if one import feeds messages into a cycle of other imports, which Check
+// refuses.
 func TestBehindACircle(t *testing.T) {
 	all := []Export{{Subject: ">"}}
 	in := func(account, to string) Import { return Import{Account: account, Subject: "s.>", To: to} }

@@ -7,18 +7,18 @@ import (
 	"petiole/internal/subject"
 )
 
-// edge is an import in the graph of accounts.
+// edge is one import, seen as an edge of the directed graph whose nodes are accounts.
 type edge struct {
 	*Route
 	service      bool
 	account, imp int
 }
 
-// graph holds the edges by source account.
+// graph holds the imports, keyed by the account that their messages come from.
 type graph map[string][]*edge
 
-// add adds e unless it would create a cycle, in which case it returns the accounts on the cycle. So
-// the graph stays acyclic, and every walk through it ends.
+// add adds the import e to the graph. If e would create a cycle, add leaves it out and returns the
+// accounts on that cycle. So the graph stays acyclic, and every walk through it ends.
 func (g graph) add(e *edge) (cycle []string) {
 	if cycle = g.cycle(e); cycle == nil {
 		g[e.From] = append(g[e.From], e)

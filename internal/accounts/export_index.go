@@ -46,8 +46,8 @@ func (e *Export) merge(later *Export) {
 	e.Latency, e.AllowTrace = cmp.Or(e.Latency, later.Latency), e.AllowTrace || later.AllowTrace
 }
 
-// Grants returns the export that allows the named account the import, or nil. If an export has
-// exactly the import's subject, that export alone decides.
+// Grants returns the export that allows the named account to use the import im, or nil if there is
+// none. If an export has exactly the import's subject, that export alone decides.
 func (o *ExportIndex) Grants(im *Import, account string) *Export {
 	if e := o.exact[offered{im.Subject, im.Service}]; e != nil {
 		if e.permits(account, im) {

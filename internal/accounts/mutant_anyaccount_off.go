@@ -2,5 +2,6 @@
 
 package accounts
 
-// anyAccount is true in the mutant that ignores the list of accounts of an export.
+// anyAccount is true only in a deliberately broken build for mutation testing, which ignores an
+// export's list of permitted accounts.
 const anyAccount = false

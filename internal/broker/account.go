@@ -22,16 +22,17 @@ type Account struct {
 	elsewhere *ClientInfo
 	own       atomic.Int64 // number of subscriptions in the index that do not belong to a client
 	set       atomic.Pointer[accountSettings]
-	pool      sync.Pool // of *Publisher, for Publish
+	pool      sync.Pool // idle *Publisher values, which Account.Publish reuses
 
-	// Counters of the traffic from and to clients. slow counts disconnected slow consumers.
+	// Counters of the traffic from and to the account's clients. The field slow counts the clients
+	// that were disconnected as slow consumers.
 	inMsgs, inBytes, outMsgs, outBytes, slow atomic.Uint64
 
 	recent  recentReplies
 	overrun overrun
 
 	responsesOnce sync.Once
-	responses     *responseRouter // routes responses to the requests of other accounts
+	responses     *responseRouter // carries the responses of this account's services back to requesters in other accounts
 
 	membersMu sync.Mutex
 	members   map[*client]struct{} // the logged-in clients
@@ -43,7 +44,7 @@ type Account struct {
 	watchMu sync.RWMutex
 	watched map[string][]*watch
 
-	leafBatches     sync.Pool                       // of *LeafBatch
+	leafBatches     sync.Pool                       // idle *LeafBatch values, which the account's leaves share
 	interestWatches atomic.Pointer[interestWatches] // nil until a Leaf watches the account's subscriptions
 }
 

@@ -18,8 +18,8 @@ type AccountOptions struct {
 	// for [GlobalAccount].
 	Mappings []transform.Mapping
 
-	// These limits apply in addition to those in Options. 0 means no limit, and a negative value
-	// allows nothing.
+	// The following limits apply in addition to the server-wide ones in Options. 0 means no limit,
+	// and a negative value allows nothing.
 	MaxConn    int // concurrent clients of the account
 	MaxSubs    int // subscriptions of one client
 	MaxPayload int // bytes of header and data of one message
@@ -61,8 +61,8 @@ func newAccounts(o *Options) (map[string]*accountSettings, error) {
 	return all, nil
 }
 
-// applyAccounts updates all accounts to match set. It keeps unchanged import routes. The caller
-// holds s.reload, unless the server is new.
+// applyAccounts updates all accounts to match the given settings. It keeps unchanged import routes.
+// The caller holds s.reload, unless the server is still being created.
 func (s *Server) applyAccounts(set *settings) {
 	for name := range set.accounts {
 		s.account(name)

@@ -98,8 +98,9 @@ func TestUserMovesToAnotherAccount(t *testing.T) {
 	}
 }
 
-// A client that starts without a login and then logs in keeps nothing of its first account, even if
-// all its input arrives in one read.
+// A client that first runs as the no_auth_user and then logs in to another account keeps nothing of
+// the first account, such as its mappings. That holds even if all its input arrives in one socket
+// read.
 func TestLoginChangesTheAccount(t *testing.T) {
 	s := run(t, Options{
 		NoAuthUser: "guest", Mappings: []transform.Mapping{mapTo("m", "lost")},

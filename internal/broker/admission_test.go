@@ -18,7 +18,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// meanwhile is a connection that runs a function while it is being accepted.
+// meanwhile is a connection that calls a function from its RemoteAddr method, so that a test can
+// act while the server is accepting the connection.
 type meanwhile struct {
 	*pipe
 	once sync.Once
@@ -30,8 +31,8 @@ func (m *meanwhile) RemoteAddr() net.Addr {
 	return m.pipe.RemoteAddr()
 }
 
-// A client that connects during a reload is treated as one that connects before
-// or after it.
+// A client that connects during a reload is treated either as if it had connected before the
+// reload, or as if it had connected after it.
 func TestReloadWhileAClientIsAccepted(t *testing.T) {
 	guest := Options{NoAuthUser: "guest", Users: []User{user("guest", "g", nil, []string{"open"})}}
 	const violation = "-ERR 'Authorization Violation'\r\n"
@@ -61,8 +62,8 @@ func TestReloadWhileAClientIsAccepted(t *testing.T) {
 	}
 }
 
-// Refused clients use no slots, however many there are. They neither block a later client nor count
-// in a reload.
+// Clients that are refused because of MaxConn do not count towards that limit, however many there
+// are. They neither block a later client nor count as connections in a reload.
 func TestRefusedClientsTakeNoPlaces(t *testing.T) {
 	opts := Options{MaxConn: 2}
 	s := run(t, opts)
@@ -127,8 +128,10 @@ func TestReloadLeavesClientsKnownByCertificate(t *testing.T) {
 	}
 }
 
-// The expected results are recorded from nats-server. Each character stands for one configuration,
-// and "+" means that the client is admitted. A reload without changes keeps the client connected.
+// The test tries each set of credentials against several server configurations. The expected
+// results are recorded from nats-server, as a string with one character per configuration, where
+// "+" means that the client is admitted. A reload without changes must keep an admitted client
+// connected.
 func TestWhichCredentialsCount(t *testing.T) {
 	pair, err := nkeys.CreateUser()
 	check(t, err)

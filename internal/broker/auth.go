@@ -20,10 +20,10 @@ type auth struct {
 	nkeys  map[string]*User // by public key
 	token  string
 	noAuth *User
-	guests bool // Options.Guests is on: noAuth is an anonymous user that no login or certificate can name
+	guests bool // Options.Guests is on, so the field noAuth holds an anonymous user that no login or certificate can name
 	// mapUsers is set if client certificates select the user.
 	mapUsers bool
-	dns      map[*User]dn // user names that are distinguished names
+	dns      map[*User]dn // the parsed name of each user whose name is an X.509 distinguished name
 	asks     bool         // Options.Admit decides logins
 }
 
@@ -97,8 +97,8 @@ func (p *Permissions) check() error {
 	return nil
 }
 
-// required reports whether INFO sets auth_required. With a no_auth_user it does not, but a client
-// that sends CONNECT must still send it before any other operation.
+// required reports whether INFO sets auth_required. With a no_auth_user, INFO does not set it. Even
+// then, a client that sends CONNECT must send it before any other operation.
 func (a *auth) required() bool {
 	return a.token != "" || a.guests || (a.asks || len(a.users)+len(a.nkeys) > 0) && a.noAuth == nil
 }
@@ -121,8 +121,9 @@ type identity struct {
 // proof caches a successful comparison of a configured secret with a client's secret.
 type proof struct{ secret, got string }
 
-// knows reports whether got matches the configured secret. It caches a match, because bcrypt is
-// slow on purpose and a reload checks all clients again.
+// knows reports whether got, the password or token that the client sent, matches the configured
+// secret. It caches a match, because bcrypt is slow on purpose and a reload checks all clients
+// again.
 func (id *identity) knows(secret, got string) bool {
 	now := proof{secret, got}
 	if secret != "" && id.proved == now {

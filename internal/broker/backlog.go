@@ -10,7 +10,8 @@ import (
 // queued at once. Its publisher waits later, after it has processed the input from one read (a
 // batch), when it holds no lock.
 
-// Backlog is a queue that can make publishers wait.
+// Backlog is a queue of outgoing messages. When it is long, the publishers that add to it can be
+// made to wait.
 type Backlog interface {
 	// Await waits until the queue is short.
 	Await(w Wait)
@@ -25,14 +26,14 @@ type Wait struct {
 	Patience time.Duration
 	// Done ends the wait.
 	Done <-chan struct{}
-	// Yield prevents a deadlock when the reader of a [Pause] may itself be waiting for the caller.
-	// If it is set, the wait ends as soon as that reader stops making progress, long before the
-	// write deadline.
+	// Yield prevents a deadlock when the goroutine that drains the awaited queue (see [Pause]) may
+	// itself be waiting for the caller. If Yield is set, the wait ends as soon as that goroutine
+	// stops making progress, long before the write deadline.
 	Yield bool
 }
 
-// Pause is the backlog of a leader subscription on another server that does not keep up, such as
-// that of a stream. See [Account.SubscribeLeader].
+// Pause is the queue of messages for a slow receiver on another server, such as a stream whose
+// leader does not keep up. That receiver is a leader subscription; see [Account.SubscribeLeader].
 type Pause interface {
 	Backlog
 	// Admit adds a message of that size to the backlog. It reports false if the message must be
@@ -43,8 +44,9 @@ type Pause interface {
 // Pauser is a peer that reports which of its receivers are too slow. Its methods return nil for
 // receivers that keep up.
 type Pauser interface {
-	// Paused returns the backlog of the leader subscription with that key. In another cluster, the
-	// key is [AnyLeader] followed by the subject. The key may also be [WholeAccount].
+	// Paused returns the backlog of the leader subscription that was registered with key; see
+	// [Account.SubscribeLeader]. For a subscription in another cluster, key is [AnyLeader] followed
+	// by the subject. key may also be [WholeAccount].
 	Paused(account, key string) Pause
 	// SlowReader returns the backlog of the clients that subscribe to the subject.
 	SlowReader(account, subject string) Backlog
@@ -57,22 +59,24 @@ const (
 	// freeBytes is the number of bytes that a publisher may add to long queues before it has to
 	// wait for them. So a client that sends little rarely waits because of the bursts of others.
 	freeBytes = 32 << 10
-	// freeChanges is the number of SUBs and UNSUBs that a client may send before it has to wait
-	// for other servers that lag far behind these changes.
+	// freeChanges is the number of SUBs and UNSUBs that a client may send without waiting. After
+	// that many, the client waits if other servers are far behind in learning of subscription
+	// changes.
 	freeChanges = 256
-	// maxHold limits how long a publisher waits for backlogs after one batch. After that time it
-	// waits only for backlogs that are full.
+	// maxHold limits how long a publisher waits for long queues after one batch of messages. After
+	// that time it waits only for queues that are full.
 	maxHold = time.Second
 )
 
 // pacing records which long queues a publisher has added to, so that it can wait for them after its
-// batch. Only the outermost (root) publisher of a batch uses it.
+// current batch of messages. When handlers publish through nested publishers, only the outermost
+// (root) publisher's pacing is used.
 type pacing struct {
-	paced      bool            // the publisher waits for backlogs although it is not a client's; set by Pace
-	routesOnly bool            // it waits only for routes; set by PaceByRoutes
-	yield      bool            // the value of Wait.Yield for its waits
-	done       <-chan struct{} // ends the waits of a paced publisher
-	backlogs   []Backlog       // the backlogs that this batch added to
+	paced      bool            // the publisher waits for long queues although it does not belong to a client; set by Pace
+	routesOnly bool            // the publisher waits only for the queues of routes to other nodes; set by PaceByRoutes
+	yield      bool            // the publisher sets Wait.Yield when it waits
+	done       <-chan struct{} // the channel given to Pace; closing it ends the publisher's waits
+	backlogs   []Backlog       // the long queues that the current batch of messages has added to
 	debt       int             // bytes added to backlogs since the last wait
 	changes    int             // SUBs and UNSUBs since the last wait
 }
@@ -81,8 +85,9 @@ type pacing struct {
 // [Publisher.AwaitBacklogs] after each batch.
 func (p *Publisher) Pace(done <-chan struct{}) { p.paced, p.done = true, done }
 
-// PaceYielding is like Pace, for a publisher whose messages come from the queue of a [Pause].
-// Others may be waiting for that publisher, so its own waits end early; see [Wait.Yield].
+// PaceYielding is like Pace, for a publisher that drains the queue of a [Pause]. Other publishers
+// may be waiting for that queue to shrink. To avoid a deadlock, the waits of p end early; see
+// [Wait.Yield].
 func (p *Publisher) PaceYielding(done <-chan struct{}) {
 	p.Pace(done)
 	p.yield = true
@@ -102,8 +107,8 @@ func (p *Publisher) waits() bool {
 }
 
 // HoldBack records that a message of that size was added to the long queue b. The publisher waits
-// for that queue after its batch. If it cannot wait, the size is charged to its account, which
-// slows down the account's clients instead; see overrun.
+// for that queue after its current batch of messages. If the publisher is not allowed to wait, the
+// size is charged to its account, and the account's clients are slowed down instead; see overrun.
 func (p *Publisher) HoldBack(b Backlog, size int) {
 	switch r := p.root; {
 	case !r.waits(), r.routesOnly && !isRoute(b):
@@ -125,7 +130,8 @@ func isRoute(b Backlog) bool {
 // wait.
 func (p *Publisher) HeldBack() bool { return p.debt >= freeBytes && len(p.backlogs) > 0 }
 
-// AwaitBacklogs waits for the backlogs of the last batch. Call it after Flush, with no lock held.
+// AwaitBacklogs waits for the long queues that the last batch of messages added to. Call it after
+// Flush, with no lock held.
 func (p *Publisher) AwaitBacklogs() {
 	if p.HeldBack() {
 		began, w := time.Now(), Wait{Patience: p.acc.srv.stallMax, Done: p.done, Yield: p.yield}
@@ -143,8 +149,8 @@ func (p *Publisher) AwaitBacklogs() {
 	p.backlogs = nil
 }
 
-// SkipBacklogs discards the backlogs of the last batch without waiting. The caller applies
-// backpressure in another way.
+// SkipBacklogs forgets which long queues the last batch of messages added to, without waiting for
+// them. The caller applies backpressure in another way.
 func (p *Publisher) SkipBacklogs() { p.backlogs, p.debt = nil, 0 }
 
 // admit adds the current message to the backlog of a slow leader subscription, and records that p
@@ -177,7 +183,7 @@ const (
 // that publish to handlers, so those clients are made to wait instead.
 type overrun struct {
 	bytes  atomic.Int64
-	passed atomic.Int64            // the value of bytes when a wait last ended early; see Wait.Yield
+	passed atomic.Int64            // the value of the field bytes when a wait last ended early (see Wait.Yield); Full counts only the bytes added since
 	of     atomic.Pointer[Backlog] // the full queue; stored before bytes is increased
 }
 
@@ -228,8 +234,9 @@ func (p *Publisher) holdForOverrun() {
 	}
 }
 
-// PaceInterest sets the function that a client calls after many subscription changes. await blocks
-// until other servers have caught up with [Options.Interest], or done is closed.
+// PaceInterest sets the function that a client's read loop calls after many SUBs and UNSUBs. await
+// must block until other servers have caught up with the changes reported to [Options.Interest], or
+// until done is closed.
 func (s *Server) PaceInterest(await func(done <-chan struct{})) { s.awaitInterest.Store(&await) }
 
 // awaitInterest makes a client that has sent many SUBs and UNSUBs wait while other servers lag far

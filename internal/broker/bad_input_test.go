@@ -84,7 +84,7 @@ func TestBadInput(t *testing.T) {
 			}
 			defer func() { _ = conn.Close() }()
 			_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
-			_, _ = io.WriteString(conn, in) // the responses are not read before this returns
+			_, _ = io.WriteString(conn, in) // the test reads no responses until this write has returned
 			_ = conn.(*net.TCPConn).CloseWrite()
 			_, _ = io.Copy(io.Discard, conn)
 		}()

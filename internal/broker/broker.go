@@ -84,14 +84,16 @@ type Options struct {
 	Users      []User // if not empty, clients have to authenticate as one of them
 	AuthToken  string // if not empty, clients may authenticate with this token (plain or bcrypt)
 	NoAuthUser string // name or nkey of the user for clients that send no credentials; "" is none
-	// Guests lets clients without credentials into the global account, in place of NoAuthUser. INFO
-	// still asks for a login, because some clients send theirs only then.
+	// Guests lets clients without credentials into the global account, and is an alternative to
+	// NoAuthUser. INFO still sets auth_required, because some clients send their credentials only
+	// if it does.
 	Guests bool
 
-	// Admit, if set, decides logins in place of the fields above. It can consult them through
-	// [Login.Listed]. It may block, but must return soon after its context ends, which happens when
-	// the client leaves or AuthTimeout passes. It is called concurrently. If it returns an
-	// admission together with an error, the refusal is announced in that admission's account.
+	// Admit, if set, decides logins in place of Users, AuthToken and NoAuthUser. It can consult
+	// those through [Login.Listed]. It may block, but must return soon after its context ends,
+	// which happens when the client leaves or AuthTimeout passes. It is called concurrently. If it
+	// returns an Admission together with an error, the login is refused, and the event about the
+	// refusal is published in the account that the Admission names.
 	Admit func(context.Context, *Login) (*Admission, error)
 
 	// Mappings rewrite the subjects that clients publish to, before permissions are checked and
@@ -137,7 +139,8 @@ type Options struct {
 // TLSOptions control the TLS handshake with clients. They apply only if [Options.TLS] is set.
 type TLSOptions struct {
 	Timeout time.Duration // time allowed for the handshake; default 2 s
-	// Optional also allows plain connections. The client's first byte shows which it wants.
+	// Optional also allows connections without TLS. The server tells from a client's first byte
+	// whether the client is starting TLS.
 	Optional bool
 	// First starts TLS before INFO instead of after it. If Fallback is above zero, a client that is
 	// silent for that long gets INFO in plain text and may then start TLS.
@@ -163,7 +166,7 @@ const (
 // User is one set of credentials.
 type User struct {
 	Name     string // user name; empty if NKey is set
-	Password string // plain, or a bcrypt hash ("$2a$..."); without one, the user needs a certificate or is NoAuthUser
+	Password string // plain text, or a bcrypt hash ("$2a$..."); a user without a password must log in by certificate or be NoAuthUser
 	NKey     string // public user nkey ("U..."); the client signs the nonce of INFO
 	// Account is the user's account; empty is [GlobalAccount].
 	Account string
@@ -220,5 +223,5 @@ type ClientInfo struct {
 	rtt   time.Duration // round-trip time of a client of another server; used if c is nil
 	// unshared is set if the request came through an import that hides the requester's details.
 	unshared  bool
-	responder *requester // a remote responder as its own server describes it, for latency reports
+	responder *requester // describes a responding client on another server, as that server reported it; for latency reports
 }

@@ -22,14 +22,15 @@ import (
 
 var noDeadline time.Time
 
-// patient replaces the default timeouts of handshake and login, which a busy machine exceeds.
+// patient returns opts with longer timeouts for the TLS handshake and the login, because a busy
+// machine exceeds the defaults.
 func patient(opts Options) Options {
 	opts.AuthTimeout = cmp.Or(opts.AuthTimeout, testwait.Patience)
 	opts.TLSOptions.Timeout = cmp.Or(opts.TLSOptions.Timeout, testwait.Patience)
 	return opts
 }
 
-// reload reloads a server with the same timeouts as run.
+// reload reloads a server with opts, and applies the same long timeouts as the helper run.
 func reload(s *Server, opts Options) error { return s.Reload(patient(opts)) }
 
 // run starts a server on a port that the system chooses.
@@ -494,8 +495,9 @@ func TestPublishInside(t *testing.T) {
 	}
 }
 
-// TestInterestEndsWhileLocked delivers the last message of a subscription while the publisher holds
-// a lock that the interest watch takes.
+// TestInterestEndsWhileLocked checks that there is no deadlock when a publisher delivers the last
+// message of a subscription, which ends it, while holding a lock that the callback of an interest
+// watch takes.
 func TestInterestEndsWhileLocked(t *testing.T) {
 	s := run(t, Options{})
 	acc := s.Account()
@@ -523,8 +525,8 @@ func TestInterestEndsWhileLocked(t *testing.T) {
 	}
 }
 
-// TestHandlersComeAndGoWhileLocked registers and closes a handler while holding a lock that an
-// interest watch takes.
+// TestHandlersComeAndGoWhileLocked checks that there is no deadlock when a handler is registered
+// and closed under a lock that the callback of an interest watch takes.
 func TestHandlersComeAndGoWhileLocked(t *testing.T) {
 	s := run(t, Options{})
 	acc := s.Account()
@@ -568,8 +570,8 @@ func TestHandlersComeAndGoWhileLocked(t *testing.T) {
 	expect(false)
 }
 
-// TestWatchBeginsWhileLocked starts watches while holding a lock that they take, and while interest
-// comes and goes.
+// TestWatchBeginsWhileLocked checks that there is no deadlock when watches are started under a lock
+// that their callbacks take, while subscriptions come and go.
 func TestWatchBeginsWhileLocked(t *testing.T) {
 	s := run(t, Options{})
 	acc := s.Account()
@@ -643,7 +645,7 @@ func TestInterest(t *testing.T) {
 	if acc.HasInterest("deliver.me") {
 		t.Error("interest before any")
 	}
-	subscribe(t, nc, "deliver.*") // matches, but a wildcard does not count
+	subscribe(t, nc, "deliver.*") // this matches the watched subject, but a wildcard subscription does not count as a listener
 	subscribe(t, nc, "deliver.me.too")
 	if !acc.HasInterest("deliver.me") || acc.Listens("deliver.me", "") || acc.Listens("deliver", "") {
 		t.Error("interest is not told from listeners")

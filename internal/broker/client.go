@@ -21,7 +21,7 @@ import (
 // larger buffer.
 const (
 	readSize    = 64 << 10
-	readSizeTLS = 16 << 10 // buffer size with TLS, which fits the largest record; kept even while the read blocks
+	readSizeTLS = 16 << 10 // the read buffer size with TLS, which fits the largest TLS record; the buffer is kept even while a read blocks
 )
 
 // client is one connection. Fields that are neither atomic nor guarded by a lock belong to its read
@@ -39,7 +39,7 @@ type client struct {
 	// tlsState holds the negotiated parameters; nil without TLS.
 	tlsState atomic.Pointer[tlsState]
 	cert     atomic.Pointer[x509.Certificate] // the client's certificate, or nil
-	ready    atomic.Bool                      // open has finished, so protocol lines may be sent
+	ready    atomic.Bool                      // client.open has completed the connection setup, so protocol lines may be sent
 	nonce    string
 
 	out outbound
@@ -49,7 +49,7 @@ type client struct {
 
 	info      atomic.Pointer[ClientInfo] // replaced at CONNECT
 	connected bool                       // CONNECT was accepted
-	joined    bool                       // the client is a member of acc
+	joined    bool                       // the client has been added to the members of its account, acc
 	ponged    bool                       // the first PING after CONNECT was answered
 	verbose   bool
 	pedantic  bool
@@ -62,7 +62,7 @@ type client struct {
 	async     atomic.Bool                // the server may send INFO updates to the client from now on
 	protocol  int                        // protocol level from CONNECT
 	changed   atomic.Uint64              // incremented when another goroutine replaces perms, so that the read loop clears its subject cache
-	seen      uint64                     // the value of changed when the publisher's cache was last cleared
+	seen      uint64                     // the value that client.changed had when the read loop last cleared its subject cache
 
 	authMu  sync.Mutex // held while a login is applied and while permissions are replaced
 	proved  proof      // the last successful password check, to avoid repeating bcrypt; guarded by authMu
@@ -78,7 +78,7 @@ type client struct {
 	life    context.Context // ends with the connection; created by the first call of client.context
 	end     context.CancelCauseFunc
 
-	// The settings that parse uses; see applySettings.
+	// The settings that client.parse uses for each operation; applySettings loads them.
 	maps *transform.Map // the mappings; nil if there are none
 	// tracesExternal is set if the account traces messages that have a sampled traceparent header.
 	tracesExternal bool
@@ -91,7 +91,7 @@ type client struct {
 	rtt      atomic.Int64
 	inMsgs   atomic.Uint64
 	inBytes  atomic.Uint64
-	seenAct  int64 // the value of activity at the last PING
+	seenAct  int64 // the value of the field activity at the last PING; a different value means that the client has been active since
 }
 
 // tlsState holds the IDs of a TLS version and a cipher suite.
@@ -100,7 +100,7 @@ type tlsState struct{ version, cipher uint16 }
 // readBuffer holds input that has not been processed yet.
 type readBuffer struct {
 	own *slab
-	buf []byte // the full capacity of own; nil if no buffer is held
+	buf []byte // the buffer, resliced to the full capacity of the pooled buffer in the field own; nil if none is held
 	w   int    // buf[:w] is filled
 }
 
@@ -113,9 +113,10 @@ func (in *readBuffer) grow(n int) {
 	in.own, in.buf = s, buf
 }
 
-// grown returns the next size of a full buffer. The buffer doubles, so it follows the bytes that
-// have arrived and not the announced length. Above the pooled sizes each step would leave garbage,
-// so it jumps to the needed size once an eighth of that has arrived.
+// grown returns the next size of a read buffer that is full. The buffer doubles, so that its size
+// follows the bytes that have arrived and not the length that a PUB announces. Buffers above the
+// pooled sizes would become garbage at each doubling. So such a buffer jumps to the needed size
+// once an eighth of that size has arrived.
 func grown(size, arrived, need int) int {
 	if size >= 1<<maxSlabBits && need > size && need <= 8*arrived {
 		return need
@@ -191,7 +192,8 @@ func (c *client) readLoop() error {
 	}
 }
 
-// waitingReader returns a read function that holds its buffer while it blocks.
+// waitingReader returns a function that reads from the connection, and keeps the read buffer while
+// it is blocked.
 func (c *client) waitingReader(in *readBuffer) func() (int, error) {
 	return func() (int, error) {
 		if in.buf == nil {
@@ -269,8 +271,8 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 	return r, need
 }
 
-// applySettings loads the mappings and limits that parse uses from the server, the account and the
-// client's admission.
+// applySettings loads the mappings and limits that client.parse uses. They come from the server's
+// settings, the account's settings and the client's login.
 func (c *client) applySettings(set *settings) {
 	own := c.acc.set.Load()
 	c.maps, c.tracesExternal = own.maps, own.TraceDest != ""
@@ -308,8 +310,8 @@ func (c *client) endBatch() {
 }
 
 // forget drops the client's references to other clients after its read loop has ended. Publishers
-// keep a closed client in their caches for a while. If it kept its own receivers alive, closed
-// clients would form an ever longer chain.
+// keep a closed client in their caches for a while. If that client still referred to the clients
+// that it had published to, an ever longer chain of closed clients would escape garbage collection.
 func (c *client) forget() {
 	c.pub.forget()
 	c.out.mu.Lock()

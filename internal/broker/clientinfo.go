@@ -10,8 +10,8 @@ func (c *ClientInfo) Start() time.Time {
 	return c.c.start
 }
 
-// RTT returns the round-trip time of the last PING. Before the first PONG it is the time until
-// CONNECT, and before that 0.
+// RTT returns the round-trip time of the last PING. Until the first PONG arrives, it returns the
+// time that the client took to send CONNECT. Before CONNECT it returns 0.
 func (c *ClientInfo) RTT() time.Duration {
 	if c.c == nil {
 		return c.rtt

@@ -6,9 +6,9 @@ import (
 	"petiole/internal/subject"
 )
 
-// NewProbe returns a Publisher that is used only for calling Congested and Await, on behalf of
-// messages that came over a route or, with gateway, over a gateway. It ignores the servers that
-// such messages would not be forwarded to.
+// NewProbe returns a Publisher that publishes nothing, and is used only for calling Congested and
+// Await. It checks on behalf of messages that came over a route or, if gateway is true, over a
+// gateway. It ignores the servers that such messages would not be forwarded to.
 func (a *Account) NewProbe(gateway bool) *Publisher {
 	p := newPublisher(a, nil)
 	if p.base.via = viaRoute; gateway {
@@ -88,14 +88,15 @@ func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 	}
 }
 
-// lags reports whether a receiver of the subject is congested.
+// lags reports whether a receiver of the subject has a queue that is too long.
 func (p *Publisher) lags(to []byte) bool {
 	c, peer := p.slowReceiver(p.cache.Lookup(to), to)
 	return c != nil || peer != nil
 }
 
-// slowReceiver finds a receiver in e whose queue is too long. It returns either that client, or the
-// backlog of that server or leaf. It returns two nils if all receivers keep up.
+// slowReceiver looks for a receiver whose queue is too long in e, the subscriptions that match the
+// subject. If that receiver is a client, it returns the client. If it is another server or a leaf,
+// it returns the queue. It returns two nils if all receivers keep up.
 func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*client, Backlog) {
 	best := best(e)
 	for _, d := range e.Plain {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestCongested delivers until a client that does not read is congested, and then lets it read.
+// TestCongested sends messages to a client that does not read, until Congested reports its subject.
+// Then it lets the client read.
 func TestCongested(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20})
 	r := pipeDial(t, s) // use a pipe: a socket's kernel buffer could accept more at any time and end the congestion
@@ -89,8 +90,9 @@ func TestHeldBackFromTheStart(t *testing.T) {
 	heldBack(t, s)
 }
 
-// TestHeldBackWhileWriting checks that a publisher waits for a slow client while another publisher
-// is flushing that client's queue, but has not been scheduled for a long time.
+// TestHeldBackWhileWriting checks that a publisher waits for a slow client even while a second
+// publisher is flushing that client's queue, and that second publisher has not had a CPU for a long
+// time.
 func TestHeldBackWhileWriting(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax = time.Millisecond })
 	r := rawDial(t, s)

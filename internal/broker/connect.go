@@ -145,8 +145,9 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 }
 
 // applyLogin applies a login decision. set and revision are the settings and the value of
-// Server.revisions that the decision was based on. ok reports whether the client is admitted. done
-// is false if either has changed since, so the decision must be made again.
+// Server.revisions that the decision was based on. done is false if the settings or the revision
+// have changed since, so the decision must be made again. ok reports whether the client is
+// admitted.
 func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *Admission, err error) (done, ok bool) {
 	c.srv.reload.RLock()
 	defer c.srv.reload.RUnlock()

@@ -40,7 +40,8 @@ func (a *Account) connsElsewhere() int {
 	return 0
 }
 
-// connsChanged reports a change of the account's clients or of its limit.
+// connsChanged calls RemoteConns.Changed if the account has a connection limit. It is called after
+// the account's number of clients or that limit has changed.
 func (a *Account) connsChanged() {
 	if r := a.srv.remoteConns.Load(); r != nil && a.set.Load().MaxConn > 0 {
 		r.Changed()
@@ -78,14 +79,15 @@ func (a *Account) ExpelSurplus(elsewhere int) {
 }
 
 const (
-	// silentGrace is how long a connection that has sent nothing keeps its slot on a full server.
+	// silentGrace is how long a connection that has sent nothing may stay open on a server that has
+	// reached MaxConn.
 	silentGrace = 2 * time.Second
 	// silentSweep is the minimum time between two scans for silent connections.
 	silentSweep = 100 * time.Millisecond
 )
 
-// evictSilent closes connections that have never sent anything, to free their slots. The caller
-// holds s.mu.
+// evictSilent closes connections that have never sent anything, to make room for new clients under
+// MaxConn. The caller holds s.mu.
 func (s *Server) evictSilent(now time.Time) {
 	if now.Sub(s.swept) < silentSweep {
 		return

@@ -16,7 +16,7 @@ type place struct {
 	acc     *Account
 	subject string
 	queue   string      // queue group; empty if none
-	closed  atomic.Bool // stops deliveries, even by publishers with a cached lookup
+	closed  atomic.Bool // set when the destination is removed; stops deliveries even by publishers that have cached it
 }
 
 // enter adds d to the account's subject index. The subject must be valid. With async, the callbacks
@@ -24,7 +24,7 @@ type place struct {
 // take.
 func (at *place) enter(d destination, async bool) {
 	_ = at.acc.index.Insert(at.subject, at.queue, d)
-	if at.closed.Load() { // another goroutine closed it meanwhile, so undo the insertion
+	if at.closed.Load() { // another goroutine closed the destination meanwhile, so remove it from the index again
 		at.acc.index.Remove(at.subject, at.queue, d)
 	}
 	at.acc.changed(at.subject, async)

@@ -50,8 +50,8 @@ func newDirectWriter(conn net.Conn) *directWriter {
 }
 
 // writeNow writes as much of segs as the socket accepts without blocking, and releases the buffers
-// of that part. It returns the number of bytes written and the rest. Only the goroutine that has
-// set c.out.flushing may call it.
+// that were written. It returns the number of bytes written and the unwritten segments. Only the
+// goroutine that has set c.out.flushing may call it.
 func (c *client) writeNow(segs []seg) (n int, rest []seg, err error) {
 	w := c.raw
 	w.segs, w.n, w.err = segs, 0, nil
@@ -85,7 +85,8 @@ func (c *client) reader(in *readBuffer) func() (int, error) {
 				return true
 			case syscall.EINTR:
 			case syscall.EAGAIN:
-				// The read is about to block. Return an empty buffer to the pool meanwhile.
+				// The read is about to block. If the buffer holds no input, give it back to the
+				// pool for that time.
 				if in.w == 0 {
 					in.free()
 				}

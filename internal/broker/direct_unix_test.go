@@ -53,7 +53,7 @@ func TestWriteNow(t *testing.T) {
 			if short++; short == 1 {
 				close(full)
 			}
-			// Waits until the reader has made room.
+			// This blocking write of one byte waits until the reader has made room in the socket.
 			n, err := near.Write(segs[0].b[:1])
 			check(t, err)
 			total += n

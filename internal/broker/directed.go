@@ -25,10 +25,10 @@ func (m *Msg) Clone() *Msg {
 	}
 }
 
-// Direct delivers a message that another handler has forwarded to this node's handlers. If
-// node-local handlers (see [Account.HandleLocal]) match, only they get it, because all other
-// handlers got it when it was published. If all decline, the client gets "no responders". Responses
-// are sent at the next Flush.
+// Direct delivers m to this node's handlers, after a handler has forwarded m to this node. If
+// node-local handlers (see [Account.HandleLocal]) match, only they get the message, because all
+// other handlers got it when it was first published. If all handlers decline it, its client gets
+// "no responders". Responses are sent at the next Flush.
 func (p *Publisher) Direct(m *Msg) {
 	e := p.cache.Lookup(m.Subject)
 	src := source{sender: m.Client, request: m.Client != nil, hops: m.Hops}
@@ -62,16 +62,16 @@ func (a *Account) Direct(m *Msg) {
 	a.pool.Put(p)
 }
 
-// NoResponders sends "no responders" to the client of m. It replaces [Msg.Decline] after the
-// handler has returned.
+// NoResponders sends "no responders" to the client that published m. Use it instead of
+// [Msg.Decline] once the handler has returned.
 func (a *Account) NoResponders(m *Msg) {
 	if m.wantsStatus() {
 		a.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
 	}
 }
 
-// HoldBack makes the publisher of m wait for the long queue b after its batch; see
-// [Publisher.HoldBack]. It does nothing for a clone.
+// HoldBack makes the publisher of m wait for the long queue b after its current batch of messages;
+// see [Publisher.HoldBack]. It does nothing if m was made by [Msg.Clone].
 func (m *Msg) HoldBack(b Backlog) {
 	if m.pub != nil {
 		m.pub.HoldBack(b, m.Size())

@@ -119,10 +119,10 @@ func parseDN(s string) (dn, bool) {
 	return name, true
 }
 
-// equal reports whether both have the same parts in the same order.
+// equal reports whether the two distinguished names have the same elements in the same order.
 func (d dn) equal(o dn) bool { return slices.Equal(d, o) }
 
-// sameParts reports whether both have the same parts in any order.
+// sameParts reports whether the two distinguished names have the same elements, in any order.
 func (d dn) sameParts(o dn) bool {
 	return slices.Equal(slices.Sorted(slices.Values(d)), slices.Sorted(slices.Values(o)))
 }

@@ -9,8 +9,9 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// newMap compiles an account's mappings, and adds those from a JetStream domain's prefix to the
-// plain subjects. The account's own mappings and imports under that prefix take precedence.
+// newMap compiles an account's subject mappings. It adds mappings that turn the subjects below a
+// JetStream domain's prefix into the ordinary JetStream subjects. The account's own mappings and
+// imports under that prefix take precedence.
 func newMap(a *AccountOptions, o *Options) (*transform.Map, error) {
 	prefix, all := "$JS."+o.Domain+".API.", slices.Clip(a.Mappings)
 	imported := func(i accounts.Import) bool { return strings.HasPrefix(cmp.Or(i.To, i.Subject), prefix) }

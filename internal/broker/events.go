@@ -16,7 +16,7 @@ type ConnEvent struct {
 	Before string
 	// Ended is when the connection was closed. It is zero for a login.
 	Ended time.Time
-	// Reason says why it ended, in nats-server's words.
+	// Reason says why the connection ended, in nats-server's words.
 	Reason string
 	// Refused is set if the connection ended because its credentials were invalid.
 	Refused bool
@@ -31,7 +31,7 @@ type Refusal struct {
 	Reason  error
 }
 
-// refuse records a failed login for the connection's event.
+// refuse records why a login failed, for the ConnEvent that reports the end of the connection.
 func (c *client) refuse(adm *Admission, err error) {
 	r := &Refusal{Reason: err}
 	if adm != nil {
@@ -52,14 +52,14 @@ func (s *Server) Observe(fn func(*ConnEvent)) {
 	s.observer.Store(&fn)
 }
 
-// loggedIn reports a login to the observer.
+// loggedIn reports the client's login to the function that was registered with [Server.Observe].
 func (c *client) loggedIn(before string) {
 	if fn := c.srv.observer.Load(); fn != nil {
 		(*fn)(&ConnEvent{Conn: c.describe(), Before: before})
 	}
 }
 
-// left reports the end of the connection to the observer.
+// left reports the end of the connection to the function that was registered with [Server.Observe].
 func (c *client) left(why error) {
 	fn := c.srv.observer.Load()
 	if fn == nil {
@@ -74,13 +74,13 @@ func (c *client) left(why error) {
 	(*fn)(e)
 }
 
-// recordAttempt stores the unproven identity of a refused client, for events and logs.
+// recordAttempt stores the identity that a refused client claimed to have, for events and logs.
 func (c *client) recordAttempt(arg *connectArg) {
 	info := *c.info.Load()
 	info.Account, info.Admission = GlobalAccount, nil
 	info.User = cmp.Or(arg.NKey, arg.User)
 	if info.User == "" && arg.Token != "" {
-		info.User = "[REDACTED]" // as with nats-server
+		info.User = "[REDACTED]" // the same placeholder that nats-server shows
 	}
 	info.Name, info.Lang, info.Version = arg.Name, arg.Lang, arg.Version
 	c.info.Store(&info)

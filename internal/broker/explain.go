@@ -27,7 +27,7 @@ const (
 	KindClient  ReceiverKind = "client"  // Name is the name from CONNECT, or else the user
 	KindStream  ReceiverKind = "stream"  // Name is the stream's name
 	KindHandler ReceiverKind = "handler" // a service of the server itself; Name is empty
-	KindImport  ReceiverKind = "import"  // Name is the account that the message enters, whose receivers follow in the list
+	KindImport  ReceiverKind = "import"  // Name is the account that the message enters; that account's receivers follow in the list
 	KindNode    ReceiverKind = "node"    // Name is the other node of this cluster
 	KindCluster ReceiverKind = "cluster" // Name is the connected node of the other cluster
 	KindLeaf    ReceiverKind = "leaf"    // Name is LeafOptions.Name
@@ -39,9 +39,9 @@ type Receiver struct {
 	Name    string
 	Account string // the account of the subscription
 	Subject string // the subject of the subscription
-	Queue   string // its queue group, if any
-	Leader  string // the key of a leader subscription, such as the name of a stream on another node
-	Refused string // why it would not get the message; empty if it would
+	Queue   string // the queue group of the subscription, if any
+	Leader  string // for a subscription made with Account.SubscribeLeader, its key, such as the name of a stream on another node
+	Refused string // why this receiver would not get the message; empty if it would
 }
 
 // Explain returns where a message on subj would go if a client with all permissions published it on
@@ -50,7 +50,8 @@ func (a *Account) Explain(subj string) Explanation {
 	return (&Leaf{acc: a, o: LeafOptions{Client: ClientInfo{Account: a.name}}}).Explain(subj)
 }
 
-// Explain returns where a message on subj would go if the leaf published it for all queue groups.
+// Explain returns where a message on subj would go if the leaf published it with
+// [LeafMsg.AllGroups] set.
 func (l *Leaf) Explain(subj string) Explanation {
 	var x Explanation
 	t := &Trace{Only: true, account: l.acc.name, dryRun: &x}
@@ -63,8 +64,8 @@ func (l *Leaf) Explain(subj string) Explanation {
 	return x
 }
 
-// explain adds d to the receivers of a dry run, and reports whether d would take the message. If d
-// would refuse the message, it is added only if say is set.
+// explain adds d to the receivers that a dry run lists, and reports whether d would take the
+// message. If d would refuse the message, it is listed only if the parameter say is true.
 func (p *Publisher) explain(d destination, say bool) bool {
 	x := p.src.trace.dryRun
 	r := Receiver{Kind: KindHandler, Account: p.acc.name, Subject: string(p.to)}

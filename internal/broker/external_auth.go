@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// This file authenticates callers that are not NATS clients: edges on links, and people over HTTP.
-// They may use the same credentials as clients.
+// This file authenticates callers that are not NATS clients: edges that connect to a hub, and
+// people who use HTTP. They may use the same credentials as clients.
 
 // ConnEdge is the connection type of an edge, for [User.ConnTypes].
 const ConnEdge = "LEAFNODE"
@@ -49,8 +49,8 @@ func (s *Server) Identify(ctx context.Context, l *Login) (*Admission, error) {
 	return adm, err
 }
 
-// prepareExternal binds l to the server's current settings. It keeps the cached result of an
-// earlier password check.
+// prepareExternal makes l, the login of a caller that is not a NATS client, use the server's
+// current settings. It keeps the cached result of an earlier password check.
 func (l *Login) prepareExternal(s *Server, set *settings) {
 	var before proof
 	if l.id != nil {
@@ -63,8 +63,8 @@ func (l *Login) prepareExternal(s *Server, set *settings) {
 	}
 }
 
-// WatchLogins calls fn with the account of each call of [Server.Reconsider], until cancel is
-// called. fn must not block.
+// WatchLogins registers fn until cancel is called. Each time [Server.Reconsider] is called for an
+// account, fn is called with that account's name. fn must not block.
 func (s *Server) WatchLogins(fn func(account string)) (cancel func()) {
 	s.accMu.Lock()
 	defer s.accMu.Unlock()
@@ -93,8 +93,9 @@ func (p *Permissions) MayPublish(subject string) bool {
 	return newPerms(p).mayPublish([]byte(subject))
 }
 
-// MaySubscribe reports whether the permissions let a user subscribe to the subject, and whether
-// they then deny none of its messages. nil permits everything.
+// MaySubscribe reports in ok whether the permissions let a user subscribe to the subject. whole
+// reports whether the user would get all matching messages, because no deny entry withholds any.
+// nil permits everything.
 func (p *Permissions) MaySubscribe(subject string) (ok, whole bool) {
 	if p == nil {
 		return true, true

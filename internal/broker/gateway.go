@@ -43,7 +43,8 @@ func hasGroup(e *subject.Entry[destination], name string) bool {
 	})
 }
 
-// deliverRemote gives the message to the nearest cluster that has members of a queue group.
+// deliverRemote gives the message to the nearest other cluster that has members of the named queue
+// group.
 func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bool {
 	var nearest *PeerSubscription
 	for i := range e.Queues {
@@ -58,9 +59,10 @@ func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bo
 	return nearest != nil && p.give(nearest)
 }
 
-// ReplyPrefix begins a mapped reply subject, _GR_.CLUSTER.NODE.X, which replaces the reply subject
-// X of a request that crosses a gateway. Publishing to it is like publishing to X, except that the
-// requester's CLUSTER gets the message even if its subscription to X is not known here yet.
+// ReplyPrefix begins a reply subject of the form _GR_.CLUSTER.NODE.X. When a request crosses a
+// gateway, such a subject replaces its original reply subject X. Publishing to it is like
+// publishing to X, except that the requester's CLUSTER gets the message even if the requester's
+// subscription to X is not known here yet.
 const ReplyPrefix = "_GR_."
 
 // CrossedGateway reports whether a request with this reply subject came from another cluster.
@@ -147,7 +149,7 @@ func (r *recentReplies) has(reply string) bool {
 	return ok && time.Since(at) <= replyGrace
 }
 
-// remove forgets the inboxes that match a subscription.
+// remove forgets the reply subjects that match filter, the subject of a subscription.
 func (r *recentReplies) remove(filter string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -184,8 +186,9 @@ func (a *Account) Abandoned(reply []byte) bool {
 }
 
 // replyHasInterest is [Account.HasInterest] for a subject that begins with [ReplyPrefix]. It checks
-// a.recent before the index. An entry leaves a.recent only after its subscription is in the index,
-// so this order cannot miss both.
+// the recent reply subjects in a.recent first, and the subject index second. An entry leaves
+// a.recent only after its subscription is in the index, so a subscription that arrives between the
+// two checks is not missed.
 func (a *Account) replyHasInterest(r mappedReply) bool {
 	return a.recent.has(text(r.subject)) && a.srv.gatewayOf(r) != nil || a.HasInterest(text(r.subject))
 }

@@ -42,10 +42,11 @@ func findGroup(e *subject.Entry[destination], prefix, name string) *subject.Grou
 	return nil
 }
 
-// deliverGroup gives the message to one member of a queue group. It prefers the clients of this
-// cluster, then its leaves, then other clusters. These three sets are separate groups in e, and
-// deliverGroup is called for each. Only the call for the first set that exists delivers, and it
-// falls back to the other sets.
+// deliverGroup gives the message to one member of a queue group. It prefers members that are
+// clients of this cluster, then members at its leaves, then members in other clusters. These three
+// sets of members are separate groups in the lookup result e, and deliverGroup is called once for
+// each. Only the call for the most preferred set that exists delivers. If that set refuses the
+// message, the same call tries the others.
 func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *subject.Group[destination]) bool {
 	if (p.leaves != nil || p.outer != nil) && p.skipsGroup(bareGroup(g.Name)) {
 		return false
@@ -76,7 +77,8 @@ func (p *Publisher) skipsGroup(name string) bool {
 	return p.leaves != nil && p.leaves.limited && !slices.Contains(p.leaves.groups, name)
 }
 
-// deliverMember gives the message to one member of a group of this cluster.
+// deliverMember gives the message to one member of g, a queue group whose members are in this
+// cluster.
 func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
 	switch {
 	case IsLeaderGroup(g.Name):
@@ -108,8 +110,9 @@ func (p *Publisher) deliverOne(members []destination) bool {
 	return taken || p.offerAll(len(members), func(i int) bool { return members[i].deliver(p) })
 }
 
-// offerAll offers the message to n members until one takes it: first to those that keep up, then to
-// all. The order is random, so the load of a member that refuses spreads evenly over the others.
+// offerAll offers the message to the n members of a queue group until one takes it. The first round
+// skips members with a long queue, and the second tries all. The order is random, so the load of a
+// member that refuses spreads evenly over the others.
 func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
 	if len(p.order) != n {
 		p.order = p.order[:0]
@@ -133,8 +136,9 @@ func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
 // maxSuccessors limits how often deliverAgain looks up a queue group whose members keep leaving.
 const maxSuccessors = 16
 
-// deliverAgain retries a queue group after all its members in e refused the message. They may have
-// been replaced since e was looked up, for example while a slow handler processed the same message.
+// deliverAgain looks a queue group up again and retries, after all its members in the lookup result
+// e refused the message. New members may have replaced them since that lookup, for example while a
+// slow handler processed the same message.
 func (p *Publisher) deliverAgain(e *subject.Entry[destination], to []byte, name string) bool {
 	for range maxSuccessors {
 		if e = p.cache.Renew(to, e); e == nil {

@@ -18,8 +18,9 @@ type Msg struct {
 	Client  *ClientInfo // the publishing client; nil if Origin is not FromClient
 	Origin  Origin
 	Hops    uint8 // how many times handlers have forwarded the message to a node; see Publisher.Direct
-	// Relayed is set if a client or another node sent the message, and not code in this process.
-	// The goroutine that calls the handler then holds no lock, whatever the Origin.
+	// Relayed is set if a client or another node sent the message, and not code in this process. If
+	// it is set, the goroutine that calls the handler holds no lock, regardless of the field
+	// Origin.
 	Relayed bool
 
 	pub      *Publisher
@@ -36,7 +37,7 @@ type Handler func(*Msg)
 type Subscription struct {
 	place
 	handler   Handler
-	forStream bool   // a stream's handler: it also gets trace-only messages
+	forStream bool   // the handler belongs to a stream, and so also gets messages with the header Nats-Trace-Only
 	local     bool   // the handler is not announced to other nodes; see nodeLocal
 	term      uint64 // for SubscribeLeader: the subscription with the highest term gets the message
 }
@@ -130,7 +131,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		return false
 	}
 	if s.forStream && string(p.subj) == callout.Subject {
-		return false // an auth callout request has a password, and any user of the account could read the stream
+		return false // streams must not store auth callout requests: they contain passwords, and any user of the account could read them
 	}
 	if s.forStream && p.skipsStreams() {
 		return false
@@ -156,25 +157,27 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	return !declined
 }
 
-// Respond publishes to the reply subject of m, if it has one. The response is flushed at the end of
-// the current batch.
+// Respond publishes to the reply subject of m, if it has one. The response is sent when the
+// publisher of m has finished its current batch of messages.
 func (m *Msg) Respond(hdr, data []byte) {
 	if len(m.Reply) > 0 {
 		m.pub.PublishBytes(m.Reply, nil, hdr, data)
 	}
 }
 
-// Publish publishes from inside a handler. The message is flushed at the end of the current batch.
-// Call it only during the handler call; use [Account.Publish] later and from other goroutines.
+// Publish publishes from inside a handler. The message is sent when the publisher of m has finished
+// its current batch of messages. Call it only during the handler call; use [Account.Publish] later
+// and from other goroutines.
 func (m *Msg) Publish(subj, reply string, hdr, data []byte) { m.pub.Publish(subj, reply, hdr, data) }
 
 // Decline marks m as not handled. If no other receiver takes m, its client gets "no responders".
 // Call it only during the handler call.
 func (m *Msg) Decline() { m.declined = true }
 
-// Later defers fn until the publisher has processed all input from its current read. So if the
-// client cancels its request within that input, the request has no effect. Reply, Header and Data
-// stay valid until fn has run. If the publisher is not a client of this server, fn runs at once.
+// Later defers fn until the publishing client's read loop has processed all input from its current
+// socket read. So if the client cancels its request within that input, the request has no effect.
+// Reply, Header and Data stay valid until fn has run. If the publisher is not a client of this
+// server, fn runs at once.
 func (m *Msg) Later(fn func()) {
 	if r := m.pub.root; r.client != nil {
 		r.later = append(r.later, fn)

@@ -24,7 +24,7 @@ func heap() int64 {
 }
 
 // p99 returns the 99th percentile of the request latency between two clients of s. It takes the
-// best of several rounds, to filter out other load on the machine.
+// best of several rounds of measurement, to filter out other load on the machine.
 func p99(tb testing.TB, s *Server, rounds int) time.Duration {
 	tb.Helper()
 	svc, c := rawDial(tb, s), rawDial(tb, s)

@@ -25,7 +25,7 @@ type importRoute struct {
 	answers   accounts.ResponseType
 	threshold time.Duration
 	latency   accounts.Latency
-	traces    bool // traces continue in the other account
+	traces    bool // message traces continue in the account that this route leads to
 }
 
 // importRouteSpec defines an importRoute. A reload keeps the routes whose spec is unchanged.
@@ -143,8 +143,8 @@ func (a *Account) hasReceiver(subj string, came via, depth int) bool {
 	})
 }
 
-// shown returns the subject that receivers see, if it differs from the subject that routes the
-// message; otherwise nil. Imports do not map it.
+// shown returns the subject that receivers of the current message see, if it differs from the
+// subject that routes the message; otherwise nil. Imports rewrite only the routing subject.
 func (p *Publisher) shown() []byte {
 	if bytes.Equal(p.subj, p.to) {
 		return nil
@@ -192,9 +192,9 @@ func (q *Publisher) release() {
 	q.acc.pool.Put(q)
 }
 
-// sender returns the details of the requesting client that the exporting account may see. In a
-// chain of imports, the Share setting of the first one decides, because that import belongs to the
-// client's own account.
+// sender returns those details of the requesting client that the exporting account may see. If the
+// request crosses several imports, the Share setting of the first import decides, because that
+// import belongs to the client's own account.
 func (x *importRoute) sender(p *Publisher) *ClientInfo {
 	c := p.sender()
 	if c == nil || p.src.via == viaServiceImport || p.src.via == viaPublish && x.Share {
@@ -250,8 +250,8 @@ func (x *importRoute) withRequestInfo(p *Publisher, c *ClientInfo) []byte {
 	return wire.WithHeader(nil, hdr, headerRequestInfo, text(who)) // a new slice, because it must stay valid for [Msg.Later]
 }
 
-// describeClient describes the client. It gives details only for a local client whose import shares
-// them.
+// describeClient describes c for the header Nats-Request-Info. It gives details only if c is a
+// client of this server and its import has Share set.
 func (s *Server) describeClient(c *ClientInfo) *requester {
 	doc := &requester{Account: c.Account}
 	if c.c == nil {

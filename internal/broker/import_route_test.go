@@ -49,7 +49,7 @@ func TestImportedStream(t *testing.T) {
 	for range 10 {
 		check(t, line.Publish("orders.1", nil))
 	}
-	check(t, office.Publish("orders.2", nil)) // stays in the office
+	check(t, office.Publish("orders.2", nil)) // this message stays in the importing account OFFICE, because a stream flows only from exporter to importer
 	check(t, line.Flush())
 	check(t, office.Flush())
 	if m := next(t, state); m.Subject != "factory.7" || string(m.Data) != "up" || m.Header.Get("K") != "v" || m.Reply != "answer.here" {
@@ -61,7 +61,7 @@ func TestImportedStream(t *testing.T) {
 	if n, _, _ := nothing.Pending(); n != 0 {
 		t.Errorf("a guest hears %d messages", n)
 	}
-	for i, want := range []int{10, 11} { // the group of each account gets every message
+	for i, want := range []int{10, 11} { // the queue group in each account gets every message that its account sees
 		if n, _, _ := workers[i].Pending(); n != want {
 			t.Errorf("group %d has %d messages, want %d", i, n, want)
 		}
@@ -118,7 +118,8 @@ func TestImportedService(t *testing.T) {
 	if len(reply) < 5 || reply[:4] != "_R_." {
 		t.Errorf("the service sees the reply subject %q", reply)
 	}
-	// The reply subject is used up, and other accounts cannot use it.
+	// The reply subject allowed one response, which has been sent. Neither the service nor another
+	// account can use it again.
 	check(t, line.Publish(reply, []byte("again")))
 	check(t, guest.Publish(reply, []byte("forged")))
 	check(t, line.Flush())
@@ -162,7 +163,7 @@ func TestServiceOverTwoAccounts(t *testing.T) {
 	_, err := a.Subscribe("a.new", func(m *nats.Msg) { _ = m.Respond([]byte(m.Header.Get("Nats-Request-Info"))) })
 	check(t, err)
 	check(t, a.Flush())
-	heard := subscribe(t, c, "a.>") // a request is not part of the exported stream
+	heard := subscribe(t, c, "a.>") // this subscription must get nothing: a request that enters the account is not passed on through its exported stream
 	m, err := c.Request("c", nil, testwait.Patience)
 	if err != nil {
 		t.Fatal(err)
@@ -250,7 +251,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 	other.send(login)
 	other.expect("-ERR 'maximum account active connections exceeded'\r\n")
 	other.expectEOF()
-	dial(t, s, nats.UserInfo("office", "p")) // has no such limit
+	dial(t, s, nats.UserInfo("office", "p")) // the account OFFICE has no connection limit, so its user can still connect
 	r.send("PUB x 11\r\n")
 	r.expect("-ERR 'Maximum Payload Violation'\r\n")
 	r.expectEOF()
@@ -315,7 +316,7 @@ func TestListenersInOtherAccounts(t *testing.T) {
 		t.Error("the subscription does not listen")
 	}
 	p := line.NewPublisher()
-	p.Deliver("p.d", "orders.1", nil, nil, []byte("x")) // as a push consumer does
+	p.Deliver("p.d", "orders.1", nil, nil, []byte("x")) // deliver to an inbox under another subject, as a push consumer does
 	p.Flush()
 	if m := next(t, sub); m.Subject != "orders.1" || string(m.Data) != "x" {
 		t.Errorf("got %+v", m)

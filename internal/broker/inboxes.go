@@ -8,13 +8,14 @@ import (
 
 // pullPrefix begins the subject of a JetStream pull request, which needs special care when it
 // crosses an import in a cluster. A consumer delivers only while the request's reply subject has a
-// subscriber, but other nodes cannot see the inbox in the importing account. So each such inbox
-// gets its own token in the reply subjects of the exporting account. The subscription for that
-// token ends when the inbox's subscription does.
+// subscriber, but other nodes cannot see the client's inbox subscription in the importing account.
+// So each such inbox gets its own subject token in the reply subjects of the exporting account,
+// where this node subscribes to that token. It unsubscribes when the client unsubscribes from the
+// inbox, and other nodes can see that.
 const pullPrefix = "$JS.API.CONSUMER.MSG.NEXT."
 
-// inboxName is the token that stands for a client's inbox subscription in the reply subjects of one
-// exporting account. See pullPrefix.
+// inboxName is the subject token that stands for a client's inbox subscription in the reply
+// subjects of one exporting account. See pullPrefix.
 type inboxName struct {
 	acc  *Account
 	by   *requestTable
@@ -22,8 +23,8 @@ type inboxName struct {
 	next *inboxName
 }
 
-// pullInbox returns the subscription that the client has made for its pull request to subj. It
-// returns nil for other requests, outside a cluster, and if the subscription is ambiguous.
+// pullInbox returns the client's subscription to the reply subject of its JetStream pull request to
+// subj. It returns nil for other requests, outside a cluster, and if the subscription is ambiguous.
 func (p *Publisher) pullInbox(subj []byte) (inbox *clientSub) {
 	root := p.root
 	if root.client == nil || !p.acc.Clustered() || !bytes.HasPrefix(subj, []byte(pullPrefix)) {
@@ -43,9 +44,9 @@ func (p *Publisher) pullInbox(subj []byte) (inbox *clientSub) {
 	return inbox
 }
 
-// nameLocked returns the token that stands for this subscription in the reply subjects of the
-// exporting account a, and creates it if necessary. The caller holds the lock of a's
-// responseRouter.
+// nameLocked returns the subject token that stands for this inbox subscription in the reply
+// subjects of the exporting account a, and creates the token if necessary. The caller holds the
+// lock of that account's responseRouter.
 func (s *clientSub) nameLocked(a *Account, by *requestTable) tableName {
 	for n := s.names.Load(); n != nil; n = n.next {
 		if n.acc == a && n.by == by {

@@ -10,7 +10,7 @@ import (
 // Settings are the server's options with defaults filled in.
 type Settings struct {
 	Options
-	AuthRequired bool // credentials are checked, though there may be a no_auth_user
+	AuthRequired bool // the server checks credentials; a no_auth_user may still admit clients that send none
 	Loaded       time.Time
 }
 

@@ -333,7 +333,8 @@ func TestManyImporters(t *testing.T) {
 func TestNobodyPretends(t *testing.T) {
 	s := run(t, sharing([]accounts.Export{{Subject: "ask", Service: true}}, []accounts.Import{{Service: true, Account: "LINE", Subject: "ask"}}))
 	asked := subscribe(t, dial(t, s, nats.UserInfo("line", "p")), "ask")
-	// A stream may republish a header that a client wrote.
+	// Publish a forged Nats-Request-Info from inside the server, as a stream does when it
+	// republishes a client's message.
 	s.account("OFFICE").Publish("ask", "", []byte("NATS/1.0\r\nNats-Request-Info: {\"acc\":\"HEAD\"}\r\n\r\n"), nil)
 	if who := next(t, asked).Header.Get("Nats-Request-Info"); who != "" {
 		t.Errorf("the service is told that %s asks", who)

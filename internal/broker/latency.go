@@ -30,11 +30,11 @@ type latencyMetric struct {
 	Header    map[string][]string `json:"header,omitempty"` // the tracing headers that triggered the measurement
 	Start     time.Time           `json:"start"`
 	Service   time.Duration       `json:"service"` // the service's response time, without the responder's network round trip
-	System    time.Duration       `json:"system"`  // time in this server
+	System    time.Duration       `json:"system"`  // the time that the request spent in this server
 	Total     time.Duration       `json:"total"`
 }
 
-// meter measures one request. A nil meter measures nothing.
+// meter measures the latency of one request to an imported service. A nil meter measures nothing.
 type meter struct {
 	by    *importRoute
 	start time.Time
@@ -88,7 +88,7 @@ func (s *Server) describeResponder(c *ClientInfo) *requester {
 	return s.describeClient(c)
 }
 
-// end publishes the report. Only the first call has an effect.
+// end publishes the latency report doc. Only the first call has an effect.
 func (m *meter) end(doc *latencyMetric) {
 	if m == nil || m.ended.Swap(true) {
 		return
@@ -130,7 +130,7 @@ func wantsMeasure(hdr []byte) map[string][]string {
 	} else if v != nil && v[0] == "0" {
 		return nil
 	}
-	if all["X-B3-Traceid"] != nil { // Zipkin leaves the sampling decision to the receiver
+	if all["X-B3-Traceid"] != nil { // a Zipkin trace ID without a sampling header leaves the decision to the receiver, which is this server
 		return with(zipkin...)
 	}
 	if v := all["B3"]; v != nil {

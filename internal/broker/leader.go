@@ -8,12 +8,13 @@ import (
 )
 
 // AnyLeader is the prefix of the internal queue groups that hold leader subscriptions; see
-// [Account.SubscribeLeader]. Inside a cluster, those with the same key form the group
-// AnyLeader+key. Other clusters know them all as the one group AnyLeader. No client can join such a
-// group, because a queue name cannot contain a space.
+// [Account.SubscribeLeader]. Inside a cluster, leader subscriptions with the same key form the
+// group AnyLeader+key. Other clusters see all of them as one group, named just AnyLeader. No client
+// can join such a group, because a queue name cannot contain a space.
 const AnyLeader = " "
 
-// IsLeaderGroup reports whether a queue group consists of leader subscriptions.
+// IsLeaderGroup reports whether the named queue group is an internal one that holds subscriptions
+// made with [Account.SubscribeLeader].
 func IsLeaderGroup(queue string) bool { return strings.HasPrefix(queue, AnyLeader) }
 
 // LeaderKey returns the key that was passed to [Account.SubscribeLeader], given the name of the
@@ -78,8 +79,9 @@ func (a *Account) ResubscribeLeader(subs []*Subscription, subjects []string, key
 	return a.rehandle(subs, subjects, AnyLeader+key, term, h)
 }
 
-// deliverLeader delivers the message to the live leader subscription with the highest term. This
-// node wins a tie.
+// deliverLeader delivers the message to the one of the competing leader subscriptions (see
+// [Account.SubscribeLeader]) that is live and has the highest term. If terms are equal, the
+// subscription on this node wins.
 func (p *Publisher) deliverLeader(claims []destination) bool {
 	var best destination
 	var term uint64
@@ -102,7 +104,8 @@ func (p *Publisher) deliverLeader(claims []destination) bool {
 	return best != nil && p.give(best)
 }
 
-// hasLeader reports whether a leader subscription has exactly this subject.
+// hasLeader reports whether a subscription made with [Account.SubscribeLeader] has exactly this
+// subject.
 func (a *Account) hasLeader(subj string) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)

@@ -14,7 +14,7 @@ import (
 // LeafOptions configure a [Leaf]. The callbacks run concurrently on the goroutines of publishers,
 // with no lock of the broker held. They must not block, and must not modify their arguments.
 type LeafOptions struct {
-	// Name identifies the leaf in traces and explanations.
+	// Name identifies the leaf in message traces and in the results of [Account.Explain].
 	Name string
 	// Uplink is set if the other side is this edge's hub. A message from the hub is not sent to any
 	// uplink, and is not stored in a stream that is exported to the hub.
@@ -30,20 +30,21 @@ type LeafOptions struct {
 	// Send gets one copy of each message, however many subscriptions match. m is valid only during
 	// the call; see [LeafMsg.Keep]. If the connection's queue is full, Send drops the message.
 	Send func(m *LeafMsg)
-	// Refuses may be nil. It returns why the leaf must not get the message, or "". The leaf then does
-	// not count as a receiver. Refuses is called for each matching subscription, with that
-	// subscription's queue group in m.Groups, and before m.Exported is known. Dry runs call it too, so
-	// it must have no side effects.
+	// Refuses returns why the leaf must not get the message, or "" if it may. A leaf that refuses
+	// does not count as a receiver. Refuses is called for each matching subscription, with that
+	// subscription's queue group in m.Groups, and before m.Exported is known. The dry runs of
+	// [Account.Explain] call it too, so it must have no side effects. The field may be nil.
 	Refuses func(m *LeafMsg) (why string)
-	// Congested may be nil. It returns nil if the queue for the subject is short, and otherwise a
-	// channel that is closed when it is short again. Consumers pause meanwhile. Publishers never wait.
+	// Congested returns nil if the leaf's queue for the subject is short. Otherwise it returns a
+	// channel that is closed when the queue is short again. JetStream consumers pause meanwhile,
+	// but publishers never wait. The field may be nil.
 	Congested func(to []byte) <-chan struct{}
 }
 
-// Leaf represents a server outside the cluster that is connected to this node alone: an edge at its
-// hub, or the hub at an edge. Other nodes and clusters see its subscriptions as a client's. It never
-// gets a message that it published itself. A Leaf has no goroutine and no buffer, and is safe for
-// concurrent use.
+// Leaf represents a server outside the cluster that is connected to this node alone. On a hub it
+// represents an edge, and on an edge it represents the hub. Other nodes and clusters see its
+// subscriptions as a client's. It never gets a message that it published itself. A Leaf has no
+// goroutine and no buffer, and is safe for concurrent use.
 type Leaf struct {
 	acc    *Account
 	o      LeafOptions
@@ -53,7 +54,7 @@ type Leaf struct {
 	done   chan struct{} // closed by Close, so that no LeafBatch.Flush keeps waiting for slow receivers
 
 	mu   sync.Mutex
-	subs *LeafSubscription // head of a doubly linked list
+	subs *LeafSubscription // head of the doubly linked list of the leaf's subscriptions
 
 	watchers []*interestWatcher // guarded by Server.interestMu
 }
@@ -174,7 +175,7 @@ func (l *Leaf) subscribe(subj, group string, term uint64) (*LeafSubscription, er
 	return s, nil
 }
 
-// link adds s to the leaf's list. It reports false if the leaf is closed.
+// link adds s to the leaf's list of subscriptions. It reports false if the leaf is closed.
 func (l *Leaf) link(s *LeafSubscription) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -188,7 +189,8 @@ func (l *Leaf) link(s *LeafSubscription) bool {
 	return true
 }
 
-// unlink closes s and removes it from the leaf's list. It reports false if s was closed before.
+// unlink closes s and removes it from the leaf's list of subscriptions. It reports false if s was
+// closed before.
 func (l *Leaf) unlink(s *LeafSubscription) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

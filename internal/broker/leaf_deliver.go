@@ -17,8 +17,8 @@ type LeafMsg struct {
 	// Request is set if a client chose the subject and had the permission to publish there.
 	// Handlers that act for a client take only such messages; see [Requests].
 	Request bool
-	// Exported is set if an exported stream at the edge took the message. No stream at the hub takes
-	// it, because the export will bring it.
+	// Exported is set if the message was stored at the edge by a stream that is exported to the
+	// hub. No stream at the hub then stores it, because the hub will get it through that export.
 	Exported bool
 
 	// AllGroups makes [LeafBatch.Publish] deliver to every queue group, whatever Groups says.
@@ -28,7 +28,7 @@ type LeafMsg struct {
 	// group.
 	Answer bool
 
-	owner *leafRouting // set while the broker sends the message
+	owner *leafRouting // the sending publisher's state; set only while the broker is sending the message to leaves
 }
 
 // Target returns the subject whose subscribers get the message.
@@ -64,7 +64,7 @@ func (m *LeafMsg) Keep() *LeafMsg {
 	return &own
 }
 
-// clone copies the message without its groups. One allocation holds all bytes.
+// clone copies the message, except for the field Groups. One allocation holds all bytes.
 func (m *LeafMsg) clone() *LeafMsg {
 	c, buf := *m, make([]byte, 0, m.Size())
 	for _, field := range [...]*[]byte{&c.Subject, &c.To, &c.Reply, &c.Header, &c.Data} {
@@ -82,26 +82,27 @@ func (m *LeafMsg) clone() *LeafMsg {
 // leafRouting is the state that a publisher needs for leaves. It is allocated on first use, so
 // publishers that never meet a leaf pay only a nil check.
 type leafRouting struct {
-	// The fields from here to held describe the message in all accounts that it enters through
-	// imports. Read them from the publisher that Publisher.first returns.
+	// The following fields, up to and including the field held, describe the message across all
+	// accounts that it enters through imports. Read them from the publisher that Publisher.first
+	// returns.
 	from     *Leaf        // the leaf that published the message
-	echo     bool         // the message may go back to the leaf that published it, and to uplinks
+	echo     bool         // the message may be sent back to the leaf that published it, and to leaves with LeafOptions.Uplink
 	noStream bool         // no stream may take the message
 	stored   bool         // a stream took the message
-	exported bool         // an exported stream took the message
-	held     []heldForHub // copies for the hub from other accounts, sent once it is known whether a stream took the message
+	exported bool         // a stream that is exported to the hub took the message
+	held     []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
 
 	// The remaining fields apply only in this publisher's own account.
-	limited bool     // queue groups get the message only if they are listed in groups
-	groups  []string // the queue groups that get the message if limited is set
+	limited bool     // only the queue groups listed in the field groups get the message
+	groups  []string // the queue groups that get the message if the field limited is set
 	copies  []leafCopy
-	slots   []int32   // positions in copies, by Leaf.slot; see copyFor
+	slots   []int32   // for each Leaf.slot, the index of that leaf's entry in the field copies; see copyFor
 	msg     LeafMsg   // the argument of the leaves' callbacks
 	group   [1]string // backing array for msg.Groups during a call of LeafOptions.Refuses
 	kept    *LeafMsg  // the copy made by LeafMsg.Keep, which all leaves share
 }
 
-// leafCopy describes one leaf's copy of the current message.
+// leafCopy records that one leaf is to get the current message, and for which queue groups.
 type leafCopy struct {
 	leaf   *Leaf
 	groups []string
@@ -169,8 +170,8 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 	return ""
 }
 
-// deliver records that the leaf gets the message. The copy is sent after routing, because more of
-// the leaf's subscriptions may match.
+// deliver records that the leaf is to get the message. The message is sent only after routing has
+// finished, so that the leaf gets it once even if several of its subscriptions match.
 func (s *LeafSubscription) deliver(p *Publisher) bool {
 	if s.refusal(p) != "" || p.skipSlow && s.backlog(p.to) != nil {
 		return false
@@ -181,9 +182,10 @@ func (s *LeafSubscription) deliver(p *Publisher) bool {
 	return true
 }
 
-// copyFor returns the leaf's entry in r.copies, and adds one if necessary. It finds the entry in
-// constant time through r.slots. That table is never cleared: a stale position is recognized
-// because the entry there belongs to another leaf.
+// copyFor returns the leaf's entry in r.copies, the list of leaves that are to get the current
+// message, and adds one if necessary. It finds the entry in constant time through the index table
+// r.slots. That table is never cleared: a stale index is recognized because the entry there belongs
+// to another leaf.
 func (r *leafRouting) copyFor(l *Leaf) *leafCopy {
 	n := len(r.copies)
 	if n > 0 {
@@ -212,7 +214,7 @@ func (p *Publisher) sendToLeaves() {
 		switch m.Groups = c.groups; {
 		case !c.leaf.o.Uplink:
 			c.leaf.o.Send(m)
-		case p.outer != nil: // hold the copy back, because a stream of another account may still store the message
+		case p.outer != nil: // do not send to the hub yet, because a stream of another account may still store the message
 			first := p.outer.ensureLeaves()
 			first.held = append(first.held, heldForHub{c.leaf, m.Keep()})
 		default:

@@ -18,7 +18,7 @@ import (
 // All accounts share interestMu, because a subscription in one account can create interest in
 // another through a stream import.
 
-// Interest is a subject that has receivers, with their queue group if they have one.
+// Interest is a subject that has subscribers, together with their queue group if they are in one.
 type Interest struct{ Subject, Queue string }
 
 // Watch reports the interest that overlaps filter, other than the leaf's own. It calls fn for the
@@ -66,7 +66,7 @@ func without(list []*interestWatcher, w *interestWatcher) []*interestWatcher {
 	return list
 }
 
-// interestWatches holds the watches of one account.
+// interestWatches holds the watches on the subscriptions of one account; see [Leaf.Watch].
 type interestWatches struct {
 	// Guarded by Server.interestMu.
 	index   subject.Index[*interestTable]
@@ -74,7 +74,7 @@ type interestWatches struct {
 	derived map[Interest]int // reference counts of the subjects that have interest because of a mapping or a stream import
 
 	deriveMu sync.Mutex
-	set      *accountSettings // the account settings whose mappings are counted in derived
+	set      *accountSettings // the account settings whose mappings are counted in the field derived
 	imports  map[*importRoute]*importWatch
 }
 
@@ -86,7 +86,8 @@ type filterKey struct {
 	imported bool
 }
 
-// interestTable holds the interest that overlaps one filter. Server.interestMu guards it.
+// interestTable holds the subscribed subjects that overlap one subject filter, for all watchers of
+// that filter. Server.interestMu guards it.
 type interestTable struct {
 	filterKey
 	of       *interestWatches
@@ -101,15 +102,16 @@ type holder struct {
 	n    int
 }
 
-// interestWatcher is one watch of an interestTable.
+// interestWatcher is one registered callback that is told when a subject in an interestTable gains
+// or loses its subscribers.
 type interestWatcher struct {
-	table *interestTable // nil after remove
+	table *interestTable // the table that it watches; nil once interestWatcher.remove has been called
 	leaf  *Leaf          // the watching leaf, which is not told of its own subscriptions; nil if a stream import watches
 	fn    func(in Interest, present bool)
 }
 
-// audience says which watchers are told of an interest: all of them if it exists, except a leaf
-// that is its only subscriber.
+// audience says which watchers are told that a subject has subscribers. If it has any, all watchers
+// are told, except a leaf that is itself the only subscriber.
 type audience struct {
 	exists bool
 	except *Leaf // set if this leaf is the only subscriber
@@ -126,14 +128,16 @@ func (a audience) includes(w *interestWatcher) bool {
 	return a.exists && (a.except == nil || a.except != w.leaf)
 }
 
-// receiverInterest is the interest of one destination.
+// receiverInterest is the subject and queue group that one receiver in the account's index listens
+// to.
 type receiverInterest struct {
 	Interest
 	leaf     *Leaf // the leaf that subscribed, if any
 	indirect bool  // the interest comes from a mapping or an import, not from a subscription
 }
 
-// interestOf returns the interest that a destination stands for, if any.
+// interestOf returns the subject and queue group that the receiver d listens to. ok is false if d
+// does not count as interest for watchers.
 func interestOf(d destination) (in receiverInterest, ok bool) {
 	var at *place
 	switch d := d.(type) {
@@ -157,8 +161,9 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 	return in, true
 }
 
-// add changes the count of an interest that overlaps the filter, and notifies the watchers for which
-// it appears or disappears.
+// add changes by delta the number of receivers of a subject that overlaps the table's filter. It
+// notifies each watcher from whose point of view the subject gains its first receiver or loses its
+// last.
 func (t *interestTable) add(in receiverInterest, delta int) {
 	if t.imported && in.indirect || !t.imported && isReserved(in.Subject) && beginsWithWildcard(t.filter) {
 		return
@@ -193,8 +198,9 @@ func beginsWithWildcard(filter string) bool {
 	return first == "*" || first == ">"
 }
 
-// add reports that an interest was added (delta 1) or removed (delta -1) to every table whose
-// filter overlaps it. The caller holds Server.interestMu.
+// add reports that a receiver of a subject was added (delta 1) or removed (delta -1). It passes
+// that to every interestTable whose filter overlaps the subject. The caller holds
+// Server.interestMu.
 func (ws *interestWatches) add(in receiverInterest, delta int) {
 	ws.index.Overlapping(in.Subject, func(tables []*interestTable) {
 		for _, t := range tables {
@@ -226,8 +232,8 @@ func (a *Account) ensureInterestWatches() *interestWatches {
 	return a.interestWatches.Load()
 }
 
-// addWatcher adds w to the table of a filter, and reports the present interest to it. It reports
-// false if the leaf of w is closed.
+// addWatcher adds w to the interestTable for the filter, and reports to w the matching subjects
+// that already have subscribers. It reports false if the leaf of w is closed.
 func (a *Account) addWatcher(key filterKey, w *interestWatcher) (ok bool) {
 	ws, mu := a.ensureInterestWatches(), &a.srv.interestMu
 	mu.Lock()
@@ -313,12 +319,12 @@ func (ws *interestWatches) derive(subj string, delta int) {
 type importWatch struct {
 	interestWatcher
 	route *importRoute
-	into  *interestWatches // the watches of the exporting account
+	into  *interestWatches // the watches of the exporting account, to which the interest is reported
 }
 
-// changed is called when interest appears or disappears in the importing account. If the import
-// renames subjects, that interest is not mapped back. It counts as interest in all subjects of the
-// import.
+// changed is called when a subject gains or loses its subscribers in the importing account. If the
+// import renames subjects, that subject is not mapped back to the exporting account's name for it.
+// Instead, all subjects of the import count as having a subscriber.
 func (w *importWatch) changed(in Interest, present bool) {
 	x, subj, delta := w.route, w.route.subject, -1
 	if (x.To == "" || x.To == subj) && subject.Subset(in.Subject, subj) {
@@ -330,8 +336,9 @@ func (w *importWatch) changed(in Interest, present bool) {
 	w.into.derive(subj, delta)
 }
 
-// deriveInterest updates the watches of the account after its mappings or import routes have
-// changed. It adds before it removes, so watchers see no gap.
+// deriveInterest updates the account's interest watches after its mappings or import routes have
+// changed. It adds the new interest before it removes the old, so a subject that is in both never
+// appears to lose its subscribers.
 func (a *Account) deriveInterest() {
 	ws, mu := a.interestWatches.Load(), &a.srv.interestMu
 	if ws == nil {

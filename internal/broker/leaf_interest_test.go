@@ -12,7 +12,7 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// view is the interest that a watch has reported.
+// view holds the subjects that a watch has reported as having subscribers.
 type view struct {
 	present map[Interest]bool
 	calls   int
@@ -82,8 +82,9 @@ func TestWatchSources(t *testing.T) {
 	same(t, "tables", len(a.interestWatches.Load().tables)+len(app.interestWatches.Load().tables), 0)
 }
 
-// TestWatchModel changes subscriptions and watches at random, from several goroutines. At rest, each
-// watch shows the subscriptions that overlap its filter, other than its own leaf's.
+// TestWatchModel changes subscriptions and watches at random, from several goroutines. Once the
+// changes have stopped, each watch must show the subscriptions that overlap its filter, except
+// those of its own leaf.
 func TestWatchModel(t *testing.T) {
 	type sub struct {
 		Interest

@@ -33,9 +33,9 @@ func (v Verdict) String() string {
 // may exceed max_payload, because servers add headers to stored messages.
 const serverHeaderRoom = 64 << 10
 
-// LeafBatch publishes the messages that one read from a leaf's connection brought. It is not safe
-// for concurrent use, but a leaf may have several. All leaves of an account share a pool of batches,
-// so an idle leaf holds no cache of subjects.
+// LeafBatch publishes the messages that arrived in one read from a leaf's connection. It is not
+// safe for concurrent use, but a leaf may have several batches at once. All leaves of an account
+// share a pool of batches, so an idle leaf holds no cache of subjects.
 type LeafBatch struct {
 	leaf *Leaf
 	pub  *Publisher
@@ -110,9 +110,10 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 
 	r := p.ensureLeaves()
 	r.from, r.noStream, r.limited, r.groups = l, m.Exported && !l.o.Uplink, !allGroups, m.Groups
-	// A request may have been passed back over the link that it came from. Its response must then
-	// cross the link twice too, and loses one reply prefix each time. So a response that still has
-	// such a prefix may go back to the leaf.
+	// A request may have been passed back over the link that it came from, gaining a
+	// LinkReplyPrefix at each crossing. Its response must then cross the link twice too, and loses
+	// one prefix each time. So a response that still has such a prefix may go back to the leaf that
+	// sent it.
 	r.echo = m.Answer && isLinkReply(msg.to)
 	var delivered bool
 	if e := p.cache.Lookup(msg.to); t != nil {
@@ -127,8 +128,9 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	return Delivered
 }
 
-// LinkReplyPrefix begins a reply subject that has crossed a link: _PR_.ID.TAG.X. The link checks ID
-// and TAG. The broker routes it like any subject, but applies the permissions of clients to X.
+// LinkReplyPrefix begins a reply subject that has crossed the link between an edge and its hub:
+// _PR_.ID.TAG.X, where X is the original reply subject. The link checks ID and TAG. The broker
+// routes the subject like any other, but checks a client's permissions against X.
 const LinkReplyPrefix = "_PR_."
 
 func isLinkReply(subj []byte) bool { return bytes.HasPrefix(subj, []byte(LinkReplyPrefix)) }

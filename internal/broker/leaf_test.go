@@ -46,7 +46,7 @@ func (l *testLeaf) listen(sub string) *LeafSubscription {
 	return s
 }
 
-// take describes the messages since its last call.
+// take returns a description of the messages that the leaf has got since the previous call.
 func (l *testLeaf) take() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,7 +82,8 @@ func same[T any](t testing.TB, what string, got, want T) {
 	}
 }
 
-// counter registers a handler. The result returns the number of messages since its last call.
+// counter registers a handler that counts messages. The returned function gives the number of
+// messages since that function was last called.
 func counter(t testing.TB, a *Account, subj, queue string) (count func() int, s *Subscription) {
 	var n atomic.Int64
 	s, err := a.HandleQueue(subj, queue, func(*Msg) { n.Add(1) })
@@ -110,7 +111,8 @@ func mapping(from, to string) transform.Mapping {
 	return transform.Mapping{Source: from, Destinations: []transform.Destination{{Subject: to, Weight: 100}}}
 }
 
-// linkedAccounts has the account LINK for leaves, and APP, which shares subjects with it both ways.
+// linkedAccounts returns options with two accounts: LINK, which the leaves are in, and APP. Imports
+// carry messages between the two in both directions.
 func linkedAccounts() Options {
 	return Options{NoListen: true, Accounts: []AccountOptions{
 		{
@@ -339,7 +341,8 @@ func TestLeafCongested(t *testing.T) {
 	same(t, "congested afterwards", p.Congested("inbox"), false)
 }
 
-// A client's permissions apply to the original reply subject, however often it was wrapped.
+// A client's permissions apply to the original reply subject, however many link and gateway
+// prefixes have been added to it.
 func TestLinkReplyPermissions(t *testing.T) {
 	s := run(t, Options{NoAuthUser: "u", Users: []User{
 		{Name: "u", Password: "p", Permissions: &Permissions{Publish: SubjectPermission{Allow: []string{"_INBOX.>", "ask"}}}},
@@ -355,7 +358,7 @@ func TestLinkReplyPermissions(t *testing.T) {
 		{"ask", "_PR_.ID.TAG._GR_.c.n._R_.a.b", ""},
 		{"_PR_.ID.TAG.other", "", `to "_PR_.ID.TAG.other"`},
 		{"_PR_.ID._INBOX.a", "", `to "_PR_.ID._INBOX.a"`},
-		{"_GR_.c.n._PR_.ID.TAG._INBOX.a", "", `to "_GR_.c.n._PR_.ID.TAG._INBOX.a"`}, // this server has no gateways
+		{"_GR_.c.n._PR_.ID.TAG._INBOX.a", "", `to "_GR_.c.n._PR_.ID.TAG._INBOX.a"`}, // refused: this server has no gateways, so it does not strip a leading _GR_ prefix
 		{"ask", "_PR_.ID.TAG.$JS.FC.x", `with Reply of "_PR_.ID.TAG.$JS.FC.x"`},
 	} {
 		r.send(fmt.Sprintf("PUB %s %s 0\r\n\r\nPING\r\n", c.subj, c.reply))

@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// Closed clients are garbage collected, although each has published to its predecessor and cached
-// that lookup. The live client keeps only the last of them reachable.
+// Each client publishes to the previous client, and so holds it in its subject cache. Closed
+// clients must still be garbage collected: the one connected client may keep only the last of them
+// reachable.
 func TestClientsThatAreGoneAreForgotten(t *testing.T) {
 	s := run(t, Options{})
 	const clients = 100
@@ -44,8 +45,8 @@ func TestClientsThatAreGoneAreForgotten(t *testing.T) {
 	})
 }
 
-// A client is not stale while a handler blocks its read loop, for example on a slow disk, and its
-// PONGs wait unread.
+// A client is not disconnected as stale while a handler blocks its read loop, for example on a slow
+// disk, although its PONGs are not read during that time.
 func TestPingsWhileHandled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := New(Options{NoListen: true, PingInterval: time.Second, MaxPingsOut: 2})

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// halfOpenConns is how many connections a test may have open: 3,000 if this
-// process may have two descriptors for each.
+// halfOpenConns returns how many connections a test may have open. That is 3,000 if the open-file
+// limit allows two descriptors for each.
 func halfOpenConns(t *testing.T) int {
 	var lim syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &lim); err != nil {

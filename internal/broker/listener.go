@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// listener holds the TLS and login options of one way to connect. It is part of settings, so it never
-// changes, and a reload replaces it.
+// listener holds the TLS and login options of one connection type, such as TCP or in-process. It is
+// immutable, like the settings that contain it; a reload replaces it.
 type listener struct {
 	tls           *tls.Config // nil if the listener does not offer TLS
 	tlsOptions    TLSOptions
@@ -24,5 +24,6 @@ func newListeners(o *Options, a *auth) map[string]*listener {
 	}
 }
 
-// listener returns the TLS and login options in set for the client's connection type.
+// listener returns the TLS and login options that the given settings have for the client's
+// connection type.
 func (c *client) listener(set *settings) *listener { return set.listeners[c.kind] }

@@ -17,12 +17,12 @@ import (
 var errNotThere = errors.New("there is no such account")
 
 // SetAccount adds or replaces an account at run time. [Server.Reload] leaves the account alone
-// unless its options name it too.
+// unless the reloaded options name it too.
 //
-// Invalid imports are skipped: the account's own, whose errors are returned, and those of accounts
-// that import from it. A skipped import takes effect as soon as a later change makes it valid.
-// Clients beyond a lowered MaxConn are disconnected. Call [Server.Reconsider] to check the logins
-// of the others.
+// Invalid imports are skipped, both this account's own and those of accounts that import from it.
+// Only the errors of its own are returned. A skipped import takes effect as soon as a later change
+// makes it valid. If MaxConn was lowered, the clients beyond it are disconnected. Call
+// [Server.Reconsider] to check the logins of the remaining clients.
 func (s *Server) SetAccount(o AccountOptions) (left []error, err error) {
 	if o.Name == "" || o.Name == GlobalAccount {
 		return nil, fmt.Errorf("account %q: the name is taken, or empty", o.Name)

@@ -51,7 +51,7 @@ func TestLiveAccounts(t *testing.T) {
 	for _, step := range []struct {
 		name string
 		do   func()
-		b, c bool // whether A reaches the service of each
+		b, c bool // whether account A reaches the service of account B, and that of account C
 	}{
 		{"exporter came later", func() {}, true, false},
 		{"no longer exported", func() { set(live("B", "", "ask.c"), "") }, false, false},
@@ -81,7 +81,8 @@ func TestLiveAccounts(t *testing.T) {
 	}
 }
 
-// Changing one account costs the same, however many there are.
+// BenchmarkSetAccount measures changing one account. The cost should not depend on the number of
+// accounts.
 func BenchmarkSetAccount(b *testing.B) {
 	s, err := New(Options{NoListen: true})
 	if err != nil {

@@ -24,7 +24,7 @@ type Login struct {
 	Cert     *x509.Certificate // the client's certificate, or nil
 	ConnType string            // ConnStandard or ConnInProcess
 	ID       uint64            // as in [ClientInfo]
-	IP       string            // empty if there is none
+	IP       string            // the client's IP address; empty if it has none
 	Port     int
 
 	// Admitted is the previous decision if a connected client is being checked again. It is nil for
@@ -47,8 +47,8 @@ func (l *Login) Timeout() time.Duration { return l.ln.authTimeout }
 func (l *Login) Signed(key string) bool { return signedBy(key, l.Signature, l.Nonce) }
 
 // Listed checks the client against [Options.Users], AuthToken and NoAuthUser. If the client names a
-// configured user but fails to prove it, Listed returns that user's admission together with the
-// error.
+// configured user but has the wrong credentials, Listed returns that user's Admission together with
+// the error.
 func (l *Login) Listed() (*Admission, error) { return l.ln.auth.listed(l.id) }
 
 // TLS returns the state of the connection's TLS; nil if it has none.
@@ -78,10 +78,10 @@ type Admission struct {
 
 	// These fields are shown in USER.INFO, CONNZ and events.
 	Label  string   // display name
-	Tags   []string // as in its JWT
+	Tags   []string // the tags in the user's JWT
 	Issuer string   // the key that signed the user's JWT
 	JWT    string
-	Bearer bool // the JWT alone suffices to log in, so it is not shown
+	Bearer bool // the JWT is a bearer token, which alone suffices to log in, so monitoring does not show it
 
 	// Source is private to [Options.Admit], which gets it back in [Login.Admitted].
 	Source any
@@ -142,8 +142,9 @@ func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *A
 		if errors.As(readErr, &timeout) && timeout.Timeout() {
 			break
 		}
-		// Disconnect, unless the client has only closed its sending side after sending more than
-		// PINGs. Those operations must still be processed.
+		// Reading failed, so disconnect the client. The exception is a client that has only
+		// half-closed the connection after sending operations other than PING: those must still be
+		// processed.
 		if !errors.Is(readErr, io.EOF) || onlyPings(rest) && onlyPings(c.ahead) {
 			c.disconnect(readErr)
 		}
@@ -151,7 +152,7 @@ func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *A
 	}
 	<-done
 	_ = c.sock.SetReadDeadline(time.Time{})
-	if c.closing.Load() { // the line above may have cleared the read deadline of halfClose, so set it again
+	if c.closing.Load() { // the connection is closing, and the line above may have cleared the read deadline that halfClose set, so set it again
 		_ = c.sock.SetReadDeadline(time.Now().Add(lingerTime))
 	}
 	return adm, err
@@ -177,7 +178,7 @@ func (c *client) context() context.Context {
 	return c.life
 }
 
-// scheduleExpiry sets the timer that closes the connection when the admission expires.
+// scheduleExpiry sets the timer that closes the connection when the login expires, at adm.Expires.
 func (c *client) scheduleExpiry(adm *Admission) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -190,8 +191,9 @@ func (c *client) scheduleExpiry(adm *Admission) {
 	}
 }
 
-// expire closes the connection if its admission has expired, and reports whether it did. It also
-// runs before each PING, because the wall clock may have jumped.
+// expire closes the connection if the client's login has expired, and reports whether it did. It
+// runs not only from the expiry timer but also before each PING, because the wall clock may have
+// jumped.
 func (c *client) expire() bool {
 	adm := c.info.Load().Admission
 	if adm == nil || adm.Expires.IsZero() || time.Now().Before(adm.Expires) {
@@ -222,8 +224,8 @@ func (s *Server) reconsider(set *settings, clients []*client) {
 }
 
 // Reconsider checks the logins of an account's clients again. Call it after a change that affects
-// [Options.Admit]. Concurrent logins are decided by the new state too. Reconsider does not wait for
-// the results.
+// [Options.Admit]. Logins that are in progress during the call are also decided by the changed
+// rules. Reconsider does not wait for the results.
 func (s *Server) Reconsider(account string) {
 	a := s.account(account)
 	s.reload.Lock()
@@ -234,8 +236,9 @@ func (s *Server) Reconsider(account string) {
 	s.notifyLoginWatchers(account)
 }
 
-// outdated reports whether the settings or the account's login rules have changed since a decision
-// was made with set at the given revision. The caller holds s.reload.
+// outdated reports whether the settings or the account's login rules have changed since a login was
+// decided. set and revision are the settings and the value of Server.revisions at that time. The
+// caller holds s.reload.
 func (s *Server) outdated(set *settings, revision uint64, account string) bool {
 	return s.set.Load() != set || s.account(account).revised.Load() > revision
 }

@@ -22,8 +22,8 @@ import (
 
 // gate is an Options.Admit whose decisions the test controls.
 type gate struct {
-	asked chan string // receives the name of each client that is being decided; may be nil
-	open  chan error  // supplies the next decision; nil admits all clients
+	asked chan string // receives the name of each client whose login is being decided; may be nil
+	open  chan error  // supplies the result of the next login; if the channel is nil, all clients are admitted
 	adm   atomic.Pointer[Admission]
 }
 
@@ -201,7 +201,7 @@ func TestReconsider(t *testing.T) {
 	s.Reconsider("A")
 	a.expect("-ERR 'User Authentication Revoked'\r\n")
 	a.expectEOF()
-	decided <- true // complete the first decision, which is outdated by now
+	decided <- true // let the pending login decision finish; Reconsider has made it outdated, so the server decides again
 	<-deciding
 	decided <- true
 	late.expect("-ERR 'Authorization Violation'\r\n")

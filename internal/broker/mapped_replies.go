@@ -35,8 +35,8 @@ func (r *mappedReplies) add(mapped []byte, original int) {
 	r.newer[s[len(s)-original:]] = s
 }
 
-// age drops old entries. It discards a whole map at a time, once its entries are older than
-// replyGrace.
+// age drops old reply subjects. It does not remove them one by one, but discards a whole map once
+// all its entries are older than replyGrace.
 func (r *mappedReplies) age() {
 	switch since := time.Since(r.rotated); {
 	case since > 2*replyGrace:

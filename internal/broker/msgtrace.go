@@ -25,7 +25,7 @@ const (
 	headerTraceDest   = "Nats-Trace-Dest"
 	headerTraceOnly   = "Nats-Trace-Only"
 	headerTraceOrigin = "Nats-Trace-Origin-Account" // set by nats-server before 2.11
-	traceDisabled     = "trace disabled"            // replaces the destination to turn tracing off; it is no valid subject, as it has a space
+	traceDisabled     = "trace disabled"            // replaces the value of Nats-Trace-Dest to turn tracing off; the space makes it an invalid subject
 )
 
 var traceDest = []byte(headerTraceDest)
@@ -54,7 +54,8 @@ func hasSampledTraceparent(hdr []byte) bool {
 	return false
 }
 
-// sampled reports whether a trace context has four parts, and the last has the sampled flag.
+// sampled reports whether a W3C traceparent value, split into parts, has four parts with the
+// sampled flag set in the last.
 func sampled(parts []string) bool {
 	if len(parts) != 4 {
 		return false
@@ -83,7 +84,7 @@ type Trace struct {
 	hdr       []byte // the header of the trace document
 	doc       traceDoc
 	dryRun    *Explanation // collects the receivers; nil unless the trace belongs to a dry run
-	hopPrefix string       // prefix of the Nats-Trace-Hop IDs that this server gives to the next servers
+	hopPrefix string       // prefix of the IDs in the header Nats-Trace-Hop, which this server assigns to the servers that it forwards to
 }
 
 type traceDoc struct {
@@ -107,7 +108,7 @@ type traceEvent struct {
 // traceArrival is the first event: the server received the message.
 type traceArrival struct {
 	traceEvent
-	Kind    int    `json:"kind"` // 0: client
+	Kind    int    `json:"kind"` // the kind of connection that the message came from; 0 is a client
 	CID     uint64 `json:"cid"`
 	Name    string `json:"name,omitempty"`
 	Account string `json:"acc"`
@@ -193,8 +194,8 @@ func (c *client) tracedTooLarge(ev *wire.Event) {
 	}
 }
 
-// newTrace starts the trace that the headers of ev ask for, if any. The returned outcome lets the
-// message pass, unless those headers require it to be denied or dropped.
+// newTrace starts the trace that the headers of ev ask for, if any. The returned outcome says that
+// the message may be published, unless those headers require it to be denied or dropped.
 func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 	hdr := headerMap(ev.Header)
 	first := func(key string) string {
@@ -203,8 +204,8 @@ func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 		}
 		return ""
 	}
-	// The trace of a message with a traceparent header goes to the account's destination, whatever
-	// the client's permissions.
+	// A message with a traceparent header is traced to the account's TraceDest. The client needs no
+	// permission to publish there.
 	own := c.acc.set.Load()
 	t := &Trace{dest: first(headerTraceDest), account: c.acc.name}
 	elsewhere := t.dest == "" && hasSampledTraceparent(ev.Header) && rand.IntN(100) < cmp.Or(own.TraceSampling, 100)
@@ -245,7 +246,7 @@ func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 	return t, accepted
 }
 
-// headerMap returns the headers of a block that have a value.
+// headerMap returns the headers in a raw header block, leaving out those without a value.
 func headerMap(block []byte) map[string][]string {
 	hdr := make(map[string][]string)
 	for k, v := range wire.Headers(block) {
@@ -311,7 +312,8 @@ func (p *Publisher) deliverOneTraced(members []destination) bool {
 }
 
 // deliverTraced delivers the message to d, unless it is trace-only, and records the receiving
-// client in the trace. If d refuses the message, that is recorded only if say is set.
+// client in the trace. If d refuses the message, that is recorded only if the parameter say is
+// true.
 func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	t := p.src.trace
 	if t.dryRun != nil {
@@ -355,7 +357,8 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	return refused == ""
 }
 
-// deliverTracedToLeaf is deliverTraced for a leaf. The trace ends there.
+// deliverTracedToLeaf is deliverTraced for a leaf. The trace does not continue on the leaf's
+// server.
 func (p *Publisher) deliverTracedToLeaf(s *LeafSubscription, say bool) bool {
 	t, refused := p.src.trace, s.refusal(p)
 	if refused == "" && !t.Only && !s.deliver(p) {

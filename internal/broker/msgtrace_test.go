@@ -76,7 +76,7 @@ func TestMessageTrace(t *testing.T) {
 		subj   string
 		hdr    []string
 		events []string // nil: no trace
-		got    [4]int   // the number of messages for each of subs
+		got    [4]int   // the expected number of messages for each of the test's four subscriptions
 	}{
 		{pub, "x.a", []string{dest, "tr"}, []string{in("pub", "x.a"), noEcho, annGets, bobGets}, [4]int{1, 1}},
 		{pub, "x.b", []string{dest, "tr"}, []string{in("pub", "x.b"), bobNot, annGets}, [4]int{1}},
@@ -181,7 +181,8 @@ func TestMessageTraceDocument(t *testing.T) {
 	}
 }
 
-// A message beyond the limit ends the connection; its trace says so.
+// A traced message that exceeds the payload limit ends the connection, and its trace reports that
+// error.
 func TestMessageTraceTooLarge(t *testing.T) {
 	s := run(t, Options{MaxPayload: 1000})
 	trace := subscribe(t, dial(t, s), "tr")

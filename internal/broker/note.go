@@ -38,8 +38,8 @@ type traceNote struct {
 	Hop     string `json:"hop"`
 	From    string `json:"from"` // the sending server
 	Kind    int    `json:"kind"` // kindRoute or kindGateway
-	// Events and Hops carry what this server has recorded so far, when it relays the same message
-	// in several steps; see [Forwarded.Partial].
+	// Events and Hops hold the trace that this server has recorded so far. They are used when it
+	// relays the same message in several calls of Relay; see [Forwarded.Partial].
 	Events []json.RawMessage `json:"events,omitempty"`
 	Hops   int               `json:"hops,omitempty"`
 }

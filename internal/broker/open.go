@@ -27,11 +27,12 @@ var (
 const recordHandshake = 0x16
 
 // open prepares a new connection for CONNECT: it reads the PROXY header, sends INFO and completes
-// the TLS handshake, as the listener requires. It returns the protocol bytes that it has read
-// ahead.
+// the TLS handshake, as the listener requires. It returns any protocol bytes that it has already
+// read from the client.
 //
-// If the server is full, open skips the handshake, which would cost more than the refusal. The
-// client then gets INFO in plain text, or nothing if TLS comes first, as with nats-server.
+// If the server has reached MaxConn (full), open skips the handshake, which would cost more than
+// refusing the client. The client then gets INFO in plain text, or nothing if TLS must precede
+// INFO, as with nats-server.
 func (c *client) open(set *settings, full bool) (pre []byte, err error) {
 	ln := c.listener(set)
 	to, offered := ln.tlsOptions, ln.tls != nil
@@ -152,9 +153,9 @@ func (c *client) handshake(ln *listener, pre []byte) error {
 	return nil
 }
 
-// checkPin checks the client's certificate against the currently pinned keys, after the TLS
-// handshake. A concurrent reload cannot be missed: either it sees the finished handshake and checks
-// the client itself, or its new pins are already loaded here.
+// checkPin checks the client's certificate against the currently pinned public keys, after the TLS
+// handshake. This is safe during a reload: either the reload sees the finished handshake and checks
+// the client itself, or checkPin already sees the reloaded keys.
 func (c *client) checkPin() error {
 	pins := c.listener(c.srv.set.Load()).tlsOptions.Pinned
 	if len(pins) == 0 || c.tlsState.Load() == nil {
@@ -184,7 +185,7 @@ func (p *peeked) Read(b []byte) (int, error) {
 	return p.Conn.Read(b)
 }
 
-// rate counts events within a second.
+// rate counts events per second, to enforce a rate limit.
 type rate struct {
 	mu    sync.Mutex
 	since time.Time

@@ -40,7 +40,8 @@ func Requests(h Handler) Handler {
 	}
 }
 
-// requester returns the sender of the current message if that is a request, and otherwise nil.
+// requester returns the client that sent the current message, if handlers may act on the message
+// (see [FromClient]). Otherwise it returns nil.
 func (p *Publisher) requester() *ClientInfo {
 	if !p.src.request {
 		return nil
@@ -61,9 +62,9 @@ var (
 	flowPrefix = []byte("$JS.FC.")
 )
 
-// serverReply reports whether subj is a reply subject that a server hands out: for an
+// serverReply reports whether subj is a reply subject that a server generates: for a JetStream
 // acknowledgement, for flow control, or for a response to another account. perms.mayUseReply keeps
-// clients from naming such a subject themselves.
+// clients from using such a subject as their own reply subject.
 func (s *Server) serverReply(subj []byte) bool {
 	subj = s.originalReply(subj)
 	return bytes.HasPrefix(subj, ackPrefix) || bytes.HasPrefix(subj, flowPrefix) || bytes.HasPrefix(subj, []byte(responsePrefix))

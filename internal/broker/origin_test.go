@@ -82,7 +82,8 @@ func TestRequestsAcrossAccounts(t *testing.T) {
 		}
 	}
 
-	// A consumer may push to an imported service, whose response answers flow control.
+	// A consumer may push a flow control request to an imported service. The service's response
+	// goes to $JS.FC, and handlers must be allowed to act on it.
 	flow := origins(t, office, "$JS.FC.>")
 	office.Publish("line-work", "$JS.FC.S.C.1", nil, nil)
 	until(t, "the answer to flow control", func() bool { return len(flow) > 0 })

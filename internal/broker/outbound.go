@@ -18,30 +18,31 @@ import (
 type outbound struct {
 	mu       sync.Mutex
 	segs     []seg
-	spare    []seg     // an empty list that take swaps with segs, to avoid allocating
-	tail     *slab     // the pooled buffer being filled; the last of segs is the end of its contents
+	spare    []seg     // an empty slice that the method take swaps with segs, to avoid allocating
+	tail     *slab     // the pooled buffer being filled; the last element of segs refers to its most recently written bytes
 	pending  int64     // bytes not yet written: those in segs and those being flushed
 	sizing   int       // moving average of the bytes per flush, which sets the size of the first buffer
 	handed   bool      // flushing was handed to a separate goroutine, which may block
-	moved    time.Time // when that goroutine started or last wrote something
+	moved    time.Time // when the goroutine that took over flushing started, or last wrote something
 	msgs     uint64    // counters of messages and bytes, for monitoring
 	bytes    uint64
-	low      int64 // a waiting publisher resumes when pending falls below this
+	low      int64 // a waiting publisher resumes when the number of pending bytes falls below this value
 	flushing bool
 	closed   bool  // the queue accepts no more data
 	finish   bool  // close the connection when the queue is empty
 	dropped  bool  // the queue was discarded
-	large    int64 // the value of pending when an oversized message was accepted; 0 once the queue is within its limit
+	large    int64 // the number of pending bytes when an oversized message was accepted; 0 once the queue is within its limit again
 
-	wake   chan struct{} // closed when pending falls below wakeAt; nil without waiters
+	wake   chan struct{} // closed when the number of pending bytes falls below wakeAt; nil if no goroutine is waiting
 	wakeAt int64
 
 	returns mappedReplies
 
-	// The publisher that last marked this client for flushing, and the number of that batch.
+	// The publisher that last marked this client for flushing, and the number of the batch of
+	// messages that it was processing.
 	by             *Publisher
 	batch          uint64
-	noBackpressure bool // publishers of that batch do not wait for this client, even if its queue is long
+	noBackpressure bool // the publisher of that batch of messages does not wait for this client, even if the client's queue is long
 }
 
 // takes reports whether n more bytes may be queued. most is the limit on pending bytes; see
@@ -59,7 +60,7 @@ func (o *outbound) takes(n int, most int64) bool {
 	return o.large > 0 && total <= o.large+messageSlack
 }
 
-// room appends n bytes to the queue and returns them for the caller to fill. The caller holds the
+// room extends the queue by n bytes and returns them for the caller to fill. The caller holds the
 // lock.
 func (o *outbound) room(n int) []byte {
 	t := o.tail
@@ -95,7 +96,7 @@ func (o *outbound) push(s *slab, b []byte) {
 	o.segs = append(o.segs, seg{s, b})
 }
 
-// share adds the contents of s without copying. The lock is held.
+// share queues the contents of the pooled buffer s without copying them. The caller holds the lock.
 func (o *outbound) share(s *slab) {
 	o.push(s, s.b)
 	o.pending += int64(len(s.b))
@@ -125,8 +126,8 @@ func (o *outbound) done(n int) {
 	}
 }
 
-// wakeWaiters wakes the goroutines that are blocked in a call of [below], waiting for the queue to
-// shrink. The caller holds the lock.
+// wakeWaiters wakes the goroutines that are blocked in the function [below], waiting for the queue
+// to shrink. The caller holds the lock.
 func (o *outbound) wakeWaiters() {
 	if o.wake != nil {
 		close(o.wake)
@@ -134,8 +135,8 @@ func (o *outbound) wakeWaiters() {
 	}
 }
 
-// below waits until fewer than n bytes are pending. It reports false if the queue is discarded or
-// stop fires first.
+// below blocks until the queue o has fewer than n pending bytes. It reports false if the queue is
+// discarded or the channel stop fires first.
 func below[T any](o *outbound, n int64, stop <-chan T) bool {
 	for {
 		o.mu.Lock()
@@ -176,16 +177,16 @@ func (o *outbound) drop() {
 // never be delivered. Streams may hold such messages from another configuration or another server.
 const messageSlack = 64 << 10
 
-// A publisher waits for a client that has more than stallFrom bytes pending, or a quarter of
-// MaxPending if that is less. It waits until half of that is left, but at most stallMax per batch.
-// stallFrom is about the size of a CPU cache. A longer queue gains no speed, because its bytes
-// leave the cache before they are written.
+// A publisher waits for a client whose queue holds more than stallFrom bytes, or more than a
+// quarter of MaxPending if that is less. It waits until the queue has shrunk to half of that
+// threshold, but at most stallMax per batch of messages. stallFrom is about the size of a CPU
+// cache. A longer queue gains no speed, because its bytes leave the cache before they are written.
 const (
 	stallFrom = 512 << 10
 	stallMax  = 10 * time.Millisecond
-	// Publishers do not wait for a client that has read nothing for stuckAfter, so it cannot slow
-	// them down until it is disconnected. Shorter pauses are normal: a kernel that has buffered
-	// megabytes accepts more only after much of that has drained.
+	// Publishers do not wait for a client that has read nothing for stuckAfter. Otherwise such a
+	// client would slow them down until it is disconnected. Shorter pauses are normal: a kernel
+	// that has buffered megabytes accepts more only after much of that has drained.
 	stuckAfter = 250 * time.Millisecond
 )
 

@@ -34,9 +34,9 @@ type Forwarded struct {
 	To                           []byte   // the subject to route by, if it differs from Subject; see [Publisher.Deliver]
 	Groups                       []string // the queue groups that the peer must deliver to
 	Asked                        bool     // a client chose the subject, so handlers may act on the message; see [FromClient]
-	// Moves counts how often the message was passed on because a server had no member of Groups
-	// left. If it is above 0, only those queue groups get the message, since other subscribers
-	// already have it.
+	// Moves counts how often the message was passed on to another server because the previous one
+	// had no members left in the queue groups that Groups lists. If Moves is above 0, only those
+	// queue groups get the message, since other subscribers already have it.
 	Moves uint8
 	// Sole is set if the peer is the request's only receiver. If the peer finds no subscriber, it
 	// sends "no responders".
@@ -82,7 +82,7 @@ type InterestChange struct {
 func (a *Account) reportInterest(p subject.Place[destination], delta int) {
 	c := InterestChange{Account: a.name, Subject: p.Subject, Queue: p.Queue, Delta: delta}
 	switch s := p.V.(type) {
-	case *PeerSubscription, *importRoute: // not announced: every server has its own import routes and peers
+	case *PeerSubscription, *importRoute: // these are not reported to other servers, because every server has its own import routes and peers
 		return
 	case *Subscription:
 		if s.local {
@@ -146,8 +146,8 @@ func (s *PeerSubscription) Close() {
 
 func (s *PeerSubscription) live() bool { return !s.closed.Load() && !s.peer.Gone() }
 
-// paused returns the backlog of this leader subscription if the peer has reported it as too slow,
-// and otherwise nil.
+// paused returns the queue of messages for this leader subscription (see [Account.SubscribeLeader])
+// if the peer has reported that its handler does not keep up. Otherwise it returns nil.
 func (s *PeerSubscription) paused() Pause {
 	if s.pauser == nil || s.key == "" {
 		return nil
@@ -188,8 +188,8 @@ func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
 		slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool { return slices.ContainsFunc(g.Members, at) })
 }
 
-// deliver records that the peer gets the message. The copy is sent after routing, because more of
-// the peer's subscriptions may match.
+// deliver records that the peer is to get the message. The message is sent only after routing has
+// finished, so that the peer gets it once even if several of its subscriptions match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
 	if !p.src.via.reachesPeer(s) || !s.live() || p.skipSlow && s.backlog(p.to) != nil {
 		return false
@@ -203,14 +203,15 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 	return true
 }
 
-// peerCopy describes one peer's copy of the current message.
+// peerCopy records that one other server is to get the current message, and for which queue groups.
 type peerCopy struct {
 	peer   Peer
 	groups []string
 	node   []byte
 }
 
-// copyFor returns the peer's entry in p.copies, and adds one if necessary.
+// copyFor returns the peer's entry in p.copies, the list of servers that are to get the current
+// message. It adds an entry if necessary.
 func (p *Publisher) copyFor(peer Peer) *peerCopy {
 	i := slices.IndexFunc(p.copies, func(c peerCopy) bool { return c.peer == peer })
 	if i < 0 {
@@ -292,8 +293,8 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 }
 
-// isFor reports whether m must be delivered to the named queue group of e. If m names a group that
-// has no members here except at leaves, those members get it.
+// isFor reports whether m must be delivered to the named queue group in the lookup result e. If
+// m.Groups lists a group whose only members here are at leaves, those members get the message.
 func (m *Forwarded) isFor(e *subject.Entry[destination], group string) bool {
 	switch {
 	case slices.Contains(m.Groups, group):
@@ -304,8 +305,8 @@ func (m *Forwarded) isFor(e *subject.Entry[destination], group string) bool {
 	return IsLeaderGroup(group) && slices.Contains(m.Groups, AnyLeader)
 }
 
-// relayToGroup gives the relayed message m to a member of g. If m came over a route and this node has
-// no member left, it moves on to another node.
+// relayToGroup gives m, a message from another server, to a member of the queue group g. If m came
+// over a route and this node has no member left, m is forwarded to another node.
 func (p *Publisher) relayToGroup(e *subject.Entry[destination], g *subject.Group[destination], m *Forwarded) bool {
 	ok := p.deliverMember(g) || p.deliverAgain(e, p.to, g.Name)
 	if !ok && p.src.via == viaRoute && m.Moves < MaxMoves {
@@ -361,8 +362,8 @@ func (s *Server) SetClusterURLs(urls []string) {
 }
 
 // ClientAddrs returns the "host:port" addresses at which remote clients can reach the server. That
-// is the advertised address or the listening address, which is expanded to each interface if it is
-// unspecified.
+// is the advertised address, or else the listening address. An unspecified listening host, such as
+// 0.0.0.0, yields one address per network interface.
 func (s *Server) ClientAddrs() []string {
 	if a := s.set.Load().Advertise; a != "" {
 		return []string{a}

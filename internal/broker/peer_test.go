@@ -16,7 +16,7 @@ type route struct {
 
 func (r *route) Forward(m *Forwarded) bool {
 	r.sends++
-	p := r.to.NewPublisher() // the message may come back meanwhile
+	p := r.to.NewPublisher() // use a new publisher for each call, because relaying may send a message over this route again before Forward returns
 	p.Relay(m)
 	p.Flush()
 	return false
@@ -139,7 +139,8 @@ func TestMembersLeave(t *testing.T) {
 	if sent := routes[1][2].sends; got != n || sent == 0 {
 		t.Errorf("the group got %d of %d messages, %d of them before by way of a server that is gone", got, n, sent)
 	}
-	// A message does not circle for ever among servers that all have stale interest.
+	// A message does not circle for ever when each server wrongly believes that another has a
+	// member of the queue group.
 	_, err = accounts[0].SubscribePeer(routes[0][1], "nobody", "q")
 	check(t, err)
 	_, err = accounts[1].SubscribePeer(routes[1][0], "nobody", "q")
@@ -157,7 +158,7 @@ func TestPeersShareWork(t *testing.T) {
 			check(t, err)
 			s, err := accounts[1-i].SubscribePeer(routes[1-i][i], "work", "q")
 			check(t, err)
-			if i == 1 && m == 0 { // a member that has left does not count
+			if i == 1 && m == 0 { // close one subscription and add it again: the closed one must not make its server more likely to be chosen
 				s.Close()
 				s.Close()
 				_, err := accounts[0].SubscribePeer(routes[0][1], "work", "q")

@@ -58,8 +58,9 @@ func TestPermissions(t *testing.T) {
 	r.expect("MSG _INBOX.1 9 2\r\nho\r\n")
 }
 
-// TestUnansweredRequests sends a client with a response permission many more requests than it
-// answers. They are evicted one by one, at a cost that does not grow with their number.
+// TestUnansweredRequests sends many requests to a client that has a response permission and answers
+// few of them. The remembered reply subjects must be evicted one by one, at a cost that does not
+// grow with their number.
 func TestUnansweredRequests(t *testing.T) {
 	p := newPerms(&Permissions{Responses: &ResponsePermission{}})
 	expect := func(from, to int) time.Duration {
@@ -77,7 +78,7 @@ func TestUnansweredRequests(t *testing.T) {
 		t.Fatalf("%d replies remembered, want %d", len(p.replies), maxReplies)
 	}
 	const rounds = 5
-	many := time.Hour // on a busy machine a round may take long
+	many := time.Hour // the shortest time of several rounds, because on a busy machine any single round may be slow
 	for i := range rounds {
 		many = min(many, expect((1+i)*maxReplies, (2+i)*maxReplies))
 	}

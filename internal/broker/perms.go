@@ -60,12 +60,13 @@ func anyMatches(list []string, subj []byte) bool {
 	return false
 }
 
-// maySubscribe reports whether the subscription is permitted. filter is set if some matching
-// subjects are denied, so each delivery must be checked. If allow entries with queue groups cover
-// subj, the queue must match one of them. Entries without a group then do not permit other groups.
+// maySubscribe reports in ok whether the subscription is permitted. filter is true if some matching
+// subjects are denied, so each delivery must be checked. If allow entries of the form "subject
+// queue" cover subj, the subscription's queue group must match one of them. An allow entry without
+// a queue group then does not permit other groups.
 func (p *perms) maySubscribe(subj, queue string) (ok, filter bool) {
 	if len(p.sub.Allow) > 0 {
-		grouped := false // an entry with a queue group has matched, and only such entries decide ok
+		grouped := false // set once an allow entry with a queue group has matched; from then on, entries without one are ignored
 		for _, entry := range p.sub.Allow {
 			s, q, hasQ := strings.Cut(entry, " ")
 			switch {
@@ -153,15 +154,15 @@ func (p *perms) expect(reply []byte) {
 	p.replies[string(reply)] = r
 }
 
-// mayRespond reports whether subj is a reply subject that the client may
-// still publish to, and counts it.
+// mayRespond reports whether subj is a reply subject that the client may still publish to. If so,
+// it counts this response against the number allowed.
 func (c *client) mayRespond(subj []byte) bool {
 	if p := c.perms.Load(); p == nil || p.responses == nil {
 		return false
 	}
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	p := c.perms.Load() // reloads replace perms only under this lock
+	p := c.perms.Load() // load perms under out.mu, because a reload replaces it only while holding that lock
 	if p == nil {
 		return false
 	}

@@ -14,8 +14,8 @@ func (c *client) onPing() {
 	first := !c.ponged
 	c.ponged = true
 	if c.protocol >= 1 {
-		// Allow INFO updates only from now on, because a client that waits for its first PONG
-		// accepts nothing else.
+		// Allow asynchronous INFO updates only from now on, because a client that waits for its
+		// first PONG accepts nothing else.
 		c.async.Store(true)
 		if first {
 			c.reply(c.srv.infoLine(c, c.srv.set.Load(), c.tls.Load(), infoOnConnect))
@@ -39,7 +39,7 @@ func (c *client) pingTick() {
 	}
 	act := c.activity.Load()
 	if c.parsing.Load() {
-		act = -1 // the read loop is busy and PONGs may be unread, so count this tick and the next as active
+		act = -1 // the read loop is busy and may not have read the PONGs yet, so treat the client as active at this tick and the next
 	}
 	c.mu.Lock()
 	if act != c.seenAct || act < 0 {

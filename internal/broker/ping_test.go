@@ -14,7 +14,7 @@ func TestStale(t *testing.T) {
 	r := rawDial(t, s)
 	r.send(quiet + "PING\r\n")
 	r.expect("PONG\r\n")
-	until(t, "the read loops to be idle", func() bool { // any input counts as an answer to a PING
+	until(t, "the read loops to be idle", func() bool { // wait until all input is processed, because any input counts as an answer to a PING
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return !slices.ContainsFunc(s.admitted(), func(c *client) bool { return c.parsing.Load() })

@@ -187,7 +187,7 @@ func TestProxiedTLS(t *testing.T) {
 			if c := s.Conns(); len(c) != 1 || c[0].IP != "192.0.2.1" || c[0].Port != 5 || !c[0].TLS {
 				t.Errorf("%+v", c)
 			}
-			// Without a proxy, too.
+			// A client that connects without a proxy must work too.
 			check(t, dial(t, s, tt.opts...).Flush())
 		})
 	}
@@ -196,7 +196,8 @@ func TestProxiedTLS(t *testing.T) {
 	r.send(v2(0x21, 0x11, four))
 	r.send("PING\r\n")
 	r.expect("PONG\r\n")
-	// The client sends nothing after the header until it has INFO.
+	// This client sends nothing after the PROXY header until it has got INFO, so the server must
+	// fall back to sending INFO first.
 	s := run(t, Options{ProxyProtocol: true, TLS: ca.server(t), TLSOptions: TLSOptions{First: true, Fallback: 10 * time.Millisecond}})
 	check(t, dial(t, s, secure, via).Flush())
 }
@@ -209,7 +210,7 @@ func TestNoStall(t *testing.T) {
 	slow.send(quiet + "SUB a 1\r\nPING\r\n")
 	slow.expect("PONG\r\n")
 	data := make([]byte, 64<<10)
-	const most = 1000 // far more than the kernel and the queue hold
+	const most = 1000 // far more messages than the socket buffers and the client's queue can hold
 	for range most {
 		check(t, pub.Publish("a", data))
 	}

@@ -23,7 +23,7 @@ const (
 	deniedReply                    // the client may not use the reply subject
 	deniedTraceDest                // the client may not publish to the destination of the trace
 	droppedByMapping
-	droppedTraceOnly // the message was only to be traced, and it cannot be traced
+	droppedTraceOnly // the message has the header Nats-Trace-Only but cannot be traced, so it is dropped
 	accepted
 )
 
@@ -145,9 +145,9 @@ func (s *Server) mayPublish(p *perms, subj []byte) bool {
 	return p.mayPublish(subj) && !serversOnly(subj)
 }
 
-// originalReply removes the prefixes that links and gateways have added to a reply subject, like
-// [InnerReply]. But on a server without gateways, it keeps a gateway prefix that is at the very
-// front.
+// originalReply removes the prefixes that links and gateways have added to a reply subject. It
+// differs from [InnerReply] only on a server without gateways: there it leaves a subject that
+// begins with [ReplyPrefix] unchanged.
 func (s *Server) originalReply(subj []byte) []byte {
 	if r, ok := s.parseReply(subj); ok {
 		subj = r.subject

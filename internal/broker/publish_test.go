@@ -8,8 +8,9 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// TestVerdictComesFirst checks the order of what a verbose, pedantic client gets for one message:
-// the warning, +OK or -ERR, its own copy or "no responders", and then the trace.
+// TestVerdictComesFirst checks what a verbose, pedantic client gets for one published message. The
+// order must be: first the warning, then +OK or -ERR, then its own copy of the message or "no
+// responders", and last the trace.
 func TestVerdictComesFirst(t *testing.T) {
 	s := run(t, Options{
 		Users:    []User{{Name: "u", Password: "p", Permissions: &Permissions{Publish: SubjectPermission{Deny: []string{"no.>"}}}}},

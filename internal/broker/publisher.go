@@ -9,10 +9,10 @@ type Publisher struct {
 	acc    *Account
 	client *client // the client that owns this publisher; nil for internal publishers
 	cache  *subject.Cache[destination]
-	root   *Publisher // the outermost of the nested publishers, which flushes the messages of all
-	child  *Publisher // the publisher that handlers use while this one calls them
-	parent *Publisher // the publisher that called the handler which uses this one
-	outer  *Publisher // for a publisher from borrow: the one that began to route the message, in another account
+	root   *Publisher // the outermost publisher when handlers publish through nested ones; it flushes the messages of all of them
+	child  *Publisher // the nested publisher through which handlers publish while this publisher is calling them
+	parent *Publisher // for a nested publisher: the publisher that called the handler
+	outer  *Publisher // for a publisher returned by Publisher.borrow: the publisher in another account that began to route the message
 	depth  int
 	// base describes the origin of the messages that are published through the exported methods,
 	// such as Publish.
@@ -21,7 +21,7 @@ type Publisher struct {
 	handled bool     // a handler ran since the last call of afterRead; used only in the root publisher
 	later   []func() // work that handlers deferred with Msg.Later; used only in the root publisher
 	order   []int    // scratch space in which offerAll shuffles the members of a queue group
-	pacing           // used only in the root publisher
+	pacing           // the long queues to wait for; used only in the outermost (root) publisher
 
 	// These fields describe the batch: the messages published since the last flush. Only the root
 	// publisher uses them. dirty lists the clients whose queues must be flushed.
@@ -29,7 +29,7 @@ type Publisher struct {
 	batch    uint64
 	outMsgs  uint64
 	outBytes uint64
-	own      int64 // queue length of the publishing client after it last got one of its own messages in this batch
+	own      int64 // bytes queued for the publishing client itself, as of the last message that it sent to itself in this batch
 
 	// The message being routed.
 	message
@@ -39,10 +39,10 @@ type Publisher struct {
 	tail      []byte       // end of the control line for MSG, "[reply ]size\r\n"; built on first use
 	hTail     []byte       // end of the control line for HMSG, "[reply ]header total\r\n"; built on first use
 	blob      *slab        // header, data and line end, shared by the receivers
-	bare      *slab        // like blob without the header, for receivers that do not support headers
-	copies    []peerCopy   // one for each peer with a matching subscription
-	forwarded *Forwarded   // reused by forward
-	leaves    *leafRouting // nil until a message concerns a leaf
+	bare      *slab        // data and line end without the header, shared by the receivers that do not support headers
+	copies    []peerCopy   // the other servers that are to get the current message, one entry for each
+	forwarded *Forwarded   // the argument of Peer.Forward, reused to avoid an allocation per message
+	leaves    *leafRouting // the state for routing to and from leaves; nil until a message involves a leaf
 	msg       Msg
 	scratch   []byte
 	mapped    []byte // the subject after a mapping or an import
@@ -60,12 +60,13 @@ const (
 // maxCached is the number of subjects a publisher remembers.
 const maxCached = 1024
 
-// shareFrom is the message size in bytes from which several receivers share one copy. A message for
-// a single receiver is copied into its queue, unless it would fill at least half of one of the
-// queue's pooled buffers.
+// shareFrom is the message size in bytes from which the queues of several receivers refer to one
+// shared buffer, instead of each getting a copy. A message for a single receiver is copied into
+// that receiver's queue, unless it would fill at least half of one of the queue's pooled buffers.
 const shareFrom = 8 << 10
 
-// maxDepth bounds the nesting of handlers that publish and of imports.
+// maxDepth limits how deeply routing may nest. Each handler that publishes, and each import that a
+// message crosses, adds a level.
 const maxDepth = 32
 
 func newPublisher(a *Account, c *client) *Publisher {
@@ -111,8 +112,8 @@ func (p *Publisher) forget() {
 // NewPublisher returns a new Publisher.
 func (a *Account) NewPublisher() *Publisher { return newPublisher(a, nil) }
 
-// NewPublisherFor returns a Publisher whose messages are requests of the client c, which has all
-// permissions.
+// NewPublisherFor returns a Publisher whose messages handlers treat as requests from the client c.
+// No permissions are checked.
 func (a *Account) NewPublisherFor(c *ClientInfo) *Publisher {
 	p := newPublisher(a, nil)
 	p.base = source{sender: c, request: true}
@@ -130,9 +131,9 @@ func (p *Publisher) PublishBytes(subj, reply, hdr, data []byte) {
 	p.route(e, &message{p.base, subj, subj, reply, hdr, data})
 }
 
-// Deliver routes a message by the subject to, including queue groups, but shows receivers the
-// subject subj. JetStream uses it to deliver stored messages to an inbox. The message is sent at
-// the next Flush.
+// Deliver sends a message to the subscribers and queue groups of the subject named by the parameter
+// to, but they see subj as its subject. JetStream uses it to deliver stored messages to an inbox.
+// The message is sent at the next Flush.
 func (p *Publisher) Deliver(to, subj string, reply, hdr, data []byte) {
 	e := p.cache.Lookup(bytesOf(to))
 	p.route(e, &message{p.base, bytesOf(to), bytesOf(subj), reply, hdr, data})
@@ -142,8 +143,8 @@ func (p *Publisher) Deliver(to, subj string, reply, hdr, data []byte) {
 // goroutine writes whatever a socket does not accept at once.
 func (p *Publisher) Flush() { p.flush(false) }
 
-// route delivers a message to the receivers in e, which is the lookup of the subject to. Receivers
-// see the subject subj. route reports whether any receiver took the message.
+// route delivers m to the receivers in e, the subscriptions that match m.to. Receivers see the
+// subject m.subj. route reports whether any receiver took the message.
 func (p *Publisher) route(e *subject.Entry[destination], m *message) (delivered bool) {
 	if e.Note&noteReply != 0 {
 		return p.routeReply(*m)
@@ -173,7 +174,7 @@ func (p *Publisher) route(e *subject.Entry[destination], m *message) (delivered 
 	return delivered
 }
 
-// begin sets the current message.
+// begin makes m the message that p is currently routing.
 func (p *Publisher) begin(m *message) {
 	p.message = *m
 	p.head = append(append(append(p.head[:0], "HMSG "...), m.subj...), ' ')
@@ -211,8 +212,8 @@ func (p *Publisher) nested() *Publisher {
 	return p.child
 }
 
-// flush writes the queues of the clients that got messages since the last flush. With hold, it also
-// waits briefly for a receiver that is far behind.
+// flush writes the queues of the clients that got messages since the last flush. If hold is true,
+// it also waits briefly for a receiver that is far behind.
 func (p *Publisher) flush(hold bool) {
 	p.count()
 	for _, c := range p.dirty {
@@ -243,7 +244,8 @@ func (p *Publisher) endBatch() {
 	p.count()
 }
 
-// count adds the batch's deliveries to the account's counters.
+// count adds the messages and bytes that were sent to clients since the last flush to the account's
+// counters.
 func (p *Publisher) count() {
 	if p.outMsgs > 0 {
 		p.acc.outMsgs.Add(p.outMsgs)

@@ -96,7 +96,8 @@ func (s *Server) Reload(opts Options) error {
 	return nil
 }
 
-// expel closes the connection. It sends the error first if the connection is ready for that.
+// expel closes the connection. It first sends err to the client, if the connection setup has got
+// far enough for protocol lines.
 func (c *client) expel(err *wire.Error) {
 	if c.ready.Load() {
 		c.fail(err)
@@ -111,13 +112,13 @@ func (c *client) reauthenticate(set *settings) {
 	c.authMu.Lock() // a concurrent CONNECT may be changing the user
 	arg := c.cred.Load()
 	if arg == nil && (c.awaiting.Load() || !c.ready.Load()) {
-		c.awaiting.Store(c.listener(set).auth.on()) // the client has not logged in yet, so only update whether it must
+		c.awaiting.Store(c.listener(set).auth.on()) // the client has not logged in yet, so only update whether a login is required of it
 		c.authMu.Unlock()
 		return
 	}
 	id := c.identity(arg)
 	if arg == nil {
-		id.arg = &connectArg{} // the client never sent CONNECT, and did not have to
+		id.arg = &connectArg{} // the client never sent CONNECT, because no login was required, so check it with empty credentials
 	}
 	id.proved = c.proved
 	c.authMu.Unlock()
@@ -192,7 +193,7 @@ func (c *client) numSubs() int {
 	return len(c.subs)
 }
 
-// same reports whether both grant the same permissions.
+// same reports whether p and o grant the same permissions.
 func (p *perms) same(o *perms) bool {
 	if p == nil || o == nil {
 		return p == o

@@ -68,7 +68,8 @@ func TestReloadUsers(t *testing.T) {
 		}
 		delete(want, line)
 	}
-	// A revoked permission is gone, although the client's cache had it.
+	// A permission that the reload revoked no longer applies, although the client's subject cache
+	// had recorded it.
 	stays.send("PUB p.1 0\r\n\r\nPUB s.1 1\r\nx\r\nPUB s.2 1\r\nx\r\nPING\r\n")
 	stays.expect("-ERR 'Permissions Violation for Publish to \"p.1\"'\r\nMSG s.1 1 1\r\nx\r\nPONG\r\n")
 	rawAs(t, s, "new password", "d")
@@ -76,7 +77,8 @@ func TestReloadUsers(t *testing.T) {
 		t.Errorf("%d subscriptions", st.Subscriptions)
 	}
 
-	// First no login is required, then all clients need one.
+	// Reload twice: first to options that require no login, and then to options that require a
+	// token of all clients.
 	check(t, reload(s, Options{}))
 	open := rawDial(t, s)
 	open.send(quiet + "PING\r\n")
@@ -86,7 +88,7 @@ func TestReloadUsers(t *testing.T) {
 	check(t, reload(s, Options{AuthToken: "t"}))
 	open.expect("-ERR 'Authorization Violation'\r\n")
 	open.expectEOF()
-	stays.expectEOF() // its user is gone
+	stays.expectEOF() // the reload has removed this client's user
 }
 
 func TestReloadDeniesPartOfASubscription(t *testing.T) {
@@ -107,7 +109,7 @@ func TestReloadDeniesPartOfASubscription(t *testing.T) {
 
 // A client that logs in as another user during a reload ends up with the new user's permissions.
 func TestReloadWhileAClientBecomesAnotherUser(t *testing.T) {
-	slow, err := bcrypt.GenerateFromPassword([]byte("a"), bcrypt.MinCost) // slow enough for the two to overlap
+	slow, err := bcrypt.GenerateFromPassword([]byte("a"), bcrypt.MinCost) // bcrypt makes the password check slow enough for the reload and the second login to overlap
 	check(t, err)
 	options := func(extra string) Options {
 		return Options{Users: []User{
@@ -312,7 +314,8 @@ func TestReloadWhileClientsCome(t *testing.T) {
 	s.mu.Lock()
 	clients := len(s.clients)
 	for _, c := range s.clients {
-		// A reload skips closed connections that are still listed.
+		// Ignore connections that are closing but still listed, because a reload does not update
+		// their permissions.
 		if p := c.perms.Load(); p != nil && !c.closing.Load() && p.pub.Allow[0] != "p.19" {
 			t.Errorf("a client still has %v", p.pub)
 		}

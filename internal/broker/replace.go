@@ -1,8 +1,8 @@
 package broker
 
-// Replace atomically replaces the registrations subs with new ones for subjects and the handler h.
-// Unlike [Account.Rehandle] it reuses none of the old ones, because they may have another handler.
-// Each message is handled exactly once.
+// Replace atomically replaces the handler registrations in subs with new ones that pass the given
+// subjects to h. Unlike [Account.Rehandle] it reuses none of the old registrations, because they
+// may have another handler. Each message is handled exactly once.
 func (a *Account) Replace(subs []*Subscription, subjects []string, h Handler) ([]*Subscription, error) {
 	var term uint64 // use a new term, because rehandle reuses registrations whose term is the same
 	for _, sub := range subs {

@@ -24,8 +24,8 @@ func (c *client) reply(text []byte) {
 	c.text(text, true)
 }
 
-// text queues protocol text for this client. With batch, the caller must be the client's read loop,
-// and the text is sent once the input from the current read has been processed.
+// text queues protocol text for this client. If batch is true, the caller must be the client's read
+// loop, and the text is sent once the input from the current socket read has been processed.
 func (c *client) text(text []byte, batch bool) {
 	o := &c.out
 	o.mu.Lock()
@@ -76,8 +76,9 @@ var (
 	errShutdown     = errors.New("server shut down")
 )
 
-// After an error, the server reads and discards input for at most this time and this many bytes.
-// Closing a socket with unread input sends a reset, which could make the client miss the error.
+// After sending a fatal error, the server reads and discards the client's input, up to the
+// following limits of time and bytes. Closing a socket with unread input sends a TCP reset, which
+// could make the client miss the error.
 const (
 	lingerTime  = 500 * time.Millisecond
 	lingerBytes = 4 << 20

@@ -24,8 +24,9 @@ type responseRouter struct {
 // table, so one that floods a service cannot evict the requests of others.
 type requestTable struct {
 	name tableName
-	// Requests expire a whole map at a time. New ones go into open. When open is large or old
-	// enough, it replaces older, whose requests are dropped.
+	// Requests are kept in two maps, so that they can expire a whole map at a time. New requests go
+	// into the map open. When that map is large or old enough, it replaces the map older, whose
+	// requests are dropped.
 	open, older map[responseKey]pendingResponse
 	turned      time.Time
 	longest     time.Duration // the longest response timeout of any request so far
@@ -34,12 +35,14 @@ type requestTable struct {
 const (
 	responsePrefix = "_R_."
 	// maxPendingResponses is the maximum size of each of the two maps of a requestTable. So the
-	// oldest requests are dropped when one to two times this number are unanswered.
+	// oldest requests are dropped when the number of unanswered ones is between this limit and
+	// twice this limit.
 	maxPendingResponses = 128 << 10
 )
 
-// responseKey is the part of a reply subject after the prefix. It has two tokens as in nats-server,
-// because existing permissions expect that. The first token identifies the requestTable.
+// responseKey identifies a request from another account. It is the part of the generated reply
+// subject after the prefix. It has two subject tokens as in nats-server, because existing
+// permissions expect that. The first token identifies the requestTable.
 type (
 	responseKey [len(tableName{}) + 1 + 10]byte
 	tableName   [8]byte
@@ -76,7 +79,7 @@ type pendingResponse struct {
 
 	meter *meter // nil unless the latency is measured
 
-	by  *importRoute     // the route that the request took
+	by  *importRoute     // the import that the request came through
 	set *accountSettings // the importer's settings when the import was last seen to exist; avoids a repeated search
 }
 
@@ -90,9 +93,9 @@ func (to *pendingResponse) permitted() bool {
 	return true
 }
 
-// expect creates a reply subject in the account for a request from another account. Responses on it
-// are routed to the account and subject in to. If inbox is set, the new reply subject stops having
-// a subscriber when that subscription ends.
+// expect creates a reply subject in this account for a request from another account. Responses on
+// it are routed to the account and subject that the parameter to names. If inbox is not nil, the
+// new reply subject stops having a subscriber when that subscription ends.
 func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []byte) {
 	if to.threshold <= 0 {
 		to.threshold = accounts.DefaultThreshold
@@ -121,9 +124,10 @@ func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []b
 	return key, append([]byte(responsePrefix), key[:]...)
 }
 
-// addNameLocked picks a new random first token for reply subjects, and subscribes to the responses
-// below it. The token is unique to this node, so other nodes forward only the responses that this
-// node expects. The caller holds the responseRouter's lock.
+// addNameLocked picks a new random token to begin the keys of generated reply subjects, and
+// subscribes to all reply subjects with that token. The token is unique to this node, so other
+// nodes forward only the responses that this node expects. The caller holds the responseRouter's
+// lock.
 func (a *Account) addNameLocked(who *requestTable) (name tableName) {
 	fillRandom(name[:])
 	a.responses.names[name] = who
@@ -163,7 +167,7 @@ func (a *Account) ensureResponses() *responseRouter {
 	return a.responses
 }
 
-// forget drops an expected response.
+// forget stops expecting a response to the request with that key.
 func (a *Account) forget(key responseKey) {
 	x := a.responses
 	x.mu.Lock()
@@ -207,7 +211,7 @@ func (x *responseRouter) take(key responseKey, last bool) (pendingResponse, bool
 	return to, true
 }
 
-// keyOf extracts the key from a reply subject that expect made.
+// keyOf extracts the responseKey from a reply subject that Account.expect has generated.
 func keyOf(subj string) (key responseKey, ok bool) {
 	name, ok := strings.CutPrefix(subj, responsePrefix)
 	if !ok || len(name) != len(key) {
@@ -217,8 +221,9 @@ func keyOf(subj string) (key responseKey, ok bool) {
 	return key, true
 }
 
-// resolveResponse returns the account and subject that a response on subj would go to. ours is
-// false if this node does not route responses on subj. to is nil if no response is expected.
+// resolveResponse returns the account and subject that a response on subj would go to. The result
+// ours is false if this node does not route responses on subj. The returned account is nil if no
+// response is expected.
 func (a *Account) resolveResponse(subj string) (to *Account, reply string, ours bool) {
 	key, ours := keyOf(subj)
 	if !ours {
@@ -252,7 +257,7 @@ func (x *responseRouter) deliver(p *Publisher) bool {
 	q := p.borrow(to.acc)
 	defer q.release()
 	src := source{via: viaResponse, sender: p.sender(), noBackpressure: true}
-	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // handlers may act on the response only if a server chose its subject, not the requester
+	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // handlers may act on the response only if its destination is a reply subject that a server generated, not one that the requester chose
 	reply := p.reply
 	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the response has a reply subject itself, so set up a route back
 		_, reply = to.acc.expect(pendingResponse{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)

@@ -44,7 +44,7 @@ func BenchmarkRoute(b *testing.B) {
 			r := rawDial(b, s)
 			r.send(quiet + "PING\r\n")
 			r.expect("PONG\r\n")
-			var c *client // the server's side of r, which is idle
+			var c *client // the server's client object for the connection r, which sends nothing more
 			s.mu.Lock()
 			for _, o := range s.clients {
 				if c == nil || o.info.Load().ID > c.info.Load().ID {

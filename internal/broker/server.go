@@ -40,8 +40,8 @@ type Server struct {
 	log   *slog.Logger
 	start time.Time
 
-	// These say when and how long a publisher waits for a slow client. They default to the
-	// constants of the same names. Tests and a small MaxPending change them.
+	// These fields say when and how long a publisher waits for a slow client. They default to the
+	// constants of the same names. Tests change them, and so does a small MaxPending.
 	stallFrom            int64
 	stallMax, stuckAfter time.Duration
 
@@ -59,21 +59,21 @@ type Server struct {
 	closed  bool
 	lame    bool // lame duck mode: no more clients are accepted
 	clients map[uint64]*client
-	refused map[uint64]*client // connections beyond MaxConn that are being sent the error; they use no slot
+	refused map[uint64]*client // connections beyond MaxConn that are being sent their error; they do not count towards MaxConn
 	swept   time.Time          // when evictSilent last scanned the connections
-	serving sync.WaitGroup     // accept loop and clients
+	serving sync.WaitGroup     // counts the goroutines of the accept loop and of the clients
 
 	accMu    sync.Mutex
 	accounts map[string]*Account
 	onMade   []func(*Account) // callbacks for each new account; see EachAccount
 
-	loginWatchers []*func(account string) // copy-on-write; guarded by accMu
+	loginWatchers []*func(account string) // the callbacks registered with WatchLogins; copy-on-write, and guarded by accMu
 
 	lastID    atomic.Uint64
-	documents atomic.Uint64 // sequence number of the documents that describe the server
+	documents atomic.Uint64 // the last sequence number that Describe put into a system response or event
 
-	reload    sync.RWMutex                 // read-locked while a login is applied
-	importers map[string]map[*Account]bool // accounts added by SetAccount, keyed by each account that they import from; guarded by reload
+	reload    sync.RWMutex                 // orders logins against changes of settings and accounts; read-locked while a login is applied
+	importers map[string]map[*Account]bool // for each account name, the accounts added by SetAccount that import from it; guarded by the mutex reload
 	cyclic    map[*Account]bool            // accounts added by SetAccount that have an import skipped because of a cycle; guarded by reload
 	cycles    accounts.CycleDetector       // the imports of the accounts added by SetAccount; guarded by reload
 	revisions atomic.Uint64                // incremented whenever an account's login rules change
@@ -240,7 +240,8 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 	return true
 }
 
-// admitted lists the clients within MaxConn. The caller holds s.mu.
+// admitted lists the connected clients, without those that are being refused because of MaxConn.
+// The caller holds s.mu.
 func (s *Server) admitted() []*client { return slices.Collect(maps.Values(s.clients)) }
 
 // serve runs a connection from the handshake to its cleanup.
@@ -249,7 +250,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	id := c.info.Load().ID
 	pre, err := c.open(set, full)
 	if err == nil {
-		c.authMu.Lock() // reauthenticate reads ready under this lock
+		c.authMu.Lock() // reauthenticate reads c.ready under this lock
 		c.ready.Store(true)
 		c.authMu.Unlock()
 		c.mu.Lock()
@@ -289,7 +290,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	delete(s.clients, id)
 	delete(s.refused, id)
 	s.mu.Unlock()
-	c.left(why) // report it after the removal, so that CONNZ no longer lists the client when the event arrives
+	c.left(why) // report the disconnect only after the client's removal, so that CONNZ no longer lists it when the event arrives
 
 	info := c.info.Load()
 	l := s.log.With("cid", id, "name", info.Name, "user", secret.Mask(info.User), "addr", c.addr())
@@ -361,7 +362,8 @@ const (
 )
 
 // infoLine returns the INFO line for a client. It sets tls_required if the listener has TLS, and
-// either TLS is mandatory or first is set.
+// either TLS is mandatory or the parameter first is true, which means that the connection already
+// uses TLS.
 func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) []byte {
 	ci, ln := c.info.Load(), c.listener(set)
 	port := set.Port
@@ -376,7 +378,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) 
 		host, port = set.advertHost, set.advertPort
 	}
 	account, nonce, auth := "", c.nonce, ln.auth.required()
-	if why != infoOnAccept { // like nats-server, later INFOs show whether authentication is configured
+	if why != infoOnAccept { // as in nats-server, auth_required in later INFOs shows whether any authentication is configured
 		nonce, auth = "", ln.auth.on()
 	}
 	switch why {
@@ -394,7 +396,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) 
 	}
 	ip := ci.IP
 	if ln.proxyProtocol && !c.ready.Load() && !first {
-		ip = "" // the PROXY header is not read yet, so this is the proxy's address
+		ip = "" // the PROXY header is not read yet, so the only known address is the proxy's; omit it
 	}
 	offered := ln.tls != nil
 	doc, _ := json.Marshal(info{ // cannot fail: the struct has only plain fields
@@ -424,8 +426,8 @@ func (s *Server) Addr() net.Addr {
 	return s.addr
 }
 
-// ClientURL returns a URL under which clients on this machine reach the
-// server, such as "nats://127.0.0.1:4222"; empty before Start.
+// ClientURL returns a URL under which clients on this machine reach the server, such as
+// "nats://127.0.0.1:4222". It is empty before Start.
 func (s *Server) ClientURL() string {
 	a, ok := s.Addr().(*net.TCPAddr)
 	if !ok {
@@ -451,7 +453,7 @@ func DialAddr(addr string) string {
 // The first call in a process takes about two milliseconds.
 func (s *Server) ID() string { return s.id() }
 
-// Key returns the nkey that the id belongs to.
+// Key returns the server's nkey pair, whose public key is the server ID.
 func (s *Server) Key() nkeys.KeyPair { return s.key }
 
 // Name returns the server name, by default the id.
@@ -512,12 +514,12 @@ type Stats struct {
 	OutBytes      uint64
 	SlowConsumers uint64 // clients disconnected because they did not keep up
 	Stalls        uint64 // times a publisher was held back for a slow consumer
-	StaleConns    uint64 // clients disconnected because they did not answer
+	StaleConns    uint64 // clients disconnected because they did not answer PINGs
 	AuthErrors    uint64
 	ProtoErrors   uint64 // clients disconnected for protocol or TLS errors
 }
 
-// addTo adds the account's counters.
+// addTo adds the account's counters to st.
 func (a *Account) addTo(st *Stats) {
 	st.Subscriptions += a.index.Len()
 	st.Internal += int(a.own.Load())
@@ -555,7 +557,7 @@ type ConnInfo struct {
 	ClientInfo
 	Start         time.Time
 	LastActivity  time.Time
-	RTT           time.Duration // of the last PING; 0 before the first PONG
+	RTT           time.Duration // round-trip time of the last PING; 0 before the first PONG
 	Pending       int64         // bytes queued for the client
 	Subscriptions int
 	InMsgs        uint64
@@ -567,7 +569,7 @@ type ConnInfo struct {
 	TLSCipher     string
 }
 
-// Conns returns the clients connected now, by ID.
+// Conns returns the clients connected now, sorted by ID.
 func (s *Server) Conns() []ConnInfo {
 	s.mu.Lock()
 	clients := s.admitted()

@@ -13,12 +13,12 @@ import (
 // reload replaces them.
 type settings struct {
 	Options
-	auth      *auth                // the top-level logins
+	auth      *auth                // the credentials configured in Options
 	listeners map[string]*listener // by connection type
 	made      time.Time
 	accounts  map[string]*accountSettings // by name
 
-	advertHost string // the parts of Advertise
+	advertHost string // the host and port from Options.Advertise
 	advertPort int
 }
 
@@ -38,7 +38,7 @@ func newSettings(opts Options) (*settings, error) {
 	o.TLSOptions.Timeout = cmp.Or(o.TLSOptions.Timeout, DefaultTLSTimeout)
 	if o.AuthTimeout == 0 {
 		o.AuthTimeout = DefaultAuthTimeout
-		if o.TLS != nil { // derive it from the TLS timeout: a network that is slow for handshakes is slow for logins too
+		if o.TLS != nil { // derive the login timeout from the TLS timeout: a network that is slow for handshakes is slow for logins too
 			o.AuthTimeout = o.TLSOptions.Timeout + time.Second
 		}
 	}

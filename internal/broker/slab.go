@@ -35,7 +35,8 @@ type largePool struct {
 	free []weak.Pointer[slab]
 }
 
-// get returns a slab with room for n to 2n bytes. It drops slabs of other sizes while it searches.
+// get returns a pooled buffer whose capacity is between n and 2n bytes. It discards the buffers of
+// other sizes that it meets while it searches the pool.
 func (p *largePool) get(n int) *slab {
 	p.mu.Lock()
 	for last := len(p.free) - 1; last >= 0; last-- {
@@ -72,7 +73,7 @@ func newSlab(n int) *slab {
 	return s
 }
 
-// release drops one reference.
+// release drops one reference to the buffer. With the last one, the buffer returns to its pool.
 func (s *slab) release() {
 	if s.refs.Add(-1) > 0 {
 		return

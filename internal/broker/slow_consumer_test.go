@@ -39,7 +39,7 @@ func TestSlowConsumer(t *testing.T) {
 					sent++
 				}
 				check(t, pub.Flush())
-				// This keeps the healthy client's queue short, however busy the machine is.
+				// Waiting here keeps the healthy client's queue short, however busy the machine is.
 				until(t, "healthy consumer gets everything", func() bool { return got.Load() == sent })
 			}
 			if good.Stats().Reconnects != 0 || s.Stats().SlowConsumers != 1 || s.Stats().Connections != 2 {

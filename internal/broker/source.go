@@ -1,11 +1,11 @@
 package broker
 
-// message is a message being routed. A publisher holds it from begin to end, and replaces it as a
-// whole, so nothing carries over to the next message.
+// message is a message being routed. A publisher holds it from Publisher.begin to Publisher.end,
+// and replaces it as a whole, so nothing carries over to the next message.
 type message struct {
 	src              source
 	to               []byte // the subject that routes the message
-	subj             []byte // the subject that receivers see; differs from to for Publisher.Deliver
+	subj             []byte // the subject that receivers see; it differs from the routing subject for messages sent with Publisher.Deliver
 	reply, hdr, data []byte
 }
 
@@ -19,10 +19,10 @@ type source struct {
 
 	via     via
 	request bool  // handlers may act on the message; see origin.go
-	status  bool  // the message is the server's status reply to the publisher's own client
+	status  bool  // the message is a status, such as "no responders", that the server sends to the publishing client
 	sole    bool  // this server is the request's only receiver; see Forwarded.Sole
 	hops    uint8 // how often handlers have forwarded the message; see Msg.Hops
-	moves   uint8 // how often it was passed on to find a queue group's members; see Forwarded.Moves
+	moves   uint8 // how often the message was passed on to another server to find a queue group's members; see Forwarded.Moves
 	// noBackpressure is set when a stream import or a response brought the message into this account.
 	// Its publisher then does not wait for slow subscribers here.
 	noBackpressure bool
@@ -40,7 +40,7 @@ const (
 	viaResponse                 // from an account that exports a service
 	viaGateway                  // from another cluster
 	viaRoute                    // from another node of this cluster
-	viaRouteMoved               // as viaRoute, but the queue group that it is for has left this node
+	viaRouteMoved               // like viaRoute, but the message is for a queue group whose members have left this node
 )
 
 // fromPeer reports whether another server sent the message.
@@ -51,8 +51,9 @@ func (v via) reachesPeer(s *PeerSubscription) bool {
 	return !v.fromPeer() || v != viaRoute && s.gateway == nil
 }
 
-// passes reports whether the message may cross the import x. Only the node where a message was
-// published applies imports. Only service imports can be chained.
+// passes reports whether a message that arrived this way may cross the import x. Only the node
+// where a message was published applies imports. A message may cross several imports in a row only
+// if all are service imports.
 func (v via) passes(x *importRoute) bool {
 	return !x.closed.Load() && (v == viaPublish || x.Service && (v == viaServiceImport || v == viaResponse))
 }

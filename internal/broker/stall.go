@@ -4,9 +4,9 @@ import "time"
 
 // This file makes publishers wait for slow clients.
 
-// holdBack waits briefly for a client with a long queue, and reports whether it waited. It skips
-// stuck clients. It waits for a client of another account only when the message is a request, so
-// accounts do not slow each other down.
+// holdBack waits briefly for a client with a long queue, and reports whether it waited. It does not
+// wait for a client that has stopped reading. It waits for a client of another account only when
+// the message is a request, so accounts do not slow each other down.
 func (p *Publisher) holdBack(c *client) bool {
 	o := &c.out
 	o.mu.Lock()

@@ -28,8 +28,8 @@ func only(t *testing.T, s *Server) *client {
 	return nil
 }
 
-// pipeDial returns an in-process client. No kernel buffers its input, so it accepts only what it
-// reads.
+// pipeDial returns an in-process client. No kernel buffer lies between it and the server, so the
+// server can write only as much as the client reads.
 func pipeDial(t *testing.T, s *Server) *raw {
 	t.Helper()
 	conn, err := s.InProcessConn()
@@ -42,12 +42,13 @@ func pipeDial(t *testing.T, s *Server) *raw {
 	return r
 }
 
-// TestOwnPace has a client request far more than its pending limit. It gets everything, although it
-// starts to read only after the server has stopped reading from it.
+// TestOwnPace makes a client cause far more messages to itself than MaxPending allows. The client
+// must get all of them, although it starts to read only after the server has stopped reading from
+// it.
 func TestOwnPace(t *testing.T) {
 	const maxPending, total = 4 << 20, 24 << 20
 	for name, tc := range map[string]struct {
-		subs, size int // the subscriptions that get each message, and its size in bytes
+		subs, size int // the number of subscriptions that get each message, and the message size in bytes
 		answered   bool
 	}{
 		"small messages":            {1, 1 << 10, false},
@@ -130,7 +131,7 @@ func TestOwnPaceFits(t *testing.T) {
 func TestOwnPaceEnds(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax = time.Microsecond })
 	r := rawDial(t, s)
-	check(t, reload(s, Options{MaxPending: 4 << 20, WriteDeadline: 100 * time.Millisecond})) // set only now, because it is too short for sending INFO
+	check(t, reload(s, Options{MaxPending: 4 << 20, WriteDeadline: 100 * time.Millisecond})) // set the write deadline only now, because it would have been too short for sending INFO
 	r.send(quiet + "SUB own 1\r\n")
 	one := "PUB own 65536\r\n" + strings.Repeat("x", 65536) + "\r\n"
 	for {
@@ -211,7 +212,7 @@ func TestHalfClosed(t *testing.T) {
 func TestHalfClosedForGood(t *testing.T) {
 	s := run(t, Options{})
 	r := rawDial(t, s)
-	check(t, reload(s, Options{WriteDeadline: 50 * time.Millisecond})) // set only now, because it is too short for sending INFO
+	check(t, reload(s, Options{WriteDeadline: 50 * time.Millisecond})) // set the write deadline only now, because it would have been too short for sending INFO
 	r.send(quiet + "SUB a 1\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	for range 32 {

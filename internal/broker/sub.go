@@ -26,7 +26,7 @@ type clientSub struct {
 
 	// Guarded by the client's out.mu.
 	delivered int
-	max       int // unsubscribe after this many; 0 is never
+	max       int // the subscription ends after this many messages; 0 means no limit
 }
 
 func (c *client) onSub(ev *wire.Event) {
@@ -105,8 +105,9 @@ func (c *client) unsubscribe(sub *clientSub, async bool) {
 	if sub.closed.Swap(true) {
 		return
 	}
-	// Deliveries check closed under out.mu, and protocol lines are queued under the same lock. So
-	// no message follows the response to UNSUB.
+	// A publisher checks the subscription's closed flag under out.mu, and protocol lines are queued
+	// under the same lock. So the client gets no message for this subscription after the response
+	// to its UNSUB.
 	c.mu.Lock()
 	if c.subs[string(sub.sid)] == sub {
 		delete(c.subs, string(sub.sid))

@@ -33,7 +33,7 @@ func (s *Server) AnswerSystem() { s.EachAccount((*Account).answerSystem) }
 func (a *Account) answerSystem() {
 	sys := &system{a}
 	_, _ = a.HandleLocal(subjUserInfo, Requests(func(m *Msg) {
-		if m.Client.c == nil { // only the client's own node knows its details
+		if m.Client.c == nil { // the requester is connected to another node, and only that node knows its details
 			m.Decline()
 			return
 		}
@@ -67,7 +67,7 @@ type ServerInfo struct {
 	Version   string    `json:"ver"`
 	Tags      []string  `json:"tags,omitempty"`
 	JetStream bool      `json:"jetstream"`
-	Flags     int       `json:"flags"` // 1: JetStream
+	Flags     int       `json:"flags"` // bit flags of the server's capabilities; 1 means JetStream
 	Seq       uint64    `json:"seq"`
 	Time      time.Time `json:"time"`
 }
@@ -85,7 +85,7 @@ func (s *Server) Describe() ServerInfo {
 	return doc
 }
 
-// respond sends the result of answer to the reply subject of m, if it has one.
+// respond calls the function answer and sends its result to the reply subject of m, if m has one.
 func (sys *system) respond(m *Msg, answer func(*Msg) (any, *systemError)) {
 	if len(m.Reply) == 0 {
 		return
@@ -125,7 +125,7 @@ type systemPermissions struct {
 	Subscribe systemSubjects `json:"subscribe"`
 	Responses *struct {
 		Max int           `json:"max"`
-		TTL time.Duration `json:"ttl"` // ns
+		TTL time.Duration `json:"ttl"` // in nanoseconds
 	} `json:"responses,omitempty"`
 }
 
@@ -238,7 +238,8 @@ type SubInfo struct {
 	CID        uint64 `json:"cid"`
 }
 
-// connzOrder holds the ways to sort; all but "cid" and "start" are descending.
+// connzOrder holds the comparison function for each sort option of CONNZ. "cid" and "start" sort in
+// ascending order, and all others in descending order.
 var connzOrder = map[string]func(a, b *ConnInfo) int{
 	"cid":        func(a, b *ConnInfo) int { return cmp.Compare(a.ID, b.ID) },
 	"start":      func(a, b *ConnInfo) int { return cmp.Compare(a.ID, b.ID) },
@@ -344,7 +345,7 @@ func (s *Server) connz(o *connzOptions, account string) any {
 	return doc
 }
 
-// doc describes one connection.
+// doc returns the connection's entry in the CONNZ document.
 func (c *ConnInfo) doc(o *connzOptions, now time.Time) connzConn {
 	doc := connzConn{
 		CID: c.ID, Kind: "Client", Type: "nats", IP: c.IP, Port: c.Port, Start: c.Start.UTC(), LastActivity: c.LastActivity.UTC(),

@@ -109,7 +109,7 @@ func TestSystemRequests(t *testing.T) {
 						delete(c, k)
 					}
 					c["uptime"], c["idle"] = "0s", "0s"
-					if c["pending_bytes"].(float64) > 0 { // an answer may be on its way
+					if c["pending_bytes"].(float64) > 0 { // a response may still be queued for the client, so ignore this number
 						c["pending_bytes"] = 0.0
 					}
 					if l, ok := c["subscriptions_list"].([]any); ok { // the inbox's name is random
@@ -129,7 +129,7 @@ func TestSystemRequests(t *testing.T) {
 		}
 	}
 
-	check(t, ada.Flush()) // the response may arrive before the request is counted
+	check(t, ada.Flush()) // a response may arrive before its request is counted, so make a round trip before reading the counters
 	detail := ask(t, bob, "SERVER.PING.CONNZ", `{"cid":1,"subscriptions_detail":true}`)["data"].(map[string]any)["connections"].([]any)[0].(map[string]any)
 	subs, _ := json.Marshal(detail["subscriptions_list_detail"])
 	if want := `{"cid":1,"msgs":0,"qgroup":"q","sid":"2","subject":"c.*"}`; !strings.Contains(string(subs), want) {

@@ -13,8 +13,8 @@ import (
 	"petiole/internal/wire"
 )
 
-// trace logs a line of the protocol; dir is "<<-" for what the client sent and
-// "->>" for what it is sent, as in nats-server's log.
+// trace logs a line of the protocol. As in nats-server's log, dir is "<<-" for a line from the
+// client and "->>" for a line to the client.
 func (c *client) trace(dir string, line []byte) {
 	c.log.LogAttrs(context.Background(), LevelTrace, dir,
 		slog.Uint64("cid", c.info.Load().ID), slog.String("op", string(bytes.TrimRight(line, "\r\n"))))

@@ -25,8 +25,9 @@ func (a *Account) Listens(subject, queue string) bool {
 	return n > 0
 }
 
-// exact counts the subscriptions with exactly this subject and queue group, in all clusters. Leader
-// subscriptions count as one handler without a group.
+// exact counts the subscriptions with exactly this subject and queue group, in all clusters.
+// Competing subscriptions made with [Account.SubscribeLeader] count as one handler without a queue
+// group.
 func (a *Account) exact(subject, queue string) int {
 	n := a.index.Exact(subject, queue)
 	switch {
@@ -46,7 +47,7 @@ type watch struct {
 	fn      func(bool)
 	gone    atomic.Bool
 
-	mu   sync.Mutex // serialises fn
+	mu   sync.Mutex // keeps calls of the callback fn from overlapping
 	last bool
 
 	// known lists where the watch is registered: in its own account, and in accounts that import
@@ -55,7 +56,7 @@ type watch struct {
 	known   []listening
 }
 
-// listening names a subject in an account, under which a watch is registered.
+// listening is an account and a subject in it. A watch is registered under such pairs.
 type listening struct {
 	acc     *Account
 	subject string
@@ -126,9 +127,11 @@ func (a *Account) refreshWatches() {
 	}
 }
 
-// ListenerWatchPrefix precedes a watched subject below [LinkReplyPrefix], to form a subject that has a
-// handler while the watch lasts. All nodes see that interest. So the node that has the link learns
-// that it must ask the other end for listeners. Nothing is published there.
+// ListenerWatchPrefix lets [Account.WatchListeners] work for a subject whose subscribers are across
+// a link, that is, one that begins with [LinkReplyPrefix]. While such a watch lasts, a handler is
+// registered for this prefix followed by the watched subject. All nodes see that handler's
+// subscription. So the node that has the link learns that it must ask the other end whether the
+// subject has subscribers. Nothing is ever published to these subjects.
 const ListenerWatchPrefix = "$JS.PUSH."
 
 // WatchListeners calls fn whenever the result of [Account.Listens] for the subject and queue group
@@ -150,7 +153,7 @@ func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (canc
 	w.mu.Unlock()
 	var marker *Subscription
 	if isLinkReply(bytesOf(subject)) {
-		marker, _ = a.Handle(ListenerWatchPrefix+subject, (*Msg).Decline) // an invalid subject has no listeners
+		marker, _ = a.Handle(ListenerWatchPrefix+subject, (*Msg).Decline) // ignore the error: it means an invalid subject, which cannot have subscribers
 	}
 	return func() {
 		if !w.gone.Swap(true) {
@@ -161,7 +164,8 @@ func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (canc
 	}
 }
 
-// changed notifies the watches of subj. With async it does so on a new goroutine.
+// changed notifies the watches of subj that its subscribers may have changed. If async is true, it
+// does so on a new goroutine.
 func (a *Account) changed(subj string, async bool) {
 	var few [4]*watch
 	ws := few[:0]
@@ -177,8 +181,9 @@ func (a *Account) changed(subj string, async bool) {
 	}
 }
 
-// notifyWatches calls the watches whose interest has changed since their last call. It reads the
-// current state, so the order of concurrent notifications does not matter.
+// notifyWatches calls the callback of each watch whose subject has gained or lost its subscribers
+// since the watch's last call. It reads the current state, so the order of concurrent notifications
+// does not matter.
 func (a *Account) notifyWatches(ws []*watch) {
 	for _, w := range ws {
 		w.mu.Lock()

@@ -4,5 +4,5 @@ package broker
 
 import "syscall"
 
-// writePieces writes the first piece of segs to fd.
+// writePieces writes only the first segment of segs to fd.
 func writePieces(fd int, segs []seg) (int, error) { return syscall.Write(fd, segs[0].b) }

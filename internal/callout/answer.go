@@ -26,12 +26,13 @@ var (
 	ErrOtherUser = errors.New("the authorization service's answer is not about this login; it has to carry the user_nkey of the request")
 )
 
-// Read validates the response to the request, and returns the client's user. The error is a
-// [RefusedError] if the service denied the login. Any other error means that the response is
-// invalid.
+// Read validates the response to the request, and returns the claims of the user that the service
+// assigns to the client. The error is a [RefusedError] if the service denied the login. Any other
+// error means that the response is invalid.
 //
-// The user's Audience names its account. In operator mode its issuer does; see [AccountOf]. The
-// caller must then check that the account has this signing key, and apply the key's scope.
+// The Audience of the claims names the user's account. In operator mode their issuer names it
+// instead; see [AccountOf]. The caller must then check that the account has this signing key, and
+// apply the key's scope.
 func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	switch {
 	case len(answer) == 0:
@@ -115,7 +116,7 @@ func (of *Service) Accepts(u *jwt.UserClaims) error {
 	return nil
 }
 
-// AccountOf returns the public key of the account that a user of operator mode belongs to.
+// AccountOf returns the public key of the account that the user u belongs to in operator mode.
 func AccountOf(u *jwt.UserClaims) string {
 	if u.IssuerAccount != "" {
 		return u.IssuerAccount

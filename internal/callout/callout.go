@@ -16,8 +16,8 @@ import (
 const Subject = "$SYS.REQ.USER.AUTH"
 
 const (
-	audience   = "nats-authorization-request" // the audience of requests
-	xkeyHeader = "Nats-Server-Xkey"           // holds the xkey of the server that encrypted a request
+	audience   = "nats-authorization-request" // the value of the JWT audience claim in authorization requests
+	xkeyHeader = "Nats-Server-Xkey"           // the header that carries the public encryption key of the server that encrypted a request
 )
 
 // Service describes an authorization service and the keys that it may use.
@@ -76,7 +76,8 @@ type Request struct {
 	user string
 }
 
-// Ask builds the request for a login. The request expires at until.
+// Ask builds the authorization request for a login. The parameter until is the time at which the
+// request expires.
 func (s *Server) Ask(to Service, login Login, until time.Time) (*Request, error) {
 	pair, err := nkeys.CreateUser()
 	if err != nil {

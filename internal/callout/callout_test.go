@@ -27,13 +27,13 @@ func pair(t testing.TB, make func() (nkeys.KeyPair, error)) (nkeys.KeyPair, stri
 
 // service answers requests, and makes the mistakes that a test configures.
 type service struct {
-	key nkeys.KeyPair // the issuer's key
-	box nkeys.KeyPair // nil means no encryption
+	key nkeys.KeyPair // the key pair of the issuer account
+	box nkeys.KeyPair // the service's encryption key pair; nil means no encryption
 
 	user   func(*jwt.UserClaims)
 	answer func(*jwt.AuthorizationResponseClaims)
-	signs  nkeys.KeyPair // signs the response; nil means key
-	names  nkeys.KeyPair // signs the user; nil means key
+	signs  nkeys.KeyPair // signs the response; if nil, the issuer's key pair signs
+	names  nkeys.KeyPair // signs the user JWT; if nil, the issuer's key pair signs
 }
 
 func (s service) respond(t testing.TB, r *Request) []byte {

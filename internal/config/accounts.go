@@ -23,15 +23,16 @@ type Account struct {
 	// Permissions apply to users that have none of their own. Nil permits everything.
 	Permissions *Permissions // default_permissions
 
-	// For these limits, 0 means the server's limit and -1 permits nothing.
+	// For the following limits, 0 means that only the server's limit applies, and -1 permits
+	// nothing.
 	MaxConn    int // limits.max_connections: for the whole account
 	MaxSubs    int // limits.max_subscriptions: for each client
 	MaxPayload int // limits.max_payload
 
-	// msg_trace: the subject that receives traces of messages with a trace context, and the
-	// percentage of them that is traced.
+	// msg_trace: TraceDest is the subject that receives the traces of messages with a sampled
+	// traceparent header. TraceSampling is the percentage of such messages that are traced.
 	TraceDest     string
-	TraceSampling int // 0: all
+	TraceSampling int // 0 means that all are traced
 
 	JetStream *AccountJetStream // jetstream; nil: the account has no JetStream
 }
@@ -39,7 +40,7 @@ type Account struct {
 // AccountJetStream holds an account's JetStream limits. A limit of 0 leaves only the server's limit
 // in force.
 type AccountJetStream struct {
-	MaxMemory, MaxStore             int64 // -1 permits none
+	MaxMemory, MaxStore             int64 // in bytes; -1 permits no storage of that kind
 	MaxStreams                      int
 	MaxConsumers                    int // for each stream
 	MaxAckPending                   int // for each consumer
@@ -118,8 +119,9 @@ func (c *Config) accounts(d *decoder, v value, accepts string) {
 	}
 }
 
-// accountKeys returns the keys of one account's block. They record the account's users in logins,
-// by name and nkey, and call imported with the position of each import.
+// accountKeys returns the configuration keys of one account's block. While the block is decoded,
+// their functions record the account's users in logins, by name and nkey, and call imported with
+// the file position of each import.
 func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported func(int, value)) []key {
 	const exportAccepts = "a list of { stream: SUBJECT, accounts: [...] } or { service: SUBJECT, accounts: [...] }"
 	const importAccepts = "a list of { stream: { account, subject }, to } or { service: { account, subject }, to }"
@@ -188,8 +190,9 @@ func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported fun
 }
 
 // sampled decodes a destination subject with a sampling percentage. The value is either just the
-// subject, or a block in which the parameter to names the subject's key. If headers is true, the
-// sampling may be "headers", which samples only messages whose headers request it.
+// subject, or a block. The parameter to is the name of the block's key that holds the subject. If
+// headers is true, the sampling may be "headers", which samples only messages whose headers request
+// it.
 func (d *decoder) sampled(v value, accepts, to string, subj *string, percent *int, headers bool) {
 	literal := func(d *decoder, v value, accepts string) {
 		s, ok := d.text(v)
@@ -260,8 +263,8 @@ func (a *Account) jetstream(d *decoder, v value, accepts string) {
 }
 
 // quotaKey returns a function that stores a limit. In the file, -1 means no limit and 0 permits
-// nothing. The broker and JetStream use these two values the other way round, so it swaps them. A 0
-// in the file causes a warning, in which effect describes the consequence.
+// nothing. The broker and JetStream use these two values the other way round, so the function swaps
+// them. A 0 in the file causes a warning, which quotes the parameter effect as the consequence.
 func quotaKey[T int | int64](to *T, most int64, effect string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		n := T(-1)
@@ -283,7 +286,8 @@ func serverQuotaKey(to *int64) func(*decoder, value, string) {
 	}
 }
 
-// bytesKey stores a size in bytes. -1 means no limit and is stored as 0.
+// bytesKey returns a function that decodes and stores a size in bytes. -1 means no limit and is
+// stored as 0.
 func bytesKey(to *int64) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		intKey(to, -1, math.MaxInt64)(d, v, accepts)
@@ -291,7 +295,8 @@ func bytesKey(to *int64) func(*decoder, value, string) {
 	}
 }
 
-// limitKey stores a count. -1 means no limit and is stored as 0.
+// limitKey returns a function that decodes and stores a count. -1 means no limit and is stored as
+// 0.
 func limitKey(to *int) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		intKey(to, -1, math.MaxInt32)(d, v, accepts)
@@ -410,7 +415,7 @@ func (d *decoder) accountImport(v value) (im accounts.Import, ok bool) {
 	return im, false
 }
 
-// subjectKey stores a subject, which may have wildcards.
+// subjectKey returns a function that decodes and stores a subject, which may have wildcards.
 func subjectKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		s, ok := d.text(v)

@@ -46,7 +46,8 @@ func calloutKey(to **Callout) func(*decoder, value, string) {
 	}
 }
 
-// publicKey stores a public nkey of one kind.
+// publicKey returns a function that decodes and stores a public nkey. The function valid checks
+// that the nkey is of the right kind.
 func publicKey(to *string, valid func(string) bool) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		s, ok := v.raw.(string)

@@ -22,8 +22,8 @@ const DefaultClusterPort = 6222
 type Listener struct {
 	Host      string
 	Port      int    // TCP; -1 lets the system choose
-	Advertise string // "host:port" where the others reach this node; empty: the address that they see
-	// User and Password are the login that the others must present.
+	Advertise string // "host:port" where other hubs reach this node; if empty, they use the address that they see it connect from
+	// User and Password are the credentials that other hubs must present when they connect.
 	User, Password string
 	TLS            *TLS // used both for accepting and for dialling; nil: plain TCP
 }
@@ -111,10 +111,11 @@ func (t *TLS) Read() (*tls.Config, error) {
 // Route is the address of a node.
 type Route struct {
 	Addr           string // "host:port"
-	User, Password string // empty: the cluster's login
+	User, Password string // the credentials for this route; if empty, those of the cluster block are used
 }
 
-// connectionIgnored are nats-server's tuning keys that have no effect in cluster and gateway.
+// connectionIgnored lists nats-server's tuning keys that have no effect in Petiole's cluster and
+// gateway blocks.
 var connectionIgnored = map[string]string{
 	"connect_backoff": "nodes redial at least every second",
 	"connect_retries": "a configured address is dialled until it answers",
@@ -122,7 +123,8 @@ var connectionIgnored = map[string]string{
 	"write_timeout":   "a connection that reads nothing for 5 s is closed",
 }
 
-// clusterIgnored are the tuning keys without effect that only the cluster block has.
+// clusterIgnored lists further nats-server tuning keys that have no effect in Petiole. They occur
+// only in the cluster block.
 var clusterIgnored = map[string]string{
 	"accounts":      "messages of all accounts share a connection",
 	"compression":   "nothing is compressed between nodes",
@@ -174,7 +176,8 @@ func (l *Listener) authorization(d *decoder, v value, accepts string) {
 
 const advertiseAccepted = `"host:port", or a host if the listener has a fixed port`
 
-// completeAdvertise checks the advertised address, and gives a bare host the listener's port.
+// completeAdvertise checks the advertised address. If the address has no port, it appends the
+// listener's port.
 func (l *Listener) completeAdvertise(d *decoder, v value) {
 	if l.Advertise == "" {
 		return
@@ -188,8 +191,9 @@ func (l *Listener) completeAdvertise(d *decoder, v value) {
 	}
 }
 
-// mutualTLSKey stores a TLS configuration in which both ends verify each other, against ca_file or
-// else the system's certificate authorities.
+// mutualTLSKey returns a function that decodes and stores a TLS configuration in which both ends
+// verify each other. They verify against ca_file, or else against the system's certificate
+// authorities.
 func mutualTLSKey(to **TLS) func(*decoder, value, string) {
 	set := serverTLSKey(to, func(t *TLS) []key {
 		t.mutual = true
@@ -203,7 +207,7 @@ func mutualTLSKey(to **TLS) func(*decoder, value, string) {
 	}
 }
 
-// namesKey stores a list of distinct names.
+// namesKey returns a function that decodes and stores a list of distinct names.
 func namesKey(to *[]string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
@@ -269,8 +273,8 @@ func parseRoute(raw any, defaultPort int) (Route, bool) {
 	return r, ok && err == nil && host != ""
 }
 
-// routeScheme reports whether a URL may name a node. nats-server ignores the scheme, so files
-// have many spellings.
+// routeScheme reports whether scheme is accepted in the URL of a route. nats-server ignores the
+// scheme, so existing configuration files use many different ones.
 func routeScheme(scheme string) bool {
 	return strings.HasPrefix(scheme, "nats") || slices.Contains([]string{"route", "tcp", "tls"}, scheme)
 }

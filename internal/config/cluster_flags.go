@@ -16,7 +16,8 @@ type ClusterFlag struct {
 	set         func(c *Config, text string) (ok bool)
 }
 
-// ClusterFlags must be applied in this order: the first creates the block.
+// ClusterFlags lists the command-line flags for the cluster block. Apply them in the order of this
+// list, because the first, --cluster, creates the block that the others modify.
 var ClusterFlags = []ClusterFlag{
 	{Name: "cluster", Usage: "`URL` where this node accepts the other nodes", accepts: "nats://host:port or nats://" + secret.ExampleLogin + "host:port", set: setClusterURL},
 	{Name: "routes", Usage: "`URLs` of other nodes, separated by commas", accepts: "URLs such as nats://host:6222, separated by commas", set: setRoutes},
@@ -25,7 +26,7 @@ var ClusterFlags = []ClusterFlag{
 		return text != "" && !strings.ContainsAny(text, " \t\r\n")
 	}},
 	{Name: "cluster_advertise", Usage: "`host:port` where the other nodes reach this one", set: func(c *Config, text string) bool {
-		c.Cluster.Advertise = text // checkCluster validates it
+		c.Cluster.Advertise = text // checkCluster validates the address later
 		return true
 	}},
 	{Name: "no_advertise", Usage: "hide this node's client address from clients", Bool: true, set: func(c *Config, text string) bool {

@@ -65,7 +65,8 @@ func TestWrongClusters(t *testing.T) {
 	}
 }
 
-// A node of a super-cluster, written as for nats-server: one list of gateways serves all clusters.
+// TestGateway loads the file of a node in a super-cluster, written as for nats-server: all clusters
+// share one list of gateways, which includes the node's own cluster.
 func TestGateway(t *testing.T) {
 	cfg, err := Load(write(t, "x.conf", `
 server_name: e1, server_tags: ["AZ:1", ssd, SSD]

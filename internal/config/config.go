@@ -92,7 +92,7 @@ type Config struct {
 	JetStream     JetStream // jetstream, store_dir
 	Log           Logging   // debug, trace, logtime, log_file, log_format
 	PIDFile       string    // pid_file; empty: none is written
-	PortsDir      string    // ports_file_dir: directory of the ports file; empty: none is written
+	PortsDir      string    // ports_file_dir: directory for the file that lists the listening ports; empty: no such file is written
 
 	HTTP HTTP // http, http_port, https, https_port, http_base_path, http_login
 
@@ -106,13 +106,13 @@ type Config struct {
 	Edges   *Edges   // edges (hub only); nil: no edge can connect
 	Cluster *Cluster // cluster (hub only); nil: a single hub
 	Gateway *Gateway // gateway (hub only); nil: no other cluster can connect
-	Tags    []string // server_tags, in lower case; streams are placed by them
+	Tags    []string // server_tags, in lower case; they decide on which nodes streams are placed
 
 	Link plan.Local // live, imports, link (edge only)
-	Plan *plan.Plan // the hub's plan that the edge has accepted; nil: none
+	Plan *plan.Plan // the plan (link settings sent by the hub) that the edge has accepted; nil if there is none
 
-	// HubUnknown is the error from reading [JoinedFile], which leaves Uplink nil although the edge
-	// has joined a hub. It is empty otherwise.
+	// HubUnknown is the text of the error if [JoinedFile] could not be read. Uplink is then nil
+	// although the edge has joined a hub. Otherwise HubUnknown is empty.
 	HubUnknown string
 
 	// Warnings lists accepted settings that have no effect or may be mistakes.
@@ -132,8 +132,9 @@ type position struct {
 	line int
 }
 
-// At returns a problem positioned at key, such as "jetstream.store_dir". If the key is not set, the
-// problem refers to the whole file. For a key with aliases, pass its first name.
+// At returns a Problem that has the file and line of the given key, such as "jetstream.store_dir".
+// If the key is not set, the Problem refers to the whole file. For a key with aliases, pass its
+// first name.
 func (c *Config) At(key string) *Problem {
 	p := &Problem{File: c.Path, Key: key}
 	if w, ok := c.where[key]; ok {
@@ -152,8 +153,8 @@ func loopback(host string) bool { return host == "localhost" || net.ParseIP(host
 
 // HTTP configures the listener for monitoring and the web page. At most one of the ports is set.
 type HTTP struct {
-	Host     string // empty: the host for clients
-	Port     int    // 0: none; -1 lets the system choose
+	Host     string // the address to listen on; if empty, the same host as for NATS clients
+	Port     int    // 0 means no HTTP listener; -1 lets the system choose
 	TLSPort  int    // like Port, for HTTPS with the certificate of the client listener
 	BasePath string // prefix of all paths, such as "/edge"
 	Login    HTTPLogin
@@ -169,7 +170,7 @@ type Authorization struct {
 	Token      string // plain text, or a bcrypt hash
 	Users      []User
 	NoAuthUser string        // no_auth_user: the user for clients without credentials
-	Timeout    time.Duration // how long a client may take to authenticate; 0: 2 s, or 1 s more than a TLS handshake
+	Timeout    time.Duration // how long a client may take to authenticate; 0 means 2 s or, with TLS, the handshake timeout plus 1 s
 	Callout    *Callout      // auth_callout; nil: only the configured logins apply
 	// Guests lets clients without credentials connect to the global account. As with nats-server,
 	// it is set if the system account is the only account and there is no `authorization` block.
@@ -214,8 +215,8 @@ type TLS struct {
 
 	CertFile string
 	KeyFile  string
-	Certs    []KeyPair     // the key certs: several certificates, instead of one certificate file and key file
-	CAFile   string        // verifies the peer
+	Certs    []KeyPair     // certs: several pairs of certificate and key, as an alternative to a single pair
+	CAFile   string        // file with the certificate authorities against which the peer's certificate is verified
 	Verify   bool          // clients must present a certificate signed by the authority in CAFile
 	Timeout  time.Duration // timeout of the handshake
 
@@ -260,8 +261,8 @@ type JetStream struct {
 
 // JetStreamLimits apply to all accounts. 0 is no limit.
 type JetStreamLimits struct {
-	MaxAckPending, MaxRequestBatch int // for each consumer
-	MaxHAAssets                    int // replicated streams on this node
+	MaxAckPending, MaxRequestBatch int // limits that apply to each consumer
+	MaxHAAssets                    int // maximum number of replicated streams on this node
 }
 
 // Logging configures the log.
@@ -328,8 +329,8 @@ type Export struct {
 	// OnFull says what happens when the messages that wait for the hub reach a limit: "reject"
 	// refuses new messages, and "drop_oldest" removes old ones. Empty selects the default.
 	OnFull string
-	// Prefix is prepended to the messages' subjects at the hub. With Origin, the hub adds headers
-	// that identify their source.
+	// Prefix is prepended to the messages' subjects at the hub. If the field Origin is set, the hub
+	// adds headers that identify where each message came from.
 	Prefix string
 	Origin bool
 }
@@ -339,8 +340,8 @@ type Edges struct {
 	Host string
 	Port int // UDP; -1 lets the system choose
 	// Advertise lists the addresses at which edges reach this node, each "host" or "host:port". The
-	// other nodes of the cluster pass them on to their edges. Empty: Host, or the machine's
-	// addresses.
+	// other nodes of the cluster pass them on to their edges. If the list is empty, Host or else
+	// the machine's addresses are advertised.
 	Advertise []string
 	// NoAdvertise keeps this node's addresses from being advertised to edges.
 	NoAdvertise bool
@@ -359,9 +360,9 @@ type EdgeUser struct {
 	Password string   // plain text, or a bcrypt hash
 	Nkey     string   // public user nkey, U...
 	Account  string   // the hub account that the edge exports to; empty: the global account
-	Streams  []string // the streams that it may write; `*` in a name matches any characters
-	// Rights holds the keys permissions and read. Their subjects may contain placeholders for the
-	// edge's name, such as {name}.
+	Streams  []string // the hub streams that the edge may write to; `*` in a name matches any characters
+	// Rights holds the values of the configuration keys `permissions` and `read`. Their subjects
+	// may contain placeholders for the edge's name, such as {name}.
 	Rights plan.Rights
 }
 

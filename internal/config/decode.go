@@ -34,19 +34,21 @@ type value struct {
 	hidden  bool   // the value may be a secret, so messages omit it
 }
 
-// key describes one key of a block: its names (messages use the first), a description of the
-// accepted values, and the function that stores a value. A key without set is a nats-server key
-// that is not supported; accepts then holds the remedy.
+// key describes one configuration key of a block: its names, a description of the accepted values
+// (accepts), and the function that stores a value (set). Error messages use the first name. If set
+// is nil, the key is one of nats-server's that Petiole does not support, and accepts holds the
+// remedy instead.
 type key struct {
 	names   []string
 	accepts string
-	ignored bool // a nats-server key that has no effect here; accepts holds the reason
+	ignored bool // the key is one of nats-server's that has no effect in Petiole; the field accepts then holds the reason
 	hidden  bool // the value may be a secret, so messages omit it
 	set     func(d *decoder, v value, accepts string)
-	only    *Program // nil: both programs
+	only    *Program // the only program that accepts the key; nil if both edge and hub do
 }
 
-// decoder collects problems, so that one run reports all of them.
+// decoder decodes a configuration and collects its problems, so that all of them are reported at
+// once.
 type decoder struct {
 	program  Program
 	problems []*Problem
@@ -99,8 +101,8 @@ func unwrap(raw any) any {
 	}
 }
 
-// child returns the value for raw, which is v's entry called name. It inherits v's position if the
-// parser gave it none.
+// child wraps raw, the entry with the given name in the block v, in a value. The result inherits
+// the file position of v if the parser recorded none for raw.
 func child(v value, name string, raw any) value {
 	c := value{raw: raw, file: v.file, line: v.line, key: name, path: v.path, hidden: v.hidden}
 	if v.key != "" && name != "" {
@@ -127,7 +129,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		d.wrong(v, "a block { ... }")
 		return false
 	}
-	seen := make(map[string]string) // for each setting, the alias that set it first
+	seen := make(map[string]string) // for each setting, the name or alias under which the block set it first
 	names := make([]string, 0, len(m))
 	for name := range m {
 		names = append(names, name)
@@ -138,7 +140,8 @@ func (d *decoder) block(v value, keys []key) bool {
 		c := child(v, name, raw)
 		k := find(keys, name)
 		if k == nil {
-			// An unknown name that a $reference uses is a variable definition.
+			// An unknown name is not a mistake if $name is used elsewhere in the file: it then
+			// defines a variable.
 			if t, ok := raw.(token); ok && t.IsUsedVariable() {
 				continue
 			}
@@ -148,7 +151,7 @@ func (d *decoder) block(v value, keys []key) bool {
 				continue
 			}
 			remedy, accepts := "see docs/configuration.md", ""
-			if v.key != "" { // a nested block has few enough keys to list them
+			if v.key != "" { // in a nested block the accepted keys are few, so the error message can list them
 				remedy, accepts = "", strings.Join(d.primary(keys), ", ")
 			}
 			if near := nearest(name, d.known(keys)); near != "" {
@@ -206,7 +209,7 @@ func find(keys []key, name string) *key {
 	return nil
 }
 
-// known lists the names that a suggestion may propose.
+// known lists the key names that may be suggested in place of a misspelled key.
 func (d *decoder) known(keys []key) []string {
 	var names []string
 	for _, k := range keys {
@@ -228,7 +231,8 @@ func (d *decoder) primary(keys []key) []string {
 	return names
 }
 
-// leaksKey reports a private key in a setting that is not secret, where others could see it.
+// leaksKey reports a problem if v holds a private key although its setting is not treated as a
+// secret, so that others could see the key.
 func (d *decoder) leaksKey(v value) bool {
 	text, ok := v.raw.(string)
 	if !ok || v.hidden || !secret.HasKey(text) {
@@ -279,7 +283,7 @@ func stringKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// nonEmpty is like stringKey, but refuses an empty string.
+// nonEmpty is like stringKey, except that the returned function refuses an empty string.
 func nonEmpty(to *string) func(*decoder, value, string) {
 	set := stringKey(to)
 	return func(d *decoder, v value, accepts string) {
@@ -348,7 +352,8 @@ func Size(s string) (int64, bool) {
 	return n << shift, true
 }
 
-// durationKey stores a duration: "2m", or a number of seconds.
+// durationKey returns a function that decodes and stores a duration, written like "2m" or as a
+// number of seconds.
 func durationKey(to *time.Duration, lo time.Duration) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		got, ok := duration(v.raw)
@@ -387,7 +392,8 @@ func duration(raw any) (time.Duration, bool) {
 	return 0, false
 }
 
-// listenKey stores host and port from "host:port", ":port" or a port alone.
+// listenKey returns a function that decodes and stores host and port from "host:port", ":port" or a
+// port alone.
 func listenKey(host *string, port *int) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		switch raw := v.raw.(type) {
@@ -440,7 +446,8 @@ func portKey(to *int) func(*decoder, value, string) {
 	}
 }
 
-// stringsKey stores one string or a list of strings that all pass check.
+// stringsKey returns a function that decodes and stores one string or a list of strings. The
+// function check must accept each of them.
 func stringsKey(to *[]string, check func(string) bool) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
@@ -454,7 +461,7 @@ func stringsKey(to *[]string, check func(string) bool) func(*decoder, value, str
 	}
 }
 
-// enumKey stores one of the words.
+// enumKey returns a function that stores a value that must be one of the given words.
 func enumKey(to *string, words ...string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		s, ok := v.raw.(string)
@@ -466,7 +473,7 @@ func enumKey(to *string, words ...string) func(*decoder, value, string) {
 	}
 }
 
-// nkeyKey stores a public user nkey.
+// nkeyKey returns a function that decodes and stores a public user nkey.
 func nkeyKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		s, ok := v.raw.(string)

@@ -60,7 +60,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 	}
 }
 
-// export checks one export by itself.
+// export validates one export, without comparing it with the other exports.
 func (d *decoder) export(item value, e *Export) bool {
 	switch {
 	case len(e.Subjects) > 0 && e.Stream != "":
@@ -79,7 +79,7 @@ func (d *decoder) export(item value, e *Export) bool {
 	return false
 }
 
-// keepKey stores a duration that may be in days.
+// keepKey returns a function that decodes and stores a duration, which may be given in days.
 func keepKey(to *time.Duration) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		if text, ok := d.text(v); ok {
@@ -97,7 +97,7 @@ func keepKey(to *time.Duration) func(*decoder, value, string) {
 	}
 }
 
-// prefixKey stores a subject prefix.
+// prefixKey returns a function that decodes and stores a subject prefix.
 func prefixKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		text, ok := d.text(v)

@@ -15,7 +15,7 @@ const DefaultGatewayPort = 7222
 type Gateway struct {
 	Name string // name of this node's cluster
 	Listener
-	Remotes []RemoteGateway // excludes this node's cluster
+	Remotes []RemoteGateway // the other clusters; this node's own cluster is not in the list
 	// RejectUnknown refuses clusters that Remotes does not list.
 	RejectUnknown bool
 }
@@ -43,7 +43,7 @@ func (c *Config) gateway(d *decoder, v value, _ string) {
 	c.Gateway = g
 }
 
-// remote decodes one element of gateways.
+// remote decodes one element of the list `gateways`, which describes another cluster.
 func (g *Gateway) remote(d *decoder, v value, accepts string) {
 	var r RemoteGateway
 	before := len(d.problems)
@@ -82,7 +82,7 @@ func (d *decoder) checkGateway(c *Config, at func(string) value) {
 	if g.Name == "" {
 		d.fail(at("gateway"), "name is missing", "", "name the cluster that this hub belongs to")
 	}
-	// Remove this node's own cluster from the list. It may be there because all clusters can share
-	// one list.
+	// Remove this node's own cluster from the list of remote clusters. It may be in the list so
+	// that the files of all clusters can use the same one.
 	g.Remotes = slices.DeleteFunc(g.Remotes, func(r RemoteGateway) bool { return r.Name == g.Name })
 }

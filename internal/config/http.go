@@ -10,7 +10,7 @@ const (
 	httpPortAccepted = "1 to 65535, or -1 for one the system chooses; 0 for none"
 )
 
-// HTTPLogin says when the page and the fleet's data need a login.
+// HTTPLogin says when a login is needed for the web page and for the data about the fleet of edges.
 type HTTPLogin int
 
 // Values of http_login.
@@ -33,7 +33,7 @@ func (l *HTTPLogin) set(d *decoder, v value, accepts string) {
 	}
 }
 
-// listen stores host and port of the HTTP listener.
+// listen returns a function that decodes and stores host and port of the HTTP listener.
 func (h *HTTP) listen(port *int) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		if v.raw == int64(0) {
@@ -44,8 +44,8 @@ func (h *HTTP) listen(port *int) func(*decoder, value, string) {
 	}
 }
 
-// httpPortKey stores a port, and reports a conflict with the port that `http` or `https` has
-// already set.
+// httpPortKey returns a function that decodes and stores a port. That function reports a conflict
+// if `http` or `https` has already set another port.
 func httpPortKey(to *int) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		before := *to
@@ -61,7 +61,8 @@ func httpPortKey(to *int) func(*decoder, value, string) {
 	}
 }
 
-// basePathKey stores the URL prefix, with a leading slash and no trailing one.
+// basePathKey returns a function that stores the URL prefix, with a leading slash and no trailing
+// one.
 func basePathKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		s, ok := v.raw.(string)

@@ -40,10 +40,10 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	return c.Uplink, c.Exports, nil
 }
 
-// Join sets the joined hub in c, and adds the exports from the hub's invitation. file names their
-// source in messages. If such an export conflicts with one of c, the configured one wins and a
-// warning is added. Join returns the invitation's exports that are disabled for that reason, wholly
-// or in part.
+// Join sets the uplink of c to the hub that the edge has joined, and adds the exports from that
+// hub's invitation. file names their source in messages. If such an export conflicts with one that
+// c already has, the one in c wins and a warning is added. Join returns the invitation's exports
+// that are disabled for that reason, wholly or in part.
 func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Refusal) {
 	c.Uplink = up
 	own := slices.Clone(c.Exports)

@@ -36,7 +36,8 @@ func TestJoined(t *testing.T) {
 		}
 	}
 
-	// The configuration's own exports take precedence.
+	// Exports from the edge's own configuration take precedence over conflicting ones from the
+	// hub's invitation.
 	c := config.Default()
 	c.Exports = []config.Export{{Stream: "A", To: "OTHER"}, want[0]}
 	c.Join("joined.conf", up, append(exports, config.Export{Stream: "B", To: "B"}))
@@ -45,7 +46,8 @@ func TestJoined(t *testing.T) {
 	}
 }
 
-// A configured export adds to the invitation's, and a warning names what does not fit.
+// An export from the configuration file is merged with the invitation's export to the same hub
+// stream. A warning names any part that cannot be merged.
 func TestJoinMerges(t *testing.T) {
 	type list = []config.Export
 	by := func(to, subjects string, x config.Export) config.Export {

@@ -15,7 +15,8 @@ const (
 	acceptsRead     = `a stream, or "STREAM:FILTER", or a list of them`
 )
 
-// linkKeys returns the top-level keys that say what crosses an edge's link, apart from exports.
+// linkKeys returns the top-level configuration keys, other than exports, that say what crosses the
+// link between an edge and its hub.
 func linkKeys(c *Config) []key {
 	return []key{
 		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: c.live, only: only(Edge)},
@@ -68,13 +69,15 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 	})
 }
 
-// cleanBlock is like block, but also reports false if one of the keys is wrong.
+// cleanBlock is like decoder.block, but also reports false if one of the block's keys has a
+// problem.
 func (d *decoder) cleanBlock(v value, keys []key) bool {
 	before := len(d.problems)
 	return d.block(v, keys) && len(d.problems) == before
 }
 
-// addEntry appends a live entry or an import to list, if it is valid and fits to the earlier ones.
+// addEntry appends e, an entry of `live` or `imports`, to list if e is valid and does not conflict
+// with the earlier entries.
 func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
 	if err := e.Validate(); err != nil {
 		what, remedy, _ := strings.Cut(err.Error(), "; ")
@@ -115,7 +118,8 @@ func priorityKey(to *plan.Priority) func(*decoder, value, string) {
 	}
 }
 
-// rightsKeys returns the keys by which an edge's login gets rights besides its streams.
+// rightsKeys returns the configuration keys that grant an edge's login further rights, beyond
+// writing to its streams.
 func rightsKeys(r *plan.Rights) []key {
 	permission := func(name string, to *plan.Permission, valid func(string) bool, aliases ...string) key {
 		return key{names: append([]string{name}, aliases...), accepts: "a subject, a list, or a block { allow, deny }", set: func(d *decoder, v value, accepts string) {
@@ -134,7 +138,7 @@ func rightsKeys(r *plan.Rights) []key {
 		{names: []string{"read"}, accepts: acceptsRead, set: func(d *decoder, v value, accepts string) {
 			d.list(v, func(item value) {
 				text, ok := d.text(item)
-				if !ok || strings.HasSuffix(text, ":") { // an empty filter would permit the whole stream
+				if !ok || strings.HasSuffix(text, ":") { // refuse a stream name with a colon but no subject filter, because an empty filter would permit the whole stream
 					d.wrong(item, accepts)
 					return
 				}
@@ -144,7 +148,8 @@ func rightsKeys(r *plan.Rights) []key {
 	}
 }
 
-// UsesLink reports whether the edge's own configuration sends more than exports over its link.
+// UsesLink reports whether the edge's own configuration uses the link to the hub for anything other
+// than exports.
 func (c *Config) UsesLink() bool {
 	l := &c.Link
 	return len(l.Live) > 0 || len(l.Imports) > 0 || l.Manage != nil && *l.Manage || l.HubAPI != nil && *l.HubAPI

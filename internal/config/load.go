@@ -19,9 +19,9 @@ import (
 	"petiole/internal/secret"
 )
 
-// Load reads the file at path for program p and fills in defaults. The functions in with apply
-// overrides, such as flags, before combinations of settings are validated. Every error is an
-// *[Error] that names file, line, key, accepted values and remedy.
+// Load reads the file at path for program p and fills in defaults. The optional functions in the
+// last parameter apply overrides, such as flags, before combinations of settings are validated.
+// Every error is an *[Error] that names file, line, key, accepted values and remedy.
 func Load(path string, p Program, with ...func(*Config)) (*Config, error) {
 	cfg := Default()
 	cfg.Path = path
@@ -48,7 +48,7 @@ func Load(path string, p Program, with ...func(*Config)) (*Config, error) {
 
 func only(p Program) *Program { return &p }
 
-// topKeys is the top level of a configuration file.
+// topKeys returns the keys that may appear at the top level of a configuration file.
 func topKeys(c *Config) []key {
 	keys := []key{
 		{names: []string{"listen"}, accepts: `"host:port" or a port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&c.Host, &c.Port)},
@@ -273,8 +273,8 @@ func userKeys(u *User) []key {
 
 const connTypesAccepted = "STANDARD, IN_PROCESS, WEBSOCKET, MQTT, MQTT_WS, LEAFNODE or LEAFNODE_WS, or a list of them"
 
-// connTypesKey stores connection types by nats-server's names. Petiole has only STANDARD and
-// IN_PROCESS, so a user with neither of them cannot connect.
+// connTypesKey returns a function that stores a user's connection types, given by nats-server's
+// names. Petiole has only STANDARD and IN_PROCESS, so a user with neither of them cannot connect.
 func connTypesKey(to *[]string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
@@ -420,7 +420,8 @@ func (l *JetStreamLimits) decode(d *decoder, v value, _ string) {
 	})...))
 }
 
-// jetStreamIgnored are nats-server's tuning keys of the jetstream block, with the reason.
+// jetStreamIgnored maps each of nats-server's tuning keys in the jetstream block to the reason why
+// it has no effect in Petiole.
 var jetStreamIgnored = map[string]string{
 	"extension_hint":          "there are no leaf nodes that could extend a cluster",
 	"info_queue_limit":        "clients that send many requests are throttled",
@@ -566,7 +567,8 @@ func (c *Config) edges(d *decoder, v value, _ string) {
 	c.Edges = e
 }
 
-// accountKey stores the name of an account. The global account is stored as "".
+// accountKey returns a function that stores the name of an account. The global account is stored as
+// "".
 func accountKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		nonEmpty(to)(d, v, accepts)
@@ -589,7 +591,7 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 		case name == "":
 		case name == c.SystemAccount && v.key == "link.account":
 			d.fail(v, fmt.Sprintf("the system account %s cannot use the link", show(name)), "", "name another account")
-		case c.Operator != nil && nkeys.IsValidPublicAccountKey(name): // the account's JWT decides at run time
+		case c.Operator != nil && nkeys.IsValidPublicAccountKey(name): // in operator mode any account key is accepted here, because the account's JWT is known only at run time
 		case i < 0:
 			d.fail(v, "there is no account "+show(name), "the name of one of accounts", "")
 		case name == c.SystemAccount:
@@ -634,7 +636,7 @@ func (d *decoder) check(c *Config) {
 	if c.AllowNonTLS && c.TLS == nil {
 		d.fail(at("allow_non_tls"), "TLS is not configured", "", "add a `tls` block, or remove it")
 	}
-	users := func(u User) value { // the position of the list that defines u
+	users := func(u User) value { // returns the file position of the user list that defines u
 		if u.Account != "" {
 			return at("accounts")
 		}

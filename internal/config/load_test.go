@@ -500,7 +500,7 @@ func TestIncludesThatAreWrong(t *testing.T) {
 	}
 }
 
-// TestSuggestions checks that a typo of any supported key leads back to it.
+// TestSuggestions checks that the error for a misspelling of any supported key suggests that key.
 func TestSuggestions(t *testing.T) {
 	d := &decoder{program: Edge}
 	known := d.known(topKeys(Default()))
@@ -554,7 +554,8 @@ func FuzzLoad(f *testing.F) {
 		if strings.Contains(text, "include") || strings.Contains(text, "_file") {
 			t.Skip("reads other files")
 		}
-		// As a name in a hub's plan, the text is one value or is refused.
+		// When the text is used as a stream name in a plan from the hub, it must be refused or stay
+		// one unchanged value. It must never be parsed as further keys.
 		if got, err := ParseExports([]plan.Export{{Stream: text, To: "T", Prefix: text}}); err == nil && (len(got) != 1 || got[0].Stream != text || got[0].Account != "") {
 			t.Fatalf("a plan's stream %q became %+v", text, got)
 		}

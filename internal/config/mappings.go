@@ -12,7 +12,8 @@ import (
 
 const mappingsAccepted = "a block { SUBJECT: DESTINATION, SUBJECT: [ { destination, weight }, ... ] }"
 
-// mappingsKey stores subjects, each with a destination or a list of weighted ones.
+// mappingsKey returns a function that decodes and stores subject mappings. Each maps a subject to
+// one destination, or to a list of weighted destinations.
 func mappingsKey(to *[]transform.Mapping) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) { *to = d.mappings(v, accepts) }
 }
@@ -58,7 +59,8 @@ func (d *decoder) mappings(v value, accepts string) (list []transform.Mapping) {
 	return list
 }
 
-// references describes the wildcard references that a mapping from source may use.
+// references describes, for an error message, the wildcard references such as $1 that the
+// destination of a mapping from source may use.
 func references(source string) string {
 	var refs []string
 	for token := range strings.SplitSeq(source, ".") {

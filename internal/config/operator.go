@@ -22,7 +22,7 @@ import (
 // Operator configures operator mode: the trusted operators, and where the JWTs of their accounts
 // come from. In this mode the configuration defines no users.
 type Operator struct {
-	Claims      []*jwt.OperatorClaims // operator
+	Claims      []*jwt.OperatorClaims // the operator JWTs from the key `operator`
 	TrustedKeys []string              // trusted_keys: public keys of operators, instead of their JWTs
 	Sentinel    string                // default_sentinel: the user JWT for clients that present none
 	Pinned      []string              // resolver_pinned_accounts, plus the system account; empty: all accounts are allowed
@@ -49,7 +49,7 @@ type ResolverKind string
 
 // The types of resolver.
 const (
-	ResolverMemory ResolverKind = "MEMORY" // the JWTs of resolver_preload
+	ResolverMemory ResolverKind = "MEMORY" // the JWTs come from resolver_preload
 	ResolverURL    ResolverKind = "URL"    // an account server, over HTTP
 	ResolverFull   ResolverKind = "FULL"   // a directory with all accounts
 	ResolverCache  ResolverKind = "CACHE"  // a directory with the accounts in use; others are fetched on demand
@@ -91,7 +91,7 @@ func operatorKeys(c *Config) []key {
 		{names: []string{"default_sentinel"}, accepts: "the JWT of a user, which has to be a bearer token", hidden: true, set: func(d *decoder, v value, accepts string) {
 			text, _ := v.raw.(string)
 			u, err := jwt.DecodeUserClaims(text)
-			if err != nil || !u.BearerToken && (u.IssuerAccount == "" || !u.HasEmptyPermissions()) { // a user without the bearer flag passes if a scoped signing key may supply that flag
+			if err != nil || !u.BearerToken && (u.IssuerAccount == "" || !u.HasEmptyPermissions()) { // a JWT without the bearer flag is accepted if a scoped signing key may have signed it, because the key's scope may set that flag
 				d.wrong(v, accepts)
 				return
 			}
@@ -100,7 +100,8 @@ func operatorKeys(c *Config) []key {
 	}
 }
 
-// operatorClaims reads the JWT of an operator, or the file that it is in.
+// operatorClaims decodes an operator's JWT. The value is either the JWT itself or the name of a
+// file that holds it.
 func (d *decoder) operatorClaims(v value, accepts string) *jwt.OperatorClaims {
 	text, ok := v.raw.(string)
 	if !ok || text == "" {

@@ -16,7 +16,7 @@ import (
 // Files in the store directory of an edge that has joined a hub, beside [JoinedFile].
 const (
 	PlanFile = "plan.conf" // the hub's plan that the edge has accepted
-	LinkFile = "link.conf" // the owner's [Choices]
+	LinkFile = "link.conf" // the decisions of the edge's owner about the hub's plans; see [Choices]
 )
 
 // Choices are the decisions of an edge's owner about the plans that the hub sends: whether to
@@ -56,9 +56,9 @@ func (c Choices) Text() []byte {
 	return []byte(text + "}\n")
 }
 
-// AddTo returns the edge's own link settings with the owner's choices added. If neither says how to
-// treat new plans, the edge asks its owner. So upgrading an older edge does not let its hub
-// reconfigure it.
+// AddTo returns the edge's configured link settings, own, with the owner's choices added. If
+// neither own nor the choices say how to treat a new plan from the hub, the edge asks its owner
+// first. So upgrading an older edge does not let its hub reconfigure it.
 func (c Choices) AddTo(own plan.Local) plan.Local {
 	own.Deny = slices.Concat(own.Deny, c.Deny)
 	for _, consent := range []plan.Consent{c.Plan, plan.Ask} {
@@ -69,7 +69,8 @@ func (c Choices) AddTo(own plan.Local) plan.Local {
 	return own
 }
 
-// ParseExports checks a plan's exports as it checks those in a file, and returns them in order.
+// ParseExports validates the exports of a plan from the hub by the same rules as the exports in a
+// configuration file, and returns them in their original order.
 func ParseExports(list []plan.Export) ([]Export, error) {
 	tree, err := conf.ParseWithChecks(invite.ExportsConfig(list))
 	if err != nil {
@@ -91,7 +92,7 @@ func ParseExports(list []plan.Export) ([]Export, error) {
 	return c.Exports, nil
 }
 
-// PlanOf returns the plan that consists of the exports.
+// PlanOf returns a plan that contains only the given exports.
 func PlanOf(exports []Export) *plan.Plan {
 	p := &plan.Plan{}
 	for _, e := range exports {
@@ -121,7 +122,7 @@ type JoinedHub struct {
 	File    string // the path of [JoinedFile]
 	Uplink  *Uplink
 	Choices Choices
-	Plan    *plan.Plan // nil if it is unreadable
+	Plan    *plan.Plan // the plan that the edge has accepted from the hub; nil if its file is unreadable
 	Exports []Export   // the plan's exports; if the plan is unreadable, those in [JoinedFile]
 }
 

@@ -33,7 +33,8 @@ func TestSampleFiles(t *testing.T) {
 			t.Errorf("cluster/%s.conf: %+v, warnings %v", name, c, node.Warnings)
 		}
 	}
-	// The two samples must work together on one machine without changes.
+	// The sample files for the hub and for the edge must work together on one machine without
+	// changes.
 	if hub.Port == edge.Port || hub.Edges.Users[0].User != edge.Uplink.User || hub.Edges.Users[0].Password != edge.Uplink.Password {
 		t.Error("the samples do not fit together")
 	}

@@ -111,8 +111,8 @@ func (d *decoder) variable(name string) string {
 	return strings.TrimSpace(os.Getenv(name))
 }
 
-// loginKey stores a name, password or token: any text, also one that looks like
-// a number.
+// loginKey returns a function that stores a user name, password or token. It accepts any text, even
+// one that looks like a number.
 func loginKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		text, ok := d.text(v)

@@ -45,7 +45,7 @@ func bomProblem(path string) *Problem {
 }
 
 // checkSource checks a file and its includes for UTF-16, empty files, byte-order marks and include
-// cycles. from lists the files that led to this one.
+// cycles. The parameter from lists the chain of files that included this one.
 func checkSource(path string, text []byte, from []string) *Problem {
 	switch {
 	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")), len(text) > 1 && (text[0] == 0) != (text[1] == 0):
@@ -67,7 +67,7 @@ func checkSource(path string, text []byte, from []string) *Problem {
 		}
 		text, err := os.ReadFile(next)
 		if err != nil {
-			continue // the parser reports this, if it really is an include
+			continue // skip an unreadable file: if the text really is an include directive, the parser reports the error
 		}
 		if p := checkSource(next, text, from); p != nil {
 			return p

@@ -11,8 +11,8 @@ func TestSystemAccount(t *testing.T) {
 		{accounts, "", ""},
 		{accounts + "system_account: A", "A", ""},
 		{"system: A\n" + accounts, "A", ""},
-		{"accounts { $SYS { users: [ { user: a, password: p } ] } }", "$SYS", ""}, // as with nats-server
-		{"system_account: \"$SYS\"", "", ""},                                      // the account has no users
+		{"accounts { $SYS { users: [ { user: a, password: p } ] } }", "$SYS", ""}, // an account named $SYS is the system account by default, as with nats-server
+		{"system_account: \"$SYS\"", "", ""},                                      // $SYS is named but not configured, so it has no users, and the server runs without a system account
 		{accounts + "system_account: B", "", `there is no account "B"`},
 		{"accounts { A { jetstream: enabled } }\nsystem_account: A", "", `the system account "A" cannot have JetStream`},
 		{"system_account: \"$G\"", "", `there is no account "$G"`},

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// readable returns the contents of the file at path. If reading fails, it reports a problem at v's
-// key called name and returns nil.
+// readable returns the contents of the file at path. If reading fails, it returns nil and reports a
+// problem at the entry with the given name in the block v.
 func (d *decoder) readable(v value, name, path string) []byte {
 	if path == "" {
 		return nil
@@ -91,7 +91,7 @@ func clientTLSKeys(t *TLS) []key {
 	}, cipherKeys(t))
 }
 
-// cipherKeys choose protocol versions and algorithms.
+// cipherKeys returns the configuration keys that choose TLS versions and algorithms.
 func cipherKeys(t *TLS) []key {
 	return []key{
 		{names: []string{"min_version"}, accepts: `"1.2" or "1.3"`, set: func(d *decoder, v value, accepts string) {

@@ -122,7 +122,8 @@ func TestMaxConnections(t *testing.T) {
 	}
 }
 
-// TestDigestOfTheUplink checks that a reload detects changed contents of the same files.
+// TestDigestOfTheUplink checks that Uplink.Digest changes when a file that the hub block names gets
+// new contents, so that a reload detects the change.
 func TestDigestOfTheUplink(t *testing.T) {
 	seed := write(t, "seed", newSeed(t))
 	conf := write(t, "x.conf", "hub { url: \"quic://h\", nkey_seed_file: \""+filepath.ToSlash(seed)+"\" }")

@@ -26,7 +26,8 @@ func newSeed(t *testing.T) string {
 	return string(seed)
 }
 
-// A name or password is what is typed, whatever it looks like to the parser.
+// A user name or password is used exactly as written, even if the parser takes it for a number or
+// another type.
 func TestLoginsAreTakenAsTyped(t *testing.T) {
 	t.Setenv("NUMBER", "0123")
 	t.Setenv("QUOTED", `"a b;c"`)
@@ -85,7 +86,7 @@ func TestPasswordsThatOthersReadAsNumbers(t *testing.T) {
 	}
 }
 
-// Names that look like numbers are names.
+// A name that consists of digits is accepted as text, although the parser reads it as a number.
 func TestNamesThatAreNumbers(t *testing.T) {
 	c, err := Load(write(t, "x.conf", `
 server_name: 0815
@@ -103,7 +104,7 @@ authorization { users: [ { user: a, password: b, permissions { publish: [ 1.50, 
 	}
 }
 
-// keep accepts a number of days.
+// The key `keep` of an export accepts a duration in days.
 func TestKeep(t *testing.T) {
 	c, err := Load(write(t, "x.conf", "jetstream: true\nexports: [ {subjects: a, to: A, keep: 7d}, {subjects: b, to: B, keep: \"12h\", on_full: drop_oldest} ]"), Edge)
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 	"petiole/internal/secret"
 )
 
-// Each of these files loads, with the one warning or with none.
+// Each of these configuration files loads without an error. It causes exactly the listed warning,
+// or no warning if none is listed.
 func TestWarnings(t *testing.T) {
 	const quotes = `is enclosed in typographic quotes, which count as part of the value; replace them with straight quotes (")`
 	for _, c := range []struct{ text, want string }{

@@ -96,7 +96,7 @@ type exportInfo struct {
 type importInfo struct {
 	Subject  string `json:"subject"`
 	Account  string `json:"account"`
-	To       string `json:"to,omitempty"` // services only; equals Local
+	To       string `json:"to,omitempty"` // set only for services, to the same subject as the field Local
 	Local    string `json:"local_subject"`
 	Type     string `json:"type"`
 	Invalid  bool   `json:"invalid"`
@@ -153,7 +153,7 @@ func (d *Documents) accountInfo(name string) (*accountInfo, error) {
 func (doc *accountInfo) describe(token string) {
 	c, err := jwt.DecodeAccountClaims(token)
 	if err != nil {
-		return // cannot happen: the JWT was decoded before
+		return // cannot happen: the same JWT has been decoded successfully before
 	}
 	doc.Expired = c.Expires > 0 && c.Expires <= time.Now().Unix()
 	info := &claimsInfo{JWT: token, Issuer: c.Issuer, Tags: c.Tags, Claims: c, Revoked: revocations(c.Revocations)}
@@ -173,7 +173,8 @@ func (doc *accountInfo) describe(token string) {
 	}
 }
 
-// revocations maps each key to the time up to which its JWTs are revoked.
+// revocations maps each revoked public key to a time. JWTs for that key are revoked if they were
+// issued up to that time.
 func revocations(list jwt.RevocationList) map[string]time.Time {
 	if len(list) == 0 {
 		return nil
@@ -198,8 +199,9 @@ func mappingsInfo(list []transform.Mapping) map[string][]mappedInfo {
 	return all
 }
 
-// accountStatz returns the counters of one account. For PING it covers the accounts that the
-// request names, or all. It omits accounts without connections unless include_unused is set.
+// accountStatz returns the counters of one account. If the account token of the request's subject
+// is PING, it covers the accounts that the request's options name, or else all. It omits accounts
+// without connections unless include_unused is set.
 func (d *Documents) accountStatz(account string, text []byte) (any, error) {
 	opts, err := options[struct {
 		Accounts []string `json:"accounts"`

@@ -40,7 +40,7 @@ func TestAccountRequests(t *testing.T) {
 		ACCOUNT.PING.STATZ
 		ACCOUNT.PING.STATZ {"accounts":["LINE","OFFICE","NONE"]}
 		USER.INFO`)
-	// nats-server's total includes the connections that the filter omits.
+	// nats-server's field "total" also counts the connections that the request's filter leaves out.
 	r.questions(s, s.sys, "sys", `SERVER.PING.CONNZ {"user":"plc","subscriptions_detail":true}`, func(doc map[string]any) {
 		delete(doc["data"].(map[string]any), "total")
 	})

@@ -40,7 +40,8 @@ var accountRequests = map[string]func(*Documents, string, []byte) (any, error){
 	"LEAFZ": (*Documents).leafz,
 }
 
-// errSilent suppresses the response, because another server may have the answer.
+// errSilent makes this server send no response to a request, because another server may have the
+// answer.
 var errSilent = errors.New("nothing to say")
 
 // filter holds the options of a system request that select which servers should respond.
@@ -77,7 +78,8 @@ type response struct {
 	Error  *apiError         `json:"error,omitempty"`
 }
 
-// answer responds with the result of doc, if the request's filter selects this server.
+// answer calls the function doc and responds with its result, if the request's filter selects this
+// server.
 func (m *Monitor) answer(msg *broker.Msg, doc func() (any, error)) {
 	if len(msg.Reply) == 0 {
 		return

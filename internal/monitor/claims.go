@@ -20,7 +20,7 @@ import (
 
 // Operator manages the accounts in operator mode.
 type Operator interface {
-	// Signs reports whether the operator signs with the key.
+	// Signs reports whether the public key is one that the operator signs with.
 	Signs(key string) bool
 	// Check returns an error if the claims are invalid or not signed by a trusted operator.
 	Check(claims *jwt.AccountClaims) error
@@ -39,8 +39,8 @@ type Claims struct {
 	Operator Operator
 	// Save stores an account's JWT. It is nil if this server cannot store JWTs.
 	Save func(jwt string) (changed bool, err error)
-	// Dir stores all JWTs or, with Cache, those of the accounts in use. If it is nil, only accounts
-	// in use are updated.
+	// Dir stores the JWTs of all accounts or, if the field Cache is set, only of the accounts in
+	// use. If Dir is nil, a pushed JWT updates only accounts in use.
 	Dir   *resolver.Dir
 	Cache bool
 	// Holds, if set, reports whether this server stores a JWT of an account that is not in use. A
@@ -48,11 +48,12 @@ type Claims struct {
 	Holds func(account string) bool
 }
 
-// claimsQueue is the number of requests that may wait while one is served.
+// claimsQueue is the number of requests about account JWTs that may wait while one is being served.
 const claimsQueue = 64
 
-// claimsRequest is a copy of a request. It is served off the read loop, because it may disconnect
-// an account's clients, including the requester.
+// claimsRequest is a copy of a request about account JWTs. It is served on a separate goroutine and
+// not on the requester's read loop, because it may disconnect an account's clients, including the
+// requester.
 type claimsRequest struct {
 	subject     []string // the subject's tokens
 	reply, data []byte
@@ -89,7 +90,7 @@ func (c *Claims) requests() map[string]func(*Monitor, *claimsRequest) {
 		served["$SYS.REQ.CLAIMS.LIST"] = (*Monitor).listClaims
 		served["$SYS.REQ.CLAIMS.DELETE"] = (*Monitor).deleteClaims
 	}
-	if c.Dir != nil && !c.Cache { // a cache must not answer these, because requesters would take it for the complete set
+	if c.Dir != nil && !c.Cache { // a caching resolver must not answer the following requests, because requesters would take its JWTs for the complete set
 		served["$SYS.REQ.CLAIMS.PACK"] = (*Monitor).packClaims
 		served["$SYS.REQ.ACCOUNT.*.CLAIMS.LOOKUP"] = (*Monitor).lookUpClaims
 	}
@@ -221,9 +222,9 @@ func (m *Monitor) lookUpClaims(r *claimsRequest) {
 	}
 }
 
-// packClaims sends all JWTs with their account keys, unless the requester's hash shows that it has
-// them. An empty message ends the list. It sends in the background, so a slow requester does not
-// block other requests.
+// packClaims sends all stored JWTs with their account keys, unless the hash in the request shows
+// that the requester already has the same set. An empty message ends the list. It sends in the
+// background, so a slow requester does not block other requests.
 func (m *Monitor) packClaims(r *claimsRequest) {
 	if len(r.reply) > 0 {
 		go m.pack(r)
@@ -238,7 +239,7 @@ func (m *Monitor) pack(r *claimsRequest) {
 			p.Flush()
 			return p.Await(r.reply, m.stop)
 		}); err != nil {
-			m.o.Log.Error("accounts not sent", "err", err) // omit the end marker, so the list does not pass for complete
+			m.o.Log.Error("accounts not sent", "err", err) // return without the empty message that ends the list, so that the requester does not take the list for complete
 			return
 		}
 	}

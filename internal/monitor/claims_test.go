@@ -196,7 +196,8 @@ func pack(t *testing.T, nc *nats.Conn, named *strings.Replacer) (all []string) {
 	}
 }
 
-// claimsServer runs a broker with a monitor, and returns a connection of the system account.
+// claimsServer runs a broker with a monitor, and returns a client connection that is logged in to
+// the system account.
 func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT string) *nats.Conn {
 	log := slog.New(slog.DiscardHandler)
 	b, err := broker.New(broker.Options{
@@ -242,7 +243,8 @@ func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT st
 	return nc
 }
 
-// claimsOracle does the same with nats-server.
+// claimsOracle runs a real nats-server, and returns a client connection that is logged in to the
+// system account.
 func claimsOracle(t *testing.T, kind, op, sys, sysJWT string, deputy actor) *nats.Conn {
 	dir := t.TempDir()
 	resolver := "MEMORY"

@@ -5,8 +5,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Cluster is what a node knows of its cluster. Handlers call these methods, so none may wait for
-// another node. Each returns nil if the node has no such part.
+// Cluster is what a node knows of its cluster. Message handlers call these methods, so none may
+// wait for another node. Each method returns nil if this node does not have what it describes.
 type Cluster interface {
 	Routes() *admin.Cluster
 	Gateways() *admin.Gateways

@@ -19,7 +19,8 @@ type Source struct {
 	HTTP func() HTTP
 	// Cluster is nil for a single server.
 	Cluster Cluster
-	// Edges returns the hub's end of the links, or nil. It may be nil.
+	// Edges returns the edges that are connected to this hub, or nil if the server accepts none.
+	// The field itself may be nil too.
 	Edges func() Edges
 }
 

@@ -35,7 +35,7 @@ func (d *Documents) edges() Edges {
 	return noEdges{}
 }
 
-// stat returns an account's counters, with its edges.
+// stat returns an account's counters, including those of the edges that are connected to it.
 func (d *Documents) stat(a *broker.Account) broker.AccountStat {
 	st, name := a.Stat(), a.Name()
 	if name == broker.GlobalAccount {
@@ -90,7 +90,7 @@ func (d *Documents) leafz(account string, text []byte) (any, error) {
 	}{d.o.Broker.ID(), time.Now().UTC(), len(list), list}, nil
 }
 
-// ObserveEdge announces in the system account that an edge has connected or left.
+// ObserveEdge publishes an event in the system account when an edge has connected or left.
 func (m *Monitor) ObserveEdge(c *link.Connection) {
 	account := cmp.Or(c.Account, broker.GlobalAccount)
 	host, _ := hostPort(c.Addr)

@@ -41,7 +41,8 @@ authorization { timeout: 1 }
 	if err := s.sys.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	// events returns the events up to a client's disconnect and the next client's connect.
+	// events returns the published events, up to and including one client's disconnect and the next
+	// client's connect.
 	events := func() string {
 		t.Helper()
 		var list []string
@@ -107,8 +108,8 @@ authorization { timeout: 1 }
 			s.setAuthTimeout(testwait.Patience)
 		}
 		r.expect(tc.name, events())
-		// The account's connection count is announced whenever a client leaves it, even if the
-		// client only moves to another account.
+		// An event with the account's connection count is published whenever a client leaves the
+		// account, even if the client only moves to another account.
 		var last string
 		for len(counts) > 0 {
 			last = string((<-counts).Data)

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// beatEvery is the interval at which an account's connection count is repeated while it does
-	// not change.
+	// beatEvery is the interval at which the event with an account's connection count is published
+	// again while the count does not change.
 	beatEvery = 30 * time.Second
-	// The server first publishes its statistics statsFirst after the start. The interval then
-	// doubles each time, up to statsEvery.
+	// statsFirst is the delay from the start until the server first publishes its statistics. The
+	// interval then doubles each time, up to statsEvery.
 	statsFirst, statsEvery = 250 * time.Millisecond, 10 * time.Second
 )
 
@@ -58,7 +58,7 @@ type connectEvent struct {
 
 type disconnectEvent struct {
 	connectEvent
-	Sent     broker.DataStats `json:"sent"` // by the client
+	Sent     broker.DataStats `json:"sent"` // the traffic that the client sent
 	Received broker.DataStats `json:"received"`
 	Reason   string           `json:"reason"`
 }
@@ -73,10 +73,11 @@ func (m *Monitor) connsEvent(st broker.AccountStat) *connsEvent {
 	return &connsEvent{m.newEvent("account_connections", time.Now()), st}
 }
 
-// announce publishes the result of doc on the subjects, if any of them has interest.
+// announce publishes an event in the system account on the given subjects, if any of them has a
+// subscriber. It calls doc to build the event.
 func (m *Monitor) announce(doc func() any, subjects ...string) { m.announceIn(m.acc, doc, subjects...) }
 
-// announceIn is announce in another account.
+// announceIn is like announce, but publishes the event in the account acc.
 func (m *Monitor) announceIn(acc *broker.Account, doc func() any, subjects ...string) {
 	if !slices.ContainsFunc(subjects, acc.HasInterest) {
 		return
@@ -99,7 +100,7 @@ func (d *Documents) label(account string) string {
 	return account
 }
 
-// observe announces that a client has logged in or left.
+// observe publishes the events for a client that has logged in or left.
 func (m *Monitor) observe(e *broker.ConnEvent) {
 	c := &e.Conn
 	client := clientInfo{
@@ -138,8 +139,9 @@ func (m *Monitor) observe(e *broker.ConnEvent) {
 	m.announce(left, "$SYS.ACCOUNT."+c.Account+".DISCONNECT")
 }
 
-// announceRefusal announces a failed login. If an authorization service was asked, the event goes
-// to the service's account with the service's reason. Otherwise it goes to the client's account.
+// announceRefusal publishes the event for a failed login. If an authorization service was asked,
+// the event goes to the service's account with the service's reason. Otherwise it goes to the
+// client's account.
 func (m *Monitor) announceRefusal(e *broker.ConnEvent, doc func() *disconnectEvent) {
 	name, reason := e.Conn.Account, e.Reason
 	if r := e.Refusal; r != nil {
@@ -156,8 +158,8 @@ func (m *Monitor) announceRefusal(e *broker.ConnEvent, doc func() *disconnectEve
 	}, "$SYS.ACCOUNT.CLIENT.AUTH.ERR")
 }
 
-// countClients announces an account's connection count, and repeats that periodically until the
-// count is zero. It skips the global account.
+// countClients publishes an event with an account's connection count, and repeats it periodically
+// until the count is zero. It skips the global account.
 func (m *Monitor) countClients(account string) {
 	a, _ := m.o.Broker.Lookup(account)
 	if a == nil || account == broker.GlobalAccount {
@@ -182,7 +184,8 @@ func (m *Monitor) countClients(account string) {
 	m.announce(func() any { return m.connsEvent(st) }, "$SYS.SERVER.ACCOUNT."+account+".CONNS", "$SYS.ACCOUNT."+account+".SERVER.CONNS")
 }
 
-// announceServer announces a shutdown or lame duck mode.
+// announceServer publishes the event that the server is shutting down or has entered lame duck
+// mode.
 func (m *Monitor) announceServer(what string) {
 	m.announce(func() any { return m.o.Broker.Describe() }, "$SYS.SERVER."+m.o.Broker.ID()+"."+what)
 }

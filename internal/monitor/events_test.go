@@ -41,7 +41,7 @@ func TestEvents(t *testing.T) {
 			}
 		}
 	}
-	next("now and then", "SERVER.ID.STATSZ") // check this first, while the number of clients is constant
+	next("now and then", "SERVER.ID.STATSZ") // check the periodic statistics before any other client connects, while the number of clients is constant
 	plc := s.connect("plc")
 	next("login", "SERVER.ACCOUNT.LINE.CONNS")
 	next("login", "ACCOUNT.LINE.SERVER.CONNS")

@@ -97,6 +97,6 @@ func (s *statsz) addGateways(g *admin.Gateways) {
 			}
 		}
 		s.Gateways = append(s.Gateways, stats)
-		s.Servers += max(out.Nodes, 1) // include the other cluster's nodes, because tools wait for this number of responses
+		s.Servers += max(out.Nodes, 1) // count the other cluster's nodes too, because tools expect one response from each server counted here
 	}
 }

@@ -36,7 +36,7 @@ type healthOptions struct {
 	Details     bool   `json:"details"`
 }
 
-// covers reports whether the check includes a stream.
+// covers reports whether a health check with these options includes the given stream.
 func (o *healthOptions) covers(account, stream string) bool {
 	return !o.MetaOnly && (o.Account == "" || o.Account == account) && (o.Stream == "" || o.Stream == stream)
 }
@@ -63,7 +63,8 @@ func (d *Documents) health(text []byte) (*health, error) {
 	return doc, nil
 }
 
-// problems lists the problems that the check finds, with one HTTP status for all.
+// problems lists the problems that the health check finds, and returns one HTTP status code for all
+// of them.
 func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 	bad := func(what, without string) (int, []healthProblem) {
 		return http.StatusBadRequest, []healthProblem{{Type: "BAD_REQUEST", Error: fmt.Sprintf("%q must not be empty when checking %s health", without, what)}}
@@ -103,7 +104,8 @@ func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 	return http.StatusNotFound, []healthProblem{p}
 }
 
-// down lists what stops the selected streams: a stalled or full disk, or the stream being offline.
+// down lists the conditions that stop the streams selected by o from working: a stalled or full
+// disk, or a stream being offline.
 func (d *Documents) down(o *healthOptions) (list []healthProblem) {
 	if stall := d.o.Engine.Stats().WAL.Stall; stall.Current > 0 {
 		return []healthProblem{{Type: "JETSTREAM", Error: fmt.Sprintf("JetStream takes no messages: the disk has not answered for %s (%s)", stall.Current.Round(time.Second), stall.Op)}}

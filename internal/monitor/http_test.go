@@ -15,7 +15,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// monitoring returns the URL of the HTTP listener, as the ports file has it.
+// monitoring returns the URL of the server's HTTP listener, which it reads from the file in which
+// the server lists its ports.
 func (s *server) monitoring() string {
 	s.t.Helper()
 	files, err := filepath.Glob(filepath.Join(s.dir, "*.ports"))

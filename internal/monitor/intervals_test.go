@@ -13,8 +13,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// An account's connection count is announced when it changes, and every 30 s until it is zero. The
-// server's statistics come at intervals that double up to 10 s.
+// An event with an account's connection count is published when the count changes, and every 30 s
+// until it is zero. The server's statistics are published at intervals that double up to 10 s.
 func TestIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		check := func(err error) {

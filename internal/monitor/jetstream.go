@@ -18,7 +18,7 @@ type JetStreamConfig struct {
 	Domain    string        `json:"domain,omitempty"`
 	Sync      time.Duration `json:"sync_interval,omitempty"`
 	Always    bool          `json:"sync_always,omitempty"` // messages are synced before they are acknowledged
-	Strict    bool          `json:"strict,omitempty"`      // unknown fields are refused
+	Strict    bool          `json:"strict,omitempty"`      // API requests with unknown JSON fields are refused
 }
 
 // jetStreamStats holds the resource usage of one account or of all.
@@ -64,8 +64,8 @@ func (d *Documents) jetStreamVarz(full bool) *jetStreamVarz {
 	return &jetStreamVarz{&cfg, &st, d.o.Cluster.Meta()}
 }
 
-// jetStreamConfig returns the engine's configuration. It replaces missing limits by the machine's
-// capacity.
+// jetStreamConfig returns the engine's configuration. Where no storage limit is configured, it
+// shows the machine's capacity instead.
 func (d *Documents) jetStreamConfig() JetStreamConfig {
 	cfg := d.o.JetStream()
 	if cfg.MaxStore <= 0 {

@@ -18,7 +18,7 @@ type route struct {
 	connection
 }
 
-// connection is what routes and gateways have in common.
+// connection holds the JSON fields that the descriptions of routes and of gateways have in common.
 type connection struct {
 	IP       string    `json:"ip"`
 	Port     int       `json:"port"`

@@ -31,12 +31,12 @@ type Monitor struct {
 
 	stop chan struct{}
 	done chan struct{} // closed when the goroutine that sends statistics has ended
-	wake chan struct{} // makes that goroutine send statistics now
+	wake chan struct{} // makes the goroutine that sends statistics send them now
 
-	claims chan *claimsRequest // the queue of serveClaims
+	claims chan *claimsRequest // requests about account JWTs that are waiting for serveClaims
 
 	mu    sync.Mutex
-	beats map[string]*time.Timer // by account: the timer that repeats its connection count
+	beats map[string]*time.Timer // for each account, the timer that publishes its connection count again
 }
 
 // Start starts serving requests and publishing events. It fails if the system account does not

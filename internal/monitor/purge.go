@@ -19,7 +19,7 @@ const purgeSubject = "$JS.API.ACCOUNT.PURGE.*"
 // background.
 func (m *Monitor) purge(msg *broker.Msg) {
 	if msg.Client.Account != m.o.Account {
-		msg.Decline() // an account that imports system requests must not delete the streams of others
+		msg.Decline() // decline requests from other accounts: one that imports this subject must not be able to delete any account's streams
 		return
 	}
 	reply := bytes.Clone(msg.Reply)

@@ -24,8 +24,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// oracle makes the tests run against nats-server and record its responses, which they then expect
-// of Petiole.
+// oracle is the path of a real nats-server. If it is set, the tests run against that server and
+// record its responses. Later runs without it expect the same responses of Petiole.
 var oracle = flag.String("oracle", "", "nats-server `program` to record testdata/*.txt from")
 
 // server is a running server, Petiole's or nats-server.
@@ -141,13 +141,15 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 		s.t.Fatal(err)
 	}
 	defer func() {
-		// Read the second response too: unread input turns a close into a reset.
+		// Flush, so that the response to the second request below is read too. Closing a socket
+		// with unread input would reset the connection instead of closing it normally.
 		if err := errors.Join(sub.Unsubscribe(), nc.FlushTimeout(testwait.Patience)); err != nil {
 			s.t.Error(err)
 		}
 	}()
-	// Responses keep the order of requests, so a second request shows without a timeout that the
-	// first got none.
+	// Responses arrive in the order of their requests. So the test sends a second request after
+	// this one. If the second is answered first, this one got no response, and no timeout is needed
+	// to find that out.
 	if err := nc.PublishRequest(strings.ReplaceAll(subj, ".ID.", "."+s.id+"."), inbox+".answer", []byte(opts)); err != nil {
 		s.t.Fatal(err)
 	}
@@ -169,8 +171,8 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 	return strings.ReplaceAll(string(m.Data), s.dir, "")
 }
 
-// awaitIdleAPI waits until no JetStream request is in flight. A request still counts just
-// after its answer.
+// awaitIdleAPI waits until no JetStream request is in flight. The server still counts a request as
+// in flight for a moment after it has responded.
 func (s *server) awaitIdleAPI() {
 	s.t.Helper()
 	for end := time.Now().Add(testwait.Patience); strings.Contains(s.ask(s.sys, "$SYS.REQ.SERVER.PING.JSZ", ""), `"inflight"`); {
@@ -284,8 +286,8 @@ func record(t *testing.T, name string) *recording {
 	return r
 }
 
-// expect compares a response or event with nats-server's recording. The functions in without remove
-// parts from both.
+// expect compares a response or event with the one recorded from nats-server. The optional
+// functions in the last parameter remove parts of both documents before the comparison.
 func (r *recording) expect(what, got string, without ...func(doc map[string]any)) {
 	r.t.Helper()
 	if *oracle != "" {

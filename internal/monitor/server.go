@@ -88,7 +88,8 @@ type load struct {
 	CPU      float64 `json:"cpu"` // percent of one core
 }
 
-// clientsOnly is a counter by kind of connection. Only clients are counted.
+// clientsOnly is a counter that nats-server breaks down by kind of connection. Petiole reports only
+// the number for clients.
 type clientsOnly struct {
 	Clients uint64 `json:"clients"`
 }
@@ -213,8 +214,8 @@ func (m *Monitor) idz(msg *broker.Msg) {
 	}
 }
 
-// connection calls do with the client ID in a request. A request without one gets no response, as
-// in nats-server.
+// connection calls the function do with the client ID that the request names. A request without an
+// ID gets no response, as in nats-server.
 func (m *Monitor) connection(msg *broker.Msg, do func(id uint64) error) {
 	req, err := options[struct {
 		ID uint64 `json:"cid"`
@@ -229,8 +230,8 @@ func (m *Monitor) connection(msg *broker.Msg, do func(id uint64) error) {
 func (m *Monitor) kick(msg *broker.Msg)           { m.connection(msg, m.o.Broker.Kick) }
 func (m *Monitor) lameDuckClient(msg *broker.Msg) { m.connection(msg, m.o.Broker.LameDuckClient) }
 
-// reload reloads the configuration. It runs off the read loop, because the reload may disconnect
-// the requester.
+// reload reloads the configuration. It does so on a separate goroutine and not on the requester's
+// read loop, because the reload may disconnect the requester.
 func (m *Monitor) reload(msg *broker.Msg) {
 	if len(msg.Reply) == 0 {
 		return

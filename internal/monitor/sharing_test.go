@@ -83,7 +83,7 @@ func TestTracesAcrossAccounts(t *testing.T) {
 		for i := 0; i < len(c.hdr); i += 2 {
 			m.Header[c.hdr[i]] = []string{c.hdr[i+1]}
 		}
-		end := nats.NewMsg("traces") // published after the trace
+		end := nats.NewMsg("traces") // an end marker on the trace subject, which is published after the traced message
 		if err := errors.Join(c.by.PublishMsg(m), c.by.Flush(), c.by.PublishMsg(end)); err != nil {
 			t.Fatal(err)
 		}
@@ -108,7 +108,7 @@ func TestTracesAcrossAccounts(t *testing.T) {
 			}
 		})
 		for _, sub := range heard {
-			if err := sub.Unsubscribe(); err != nil { // discards what is left of the last message
+			if err := sub.Unsubscribe(); err != nil { // unsubscribing discards any copies of the previous test message that are still unread
 				t.Fatal(err)
 			}
 		}
@@ -162,7 +162,7 @@ func TestLatencyOfServices(t *testing.T) {
 		{"B3", "80f198ee56343ba864fe8b2a57d3eff7-e457b5a2e4d86bd1-1-05e3ac9a4f6e3b90"},
 		{"Traceparent", traced, "Tracestate", "s"},
 	} {
-		// Requests that are not sampled come first, and must cause no report.
+		// First send requests whose headers say "not sampled". They must cause no latency report.
 		for _, not := range [][]string{{"Traceparent", notTraced}, {"X-B3-Sampled", "0"}, {"B3", "0"}} {
 			if err := boss.PublishMsg(ask("line.start", "inbox", not...)); err != nil {
 				t.Fatal(err)

@@ -46,8 +46,8 @@ func signed(pair nkeys.KeyPair, account string, text []byte) (string, bool) {
 	return head + "." + base64.RawURLEncoding.EncodeToString(sig), err == nil
 }
 
-// FuzzAccount checks that every account JWT that an operator signs is either refused or accepted by
-// the broker.
+// FuzzAccount checks that every account JWT that an operator signs is either refused by this
+// package, or yields options that the broker accepts.
 func FuzzAccount(f *testing.F) {
 	op := optest.NewOperator(f)
 	pair, key := optest.Pair(f, nkeys.CreateOperator)

@@ -27,12 +27,14 @@ import (
 
 // Trust holds the operator keys that may sign accounts.
 type Trust struct {
-	// keys holds the public keys. The value is true for strict signing key usage: an account signed
-	// by that key must sign its users with a signing key, not its identity key.
+	// keys holds the operators' public keys. The value is true if the operator demands strict
+	// signing key usage. An account signed by such a key must sign its users with one of its
+	// signing keys, not with its identity key.
 	keys map[string]bool
 }
 
-// NewTrust returns a Trust in the given operators and additional operator keys.
+// NewTrust returns a Trust that accepts the keys of the given operators, and the additional
+// operator keys in keys.
 func NewTrust(operators []*jwt.OperatorClaims, keys []string) *Trust {
 	t := &Trust{keys: make(map[string]bool)}
 	for _, key := range keys {
@@ -49,7 +51,7 @@ func NewTrust(operators []*jwt.OperatorClaims, keys []string) *Trust {
 	return t
 }
 
-// Signs reports whether an operator signs with the key.
+// Signs reports whether the public key is one that a trusted operator signs with.
 func (t *Trust) Signs(key string) bool {
 	_, known := t.keys[key]
 	return known
@@ -86,8 +88,8 @@ type Account struct {
 
 	// JetStream holds the account's JetStream limits; nil if JetStream is disabled.
 	JetStream *jetstream.AccountLimits
-	// Callout configures the account's authorization service. It applies only if it lists auth
-	// users.
+	// Callout configures the account's authorization service. It takes effect only if its AuthUsers
+	// list is not empty.
 	Callout jwt.ExternalAuthorization
 	// Problems holds the errors of the parts of the JWT that were skipped.
 	Problems []error
@@ -97,8 +99,8 @@ type Account struct {
 	noBearer                     bool
 	signers                      map[string]*jwt.UserScope // the keys that may sign users; a nil scope is unrestricted
 	revoked                      jwt.RevocationList        // revoked users
-	defaults                     *broker.Permissions       // for users without permissions of their own
-	badDefaults                  error                     // set if defaults are malformed; those users are then refused
+	defaults                     *broker.Permissions       // the permissions of users that have none of their own
+	badDefaults                  error                     // set if the default permissions are malformed; users without permissions of their own are then refused
 	exports                      []export
 	imports                      []imported
 	mappings                     []transform.Mapping
@@ -110,12 +112,12 @@ type Account struct {
 
 type export struct {
 	accounts.Export
-	revoked jwt.RevocationList // revoked activations, by importing account
+	revoked jwt.RevocationList // the revoked activation tokens, by importing account
 }
 
 type imported struct {
 	accounts.Import
-	activation *jwt.ActivationClaims // nil: none
+	activation *jwt.ActivationClaims // the import's activation token; nil if it has none
 }
 
 // Account decodes and checks an account JWT. It skips invalid parts and lists them in Problems. It
@@ -180,13 +182,13 @@ func (t *Trust) Account(token string) (*Account, error) {
 }
 
 // Configured returns an Account for an account from the configuration file. signer is the only key
-// that may sign its users. defaults apply to users without permissions.
+// that may sign its users. The permissions in defaults apply to users that have none of their own.
 func Configured(name, signer string, defaults *broker.Permissions) *Account {
 	return &Account{Key: name, signers: map[string]*jwt.UserScope{signer: nil}, defaults: defaults}
 }
 
-// EdgeLimits returns how many edges may be connected, and the size of their messages. For each, 0
-// is no limit and a negative value allows nothing.
+// EdgeLimits returns how many edges may be connected to the account, and the maximum size of their
+// messages. For both, 0 is no limit and a negative value allows nothing.
 func (a *Account) EdgeLimits() (edges, payload int) { return a.maxEdges, a.maxPayload }
 
 // Signers lists the keys that may sign users of the account.
@@ -237,7 +239,7 @@ type View struct {
 	// Until is the next time at which an import's activation token expires or becomes valid, so
 	// that the view must be recomputed. It is zero if that never happens.
 	Until    time.Time
-	Problems []error // the errors of skipped parts
+	Problems []error // the errors of the parts that were left out of the options
 }
 
 // View returns the account's broker options at the time now. lookup returns an exporting account,
@@ -268,12 +270,13 @@ func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
 	return v
 }
 
-// grants checks the activation token with which another account imports from a. It returns an error
-// if a exports the subject but the import is refused. until is when the result changes, or zero.
+// grants checks the activation token with which another account imports from the exporting account
+// a. It returns an error if that account exports the subject but the import is refused. The result
+// until is the time at which the outcome will change, or zero if it never does.
 //
 // The broker checks the exports again, and allows a private export only to an import that is marked
-// as activated. So if a new JWT adds a private export, no account can use it until grants has
-// checked its token.
+// as activated. So if a new JWT adds a private export, no account can use it until this method has
+// checked that account's token.
 func (a *Account) grants(im *imported, importer string, now time.Time) (activated bool, until time.Time, err error) {
 	if a == nil {
 		return false, until, errors.New("that account is not loaded")
@@ -297,8 +300,8 @@ func (a *Account) grants(im *imported, importer string, now time.Time) (activate
 	return err == nil, until, err
 }
 
-// activates returns an error if the import's token is not valid for those exports. until is when
-// the result changes.
+// activates returns an error if the import's activation token is not valid for the given exports.
+// The result until is the time at which the outcome will change.
 func (a *Account) activates(im *imported, exports []*export, now time.Time) (until time.Time, err error) {
 	act := im.activation
 	if act == nil {
@@ -347,7 +350,7 @@ func importOf(im *jwt.Import) (i imported, err error) {
 	case im.LocalSubject != "":
 		i.To = string(im.LocalSubject)
 	case old == "":
-	case i.Service: // in the old form, "to" is the exporter's subject and Subject the local one
+	case i.Service: // in older JWTs, a service import has the exporter's subject in To and the local subject in Subject
 		i.Subject, i.To = old, i.Subject
 	default:
 		i.To = strings.TrimSuffix(old, ".") + "." + i.Subject
@@ -372,7 +375,7 @@ func streamLimits(l *jwt.OperatorLimits) *jetstream.AccountLimits {
 	if len(l.JetStreamTieredLimits) == 0 {
 		return tierLimits(l.JetStreamLimits)
 	}
-	limits := tierLimits(l.JetStreamTieredLimits["R1"]) // without limits for the tier R1, unreplicated streams get no resources
+	limits := tierLimits(l.JetStreamTieredLimits["R1"]) // the tier R1 covers unreplicated streams; if the JWT has no limits for it, they get no resources
 	limits.Tiers = map[int]*jetstream.AccountLimits{}
 	for replicas := 1; replicas <= requests.MaxReplicas; replicas++ {
 		if tier, ok := l.JetStreamTieredLimits[api.TierName(replicas)]; ok {
@@ -394,8 +397,9 @@ func tierLimits(js jwt.JetStreamLimits) *jetstream.AccountLimits {
 // machines.
 func limit(n int64) int { return int(min(limit64(n), math.MaxInt)) }
 
-// limit64 converts a JWT limit, where a negative value is unlimited and 0 allows nothing. The
-// broker and JetStream use the opposite convention.
+// limit64 converts a limit from a JWT, where a negative value is unlimited and 0 allows nothing.
+// The result follows the convention of the broker and JetStream, where 0 is unlimited and a
+// negative value allows nothing.
 func limit64(n int64) int64 {
 	switch {
 	case n < 0:

@@ -129,7 +129,7 @@ func TestAdmit(t *testing.T) {
 	revoked, old := made.User("eve"), made.User("old")
 	made.Edit(func(c *jwt.AccountClaims) {
 		c.RevokeAt(revoked.Key, time.Now().Add(time.Minute))
-		c.RevokeAt(old.Key, time.Now().Add(-time.Hour)) // the user was signed again later
+		c.RevokeAt(old.Key, time.Now().Add(-time.Hour)) // this revocation is older than the user's JWT, so it does not apply
 	})
 	a := account(t, trusting(t, op), made)
 	unsigned := func(l *broker.Login) { l.Signature = "" }
@@ -337,8 +337,8 @@ func TestPrivateExports(t *testing.T) {
 		return account(t, trust, exporter)
 	}
 	for name, c := range map[string]struct {
-		seen, now     jwt.Exports // the exports as last seen for the importer, and as the broker has them now
-		subject, upTo jwt.Subject // the subjects of the import and of its token
+		seen, now     jwt.Exports // the exports from which the importer's options were computed, and the exports that the broker has now
+		subject, upTo jwt.Subject // the imported subject, and the subject that the activation token grants
 		want          bool
 	}{
 		"overlap":                  {jwt.Exports{&overlap, &private}, jwt.Exports{&overlap, &private}, "secret.status", "", false},
@@ -374,7 +374,7 @@ func many(prefix string, n int) (tags []string) {
 	return tags
 }
 
-// old is an import as older tools write it.
+// old rewrites an import into the form that older tools write, with the deprecated field To.
 func old(im jwt.Import, to jwt.Subject) jwt.Import {
 	//lint:ignore SA1019 it still counts
 	im.To = to //nolint:staticcheck // likewise

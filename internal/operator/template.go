@@ -14,8 +14,9 @@ import (
 // scoped signing key.
 var field = regexp.MustCompile(`{{([^}]+)}}`)
 
-// maxFilled bounds the number of subjects that one list may expand to. A tag may have several
-// values, and a subject several tags.
+// maxFilled limits the number of subjects that one allow or deny list of a permission template may
+// expand to. They multiply, because a tag may have several values, and a subject may use several
+// tags.
 const maxFilled = 4096
 
 // fill expands the placeholders in p, the permission template of a scoped signing key, for the user
@@ -45,13 +46,14 @@ func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 	return nil
 }
 
-// filled returns the expanded list. missing is an entry for which a value was absent or unusable.
+// filled returns a list of subjects with their placeholders expanded. The result missing is an
+// entry of the list whose placeholder had no value, or an unusable one.
 func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missing string, err error) {
 	for _, entry := range list {
 		made := []string{entry}
 		for _, f := range field.FindAllStringSubmatch(entry, -1) {
 			if !strings.Contains(made[0], f[0]) {
-				continue // a repeated placeholder, already replaced
+				continue // this placeholder occurs more than once, and has already been replaced
 			}
 			values, err := a.values(strings.TrimSpace(f[1]), u)
 			if err != nil {
@@ -106,7 +108,7 @@ func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 		return oneToken(u.Name)
 	case name == "subject":
 		return []string{u.Subject}, nil
-	case name == "account-name": // may contain dots: the account's signer chose it, and it is the same for all users
+	case name == "account-name": // an account's name may contain dots, unlike a user's: the account's signer chose it, and it is the same for all users
 		return []string{a.Name}, nil
 	case name == "account-subject":
 		return []string{a.Key}, nil
@@ -114,8 +116,8 @@ func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 	return nil, fmt.Errorf("{{%s}} is not known; there are name(), subject(), account-name(), account-subject(), tag(KEY) and account-tag(KEY)", op)
 }
 
-// oneToken returns a user's name as the value of a placeholder. It rejects dots and wildcards,
-// which would reach the subjects of other users.
+// oneToken returns a user's name as the value of a placeholder. It rejects a name with dots or
+// wildcards, because the resulting permission could cover the subjects of other users.
 func oneToken(name string) ([]string, error) {
 	if name == "*" || name == ">" || strings.Contains(name, ".") || field.MatchString(name) {
 		return nil, fmt.Errorf("the name %q is not one token of a subject; choose one without dots or wildcards, or use a tag", name)

@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// Set holds a limited number of pending connections. When it is full, a new one displaces the
-// oldest connection of the address that has the most.
+// Set holds a limited number of connections that have not logged in yet. When it is full, a new
+// connection displaces the oldest connection of the remote address that has the most connections.
 type Set struct {
 	size  int
 	grace time.Duration
 
 	mu     sync.Mutex
-	byAddr map[netip.Prefix][]*entry // the oldest first
+	byAddr map[netip.Prefix][]*entry // the pending connections of each address, oldest first
 	n      int
 }
 
@@ -27,9 +27,9 @@ type entry struct {
 	evict func()
 }
 
-// NewSet returns a set that holds up to size connections. A connection younger than grace is
-// evicted only in favour of an address that has fewer connections. So many clients behind one
-// address do not keep evicting each other.
+// NewSet returns a set that holds up to size connections. A connection younger than the duration
+// grace is evicted only in favour of an address that has fewer connections. That keeps the many
+// clients behind one address from constantly evicting each other.
 func NewSet(size int, grace time.Duration) *Set {
 	return &Set{size: size, grace: grace, byAddr: map[netip.Prefix][]*entry{}}
 }
@@ -76,7 +76,8 @@ func (s *Set) remove(e *entry) {
 	}
 }
 
-// source returns what counts as one address: an IPv4 address, or the /64 of an IPv6 customer.
+// source returns the network prefix that counts as one remote address: a whole IPv4 address, or the
+// first 64 bits of an IPv6 address, which usually belong to one customer.
 func source(addr net.Addr) netip.Prefix {
 	a, ok := addr.(interface{ AddrPort() netip.AddrPort })
 	if !ok {

@@ -23,7 +23,7 @@ func TestSet(t *testing.T) {
 			{"b1", "2001:db8::1", 0, true, ""},
 			{"a4", "192.0.2.1", 0, false, ""}, // refused, because its address already has the most connections
 			{"c1", "198.51.100.1", 0, true, "a1"},
-			{"b2", "2001:db8::2", 0, true, "a2"}, // the same network as b1
+			{"b2", "2001:db8::2", 0, true, "a2"}, // counts as the same address as b1, because both are in one /64 network
 			{"b3", "2001:db8::3", 0, false, ""},
 			{"b4", "2001:db8::4", time.Second, true, "b1"},
 		} {

@@ -27,11 +27,11 @@ import (
 type Options struct {
 	Trust    *operator.Trust
 	Resolver resolver.Resolver
-	Sentinel string   // the JWT used for clients without a valid one; if empty, they are refused
+	Sentinel string   // the user JWT for clients that present no valid one; if it is empty, such clients are refused
 	Pinned   []string // the only accounts whose users may log in; empty means all
 	// Callout decides the logins of an account that uses an authorization service, including the
-	// service's own. u is the JWT that the client presented. If Callout is nil, all these logins
-	// are refused.
+	// logins of that service itself. u is the JWT that the client presented. If Callout is nil, all
+	// these logins are refused.
 	Callout func(ctx context.Context, l *broker.Login, a *operator.Account, u *jwt.UserClaims) (*broker.Admission, error)
 	Log     *slog.Logger
 }
@@ -51,7 +51,7 @@ type Registry struct {
 	searches  map[string]*search
 	wanted    map[string]bool   // accounts that have streams but could not be loaded
 	changes   uint64            // counts calls of Update
-	changed   map[string]uint64 // by account: the value of changes at its last Update
+	changed   map[string]uint64 // for each account, the value that Registry.changes had when Update was last called for the account
 }
 
 // entry is a loaded account.
@@ -59,11 +59,11 @@ type entry struct {
 	*operator.Account
 	token   string
 	placed  time.Time
-	applied bool // the account has been passed to the broker, with the imports in the field imports
+	applied bool // the account has been passed to the broker; the next field holds the imports that it had then
 	imports []accounts.Import
-	timer   *time.Timer // fires at the next expiry of the JWT or an activation; may be nil
+	timer   *time.Timer // fires when the account's JWT or one of its activation tokens next expires; may be nil
 	tried   time.Time   // when the resolver was last asked for the account
-	missing bool        // an account that it imports from is not loaded
+	missing bool        // this account imports from an account that is not loaded
 }
 
 // search is a running resolver lookup, shared by all callers that need the account.
@@ -82,10 +82,10 @@ func New(o Options) *Registry {
 	return r
 }
 
-// Serve connects the registry to the broker and the engine, which may be nil. Call it before the
-// first client connects. system is the system account, or empty. That account exists for the
-// server's own use even while its JWT is unavailable. Accounts that have streams are loaded at
-// once, because streams work without clients.
+// Serve connects the registry to the broker and to the JetStream engine. The engine may be nil.
+// Call Serve before the first client connects. system is the system account, or empty. That account
+// exists for the server's own use even while its JWT is unavailable. Accounts that have streams are
+// loaded at once, because streams work without clients.
 func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system string) error {
 	r.broker, r.engine = b, engine
 	if engine != nil {
@@ -119,7 +119,7 @@ func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system stri
 	return nil
 }
 
-// Close cancels running searches.
+// Close cancels the resolver lookups that are running.
 func (r *Registry) Close() { r.end() }
 
 // The bounds of the interval between two resolver lookups of an account that is needed but missing.
@@ -142,7 +142,7 @@ func (r *Registry) retryFind(key string) {
 	}
 }
 
-// Admit decides a login, as the Admit of [broker.Options].
+// Admit decides a login, and is meant for the field Admit of [broker.Options].
 func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
 	u, key, err := operator.ReadUser(l.JWT)
 	if err != nil && r.o.Sentinel != "" {
@@ -153,7 +153,7 @@ func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admissio
 		return nil, err
 	}
 	a := r.loaded(key)
-	if l.Admitted == nil { // only a new login may wait for the resolver; a recheck uses the loaded account
+	if l.Admitted == nil { // only a new login may wait for the resolver; checking a connected client again uses the account as it is loaded
 		a, err = r.Account(ctx, key)
 	} else if a == nil {
 		err = fmt.Errorf("account %s: %w", key, errDeleted)
@@ -205,7 +205,8 @@ func (r *Registry) loaded(key string) *operator.Account {
 	return nil
 }
 
-// startSearch starts a search for an account, or returns the one that is running.
+// startSearch starts a resolver lookup of an account, or returns the lookup that is already
+// running.
 func (r *Registry) startSearch(key string) *search {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -218,7 +219,7 @@ func (r *Registry) startSearch(key string) *search {
 	return s
 }
 
-// find searches for an account and waits for the result.
+// find looks an account up at the resolver and waits for the result.
 func (r *Registry) find(ctx context.Context, key string) error {
 	s := r.startSearch(key)
 	select {
@@ -232,8 +233,9 @@ func (r *Registry) find(ctx context.Context, key string) error {
 // found is the result of fetching one account.
 type found struct {
 	key, token string
-	// Account is nil unless the operator signed the JWT. It is set together with err if the JWT has
-	// expired or is not valid yet. Such a JWT loads no new account, but does replace an older JWT.
+	// Account is the decoded JWT, or nil if no trusted operator signed it. Both Account and err are
+	// set if the JWT has expired or is not valid yet. Such a JWT does not load a new account, but
+	// does replace the older JWT of a loaded one.
 	*operator.Account
 	err error
 }
@@ -269,7 +271,7 @@ func (r *Registry) search(key string, s *search, began uint64) {
 			replaced = append(replaced, f.key)
 		default:
 			e.tried = time.Now()
-			r.applyToBroker(e) // the JWT stays, but the accounts that it imports from may be loaded now
+			r.applyToBroker(e) // the account's JWT is unchanged, but the accounts that it imports from may be loaded now, so apply it again
 		}
 	}
 	delete(r.searches, key)
@@ -280,13 +282,15 @@ func (r *Registry) search(key string, s *search, began uint64) {
 	}
 }
 
-// changedSince reports whether an account that is not loaded was updated after the search began.
-// Update ignores such accounts, so the search must fetch them again. The caller holds the lock.
+// changedSince reports whether Update was called, after this lookup began, for one of the fetched
+// accounts that is not loaded yet. Update ignores accounts that are not loaded, so the lookup must
+// fetch them again. The caller holds the lock.
 func (r *Registry) changedSince(all []*found, began uint64) bool {
 	return slices.ContainsFunc(all, func(f *found) bool { return r.accounts[f.key] == nil && r.changed[f.key] > began })
 }
 
-// collect fetches an account and, transitively, the exporters that are not loaded yet.
+// collect fetches an account and, transitively, the accounts that it imports from and that are not
+// loaded yet.
 func (r *Registry) collect(ctx context.Context, key string) (all []*found) {
 	asked := map[string]bool{key: true}
 	for todo := []string{key}; len(todo) > 0; {
@@ -336,7 +340,7 @@ func (r *Registry) read(key, token string) (*operator.Account, error) {
 	return a, err
 }
 
-// Signs reports whether the operator signs with the key.
+// Signs reports whether the public key is one that a trusted operator signs with.
 func (r *Registry) Signs(key string) bool { return r.o.Trust.Signs(key) }
 
 // Check returns an error if a pushed account JWT must be refused. An expired JWT is accepted, and
@@ -398,7 +402,7 @@ func (r *Registry) Update(key string) error {
 	e := r.accounts[key]
 	switch {
 	case r.changed[key] != began || e != nil && e.token == f.token && !e.missing:
-		r.mu.Unlock() // a later Update handles it, or nothing has changed
+		r.mu.Unlock() // nothing to do: a later call of Update will apply a newer JWT, or this JWT is already in force
 		return nil
 	case f.err == nil, f.Account != nil && e != nil:
 		r.install(f.Account, f.token)
@@ -464,8 +468,8 @@ func (r *Registry) forget(e *entry) {
 	e.timer = nil
 }
 
-// applyToBroker passes the account's current view to the broker, and returns the errors of the
-// skipped parts. The caller holds the lock.
+// applyToBroker computes the account's broker options for the current time and passes them to the
+// broker. It returns the errors of the parts that were skipped. The caller holds the lock.
 func (r *Registry) applyToBroker(e *entry) []error {
 	r.forget(e)
 	e.missing = false
@@ -478,7 +482,7 @@ func (r *Registry) applyToBroker(e *entry) []error {
 		return nil
 	}, now)
 	var left []error
-	if !e.applied || !slices.Equal(e.imports, v.Imports) { // skip the update if the imports are unchanged: the rest depends only on the JWT
+	if !e.applied || !slices.Equal(e.imports, v.Imports) { // update the broker only the first time or if the imports have changed: the other options depend only on the JWT
 		var err error
 		if left, err = r.broker.SetAccount(v.AccountOptions); err != nil {
 			r.o.Log.Error("account not changed", "account", e.String(), "err", err)
@@ -501,7 +505,8 @@ func (r *Registry) applyToBroker(e *entry) []error {
 	return append(v.Problems, left...)
 }
 
-// expire runs when an account's JWT expires, or one of its activations expires or becomes valid.
+// expire runs when an account's JWT expires, or when the activation token of one of its imports
+// expires or becomes valid.
 func (r *Registry) expire(e *entry) {
 	r.mu.Lock()
 	if r.accounts[e.Key] != e {

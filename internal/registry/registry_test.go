@@ -20,8 +20,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// store is a resolver that the test fills. Fetch of an account with a gate blocks until the gate is
-// closed.
+// store is a resolver that the test fills. The test can give an account a gate, which is a channel:
+// Fetch of that account then blocks until the channel is closed.
 type store struct {
 	mu    sync.Mutex
 	jwts  map[string]string
@@ -199,7 +199,7 @@ func TestAccountsComeAndGo(t *testing.T) {
 	if err := w.reg.Update(a.Key); !errors.Is(err, errOther) {
 		t.Error(err)
 	}
-	w.in(al) // nothing has changed
+	w.in(al) // the failed update has changed nothing, so the user can still log in
 }
 
 // Clients reconnect when their account is renewed, as they would after a server outage.
@@ -221,14 +221,15 @@ func TestAccountExpiresAndIsRenewed(t *testing.T) {
 		select {
 		case <-back:
 			return
-		case <-errs: // refused attempts; a full channel would block the client's callbacks
+		case <-errs: // discard the errors of refused reconnects, because a full channel would block the client's callbacks
 		case <-timeout:
 			t.Fatal("the client does not come back")
 		}
 	}
 }
 
-// The newest JWT replaces the one in use although it has expired, however it arrives.
+// An account's newest JWT replaces the one in use even if the new JWT has expired. That holds
+// whether it arrives by Update or by a resolver lookup.
 func TestExpiredJWTCounts(t *testing.T) {
 	for name, notice := range map[string]func(*world, string) error{
 		"update": func(w *world, key string) error { return w.reg.Update(key) },
@@ -338,7 +339,8 @@ func imports(from *optest.Account) func(*jwt.AccountClaims) {
 	}
 }
 
-// A login to a loaded account does not wait for a missing account that it imports from.
+// A login to a loaded account does not wait for the lookup of another account that the first
+// imports from and that is missing.
 func TestMissingImportHoldsUpNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := quiet(t)
@@ -451,7 +453,8 @@ func TestActivationBegins(t *testing.T) {
 	})
 }
 
-// A JWT that is fetched for a new login also applies to connected clients.
+// If a new login causes a newer account JWT to be fetched, that JWT also applies to the clients
+// that are already connected.
 func TestFoundRevocation(t *testing.T) {
 	w := newWorld(t)
 	a := w.op.Account("A")

@@ -15,14 +15,16 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Hub sends a request about accounts to the hub and returns the response; see [Answer].
+// Hub is a function that sends a request about accounts to the hub and returns the response; see
+// [Answer].
 type Hub func(ctx context.Context, question []byte) ([]byte, error)
 
 // DefaultCacheLimit is the default of CacheOptions.Limit.
 const DefaultCacheLimit = 1000
 
-// These limit the rate of hub requests for accounts that are not cached, because any client can
-// present a user JWT of an account that does not exist.
+// These constants limit the rate of requests to the hub for accounts that are not cached. A limit
+// is needed because any client can cause such a request, by presenting a user JWT of an account
+// that does not exist.
 const (
 	asksPerSecond = 10
 	asksAtOnce    = 100
@@ -31,8 +33,8 @@ const (
 // CacheOptions configure a Cache.
 type CacheOptions struct {
 	Limit   int           // maximum number of JWTs; 0 means DefaultCacheLimit
-	TTL     time.Duration // interval between refreshes; 0 refreshes only when the link comes up
-	Timeout time.Duration // for the hub's response; 0 means DefaultTimeout
+	TTL     time.Duration // interval between refreshes of the cached JWTs; with 0 they are refreshed only when the link to the hub comes up
+	Timeout time.Duration // how long to wait for the hub's response; 0 means DefaultTimeout
 	// Changed is called with the key of an account whose JWT has changed or was deleted.
 	Changed func(key string)
 	// Serves reports whether an account is in use. Such accounts are never evicted, even beyond
@@ -134,8 +136,8 @@ func (c *Cache) askFor(ctx context.Context, key string) error {
 
 // Follow connects the cache to the hub until ctx ends. Meanwhile Fetch asks the hub for unknown
 // accounts. Follow refreshes all cached accounts at the start, after each TTL, and whenever the
-// link comes up. up returns a channel that is closed when that next happens; Follow calls it before
-// each refresh.
+// link to the hub comes up. The function up returns a channel that is closed when the link next
+// comes up; Follow calls it before each refresh.
 func (c *Cache) Follow(ctx context.Context, hub Hub, up func() <-chan struct{}) {
 	c.setHub(hub)
 	defer c.setHub(nil)
@@ -165,8 +167,8 @@ func (c *Cache) setHub(hub Hub) {
 	c.mu.Unlock()
 }
 
-// Refresh asks the hub for changes of the given accounts, if they are cached. Without keys it
-// refreshes all cached accounts.
+// Refresh asks the hub whether the JWTs of the accounts with the given keys have changed, skipping
+// accounts that are not cached. If no keys are given, it refreshes all cached accounts.
 func (c *Cache) Refresh(ctx context.Context, keys ...string) error {
 	kept, err := c.Keys()
 	if err != nil {
@@ -258,7 +260,8 @@ func (c *Cache) take(key, said string) (changed bool, err error) {
 	return changed && err == nil && missing == nil, err
 }
 
-// makeRoom evicts the least recently used accounts if adding this one would exceed the limit.
+// makeRoom evicts the least recently used accounts if caching the account with that key would
+// exceed the limit.
 func (c *Cache) makeRoom(key string) error {
 	keys, err := c.Keys()
 	if err != nil {

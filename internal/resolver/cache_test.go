@@ -61,7 +61,7 @@ func TestCacheFollowsItsHub(t *testing.T) {
 		if len(changed) > 0 {
 			t.Errorf("changed at first sight: %q", changed)
 		}
-		// The hub announces changes.
+		// The hub notifies the edge when an account changes.
 		save(t, hubDir, token(Token{Subject: one, Issued: 1}), true)
 		if err := c.Refresh(t.Context(), one, newKey(t)); err != nil {
 			t.Fatal(err)
@@ -70,7 +70,8 @@ func TestCacheFollowsItsHub(t *testing.T) {
 		stop()
 		synctest.Wait()
 
-		// The edge restarts without a network, and misses more changes.
+		// The edge restarts while the hub is unreachable, and so misses the next changes at the
+		// hub.
 		down.Store(true)
 		c, stop = start()
 		has(c, one, Token{Subject: one, Issued: 1})
@@ -132,7 +133,7 @@ func TestCacheGetsMuchInPieces(t *testing.T) {
 		key := newKey(t)
 		save(t, c.Dir, token(Token{Subject: key}), true)
 		if i%3 == 0 {
-			continue // unknown to the hub
+			continue // store every third account only in the cache, so that the hub does not know it
 		}
 		save(t, hub, token(Token{Subject: key, ID: strings.Repeat("x", answerSize/8)}), true)
 	}
@@ -196,7 +197,7 @@ func TestCacheHasLimits(t *testing.T) {
 		if kept, err := c.Keys(); err != nil || !slices.Equal(kept, sorted([]string{keys[0], keys[2]})) {
 			t.Errorf("kept %q of %q, %v", kept, keys, err)
 		}
-		c.o.Serves = func(key string) bool { return key != keys[2] } // account 2 is evicted, although it was used last
+		c.o.Serves = func(key string) bool { return key != keys[2] } // only account 2 is not in use, so it is evicted next, although it was fetched last
 		if _, err := c.Fetch(t.Context(), keys[1]); err != nil {
 			t.Fatal(err)
 		}

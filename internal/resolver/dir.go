@@ -40,7 +40,7 @@ type Deletion int
 // Ways to delete.
 const (
 	Never       Deletion = iota // accounts may not be deleted
-	KeepDeleted                 // the file is renamed, so that it can be put back
+	KeepDeleted                 // the account's file is renamed and not removed, so that it can be restored
 	Erase
 )
 
@@ -48,7 +48,7 @@ const (
 type DirOptions struct {
 	Limit    int // maximum number of JWTs; 0 is unlimited
 	Deletion Deletion
-	FS       vfs.FS // nil: the operating system's
+	FS       vfs.FS // the file system; nil means the operating system's
 	Log      *slog.Logger
 }
 
@@ -57,7 +57,8 @@ type DirOptions struct {
 type Dir struct {
 	path string
 	o    DirOptions
-	// writing serializes changes. Readers need no lock, because files are replaced by renaming.
+	// writing is held while files are changed. Readers need no lock, because files are replaced by
+	// renaming.
 	writing sync.Mutex
 }
 
@@ -154,7 +155,8 @@ func (d *Dir) contents(name string) ([]byte, error) {
 // leaves the previous JWT intact.
 func (d *Dir) Save(jwt string) (changed bool, err error) { return d.save(jwt, false) }
 
-// SaveNewer is Save, but keeps a stored JWT that was issued later.
+// SaveNewer is like Save, except that it does not replace a stored JWT that was issued later than
+// jwt.
 func (d *Dir) SaveNewer(jwt string) (changed bool, err error) { return d.save(jwt, true) }
 
 func (d *Dir) save(jwt string, newer bool) (changed bool, err error) {
@@ -292,7 +294,7 @@ func (d *Dir) Each(fn func(key, jwt string) bool) error {
 	for _, key := range keys {
 		jwt, t, err := d.read(key)
 		switch {
-		case errors.Is(err, ErrUnknown): // deleted meanwhile
+		case errors.Is(err, ErrUnknown): // the account was deleted after the directory was listed
 		case err != nil:
 			d.o.Log.Error("account left out", "account", key, "err", err)
 		case t.Expired(now):

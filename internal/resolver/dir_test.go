@@ -70,7 +70,7 @@ func TestDirKeepsJWTs(t *testing.T) {
 	if changed, err := d.SaveNewer(one); changed || err != nil {
 		t.Fatalf("an older one was taken: %v", err)
 	}
-	save(t, d, one, true) // a return to an older JWT
+	save(t, d, one, true) // unlike SaveNewer, Save accepts an older JWT
 	d = openDir(t, path, DirOptions{Deletion: KeepDeleted})
 	if jwt, err := d.Fetch(t.Context(), key); jwt != one || err != nil {
 		t.Fatalf("after a restart: %q, %v", jwt, err)

@@ -22,7 +22,8 @@ import (
 //
 // A final line "more" means that the response is truncated, and the edge must ask again.
 
-// Topic is the link's topic for these requests. A hub also uses it to announce changed accounts.
+// Topic names this protocol on the link between edge and hub. Edges send their requests for JWTs
+// under it, and the hub uses it to notify edges of changed accounts.
 const Topic = "accounts"
 
 const (
@@ -44,8 +45,8 @@ func fingerprint(jwt string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:12])
 }
 
-// Answer answers an edge's request from the hub's resolver. It omits accounts that it cannot read,
-// so the edge keeps its copies.
+// Answer builds the hub's response to an edge's request for account JWTs, from the hub's resolver.
+// It omits accounts that it cannot read, so the edge keeps its cached JWTs for them.
 func Answer(ctx context.Context, from Resolver, question []byte, log *slog.Logger) []byte {
 	bin, remembers := from.(interface{ Deleted(key string) bool })
 	var b bytes.Buffer

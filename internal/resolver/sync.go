@@ -24,8 +24,8 @@ func (v version) after(other version) bool {
 }
 
 type pullRequest struct {
-	Have  map[string]version // by account
-	After string             // the last account of the previous response
+	Have  map[string]version // the version of each account that the requester already has
+	After string             // continue after this account, which was the last one in the previous response
 }
 
 type pullAnswer struct {
@@ -39,9 +39,10 @@ type change struct {
 	version
 }
 
-// latest returns an account's newest state, and whether it has a JWT that is not deleted. If an old
-// JWT was pushed again after a deletion, that JWT stays in force here. It is reported with the
-// version of the deletion, so that the deletion is not pulled again.
+// latest returns an account's newest state for synchronization, and whether the account has a JWT
+// that is not deleted. If an old JWT was pushed again after a deletion, that JWT stays in force in
+// this directory. But the returned state has the version of the deletion, so that the deletion is
+// not pulled from another node again.
 func (d *Dir) latest(key string) (c change, live bool) {
 	c.Account = key
 	if jwt, t, err := d.read(key); err == nil {
@@ -102,8 +103,8 @@ func (d *Dir) AnswerPull(_ context.Context, question []byte) ([]byte, error) {
 	return json.Marshal(res)
 }
 
-// Pull copies the newer JWTs and deletions of another directory. It skips the JWTs that check
-// rejects, and calls changed for each account that it changes.
+// Pull copies the newer JWTs and deletions from another node's directory. It skips the JWTs that
+// the function check rejects, and calls the function changed for each account that it changes.
 func (d *Dir) Pull(ctx context.Context, from Hub, check func(jwt string) error, changed func(key string)) error {
 	keys, err := d.everKnown()
 	if err != nil {
@@ -138,7 +139,8 @@ func (d *Dir) Pull(ctx context.Context, from Hub, check func(jwt string) error, 
 	}
 }
 
-// take applies a change, unless the local state is at least as new.
+// take applies a JWT or deletion that was pulled from another node, unless the local state is at
+// least as new.
 func (d *Dir) take(c change, check func(jwt string) error) (took bool, err error) {
 	t, err := Peek(c.JWT)
 	if err != nil || t.Subject != c.Account || t.Issued != c.Issued {

@@ -7,8 +7,8 @@ import (
 )
 
 func TestPull(t *testing.T) {
-	// In each case, a digit stands for pushing the JWT issued at that time, and x for deleting the
-	// account. JWT 9 is untrusted.
+	// Each string is a sequence of operations on one account. A digit stands for pushing the JWT
+	// issued at that time, and x for deleting the account. JWT 9 is untrusted.
 	cases := []struct{ own, other, want string }{
 		{"", "1", "1"},
 		{"1", "2", "2"},
@@ -23,7 +23,7 @@ func TestPull(t *testing.T) {
 		{"1x1", "1x", "1"},
 		{"", "1x1", "1"},
 	}
-	jwtOf := func(key string, digit byte) string { // large, so that the answer has several pages
+	jwtOf := func(key string, digit byte) string { // makes large JWTs, so that a pull needs several responses
 		return token(Token{Subject: key, Issued: int64(digit - '0')}) + strings.Repeat("A", answerSize/3)
 	}
 	own, other := openDir(t, t.TempDir(), DirOptions{Deletion: KeepDeleted}), openDir(t, t.TempDir(), DirOptions{Deletion: KeepDeleted})

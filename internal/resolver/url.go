@@ -16,7 +16,7 @@ import (
 // URL.
 type URL struct {
 	base   string
-	shown  string // base without password
+	shown  string // the base URL without its password, for messages
 	client *http.Client
 }
 
@@ -69,7 +69,7 @@ func (u *URL) Fetch(ctx context.Context, key string) (string, error) {
 	}
 	res, err := u.client.Do(req)
 	if err != nil {
-		var named *url.Error // unwrap it, because fail names the URL too
+		var named *url.Error // unwrap such an error, because it names the URL, and the function fail adds the URL too
 		if errors.As(err, &named) {
 			err = named.Err
 		}

@@ -15,7 +15,7 @@ type Entry[V comparable] struct {
 	key   string
 	gen   uint64
 	slot  uint32
-	valid bool // Result has been filled in, and gen is the index's generation at that time
+	valid bool // Result has been filled in, and the field gen holds the index's change counter as of that lookup
 }
 
 // Cache caches lookups in an [Index]. It is not safe for concurrent use. After a change of the
@@ -23,8 +23,8 @@ type Entry[V comparable] struct {
 // lookup takes no lock.
 //
 // A subject gets its own entry at its second lookup. So subjects that are used once, such as reply
-// subjects, neither allocate nor evict others. Consecutive ones share one lookup if they differ
-// only in a last token that wildcards match.
+// subjects, neither allocate nor evict others. Two such subjects in a row share one lookup if they
+// differ only in their last token, and only wildcards match that token.
 type Cache[V comparable] struct {
 	index *Index[V]
 	note  func(subject []byte) uint8
@@ -33,7 +33,7 @@ type Cache[V comparable] struct {
 	byKey map[string]*Entry[V]
 	last  *Entry[V] // the most recently used entry
 	once  Entry[V]  // the shared entry for subjects that have no entry of their own
-	stem  []byte    // the subject that was last looked up in the field once, without its last token
+	stem  []byte    // the subject whose lookup the shared entry (the field once) holds, without its last token
 	seen  []uint32  // hash table of the subjects that were looked up once, to detect a second lookup
 }
 
@@ -46,8 +46,8 @@ func NewCache[V comparable](index *Index[V], max int, note func(subject []byte) 
 }
 
 // Lookup returns the current matches of the literal subject. The entry is valid until the next
-// Lookup. If note returned 0, the entry is empty and the index is not consulted. That is how the
-// owner keeps malformed subjects out.
+// Lookup. If the note function given to [NewCache] returned 0 for the subject, the entry is empty
+// and the index is not consulted. That is how the cache's owner keeps malformed subjects out.
 func (c *Cache[V]) Lookup(subject []byte) *Entry[V] {
 	e := c.last
 	if e == nil || e.key != string(subject) {

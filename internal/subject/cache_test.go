@@ -44,7 +44,7 @@ func TestSharedLookupsAgreeWithTheIndex(t *testing.T) {
 		if ValidLiteral(subject) {
 			x.MatchBytes(subject, &want)
 		}
-		clear(c.seen) // no subject gets its own entry
+		clear(c.seen) // forget which subjects were looked up before, so that none gets its own cache entry
 		if got := c.Lookup(subject); !slices.Equal(got.Plain, want.Plain) {
 			t.Fatalf("step %d, %q: got %v, want %v", step, subject, got.Plain, want.Plain)
 		}

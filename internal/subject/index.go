@@ -28,8 +28,9 @@ type Index[V comparable] struct {
 	root level[V]
 	n    int
 
-	// Change counters. gens is indexed by the slot of a subject's first token. wild counts changes
-	// of subjects whose first token is a wildcard.
+	// Counters of changes to the index, by which caches detect stale results. gens has one counter
+	// for each slot that a subject's first token can hash to. wild counts changes of subjects whose
+	// first token is a wildcard.
 	gens [genSlots]atomic.Uint64
 	wild atomic.Uint64
 }
@@ -39,7 +40,7 @@ type Index[V comparable] struct {
 // caches of other publishers.
 const genSlots = 64
 
-// slot returns the slot of a subject whose first token is literal.
+// slot hashes the subject's first token, which must be literal, to an index into Index.gens.
 func slot[T Chars](subject T) uint32 {
 	h := uint32(2166136261) // FNV-1a
 	for i := 0; i < len(subject) && subject[i] != '.'; i++ {
@@ -62,14 +63,14 @@ func (x *Index[V]) changed(subject string) {
 	}
 }
 
-// level holds the nodes for one token position.
+// level holds the child nodes at one position of the subject trie, one for each token.
 type level[V comparable] struct {
 	lit  literals[V]
-	star *node[V] // "*"
-	tail *node[V] // ">"
+	star *node[V] // the child for the wildcard "*"
+	tail *node[V] // the child for the wildcard ">"
 }
 
-// node holds the subscriptions whose subject ends here.
+// node is a node of the subject trie. It holds the subscriptions whose subject ends at this node.
 type node[V comparable] struct {
 	next   *level[V]
 	plain  []V
@@ -85,7 +86,8 @@ type Group[V comparable] struct {
 }
 
 // positions maps the elements of a long list to their indexes, so that removing many elements is
-// not quadratic. A duplicate element has one index or none. The map is nil for a short list.
+// not quadratic. If an element occurs several times in the list, the map has at most one of its
+// indexes. The map is nil for a short list.
 type positions[V comparable] map[V]int
 
 // longList is the length from which a list gets a positions map.
@@ -96,8 +98,9 @@ type Result[V comparable] struct {
 	Plain  []V        // subscriptions without queue group
 	Queues []Group[V] // one per queue group with a matching member
 
-	// exact is set if the lookup compared the subject's last token with a literal token. Otherwise
-	// the result holds for any last token.
+	// exact is set if the lookup compared the subject's last token with a literal token of a
+	// subscription. If it is not set, the result also holds for subjects that differ only in the
+	// last token.
 	exact bool
 }
 
@@ -239,8 +242,8 @@ type Place[V comparable] struct {
 	V              V
 }
 
-// Exchange removes out and adds in atomically. A lookup sees either the old or the new
-// subscriptions.
+// Exchange atomically removes the subscriptions in its first argument and adds those in its second.
+// A lookup sees either the old or the new subscriptions.
 func (x *Index[V]) Exchange(out, in []Place[V]) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -256,8 +259,8 @@ func (x *Index[V]) Exchange(out, in []Place[V]) {
 // of tokens.
 func (l *level[V]) remove(subject, queue string, v V) bool {
 	// While descending, track the topmost node that exists only for this subject, so that its whole
-	// branch can be pruned. cut is that node's token, at is the level that contains it, and owner
-	// is the parent node that holds that level.
+	// branch can be pruned. The variable cut is that node's token, the variable at is the level
+	// that contains the node, and owner is the parent node that holds that level.
 	var above, owner *node[V]
 	var at *level[V]
 	var cut string

@@ -2,7 +2,8 @@ package subject
 
 import "testing"
 
-// Changed reports no gap during an Exchange.
+// The callback Index.Changed sees the additions of an Exchange before its removals, so a subject
+// that stays subscribed never appears to have no subscription.
 func TestExchangeIsToldWithoutGap(t *testing.T) {
 	n, least := 0, 1
 	x := Index[int]{Changed: func(_ Place[int], delta int) {

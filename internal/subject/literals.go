@@ -7,7 +7,7 @@ import "slices"
 // accounts, each of which has its own index.
 type literals[V comparable] struct {
 	few  []literal[V]
-	many map[string]*node[V] // used instead of the list few once there are more than fewLiterals tokens
+	many map[string]*node[V] // replaces the slice in the field few once there are more than fewLiterals tokens
 }
 
 type literal[V comparable] struct {

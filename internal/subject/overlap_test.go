@@ -9,7 +9,7 @@ import (
 	_ "petiole/internal/seeded"
 )
 
-// The index agrees with a comparison of all pairs.
+// The index reports the same overlaps as comparing the pattern with each subject one by one.
 func TestIndexOverlaps(t *testing.T) {
 	pattern := rapid.StringMatching(`([a-l*]\.){0,3}[a-l*>]`)
 	rapid.Check(t, func(t *rapid.T) {

@@ -74,7 +74,8 @@ func HasWildcard[T Chars](s T) bool {
 	return false
 }
 
-// check walks s once; wild says whether a token is a wildcard.
+// check scans the subject s once. ok reports whether s is well-formed, and wild whether one of its
+// tokens is a wildcard.
 func check[T Chars](s T) (wild, ok bool) {
 	start := 0
 	for i := 0; i <= len(s); i++ {
@@ -102,7 +103,8 @@ func check[T Chars](s T) (wild, ok bool) {
 	return wild, true
 }
 
-// next cuts the first token off s; more says whether anything follows.
+// next splits s into its first token and the rest. The result more reports whether anything follows
+// that token.
 func next[T Chars](s T) (tok, rest T, more bool) {
 	for i := 0; i < len(s); i++ {
 		if s[i] == '.' {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestValid(t *testing.T) {
-	for s, want := range map[string][2]bool{ // valid, literal
+	for s, want := range map[string][2]bool{ // the expected results of Valid and ValidLiteral
 		"a": {true, true}, "a.b.c": {true, true}, "*": {true, false}, ">": {true, false}, "a.*.c": {true, false}, "a.>": {true, false},
 		"a*.b": {true, true}, "a>": {true, true}, "**": {true, true}, "*.>": {true, false}, "ü.€": {true, true},
 		"": {}, ".": {}, "a.": {}, ".a": {}, "a..b": {}, "a b": {}, "a\tb": {}, "a\r": {}, "a\nb": {}, "a\x00": {}, ">.a": {}, "a.>.b": {},
@@ -78,8 +78,8 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// FuzzSubject checks the relations against their definition on the literals
-// made of few tokens.
+// FuzzSubject checks Matches, Subset and Overlaps against their definitions, by trying the literal
+// subjects that can be built from a few tokens.
 func FuzzSubject(f *testing.F) {
 	for _, s := range []string{"a", "a.b", "*", ">", "a.*", "a.>", "*.b", "*.*", "a.*.>", "a..b", "", "b.>", ">.a", "a.b.a"} {
 		f.Add(s, "a.*")

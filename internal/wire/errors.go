@@ -7,7 +7,7 @@ type Error struct{ text string }
 // Error returns the text on the wire, without quotes.
 func (e *Error) Error() string { return e.text }
 
-// Protocol errors. After those marked fatal the connection is closed.
+// Protocol errors. The server closes the connection after sending one that is marked "fatal" below.
 var (
 	ErrUnknownOp      = &Error{"Unknown Protocol Operation"}                               // fatal: not a verb of the protocol
 	ErrParser         = &Error{"Parser Error"}                                             // fatal: arguments are malformed
@@ -28,5 +28,5 @@ var (
 	ErrMaxSubs        = &Error{"maximum subscriptions exceeded"}                           // the subscription is not made
 	ErrThrottled      = &Error{"Connection throttling is active. Please try again later."} // fatal: too many TLS handshakes for the moment
 	ErrProtocol       = &Error{"invalid client protocol"}                                  // fatal: CONNECT asks for an unknown protocol level
-	ErrNoResponders   = &Error{"no responders requires headers support"}                   // fatal: CONNECT contradicts itself
+	ErrNoResponders   = &Error{"no responders requires headers support"}                   // fatal: CONNECT asks for no_responders without headers
 )

@@ -44,7 +44,7 @@ func Headers(hdr []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// cutLine cuts b after its first line end; ok is false at the last line.
+// cutLine splits b after its first line end. ok is false at the last line.
 func cutLine(b []byte) (line, rest []byte, ok bool) {
 	i := bytes.IndexByte(b, '\n')
 	if i < 0 {
@@ -107,8 +107,8 @@ func WithHeader(dst, hdr []byte, kv ...string) []byte {
 	return appendPairs(append(dst, bytes.TrimSuffix(hdr, []byte("\r\n"))...), kv)
 }
 
-// ReplaceHeader appends to dst the header block hdr with the first value of key replaced, if there
-// is one.
+// ReplaceHeader appends a copy of the header block hdr to dst. If hdr has the given key, the copy
+// has value in place of that key's first value.
 func ReplaceHeader(dst, hdr []byte, key, value string) []byte {
 	_, rest, ok := cutLine(hdr)
 	for ok {

@@ -138,8 +138,8 @@ func Next(buf []byte, lim Limits, ev *Event) (n, need int, err error) {
 // maxArgs is the largest number of arguments of any verb.
 const maxArgs = 4
 
-// split cuts line at blanks; k is -1 if there are more than maxArgs arguments
-// or a stray control character.
+// split splits line into args at blanks, and returns their number. It returns -1 if there are more
+// than maxArgs arguments or a stray control character.
 func split(line []byte, args *[maxArgs][]byte) (k int) {
 	for i := 0; i < len(line); i++ {
 		start := i
@@ -163,11 +163,11 @@ func split(line []byte, args *[maxArgs][]byte) (k int) {
 // separators has a bit for each byte that cannot be part of an argument.
 const separators uint64 = 1<<' ' | 1<<'\t' | 1<<'\r' | 1<<0
 
-// beyond is the value at which parsed numbers are capped. It is larger than any limit, and can be
-// multiplied by ten without overflow: 1<<40, or 1<<27 where an int has 32 bits.
+// The constant beyond is the value at which parsed numbers are capped. It is larger than any limit,
+// and can be multiplied by ten without overflow: 1<<40, or 1<<27 where an int has 32 bits.
 const beyond = 1 << (27 + 13*(^uint(0)>>63))
 
-// number parses decimal digits. The result is capped at beyond.
+// number parses decimal digits. The result is capped at the constant named beyond.
 func number(b []byte) (v int, ok bool) {
 	if len(b) == 0 {
 		return 0, false

@@ -15,7 +15,8 @@ func describe(ev *Event) string {
 		ev.Op, ev.Arg, ev.Subject, ev.Reply, ev.Queue, ev.SID, ev.Max, ev.HasHdr, ev.Header, ev.Data)
 }
 
-// events parses input in pieces whose sizes cycle through cuts, and lists the resulting events.
+// events feeds input to the parser in pieces, and lists the resulting events. The parameter cuts
+// gives the sizes of the pieces, and is repeated as often as needed.
 func events(tb testing.TB, input []byte, cuts []byte) (list []string) {
 	var buf []byte
 	need := 1

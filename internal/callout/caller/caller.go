@@ -22,11 +22,12 @@ import (
 // ErrNoService means that no service subscribes to the requests.
 var ErrNoService = fmt.Errorf("no authorization service listens on %s; start it, and see that it logs in as one of auth_users", callout.Subject)
 
-// inbox is the prefix of reply subjects. It is nats-server's, because a service's permissions may
-// allow no other.
+// inbox is the prefix of the reply subjects of authorization requests. It is the same as
+// nats-server's, because an authorization service may be permitted to respond only there.
 const inbox = "$SYS._INBOX."
 
-// noResponders is the status by which another node says that no service took the request.
+// noResponders is the status code that another node sends if no authorization service took the
+// request.
 const noResponders = 503
 
 // Caller sends a broker's authorization requests. The zero value is ready for use.
@@ -50,8 +51,9 @@ func (c *Caller) serverFor(srv *broker.Server) (*callout.Server, error) {
 	return c.server, c.err
 }
 
-// Ask sends an authorization request to the service that listens in the account. as describes the
-// login. Ask blocks until the response arrives or the login times out.
+// Ask sends an authorization request to the service that listens in the named account. The
+// parameter as describes the login to the service. Ask blocks until the response arrives or the
+// login times out.
 func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, account string, service callout.Service) (*jwt.UserClaims, error) {
 	server, err := c.serverFor(l.Server())
 	if err != nil {
@@ -76,8 +78,9 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 			giveUp(ErrNoService)
 			return
 		}
-		// Only copy the response here: validating it would hold up the service's read loop. An
-		// oversized response is truncated, and all but the first are ignored.
+		// Only copy the response here: validating it would hold up the read loop of the service's
+		// connection. An oversized response is truncated, and any responses after the first are
+		// ignored.
 		select {
 		case answer <- bytes.Clone(m.Data[:min(len(m.Data), callout.MaxAnswer+1)]):
 		default:
@@ -87,8 +90,9 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 		return nil, err
 	}
 	defer sub.Close()
-	// Check the result although the subject has interest. Streams and subscribers without the
-	// permission may match it, but they do not receive the request.
+	// Check that a receiver took the request, although the subject has interest. That interest may
+	// come from a stream, or from a subscriber without the permission, and neither gets the
+	// request.
 	if !in.Ask(callout.Subject, reply, request.Header, request.Data) {
 		return nil, ErrNoService
 	}

@@ -16,7 +16,7 @@ import (
 type Configured struct {
 	Caller *Caller
 	Issuer string   // the public account key that signs responses
-	XKey   string   // empty: nothing is encrypted
+	XKey   string   // the service's public encryption key; if it is empty, requests are not encrypted
 	In     string   // the service's account
 	Users  []string // names or nkeys of the service's own users, which bypass the callout
 	// Delegated lists the accounts whose configured users go through the callout; empty means all.
@@ -26,8 +26,8 @@ type Configured struct {
 	Accounts map[string]*broker.Permissions
 }
 
-// Admit decides a login, as the Admit of [broker.Options]. Refusals are announced in the service's
-// account.
+// Admit decides a login, and is meant for the field Admit of [broker.Options]. Events about refused
+// logins are published in the authorization service's account.
 func (o *Configured) Admit(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
 	listed, err := l.Listed()
 	var user *broker.User
@@ -53,12 +53,13 @@ func (o *Configured) own(u *broker.User) bool {
 	return u.Name != "" && slices.Contains(o.Users, u.Name) || u.NKey != "" && slices.Contains(o.Users, u.NKey)
 }
 
-// delegates reports whether a configured user goes through the callout.
+// delegates reports whether the authorization service decides the login of u, a user from the
+// configuration file.
 func (o *Configured) delegates(u *broker.User) bool {
 	return u.Account == "" || u.Account == broker.GlobalAccount || len(o.Delegated) == 0 || slices.Contains(o.Delegated, u.Account)
 }
 
-// account returns the configured account that the user's audience names.
+// account returns the configured account that the Audience field of the user's JWT names.
 func (o *Configured) account(u *jwt.UserClaims) (*operator.Account, error) {
 	defaults, ok := o.Accounts[u.Audience]
 	if !ok {

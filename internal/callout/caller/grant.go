@@ -29,8 +29,9 @@ type loginQuery struct {
 	account func(*jwt.UserClaims) (*operator.Account, error)
 }
 
-// decide returns the client's admission. If the service's response is invalid, the service learns
-// why from the refusal event in its account.
+// decide returns the result of the client's login, as the authorization service decides it. If the
+// service's response is invalid, the login is refused. The service can learn why from the event
+// about that refusal, which is published in its account.
 func (c *Caller) decide(ctx context.Context, q *loginQuery) (*broker.Admission, error) {
 	if before := q.login.Admitted; before != nil {
 		// A connected client is checked again. The earlier decision holds as long as the service is
@@ -52,13 +53,13 @@ func (c *Caller) decide(ctx context.Context, q *loginQuery) (*broker.Admission, 
 	return refused(q.in), err
 }
 
-// refused returns the admission that accompanies an error. It names the account in which the
-// refusal is announced.
+// refused returns the Admission to return together with the error of a failed login. It only names
+// the account in which the event about the failure is published.
 func refused(account string) *broker.Admission {
 	return &broker.Admission{User: &broker.User{Account: account}}
 }
 
-// place converts the service's decision into an admission.
+// place converts the authorization service's decision into the broker.Admission for the client.
 func (q *loginQuery) place(said *grant) (*broker.Admission, error) {
 	a, err := q.account(said.user)
 	if err != nil {
@@ -81,8 +82,9 @@ func (q *loginQuery) place(said *grant) (*broker.Admission, error) {
 	return denyAuthSubject(adm, q.in), nil
 }
 
-// denyAuthSubject restricts the users of the service's account. None may publish authorization
-// requests, and only the service's own users may subscribe to them, because they carry credentials.
+// denyAuthSubject restricts the permissions of a user who is in the authorization service's
+// account. No such user may publish authorization requests. Only the service's own users may
+// subscribe to them, because the requests carry credentials.
 func denyAuthSubject(adm *broker.Admission, in string) *broker.Admission {
 	if adm.User == nil || cmp.Or(adm.User.Account, broker.GlobalAccount) != in {
 		return adm

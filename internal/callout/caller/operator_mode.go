@@ -19,8 +19,9 @@ type OperatorMode struct {
 	Account func(ctx context.Context, key string) (*operator.Account, error)
 }
 
-// Admit decides the login of a client that presents the JWT u of the account a. The service is
-// asked only if that JWT is valid for the client. Refusals are announced in the account.
+// Admit decides the login of a client that presents the user JWT u, which belongs to the account a.
+// The authorization service is asked only if that JWT is valid for the client. Events about refused
+// logins are published in that account.
 func (o *OperatorMode) Admit(ctx context.Context, l *broker.Login, a *operator.Account, u *jwt.UserClaims) (*broker.Admission, error) {
 	adm, err := a.Admit(l, u, time.Now())
 	switch {

@@ -103,16 +103,16 @@ var functions = []struct {
 // part is one token of a destination. It may expand to several tokens.
 type part struct {
 	fn     function
-	text   string // the token of a literal, or the separator of split
+	text   string // the text of a literal token, or the separator argument of the function split
 	tokens []int  // 0-based positions in the source of the wildcards that it uses
 	n      int    // a number of partitions or bytes
 }
 
-// Transform is one source and one destination.
+// Transform maps the subjects that match one source pattern to one destination pattern.
 type Transform struct {
 	source, destination string
 	parts               []part
-	tail                int // tokens of the source before its ">"; -1 without one
+	tail                int // the number of tokens in the source before its ">"; -1 if the source has no ">"
 }
 
 // New validates and compiles a source and a destination. An empty source means ">".
@@ -230,7 +230,7 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 	}
 	if strings.HasPrefix(tok, "$") {
 		n, err := strconv.Atoi(tok[1:])
-		if err != nil { // an ordinary token such as "$JS"
+		if err != nil { // not a wildcard reference, but an ordinary token such as "$JS"
 			return part{text: tok}, nil
 		}
 		at, err := index(n)
@@ -252,7 +252,7 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 		}
 	case partition, random:
 		if fn == random && len(args) != 1 {
-			return p, &Error{tok, ErrNotEnoughArgs} // nats-server's error, although there are too many arguments
+			return p, &Error{tok, ErrNotEnoughArgs} // nats-server reports "not enough arguments" here, although there are too many
 		}
 		if p.n, err = count(args[0]); err != nil || p.n < 0 {
 			return p, &Error{tok, ErrInvalidArg}
@@ -323,7 +323,8 @@ func (t *Transform) Apply(subj string) (string, bool) {
 	return string(t.AppendTo(nil, subj)), true
 }
 
-// ApplySeeded is Apply with random numbers that depend on seed alone.
+// ApplySeeded is like Apply, but derives its random numbers only from seed, so the result is
+// reproducible.
 func (t *Transform) ApplySeeded(subj string, seed uint64) (string, bool) {
 	if !subject.Matches(t.source, subj) {
 		return "", false
@@ -459,9 +460,10 @@ type Mapping struct {
 	Destinations []Destination
 }
 
-// choice is a compiled destination.
+// choice is one compiled destination of a mapping, among which a message's destination is chosen by
+// weight.
 type choice struct {
-	upto uint32 // cumulative weight, including this choice
+	upto uint32 // the sum of the weights of this destination and all earlier ones
 	t    *Transform
 }
 
@@ -548,7 +550,7 @@ func newRoute(mp Mapping, cluster string) (*route, error) {
 	}
 	r := &route{source: mp.Source}
 	seen := make(map[string]bool)
-	total := make(map[string]int) // by cluster
+	total := make(map[string]int) // the sum of the destinations' weights, for each cluster
 	for _, d := range mp.Destinations {
 		if seen[d.Subject] {
 			return nil, fmt.Errorf("duplicate entry for %q", d.Subject)

@@ -264,7 +264,8 @@ func FuzzTransform(f *testing.F) {
 			t.Errorf("%q to %q: %q becomes nothing", source, destination, subj)
 		}
 		if id, err := New(tr.Source(), Tokenize(tr.Source())); err == nil && ok {
-			// In the destination, a source token such as "$7" is read as a reference.
+			// Skip sources with a token such as "$7" or "{{...}}": as a destination, it would be
+			// read as a wildcard reference or a function.
 			if same, _ := id.Apply(subj); same != subj && !strings.Contains(source, "$") && !strings.Contains(source, "{{") {
 				t.Errorf("%q does not stay as it is under %q: %q", subj, source, same)
 			}
