@@ -29,8 +29,9 @@ func TestStreamConfigRoundTrip(t *testing.T) {
 	}
 	v := reflect.ValueOf(cfg)
 	for i := range v.NumField() {
-		if v.Field(i).IsZero() {
-			t.Errorf("%s is not set", v.Type().Field(i).Name)
+		// Import is Petiole's own field, which no client sends.
+		if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "Import" {
+			t.Errorf("%s is not set", name)
 		}
 	}
 	b, err := json.Marshal(&cfg)
