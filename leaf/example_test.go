@@ -11,7 +11,8 @@ import (
 	"petiole/leaf"
 )
 
-// A program that keeps its receipts in a stream of its own, without a network.
+// This example is a program that stores sales receipts in a stream of an embedded leaf, without
+// using the network.
 func Example() {
 	dir, err := os.MkdirTemp("", "leaf")
 	if err != nil {

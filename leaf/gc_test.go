@@ -9,8 +9,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// The edge program forces a collection after it checkpoints a large message. A leaf must leave
-// the collector to the program that embeds it.
+// The edge program forces a garbage collection after it has checkpointed a large message. A leaf
+// must not do that, because the program that embeds it controls the collector.
 func TestLeafForcesNoCollection(t *testing.T) {
 	const size = 5 << 20
 	var before, after runtime.MemStats
@@ -27,7 +27,7 @@ func TestLeafForcesNoCollection(t *testing.T) {
 	if _, err := js.Publish(t.Context(), "LARGE", make([]byte, size)); err != nil {
 		t.Fatal(err)
 	}
-	if err := stop(); err != nil { // writes a checkpoint
+	if err := stop(); err != nil { // stopping the leaf writes a checkpoint
 		t.Fatal(err)
 	}
 

@@ -50,10 +50,10 @@ type Config struct {
 	SyncInterval time.Duration
 	MaxPayload   int // maximum size of a message in bytes; 0 means 1 MiB
 
-	Hub     *Hub     // nil: the hub in File, else the one joined with `edge join -sd StoreDir`, else none
+	Hub     *Hub     // the hub to connect to; if nil, the hub in File is used, or else the one joined with `edge join -sd StoreDir`, if any
 	Exports []Export // streams to send to the hub
 	Live    []Live   // subjects that cross the link as they are published; added to those in File
-	Imports []Import // streams of the hub to keep a copy of; added to those in File
+	Imports []Import // streams of the hub that the leaf keeps a copy of; added to those in File
 
 	Log *slog.Logger // nil discards the log
 }
@@ -62,7 +62,7 @@ type Config struct {
 type Hub struct {
 	URLs           []string // "quic://host:port"
 	User, Password string
-	NkeySeedFile   string // instead of user and password
+	NkeySeedFile   string // file with an nkey seed to log in with, instead of user and password
 	CAFile         string // file with the certificate authority that verifies the hub
 	ServerName     string // name in the hub's certificate, if it is not the URL's host
 	Pinned         string // instead of CAFile: fingerprints of the hub's certificate, "sha256:...", separated by spaces
@@ -79,14 +79,14 @@ type Live struct {
 	Up        string // from this edge to the hub
 	Down      string // from the hub to this edge
 	Broadcast string // like Down, but without a prefix, and queue groups get a copy at every edge
-	Prefix    string // precedes the subject at the hub
+	Prefix    string // is put before the subject at the hub
 	Priority  string // "high", "normal" or "low"; empty: normal
 }
 
 // Import names a stream of the hub that the leaf keeps a copy of. The hub has to permit it.
 type Import struct {
-	Stream string // "KV_CONFIG" for the key-value bucket CONFIG
-	Filter string // subjects, or a bucket's keys; empty: all
+	Stream string // the stream's name, such as "KV_CONFIG" for the key-value bucket CONFIG
+	Filter string // the subjects to copy, or the keys for a key-value bucket; empty means all
 }
 
 // Errors of a [Leaf].
@@ -108,7 +108,7 @@ type Leaf struct {
 
 	mu      sync.Mutex
 	started bool
-	node    *app.Node // nil unless running
+	node    *app.Node // nil unless the leaf is running
 }
 
 // New validates cfg and reads the files that it names. It does not open the store or start the

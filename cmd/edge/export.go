@@ -33,7 +33,8 @@ func hasStream(js *admin.JetStream, e *transfer.ExportStatus) bool {
 	return js != nil && slices.ContainsFunc(js.Streams, func(s admin.Stream) bool { return s.Account == e.Account && s.Name == e.Stream })
 }
 
-// exportNote returns why an export is not making progress, or "-".
+// exportNote returns the text that explains why an export is not making progress, or "-" if there
+// is nothing to explain.
 func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 	switch {
 	case e.Retired && !e.Failing:

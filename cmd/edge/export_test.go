@@ -8,7 +8,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// TestExportNote checks that the note shows an export's current obstacle, not an earlier one.
+// TestExportNote checks that the note about an export shows what blocks it now, not an earlier
+// error.
 func TestExportNote(t *testing.T) {
 	js := &admin.JetStream{Streams: []admin.Stream{{Name: "READINGS"}}}
 	for name, c := range map[string]struct {

@@ -43,7 +43,8 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// await returns the first group of the pattern once the log matches it.
+// await waits until the log matches the regular expression pattern, and returns the first capture
+// group.
 func (l *logBuffer) await(t *testing.T, pattern string) string {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
@@ -60,7 +61,7 @@ func (l *logBuffer) await(t *testing.T, pattern string) string {
 	}
 }
 
-// runs returns how long the program takes to start and exit without doing any work.
+// runs measures how long the program takes to start and exit when it has no work to do.
 func runs(t *testing.T) time.Duration {
 	t.Helper()
 	self, err := os.Executable()

@@ -20,17 +20,18 @@ import (
 	"petiole/storage/vfs"
 )
 
-// member connects an [app.Node] to the cluster that the hub belongs to. It implements
-// [app.Cluster].
+// member makes a running hub, an [app.Node], part of its cluster. It implements [app.Cluster].
 type member struct {
 	interest *mesh.Interest
 	app      *app.Node   // nil before Open
 	node     *node.Node  // nil before Open
 	started  atomic.Bool // set once the listeners have their addresses
-	unshare  func()      // stops the synchronization that shareAccounts has started; nil before Start
+	unshare  func()      // stops the synchronization of account JWTs that shareAccounts has started; nil before Start
 }
 
-// newMember is the hub's [app.Program.Cluster]. A hub with only a gateway is a cluster of one.
+// newMember returns the hub's implementation of [app.Cluster], and is used as
+// [app.Program.Cluster]. A hub that has a gateway but no cluster block runs as a cluster of one
+// node.
 func newMember(c *config.Config) app.Cluster {
 	if c.Cluster == nil && c.Gateway == nil {
 		return nil

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// answerTimeout limits a request to the other nodes. changeTimeout limits a change to the
-	// cluster.
+	// answerTimeout is the timeout of a request to the other nodes. changeTimeout is the timeout of
+	// a change to the cluster.
 	answerTimeout = 3 * time.Second
 	changeTimeout = 30 * time.Second
 	// pollInterval is how often a command checks the cluster's progress.
@@ -66,7 +66,7 @@ func askCluster(cmd *cobra.Command, f *cli.Flags, name string, request, answer a
 	return f.DoContext(cmd.Context(), cmd, name, request, answer)
 }
 
-// survey returns the state of all replicas.
+// survey returns the state of all replicas in the cluster.
 func (m *member) survey(ctx context.Context) *admin.Replication {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -104,7 +104,8 @@ func pause(ctx context.Context) error {
 	}
 }
 
-// optionalArg accepts zero or one argument, and stores it in to.
+// optionalArg returns a validator for a command that takes at most one argument. The validator
+// stores the argument in *to.
 func optionalArg(to *string, what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -127,7 +128,7 @@ func (s *streamFilter) flag(c *cobra.Command) {
 	c.Flags().StringVar(&s.Account, "account", "", "only streams of this `account`; users without one are in '$G'")
 }
 
-// of returns the selected groups.
+// of returns the Raft groups in r that the filter selects.
 func (s *streamFilter) of(r *admin.Replication) (groups []admin.Group, _ error) {
 	if *s == (streamFilter{}) {
 		return append([]admin.Group{r.Meta}, r.Streams...), nil

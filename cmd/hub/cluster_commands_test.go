@@ -44,7 +44,8 @@ func TestJudgeReplicas(t *testing.T) {
 	}
 }
 
-// A busy stream is not reported as a fault, and does not hide the fault of another stream.
+// In `hub verify`, a stream whose replicas could not be compared because it kept changing (verdict
+// "busy") is not a fault. Nor does it hide the fault of another stream.
 func TestWorstVerdict(t *testing.T) {
 	for other, want := range map[verdict]string{equal: "no sign of damage", unproven: "missing or behind", different: "replicas differ"} {
 		if err := worstVerdict([]comparison{{Verdict: busy}, {Verdict: other}, {Verdict: busy}}); !strings.Contains(fmt.Sprint(err), want) {
@@ -87,7 +88,8 @@ func TestPlanRecovery(t *testing.T) {
 	}
 }
 
-// A node can stop only if the other replicas form a current majority that includes the leader.
+// A drained node is ready to stop only if, for each stream, the replicas on other nodes are up to
+// date, form a majority and include the leader.
 func TestDrainReport(t *testing.T) {
 	r := drainReport{Node: "a"}
 	add := func(name, leader string, third admin.ReplicaState, settled bool) {

@@ -51,7 +51,8 @@ func startNodes(t *testing.T, n int) []*app.Node {
 	return nodes
 }
 
-// startNode starts hub number i. more is added to its cluster block.
+// startNode starts hub number i. The text in more is added to the `cluster` block of its
+// configuration.
 func startNode(t *testing.T, i int, more string) *app.Node {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), fmt.Sprintf("n%d", i))
@@ -197,7 +198,8 @@ func TestGateways(t *testing.T) {
 	}
 }
 
-// A node is unhealthy until it has a cluster. A reload may give it the route that it lacks.
+// A node is unhealthy until it is part of a cluster. If its configuration lacks the route to the
+// other nodes, a reload can add it.
 func TestReloadRoutes(t *testing.T) {
 	first, second := startNode(t, 0, "nodes: [n0, n1]"), startNode(t, 1, "nodes: [n0, n1], routes: []")
 	sys := userOf(t, second, "sys")
@@ -294,8 +296,8 @@ func TestImportAtOtherNodeOfOperator(t *testing.T) {
 	})
 }
 
-// An operator's account is loaded on demand. A node that has had no client of the account must
-// still serve its stream when the leader hands over.
+// In operator mode a node loads an account only when it is needed. A node to which no client of the
+// account has connected must still serve the account's stream when it becomes the stream's leader.
 func TestHandOverOfOperatorsStream(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys, shop := op.Account("SYS"), op.Account("SHOP", func(c *jwt.AccountClaims) {

@@ -7,7 +7,8 @@ import (
 	"petiole/internal/config"
 )
 
-// demoCommand shows a fail-over.
+// demoCommand returns `hub demo`, which shows that a cluster loses no message when a stream's
+// leader is killed.
 func demoCommand() *cobra.Command {
 	c := demo.Command(config.Hub, demo.Failover)
 	c.Short = "Run a demo: three nodes and two edges lose nothing when a leader is killed"

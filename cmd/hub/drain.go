@@ -26,8 +26,8 @@ type drainRequest struct {
 type drainReport struct {
 	Node   string   `json:"node"`
 	Moving []string `json:"moving"` // streams whose replica or leadership is still being moved
-	Kept   []string `json:"kept"`   // streams whose replica stays, because no other node can take it
-	Needed []string `json:"needed"` // streams whose replica no other node can take, and that have no majority without it
+	Kept   []string `json:"kept"`   // streams that keep a replica on the node, but have a majority and a leader without it
+	Needed []string `json:"needed"` // streams that would have no majority without this node, because no other node can take over its replica
 }
 
 func drainCommand(f *cli.Flags) *cobra.Command {
@@ -84,7 +84,7 @@ func (m *member) drain(ctx context.Context, req drainRequest) (drainReport, erro
 		return r, explain(err)
 	}
 	if n := m.node.Cluster.State().Peer(r.Node); n != nil {
-		r.Node = n.Name // the request may have used the node's peer ID
+		r.Node = n.Name // use the node's name from here on, because the request may have identified it by its peer ID
 	}
 	for deadline := time.Now().Add(req.Wait); ; {
 		if r = m.leftOn(ctx, r.Node); len(r.Moving) == 0 || time.Now().After(deadline) {
@@ -108,8 +108,8 @@ func (m *member) leftOn(ctx context.Context, node string) drainReport {
 	return r
 }
 
-// add sorts a group that has a replica on the node into one of the report's lists. settled means
-// that the group has no membership change pending.
+// add records a Raft group that has a replica on the draining node: it appends the group to Moving,
+// Kept or Needed, or leaves it out. settled is true if no change of the group's members is pending.
 func (r *drainReport) add(g *admin.Group, settled bool) {
 	online, current, half := 0, 0, len(g.Replicas)/2
 	for _, other := range g.Replicas {

@@ -68,8 +68,8 @@ as "hub status" does.`,
 	return c
 }
 
-// watchLoop calls show repeatedly until the user interrupts. Only an error of the first call ends
-// the loop, so watching survives a restart of the hub.
+// watchLoop calls show repeatedly until the user interrupts it. An error ends the loop only in the
+// first call. Later errors do not, so that --watch continues while the hub restarts.
 func watchLoop(ctx context.Context, show func() error) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()
@@ -97,7 +97,7 @@ func clearScreen(out io.Writer) {
 	}
 }
 
-// of returns the selected edges.
+// of returns those edges in all that match the filter flags.
 func (s selection) of(all []fleet.Edge) []fleet.Edge {
 	if s == (selection{}) {
 		return all

@@ -26,13 +26,14 @@ func (e edges) Fleet() fleet.Report {
 	return r
 }
 
-// maxStrangers limits the list of refused edges that have never linked, because anyone who reaches
-// the hub can add to it.
+// maxStrangers is the maximum number of listed edges that the hub has refused and that have never
+// connected successfully. The list needs a limit because anyone who can reach the hub can add to
+// it.
 const maxStrangers = 100
 
-// addRefused adds refused edges that have never linked to the report. An example is an edge that
-// joined after the backup from which the hub was restored. Such edges are unauthenticated, so the
-// hub does not store them.
+// addRefused adds to the report the edges that the hub has refused and that have never connected
+// successfully. An example is an edge that joined after a backup, if the hub was then restored from
+// that backup. Such edges are unauthenticated, so the hub does not store them.
 func addRefused(r *fleet.Report, refused []fleet.Edge) {
 	listed, named := map[string]bool{}, map[string]bool{}
 	for i := range r.Edges {

@@ -21,8 +21,9 @@ func TestAddRefused(t *testing.T) {
 	}
 }
 
-// Refused edges that have never linked take a limited part of the list, and rank below a silent
-// edge. One with wrong credentials needs no action.
+// The report lists only a limited number of edges that were refused and have never connected
+// successfully. They rank as less urgent than a known edge that is offline. One with wrong
+// credentials needs no action from the operator.
 func TestStrangersAreBounded(t *testing.T) {
 	now := time.Now()
 	r := fleet.Report{Time: now, Edges: []fleet.Edge{{ID: "A", Name: "shop", Seen: now.Add(-time.Hour)}}}

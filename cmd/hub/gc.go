@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// Go's collector lets garbage grow as large as the live heap. With a large fleet most of that
-// heap is the state of connections, which makes little garbage and would count twice. So the
-// hub allows less garbage for that part, and the usual amount for the rest.
+// By default Go's collector lets garbage grow as large as the live heap. On a hub with many edges,
+// most of the live heap is the state of their connections. That state produces little garbage, yet
+// the default would double the memory that it needs. So the hub allows less garbage for that part
+// of the heap, and the usual amount for the rest.
 //
-// An idle edge takes 83 KB of the hub's memory with this, and 102 KB without. To compare, run
-// test/faults/quiet -cases memory with GOGC unset and with GOGC=100.
+// An idle edge takes 83 KB of the hub's memory with this tuning, and 102 KB without. To compare,
+// run test/faults/quiet -cases memory with GOGC unset and with GOGC=100.
 const (
 	linkHeap       = 40_000 // live heap bytes of an idle link, mostly QUIC and TLS
 	linkGCPercent  = 25
@@ -29,7 +30,7 @@ func gcPercent(links int, live uint64) int {
 }
 
 const (
-	handshakeGarbage = 1 << 20 // bytes that a new link may allocate without counting as load
+	handshakeGarbage = 1 << 20 // bytes that a new edge connection may allocate without making the hub count as busy
 	busySeconds      = 5
 )
 
@@ -39,7 +40,7 @@ const (
 type pacer struct {
 	links     int
 	allocated uint64
-	load      int // rises by one in each second that makes enough garbage for a collection at the lowest GOGC percentage, and otherwise falls by one
+	load      int // how busy the hub is: goes up by one for each second with enough garbage to trigger a collection at the lowest GOGC percentage, and down by one for any other second
 }
 
 // next returns the GOGC percentage to use. It is called once a second, with the total bytes
@@ -58,8 +59,8 @@ func (p *pacer) next(links int, live, allocated uint64) int {
 	return gcPercent(links, live)
 }
 
-// tuneGC adapts the collector to the number of links until stop is called. It does nothing
-// if the user has set GOGC.
+// tuneGC keeps adjusting GOGC to the number of connected edges, which links returns, until stop is
+// called. It does nothing if the user has set GOGC.
 func tuneGC(links func() int) (stop func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}

@@ -28,7 +28,7 @@ type invitation struct {
 	Count          int           `json:"count,omitempty"` // number of edges, named Name-1, Name-2 and so on; 0: one edge called Name
 	Names          []invite.Name `json:"names,omitempty"` // a list of names, used instead of Name
 	Replace        bool          `json:"replace,omitempty"`
-	devices.Rights               // with Replace, empty fields keep the edge's current rights
+	devices.Rights               // the edge's rights; if Replace is set, an empty field keeps the edge's current value
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 
@@ -38,7 +38,7 @@ type invitation struct {
 // issued is the response to an invitation request.
 type issued struct {
 	URLs   []string `json:"urls"`
-	Guess  bool     `json:"urls_guessed"` // the URLs are the machine's own addresses, which edges may not be able to reach
+	Guess  bool     `json:"urls_guessed"` // true if the URLs were taken from the machine's network interfaces, so edges may not be able to reach them
 	Tokens []token  `json:"invitations"`
 }
 
@@ -95,7 +95,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	first := rand.N(max(len(nodes), 1))
 	for k, m := range made {
 		urls := out.URLs
-		if len(nodes) > 1 { // an edge connects to the first URL that answers, so each token starts with another node's URL to spread the edges
+		if len(nodes) > 1 { // an edge connects to the first URL that answers, so begin each token with a different node's URL to spread the edges over the nodes
 			urls = beginWith(urls, nodes[(first+k)%len(nodes)])
 		}
 		t := invite.Token{URLs: urls, Pins: e.Pins(), Secret: m.Secret}
@@ -105,14 +105,15 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	return out, nil
 }
 
-// beginWith returns urls with first moved or added to the front. The length stays the same.
+// beginWith returns urls with the URL first at the front, where it is moved or inserted. The result
+// has the same length as urls.
 func beginWith(urls []string, first string) []string {
 	others := slices.DeleteFunc(slices.Clone(urls), func(u string) bool { return u == first })
 	return append([]string{first}, others...)[:len(urls)]
 }
 
-// request returns the request for a newly invited edge. A revoked edge gets its former rights back
-// unless the invitation specifies others.
+// request returns the request that makes the device registry invite a new edge. An edge that was
+// revoked gets its former rights back, unless the invitation specifies others.
 func (e edges) request(i *invitation, name string) (devices.Request, error) {
 	r, err := i.expandRights(name)
 	if d, unknown := e.invited.Device(name); unknown == nil && r.Empty() {
@@ -136,10 +137,10 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	if err := devices.CheckName(i.Name); err != nil {
 		return nil, app.Exit(app.ExitUsage, err)
 	}
-	checked := 0 // length of the last name whose rights were checked; names of equal length differ only in digits
+	checked := 0 // length of the last name whose rights were validated; one validation per length is enough, because such names differ only in digits
 	request := func(name string) (devices.Request, error) {
 		r, err := e.request(i, name)
-		err = cmp.Or(err, ctx.Err()) // stop if the caller has gone: it would never get the invitations, and they would only occupy their names
+		err = cmp.Or(err, ctx.Err()) // stop if the caller has disconnected: it would never receive the invitations, which would still reserve the edges' names
 		if err == nil && len(name) != checked {
 			err = e.check(name, &r.Rights)
 			checked = len(name)
@@ -150,7 +151,7 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	if i.Count > 0 {
 		first += "-1"
 	}
-	r, err := request(first) // called before the registry is locked, because it may have to fetch the account
+	r, err := request(first) // build the first request before the registry is locked, because validating it may have to fetch the account
 	switch {
 	case err != nil:
 		return nil, err
@@ -160,8 +161,8 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	return e.invited.Invite(r)
 }
 
-// replace invites new hardware to take an edge's place. Rights that the request does not specify
-// are inherited.
+// replace issues an invitation for a new device that takes the place of an existing edge. The new
+// device inherits all rights that the request does not specify.
 func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	d, err := e.device(i.Name)
 	if err != nil {
@@ -192,7 +193,7 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	return []devices.Invited{made}, err
 }
 
-// orElse returns given, unless it is empty.
+// orElse returns given, or inherited if given is empty.
 func orElse[E any](given, inherited []E) []E {
 	if len(given) == 0 {
 		return inherited
@@ -207,9 +208,9 @@ func (i *invitation) expandRights(name string) (devices.Rights, error) {
 		r, err := i.Expand(name)
 		return r, app.Exit(app.ExitUsage, err)
 	}
-	// If the rights have only exports, {name} expands to the edge's name as it is, not to its form
-	// as a subject token. Existing installations have streams and subjects that were named this
-	// way.
+	// For an invitation that has only exports, replace {name} with the edge's name unchanged,
+	// instead of first converting the name into a subject token. Existing installations have
+	// streams and subjects that were named this way.
 	put := strings.NewReplacer("{name}", name, "{n}", strings.TrimPrefix(name, i.Name+"-"))
 	r := devices.Rights{Account: i.Account, Prefix: put.Replace(i.Prefix)}
 	for _, s := range i.Streams {
@@ -225,8 +226,8 @@ func (i *invitation) expandRights(name string) (devices.Rights, error) {
 	return r, nil
 }
 
-// checkRights returns an error unless an edge can apply the plan, which is the configuration that
-// the hub sends to it.
+// checkRights returns an error unless an edge can apply the plan in r. A plan is the configuration
+// that the hub sends to an edge.
 func checkRights(r *devices.Rights) error {
 	if _, err := config.ParseExports(r.Exports); err != nil {
 		return usage("--export is not valid for an edge: %v", err)
@@ -276,7 +277,8 @@ func (e edges) device(name string) (devices.Device, error) {
 	return d, err
 }
 
-// revoke bars an edge from the hub, or withdraws its invitation if it has not joined yet.
+// revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
+// its invitation.
 func (e edges) revoke(name string) error {
 	if err := e.invited.Revoke(name); errors.Is(err, devices.ErrUnknown) {
 		_, err = e.device(name)
@@ -332,7 +334,7 @@ const maxAddresses = 3
 
 // ownAddresses returns addresses at which others may reach this machine, IPv4 first.
 func ownAddresses() []string {
-	all, _ := net.InterfaceAddrs() // on error, loopback is the fallback
+	all, _ := net.InterfaceAddrs() // ignore the error: without any address, the loopback address is used
 	var four, six []string
 	for _, a := range all {
 		n, ok := a.(*net.IPNet)

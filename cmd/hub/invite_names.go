@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	// maxNamesFile bounds the file of --names, in bytes.
+	// maxNamesFile is the maximum size in bytes of the file given with --names.
 	maxNamesFile = 8 << 20
 	// maxBadNames is the maximum number of invalid names that one error lists.
 	maxBadNames = 20
 )
 
-// readNames reads the list of --names; "-" is standard input.
+// readNames reads edge names from the file given with --names. The path "-" means standard input.
 func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 	in := cmd.InOrStdin()
 	if path != "-" {
@@ -51,12 +51,14 @@ func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 	return names, nil
 }
 
-// inviteListed invites all edges of a list, or none.
+// inviteListed invites all edges that are listed in i.Names. If one cannot be invited, it invites
+// none.
 func (e edges) inviteListed(ctx context.Context, i *invitation) ([]devices.Invited, error) {
 	if len(i.Names) > maxInvited {
 		return nil, usage("--names: the list has %d names, and the hub invites %d at a time: split it", len(i.Names), maxInvited)
 	}
-	// Check the flags first, so that their mistakes are not blamed on a line of the file.
+	// Validate the command-line flags first, with a sample name. Otherwise a mistake in a flag
+	// would be reported as a mistake in a line of the --names file.
 	sample, err := e.request(i, "edge")
 	if err == nil && !sample.Empty() {
 		err = e.check("edge", &sample.Rights)

@@ -17,7 +17,7 @@ import (
 	"petiole/sync/session"
 )
 
-// edges is the hub's end of all links.
+// edges is the hub's end of the connections from all its edges.
 type edges struct {
 	*link.Hub
 	node    *app.Node

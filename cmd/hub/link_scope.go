@@ -21,7 +21,8 @@ func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 	return ingest.New(ingest.Options{Engine: n.Engine, Log: n.Log}), invited, nil
 }
 
-// openScope returns the hub's [node.EdgeScope]. The hub must already be listening.
+// openScope returns the [node.EdgeScope] through which the hub keeps track of its edges. The hub
+// must already be listening.
 func (e edges) openScope() (node.EdgeScope, error) {
 	n := e.node
 	member := clusterNode(n)

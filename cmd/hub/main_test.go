@@ -156,8 +156,8 @@ func clientDo(url, verb, name string, args []string) error {
 			}
 		}
 	case "await":
-		// Poll the stream. A consumer could signal each message, but would change the stream under
-		// test.
+		// Poll the stream. A consumer would avoid the polling, but creating one would change the
+		// stream under test.
 		return insist(ctx, func(ctx context.Context) error {
 			got, err := messages(ctx, js, name)
 			if err != nil || !slices.Equal(got, args) {
@@ -190,7 +190,7 @@ func messages(ctx context.Context, js jetstream.JetStream, name string) ([]strin
 	var got []string
 	for seq := s.CachedInfo().State.FirstSeq; seq <= s.CachedInfo().State.LastSeq && seq > 0; seq++ {
 		m, err := s.GetMsg(ctx, seq)
-		if errors.Is(err, jetstream.ErrMsgNotFound) && s.CachedInfo().Config.Mirror != nil { // outside its filter
+		if errors.Is(err, jetstream.ErrMsgNotFound) && s.CachedInfo().Config.Mirror != nil { // a mirror has gaps where its filter excluded messages
 			continue
 		}
 		if err != nil {

@@ -41,7 +41,7 @@ type pushed struct {
 	accs map[string]*operator.Account
 }
 
-// admit is the broker's [broker.Options.Admit].
+// admit authenticates a login. It is used as [broker.Options.Admit].
 func (p *pushed) admit(_ context.Context, l *broker.Login) (*broker.Admission, error) {
 	u, key, err := operator.ReadUser(l.JWT)
 	if err != nil {
@@ -100,8 +100,8 @@ func startProgram(t *testing.T, p app.Program, text string) *app.Node {
 	return n
 }
 
-// The hub admits edges by user credentials, and by configured edge logins that name one of the
-// operator's accounts.
+// In operator mode the hub admits two kinds of edges: those with a user's credentials, and those
+// with a login from the hub's configuration that names one of the operator's accounts.
 func TestHubOfAnOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	streams := func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }

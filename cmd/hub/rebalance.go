@@ -12,7 +12,7 @@ import (
 
 const doRebalance = "rebalance"
 
-// rebalanced counts the moves of a rebalancing.
+// rebalanced counts what `hub rebalance` has moved between the nodes.
 type rebalanced struct {
 	Replicas int `json:"replicas"`
 	Leaders  int `json:"leaders"`

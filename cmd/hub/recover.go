@@ -25,7 +25,8 @@ type recoverRequest struct {
 	Force bool `json:"force"`
 }
 
-// recovery is the plan or the result for one group without a majority.
+// recovery describes what `hub recover` will do, or has done, for one Raft group that has lost its
+// majority.
 type recovery struct {
 	Label   string `json:"label"`
 	Index   uint64 `json:"index"`             // last log index of this node's replica
@@ -82,14 +83,15 @@ func (req *recoverRequest) report(out io.Writer, list []recovery) (err error) {
 	return err
 }
 
-// recover restarts the groups that have no majority from this node's replicas, the meta group
-// first.
+// recover restarts each Raft group that has lost its majority, using this node's replica of the
+// group. It recovers the meta group first.
 func (m *member) recover(ctx context.Context, req recoverRequest) (list []recovery, _ error) {
 	now := m.survey(ctx)
 	if !now.Founded {
 		return nil, errors.New("this node has not joined a cluster, so it has no replicas: run the command on a node that has")
 	}
-	// Recovering the meta group cannot be undone, so a mistyped name must fail first.
+	// Check the stream's name first. Recovering the meta group cannot be undone, so a mistyped name
+	// must make the command fail before that.
 	if _, err := req.of(now); err != nil && !m.stores(req.streamFilter) {
 		return nil, err
 	}
@@ -97,7 +99,7 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
 			return list, nil
 		}
-		now = m.survey(ctx) // survey again, because the recovery has applied the rest of the meta log, which may have changed streams
+		now = m.survey(ctx) // query the replicas again, because the recovery has applied the rest of the meta group's log, which may have changed streams
 	}
 	groups, unlisted := req.of(now)
 	groups = slices.DeleteFunc(groups, func(g admin.Group) bool { return g.Name == "" || !stranded(&g) })
@@ -106,7 +108,7 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 		// still have a replica.
 		groups = []admin.Group{{Account: req.Account, Name: req.Stream}}
 	}
-	// Each recovery first waits for an election, so they run concurrently.
+	// Recover the streams concurrently, because each recovery first waits for an election.
 	streams := make([]recovery, len(groups))
 	slots := make(chan struct{}, 64)
 	var wg sync.WaitGroup
@@ -119,8 +121,8 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 	}
 	wg.Wait()
 	for i, g := range groups {
-		// A listed stream may have elected a leader in the meantime, as a stream with two replicas
-		// can.
+		// Check for a leader again. A stream that had none when it was listed may have elected one
+		// since, which can happen if it has two replicas.
 		leader, _ := m.node.Cluster.Leader(cmp.Or(g.Account, accounts.Global), g.Name)
 		if leader == "" || streams[i].Problem == "" || len(g.Replicas) == 0 {
 			list = append(list, streams[i])

@@ -41,7 +41,8 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.StringArrayVar(&r.read, "read", nil, "further `stream[:filter]` that the edge may import; may be repeated")
 }
 
-// entries returns the entries and rights that the flags name, without their options.
+// entries returns the plan entries (such as exports and imports) and the rights that the flags
+// name. It does not apply the flags that set options on those entries.
 func (r *rightsFlags) entries() (devices.Rights, error) {
 	out := devices.Rights{Streams: r.streams}
 	if len(r.exports) == 0 && (r.origin || r.keep != "" || r.onFull != "" || r.outbox) {
@@ -68,7 +69,7 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 func parseImports(flag string, texts []string) (list []plan.Import, _ error) {
 	for _, text := range texts {
 		i := plan.ParseImport(text)
-		if i.String() != text { // probably an unset shell variable; an empty filter would select the whole stream
+		if i.String() != text { // the filter is empty, probably because of an unset shell variable, and would select the whole stream
 			return nil, usage("%s %q: the filter is missing; leave out the colon for the whole stream", flag, text)
 		}
 		list = append(list, i)
@@ -76,7 +77,7 @@ func parseImports(flag string, texts []string) (list []plan.Import, _ error) {
 	return list, nil
 }
 
-// invitation returns the rights of an invitation.
+// invitation converts the flags into the rights that an invitation gives to an edge.
 func (r *rightsFlags) invitation() (devices.Rights, error) {
 	out, err := r.entries()
 	if err == nil && r.prefix != "" && len(out.Exports)+len(out.Live) == 0 {
@@ -99,8 +100,8 @@ func setPrefix(live []plan.Live, prefix string) {
 	}
 }
 
-// mentions reports whether one of the texts in a request has the placeholder.
+// mentions reports whether any string in request contains placeholder.
 func mentions(request any, placeholder string) bool {
-	text, _ := json.Marshal(request) // the request has been decoded from JSON
+	text, _ := json.Marshal(request) // cannot fail: the request was decoded from JSON
 	return bytes.Contains(text, []byte(placeholder))
 }

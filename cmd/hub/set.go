@@ -121,12 +121,13 @@ func writeResults(out io.Writer, results []setResult) {
 	fmt.Fprintf(out, "edges changed: %d, invitations changed: %d, unchanged: %d\n", edges, invitations, len(results)-edges-invitations)
 }
 
-// set changes the matching edges and invitations, or none.
+// set changes the plan and the rights of all edges and invitations that match the request. If one
+// change fails, it changes none.
 func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 	if err := e.scope.Sync(ctx); err != nil {
 		return nil, err
 	}
-	reports := map[string]*fleet.Edge{} // by device key; read before the registry is locked
+	reports := map[string]*fleet.Edge{} // the edges' health, by public device key; it is read before the device registry is locked
 	if len(req.Edit.Entries.Exports) > 0 && !req.Force {
 		r := e.scope.Report()
 		for i := range r.Edges {
@@ -174,7 +175,8 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 	return results, nil
 }
 
-// backlog returns why messages of an export may still wait at an edge, or "". e may be nil.
+// backlog returns a text that says why edge e may still have unsent messages for export x, or "" if
+// it has none. e may be nil.
 func backlog(e *fleet.Edge, x plan.Export) string {
 	if e == nil || !e.Online {
 		return "the edge is not linked, so its backlog is unknown"

@@ -64,7 +64,8 @@ be a device key, where several edges have one name.`,
 	return c
 }
 
-// shownEdge is an edge's health, and what the hub has set for it if it is invited.
+// shownEdge is what is shown about a single edge: its health and, if it joined by invitation, the
+// settings that the hub gives it.
 type shownEdge struct {
 	fleet.Edge
 	Invited *planView `json:"invited,omitempty"`

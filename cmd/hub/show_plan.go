@@ -15,10 +15,10 @@ import (
 // doPlan is the admin command that takes an edge's name, and returns its planView or null.
 const doPlan = "edge-plan"
 
-// planView describes what the hub has set for an invited edge.
+// planView describes the settings that the hub gives to an invited edge.
 type planView struct {
 	devices.Target
-	Domain string `json:"domain"` // the edge's JetStream domain at the hub; the edge answers API requests there only if manage is on, by its plan or its own configuration
+	Domain string `json:"domain"` // the JetStream domain under which the hub's clients reach the edge's API; the edge answers there only if its plan or its own configuration enables `manage`
 }
 
 // planOf returns the plan of the named edge, or nil if it is not invited.
@@ -41,7 +41,8 @@ func (e edges) markPending(r *fleet.Report) {
 	}
 }
 
-// writePlan prints an edge's plan, rights and domain. st is nil if the edge has never responded.
+// writePlan prints an edge's plan (its configuration from the hub), rights and JetStream domain. st
+// is the edge's response to the plan, or nil if it has never responded.
 func writePlan(out io.Writer, v *planView, st *plan.Status) {
 	var state string
 	switch {

@@ -69,8 +69,8 @@ func writeEdge(w io.Writer, now time.Time, e *fleet.Edge) {
 	}
 }
 
-// extraProblems returns the current or most recent problems of an edge that its advice does not
-// mention.
+// extraProblems returns an edge's current or most recent problems, except those that the advice for
+// the operator already mentions.
 func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
 	shown := e.Advice
 	for i := range e.Exports {

@@ -120,12 +120,14 @@ func worstVerdict(list []comparison) (err error) {
 	return err
 }
 
-// verify compares replicas. It repeats unproven and busy comparisons until req.Wait has passed.
+// verify compares the replicas of the selected streams. A comparison with the verdict "unproven" or
+// "busy" is repeated until req.Wait has passed.
 func (m *member) verify(ctx context.Context, req verifyRequest) ([]comparison, error) {
 	deadline := time.Now().Add(req.Wait)
 	settled := make(map[streamFilter]comparison)
 	for {
-		// A node that has just started may not know all streams yet.
+		// Update this node's list of streams first. A node that has just started may not know all
+		// of them yet.
 		stale := m.sync(ctx)
 		groups, err := req.of(m.survey(ctx))
 		if err != nil && (stale == nil || time.Now().After(deadline)) {
@@ -167,7 +169,7 @@ func (m *member) compare(ctx context.Context, g *admin.Group) comparison {
 	}
 	digests, err := m.node.Cluster.Digests(ctx, account, g.Name)
 	if v, _ := judge(g, digests); v == busy && err == nil {
-		if aligned, err := m.node.Cluster.AlignedDigests(ctx, account, g.Name); err == nil { // on error, the verdict stays busy
+		if aligned, err := m.node.Cluster.AlignedDigests(ctx, account, g.Name); err == nil { // on error, keep the verdict "busy"
 			digests = aligned
 		}
 	}

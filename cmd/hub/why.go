@@ -16,7 +16,8 @@ import (
 
 var _ app.HubExplainer = edges{}
 
-// Why implements [app.HubExplainer]. Each edge's node explains the edge's link.
+// Why implements [app.HubExplainer]. For each edge, the explanation comes from the cluster node to
+// which that edge is connected.
 func (e edges) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	known := e.scope.Report().Edges
 	if q.Edge != "" {
@@ -54,13 +55,14 @@ func (e edges) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	if len(links) == 0 {
 		links = []admin.Step{app.CrossingStep("edges", live.Uncovered)}
 	}
-	order := func(s admin.Step) string { return fmt.Sprint(s.Reached, s.To) } // problems first, because a broadcast has hundreds of steps
+	order := func(s admin.Step) string { return fmt.Sprint(s.Reached, s.To) } // sort the unreached destinations first, so that they stay visible among the hundreds of destinations of a broadcast
 	slices.SortFunc(links, func(a, b admin.Step) int { return cmp.Compare(order(a), order(b)) })
 	here := admin.Path{From: "published at the hub", Steps: append(app.Steps(app.WithoutLeaves(x)), links...)}
 	return append([]admin.Path{here}, arrivals...), nil
 }
 
-// listens reports whether the edge had an entry for the hub's subject when it was last connected.
+// listens reports whether the edge, when it was last connected, was configured to receive live
+// messages that are published on subj at the hub.
 func listens(edge *fleet.Edge, subj string) bool {
 	return slices.ContainsFunc(edge.Live, func(l fleet.Live) bool {
 		_, ok := plan.Live{Down: l.Subject, Prefix: l.Prefix}.ToEdge(subj)
@@ -68,7 +70,8 @@ func listens(edge *fleet.Edge, subj string) bool {
 	})
 }
 
-// absence says why no node has described the edge's link.
+// absence returns the text that explains why no cluster node has reported a connection from the
+// edge.
 func absence(edge *fleet.Edge) string {
 	switch {
 	case !edge.Revoked.IsZero():
@@ -81,12 +84,13 @@ func absence(edge *fleet.Edge) string {
 	return "it is not connected; live messages do not wait for it"
 }
 
-// whyHere explains the links of this node. The first path has a step for each edge that the subject
-// concerns. If q names an edge, the path of a message from that edge follows.
+// whyHere explains how a message on q.Subject reaches the edges that are connected to this node.
+// The first path in the result has one step for each edge that the subject concerns. If q names an
+// edge, a second path follows a message that is published at that edge.
 func (e edges) whyHere(q admin.WhyRequest) []admin.Path {
 	paths := []admin.Path{{}}
 	x, err := e.node.Explain(q.Account, q.Subject)
-	if err != nil { // without the account this node has none of its edges
+	if err != nil { // this node does not know the account, so none of the account's edges is connected here
 		return paths
 	}
 	for _, l := range e.live.All(q.Account) {

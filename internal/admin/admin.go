@@ -45,23 +45,25 @@ type Status struct {
 	ServerID   string        `json:"server_id"`
 	PID        int           `json:"pid"`
 	Start      time.Time     `json:"start"`
-	Ready      time.Duration `json:"ready_ns"` // from Start until clients could connect
+	Ready      time.Duration `json:"ready_ns"` // time from the start until clients could connect
 	ClientURL  string        `json:"client_url"`
 	HTTPURL    string        `json:"http_url,omitempty"` // absent if HTTP is off
 	ConfigFile string        `json:"config_file,omitempty"`
-	Refused    *Refused      `json:"reload_refused,omitempty"` // the last reload, if it failed
+	Refused    *Refused      `json:"reload_refused,omitempty"` // describes the last configuration reload if it failed; absent otherwise
 	Broker     Broker        `json:"broker"`
-	JetStream  *JetStream    `json:"jetstream,omitempty"` // absent if it is off
+	JetStream  *JetStream    `json:"jetstream,omitempty"` // absent if JetStream is off
 
-	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // edge: its link to the hub; absent if none is configured
-	Edges *link.HubStatus  `json:"edges,omitempty"` // hub: the edges connected
+	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // at an edge: its link to the hub; absent if none is configured
+	Edges *link.HubStatus  `json:"edges,omitempty"` // at a hub: the connected edges
 	// Live describes an edge's live subjects, whose messages cross the link without being stored.
 	// LiveEdges describes the same for the edges connected to this hub node.
 	Live      *live.Status      `json:"live,omitempty"`
 	LiveEdges []live.LinkStatus `json:"live_edges,omitempty"`
-	// Plan is an invited edge's response to its hub's latest plan.
+	// Plan says whether an invited edge has applied the latest plan, which is the configuration
+	// that its hub sends to it.
 	Plan *plan.Status `json:"plan,omitempty"`
-	// Imports describes an edge's imports. Feeds describes what a hub's connected edges copy from it.
+	// Imports describes the hub streams that an edge keeps a copy of. Feeds describes the same at a
+	// hub, for its connected edges.
 	Imports []feed.Status    `json:"imports,omitempty"`
 	Feeds   []feed.HubStatus `json:"feeds,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
@@ -86,7 +88,7 @@ type Attention struct {
 // configuration.
 type Refused struct {
 	Time    time.Time `json:"time"`
-	Reasons []string  `json:"reasons"` // each with file and line, if known
+	Reasons []string  `json:"reasons"` // the errors, each with its file and line if these are known
 }
 
 // Broker summarises the client connections and their traffic.
@@ -116,7 +118,7 @@ func FromBroker(s broker.Stats) Broker {
 // JetStream summarises the store.
 type JetStream struct {
 	StoreDir     string        `json:"store_dir"`
-	SyncInterval time.Duration `json:"sync_interval_ns"` // 0: fsync before every acknowledgement
+	SyncInterval time.Duration `json:"sync_interval_ns"` // time between syncs to disk; 0 means a sync before every acknowledgement
 	Streams      []Stream      `json:"streams"`
 	OpenStores   int           `json:"open_stores"` // streams whose files are open
 	Log          WAL           `json:"log"`
@@ -133,7 +135,7 @@ type Space struct {
 	Full    bool      `json:"full"` // messages are refused until there is room
 	Since   time.Time `json:"since,omitzero"`
 	Reason  string    `json:"reason,omitempty"`
-	Free    int64     `json:"free"`    // -1: unknown
+	Free    int64     `json:"free"`    // free bytes; -1 if unknown
 	Ballast int64     `json:"ballast"` // size of the reserve file that is released when the disk is full; not part of Free
 }
 
@@ -147,7 +149,8 @@ type WAL struct {
 	Written  uint64        `json:"written"`
 	Syncs    uint64        `json:"syncs"`
 	LastSync time.Duration `json:"last_sync_ns"`
-	// Stalled is how long the disk has been blocking the operation that Waiting names.
+	// Stalled is how long the current disk operation has been blocked. The field Waiting names that
+	// operation.
 	Stalled time.Duration `json:"stalled_ns,omitempty"`
 	Waiting string        `json:"stalled_op,omitempty"`
 }
@@ -159,7 +162,7 @@ type Written struct {
 	Messages uint64    `json:"messages"` // bytes of messages in file-backed streams
 	Log      uint64    `json:"log"`      // bytes written to the write-ahead log
 	Files    uint64    `json:"files"`    // bytes written by checkpoints and compactions
-	// Amplification is Log and Files divided by Messages; 0 without messages.
+	// Amplification is (Log + Files) / Messages, or 0 if there are no messages.
 	Amplification float64 `json:"write_amplification"`
 }
 
@@ -171,7 +174,7 @@ type Damage struct {
 	Quarantines uint64 `json:"quarantines"`  // streams that could not be repaired
 	LostRecords uint64 `json:"lost_records"` // log records that were lost
 	Parked      uint64 `json:"parked"`       // damaged files and directories that were moved aside
-	Positions   uint64 `json:"positions"`    // export positions that were restored from their copies
+	Positions   uint64 `json:"positions"`    // positions of exports (how far the hub has acknowledged) that were restored from their spare copies
 }
 
 // Stream summarises the durable state of one stream.
@@ -206,9 +209,10 @@ type Copy struct {
 	Origin  string `json:"origin"`
 	Through uint64 `json:"through"` // the last sequence of the origin stream that has been processed
 	Lag     uint64 `json:"lag"`     // messages still to be copied, as of the last contact with the origin
-	// Skipped counts the messages that the stream's settings rejected.
+	// Skipped counts the origin's messages that were not copied because this stream's settings
+	// rejected them.
 	Skipped uint64 `json:"skipped,omitempty"`
-	// Error says why the copy makes no progress. It is empty if it does.
+	// Error says why copying makes no progress. It is empty while copying works.
 	Error string `json:"error,omitempty"`
 }
 
@@ -220,7 +224,7 @@ type Server struct {
 	http   *http.Server
 	path   string
 	socket fs.FileInfo // identifies the socket file that this server created
-	opened io.Closer   // the socket's directory, kept open because the name from shortName may refer to its descriptor
+	opened io.Closer   // the socket's directory; it stays open because the socket's shortened path (see shortName) may refer to this file descriptor
 	done   chan struct{}
 
 	command atomic.Pointer[Command] // nil until Handle is called
@@ -295,8 +299,8 @@ func Serve(path string, status func() (Status, error), log *slog.Logger) (*Serve
 	return s, nil
 }
 
-// removeLeftover removes the socket at path if no process listens on it. name is the short name of
-// path.
+// removeLeftover removes the socket at path if no process listens on it. name is the shortened form
+// of path that shortName returns.
 func removeLeftover(path, name string) error {
 	fi, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -324,8 +328,8 @@ func (s *Server) Close() error {
 	err := s.http.Close()
 	<-s.done
 	s.opened.Close()
-	// Remove the file only if it is still this server's socket. A cleanup job may have removed that
-	// one, and another process may have created its own in its place.
+	// Remove the file only if it is still this server's socket. A cleanup job may have removed this
+	// server's socket, and another process may have created its own at the same path.
 	if now, gone := os.Lstat(s.path); gone == nil && os.SameFile(now, s.socket) {
 		err = errors.Join(err, os.Remove(s.path))
 	}

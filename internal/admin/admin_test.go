@@ -112,8 +112,8 @@ func TestServeReplacesNothingElse(t *testing.T) {
 	}
 }
 
-// A busy program responds with the reason. Close does not remove a socket that another process has
-// put in place.
+// A program that is starting or stopping responds with an error that says so. Also, Close does not
+// remove a socket that another process has created at the same path.
 func TestBusyAndReplaced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "socket")
 	s, err := Serve(path, func() (Status, error) { return Status{}, errors.New("edge has been starting for 7s") }, slog.New(slog.DiscardHandler))

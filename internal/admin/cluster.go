@@ -9,7 +9,8 @@ type Cluster struct {
 	Nodes []ClusterNode `json:"nodes"` // the other nodes, sorted by name
 	// Missing lists the addresses at which no node is connected.
 	Missing []MissingNode `json:"missing,omitempty"`
-	// Dropped counts the messages that were dropped on all routes, past ones included.
+	// Dropped counts the messages that were dropped on all routes, including routes that have since
+	// closed.
 	Dropped uint64 `json:"dropped_msgs,omitempty"`
 }
 

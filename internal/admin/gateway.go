@@ -20,7 +20,7 @@ type GatewayConn struct {
 	Node          string        `json:"node"`
 	Nodes         int           `json:"nodes,omitempty"` // known nodes of that cluster; outbound only
 	Addr          string        `json:"addr"`
-	Configured    bool          `json:"configured,omitempty"` // false: discovered
+	Configured    bool          `json:"configured,omitempty"` // true if the configuration names the gateway, false if it was discovered
 	Since         time.Time     `json:"since"`
 	RTT           time.Duration `json:"rtt_ns"`
 	Subscriptions int64         `json:"subscriptions"`

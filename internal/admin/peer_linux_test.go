@@ -14,7 +14,8 @@ import (
 // listenEnv names the socket on which TestListensForProcess listens.
 const listenEnv = "PETIOLE_TEST_LISTEN"
 
-// TestListensForProcess is the other process of TestProcessInContainer.
+// TestListensForProcess is not a test of its own. TestProcessInContainer runs it as the child
+// process that listens on a socket.
 func TestListensForProcess(t *testing.T) {
 	path := os.Getenv(listenEnv)
 	if path == "" {

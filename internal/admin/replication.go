@@ -26,7 +26,7 @@ type Replication struct {
 // ReplicaLog describes a node's replicated log.
 type ReplicaLog struct {
 	Bytes int64  `json:"bytes"`
-	Syncs uint64 `json:"syncs"` // since the start
+	Syncs uint64 `json:"syncs"` // number of syncs since the node started
 }
 
 // Member is a node that stores streams.
@@ -44,7 +44,7 @@ type Member struct {
 type Group struct {
 	Account  string    `json:"account,omitempty"` // empty for the global account
 	Name     string    `json:"name,omitempty"`
-	Leader   string    `json:"leader,omitempty"` // empty: there is none
+	Leader   string    `json:"leader,omitempty"` // the leader's node; empty if there is no leader
 	Term     uint64    `json:"term,omitempty"`
 	Commit   uint64    `json:"commit,omitempty"` // the last committed log index
 	Wanted   int       `json:"wanted"`           // the configured number of replicas
@@ -81,14 +81,15 @@ func (g *Group) HasQuorum() bool {
 	return sound > cmp.Or(g.Voters, len(g.Replicas))/2
 }
 
-// Replica is one node's copy of a group.
+// Replica is one node's replica of a stream, or of the cluster's metadata.
 type Replica struct {
 	Node    string       `json:"node"`
 	State   ReplicaState `json:"state"`
 	Learner bool         `json:"learner,omitempty"` // the replica does not vote
 	Silent  bool         `json:"silent,omitempty"`  // its node is connected but has not answered
 	Index   uint64       `json:"index"`             // the last log index that the replica is known to have
-	// LastTerm is the term of the entry at Index. It is given only without a leader, and 0 if unknown.
+	// LastTerm is the Raft term of the log entry at Index. It is reported only while the group has
+	// no leader, and is 0 if unknown.
 	LastTerm uint64        `json:"last_term,omitempty"`
 	Lag      uint64        `json:"lag"`                 // committed entries that the replica lacks
 	Active   time.Duration `json:"active_ns,omitempty"` // time since the leader last heard from the replica
@@ -113,7 +114,7 @@ func (r Replica) Compare(o Replica) int {
 	return cmp.Compare(r.Index, o.Index)
 }
 
-// ReplicaState says whether a replica could take over.
+// ReplicaState is the health of a replica. It shows whether the replica could take over as leader.
 type ReplicaState string
 
 // States of a replica.
@@ -123,7 +124,8 @@ const (
 	ReplicaOffline ReplicaState = "offline" // its node is not connected
 	ReplicaDamaged ReplicaState = "damaged" // the replica still votes, and is fetching a snapshot to repair itself
 	ReplicaLost    ReplicaState = "lost"    // the replica will never vote again, and the cluster replaces it
-	// ReplicaDiverged has committed entries that its leader lacks. It has stopped, and keeps its files.
+	// ReplicaDiverged means that the replica has committed entries that its leader lacks. Such a
+	// replica stops, and keeps its files.
 	ReplicaDiverged ReplicaState = "diverged"
 	ReplicaUnknown  ReplicaState = "unknown" // neither its node nor its leader has answered
 )
@@ -131,5 +133,5 @@ const (
 // Trouble is a problem of a running program.
 type Trouble struct {
 	Severe bool   `json:"severe"` // the problem causes messages to be refused or not delivered
-	Text   string `json:"text"`   // cause and remedy
+	Text   string `json:"text"`   // describes the cause and the remedy
 }

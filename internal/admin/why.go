@@ -4,22 +4,23 @@ package admin
 // its response a list of [Path].
 const WhyCommand = "why"
 
-// WhyRequest names a message by its subject, as the asked program sees it.
+// WhyRequest asks where a message on a subject would go. The subject is the one used at the program
+// that receives the request.
 type WhyRequest struct {
 	Subject string `json:"subject"`
-	Account string `json:"account,omitempty"` // empty: the link's account, else the global one
+	Account string `json:"account,omitempty"` // if empty, the account of the link between edge and hub, or else the global account
 	Edge    string `json:"edge,omitempty"`    // at a hub, the edge to look at; empty: all
 }
 
 // Path describes where a message goes from one starting point.
 type Path struct {
-	From  string `json:"from"` // such as "published at this edge"
+	From  string `json:"from"` // the starting point, such as "published at this edge"
 	Steps []Step `json:"steps"`
 }
 
 // Step is a destination of a message, or something that stops it.
 type Step struct {
-	To      string `json:"to"` // such as "stream SALES" or "edge store-42"
+	To      string `json:"to"` // the destination, such as "stream SALES" or "edge store-42"
 	Reached bool   `json:"reached"`
 	Detail  string `json:"detail,omitempty"` // how the message gets there, or why it does not
 }

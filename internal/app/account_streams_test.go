@@ -14,7 +14,7 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// An account's streams continue after the account has expired and been renewed.
+// An account's streams are still there and usable after its JWT has expired and been renewed.
 func TestStreamsOutliveAccountExpiry(t *testing.T) {
 	check := func(err error) {
 		t.Helper()

@@ -217,9 +217,9 @@ accounts { $SYS { users: [ { user: admin, password: p } ] } }
 	}
 }
 
-// Clients without credentials (guests) get no user name, so no login can name or collide with them.
-// INFO still requires authentication, as nats-server's does, because some clients send credentials
-// only then.
+// Clients without credentials (guests) get no user name, so no configured login can refer to them
+// or collide with them. The server's INFO still says that authentication is required, as
+// nats-server's does, because some clients send their credentials only in that case.
 func TestGuestsLeaveLoginsAlone(t *testing.T) {
 	connect := func(t *testing.T, listed string, opts ...nats.Option) (*nats.Conn, error) {
 		n, _, _ := startNode(t, `listen: "127.0.0.1:-1", accounts { $SYS { users: [ { `+listed+` } ] } }`)

@@ -11,7 +11,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// A limit of 0 refuses new streams and messages, and a start with it keeps what is stored.
+// With a limit of 0, an account can add no streams and no messages. Starting the server with that
+// limit does not delete what the account has stored.
 func TestZeroLimitKeepsStreams(t *testing.T) {
 	dir := t.TempDir()
 	for _, limit := range []int{-1, 0} {

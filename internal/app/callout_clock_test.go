@@ -72,8 +72,8 @@ func (d *authService) startInProcess(conf string) (*Node, *lockedBuffer) {
 	return n, log
 }
 
-// loginInProcess sends CONNECT and PING. expect checks the server's next line, and how long after
-// the login it arrives.
+// loginInProcess sends CONNECT and PING. The returned function checks the next line from the
+// server, and how long after the login that line arrives.
 func loginInProcess(t *testing.T, n *Node, user string) (expect func(line string, after time.Duration)) {
 	t.Helper()
 	conn, err := n.Broker.InProcessConn()
@@ -94,8 +94,8 @@ func loginInProcess(t *testing.T, n *Node, user string) (expect func(line string
 	}
 }
 
-// A service that does not answer for one client does not delay other clients. Late and duplicate
-// responses are ignored.
+// If the auth callout service does not answer about one client, other clients are not delayed. Late
+// and duplicate responses of the service are ignored.
 func TestCalloutSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newAuthService(t)

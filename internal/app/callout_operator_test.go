@@ -78,7 +78,8 @@ func TestCalloutOfOperator(t *testing.T) {
 		nc.Close()
 	}
 
-	// A client that cannot prove that it owns its JWT is refused before the service is called.
+	// A client that cannot prove that it owns its JWT is refused before the auth callout service is
+	// called.
 	asked := d.asked.Load()
 	thief := auth.User("al")
 	proof := nats.UserJWT(func() (string, error) { return thief.JWT, nil }, sentinel.Pair.Sign)
@@ -86,7 +87,8 @@ func TestCalloutOfOperator(t *testing.T) {
 		t.Errorf("with the key of somebody else: %v", err)
 	}
 
-	// Pushing the account changes its users' permissions without calling the service again.
+	// Pushing a new JWT of the account changes its users' permissions, without another call to the
+	// auth callout service.
 	errs := make(chan error, 1000)
 	nc, err := come("APP.al", sentinel, nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { errs <- err }))
 	if err != nil {

@@ -120,8 +120,8 @@ func (d *authService) handle(r micro.Request) {
 	_ = r.Respond(out)
 }
 
-// conf returns a configuration that delegates logins to the service. Its timeout is so long that a
-// test that waits for it fails.
+// conf returns a configuration that delegates logins to the auth callout service. The login timeout
+// is an hour, so a test fails if a login ends only by that timeout.
 func (d *authService) conf(rest string) string {
 	return `
 listen: "127.0.0.1:-1"
@@ -213,13 +213,15 @@ func TestCallout(t *testing.T) {
 	}
 	first.Close()
 
-	// The service also decides about the configured users of other accounts.
+	// The auth callout service also decides the logins of users that are configured in other
+	// accounts.
 	if _, err := login(n, "al"); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("a configured user, with the wrong account: %v", err)
 	}
 }
 
-// Only the service receives the clients' credentials, and no client can send it a request.
+// Only the auth callout service receives the clients' credentials, and no client can send a request
+// to that service.
 func TestCalloutIsPrivate(t *testing.T) {
 	d := newAuthService(t)
 	n, _, _ := startNode(t, d.conf(""))
@@ -266,7 +268,8 @@ func TestCalloutIsPrivate(t *testing.T) {
 	}
 }
 
-// A user of the service's account cannot collect the passwords of others in a stream.
+// A user in the account of the auth callout service cannot collect other users' passwords by
+// creating a stream on the callout subject.
 func TestStreamsGetNoCallouts(t *testing.T) {
 	d := newAuthService(t)
 	conf := strings.Replace(d.conf(""), "AUTH {", "AUTH { jetstream: enabled,", 1)
@@ -396,7 +399,8 @@ func TestCalloutSize(t *testing.T) {
 	}
 }
 
-// A reload calls the service again only for clients whose earlier authorization no longer applies.
+// After a configuration reload, the auth callout service is asked again only about clients whose
+// earlier authorization no longer applies.
 func TestCalloutReload(t *testing.T) {
 	d, other := newAuthService(t), newAuthService(t)
 	n, load, _ := startNode(t, d.conf(""))

@@ -13,8 +13,8 @@ import (
 	"petiole/internal/storagetool"
 )
 
-// Cluster is the interface through which a [Node] takes part in a cluster. The node calls Prepare,
-// Open and Start in this order. Returned errors carry the program's exit code; see [Exit].
+// Cluster is the interface through which a [Node] takes part in a cluster. At startup the node
+// calls Prepare, then Open, then Start. Returned errors carry the program's exit code; see [Exit].
 type Cluster interface {
 	// Prepare adds the options that the broker needs.
 	Prepare(*broker.Options)
@@ -42,8 +42,9 @@ type Cluster interface {
 }
 
 const (
-	// handOverTimeout limits how long a stopping node waits for others to take over the Raft groups
-	// that it leads. After it, the other nodes hold elections as they do after a crash.
+	// handOverTimeout limits how long a stopping node waits for other nodes to take over the Raft
+	// groups that it leads. If the timeout expires, the other nodes hold elections as they do after
+	// a crash.
 	handOverTimeout = 5 * time.Second
 	// surveyTimeout is how long a status request waits for the other nodes to report on their
 	// replicas.
@@ -63,8 +64,9 @@ func (n *Node) prepareCluster(o *broker.Options) {
 	}
 }
 
-// refuseNodeStore stops a single server from using the store of a cluster node. The server would
-// miss the entries in the cluster's log, and change streams without the cluster's knowledge.
+// refuseNodeStore returns an error if a server without a cluster is about to use the store of a
+// cluster node. That server would miss the entries in the cluster's log, and would change streams
+// without the cluster's knowledge.
 func (n *Node) refuseNodeStore() error {
 	dir := n.Config().JetStream.StoreDir
 	if n.cluster != nil || len(n.Engine.AllReplicated()) == 0 && !storagetool.IsNodeStore(dir) {

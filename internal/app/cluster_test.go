@@ -41,7 +41,8 @@ func (c *recordedCluster) Prepare(*broker.Options)     {}
 func (c *recordedCluster) Leave(context.Context) error { return c.note("leave") }
 func (c *recordedCluster) Close() error                { return c.note("close") }
 
-// The cluster opens before the broker listens, and hands over its leaderships before it closes.
+// At startup the node calls Cluster.Open before the broker listens. At shutdown it calls
+// Cluster.Leave, which hands over its leaderships, before Cluster.Close.
 func TestClusterLifeCycle(t *testing.T) {
 	for _, sig := range append([]os.Signal{os.Interrupt}, lameDuckSignals...) {
 		c, cfg := &recordedCluster{}, config.Default()

@@ -45,7 +45,7 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 		}
 	}
 	link := n.currentLink()
-	if link == nil && n.Config().Edges != nil { // a reload is restarting the link: wait for it
+	if link == nil && n.Config().Edges != nil { // a configuration reload is restarting the link to the edges, so wait until it has finished
 		n.reloading.Lock()
 		link = n.currentLink()
 		n.reloading.Unlock()

@@ -33,9 +33,10 @@ func CommandName(p config.Program) string {
 // or in a <code> element of the web page. It does not match the configuration block `hub { … }`.
 var quotedCommand = regexp.MustCompile("(`|<code[^<>]*>)((?:hub|edge) [a-z-])")
 
-// prefixCommands rewrites quoted commands in text, such as `hub status` to `petiole-hub status`, if
-// the program runs under its packaged name. Such texts come from many packages and from other
-// machines, so they are rewritten when they are printed.
+// prefixCommands rewrites the commands that are quoted in text, such as `hub status` to
+// `petiole-hub status`, if the program was installed under the name with that prefix. Such texts
+// come from many packages and from other machines, so they are rewritten only when they are
+// printed.
 func prefixCommands(text []byte) []byte {
 	if !IsPackaged() {
 		return text

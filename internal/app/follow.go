@@ -13,10 +13,11 @@ import (
 	"petiole/sync/link"
 )
 
-// This file lets an edge fetch and cache the account JWTs of its hub, by requests over the link.
-// Edge and hub refuse requests about anything else.
+// This file lets an edge fetch account JWTs from its hub, by requests over the link, and cache
+// them. Edge and hub refuse requests on any other topic.
 
-// AnswerEdge handles an edge's request to the hub. The only topic is the lookup of accounts.
+// AnswerEdge handles a request that an edge sends to the hub. The only supported request is the
+// lookup of account JWTs.
 func (n *Node) AnswerEdge(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
 	if n.operator == nil {
 		return nil, unknownTopic(about)

@@ -5,14 +5,16 @@ import (
 	"petiole/sync/feed"
 )
 
-// importsEdge is the edge's end of the link feed.
+// importsEdge is the edge's service for imports, which are local copies of the hub's streams.
 type importsEdge struct {
 	*feed.Edge
-	unfollow func() // stops following the link settings
+	unfollow func() // stops passing changes of the link settings to the service
 }
 
-// newImports returns the service that keeps the edge's imports. A start with neither a
-// configuration file nor a plan deletes none, nor does one with an unreadable plan.
+// newImports returns the service that maintains the edge's imports (its copies of the hub's
+// streams). The service normally deletes imports that are no longer configured. It keeps them if
+// the edge starts with neither a configuration file nor a plan from the hub, or if the plan is
+// unreadable.
 func (n *Node) newImports(c *config.Config) importsEdge {
 	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: n.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil || c.PlanUnknown(), Log: n.Log})}
 }
@@ -22,7 +24,8 @@ func (i importsEdge) close() {
 	i.Close()
 }
 
-// deleteImports deletes the imports of an edge whose configuration file names no hub.
+// deleteImports deletes the edge's imports (its copies of the hub's streams). It is called when no
+// hub is configured, and does nothing if the edge runs without a configuration file.
 func (n *Node) deleteImports(c *config.Config) {
 	if n.Engine != nil && c.Path != "" {
 		feed.DeleteImports(feed.EdgeOptions{Engine: n.Engine, Log: n.Log})

@@ -37,8 +37,9 @@ func ReadToken(text string) (*invite.Token, error) {
 }
 
 // JoinHub registers an edge with the hub that issued the invitation token t. cfg is the edge's own
-// configuration. JoinHub saves the hub's response in the edge's store, and adds the choices in
-// given to those already saved there. It is safe to repeat. Its errors carry exit codes.
+// configuration. JoinHub saves the hub's response in the edge's store. The parameter given holds
+// the choices of the edge's owner, which are added to those already saved there. JoinHub is safe to
+// repeat. Its errors carry exit codes.
 func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
 	dir, store := cfg.JetStream.StoreDir, storeOf(cfg)
 	if err := vfs.OS.MkdirAll(dir); err != nil {
@@ -99,7 +100,7 @@ func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local
 	if err := os.Remove(s.path(config.PlanFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if _, _, err := decodePlan(p.Encode()); err != nil { // the exports are not valid in a plan, so save them in the format that predates plans
+	if _, _, err := decodePlan(p.Encode()); err != nil { // these exports would not be valid in a plan, so save them in the file format of releases that had no plans
 		return auth.WriteFile(file, w.Config(t))
 	}
 	head := (&invite.Welcome{Name: w.Name}).Config(t)

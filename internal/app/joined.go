@@ -10,9 +10,10 @@ import (
 	"petiole/internal/config"
 )
 
-// AddJoinedHub adds to cfg the hub that the edge has joined and that hub's plan, both read from the
-// edge's store. It does nothing if cfg already names a hub. If the saved hub is unreadable, it adds
-// a warning instead, so that the edge still serves its clients.
+// AddJoinedHub adds to cfg the hub that the edge has joined, and the plan (the settings) that this
+// hub gave the edge. It reads both from the edge's store. It does nothing if cfg already names a
+// hub. If the saved hub is unreadable, it adds a warning instead, so that the edge still serves its
+// clients.
 func AddJoinedHub(cfg *config.Config) {
 	if cfg.Uplink != nil || !cfg.JetStream.Enabled || cfg.JetStream.StoreDir == "" {
 		return
@@ -49,12 +50,13 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	if load == nil {
 		return nil, errors.New("it is embedded in another program, which must restart it")
 	}
-	n.plans.offer.Store(nil) // forget the last plan from the link, so that the plan saved by the join wins
+	n.plans.offer.Store(nil) // forget the last plan received over the link, so that the plan that the join has saved takes effect
 	if err := n.reload(*load); err != nil {
 		return nil, err
 	}
-	// The hub may have refused the edge until now, so skip the link's reconnect delay. On the new
-	// connection the hub also sends its plan again, if that has changed since the join.
+	// Restart the link to skip its reconnect delay, because the hub may have refused the edge until
+	// now. On the new connection the hub also sends its plan again, if the plan has changed since
+	// the join.
 	if err := n.restartLink(); err != nil {
 		return nil, err
 	}
@@ -79,8 +81,9 @@ func (n *Node) restartLink() error {
 	return n.relink(n.Config())
 }
 
-// nameAtHub returns the name by which the hub knows the edge with this public device key. An
-// unnamed edge is named after the key, because the server ID changes at each start.
+// nameAtHub returns the name by which the hub knows the edge whose public device key is device. An
+// edge without a name is named after that key. The server ID would not do, because it changes at
+// each start.
 func (n *Node) nameAtHub(device string) string {
 	c := n.Config()
 	switch {

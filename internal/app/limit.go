@@ -11,8 +11,8 @@ const reservedFiles = 2 * jetstream.DefaultMaxOpenStores
 // for fewer clients than this.
 const fewClients = 1000
 
-// divideFiles splits the open-file limit between client connections and stream files. Streams also
-// borrow the descriptors that clients do not use.
+// divideFiles splits the open-file limit between client connections and stream files. Streams may
+// additionally use the file descriptors that clients leave unused.
 func divideFiles(limit int) (clients, stores int) {
 	kept := min(reservedFiles, limit/2)
 	return limit - kept, max(kept/2, 1)

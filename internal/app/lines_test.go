@@ -22,7 +22,7 @@ var lineModes = []struct{ name, connect string }{
 	{"pedantic", `CONNECT {"verbose":false,"pedantic":true,"headers":true}`},
 	{"silent", ""},   // without CONNECT
 	{"stranger", ""}, // without CONNECT, on a server that requires a login
-	{"bounded", `CONNECT {"verbose":false,"pedantic":false,"headers":true,"user":"ada","pass":"a"}`}, // a user with permissions
+	{"bounded", `CONNECT {"verbose":false,"pedantic":false,"headers":true,"user":"ada","pass":"a"}`}, // a user whose permissions are restricted
 }
 
 // malformedLines holds a malformed variant of each argument of each protocol verb, and similar
@@ -127,7 +127,8 @@ func differs(line, got, want string) bool {
 	if plain, ok := longNumbers[line]; ok {
 		return got == plain || !strings.HasPrefix(got, "\tplain")
 	}
-	// nats-server treats these bytes as part of a subject or, in some verbs, as whitespace.
+	// Petiole differs on purpose for these bytes. nats-server treats them as part of a subject or,
+	// in some protocol verbs, as whitespace.
 	first, _, _ := strings.Cut(strings.TrimPrefix(line, "SUB a 1\r\n"), "\r\n")
 	if strings.ContainsAny(first, "\r\x00") && strings.HasSuffix(want, "open") {
 		return strings.HasSuffix(got, `-ERR 'Parser Error'\r\n" closed`)
@@ -143,8 +144,9 @@ func differs(line, got, want string) bool {
 	return false
 }
 
-// sayLine sends line in each of [lineModes] and returns the responses. open and closed are the
-// addresses of servers without and with authentication.
+// sayLine sends line as each kind of client in [lineModes], and returns the responses. The
+// parameter open is the address of a server without authentication, and closed that of a server
+// with it.
 func sayLine(t *testing.T, open, closed, line string) string {
 	t.Helper()
 	// Send a PING and an invalid operation after the line. The PONG shows that the connection is

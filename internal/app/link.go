@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// CloseWithin calls closer, but waits for it only until ctx ends.
+// CloseWithin calls closer, and waits until it returns or ctx ends.
 func CloseWithin(ctx context.Context, what string, closer func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- closer() }()

@@ -18,7 +18,7 @@ func (n *Node) newLive(device nkeys.KeyPair) (liveEdge, error) {
 	return liveEdge{Edge: e}, err
 }
 
-// status returns nil if the edge has no live subjects.
+// status describes the edge's live subjects, or returns nil if it has none.
 func (e liveEdge) status() *live.Status {
 	if st := e.Status(); st.State != live.StateOff {
 		return &st

@@ -67,8 +67,8 @@ func (l *logFile) openLocked(path string) error {
 	return nil
 }
 
-// ownFile resolves the symbolic links in path. It returns "" if they lead to a descriptor that was
-// opened elsewhere, as /dev/stdout does. Such a file must not be rotated.
+// ownFile resolves the symbolic links in path. It returns "" if they lead to a file descriptor that
+// another process has opened, as /dev/stdout does. Such a file must not be rotated.
 func ownFile(path string) string {
 	for range 40 { // the kernel's limit on symbolic links
 		var err error
@@ -128,8 +128,9 @@ func (l *logFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// rotate renames the file as nats-server does, and opens a new one. On failure the log continues in
-// the current file, and rotation is retried after another limit bytes.
+// rotate renames the log file as nats-server does, and opens a new one. On failure the log
+// continues in the current file, and rotation is retried when that file has grown by the size limit
+// again.
 func (l *logFile) rotate(now time.Time) {
 	aside := l.own + now.Format(".2006.01.02.15.04.05.") + fmt.Sprintf("%09d", now.Nanosecond())
 	err := os.Rename(l.own, aside)
@@ -153,7 +154,7 @@ func (l *logFile) rotate(now time.Time) {
 	}
 }
 
-// rotated lists the rotated files of path, oldest first.
+// rotated lists the old log files that rotation has made from the file at path, oldest first.
 func rotated(path string) ([]string, error) {
 	entries, err := os.ReadDir(filepath.Dir(path))
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"petiole/sync/link"
 )
 
-// startMonitor replaces the monitor that serves the system account with one for cfg. It starts none
-// if cfg has no system account.
+// startMonitor replaces the monitor, which answers the system account's requests, with one that
+// uses cfg. It starts none if cfg has no system account.
 func (n *Node) startMonitor(cfg *config.Config) {
 	if old := n.monitor.Swap(nil); old != nil {
 		old.Close()
@@ -45,7 +45,7 @@ func (n *Node) source() monitor.Source {
 	return src
 }
 
-// edges returns the hub's end of the links, or nil.
+// edges returns the hub's list of connected edges for the monitor, or nil if the node has none.
 func (n *Node) edges() monitor.Edges {
 	e, _ := n.currentLink().(monitor.Edges)
 	return e

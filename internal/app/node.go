@@ -49,7 +49,8 @@ type Link interface {
 	Close(ctx context.Context) error
 }
 
-// Reviewer is a Link that rechecks the logins of its peers when accounts have changed.
+// Reviewer is a Link that can check again whether its connected peers may stay logged in. Review is
+// called when accounts have changed.
 type Reviewer interface{ Review(accounts ...string) }
 
 // Node is a running program: broker, JetStream engine if it is on, the link
@@ -61,11 +62,11 @@ type Node struct {
 
 	program    Program
 	conf       atomic.Pointer[config.Config] // replaced by Reload
-	settled    atomic.Pointer[config.Config] // the configuration whose exports Start has set up, so that the first link need not repeat that
+	settled    atomic.Pointer[config.Config] // the configuration for which Start has prepared the exported streams, so that the link does not prepare them again when it first starts
 	log        *logger                       // nil if the caller of Start supplied the logger
 	supervisor *Supervisor                   // nil without a service manager, and in an embedded node
 	start      time.Time
-	ready      atomic.Int64 // startup time as a time.Duration; 0 while starting
+	ready      atomic.Int64 // how long the start took, as a time.Duration; 0 while starting
 	linkMu     sync.Mutex
 	link       Link // guarded by linkMu, because Reload replaces it; nil if no link is configured
 	admin      *admin.Server
@@ -79,7 +80,7 @@ type Node struct {
 
 	tls       atomic.Pointer[tls.Config] // TLS configuration for clients; nil without TLS
 	reloading sync.Mutex
-	refused   atomic.Pointer[admin.Refused] // the last reload, if it failed
+	refused   atomic.Pointer[admin.Refused] // describes the last configuration reload if it failed; nil otherwise
 
 	linkSettings settingsFeed // notifies the callers of FollowSettings
 	plans        planKeeper
@@ -101,7 +102,7 @@ const (
 func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error) {
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1)}
 	n.conf.Store(cfg)
-	n.plans.mu.Lock() // a plan that the hub sends meanwhile is applied only after Start has finished
+	n.plans.mu.Lock() // hold the lock, so that a plan (settings from the hub) that arrives meanwhile is applied only after Start has finished
 	defer n.plans.mu.Unlock()
 	defer func() {
 		if err != nil {
@@ -135,7 +136,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.Broker, err = broker.New(opts); err != nil {
 		return n, Exit(ExitConfig, err)
 	}
-	go n.Broker.ID() // compute the ID in the background while the store waits for the disk
+	go n.Broker.ID() // compute the server ID in the background, while opening the store waits for the disk
 	n.Broker.AnswerSystem()
 	if opts.MaxConn < min(cfg.MaxConnections, fewClients) {
 		log.Warn("the open-file limit reduces max_connections; raise ulimit -n or systemd's LimitNOFILE",
@@ -170,7 +171,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 	}
 	n.startMonitor(cfg)
-	if len(cfg.Exports) > 0 { // exports must capture messages before the first client can publish
+	if len(cfg.Exports) > 0 { // set up the exports' streams now, so that they store even the first message that a client publishes
 		n.settleExports(cfg)
 		n.settled.Store(cfg)
 	}
@@ -199,8 +200,8 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		return n, Exit(ExitCannotStore, err)
 	}
 	if err := writePID(cfg.PIDFile); err != nil {
-		// Only warn. The directory may be gone after a reboot, or the disk may be full, and neither
-		// is a reason to refuse clients.
+		// A missing pid file is only worth a warning. Its directory may be gone after a reboot, or
+		// the disk may be full, and neither is a reason to refuse clients.
 		log.Warn("pid file not written", "error", err)
 	}
 	if err := n.writePorts(cfg.PortsDir); err != nil {
@@ -236,15 +237,15 @@ func (n *Node) serveAdmin() (err error) {
 		if err == nil {
 			n.admin.Handle(n.command)
 		}
-		// Retry while the socket in the store directory is taken. This process holds the store's
-		// lock, so the process that still listens there has closed the store and is about to exit.
+		// Retry while another process listens on the socket in the store directory. This process
+		// holds the store's lock, so that other process has closed the store and is about to exit.
 		if !errors.Is(err, admin.ErrTaken) || cfg.AdminSocket != "" || time.Since(began) > drainTimeout {
 			return err
 		}
 	}
 }
 
-// openStore opens the engine.
+// openStore opens the JetStream engine on the store directory.
 func (n *Node) openStore() error {
 	cfg := n.Config()
 	if n.program.Program == config.Hub {
@@ -254,8 +255,8 @@ func (n *Node) openStore() error {
 	}
 	clients, stores := divideFiles(openFiles())
 	for _, l := range storagetool.Leftovers(cfg.JetStream.StoreDir) {
-		// Warn about the leftover of an interrupted restore. If that restore was killed just before
-		// it finished, the node is starting with an empty store.
+		// Warn about the files that an interrupted restore has left behind. If that restore was
+		// killed just before it finished, the node is starting with an empty store.
 		n.Log.Warn("a restore of the store did not finish; unless it is still running, remove its leftover, and restore the backup again if the store is not the right one", "left", l.Path)
 	}
 	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
@@ -431,10 +432,10 @@ func (n *Node) Stop() error {
 	var errs []error
 	began := time.Now()
 	n.leaving.Store(&began)
-	n.handOver(context.Background()) // first, while the node can still answer clients and edges
+	n.handOver(context.Background()) // hand over the Raft leaderships first, while the node can still answer clients and edges
 	n.closeHTTP()                    // close HTTP before the components that it reports on
-	// Wait until a reload or a hub's plan that is being applied has finished, because either may
-	// start a link. Later ones are refused.
+	// Wait for any configuration reload or plan from the hub that is being applied, because either
+	// may start a link. Reloads and plans that arrive later are refused.
 	n.stopPlans()
 	n.reloading.Lock()
 	link := n.setLink(nil)
@@ -488,7 +489,7 @@ func (n *Node) cleanUpStart() {
 	if link := n.setLink(nil); link != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
 		defer cancel()
-		_ = link.Close(ctx) // Start reports its own error instead
+		_ = link.Close(ctx) // ignore the error: Start reports the error that made it fail
 	}
 	if m := n.monitor.Swap(nil); m != nil {
 		m.Close()

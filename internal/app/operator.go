@@ -37,7 +37,8 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 	var from resolver.Resolver
 	r := o.Resolver
 	// keep makes dir the place where account JWTs are stored. A JWT from resolver_preload replaces
-	// a stored one only if that is older, because a newer stored JWT comes from a later push.
+	// a stored JWT only if the stored one is older. A newer stored JWT comes from a later push, and
+	// must be kept.
 	keep := func(dir *resolver.Dir) {
 		op.claims.Save, op.claims.Dir = dir.Save, dir
 		op.preload = func(jwts map[string]string) error {

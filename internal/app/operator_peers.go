@@ -13,15 +13,16 @@ import (
 )
 
 // An account JWT that is pushed to a cluster reaches only the nodes that are connected at that
-// time. The others fetch it later from their peers, through these services.
+// time. The other nodes fetch it later from their peers, by calling the services named here.
 
 const (
-	servicePull   = "accounts.pull"   // a full resolver copies all JWTs that it has missed
-	serviceLookup = "accounts.lookup" // a caching resolver looks up single accounts
+	servicePull   = "accounts.pull"   // called by a resolver of type full, to copy all JWTs that it has missed
+	serviceLookup = "accounts.lookup" // called by a resolver of type cache, to look up single accounts
 
 	defaultPullInterval = time.Minute
 	pullTimeout         = 30 * time.Second
-	// peerScan is the interval at which new peers are detected and failed pulls are retried.
+	// peerScan is the interval at which a node looks for newly connected peers, and retries failed
+	// attempts to copy their account JWTs.
 	peerScan = time.Second
 )
 
@@ -30,7 +31,7 @@ type Peer func(ctx context.Context, service string, req []byte) ([]byte, error)
 
 // ServeAccounts registers the services that the resolvers of other nodes call.
 func (n *Node) ServeAccounts(serve func(string, func(ctx context.Context, from string, req []byte) ([]byte, error))) {
-	var dir *resolver.Dir // nil: this node does not have all accounts
+	var dir *resolver.Dir // stays nil if this node does not store the JWTs of all accounts
 	if n.operator != nil {
 		dir, _ = n.operator.resolver.(*resolver.Dir)
 	}
@@ -44,8 +45,8 @@ func (n *Node) ServeAccounts(serve func(string, func(ctx context.Context, from s
 	})
 }
 
-// FollowAccounts keeps the resolver's directory current until ctx ends. peers returns the
-// connected peers by name, and connected signals a new connection.
+// FollowAccounts keeps the account JWTs in the resolver's directory up to date until ctx ends.
+// peers returns the connected peers by name, and connected signals a new connection.
 func (n *Node) FollowAccounts(ctx context.Context, peers func() map[string]Peer, connected <-chan struct{}) {
 	op := n.operator
 	if op == nil || op.claims.Dir == nil {
@@ -120,9 +121,9 @@ func lookUpAt(peers func() map[string]Peer) resolver.Hub {
 }
 
 // holds returns the function for [monitor.Claims.Holds], which reports whether this node stores a
-// JWT of an account. It returns nil for a single server, which ignores pushed JWTs of accounts that
-// it has not loaded, as nats-server does. A cluster node must accept them. Otherwise it would keep
-// its old JWT, and admit users that the new one revokes.
+// JWT of an account. It returns nil for a single server, which, like nats-server, ignores pushed
+// JWTs of accounts that it has not loaded. A cluster node must accept such a push. Otherwise it
+// would keep its old JWT, and admit users that the new one revokes.
 func (op *operatorMode) holds(cfg *config.Config) func(string) bool {
 	if cfg.ClusterName() == "" || op.claims.Save == nil {
 		return nil

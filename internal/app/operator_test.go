@@ -47,7 +47,7 @@ func TestOperatorMode(t *testing.T) {
 			if _, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(testwait.Patience)); !errors.Is(err, nats.ErrAuthorization) {
 				t.Errorf("without a JWT: %v", err)
 			}
-			if i == 1 && len(n.Engine.Accounts()) != 2 { // includes $G, which always has JetStream
+			if i == 1 && len(n.Engine.Accounts()) != 2 { // the count includes the global account $G, which always has JetStream
 				t.Errorf("accounts with JetStream before anybody logs in: %v", n.Engine.Accounts())
 			}
 			js, err := jetstream.New(login(t, n, a.User("al")), jetstream.WithDefaultTimeout(testwait.Patience))
@@ -80,7 +80,8 @@ func TestOperatorMode(t *testing.T) {
 			if _, err := js.AccountInfo(ctx); err != nil {
 				t.Errorf("JetStream after a reload of something else: %v", err)
 			}
-			// nsc pushes through the system account, which is always a pinned account.
+			// Push as nsc does, through the system account. That account is always allowed, even if
+			// the configuration pins a list of accounts.
 			admin := login(t, n, sys.User("admin"))
 			push := a.Edit(func(c *jwt.AccountClaims) { c.Limits.Streams = 2 })
 			m, err := admin.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(push), time.Minute)

@@ -22,8 +22,8 @@ func fixed(t *testing.T, kind nkeys.PrefixByte, n byte) (nkeys.KeyPair, string) 
 	return optest.Pair(t, func() (nkeys.KeyPair, error) { return nkeys.FromRawSeed(kind, append(make([]byte, 31), n)) })
 }
 
-// operatorDialogues are the dialogues for operator mode. {NAME} in a step stands for the CONNECT of
-// that user.
+// operatorDialogues are the scripted client sessions for operator mode. In a step, {NAME} stands
+// for the CONNECT line of the user NAME.
 var operatorDialogues = []dialogue{
 	{name: "no JWT", steps: []string{"1 CONNECT {\"verbose\":false}\n", "2 CONNECT {\"verbose\":false,\"user\":\"a\",\"pass\":\"b\"}\n", "3 SUB a 1\n", "4 CONNECT {\"jwt\":\"x\"}\n"}},
 	{name: "signed", info: true, steps: []string{"1 {signed}SUB > 1\nPUB a 1\nx\n"}},

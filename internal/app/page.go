@@ -38,7 +38,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 	})
 }
 
-// unready returns an error while the node starts or stops, and nil while it can report on itself.
+// unready returns an error while the node is starting or stopping, and nil otherwise.
 func (n *Node) unready() error {
 	switch {
 	case n.leaving.Load() != nil:
@@ -72,7 +72,7 @@ type pageAuthorizer struct{ n *Node }
 func (o pageAuthorizer) Ways() page.Ways {
 	cfg := o.n.Config()
 	switch {
-	case cfg.Operator != nil: // a password can be checked only by the auth callout of the default_sentinel user's account
+	case cfg.Operator != nil: // in operator mode, only an auth callout service can check a password: the one of the default_sentinel user's account
 		return page.Ways{File: true, Password: cfg.Operator.Sentinel != ""}
 	case cfg.Auth.Callout != nil:
 		return page.Ways{Password: true, Token: true, File: true}

@@ -19,7 +19,8 @@ import (
 	"petiole/internal/page"
 )
 
-// signedWith returns what the page sends for a credentials file.
+// signedWith returns the credentials that the web page sends when a user logs in with a credentials
+// file.
 func signedWith(t *testing.T, pair nkeys.KeyPair, jwt string) *page.Credentials {
 	t.Helper()
 	sig, err := pair.Sign([]byte("nonce"))

@@ -25,11 +25,11 @@ type planKeeper struct {
 	service plans.Edge
 	once    sync.Once
 	offer   atomic.Pointer[planOffer] // nil until the hub sends a plan
-	queued  atomic.Bool               // a goroutine waits to run settlePlan
+	queued  atomic.Bool               // true while a goroutine is waiting to run settlePlan
 
-	// mu is held from reading the configuration until the changed one is applied. Both a reload and
-	// a new plan take it, so that neither undoes the other. Start and Stop take it too. Lock it
-	// before Node.reloading.
+	// mu is held from the moment when the configuration is read until the changed configuration has
+	// been applied. A reload and a new plan both take it, so that neither undoes the other's
+	// change. Start and Stop take it too. Lock it before Node.reloading.
 	mu    sync.Mutex
 	retry *time.Timer
 }
@@ -61,7 +61,7 @@ func (n *Node) planService(c *config.Config) func(*session.Session) {
 	}
 }
 
-// appliedStatus returns the status of the plan that c runs with.
+// appliedStatus returns the status of the plan that is in effect in the configuration c.
 func appliedStatus(c *config.Config) plan.Status {
 	if c.Plan == nil {
 		return plan.Status{State: plan.Pending}
@@ -95,7 +95,7 @@ func (n *Node) stopPlans() {
 	}
 }
 
-// currentOffer returns the latest plan that the hub in c has sent, or nil.
+// currentOffer returns the latest plan received from the hub that configuration c names, or nil.
 func (n *Node) currentOffer(c *config.Config) []byte {
 	if o := n.plans.offer.Load(); o != nil && reflect.DeepEqual(o.hub, c.Uplink) {
 		return o.data
@@ -127,7 +127,7 @@ func (n *Node) settlePlan(accepted string) plan.Status {
 			st.Refused = c.PlanRefusals()
 		}
 	}
-	if c.Plan != nil && n.sameHub(c) == nil { // update the exports in joined.conf: `deny` may have changed, or a crash left them stale
+	if c.Plan != nil && n.sameHub(c) == nil { // rewrite the exports in joined.conf, because the `deny` setting may have changed or a crash may have left them stale
 		if err := storeOf(c).copyExports(c.LinkSettings().Exports, false); err != nil {
 			n.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
 		}
@@ -165,7 +165,8 @@ func judgePlan(c *config.Config, data []byte, accepted string) (*plan.Plan, plan
 
 func storeOf(c *config.Config) joinedStore { return joinedStore(c.JetStream.StoreDir) }
 
-// sameHub returns an error unless the store still names the hub that c runs with.
+// sameHub returns an error if the hub that is saved in the store is no longer the one in the
+// running configuration c.
 func (n *Node) sameHub(c *config.Config) error {
 	h, err := storeOf(c).read()
 	if h == nil || !reflect.DeepEqual(h.Uplink, c.Uplink) {
@@ -196,7 +197,7 @@ func (n *Node) applyPlan(p *plan.Plan) error {
 		err = n.rereadStore()
 	}
 	if err != nil && cur.Plan != nil {
-		_ = save(cur.Plan) // if this fails too, the next start runs with the new plan
+		_ = save(cur.Plan) // try to restore the previous plan; if that fails too, the next start runs with the new plan
 	}
 	return err
 }
@@ -211,7 +212,7 @@ func (n *Node) rereadStore() error {
 	}
 	next := *cur
 	next.SetJoined(h)
-	if reflect.DeepEqual(next.Exports, cur.Exports) && !cur.PlanUnknown() { // see newImports
+	if reflect.DeepEqual(next.Exports, cur.Exports) && !cur.PlanUnknown() { // the link needs no restart, unless the exports have changed or the plan was unreadable before (see newImports)
 		n.conf.Store(&next)
 	} else if err := n.relink(&next); err != nil {
 		return err
@@ -236,7 +237,8 @@ func (n *Node) logPlan(st plan.Status) {
 	}
 }
 
-// planStatus returns the edge's response to its hub's latest plan, or nil if it takes no plans.
+// planStatus returns the edge's response to the latest plan (settings) from its hub, or nil if the
+// edge does not take plans.
 func (n *Node) planStatus() *plan.Status {
 	if !n.Config().Joined() {
 		return nil
@@ -247,7 +249,7 @@ func (n *Node) planStatus() *plan.Status {
 // Admin commands of an edge. Both respond with a [PlanReport].
 const (
 	PlanCommand       = "plan"
-	AcceptPlanCommand = "accept-plan" // accepts a plan that awaits the owner's consent; the request is its hash
+	AcceptPlanCommand = "accept-plan" // accepts a plan that awaits the consent of the edge's owner; the request holds the plan's hash
 )
 
 // PlanReport describes an edge's plan.
@@ -310,9 +312,9 @@ func (n *Node) planCommand(name string, request []byte) (*PlanReport, error) {
 	return r, err
 }
 
-// acceptLaterPlans makes the edge accept future plans without asking, by creating link.conf as a
-// new join would. Only an edge that joined with a release that predates plans lacks that file. It
-// returns the file's path if it has created it.
+// acceptLaterPlans makes the edge accept future plans without asking its owner. It does so by
+// creating link.conf, as a new join would. That file is missing only if the edge joined with a
+// release that had no plans. acceptLaterPlans returns the file's path if it has created it.
 func (n *Node) acceptLaterPlans() (string, error) {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()

@@ -22,9 +22,9 @@ import (
 // the hub, plan.conf holds the hub's settings for this edge, and link.conf holds the choices of the
 // edge's owner. See sync/README.md.
 
-// followsPlan is the line in joined.conf that marks plan.conf as valid. It is written as a comment,
-// because older releases that know no plans refuse unknown keys. If such a release joins a hub, it
-// rewrites the file without this line, so the previous hub's plan is no longer used.
+// followsPlan is the line in joined.conf that marks plan.conf as valid. It is a comment and not a
+// key, because older releases, which have no plans, refuse unknown keys. If such a release joins a
+// hub, it rewrites joined.conf without this line, so the previous hub's plan is no longer used.
 const followsPlan = "# The edge follows plan.conf. The exports below are a copy, for versions without plans.\n"
 
 // planHead is the comment that precedes the JSON in plan.conf. The plan comes from the hub and is
@@ -37,8 +37,8 @@ type joinedStore string
 
 func (s joinedStore) path(name string) string { return filepath.Join(string(s), name) }
 
-// read returns the joined hub, or nil if there is none. If only the plan is unreadable, it returns
-// the hub with a nil Plan, and the error.
+// read returns the hub that the edge has joined, or nil if there is none. If only the plan is
+// unreadable, it returns both the error and the hub, with a nil Plan.
 func (s joinedStore) read() (*config.JoinedHub, error) {
 	h := &config.JoinedHub{File: s.path(config.JoinedFile)}
 	text, err := os.ReadFile(h.File)
@@ -55,7 +55,7 @@ func (s joinedStore) read() (*config.JoinedHub, error) {
 		}
 	}
 	if h.Choices, _, err = s.readChoices(); err != nil {
-		return nil, err // fail: without the `deny` list in link.conf, the edge could send what its owner forbids
+		return nil, err // do not continue without link.conf: without its `deny` list, the edge could send what its owner forbids
 	}
 	if !hasPlanFile(text) {
 		h.Plan = config.PlanOf(h.Exports)
@@ -119,9 +119,9 @@ func (s joinedStore) writePlan(p *plan.Plan) error {
 	return auth.WriteFile(s.path(config.PlanFile), fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
 }
 
-// copyExports replaces the exports in joined.conf with the given ones from the plan, so that an
-// older release still finds them after a downgrade. If the file lacks the followsPlan line, it is
-// changed only if adopt is set.
+// copyExports replaces the exports in joined.conf with the given ones, which come from the plan. An
+// older release thus still finds them after a downgrade. If the file lacks the followsPlan line,
+// copyExports changes it only if adopt is true.
 func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	file := s.path(config.JoinedFile)
 	old, err := os.ReadFile(file)
@@ -152,7 +152,7 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 func withPlan(head string, exports []plan.Export) []byte {
 	exports = slices.Clone(exports)
 	for i := range exports {
-		exports[i].Outbox = false // versions without plans refuse that key
+		exports[i].Outbox = false // omit the key `outbox`, because releases without plans refuse it
 	}
 	return []byte(strings.TrimRight(head, "\n") + "\n" + followsPlan + invite.ExportsConfig(exports))
 }

@@ -14,29 +14,33 @@ import (
 	"petiole/internal/plan"
 )
 
-// plannedEdge is a joined edge without a link. The test sends its plans.
+// plannedEdge is an edge that has joined a hub but is not connected to one. The test takes the
+// hub's place, and hands the edge its plans (settings) directly.
 type plannedEdge struct {
 	*Node
 	t     *testing.T
 	store joinedStore
 	own   string // the edge's own configuration
-	links int    // starts of the link
+	links int    // how many times the link has been started
 }
 
 var planToken = &invite.Token{URLs: []string{"quic://hub:1"}, Pins: []string{"sha256:" + strings.Repeat("0", 64)}}
 
-// planAt returns a plan of the given year, with the export of the join and further keys.
+// planAt returns the JSON of a plan that was last changed in the given year. The plan has the
+// export that the edge got when it joined, and the further JSON fields in more.
 func planAt(year int, more string) string {
 	return fmt.Sprintf(`{"changed":"%d-01-01T00:00:00Z","exports":[{"subjects":["pos.>"],"to":"SALES","keep":"168h"}]%s}`, year, more)
 }
 
-// joinWithoutPlans writes joined.conf as a version without plans does.
+// joinWithoutPlans writes joined.conf in the format of a release that has no plans.
 func (e *plannedEdge) joinWithoutPlans() {
 	w := &invite.Welcome{Name: "shop", Exports: []invite.Export{{Subjects: []string{"pos.>"}, To: "SALES", Keep: "168h"}}}
 	e.write(config.JoinedFile, string(w.Config(planToken)))
 }
 
-// newPlannedEdge returns an edge that has joined in 2020, or, if upgraded is set, with a version without plans.
+// newPlannedEdge returns an edge that has joined a hub and got a plan dated 2020. If upgraded is
+// true, the edge has instead joined with a release that has no plans. own is the edge's own
+// configuration.
 func newPlannedEdge(t *testing.T, own string, upgraded bool) *plannedEdge {
 	e := &plannedEdge{t: t, store: joinedStore(t.TempDir()), own: own}
 	if e.joinWithoutPlans(); !upgraded {
@@ -155,7 +159,8 @@ func TestAcceptPlan(t *testing.T) {
 		t.Errorf("the next plan: %+v", st)
 	}
 
-	// The owner's choice to be asked outlasts an acceptance.
+	// If the edge's owner has chosen to be asked about each plan, accepting one plan does not make
+	// the edge accept later ones.
 	e.check(e.store.writeChoices(config.Choices{Plan: plan.Ask}))
 	e.restart()
 	_, err := accept(e.send(planAt(2024, `,"manage":true`)).ID)
@@ -199,7 +204,8 @@ func TestPlanFiles(t *testing.T) {
 	}
 }
 
-// A plan that cannot be applied is not left in the store, where it would stop the next start.
+// A plan from the hub that cannot be applied is not left in the edge's store, where it would make
+// the next start fail.
 func TestPlanIsTakenBack(t *testing.T) {
 	e := newPlannedEdge(t, "", false)
 	e.program.Link = func(*Node) (Link, error) { return nil, os.ErrInvalid }

@@ -22,8 +22,9 @@ import (
 	"time"
 )
 
-// beginnings lists the server configurations for how TLS starts, such as before or after INFO. Each
-// has settings inside the tls block and settings after it.
+// beginnings lists server configurations that differ in when the TLS handshake starts, such as
+// before or after INFO. The field tls holds settings for inside the tls block, and more holds
+// settings that follow the block.
 var beginnings = []struct{ name, tls, more string }{
 	{"after INFO", "", ""},
 	{"if they like", "", "allow_non_tls: true"},
@@ -81,7 +82,7 @@ func TestRefusals(t *testing.T) {
 				if n.soon {
 					delay = "30s"
 				}
-				timeout := "30" // long, except where only the timeout ends the connection
+				timeout := "30" // use a long TLS timeout, except in the cases below, where only that timeout ends the connection
 				if n.steps == "half" || b.name == "first" && strings.HasPrefix(n.steps, "read") {
 					timeout = "0.2"
 				}
@@ -133,7 +134,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// arrive performs the steps of one of newcomers, and returns what the client received.
+// arrive connects as one of the clients in newcomers, performs its steps, and returns what the
+// client received.
 func arrive(addr, steps string, roots *x509.CertPool) string {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -187,7 +189,7 @@ func arrive(addr, steps string, roots *x509.CertPool) string {
 	}
 }
 
-// keyPair makes a certificate for 127.0.0.1 and bob.
+// keyPair makes a certificate that is valid for the address 127.0.0.1 and for the user bob.
 func keyPair(t *testing.T) (certFile, keyFile string, roots *x509.CertPool) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

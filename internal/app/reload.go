@@ -76,7 +76,7 @@ var settings = []setting{
 		return &e
 	}},
 	{"edges.jwt_rights", applied, func(c *config.Config) any { return c.Edges != nil && c.Edges.JWTRights }},
-	{"edges.users", applied, func(c *config.Config) any { // this entry compares only the users' rights
+	{"edges.users", applied, func(c *config.Config) any { // this entry detects only changes to the users' rights
 		rights := map[string]plan.Rights{}
 		if c.Edges != nil {
 			for _, u := range c.Edges.Users {
@@ -231,10 +231,10 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 			return nil, Exit(ExitConfig, err)
 		}
 	}
-	if next.HubUnknown != "" && cur.Uplink != nil { // the joined file is unreadable: keep the working link
+	if next.HubUnknown != "" && cur.Uplink != nil { // the saved description of the joined hub is unreadable, so keep the link that is working
 		return nil, Exit(ExitConfig, errors.New(next.HubUnknown))
 	}
-	if next.PlanUnknown() && cur.Plan != nil { // without the plan, its imports would be deleted
+	if next.PlanUnknown() && cur.Plan != nil { // the hub's plan is unreadable, so keep the current one; without a plan, the imports in it would be deleted
 		return nil, Exit(ExitConfig, errors.New("cannot read "+config.PlanFile+" in the store: restart the edge, and the hub sends the plan again"))
 	}
 	var refused []*config.Problem
@@ -259,7 +259,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		return nil, &config.Error{Problems: refused}
 	}
 
-	// Steps that can fail come first. Each is undone if a later step fails.
+	// Do the steps that can fail first. Each of them is undone if a later one fails.
 	if next.PIDFile != cur.PIDFile {
 		if err := writePID(next.PIDFile); err != nil {
 			return nil, err
@@ -378,8 +378,8 @@ func (n *Node) relink(next *config.Config) error {
 	return err
 }
 
-// FullPath returns path as an absolute path, for readers whose working directory differs from the
-// program's.
+// FullPath returns path as an absolute path. Use it for paths that are shown to users, whose
+// working directory may differ from the program's.
 func FullPath(path string) string {
 	if path == "" {
 		return ""

@@ -115,7 +115,8 @@ var logins = []string{
 	"", // no CONNECT
 }
 
-// before is what a client sends before the reload. scripts are what it sends after the reload.
+// before holds the protocol lines that a client sends before the reload. The variable scripts holds
+// those that it sends after the reload.
 const before = "SUB a 1\r\nSUB b 2\r\nSUB m.> 3\r\nSUB q.x one 4\r\nSUB q.x two 5\r\n"
 
 var scripts = []struct{ name, text string }{
@@ -126,7 +127,7 @@ var scripts = []struct{ name, text string }{
 	{"headers", "HPUB a 12 13\r\nNATS/1.0\r\n\r\nx\r\n"},
 }
 
-// guest is a client of a random configuration.
+// guest is a client connection to a server that has a random configuration.
 type guest struct {
 	conn net.Conn
 	r    *bufio.Reader
@@ -134,8 +135,8 @@ type guest struct {
 	seen string // what the client received up to CONNECT
 }
 
-// enter connects to addr and sends login. secure selects TLS, and first starts the handshake before
-// INFO.
+// enter connects to addr and sends login. If secure is true, it uses TLS. If first is true, it
+// starts the TLS handshake before the server's INFO.
 func enter(t *testing.T, addr, login string, certs *certificates, first, secure bool) *guest {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -272,8 +273,9 @@ func reloadAs(t *testing.T, certs *certificates, was, is string, wasTLS, isTLS b
 	}
 	fresh := startBroker(t, is)
 	has := func(conf, key string) bool { return strings.Contains(conf, key) }
-	// Existing connections are not compared if the change affects only new ones, or needs a client
-	// certificate that the server did not request.
+	// stays says whether clients that connected before the reload must behave like new ones. They
+	// need not if the changed setting affects only new connections, or requires a client
+	// certificate that the server did not request from them.
 	stays := has(was, "no_header_support") == has(is, "no_header_support") && (!has(is, "verify_and_map") || has(was, "verify")) && !has(is, "pinned_certs")
 	for i, login := range logins {
 		for j, script := range scripts {

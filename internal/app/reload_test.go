@@ -114,7 +114,7 @@ func startNode(t *testing.T, text string) (n *Node, load func(text string) (*con
 	return startLinked(t, text, nil)
 }
 
-// startLinked is startNode with a link.
+// startLinked is like startNode, but the node also has a link, which the function begin starts.
 func startLinked(t *testing.T, text string, begin func(*Node) (Link, error)) (n *Node, load func(text string) (*config.Config, error), log *lockedBuffer) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "edge.conf")
@@ -292,7 +292,7 @@ func (slowLink) Close(ctx context.Context) error {
 // TestStopWithBusyLink checks that a graceful stop succeeds even if the link does not close in
 // time, as with a slow disk.
 func TestStopWithBusyLink(t *testing.T) {
-	t.Parallel() // the test only waits for a timeout
+	t.Parallel() // run in parallel, because the test only waits for a timeout
 	var log *lockedBuffer
 	t.Run("", func(t *testing.T) { // the subtest's cleanup stops the node, and fails the test if Stop fails
 		_, _, log = startLinked(t, "port: -1", func(*Node) (Link, error) { return slowLink{}, nil })
@@ -416,7 +416,8 @@ func TestReloadOfTheLink(t *testing.T) {
 	}
 	n.setLink(nil) // the stuck link would block Stop
 
-	// A join or the system account may ask for a reload during the stop.
+	// `edge join` or a user of the system account may request a reload while the node is stopping.
+	// Such a reload must be refused.
 	n.leaving.Store(new(time.Now()))
 	next, err := load(head + `hub { url: "quic://e" }`)
 	if err != nil {
@@ -609,7 +610,7 @@ func TestLogRotationOfLinks(t *testing.T) {
 	if err := os.Remove(target); err != nil {
 		t.Fatal(err)
 	}
-	l.seen = time.Time{} // as if a second had passed
+	l.seen = time.Time{} // make the log check its file again, as if a second had passed
 	_, _ = l.Write(line)
 	if text, err := os.ReadFile(target); err != nil || len(text) != len(line) {
 		t.Errorf("after its removal: %d bytes, %v", len(text), err)

@@ -36,9 +36,9 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	for _, w := range cfg.Warnings {
 		log.Warn("configuration warning", "at", w.String())
 	}
-	relaxTimers() // early, because the call involves every thread and would wait for one that is blocked on the disk
-	// The handlers are never removed. A signal that arrives while the program exits for another
-	// reason must not replace its exit code.
+	relaxTimers() // do this early, because the call has to run on every thread, and would wait for a thread that is blocked on the disk
+	// The signal handlers are never removed. Otherwise a signal that arrives while the program is
+	// exiting for another reason would replace its exit code.
 	signals := notifySignals(slices.Concat([]os.Signal{os.Interrupt, syscall.SIGTERM}, reopenSignals, reloadSignals, lameDuckSignals)...)
 	// Ignore SIGXFSZ, so that a write beyond the file size limit returns an error that can be
 	// reported.
@@ -186,7 +186,7 @@ func (n *Node) storageFailed(err error) error {
 func (n *Node) reload(load func() (*config.Config, error)) error {
 	n.plans.mu.Lock()
 	defer n.plans.mu.Unlock()
-	defer n.reviewPlan() // recheck the hub's plan, because the new configuration may permit more or less of it
+	defer n.reviewPlan() // check again whether to apply the hub's plan, because the new configuration may permit more or less of it
 	next, err := load()
 	var changed []string
 	if err == nil {
@@ -207,8 +207,8 @@ func (n *Node) reload(load func() (*config.Config, error)) error {
 	return nil
 }
 
-// announce logs that the program is ready for clients. It also logs two of nats-server's lines,
-// which test launchers and containers wait for.
+// announce logs that the program is ready for clients. It also logs two lines with the wording of
+// nats-server, because test launchers and containers wait for them.
 func (n *Node) announce() {
 	attrs := []slog.Attr{
 		slog.String("version", Version),

@@ -19,7 +19,7 @@ func TestManyReloadsDoNotHideAStop(t *testing.T) {
 		if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Millisecond) // otherwise the kernel merges the signals
+		time.Sleep(time.Millisecond) // pause, because otherwise the kernel merges the signals
 	}
 	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR2); err != nil {
 		t.Fatal(err)

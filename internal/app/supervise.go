@@ -17,7 +17,8 @@ type Supervisor struct {
 	quit             chan struct{}
 }
 
-// States, named as in systemd's notification protocol.
+// The states that the program reports to the service manager, named as in systemd's notification
+// protocol.
 const (
 	StateReady    = "READY=1"
 	StateAlive    = "WATCHDOG=1"

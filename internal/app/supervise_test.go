@@ -63,7 +63,8 @@ func TestSupervisor(t *testing.T) {
 	close(hangs)
 }
 
-// A process that has only inherited the watchdog variables does not start a watchdog.
+// A process that has merely inherited systemd's watchdog environment variables from its parent does
+// not start a watchdog.
 func TestSupervisorOfAnotherProcess(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "/run/systemd/notify")
 	t.Setenv("WATCHDOG_USEC", "30000000")

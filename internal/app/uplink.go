@@ -28,13 +28,14 @@ import (
 type uplink struct {
 	*link.Edge
 	node     *Node
-	unfollow func() // stops followHub
-	unwatch  func() // ends watchParts
+	unfollow func() // stops the synchronization of accounts that followHub has started
+	unwatch  func() // stops the watch on the exported streams that watchParts has started
 	live     liveEdge
 	imports  importsEdge
 }
 
-// byName returns a predicate that reports whether a stream is exported by name.
+// byName returns a predicate that reports whether an export names a stream, as opposed to selecting
+// its messages by subject.
 func byName(exports []transfer.Export) export.Named {
 	return func(account, stream, to string) bool {
 		return slices.ContainsFunc(exports, func(x transfer.Export) bool {
@@ -43,9 +44,9 @@ func byName(exports []transfer.Export) export.Named {
 	}
 }
 
-// settleExports configures the edge's streams to capture and retain the messages that c exports. It
-// does nothing if the edge was started without a configuration, so that such a start does not end
-// existing exports.
+// settleExports configures the edge's streams to store and retain the messages that configuration c
+// exports. It does nothing if the edge was started without a configuration, so that such a start
+// does not end existing exports.
 func (n *Node) settleExports(c *config.Config) {
 	if n.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
@@ -62,7 +63,7 @@ func (n *Node) settleExports(c *config.Config) {
 // ready without a hub.
 func Uplink(n *Node) (Link, error) {
 	c := n.Config()
-	if c.HubUnknown != "" { // the exports are unknown too, so leave all streams unchanged
+	if c.HubUnknown != "" { // the saved hub is unreadable, so its exports are unknown too; leave all streams unchanged
 		return noUplink{n, errors.New(c.HubUnknown), time.Now(), c.Exports}, nil
 	}
 	exports, choices := exportsOf(c)
@@ -150,8 +151,8 @@ func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.E
 	return parts
 }
 
-// watchParts restarts the link when the exports have to read from different streams than those in
-// parts. That can happen when a stream is created or deleted.
+// watchParts restarts the link when the set of local streams that the exports read from changes.
+// That can happen when a stream is created or deleted. parts is the current result of partsOf.
 func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 	if !slices.ContainsFunc(exports, func(x transfer.Export) bool { return len(x.Subjects) > 1 }) {
 		return func() {}
@@ -182,7 +183,7 @@ func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
 			n.Log.Error("an export's subjects have moved to another stream, and the link cannot follow; restart this edge", "err", err)
 		}
 	}()
-	return sync.OnceFunc(func() { // must not wait for the goroutine above, which itself calls this through restartLink
+	return sync.OnceFunc(func() { // this function must not wait for the goroutine above, because that goroutine calls it through restartLink
 		unwatch()
 		close(stopped)
 	})

@@ -90,8 +90,8 @@ func TestDamagedDeviceKey(t *testing.T) {
 	}
 }
 
-// An export must capture its subjects before clients can connect, because reconnecting clients
-// publish at once, before the link has started.
+// The streams for an export's subjects must exist before clients can connect, because reconnecting
+// clients publish at once, before the link has started.
 func TestExportCapturesBeforeClientsConnect(t *testing.T) {
 	streams := 0
 	startLinked(t, head+"jetstream { store_dir: \""+t.TempDir()+"\" }\nhub { urls: [\"quic://127.0.0.1:9\"] }\nexports [ { subjects: [\"pos.>\"], to: SALES } ]\n",

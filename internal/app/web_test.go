@@ -95,9 +95,10 @@ func TestHTTP(t *testing.T) {
 	}
 }
 
-// No endpoint reveals an edge's exports without the page's login.
+// No HTTP endpoint reveals an edge's exports to a client that has not logged in as the web page
+// requires.
 func TestFleetDataNeedsLogin(t *testing.T) {
-	hub, err := net.ListenPacket("udp", "127.0.0.1:0") // never answers
+	hub, err := net.ListenPacket("udp", "127.0.0.1:0") // a stand-in for the hub that never answers
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,9 +16,12 @@ import (
 	"petiole/sync/live"
 )
 
-// The command `why` puts the results of dry runs into words. The broker and the link decide.
+// This file implements the admin command `why`, which explains where a message would go. The broker
+// and the link compute that in dry runs, without sending anything. The code here only turns their
+// results into text.
 
-// HubExplainer is a hub's Link that adds its edges to the response of [admin.WhyCommand].
+// HubExplainer is implemented by a hub's Link. It explains which edges a message would reach, for
+// the response of [admin.WhyCommand].
 type HubExplainer interface {
 	Why(admin.WhyRequest) ([]admin.Path, error)
 }
@@ -50,7 +53,8 @@ func (n *Node) why(request []byte) ([]admin.Path, error) {
 	return []admin.Path{{From: "published at the hub", Steps: Steps(x)}}, nil
 }
 
-// Explain makes a dry run of a message in an account; "" is the global account.
+// Explain returns where a message on subj would go in an account, without publishing it. The
+// account "" is the global account.
 func (n *Node) Explain(account, subj string) (broker.Explanation, error) {
 	account = cmp.Or(account, accounts.Global)
 	n.FindAccount(account)
@@ -61,7 +65,8 @@ func (n *Node) Explain(account, subj string) (broker.Explanation, error) {
 	return a.Explain(subj), nil
 }
 
-// whyAtEdge follows a message from the edge's clients, and one from the hub.
+// whyAtEdge explains the paths of two messages on the requested subject: one that a client of the
+// edge publishes, and one that comes from the hub.
 func (n *Node) whyAtEdge(q admin.WhyRequest, s *plan.Settings, x broker.Explanation) []admin.Path {
 	var l *live.Link
 	off := "this edge has no hub"
@@ -91,7 +96,9 @@ func (n *Node) whyAtEdge(q admin.WhyRequest, s *plan.Settings, x broker.Explanat
 	return []admin.Path{here, ArrivalPath("the hub", down, arrived)}
 }
 
-// unlinked describes a crossing while there is no link that could be asked.
+// unlinked describes what happens to a live message between edge and hub while they are not
+// connected. It uses only the settings s. If a live entry matches subj, the result says that the
+// message stops for the given reason. up selects the direction from edge to hub.
 func unlinked(s *plan.Settings, subj string, up bool, reason string) live.Crossing {
 	for _, l := range s.Live {
 		if l.IsUp() == up && plan.Matches(l.Subject(), subj) {
@@ -101,7 +108,8 @@ func unlinked(s *plan.Settings, subj string, up bool, reason string) live.Crossi
 	return live.Uncovered
 }
 
-// refusedInPlan replaces an uncovered crossing if the plan has an entry for it that the edge refuses.
+// refusedInPlan improves the explanation c if c says that no live entry covers subj. If the hub's
+// plan has such an entry but the edge refuses it, c is changed to say so.
 func refusedInPlan(c *live.Crossing, s *plan.Settings, subj string, directions ...string) {
 	for _, r := range s.Refused {
 		direction, pattern, _ := strings.Cut(r.Entry, " ")
@@ -111,18 +119,21 @@ func refusedInPlan(c *live.Crossing, s *plan.Settings, subj string, directions .
 	}
 }
 
-// Offered reports whether a dry run has given the message to the link with that name.
+// Offered reports whether, in the dry run x, the broker would pass the message to the link with the
+// given name.
 func Offered(x broker.Explanation, name string) bool {
 	return slices.ContainsFunc(x.Receivers, func(r broker.Receiver) bool { return r.Kind == broker.KindLeaf && r.Name == name && r.Refused == "" })
 }
 
-// WithoutLeaves removes the links from a dry run, because [CrossingStep] describes them better.
+// WithoutLeaves returns the dry run x without the receivers that are links between edge and hub.
+// [CrossingStep] describes those in more detail.
 func WithoutLeaves(x broker.Explanation) broker.Explanation {
 	x.Receivers = slices.DeleteFunc(slices.Clone(x.Receivers), func(r broker.Receiver) bool { return r.Kind == broker.KindLeaf })
 	return x
 }
 
-// CrossingStep describes the other end of a link as a destination.
+// CrossingStep returns the step that says whether a message crosses the link to the edge or hub
+// named to, and by which live entry.
 func CrossingStep(to string, c live.Crossing) admin.Step {
 	step := admin.Step{To: to, Reached: c.Stopped == "", Detail: c.Stopped}
 	switch {
@@ -135,7 +146,8 @@ func CrossingStep(to string, c live.Crossing) admin.Step {
 	return step
 }
 
-// ArrivalPath describes a message that is published at the other end of a link.
+// ArrivalPath returns the path of a message that is published at the other end of a link: whether
+// it crosses the link (c), and where it goes after it arrives (x).
 func ArrivalPath(from string, c live.Crossing, x broker.Explanation) admin.Path {
 	p := admin.Path{From: "published at " + from}
 	if c.Subject != "" {
@@ -154,7 +166,7 @@ func ArrivalPath(from string, c live.Crossing, x broker.Explanation) admin.Path 
 	return p
 }
 
-// Steps describes the result of a dry run.
+// Steps converts the broker's dry run of a message into the steps that `why` prints.
 func Steps(x broker.Explanation) []admin.Step {
 	steps := []admin.Step{}
 	if x.MappedTo != "" {
@@ -183,7 +195,8 @@ func Steps(x broker.Explanation) []admin.Step {
 	return steps
 }
 
-// receiverNames holds the kinds of receivers that operators know by another name.
+// receiverNames holds the display names for those kinds of receivers whose internal name would mean
+// nothing to an operator.
 var receiverNames = map[broker.ReceiverKind]string{
 	broker.KindHandler: "the server", broker.KindImport: "account", broker.KindLeaf: "edge", broker.KindCluster: "gateway to",
 }

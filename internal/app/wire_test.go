@@ -26,8 +26,9 @@ import (
 	"petiole/internal/testwait"
 )
 
-// oracle makes [TestOnTheWire], [TestLines] and [TestRefusals] record the responses of a
-// nats-server, instead of comparing Petiole's responses with the recording.
+// oracle is the flag that names a nats-server program. If it is set, [TestOnTheWire], [TestLines]
+// and [TestRefusals] record that program's responses, instead of comparing Petiole's responses with
+// the recorded ones.
 var oracle = flag.String("oracle", "", "nats-server `program` to record testdata/*.txt from")
 
 // wireHash is a bcrypt hash of "hashed".
@@ -66,8 +67,8 @@ func steady(t *testing.T, line string) string {
 	return string(text)
 }
 
-// says returns the expected output of a first step that gets the error text and closes the
-// connection.
+// says returns the expected transcript of a dialogue in which the server answers the first step
+// with the error text, and closes the connection.
 func says(text string) string { return "1\n\t\"-ERR '" + text + "'\\r\\n\"\n\tclosed\n" }
 
 const (
@@ -78,7 +79,8 @@ const (
 	twoUser = "authorization { users: [ { user: ada, password: a }, { user: bob, password: b } ] }"
 )
 
-// adaMay returns a configuration in which ada has the given permissions and bob is unrestricted.
+// adaMay returns a configuration in which the user ada has the given permissions and the user bob
+// is unrestricted.
 func adaMay(permissions string) string {
 	return "authorization { users: [ { user: ada, password: a, permissions { " + permissions + " } }, { user: bob, password: b } ] }"
 }
@@ -98,8 +100,8 @@ var dialogues = []dialogue{
 		`1 CONNECT {"verbose":false,"protocol":1,"nkey":"NKEY","sig":"SIGNATURE"}` + "\n", "1 ",
 	}},
 	{name: "INFO with a token", info: true, conf: "server_name: s\nauthorization { token: t }", steps: []string{`1 CONNECT {"auth_token":"t"}` + "\n"}},
-	// Clients reconnect by connect_urls, and ignore host and port. nats-server lists itself there
-	// only in a cluster.
+	// Clients reconnect to the addresses in connect_urls, and ignore INFO's host and port.
+	// nats-server lists itself in connect_urls only if it is in a cluster.
 	{name: "INFO with client_advertise", info: true, conf: "server_name: s\nclient_advertise: \"h:7\"", steps: []string{"1 "}},
 	{name: "verbose", conf: "", steps: []string{"1 CONNECT {}\nSUB a 1\nPUB a 1\nx\nUNSUB 1\nUNSUB 7\n"}},
 	{name: "pedantic", conf: "", steps: []string{
@@ -152,8 +154,9 @@ var dialogues = []dialogue{
 		"2 ",
 	}},
 	{name: "only denied to publish", conf: adaMay(`publish { deny: "p.>" }`), steps: []string{"1 " + asAda + "\nPUB p.a 0\n\nPUB q 0\n\n"}},
-	// nats-server lets "s.*" permit the wider "s.>", and refuses all of "t.x.>" because of "t.x.*".
-	// Petiole withholds only the denied messages.
+	// nats-server lets a user who is allowed "s.*" subscribe to the wider "s.>". It also refuses a
+	// subscription to "t.x.>" entirely because "t.x.*" is denied. Petiole withholds only the denied
+	// messages.
 	{name: "subscribing", conf: adaMay(`subscribe { allow: ["s.*", "t.>", "_INBOX.>"], deny: ["s.secret", "t.x.*"] }`), steps: []string{
 		"1 " + asAda + "\nSUB s.a 1\nSUB s.* 2\nSUB s.secret 3\nSUB s.> 4\nSUB t.> 5\nSUB t.x.y 6\nSUB t.x.> 7\nSUB _INBOX.a.b 8\nSUB > 9\nSUB s.a q 10\nSUB u q 11\n",
 		"2 " + asBob + "\nPUB s.secret 1\nx\nPUB s.b 1\ny\nPUB t.x.y 1\nx\nPUB t.y 1\ny\nPUB t.x 1\nz\n",
@@ -336,7 +339,7 @@ func TestOnTheWire(t *testing.T) {
 	}
 }
 
-// wireKey is the nkey of the dialogues.
+// wireKey returns the nkey with which clients log in during the scripted dialogues.
 var wireKey = sync.OnceValues(func() (nkeys.KeyPair, string) {
 	kp, err := nkeys.CreateUser()
 	if err != nil {

@@ -100,8 +100,8 @@ func (f *Flags) SocketPath(cmd *cobra.Command) (string, error) {
 	return app.SocketPath(cfg), nil
 }
 
-// locate is like Load, for finding a running program. It tolerates mistakes in the file, which may
-// have been edited since the program read it.
+// locate loads the configuration like Load, but only in order to find a running program. So it
+// tolerates mistakes in the file, which may have been edited since the program read it.
 func (f *Flags) locate(cmd *cobra.Command) (*config.Config, error) {
 	cfg, err := f.Load(cmd)
 	if err == nil || f.Config == "" || app.ExitCode(err) == app.ExitUsage {

@@ -13,7 +13,7 @@ import (
 // package, which accepts one or two dashes for every flag. Cobra accepts one dash only for single
 // letters.
 type flagSpec struct {
-	long  string   // cobra's name
+	long  string   // the flag's name in cobra
 	other []string // other spellings, with one or two dashes
 	value bool     // takes a value
 	// remedy is set for a nats-server flag that is not supported, and says what to do instead.
@@ -96,7 +96,7 @@ func lookupFlag(name string) *flagSpec {
 // are an error that names the flag.
 func Args(args []string) ([]string, error) {
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
-		return args, nil // shell completion: the last flag may be incomplete
+		return args, nil // leave a shell completion request unchanged, because its last flag may be incomplete
 	}
 	out := make([]string, 0, len(args))
 	for i := 0; i < len(args); i++ {
@@ -112,7 +112,7 @@ func Args(args []string) ([]string, error) {
 		}
 		spec := lookupFlag(name)
 		if spec == nil && dashes == 1 && !hasValue && len(name) > 1 {
-			// Combined boolean flags, such as -DV.
+			// Split combined boolean flags, such as -DV.
 			if together := splitShortFlags(name); together != nil {
 				out = append(out, together...)
 				continue

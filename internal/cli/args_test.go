@@ -76,7 +76,7 @@ func TestArgsRefusesByName(t *testing.T) {
 func TestEveryFlagOfNatsServer(t *testing.T) {
 	const (
 		yes = iota // accepted
-		no         // refused by name
+		no         // refused with an error that names the flag
 	)
 	for _, f := range []struct {
 		spellings string

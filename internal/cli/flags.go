@@ -203,7 +203,7 @@ func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 		return // without a store directory, no join can have been saved
 	}
 	file := filepath.Join(dir, config.JoinedFile)
-	if _, err := os.Lstat(file); err != nil && os.Getenv(app.JoinVariable) == "" { // with the variable set, the edge joins after it has started
+	if _, err := os.Lstat(file); err != nil && os.Getenv(app.JoinVariable) == "" { // if the variable is set, the edge will join a hub after it has started
 		return
 	}
 	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {

@@ -93,7 +93,7 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 	return app.ReadToken(text)
 }
 
-// join joins the edge that the flags identify to the token's hub.
+// join makes an edge join the hub that issued the token t. The flags identify the edge.
 func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices, patience time.Duration) error {
 	cfg, err := f.read(cmd)
 	if err != nil {
@@ -134,8 +134,8 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 	return err
 }
 
-// linkNow asks the edge to connect to the hub that it has just joined as name, and prints the
-// outcome. The edge need not be running.
+// linkNow asks the edge to connect to the hub that it has just joined, and prints the outcome. name
+// is the edge's name at that hub. The edge need not be running.
 func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
 	defer cancel()

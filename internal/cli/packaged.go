@@ -34,5 +34,5 @@ func installedConfig(p config.Program) string {
 	if _, err := os.Stat(path); !app.IsPackaged() || errors.Is(err, fs.ErrNotExist) {
 		return ""
 	}
-	return path // also if it is unreadable: loading it then reports the permission error
+	return path // return the path even if the file is unreadable, so that loading it reports the permission error
 }

@@ -107,7 +107,7 @@ func writePlan(out io.Writer, r *app.PlanReport) {
 	}
 }
 
-// writeChanges prints how the waiting plan differs from the accepted one.
+// writeChanges prints how the plan that awaits the owner's consent differs from the plan in effect.
 func writeChanges(out io.Writer, r *app.PlanReport) {
 	var before []string
 	if r.Plan != nil {
@@ -118,7 +118,8 @@ func writeChanges(out io.Writer, r *app.PlanReport) {
 	WriteRefusals(out, "This edge would refuse:", r.WouldRefuse)
 }
 
-// Changes returns the lines that only before has, marked "-", and those that only after has, marked "+".
+// Changes compares two lists of lines. It returns the removed lines, which are only in before,
+// marked with "-", and the added lines, which are only in after, marked with "+".
 func Changes(before, after []string) (lines []string) {
 	only := func(mark string, these, others []string) {
 		for _, line := range these {

@@ -42,7 +42,7 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 		states <- state
 		return nil
 	})
-	go func() { ended <- Run(p, s.args, io.Discard, io.Discard) }() // a service logs to a file
+	go func() { ended <- Run(p, s.args, io.Discard, io.Discard) }() // discard the output, because a service logs to a file
 	for {
 		select {
 		case state := <-states:
@@ -84,7 +84,7 @@ func serviceCommands(f *Flags) []*cobra.Command {
 		RunE:  func(cmd *cobra.Command, _ []string) error { return f.removeService(cmd) },
 	}, &cobra.Command{
 		Use:                runService,
-		Hidden:             true, // the service manager runs it, with the root command's flags
+		Hidden:             true, // only the Windows service manager runs this command, with the root command's flags
 		DisableFlagParsing: true,
 		Args:               cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, args []string) error {

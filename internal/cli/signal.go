@@ -62,7 +62,8 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	return errors.Join(errs...)
 }
 
-// processesLike returns the running processes with this name whose IDs have the prefix begins.
+// processesLike returns the running processes that have this name and whose process IDs start with
+// the digits in begins.
 func processesLike(name, begins string) ([]int, error) {
 	if _, err := strconv.ParseUint(begins, 10, 32); begins != "" && err != nil {
 		return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s* is not a prefix of process ids; give a process id, a pid file, or * for all", begins))
@@ -111,8 +112,8 @@ func (f *Flags) checkPIDFile(path string, pid int) error {
 	return nil
 }
 
-// isNamed reports whether name is one of the words in a process name, such as edge-1.2 or
-// petiole-edge.
+// isNamed reports whether name is one of the words in the process name comm. For example, "edge"
+// matches edge-1.2 and petiole-edge.
 func isNamed(comm, name string) bool {
 	return slices.Contains(strings.FieldsFunc(comm, func(r rune) bool { return !unicode.IsLetter(r) }), name)
 }

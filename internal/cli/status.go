@@ -79,7 +79,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		row("store", "%s, sync %s", js.StoreDir, sync)
 		row("log", "%s (budget %s), %s and %s since the start", Bytes(uint64(js.Log.Bytes)), Bytes(uint64(js.Log.Budget)),
 			count(js.Log.Records, "record"), count(js.Log.Syncs, "sync"))
-		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // not in a cluster, where these numbers would omit the writes to the Raft log
+		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // skip this line in a cluster, where the numbers would omit the writes to the Raft log
 			row("written", "%.2f times the size of the messages, since %s: %s of messages, %s of log, %s of streams' files",
 				wr.Amplification, wr.Since.Format(time.DateOnly), Bytes(wr.Messages), Bytes(wr.Log), Bytes(wr.Files))
 		}
@@ -128,7 +128,8 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		case h.Connected:
 			row("hub", "%s at %s, connected%s for %s, round trip %s", h.HubName, h.URL, toAccount(h.HubAccount), time.Since(h.Since).Round(time.Second), h.RTT.Round(10*time.Microsecond))
 		case h.LastError != "":
-			// The next attempt may take a while to fail, so show the age of the error.
+			// Show the age of the error, because the next connection attempt may take a while to
+			// fail.
 			row("hub", "not connected: %s, %s ago (%s)", h.LastError, time.Since(h.LastErrorTime).Round(time.Second), count(h.Attempts, "attempt"))
 		default:
 			row("hub", "not connected (%s)", count(h.Attempts, "attempt"))

@@ -89,7 +89,7 @@ func writeGroup(w io.Writer, g *admin.Group) {
 	if len(g.Replicas) < g.Wanted {
 		replicas = append(replicas, fmt.Sprintf("%d missing", g.Wanted-len(g.Replicas)))
 	}
-	index := "-" // the stream is not replicated, or no replica answers
+	index := "-" // the dash remains if the stream is not replicated, or if no replica answers
 	if g.Commit > 0 {
 		index = fmt.Sprint(g.Commit)
 	}

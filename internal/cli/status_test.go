@@ -27,7 +27,8 @@ func TestExportText(t *testing.T) {
 		}, "to PLANT, hub has 7 of 17, 10 behind (about 2.0 KiB, oldest 1m30s ago), 3.2 messages/s (512 B/s), " +
 			"5 lost (4 dropped by a limit at the edge, 1 damaged on the edge's disk, 3 refused), history cut 1 time, last error 1m0s ago: stream is full"},
 		{transfer.ExportStatus{To: "PLANT", Failing: true, LastError: "stream is full"}, "to PLANT, hub has 0 of 0, stream is full"},
-		// The export recovered from this error, and the hub is now disconnected.
+		// The export has recovered from this error since. Its current obstacle is that the hub is
+		// disconnected.
 		{
 			transfer.ExportStatus{To: "PLANT", LastError: "stream is full", LastErrorTime: now.Add(-time.Hour)},
 			"to PLANT, hub has 0 of 0, last error 1h0m0s ago: stream is full",

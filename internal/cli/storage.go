@@ -134,7 +134,7 @@ damage, and 0 otherwise. It reads much less of the store than verify does.`,
 	return c
 }
 
-// size is [Bytes] for signed file sizes.
+// size formats a file size like [Bytes], but takes a signed number.
 func size(n int64) string { return Bytes(uint64(max(n, 0))) }
 
 func writeStat(out io.Writer, st *storagetool.Stat, program string) error {
@@ -360,7 +360,8 @@ func groupOf(s *storagetool.Store, name string) (storage.GroupID, error) {
 	return g, nil
 }
 
-// after describes the starting LSN for a message. It returns "" for the start of the log.
+// after returns the words that name the starting LSN in a message to the user. It returns "" for
+// the start of the log.
 func after(from uint64) string {
 	if from == 0 {
 		return ""
@@ -376,7 +377,7 @@ func lsn(n storage.LSN) string {
 	return strconv.FormatUint(uint64(n), 10)
 }
 
-// logEnds explains the values of storagetool.Positions.End.
+// logEnds maps each value of storagetool.Positions.End to its explanation for the user.
 var logEnds = map[string]string{
 	"clean": "the mark of a clean stop",
 	"open":  "no mark of a stop, as after a crash",

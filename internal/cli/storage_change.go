@@ -40,7 +40,7 @@ not be repaired.`,
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
 			return f.withStore(cmd, func(s *storagetool.Store) error {
-				o.Log = slog.New(slog.DiscardHandler) // the printed report has the same information
+				o.Log = slog.New(slog.DiscardHandler) // discard the log, because the printed report has the same information
 				done, err := s.Salvage(ctx, o)
 				if err != nil {
 					return err
@@ -77,7 +77,8 @@ not be repaired.`,
 	return c
 }
 
-// streamName returns the name of a stream for messages, or its group number if the name is unknown.
+// streamName returns how to refer to a stream in output: by its name, or by the number of its store
+// (group) if the name is unknown.
 func streamName(name string, group uint64) string {
 	if name == "" {
 		return fmt.Sprintf("group %d, which the list of streams does not have", group)
@@ -289,16 +290,17 @@ and continues from the last point that both agree on.`,
 	}
 }
 
-// untilInterrupted returns a context that a stop signal cancels, so that a command can clean up.
-// That may take long with a large file. A second signal therefore kills the process, which cannot
-// damage a store.
+// untilInterrupted returns a context that the first stop signal cancels, so that a command can
+// clean up. Cleaning up may take long with a large file. A second signal therefore kills the
+// process; that cannot damage a store.
 func untilInterrupted(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	return ctx, stop
 }
 
-// exactArgs requires n arguments. which describes them in the usage error.
+// exactArgs returns a validator that requires n arguments. The parameter which describes those
+// arguments in the usage error.
 func exactArgs(n int, which string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != n {

@@ -55,7 +55,8 @@ comes from that edge. Name the subject as the hub sees it, with the prefix.`
 	return c
 }
 
-// maxSteps is the number of destinations of one path that are printed as text.
+// maxSteps is the maximum number of destinations that the text output lists for one path of a
+// message.
 const maxSteps = 25
 
 func writePaths(out io.Writer, paths []admin.Path) error {

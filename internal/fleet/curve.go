@@ -11,11 +11,11 @@ const Unknown int64 = -1
 // Curve is a rolling history with one value for each half hour of the last day. The zero value is
 // empty. It is not safe for concurrent use.
 type Curve struct {
-	slot   int64        // the half hour of the latest value, counted from 1970; 0: the curve is empty
-	values [Slots]int64 // ring buffer of value+1, indexed by slot; 0: unknown
+	slot   int64        // number of the half hour that the latest value belongs to, counted from 1970; 0 if the curve is empty
+	values [Slots]int64 // ring buffer indexed by half hour; it stores each value plus 1, so that 0 means unknown
 }
 
-// CurveOf rebuilds a curve from the values that it had at the given time.
+// CurveOf rebuilds a curve from the result of [Curve.Values] at the given time.
 func CurveOf(at time.Time, values []*int64) (c Curve) {
 	if len(values) > Slots {
 		values = values[len(values)-Slots:]

@@ -28,7 +28,7 @@ func TestCurve(t *testing.T) {
 		}
 	}
 	note(0, 1)
-	note(time.Minute, 2) // the last value of a half hour is kept
+	note(time.Minute, 2) // of several values in one half hour, the last is kept
 	note(Step, 0)
 	note(time.Minute, 3)
 	note(3*Step, Unknown)

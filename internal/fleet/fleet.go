@@ -15,7 +15,7 @@ type Report struct {
 	// Here is the name of the edge that made the report. It is empty at a hub.
 	Here  string `json:"here,omitempty"`
 	Hub   Hub    `json:"hub"`
-	Edges []Edge `json:"edges"` // worst first
+	Edges []Edge `json:"edges"` // sorted so that the edges with the worst health come first
 	// Invitations lists the unused invitations, sorted by name. They do not count as edges.
 	Invitations []Invitation `json:"invitations,omitempty"`
 	// MoreStrangers counts the edges that were refused, have never connected successfully, and are
@@ -36,8 +36,8 @@ type Hub struct {
 	Name    string    `json:"name"`
 	Version string    `json:"version"`
 	Started time.Time `json:"started"`
-	// Stopped is the last time at which the hub was known to run before Started. Edges that were
-	// online then are in state [Awaited] for a while.
+	// Stopped is the last time at which the hub is known to have run before its current start
+	// (Started). Edges that were online at that time are in state [Awaited] for a while.
 	Stopped time.Time `json:"stopped,omitzero"`
 	// History holds the number of edges that were disconnected or behind, for each half hour of the
 	// last day. Its layout is that of [Edge.History].
@@ -64,7 +64,8 @@ type Node struct {
 	Trouble string `json:"trouble,omitempty"`
 }
 
-// Slots is how many values a history has: one for each half hour of the last day, and now.
+// Slots is the number of values in a history: one for each half hour of the last day, plus the
+// current value.
 const Slots = 49
 
 // Edge is the last known state of an edge.
@@ -111,7 +112,7 @@ type Edge struct {
 	Verdict
 }
 
-// Export is what an edge sends to one stream of the hub.
+// Export describes the flow of messages from an edge to one stream of the hub.
 type Export struct {
 	Stream   string   `json:"stream"`             // the stream at the edge
 	Subjects []string `json:"subjects,omitempty"` // set if the export selects by subject
@@ -127,8 +128,8 @@ type Export struct {
 	// Replaced lists, for each replaced edge device, its share of the counts in Carried, oldest
 	// first.
 	Replaced []Replaced `json:"replaced,omitempty"`
-	// Key identifies the export at its edge, independently of the stream that it reads. It is empty
-	// for older edges.
+	// Key identifies the export among those of its edge, whichever local stream the export
+	// currently reads. It is empty for older edges.
 	Key string `json:"key,omitempty"`
 	// Epoch changes when the edge's ledger is reset or restored from a backup.
 	Epoch uint32 `json:"epoch,omitempty"`
@@ -138,12 +139,12 @@ type Export struct {
 	// wait, and for a day after a loss.
 	Retired bool `json:"retired,omitempty"`
 
-	Waiting      uint64    `json:"waiting_msgs"` // not at the hub yet
+	Waiting      uint64    `json:"waiting_msgs"` // messages that have not reached the hub yet
 	WaitingBytes uint64    `json:"waiting_bytes"`
 	Oldest       time.Time `json:"oldest,omitzero"` // time of the oldest waiting message
 	Comes        float64   `json:"comes_per_second"`
 	Leaves       float64   `json:"leaves_per_second"`
-	Lost         uint64    `json:"lost_msgs"` // never stored at the hub
+	Lost         uint64    `json:"lost_msgs"` // messages that were lost before the hub stored them
 	// Damaged and Rejected are parts of Lost: messages lost to disk damage, and messages that the
 	// hub's stream refused because of its settings.
 	Damaged  uint64 `json:"damaged_msgs,omitempty"`
@@ -160,7 +161,7 @@ type Export struct {
 type Disk struct {
 	Free int64 `json:"free"` // bytes; -1: unknown
 	Size int64 `json:"size"` // bytes; 0: unknown
-	Full bool  `json:"full"` // messages are refused
+	Full bool  `json:"full"` // true if the edge refuses messages for lack of space
 	// Limit names the configured limit that causes messages to be refused although the disk has
 	// space.
 	Limit string `json:"limit,omitempty"`

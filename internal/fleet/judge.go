@@ -15,10 +15,10 @@ type State string
 
 // The states of edges.
 const (
-	Silent  State = "silent"  // not connected
+	Silent  State = "silent"  // the edge is not connected
 	Behind  State = "behind"  // messages have been waiting for more than a minute
-	Check   State = "check"   // not behind, but with a problem that needs checking
-	Awaited State = "awaited" // the hub has just started or lost a node: the edge is expected back
+	Check   State = "check"   // the edge is not behind, but has a problem that needs checking
+	Awaited State = "awaited" // the edge is expected to reconnect, because the hub has just started or lost a node
 	Revoked State = "revoked" // no longer admitted by the hub
 	InStep  State = "step"
 )
@@ -37,8 +37,8 @@ type Verdict struct {
 }
 
 const (
-	maxLag         = time.Minute     // an edge whose messages wait longer is behind
-	maxClockSkew   = time.Minute     // a larger clock offset needs correcting
+	maxLag         = time.Minute     // an edge counts as behind if its messages wait longer than this
+	maxClockSkew   = time.Minute     // a larger offset between the clocks of edge and hub needs correcting
 	reconnectGrace = 2 * time.Minute // how long edges get to reconnect after the hub has started or lost a node
 	recentLoss     = 24 * time.Hour  // how long a loss needs an operator's attention
 )
@@ -46,7 +46,7 @@ const (
 // Judge sets the state and advice of each edge in the report, and sorts the edges with the worst
 // first.
 func (r *Report) Judge() {
-	online := make(map[string]string) // for each site, one of its connected edges
+	online := make(map[string]string) // maps each site (the first part of an edge's name) to one of its connected edges
 	for i := range r.Edges {
 		if e := &r.Edges[i]; e.Online {
 			online[site(e.Name)] = e.Name
@@ -70,8 +70,8 @@ func zeroLast(since time.Time) int {
 	return 0
 }
 
-// hubClockLag returns how far the hub's clock is behind, or 0. It blames the hub's clock if most
-// edges have about the same large offset.
+// hubClockLag returns how far the hub's clock is behind, or 0. If the clocks of most edges differ
+// from the hub's by about the same large amount, it assumes that the hub's clock is the wrong one.
 func (r *Report) hubClockLag() time.Duration {
 	var all []time.Duration
 	for i := range r.Edges {
@@ -171,14 +171,14 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		var left time.Duration
 		for _, x := range behind {
 			l, ok := x.Left()
-			if !ok { // no rate yet: the edge has just reconnected
+			if !ok { // no transfer rate is known yet, because the edge has just reconnected
 				return connected(4, "Nothing to do: it begins to catch up.")
 			}
 			left = max(left, l)
 		}
 		return connected(4, "Nothing to do: in step again in %s.", Span(left))
 	}
-	switch p := e.Plan; { // the edge's owner may delay a plan or refuse parts of it, so neither is an alarm
+	switch p := e.Plan; { // the edge's owner may delay the hub's plan or refuse parts of it, so neither raises an alarm
 	case p != nil && p.Reason != "":
 		return connected(4, "Ask its owner about its new plan: %s.", p.Reason)
 	case p != nil && len(p.Refused) > 0:

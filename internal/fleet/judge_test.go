@@ -10,7 +10,8 @@ import (
 
 var now = time.Date(2026, 3, 10, 14, 32, 0, 0, time.UTC)
 
-// documentedAdvice matches the sentences in the manual's table, where "…" is any text.
+// documentedAdvice returns a regular expression that matches the sentences of advice in the
+// manual's table. In that table, "…" stands for any text.
 func documentedAdvice(t *testing.T) *regexp.Regexp {
 	t.Helper()
 	manual, err := os.ReadFile("../../docs/fleet.md")
@@ -76,7 +77,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// If all edges are ahead of the hub, the advice blames the hub's clock.
+// If the clocks of all edges are ahead of the hub's, the advice says that the hub's clock is wrong.
 func TestClocks(t *testing.T) {
 	r := Report{Time: now}
 	for _, ahead := range []time.Duration{time.Hour, time.Hour, time.Hour + time.Second, 0} {

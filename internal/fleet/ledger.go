@@ -6,16 +6,17 @@ import (
 	"time"
 )
 
-// Ledger accounts for the messages of one export of one edge:
+// Ledger counts what became of the messages of one export of one edge:
 //
 //	acknowledged = stored at the hub + waiting + lost
 //
-// The edge keeps it and reports it to the hub. Every command, the page and the metrics read it.
+// The edge keeps the ledger and reports it to the hub. The commands, the web page and the metrics
+// all take their numbers from it.
 type Ledger struct {
 	Stored  uint64 `json:"stored_msgs"`  // messages that the hub has stored
 	Waiting uint64 `json:"waiting_msgs"` // messages that the edge has and the hub does not have yet
 	Lost    Losses `json:"lost,omitzero"`
-	// Refused counts publishes that the edge did not take. They were never acknowledged.
+	// Refused counts the publishes that the edge did not accept. They were never acknowledged.
 	Refused Count `json:"refused,omitzero"`
 	// Superseded counts messages that were removed before they were sent, by a newer message on the
 	// same subject (as in a key-value bucket) or by their own TTL. The application intended that,
@@ -72,7 +73,7 @@ func (c Cause) String() string { return causeNames[c] }
 // Losses has a count for each [Cause].
 type Losses [NumCauses]Count
 
-// Acknowledged returns how many messages the edge has taken for the export.
+// Acknowledged returns how many messages the edge has accepted from publishers for the export.
 func (l *Ledger) Acknowledged() uint64 { return l.Stored + l.Waiting + l.Lost.Total().Msgs }
 
 // Add adds the counts of another ledger.
@@ -89,7 +90,8 @@ func (l *Ledger) Recent(now time.Time) bool {
 	return l.Refused.Recent(now) || slices.ContainsFunc(l.Lost[:], func(c Count) bool { return c.Recent(now) })
 }
 
-// Shift moves all times by d, from one machine's clock to another's.
+// Shift adds d to all times in the ledger, which converts them from one machine's clock to
+// another's.
 func (l *Ledger) Shift(d time.Duration) {
 	l.Refused.shift(d)
 	for c := range l.Lost {
@@ -112,7 +114,8 @@ func (c *Count) Add(n uint64, now time.Time) {
 	}
 }
 
-// Recent reports whether the count has risen or become known within the last day, or at an unknown time.
+// Recent reports whether the count rose within the last day, or the hub learned of a rise within
+// the last day. It also returns true if the time of the rise is unknown.
 func (c Count) Recent(now time.Time) bool {
 	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < recentLoss || now.Sub(c.Heard) < recentLoss)
 }
@@ -154,7 +157,7 @@ func (l Ledger) MarshalJSON() ([]byte, error) {
 	}{fields(l), l.Acknowledged()})
 }
 
-// MarshalJSON writes an object with the causes that have occurred.
+// MarshalJSON encodes the losses as a JSON object with one field for each cause that has occurred.
 func (l Losses) MarshalJSON() ([]byte, error) {
 	byName := map[string]Count{}
 	for c, n := range l {
@@ -165,7 +168,7 @@ func (l Losses) MarshalJSON() ([]byte, error) {
 	return json.Marshal(byName)
 }
 
-// UnmarshalJSON counts the causes of later versions as [Other].
+// UnmarshalJSON decodes the losses. A cause that only later versions know is counted as [Other].
 func (l *Losses) UnmarshalJSON(b []byte) error {
 	var byName map[string]Count
 	if err := json.Unmarshal(b, &byName); err != nil {

@@ -28,7 +28,8 @@ func TestLedgerJSON(t *testing.T) {
 	}
 }
 
-// Every kind of loss, and a refusal, needs attention for a day.
+// After any kind of message loss, and after a refused publish, the edge needs an operator's
+// attention for a day.
 func TestLossNeedsAttention(t *testing.T) {
 	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
 	for c := range NumCauses + 1 {

@@ -16,9 +16,9 @@ const recentDrop = 15 * time.Minute
 // replies, and messages for JetStream domains.
 type Live struct {
 	Direction string `json:"direction"` // "up", "down" or "broadcast"
-	Subject   string `json:"subject"`   // as the edge sees it
+	Subject   string `json:"subject"`   // the subject as it is used at the edge
 	Prefix    string `json:"prefix,omitempty"`
-	Refused   string `json:"refused,omitempty"` // why the entry is off
+	Refused   string `json:"refused,omitempty"` // why the entry was refused and is not in effect
 
 	Msgs uint64 `json:"msgs,omitempty"` // messages that have crossed the link
 	// Waiting is the number of messages queued for the link, at the edge or hub that made this
@@ -40,7 +40,7 @@ func (l *Live) Label() string {
 // HubSubject returns the subject as the hub sees it.
 func (l *Live) HubSubject() string { return strings.TrimPrefix(l.Prefix+"."+l.Subject, ".") }
 
-// Is reports whether both describe the same entry.
+// Is reports whether l and other describe the same live entry.
 func (l *Live) Is(other *Live) bool {
 	return l.Direction == other.Direction && l.Subject == other.Subject && l.Prefix == other.Prefix
 }
@@ -50,7 +50,8 @@ func (l *Live) Dropping(now time.Time) bool {
 	return l.Dropped > 0 && now.Sub(l.DroppedLast) < recentDrop
 }
 
-// liveAdvice returns the advice for a refused live entry or else for recent drops, or "".
+// liveAdvice returns advice for the operator about the edge's live subjects, or "". A refused entry
+// takes precedence over recently dropped messages.
 func (e *Edge) liveAdvice(now time.Time) string {
 	for i := range e.Live {
 		if l := &e.Live[i]; l.Refused != "" {

@@ -21,7 +21,8 @@ var causeTexts = [NumCauses]string{
 // Text describes the cause for display.
 func (c Cause) Text() string { return causeTexts[c] }
 
-// Details lists the losses by cause, and the refusals: "5 purged or deleted at the edge".
+// Details returns one phrase for each cause of loss, such as "5 purged or deleted at the edge", and
+// one for the refused publishes.
 func (l *Ledger) Details() (list []string) {
 	for c, n := range l.Lost {
 		if n.Msgs > 0 {
@@ -36,7 +37,8 @@ func (l *Ledger) Details() (list []string) {
 	return list
 }
 
-// lossAdvice returns the loss advice of the first export that has any.
+// lossAdvice returns the advice about lost messages for the first of the edge's exports that has
+// such advice.
 func (e *Edge) lossAdvice(now time.Time) string {
 	for i := range e.Exports {
 		if advice := e.Exports[i].lossAdvice(now); advice != "" {

@@ -14,7 +14,7 @@ import (
 type Welcome struct {
 	Name    string    `json:"name"` // the edge's name at the hub
 	Exports []Export  `json:"exports,omitempty"`
-	Time    time.Time `json:"time"` // by the hub's clock
+	Time    time.Time `json:"time"` // the time by the hub's clock
 	// Plan holds the encoded settings that the hub gives the edge, which include Exports. Older
 	// hubs send none, and older edges ignore it.
 	Plan string `json:"plan,omitempty"`
@@ -26,8 +26,8 @@ type Export = plan.Export
 // ErrExport reports a text that is not a valid export.
 var ErrExport = errors.New(`it has to be SUBJECTS=STREAM, such as "pos.>=SALES", or STREAM, or EDGE_STREAM=HUB_STREAM; put it in quotes, or the shell treats > as a redirection`)
 
-// ParseExport parses "pos.>,stock.*=SALES", "READINGS=PLANT_READINGS" or "READINGS". A source with
-// a dot or a wildcard is a subject.
+// ParseExport parses "pos.>,stock.*=SALES", "READINGS=PLANT_READINGS" or "READINGS". The part
+// before "=" is taken as subjects if it has a dot or a wildcard, and otherwise as a stream's name.
 func ParseExport(text string) (Export, error) {
 	from, to, two := strings.Cut(text, "=")
 	list := strings.FieldsFunc(from, func(r rune) bool { return r == ',' || r == ' ' })

@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 )
 
-// separators are the cell separators that spreadsheets use. If two fit equally well, the earlier
-// one wins, because it is less likely to occur within a cell.
+// separators are the characters that spreadsheets put between cells. If two of them split a file
+// equally well, the one listed first is chosen, because it is less likely to occur within a cell.
 const separators = "\t;,|"
 
 // Name is an edge's name in a list.
@@ -23,7 +23,7 @@ type Name struct {
 	Name string `json:"name"` // empty if the row has other cells but no name
 }
 
-// row is a non-empty record of a list.
+// row is a non-empty row in a file of edge names.
 type row struct {
 	line  int
 	cells []string
@@ -80,8 +80,8 @@ func (r row) filled() (n int) {
 	return n
 }
 
-// ambiguous returns an error for rows that are ambiguous without a header: a possible title row, or
-// a name that may contain a comma.
+// ambiguous returns an error if a file without a header row cannot be read reliably: a row may be a
+// title, or a name may contain a comma.
 func ambiguous(rows []row, separator rune) error {
 	single := func(r row) bool { return r.filled() < 2 }
 	if first := slices.IndexFunc(rows, func(r row) bool { return !single(r) }); first > 0 && len(rows)-first > first && !slices.ContainsFunc(rows[first:len(rows)-1], single) {
@@ -122,8 +122,9 @@ func plainText(file []byte) (string, error) {
 	return text, nil
 }
 
-// table splits a text into rows and cells. The separator is the one that Excel's "sep=" line names,
-// else one that gives the header several columns, else the one that splits the most rows.
+// table splits a text into rows and cells. It uses the separator that Excel's "sep=" line names, if
+// there is one. Otherwise it chooses a separator that splits the header row into several columns,
+// or else the one that splits the most rows.
 func table(text string) (rows []row, separator rune, err error) {
 	candidates := separators
 	if first, _, _ := strings.Cut(text, "\n"); len(first) == len("sep=;") && strings.HasPrefix(first, "sep=") {
@@ -169,7 +170,8 @@ func split(text string, separator rune) (rows []row, _ error) {
 	}
 }
 
-// header returns the first row with a header cell and that cell's column, or -1.
+// header returns the index of the first row that has a header cell ("name"), and the column of that
+// cell. The index is -1 if there is no such row.
 func header(rows []row) (at, column int) {
 	for at, r := range rows {
 		if column := slices.IndexFunc(r.cells, isHeader); column >= 0 {

@@ -20,19 +20,19 @@ type document struct {
 	User  string `json:"user,omitempty"`  // the logged-in user
 	Page  string `json:"page"`            // a hash of the page's files
 	Next  string `json:"next"`            // the value of ?since= for the next request
-	// Part is true if Edges holds only the edges that have changed. Gone then holds the keys of
-	// removed edges.
+	// Part is true if Edges holds only the edges that have changed since the previous request. Gone
+	// then identifies the removed edges; see the function key.
 	Part bool     `json:"part,omitempty"`
 	Gone []string `json:"gone,omitempty"`
-	// Causes maps the causes of loss to display texts. Partial documents omit it.
+	// Causes maps the causes of message loss to their display texts. It is omitted if Part is true.
 	Causes map[string]string `json:"causes,omitempty"`
 }
 
 // freshness is how long a report is cached. All viewers share it.
 const freshness = time.Second
 
-// changeTracker records the report in which each edge last changed, so that a browser receives only
-// the changed edges.
+// changeTracker numbers the successive fleet reports, and records for each edge the number of the
+// report in which it last changed. A browser can then be sent only the changed edges.
 type changeTracker struct {
 	page string // the value of document.Page
 	read func() (fleet.Report, bool)
@@ -47,7 +47,7 @@ type changeTracker struct {
 	gone    map[string]uint64 // removed edges, each with the number of the first report without it
 }
 
-// entry is an edge, and the number of the report that it changed in.
+// entry holds an edge, and the number of the last report in which the edge changed.
 type entry struct {
 	edge    fleet.Edge
 	changed uint64
@@ -57,8 +57,8 @@ func newChangeTracker(read func() (fleet.Report, bool)) *changeTracker {
 	return &changeTracker{read: read, run: rand.Text()[:8], entries: make(map[string]entry), gone: make(map[string]uint64)}
 }
 
-// key identifies an edge, as readEdge in data.js does. It includes the account, because the same
-// device key may occur in two accounts.
+// key returns the string that identifies an edge. It must match what readEdge in data.js computes.
+// It includes the account, because the same device key may occur in two accounts.
 func key(e *fleet.Edge) string {
 	k := cmp.Or(e.ID, e.Name)
 	if e.Account != "" {
@@ -67,8 +67,8 @@ func key(e *fleet.Edge) string {
 	return k
 }
 
-// since returns the changes after the response whose cursor was next. For an unknown cursor it
-// returns the whole report.
+// since returns what has changed since an earlier response, where next is the cursor in that
+// response. For an unknown cursor it returns the whole report.
 func (j *changeTracker) since(next string) *document {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -38,7 +38,8 @@ func sourcePrefix(ip string) netip.Prefix {
 	return p
 }
 
-// take counts an attempt. If the limit is exceeded, it returns how long to wait.
+// take counts a login attempt from the address ip. If the rate limit is exceeded, it returns how
+// long the client must wait.
 func (g *loginLimiter) take(ip string, now time.Time) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -71,7 +72,7 @@ func (g *loginLimiter) take(ip string, now time.Time) time.Duration {
 	return wait
 }
 
-// refund takes back one attempt.
+// refund undoes one call of take, so that this login attempt does not count towards the limit.
 func (g *loginLimiter) refund(ip string, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

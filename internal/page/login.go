@@ -20,7 +20,7 @@ type Login interface {
 type Ways struct {
 	Password bool `json:"password"`
 	Token    bool `json:"token"`
-	File     bool `json:"file"` // an nkey's seed, alone or with a JWT
+	File     bool `json:"file"` // a credentials file is accepted: an nkey's seed, alone or with a JWT
 }
 
 // Credentials are the unverified credentials of a login request.

@@ -16,7 +16,7 @@ import (
 	"petiole/internal/page"
 )
 
-// gate admits the password "right" unless it is closed.
+// gate is a fake login. It admits the password "right", unless its field closed is true.
 type gate struct{ closed bool }
 
 func (*gate) Ways() page.Ways { return page.Ways{Password: true} }
@@ -40,7 +40,7 @@ func guarded(g *gate, local bool) http.Handler {
 
 const right = `{"user":"ada","password":"right"}`
 
-// in logs in, and returns a function that adds the session cookie to a request.
+// in performs a login, and returns a function that adds the session cookie to a request.
 func in(t *testing.T, h http.Handler) func(*http.Request) {
 	t.Helper()
 	w := ask(h, "POST", "/login", right, nil)
@@ -87,8 +87,8 @@ func TestLogin(t *testing.T) {
 	})
 }
 
-// Only authenticated users learn why they are refused. An address with too many failed attempts
-// must wait, and other addresses need not.
+// A user is given the reason for a refusal only if the credentials were valid. An address with too
+// many failed login attempts must wait, while other addresses need not.
 func TestRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := guarded(&gate{}, false)
@@ -123,8 +123,8 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// Scrapes with the right password neither use up nor reset the login attempts of their address.
-// That matters behind a proxy, where all requests have one address.
+// Metrics scrapes with the right password neither use up nor reset the allowed login attempts of
+// their source address. That matters behind a proxy, where all requests come from one address.
 func TestScrapesAreNoGuesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := page.New(page.Options{Login: &gate{}}).Guard(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil)

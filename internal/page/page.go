@@ -31,7 +31,8 @@ type Options struct {
 	Unready func() error
 	// Login decides who may view the page. Nil admits everyone.
 	Login Login
-	// Local is true if the listener is on loopback. Direct local requests then need no login.
+	// Local is true if the server listens on a loopback address. Requests from this machine then
+	// need no login, unless they come through a proxy.
 	Local bool
 	// Rename, if set, rewrites the command names in the page's files and data, such as "hub" to
 	// "petiole-hub".
@@ -85,7 +86,7 @@ func New(o Options) *Handler {
 
 	compress, err := gzhttp.NewWrapper(gzhttp.MinSize(1000))
 	if err != nil {
-		panic(err) // the options are constants
+		panic(err) // cannot happen, because the options are constants
 	}
 	serve := compress(http.NewCrossOriginProtection().Handler(mux))
 	h.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -101,8 +102,9 @@ func New(o Options) *Handler {
 }
 
 // Guard returns a handler that applies the page's login to other data about edges, such as metrics.
-// Requests that may see the page, or have a valid Authorization header, go to full. Requests
-// without credentials go to public. Wrong credentials are refused.
+// A request that may view the page, or has a valid Authorization header, is passed to the handler
+// full. A request without credentials is passed to the handler public. Wrong credentials are
+// refused.
 func (h *Handler) Guard(full, public http.Handler) http.Handler {
 	return h.ready(func(w http.ResponseWriter, r *http.Request) {
 		if _, ok := h.visitor(r); ok {
@@ -184,10 +186,11 @@ func writeJSON(w http.ResponseWriter, status int, doc any) {
 }
 
 // local reports whether a request comes from a browser on this machine. The Host header must be a
-// loopback name, because a foreign page could point another name here (DNS rebinding) and read the
-// response. Requests from a proxy do not count, because it forwards for remote clients.
+// loopback name, because a foreign web page could make its own name resolve to this machine (DNS
+// rebinding) and read the response. Requests from a proxy do not count as local, because a proxy
+// forwards them for remote clients.
 func local(r *http.Request) bool {
-	if !r.ProtoAtLeast(1, 1) { // no browser speaks HTTP/1.0, but a plain proxy may
+	if !r.ProtoAtLeast(1, 1) { // treat an HTTP/1.0 request as proxied: no browser uses that version, but a simple proxy may
 		return false
 	}
 	for _, name := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {

@@ -87,7 +87,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// After a full document, a client receives only changes.
+// After the first, complete response, a browser receives only the edges that have changed.
 func TestChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		edges := []fleet.Edge{{Name: "a", ID: "A", Online: true}, {Name: "b", ID: "B", Online: true}, {Name: "c", ID: "C"}}
@@ -183,7 +183,8 @@ func TestUnready(t *testing.T) {
 	}
 }
 
-// The commands in the page's own files are renamed like those in its data.
+// The names of commands, such as `hub status`, are rewritten in the page's static files just as
+// they are in its data.
 func TestRenamedFiles(t *testing.T) {
 	h := page.New(page.Options{Rename: func(text []byte) []byte { return bytes.ReplaceAll(text, []byte("hub edges"), []byte("renamed")) }})
 	for _, path := range []string{"/", "/server.js"} {

@@ -23,7 +23,7 @@ const (
 	cookieName  = "petiole"
 	idleTime    = 24 * time.Hour         // a session expires after this long without a request
 	reviewTime  = time.Minute            // interval at which a session's credentials are rechecked
-	refusalTime = 500 * time.Millisecond // minimum duration of a refusal, so that timing does not reveal its reason
+	refusalTime = 500 * time.Millisecond // a refused login takes at least this long, so that its timing does not reveal the reason
 	nonceTime   = 2 * time.Minute        // how long a nonce is valid
 	maxSessions = 1000
 	maxLogin    = 64 << 10 // maximum size of a login request, in bytes
@@ -53,7 +53,7 @@ type session struct {
 
 func newSessions(rule Login, log *slog.Logger) *sessions {
 	s := &sessions{authorizer: rule, log: log, checks: make(chan struct{}, 2), open: make(map[[32]byte]*session)}
-	_, _ = rand.Read(s.key[:]) // never fails
+	_, _ = rand.Read(s.key[:]) // rand.Read never fails
 	return s
 }
 
@@ -118,9 +118,10 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 // replayed.
 const errNonce = RefusalError("That took too long. Choose the file once more.")
 
-// admit checks the credentials, with limited concurrency, or returns how long the address must
-// wait. Only running and failed checks count towards the rate limit, because a monitor may send
-// many valid requests at once.
+// admit checks the credentials, and limits how many checks run at once. If the client's address has
+// exceeded the rate limit, it returns how long the client must wait instead. Only running and
+// failed checks count towards the rate limit, because a monitoring tool may send many valid
+// requests at once.
 func (s *sessions) admit(ctx context.Context, c *Credentials) (*Visitor, time.Duration, error) {
 	select {
 	case s.checks <- struct{}{}:

@@ -13,10 +13,11 @@ import (
 // parameters.
 type endpoint struct {
 	document string
-	params   []param // in the order in which mistakes are reported
+	params   []param // the query parameters; they are validated in the order listed, which decides which mistake is reported
 }
 
-// param maps a query parameter to a JSON option of the document, whose name may differ.
+// param maps a URL query parameter to the JSON option of a monitoring document. The two may have
+// different names.
 type param struct {
 	name, option string
 	read         func(name, value string) (any, error)
@@ -109,7 +110,7 @@ func state(_, value string) (any, error) {
 	return nil, errors.New("Error decoding state for " + value)
 }
 
-// options converts a query into the JSON options of a document.
+// options converts the query parameters of a URL into the JSON options for a monitoring document.
 func options(q url.Values, params []param) ([]byte, error) {
 	opts := make(map[string]any)
 	for _, p := range params {
@@ -153,7 +154,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, e *endpoint) {
 	writePublicJSON(w, http.StatusOK, body)
 }
 
-// health serves /healthz. The HTTP status also reports the result.
+// health serves /healthz. It reports the result in the HTTP status code as well as in the body.
 func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	docs, err := s.o.Documents()
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// silentGrace is how long a new connection has to send its request while the server is at its
-// connection limit.
+// silentGrace is the time that a new connection gets to send its request. After that it may be
+// closed to make room if the server is at its connection limit.
 const silentGrace = 100 * time.Millisecond
 
 // idleConns tracks the connections that are waiting for a request. Browsers and exporters keep idle

@@ -46,12 +46,12 @@ type Options struct {
 	// Fleet returns the health of the edges for /healthz/exports, or false if there is no link. It
 	// may be nil.
 	Fleet func() (fleet.Report, bool)
-	// Guard chooses, by a request's login, between the full response that names edges and the
-	// public one. If it is nil, no login is needed.
+	// Guard returns a handler that passes requests with a valid login to full, whose response names
+	// the edges, and other requests to public. If Guard is nil, no login is needed.
 	Guard func(full, public http.Handler) http.Handler
 	// Page serves all paths other than the endpoints. If it is nil, / lists the endpoints.
 	Page    http.Handler
-	Program string // shown in the list of endpoints
+	Program string // the program's name, which is shown in the list of endpoints
 	Version string
 	Log     *slog.Logger
 }
@@ -61,7 +61,7 @@ type Server struct {
 	o        Options
 	ln       net.Listener
 	http     *http.Server
-	requests map[string]*atomic.Uint64 // by endpoint
+	requests map[string]*atomic.Uint64 // number of requests to each endpoint
 	done     chan struct{}
 }
 

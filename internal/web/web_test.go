@@ -51,7 +51,8 @@ func TestUnready(t *testing.T) {
 	}
 }
 
-// Pages of other origins may read nats-server's documents, but not the health of the edges.
+// Web pages of other origins may read the monitoring documents that nats-server has too, but not
+// the health of the edges.
 func TestOrigins(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }})
 	resp, err := http.Get(s.URL() + "/healthz/exports") //nolint:noctx // it is in this process
@@ -117,7 +118,8 @@ func TestExports(t *testing.T) {
 	}
 }
 
-// Connections that never send a request do not keep a probe waiting for their timeout.
+// Connections that never send a request are closed to make room, so a health probe need not wait
+// until they time out.
 func TestSilentGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		idlers := newIdleConns(3)

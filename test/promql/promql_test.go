@@ -17,7 +17,7 @@ import (
 
 var dir = filepath.Join("..", "..", "configs", "grafana")
 
-// Rules are checked with their labels and templates.
+// TestAlertRules checks the alert rules, including their labels and templates.
 func TestAlertRules(t *testing.T) {
 	groups, errs := rulefmt.ParseFile(filepath.Join(dir, "alerts.yml"), false, model.UTF8Validation, parser.NewParser(parser.Options{}), slog.New(slog.DiscardHandler))
 	if len(errs) > 0 {
@@ -46,7 +46,7 @@ func TestDashboard(t *testing.T) {
 	for _, p := range board.Panels {
 		for _, target := range p.Targets {
 			queries++
-			expr := strings.ReplaceAll(target.Expr, "$__rate_interval", "5m") // as Grafana does
+			expr := strings.ReplaceAll(target.Expr, "$__rate_interval", "5m") // substitute the variable, as Grafana does
 			if _, err := parser.NewParser(parser.Options{}).ParseExpr(expr); err != nil {
 				t.Errorf("%s: %s: %v", p.Title, expr, err)
 			}

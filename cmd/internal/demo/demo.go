@@ -1,6 +1,6 @@
 // Package demo shows the product in one command. It runs edges and hubs as separate processes on
-// this machine, kills one while messages flow, and at the end reads every copy as a NATS client
-// would. [Outage] is `edge demo`, and [Failover] is `hub demo`.
+// this machine, and kills one while messages flow. At the end it reads the streams from each
+// process, as a NATS client would. [Outage] is `edge demo`, and [Failover] is `hub demo`.
 package demo
 
 import (
@@ -21,13 +21,13 @@ import (
 	"petiole/internal/config"
 )
 
-// patience is the timeout of a single wait.
+// patience is the longest time that the demonstration waits for any one event.
 const patience = time.Minute
 
 // Options configure a demonstration.
 type Options struct {
-	// Edge and Hub are the paths of the programs. If one is empty, it is found next to the other,
-	// or built.
+	// Edge and Hub are the paths of the programs. If one path is empty, that program is looked for
+	// in the directory of the other, and otherwise built from source.
 	Edge, Hub string
 	Keep      bool      // leave the processes running at the end, until ctx ends
 	Out       io.Writer // receives the demonstration's output
@@ -52,7 +52,7 @@ type scenario interface {
 // demo owns the files, processes and connections of a demonstration.
 type demo struct {
 	Options
-	dir      string // holds a store, a configuration and a log for each process, named after it
+	dir      string // directory with each process's store, configuration and log, which are named after the process
 	password string
 	started  []*process
 	conns    []*nats.Conn
@@ -107,7 +107,7 @@ func (d *demo) stop() (err error) {
 	return err
 }
 
-// say prints one step.
+// say prints one step of the demonstration as a bullet point.
 func (d *demo) say(format string, args ...any) { fmt.Fprintf(d.Out, "• "+format+"\n", args...) }
 
 // store returns the store directory of a process.

@@ -16,8 +16,8 @@ import (
 	"petiole/internal/config"
 )
 
-// failoverPasses is how many times Failover publishes the samples. The backlog must be large enough
-// to last from the first acknowledgement until the kill.
+// failoverPasses is how many times Failover publishes the sample messages. The resulting backlog
+// must be so large that the edges are still sending it when the leader is killed.
 const failoverPasses = 10
 
 var (
@@ -64,7 +64,8 @@ func (d *failover) found(ctx context.Context) error {
 	return err
 }
 
-// link starts the edges, whose first messages create the hub's streams.
+// link starts the edges with a connection to the cluster. Their first exported messages create the
+// hub's streams.
 func (d *failover) link(ctx context.Context) error {
 	if err := d.connectEdges(ctx); err != nil {
 		return err
@@ -85,7 +86,8 @@ func (d *failover) link(ctx context.Context) error {
 	return nil
 }
 
-// buildBacklog publishes most messages while the edges have no link.
+// buildBacklog publishes most of the messages while the edges are not connected to the cluster, so
+// that the messages pile up at the edges.
 func (d *failover) buildBacklog(ctx context.Context) error {
 	if err := d.restartEdges(ctx, ""); err != nil {
 		return err
@@ -98,8 +100,9 @@ func (d *failover) buildBacklog(ctx context.Context) error {
 	return nil
 }
 
-// killLeader links the edges again, kills the first stream's leader as soon as it has
-// acknowledged part of the backlog, and starts it again when the backlog is gone.
+// killLeader reconnects the edges, and kills the leader of the first stream as soon as that node
+// has acknowledged part of the backlog. It restarts the node when the edges have sent the whole
+// backlog.
 func (d *failover) killLeader(ctx context.Context) error {
 	edge, stream := edgeNames[0], exports[0].to
 	old, err := d.waitGroup(ctx, stream, complete)
@@ -148,7 +151,8 @@ func (d *failover) revive(ctx context.Context, name string) error {
 	return nil
 }
 
-// compare checks every copy against the published messages, then the replicas' digests.
+// compare checks the streams of each edge and each replica against the published messages. Then it
+// compares the replicas' digests with each other.
 func (d *failover) compare(ctx context.Context) error {
 	d.say("reading every copy through NATS clients; each node leads in turn, because leaders serve reads")
 	t := newTable(d.Out)
@@ -181,7 +185,8 @@ func (d *failover) compare(ctx context.Context) error {
 	return nil
 }
 
-// readReplica reads a stream while the node leads it.
+// readReplica reads one node's replica of a stream. The leader serves reads, so it first makes that
+// node the leader.
 func (d *failover) readReplica(ctx context.Context, node, stream string) (got []*nats.Msg, _ error) {
 	nc, err := d.connect(ctx, node)
 	if err != nil {
@@ -196,7 +201,7 @@ func (d *failover) readReplica(ctx context.Context, node, stream string) (got []
 		if got, err = read(ctx, nc, stream); err != nil {
 			return err
 		}
-		return makeLeader(ctx, nc, stream) // check again: after an election, another replica may have served the read
+		return makeLeader(ctx, nc, stream) // check that the node still leads: after an election, another replica may have served the read
 	})
 	return got, err
 }
@@ -281,8 +286,8 @@ func (d *failover) connectEdges(ctx context.Context) error {
 	return d.restartEdges(ctx, fmt.Sprintf("hub { urls: [%s], user: demo, password: %q, tls { pinned: %q } }\n", strings.Join(urls, ", "), d.password, pins[0]))
 }
 
-// restartEdges starts the edges with the given hub block. The first edge starts last, so that its
-// backlog is still there when this returns.
+// restartEdges restarts the edges, with hub as the `hub` block of their configuration. The first
+// edge starts last, so that it has not yet sent its backlog when this function returns.
 func (d *failover) restartEdges(ctx context.Context, hub string) (err error) {
 	for i, name := range slices.Backward(edgeNames) {
 		if p := d.running[name]; p != nil {
@@ -325,7 +330,7 @@ func (d *failover) waitGroup(ctx context.Context, stream string, wanted func(*ad
 	return found, err
 }
 
-// complete reports whether every node has a current replica that votes.
+// complete reports whether every node has a voting replica of the group that is up to date.
 func complete(g *admin.Group) bool {
 	return g.Leader != "" && len(g.Replicas) == len(nodeNames) &&
 		!slices.ContainsFunc(g.Replicas, func(r admin.Replica) bool { return r.State != admin.ReplicaCurrent || r.Learner || r.Lag > 0 })

@@ -22,8 +22,8 @@ type outage struct {
 	*demo
 	hub     *process
 	edge    *process
-	hubAddr string // UDP, for edges
-	hubPort int    // TCP, for clients
+	hubAddr string // the UDP address on which the hub listens for edges
+	hubPort int    // the TCP port on which the hub listens for clients
 	pin     string
 }
 
@@ -120,7 +120,7 @@ const commandSubject = "demo-edge.cmd.stop"
 // command sends a request from the hub to a client of the edge, and shows the answer.
 func (d *outage) command(ctx context.Context, edge *nats.Conn) error {
 	_, err := edge.Subscribe("cmd.>", func(m *nats.Msg) {
-		_ = m.Respond(fmt.Appendf(nil, "%s: done for %s", m.Subject, m.Data)) // the requester notices a failure
+		_ = m.Respond(fmt.Appendf(nil, "%s: done for %s", m.Subject, m.Data)) // ignore the error: the requester notices a missing response
 	})
 	if err != nil {
 		return err
@@ -129,7 +129,8 @@ func (d *outage) command(ctx context.Context, edge *nats.Conn) error {
 	if err != nil {
 		return err
 	}
-	// The hub answers "no responders" until it has learned of the subscription.
+	// Retry, because the hub answers "no responders" until it has learned of the subscription at
+	// the edge.
 	return retry(ctx, func() error {
 		began := time.Now()
 		m, err := hub.RequestWithContext(ctx, commandSubject, []byte("press 7"))

@@ -79,7 +79,7 @@ func (p *process) pid() int { return p.cmd.Process.Pid }
 // kill ends the process as a crash would, and returns when it is gone.
 func (p *process) kill() {
 	p.killed = true
-	_ = p.cmd.Process.Kill() // it fails only if the process has ended
+	_ = p.cmd.Process.Kill() // Kill fails only if the process has already ended
 	<-p.done
 }
 
@@ -99,7 +99,7 @@ func (p *process) stop() error {
 		}
 	default:
 	}
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it fails only if the process has ended
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // Signal fails only if the process has already ended
 	select {
 	case <-p.done:
 	case <-time.After(stopTimeout):

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// poll is how often a running program is asked for its progress.
+// poll is the interval at which the demonstration asks a running program for its progress.
 const poll = 5 * time.Millisecond
 
 // retry calls try until it succeeds. When ctx ends it returns the last failure. The pauses grow
@@ -21,14 +21,14 @@ func retry(ctx context.Context, try func() error) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%w (%w)", cmp.Or(last, err), ctx.Err()) // the last attempt may have failed only because ctx ended
+			return fmt.Errorf("%w (%w)", cmp.Or(last, err), ctx.Err()) // report the previous attempt's error, because the final attempt may have failed only because ctx ended
 		case <-time.After(poll + min(time.Since(began)/50, time.Second)):
 			last = err
 		}
 	}
 }
 
-// progress sums up the exports of edges.
+// progress holds the message counts of the edges' exports, summed over all of them.
 type progress struct {
 	through uint64 // messages that the hub has acknowledged
 	behind  uint64 // messages that wait for the hub
@@ -64,10 +64,10 @@ func (d *demo) waitThrough(ctx context.Context, n uint64, edges ...string) (p pr
 	return p, err
 }
 
-// replayed describes the draining of a backlog.
+// replayed holds the measurements of how the edges sent their backlog to the hub.
 type replayed struct {
-	first time.Duration // from the hub's return to the first replayed message
-	took  time.Duration // from the first message to the last
+	first time.Duration // time from the hub's return to the first backlog message that it received
+	took  time.Duration // time from the first backlog message to the last
 	msgs  uint64
 }
 

@@ -13,7 +13,7 @@ import (
 	"petiole/testdata"
 )
 
-// exports are the streams of a demonstration.
+// exports lists the streams that a demonstration publishes to and exports to the hub.
 var exports = []struct{ stream, subjects, to string }{
 	{"READINGS", "plant.>", "PLANT_READINGS"},
 	{"SALES", "till.>", "PLANT_SALES"},
@@ -23,7 +23,7 @@ var exports = []struct{ stream, subjects, to string }{
 // message from one that is out of order.
 const numberHeader = "Demo-Number"
 
-// maxUnacked bounds the publishes that wait for their acknowledgement.
+// maxUnacked is the maximum number of publishes that may be waiting for their acknowledgement.
 const maxUnacked = 512
 
 // publisher publishes the samples in order and remembers what the edge has
@@ -50,7 +50,8 @@ func newPublisher(passes int) (*publisher, error) {
 	}
 	p := &publisher{js: make([]jetstream.JetStream, len(exports)), sent: make([][]*nats.Msg, len(exports))}
 	for pass := range passes {
-		// Interleave two readings with one receipt while both kinds remain.
+		// Interleave the samples, two sensor readings and then one sales receipt, while there are
+		// some of both kinds left.
 		for i, k := 0, 0; i < len(kinds[0]) || k < len(kinds[1]); {
 			for range 2 {
 				if i < len(kinds[0]) {
@@ -67,7 +68,8 @@ func newPublisher(passes int) (*publisher, error) {
 	return p, nil
 }
 
-// attach directs one stream's messages to an edge, and creates the stream there if it is missing.
+// attach makes the publisher send the messages of one stream to the edge that nc is connected to.
+// It creates the stream at that edge if it is missing.
 func (p *publisher) attach(ctx context.Context, stream int, nc *nats.Conn) (err error) {
 	if p.js[stream], err = jetstream.New(nc, jetstream.WithPublishAsyncMaxPending(maxUnacked)); err != nil {
 		return err
@@ -89,7 +91,8 @@ func (p *publisher) add(stream, pass int, r testdata.Record) {
 		h = nats.Header{}
 	}
 	if id := h.Get(nats.MsgIdHdr); id != "" && pass > 0 {
-		// Each pass needs new message IDs, or the stream would drop its receipts as duplicates.
+		// Give the messages new IDs in each repetition of the samples. Otherwise the stream would
+		// drop the repeated ones as duplicates.
 		h[nats.MsgIdHdr] = []string{id + "/" + strconv.Itoa(pass)}
 	}
 	h.Set(numberHeader, strconv.Itoa(len(p.sent[stream])+1))
@@ -109,8 +112,8 @@ func (p *publisher) acked() int { return p.next }
 func (p *publisher) until(ctx context.Context, n int) error {
 	futures := make([]jetstream.PubAckFuture, 0, n-p.next)
 	for _, m := range p.msgs[p.next:n] {
-		// Pass a copy, because the client modifies the reply subject and the headers. The call
-		// blocks while too many acknowledgements are outstanding.
+		// Pass a copy of the message, because the client library modifies its reply subject and
+		// headers. PublishMsgAsync blocks while too many acknowledgements are outstanding.
 		f, err := p.js[m.stream].PublishMsgAsync(&nats.Msg{Subject: m.msg.Subject, Header: maps.Clone(m.msg.Header), Data: m.msg.Data},
 			jetstream.WithStallWait(patience))
 		if err != nil {

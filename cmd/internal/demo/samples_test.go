@@ -12,8 +12,8 @@ import (
 	"petiole/testdata"
 )
 
-// The go tool excludes directories named testdata from ./..., so the demonstration's samples are
-// tested here.
+// The demonstration's sample messages are tested here and not in their own directory, because the
+// go tool excludes directories named testdata from ./... patterns.
 const root = "../../.."
 
 func TestSamplesAreWhatTheGeneratorWrites(t *testing.T) {

@@ -14,10 +14,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// ErrMismatch reports that a copy of a stream differs from what was published.
+// ErrMismatch reports that a stream at an edge or a hub differs from what was published.
 var ErrMismatch = errors.New("edge and hub do not hold the same messages")
 
-// table compares copies of streams with the published messages, one row each.
+// table prints how the streams of edges and hubs compare with the published messages, one row for
+// each stream of each process.
 type table struct {
 	out     io.Writer
 	verdict error
@@ -94,7 +95,8 @@ func read(ctx context.Context, nc *nats.Conn, stream string) ([]*nats.Msg, error
 	return out, nil
 }
 
-// verdict counts the messages of a copy and its differences from what was published.
+// verdict counts the messages that were read from a stream, and how they differ from the published
+// ones.
 type verdict struct {
 	messages, missing, duplicated, disordered, different int
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// numbered returns messages with the numbers given.
+// numbered returns one message for each of the given message numbers.
 func numbered(numbers ...int) []*nats.Msg {
 	var out []*nats.Msg
 	for _, n := range numbers {

@@ -20,7 +20,7 @@ type Fleet struct {
 	alone bool
 }
 
-// Fleets lists the names that [New] accepts.
+// Fleets lists the names of the example fleets that [New] accepts.
 var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "alone", "restored", "nodes", "edge-blocked", "edge-lost", "edge-refused"}
 
 // New returns the named fleet, or nil if the name is not in [Fleets].
@@ -200,8 +200,8 @@ func edge(name string, t trouble, random *rand.Rand) fleet.Edge {
 	return e
 }
 
-// history returns the backlog over the last day. Some edges also get a large backlog during the
-// last night.
+// history returns an example of an edge's backlog over the last day. For some edges it adds a large
+// backlog during the previous night.
 func history(t trouble, since time.Duration, random *rand.Rand) []*int64 {
 	night := 0
 	if t.silent == 0 && random.IntN(7) == 0 {
@@ -235,7 +235,7 @@ func history(t trouble, since time.Duration, random *rand.Rand) []*int64 {
 	return all
 }
 
-// names returns count edge names, the irregular ones first.
+// names returns count example names for edges. The names that follow no pattern come first.
 func names(count int) []string {
 	all := []string{
 		"Zentrallager und Kommissionierung Mönchengladbach-Rheindahlen / Wareneingang Tiefkühlkost", `Kiosk <script>alert("Bonjour")</script>`,

@@ -38,7 +38,7 @@ func rare(name, kind string) fleet.Edge {
 	return e
 }
 
-// restored is a small fleet after its hub was restored from a backup.
+// restored makes r describe a few edges whose hub was restored from a backup.
 func restored(r *fleet.Report) {
 	r.Edges = []fleet.Edge{
 		rare("Shop Hull", "blocked"), rare("Shop Leeds", "lost"), rare("Shop Derby", "unknown"), rare("Shop Bath", "revoked"),

@@ -47,7 +47,8 @@ func (s *scrape) replication(r *admin.Replication) {
 		} else if g.Current() < g.Wanted {
 			short++
 		}
-		// Only the leader reports a stream's replicas, so each has one series in the cluster.
+		// Only the stream's leader reports its replicas, so that each replica has just one time
+		// series in the whole cluster.
 		if g.Leader != s.Broker.Name() {
 			continue
 		}

@@ -102,12 +102,12 @@ func (s *scrape) fleet(r *fleet.Report) {
 	for i := range r.Edges[:min(len(r.Edges), maxEdges)] { // the edges are sorted worst first, so the limit omits the healthiest
 		e := &r.Edges[i]
 		if !e.Revoked.IsZero() || e.BadLogin {
-			continue // revoked edges and failed logins have no series
+			continue // revoked edges and edges whose login failed get no time series
 		}
 		name := e.Name
-		if e.Stranger { // the name of an edge that never logged in is untrusted, and labels appear in alerts
+		if e.Stranger { // the name of an edge that never logged in is untrusted, and must not become a label, because labels appear in alerts
 			name = "(refused)"
-		} else if names[name] > 1 { // give edges of the same name stable labels that do not depend on their order
+		} else if names[name] > 1 { // several edges share this name, so give each a distinct label that does not depend on their order
 			name = fmt.Sprintf("%s (%s)", name, strings.TrimSuffix(e.ID+" "+e.Account, " "))
 		}
 		if !reported[name] { // no two series may have the same labels
@@ -193,8 +193,8 @@ func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {
 	}
 }
 
-// copies reports a stream's mirror or sources. Sources of one origin are summed, because they would
-// have the same labels.
+// copies reports the metrics of a stream's mirror or sources. Sources with the same origin stream
+// are summed, because their time series would have the same labels.
 func (s *scrape) copies(account, stream string, list []jetstream.CopyStatus) {
 	lag, failing := map[string]float64{}, map[string]float64{}
 	for i := range list {

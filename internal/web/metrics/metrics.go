@@ -25,17 +25,18 @@ type Source struct {
 	Engine           *jetstream.Engine
 	Healthy          func() bool                 // the result of /healthz
 	Reloaded         func() bool                 // false if the last reload failed
-	Fleet            func() (fleet.Report, bool) // false: there is no link
+	Fleet            func() (fleet.Report, bool) // returns the edges' health, or false if there is no link
 	Cluster          func(*admin.Status)         // fills in routes, replicas and gateways
-	Public           bool                        // the scraper has not logged in: edges are counted, not named
+	Public           bool                        // true if the scraper has not logged in; the metrics then count the edges but do not name them
 }
 
-// These limit the number of objects with their own series, which bounds the cost of a scrape.
+// These constants bound the cost of a scrape, mainly by limiting how many objects get time series
+// of their own.
 const (
 	maxStreams   = 1000
 	maxConsumers = 1000
 	maxEdges     = 5000
-	maxScrapes   = 2 // concurrent scrapes
+	maxScrapes   = 2 // maximum number of concurrent scrapes
 )
 
 // Handler serves scrapes. It calls source for each one, and responds with 503 if that fails.
@@ -115,7 +116,8 @@ type scrape struct {
 	ch      chan<- prometheus.Metric
 }
 
-// put sends a value, with labels in the order in which they are defined.
+// put sends one value of the named metric. The label values must be in the order that the metric's
+// definition lists.
 func (s *scrape) put(name string, value float64, labels ...string) {
 	m := s.metrics[name]
 	for i, l := range labels {

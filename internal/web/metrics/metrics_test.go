@@ -170,7 +170,8 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// Edges that share a name keep their series when another one of them becomes the worst.
+// Edges that share a name keep the labels of their time series when their order in the report
+// changes.
 func TestNamesakes(t *testing.T) {
 	src := source(t)
 	edges := []fleet.Edge{{Name: "till", ID: "A", Online: true}, {Name: "till", ID: "B"}, {Name: "till", ID: "B", Account: "NORTH"}, {Name: "shop", ID: "C"}}
@@ -200,7 +201,7 @@ func TestNamesakes(t *testing.T) {
 	}
 }
 
-// A scrape does not grow without bound, and edges may share a name.
+// The size of a scrape is bounded however many edges there are, and it works if edges share a name.
 func TestManyEdges(t *testing.T) {
 	src := source(t)
 	const edges = 5003

@@ -42,7 +42,7 @@ func run() error {
 
 func handler() http.Handler {
 	mux := http.NewServeMux()
-	var skipped atomic.Int64 // time skipped by POST /skip?for=5m
+	var skipped atomic.Int64 // total time by which the sample fleets' clock has been advanced, by requests such as POST /skip?for=5m
 	began := time.Now()
 	now := func() time.Time { return sample.Start.Add(time.Since(began) + time.Duration(skipped.Load())) }
 	mux.HandleFunc("POST /skip", func(w http.ResponseWriter, r *http.Request) {

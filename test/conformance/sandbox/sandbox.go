@@ -19,17 +19,18 @@ import (
 // Nobody is the user and group that programs run as when root starts them.
 const Nobody = 65534
 
-// ErrUnsafe is the error of a machine on which a program cannot be confined.
+// ErrUnsafe reports that a program cannot be confined on this machine.
 var ErrUnsafe = errors.New("programs cannot be confined here: start as root, or allow user namespaces")
 
 // Spec describes the program to run.
 type Spec struct {
-	// Self is a copy of the executable that calls Main, readable by everybody.
+	// Self is the path of a copy of the executable that calls [Main]. All users must be able to
+	// read it.
 	Self string
 	// Dir is the only writable directory. It is the working and the home directory, and its owner
 	// becomes the program's user.
 	Dir string
-	// Args are handed to the function that Main was given.
+	// Args are passed to the function that was given to [Main].
 	Args []string
 	// Env is added to an environment that holds HOME, TMPDIR and PATH only.
 	Env []string
@@ -42,11 +43,12 @@ type Spec struct {
 const stageVar = "PETIOLE_SANDBOX_STAGE"
 
 const (
-	stageInit    = "init"    // in new namespaces, still with all rights
-	stageProgram = "program" // the program itself
+	stageInit    = "init"    // the first stage: inside the new namespaces, but still with all privileges
+	stageProgram = "program" // the second stage: the confined program itself
 )
 
-// order holds the parameters that one stage passes to the next, as JSON in an environment variable.
+// order holds the parameters that one stage of entering the sandbox passes to the next. They are
+// passed as JSON in an environment variable.
 type order struct {
 	Dir  string   `json:"dir"`
 	Args []string `json:"args"`

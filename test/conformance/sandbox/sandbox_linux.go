@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run runs the program of the Spec and waits for its end. It returns an
-// *exec.ExitError if that exits with anything but 0. When ctx ends, so does
-// everything in the sandbox.
+// Run runs the program that s describes in a sandbox, and waits until it exits. It returns an
+// *exec.ExitError if the exit status is not 0. When ctx ends, all processes in the sandbox are
+// killed.
 func Run(ctx context.Context, s Spec) error {
 	root := os.Geteuid() == 0
 	if err := os.MkdirAll(filepath.Join(s.Dir, "tmp"), 0o755); err != nil {
@@ -35,7 +35,8 @@ func Run(ctx context.Context, s Spec) error {
 		Pdeathsig:  syscall.SIGKILL,
 	}
 	if !root {
-		// In a user namespace this process has the rights that the stage needs.
+		// Without root, use a user namespace. In it the child process has the capabilities that it
+		// needs to set up the sandbox.
 		attr.Cloneflags |= syscall.CLONE_NEWUSER
 		attr.UidMappings = []syscall.SysProcIDMap{{ContainerID: os.Getuid(), HostID: os.Getuid(), Size: 1}}
 		attr.GidMappings = []syscall.SysProcIDMap{{ContainerID: os.Getgid(), HostID: os.Getgid(), Size: 1}}
@@ -45,7 +46,8 @@ func Run(ctx context.Context, s Spec) error {
 	if err != nil {
 		return err
 	}
-	// The child is killed when the thread that started it exits.
+	// Stay on this thread, because the kernel kills the child when the thread that started it
+	// exits.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.CommandContext(ctx, s.Self)
@@ -103,11 +105,11 @@ func initStage(o *order) (int, error) {
 	} else if err != nil {
 		return 1, err
 	}
-	// All other processes in the namespace end with this one.
+	// When this process exits, the kernel ends all other processes in its PID namespace.
 	return 0, nil
 }
 
-// confine makes everything read-only but dir.
+// confine makes all file systems read-only, except for the directory dir.
 func confine(dir string) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("private mounts: %w", err)
@@ -127,14 +129,15 @@ func confine(dir string) error {
 	return nil
 }
 
-// loopback brings the new network's only interface up.
+// loopback brings up the loopback interface, which is the only one in the new network namespace.
 func loopback() error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("bring lo up: %w", err)
 	}
 	defer unix.Close(fd)
-	// struct ifreq: the name, then the flags in the union after it.
+	// req mirrors the kernel's struct ifreq: the interface's name, followed by the flags from its
+	// union.
 	var req struct {
 		name  [unix.IFNAMSIZ]byte
 		flags uint16

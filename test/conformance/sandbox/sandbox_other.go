@@ -4,7 +4,7 @@ package sandbox
 
 import "context"
 
-// Run needs Linux.
+// Run returns [ErrUnsafe], because the sandbox needs Linux.
 func Run(context.Context, Spec) error { return ErrUnsafe }
 
 func initStage(*order) (int, error) { return 1, ErrUnsafe }

@@ -17,7 +17,7 @@ import (
 	"petiole/test/conformance/tester"
 )
 
-// Files of the sandbox.
+// The names of files in the sandbox's directory.
 const (
 	jobFile    = "job.json"
 	resultFile = "results.json"
@@ -31,7 +31,7 @@ const (
 	Pass  Outcome = "pass"
 	Fail  Outcome = "fail"
 	Skip  Outcome = "skip"
-	Flaky Outcome = "flaky" // only in a baseline: the test passed in some runs and failed in others
+	Flaky Outcome = "flaky" // used only in a baseline (nats-server's recorded outcomes): the outcome differed between runs
 )
 
 // Result is the outcome of one test, with what it printed if it failed.
@@ -45,7 +45,7 @@ type Result struct {
 // Results holds the outcomes of all tests of one run.
 type Results []Result
 
-// Inside is what runs in the sandbox; see sandbox.Main.
+// Inside is the function that runs inside the sandbox. Pass it to sandbox.Main.
 func Inside(args []string) int {
 	if err := inside(args[0]); err != nil {
 		fmt.Fprintln(os.Stderr, "in the sandbox:", err)
@@ -102,7 +102,7 @@ func inside(dir string) (err error) {
 	return os.WriteFile(filepath.Join(dir, resultFile), text, 0o644)
 }
 
-// limit is how long a test may take; the longest takes some 40 s.
+// limit is the timeout of a single test. The longest test takes about 40 s.
 const limit = 3 * time.Minute
 
 var skipped = regexp.MustCompile(`(?m)^--- SKIP: `)

@@ -17,7 +17,8 @@ import (
 // Baseline holds nats-server's outcomes in a suite, by test name.
 type Baseline map[string]Outcome
 
-// ReadBaseline reads baseline/SUITE.txt: an outcome and a test on each line.
+// ReadBaseline reads the file baseline/SUITE.txt below dir. Each line has an outcome and a test's
+// name.
 func ReadBaseline(dir, suite string) (Baseline, error) {
 	b := Baseline{}
 	err := readLines(filepath.Join(dir, "baseline", suite+".txt"), func(outcome, name string) error {
@@ -33,7 +34,8 @@ func ReadBaseline(dir, suite string) (Baseline, error) {
 	return b, err
 }
 
-// Write writes the baseline of several runs: a test passes if it passed in each.
+// Write saves the baseline as the file baseline/SUITE.txt below dir. about becomes the comment in
+// its first line.
 func (b Baseline) Write(dir, suite, about string) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "# %s\n", about)
@@ -43,7 +45,8 @@ func (b Baseline) Write(dir, suite, about string) error {
 	return os.WriteFile(filepath.Join(dir, "baseline", suite+".txt"), []byte(text.String()), 0o644)
 }
 
-// Merge puts another run's results into the baseline.
+// Merge adds the results of another run to the baseline. A test whose outcome differs from its
+// earlier one becomes [Flaky].
 func (b Baseline) Merge(suite string, r Results) {
 	for _, res := range r {
 		if res.Suite != suite {
@@ -74,7 +77,8 @@ func ReadLater(dir string) (Later, error) {
 	return l, err
 }
 
-// readLines reads lines of a word and what follows it; # begins a comment.
+// readLines calls each for every line of a file, with the line's first word and the rest. A #
+// begins a comment.
 func readLines(path string, each func(word, rest string) error) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -99,19 +103,19 @@ func readLines(path string, each func(word, rest string) error) error {
 	return nil
 }
 
-// Verdict is how a server did in a suite.
+// Verdict summarizes a server's results in one test suite, compared with nats-server's.
 type Verdict struct {
 	Suite  string
-	Passed int // counted tests that passed
-	Counts int // tests that pass on nats-server and are not in later.txt
-	Listed int // tests that pass on nats-server and are in later.txt
-	// Failed lists the counted tests that failed. Leave lists the tests that pass and must be
-	// removed from later.txt.
+	Passed int // how many of the tests included in Counts passed
+	Counts int // number of tests that count towards the score: they pass on nats-server and are not in later.txt
+	Listed int // number of tests that pass on nats-server but are excused by later.txt
+	// Failed lists the tests that count towards the score and failed. Leave lists the tests that
+	// are in later.txt although they pass, and so must be removed from that file.
 	Failed Results
 	Leave  []string
 }
 
-// Percent returns the share of counted tests that passed.
+// Percent returns the percentage of passed tests among those that count towards the score.
 func (v *Verdict) Percent() float64 {
 	if v.Counts == 0 {
 		return 0
@@ -148,7 +152,8 @@ func Judge(suite string, r Results, b Baseline, l Later) (*Verdict, error) {
 	return v, nil
 }
 
-// Check returns the verdict as an error, or nil if it is good.
+// Check returns an error if less than least percent of the tests passed, or if a test in later.txt
+// passed.
 func (v *Verdict) Check(least float64) error {
 	var errs []error
 	if p := v.Percent(); p < least {
@@ -183,7 +188,7 @@ func firstComplaint(output string) string {
 	return first
 }
 
-// RunAndJudge runs suites and judges each.
+// RunAndJudge runs the test suites, and compares each suite's results with nats-server's.
 func RunAndJudge(ctx context.Context, o Options) ([]*Verdict, error) {
 	dir, err := root(ctx)
 	if err != nil {

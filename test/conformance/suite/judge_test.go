@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// mostLater is how many tests of each suite later.txt lists. It may only be lowered.
+// mostLater is the number of tests in each suite that later.txt excuses from passing. These numbers
+// may be lowered, but never raised.
 var mostLater = map[string]int{"core": 19, "micro": 0, "jetstream": 43}
 
 // TestLists checks the baselines and later.txt against each other.

@@ -23,14 +23,15 @@ import (
 // Module is the module that contains the suites. Its go_test.mod lists their dependencies.
 const Module = "github.com/nats-io/nats.go"
 
-// part is the tests of one package that belong to a suite.
+// part selects those tests of one nats.go package that belong to a suite.
 type part struct {
-	dir   string         // in the module
+	dir   string         // the package's directory within the nats.go module
 	files *regexp.Regexp // selects the package's files
 }
 
-// suites lists the parts of each suite, by name. The nats.go package "test" holds the suite core,
-// and the tests of the older JetStream API, which belong to the suite jetstream.
+// suites lists the parts of each suite, by the suite's name. The nats.go package "test" is split in
+// two: its tests of the older JetStream API belong to the suite "jetstream", and the others to the
+// suite "core".
 var suites = map[string][]part{
 	"core":      {{"test", regexp.MustCompile(`^(auth|basic|cluster|conn|context|drain|enc|gob|headers|json|nats|nats_iter|netchan|protobuf|reconnect|sub|ws)_test\.go$`)}},
 	"micro":     {{"micro/test", regexp.MustCompile(``)}},
@@ -45,35 +46,35 @@ type Options struct {
 	Kind     tester.Kind
 	Nodes    int // see [tester.Options]
 	Suites   []string
-	Run      *regexp.Regexp // tests, "test/TestName"; nil for all
+	Run      *regexp.Regexp // selects tests by names of the form "test/TestName"; nil selects all
 	Parallel int            // number of tests that run at once; those that fail are tried again alone
 	Bin      string         // cache directory for built suites and nats-server; empty: build each time
 	Verbose  bool           // print what failing tests print
-	Keep     bool           // leave the working directory
-	Out      io.Writer      // progress
+	Keep     bool           // do not remove the working directory at the end
+	Out      io.Writer      // receives progress messages
 }
 
 // job is what the process in the sandbox has to do.
 type job struct {
 	Kind     tester.Kind
 	Nodes    int
-	Server   string // binary
+	Server   string // path of the server's executable
 	Tests    []test
 	Parallel int
 }
 
 // test is one test of a package.
 type test struct {
-	Name   string // "test/TestName"
+	Name   string // the package and the test function, such as "test/TestName"
 	Suite  string
 	Func   string
 	Binary string
-	Dir    string // the package's files, to be copied
+	Dir    string // directory with the package's files, which are copied for the test
 }
 
 // Run prepares the suites and runs them in a sandbox.
 func Run(ctx context.Context, o Options) (_ Results, err error) {
-	// Not below TMPDIR: the sandbox's user must be able to reach it.
+	// The sandbox runs as another user, who must be able to enter this working directory.
 	work, err := os.MkdirTemp("", "petiole-conformance-")
 	if err != nil {
 		return nil, err
@@ -147,7 +148,7 @@ func Run(ctx context.Context, o Options) (_ Results, err error) {
 	return readResults(filepath.Join(own, resultFile))
 }
 
-// there reports whether an earlier run has cached the file in bin.
+// there reports whether an earlier run has left the file at path in the cache directory bin.
 func there(bin, path string) bool {
 	_, err := os.Stat(path)
 	return bin != "" && err == nil
@@ -188,7 +189,7 @@ func (p part) tests(src string) ([]test, error) {
 	return out, nil
 }
 
-// root is the directory of this module.
+// root returns the directory of the Go module that contains this package.
 func root(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
 	if err != nil {
@@ -214,7 +215,8 @@ func buildServer(ctx context.Context, kind tester.Kind, to string) error {
 	return command(ctx, dir, "go", "build", "-o", to, pkg)
 }
 
-// fetch copies the module, whose place in the module cache is read-only.
+// fetch downloads the nats.go module and copies it to the directory to. The copy is needed because
+// the module cache is read-only.
 func fetch(ctx context.Context, to string) error {
 	dir, err := root(ctx)
 	if err != nil {
@@ -236,11 +238,12 @@ func fetch(ctx context.Context, to string) error {
 	return standAlone(to)
 }
 
-// standalone names the module file that the suites are built with.
+// standalone is the base name of the go.mod file with which the suites are built; see standAlone.
 const standalone = "go_standalone"
 
-// fallback is a stub for the module from which the suites' TestMain starts its own tester if none
-// is given. The real module contains all of nats-server, which is slow to build and to start.
+// fallback is the source of a stub that replaces a dependency of the suites. Their TestMain uses
+// that dependency to start a tester of its own if it is not given one. The real dependency contains
+// all of nats-server, which is slow to build and to start.
 const fallback = `package ntf
 
 import (
@@ -257,7 +260,8 @@ func (*Service) Port() int                           { return 0 }
 func (*Service) Close() error                        { return nil }
 `
 
-// standAlone writes a copy of the tests' module file that uses fallback.
+// standAlone writes a copy of nats.go's go_test.mod in which the stub in the constant fallback
+// replaces the real module.
 func standAlone(src string) error {
 	const module = "github.com/synadia-io/orbit.go/ntf"
 	mod, err := os.ReadFile(filepath.Join(src, "go_test.mod"))
@@ -284,7 +288,7 @@ func standAlone(src string) error {
 	return nil
 }
 
-// copyTree copies a directory; everybody may read the copy, and the owner write.
+// copyTree copies a directory tree. All users may read the copy, and its owner may write it.
 func copyTree(from, to string) error {
 	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -340,5 +344,5 @@ func removeAll(dir string) error {
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// Known says whether there is a suite of the name.
+// Known reports whether there is a test suite with this name.
 func Known(name string) bool { return slices.Contains(Names(), name) }

@@ -49,8 +49,8 @@ type scope struct {
 
 type tlsFiles struct{ CAFile, CertFile, KeyFile string }
 
-// main is the default configuration template, with the accounts that the protocol specifies. It
-// includes each slot that is filled.
+// main is the default template of a server's configuration. It has the accounts that the tester
+// protocol specifies, and includes each configuration block for which the request supplied text.
 var main = `{{define "slot"}}{{if .}}include "{{.}}"{{end}}{{end -}}
 {{template "slot" .Snippets.top}}
 server_name: "{{.ServerName}}"
@@ -101,7 +101,7 @@ func render(name, text string, s *scope) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// write makes the configuration file of a server.
+// write writes the server's configuration file.
 func (s *server) write(snippets map[string]string, text string) error {
 	sc := s.scope
 	sc.Snippets = map[string]string{}

@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// ports assigns ports to servers. A restarted server must find its port free, so they lie below the
-// system's ephemeral range.
+// ports assigns TCP ports to servers. The ports lie below the system's ephemeral range, so that a
+// restarted server finds its port still free.
 type ports struct {
 	mu        sync.Mutex
 	low, high int

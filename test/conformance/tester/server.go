@@ -24,7 +24,7 @@ const patience = 20 * time.Second
 type server struct {
 	inst          *instance
 	binary        string
-	ready         string // what the log says when clients can connect
+	ready         string // the text that the server logs when clients can connect
 	name, cluster string
 	dir, conf     string
 	port, route   int
@@ -36,7 +36,7 @@ type server struct {
 	gone chan struct{} // closed when cmd has ended
 }
 
-// newServer prepares directory, ports and configuration.
+// newServer prepares a server's directory, ports and configuration.
 func (t *Tester) newServer(inst *instance, req api.CreateServerRequest, index int, routes []int) (*server, error) {
 	short := inst.id[max(0, len(inst.id)-8):]
 	s := &server{
@@ -91,10 +91,10 @@ func (s *server) running() bool {
 	return s.cmd != nil
 }
 
-// readyLine is what the logs say when clients can connect.
+// readyLine maps each kind of server to the text that it logs when clients can connect.
 var readyLine = map[Kind]string{Edge: "edge is ready", Hub: "hub is ready", NATSServer: "Server is ready"}
 
-// start returns when clients can connect.
+// start starts the server, and returns when clients can connect.
 func (s *server) start() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,7 +129,8 @@ func (s *server) start() error {
 			return fmt.Errorf("server %s ended at its start: %s", s.name, s.said())
 		case <-time.After(5 * time.Millisecond):
 		}
-		// Read the log instead of connecting: a probe could exceed the test's connection limit.
+		// Detect readiness from the log, not by connecting. An extra connection could exceed a
+		// connection limit that the test has configured.
 		if log, err := s.logged(); err != nil {
 			return errors.Join(err, s.end())
 		} else if strings.Contains(log[min(len(before), len(log)):], s.ready) {
@@ -145,7 +146,7 @@ func (s *server) start() error {
 // meta leader.
 var leaderLines = []string{"new metadata leader", "new JetStream cluster metadata leader", "has a new meta leader"}
 
-// await returns when the log has one of the lines.
+// await waits until the server's log contains one of the given lines.
 func (s *server) await(lines []string) error {
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		if log, err := s.logged(); err != nil || has(log, lines) {
@@ -155,7 +156,7 @@ func (s *server) await(lines []string) error {
 	return fmt.Errorf("server %s has logged none of %q after %v: %s", s.name, lines, patience, s.said())
 }
 
-// logged is all that the process has written, to its log or elsewhere.
+// logged returns all that the server's process has written, to its log file or elsewhere.
 func (s *server) logged() (string, error) {
 	var all strings.Builder
 	for _, path := range []string{filepath.Join(s.dir, "output"), s.scope.LogFile} {
@@ -184,7 +185,7 @@ func (s *server) stop() error {
 	return s.end()
 }
 
-// end ends the process, if there is one.
+// end stops the server's process, if it is running.
 func (s *server) end() error {
 	if s.cmd == nil {
 		return nil

@@ -1,10 +1,10 @@
-// Package tester serves the protocol in which the test suites of NATS clients
-// ask for servers (NATS Testing Framework, github.com/synadia-io/orbit.go/ntf-client
-// v0.0.3): requests on tester.*, JSON both ways, errors in the headers of NATS
-// services. It starts edge, hub or nats-server as processes of their own, each
-// with a configuration file, a directory and ports of 127.0.0.1.
+// Package tester implements the protocol by which the test suites of NATS clients request servers:
+// the NATS Testing Framework, github.com/synadia-io/orbit.go/ntf-client v0.0.3. Requests arrive on
+// the subjects tester.*. Requests and responses are JSON, and errors use the headers of NATS
+// services. The package starts edge, hub or nats-server as separate processes, each with its own
+// configuration file, directory and ports on 127.0.0.1.
 //
-// Not served: super-clusters, trace capture, traffic shaping, and clusters of edges.
+// It does not support super-clusters, trace capture, traffic shaping or clusters of edges.
 package tester
 
 import (
@@ -28,7 +28,7 @@ import (
 	"github.com/synadia-io/orbit.go/ntf-client/api"
 )
 
-// Kind is what program the servers are.
+// Kind names the program that the tester starts as a server.
 type Kind string
 
 // The programs that the tester can start. Hub and Edge take the same configuration.
@@ -42,7 +42,7 @@ const (
 type Options struct {
 	Kind   Kind
 	Binary string // the program's path
-	Dir    string // must exist; Close removes what is created in it
+	Dir    string // the working directory, which must exist; Close removes what is created in it
 	Log    *slog.Logger
 	// Nodes, if above 1, makes the tester start a cluster of that size when a test asks for a
 	// single server. The test sees only one of its nodes. This does not apply if the test supplies
@@ -50,8 +50,8 @@ type Options struct {
 	Nodes int
 }
 
-// Tester is the running service. Its own requests go through a server of the
-// same kind.
+// Tester is the running service that starts servers for tests. It receives its requests through a
+// server of the same kind as those that it starts.
 type Tester struct {
 	o     Options
 	own   *server
@@ -134,11 +134,11 @@ func (t *Tester) start() error {
 	return t.nc.Flush()
 }
 
-// URL is what goes into TESTER_NATS_URL. It says localhost because tests make
-// certificates for the name in it.
+// URL returns the value for the environment variable TESTER_NATS_URL. Its host is localhost,
+// because tests make certificates for the host name in this URL.
 func (t *Tester) URL() string { return "nats://localhost:" + strconv.Itoa(t.own.port) }
 
-// Close stops all servers and removes what they left.
+// Close stops all servers and removes their files.
 func (t *Tester) Close() error {
 	t.mu.Lock()
 	t.closed = true
@@ -154,7 +154,7 @@ func (t *Tester) Close() error {
 	return err
 }
 
-// failure is an error with the code that the protocol gives it.
+// failure is an error together with its error code in the tester protocol.
 type failure struct {
 	code string
 	error
@@ -236,7 +236,7 @@ func (t *Tester) create(kind string, req api.CreateServerRequest, size int) (*ap
 	if req.TLS != nil && req.Snippets["tls"] != "" {
 		return nil, failed("007", "generated TLS and a tls snippet exclude each other")
 	}
-	// Lower case, because IDs and their suffixes become names of servers and directories.
+	// Use lower case, because IDs and their suffixes become names of servers and directories.
 	id := strings.ToLower(rand.Text())
 	inst := &instance{
 		id: id, kind: kind, description: req.Description, created: time.Now(),
@@ -277,7 +277,8 @@ func (t *Tester) create(kind string, req api.CreateServerRequest, size int) (*ap
 			}
 		}
 		for _, s := range inst.servers {
-			// A test of a single server expects JetStream to answer at once.
+			// Wait until the cluster is ready for JetStream. The test asked for a single server,
+			// and so expects JetStream to answer at once.
 			if req.JetStream && len(inst.hidden) > 0 {
 				if err := s.await(leaderLines); err != nil {
 					return err
@@ -296,7 +297,7 @@ func (t *Tester) create(kind string, req api.CreateServerRequest, size int) (*ap
 	return resp, nil
 }
 
-// remove ends an instance's servers and takes its directory away.
+// remove stops an instance's servers and deletes its directory.
 func (t *Tester) remove(inst *instance) error {
 	var errs []error
 	for _, s := range slices.Concat(inst.servers, inst.hidden) {

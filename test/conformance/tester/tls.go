@@ -81,7 +81,7 @@ func newCertificates(dir string, o api.TLSOptions) (*certificates, error) {
 	return c, nil
 }
 
-// block is the tls block of a configuration file.
+// block returns the `tls` block for a server's configuration file.
 func (c *certificates) block() string {
 	timeout := c.options.Timeout
 	if timeout <= 0 {
@@ -101,8 +101,8 @@ type signed struct {
 	certPEM, keyPEM string
 }
 
-// sign makes a key and a certificate for it, signed by the authority or, if
-// that is nil, by itself.
+// sign makes a key and a certificate for it. The certificate is signed by the authority by, or is
+// self-signed if by is nil.
 func sign(by *signed, what x509.Certificate) (*signed, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

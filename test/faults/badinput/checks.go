@@ -74,11 +74,11 @@ func clientNoise(ctx context.Context, b *bench) error {
 		for i := range noise {
 			noise[i] = byte(r.Uint32())
 		}
-		if n%3 == 0 { // noise after a valid start
+		if n%3 == 0 { // on every third connection, send a valid start before the random bytes
 			noise = append([]byte("CONNECT {\"verbose\":false}\r\nSUB x 1\r\nPUB x "), noise...)
 		}
 		_ = c.SetDeadline(time.Now().Add(time.Second))
-		_, _ = c.Write(noise) // the edge may hang up any time
+		_, _ = c.Write(noise) // ignore the error: the edge may close the connection at any time
 		if n%2 == 0 {
 			_, _ = c.Read(noise)
 		}
@@ -136,7 +136,7 @@ func expectRefusal(addr, lines string) error {
 		return fmt.Errorf("no INFO: %w", err)
 	}
 	go func() {
-		_, _ = c.Write([]byte(lines)) // the edge may hang up any time
+		_, _ = c.Write([]byte(lines)) // ignore the error: the edge may close the connection at any time
 	}()
 	for {
 		line, err := r.ReadString('\n')
@@ -146,7 +146,7 @@ func expectRefusal(addr, lines string) error {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return errors.New("the edge neither complained nor hung up within 10 s")
 		case err != nil:
-			return nil // hung up
+			return nil // the edge has closed the connection, which counts as a refusal
 		}
 	}
 }
@@ -191,11 +191,11 @@ func quicNoise(ctx context.Context, b *bench) error {
 			p[i] = byte(r.Uint32())
 		}
 		switch n % 4 {
-		case 1: // long header, version 1, Initial
+		case 1: // make it look like the long header of a QUIC version 1 Initial packet
 			copy(p, "\xc3\x00\x00\x00\x01\x08")
-		case 2: // long header, a version that does not exist
+		case 2: // make it look like a QUIC long header with a version that does not exist
 			copy(p, "\xc3\xba\xba\xba\xba\x08")
-		case 3: // short header
+		case 3: // make it look like a QUIC short header
 			p[0] = 0x40 | p[0]&0x3f
 		}
 		if _, err := c.Write(p); err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
@@ -271,7 +271,8 @@ func waitLog(p *rig.Process, want ...string) error {
 	return fmt.Errorf("no line of the log matches %q:\n%s", missing, p.Log(2000))
 }
 
-// uplink is the configuration of an edge that exports to the healthy hub.
+// uplink returns the configuration of an edge that exports to the bench's hub with the given login,
+// certificate fingerprint and target stream.
 func (b *bench) uplink(user, password, pin, to string) string {
 	return fmt.Sprintf("jetstream { store_dir: \"%%DIR/js\" }\nhub {\n  urls: [\"quic://%s\"]\n  user: %s, password: %q\n  tls { pinned: %q }\n}\nexports: [ { stream: OTHER, to: %s } ]\n",
 		b.site.LinkAddr, user, password, pin, to)
@@ -302,7 +303,7 @@ func hubCertificate(_ context.Context, b *bench) error {
 		`(?i)certificate`, `(?i)pinned|fingerprint`, regexp.QuoteMeta(b.site.LinkAddr))
 }
 
-// streamNotAllowed logs in as a user who may fill other streams only.
+// streamNotAllowed lets an edge export to a hub stream that its user is not allowed to write.
 func streamNotAllowed(ctx context.Context, b *bench) error {
 	config := b.uplink(rig.LimitedUser, rig.LimitedPassword, b.site.Pin, "FORBIDDEN")
 	return edgeAlone(b, "hub-stream-not-allowed", config, func(p *rig.Process, addr string) error {
@@ -316,8 +317,9 @@ func streamNotAllowed(ctx context.Context, b *bench) error {
 	})
 }
 
-// refused runs the edge with a configuration, or arguments, that it has to
-// refuse with the given status and a text that matches every expression.
+// refused returns a check that runs the edge with an invalid configuration or invalid arguments.
+// The edge must exit with the given status, and print a text that matches every regular expression
+// in want.
 func refused(status int, config string, args []string, want ...string) func(context.Context, *bench) error {
 	return func(ctx context.Context, b *bench) error {
 		dir, err := os.MkdirTemp(b.dir, "refused-")
@@ -347,7 +349,7 @@ func mustFail(cmd *exec.Cmd, status int, want ...string) error {
 		return err
 	}
 	overdue := time.AfterFunc(10*time.Second, func() { _ = cmd.Process.Kill() })
-	_ = cmd.Wait() // the exit status is checked instead
+	_ = cmd.Wait() // ignore the error: the exit status is checked below
 	if !overdue.Stop() {
 		return fmt.Errorf("still running after 10 s, want an end with status %d:\n%s", status, out.String())
 	}

@@ -23,8 +23,9 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// latency holds the 99th percentile of a client's round trips for each of several rounds, sorted.
-// The best round measures the edge. The others include noise from the machine.
+// latency holds one value for each of several rounds of measurement, sorted: the 99th percentile of
+// a client's round-trip times. The lowest value shows the edge's own latency. The others include
+// noise from the machine.
 type latency []time.Duration
 
 func (l latency) best() time.Duration { return l[0] }
@@ -54,15 +55,15 @@ func measure(nc *nats.Conn, subject string, enough, patience time.Duration) (lat
 	}
 }
 
-// slowly describes a connection that never finishes its login. It sends first at once, and then
-// repeats the string then byte by byte.
+// slowly describes a connection that never finishes its login. The connection sends the text in the
+// field first at once. Then it keeps repeating the text in the field then, one byte at a time.
 type slowly struct {
 	first, then string
 	tls         bool // complete the TLS handshake first
 }
 
-// hold keeps a connection to addr open and unfinished until ctx ends. If the
-// edge hangs up, another one takes its place.
+// hold keeps a connection to addr open, without finishing its login, until ctx ends. If the edge
+// closes the connection, hold opens another.
 func hold(ctx context.Context, addr string, how slowly, open *atomic.Int64) {
 	for ctx.Err() == nil {
 		holdOne(ctx, addr, how, open)
@@ -85,7 +86,7 @@ func holdOne(ctx context.Context, addr string, how slowly, open *atomic.Int64) {
 		if _, err := c.Read(info[:]); err != nil {
 			return
 		}
-		tc := tls.Client(c, &tls.Config{InsecureSkipVerify: true}) // a test client of the rig's own server
+		tc := tls.Client(c, &tls.Config{InsecureSkipVerify: true}) // skip verification: this test client talks only to the rig's own server
 		if err := tc.HandshakeContext(ctx); err != nil {
 			return
 		}
@@ -98,7 +99,8 @@ func holdOne(ctx context.Context, addr string, how slowly, open *atomic.Int64) {
 	}
 	var got [512]byte
 	for i := 0; ; i++ {
-		// One second on average, randomized so that the connections do not send in step.
+		// Wait one second on average. The time is random, so that the connections do not all send
+		// at once.
 		until := time.Now().Add(time.Second/2 + time.Duration(rand.Int64N(int64(time.Second))))
 		for {
 			_ = c.SetReadDeadline(until)
@@ -128,7 +130,7 @@ func (r *recorder) Read([]byte) (int, error)    { return 0, io.EOF }
 // clientHello returns the first bytes that a TLS client sends.
 func clientHello() string {
 	var r recorder
-	_ = tls.Client(&r, &tls.Config{ServerName: "edge.example"}).Handshake() // ends with EOF
+	_ = tls.Client(&r, &tls.Config{ServerName: "edge.example"}).Handshake() // the handshake fails with EOF, after it has written the ClientHello
 	return r.String()
 }
 
@@ -151,7 +153,8 @@ func halfOpenTLS(ctx context.Context, b *bench) error {
 		return err
 	}
 	hello := clientHello()
-	// The timeouts outlast the check, which measures the cost of many open connections.
+	// Make the edge's timeouts longer than this check, so that the unfinished connections stay open
+	// while their cost is measured.
 	config := fmt.Sprintf("tls { cert_file: %q, key_file: %q, timeout: 60 }\nauthorization { token: right, timeout: 60 }\n", cert, key)
 	return halfOpen(ctx, b, "half-open-tls", config, []slowly{
 		{},
@@ -161,8 +164,8 @@ func halfOpenTLS(ctx context.Context, b *bench) error {
 	})
 }
 
-// halfOpen holds b.conns unfinished connections to a separate edge. A healthy client's 99th
-// percentile must not double meanwhile.
+// halfOpen starts a separate edge and keeps b.conns connections to it open without finishing their
+// login. Meanwhile the 99th percentile of a well-behaved client's latency must not double.
 func halfOpen(ctx context.Context, b *bench, name, config string, ways []slowly) error {
 	return edgeAlone(b, name, config, func(p *rig.Process, addr string) error {
 		opts := []nats.Option{nats.Token("right"), nats.MaxReconnects(0), nats.Timeout(rig.StartTimeout)}
@@ -219,7 +222,8 @@ func halfOpen(ctx context.Context, b *bench, name, config string, ways []slowly)
 			return err
 		}
 		release()
-		// The machine's load may have changed, so measure the baseline again afterwards.
+		// Measure the latency without the unfinished connections once more, because the machine's
+		// load may have changed.
 		after, err := measure(conns[1], "healthy.p99", 0, b.load)
 		if err != nil {
 			return err
@@ -247,8 +251,8 @@ func connect(p *rig.Process, addr string, opts ...nats.Option) (nc *nats.Conn, e
 	return nil, fmt.Errorf("connect to the edge: %w\n%s", err, p.Log(2000))
 }
 
-// watchAnon tracks the peak anonymous memory of p. stop returns how far it rose above the initial
-// value.
+// watchAnon tracks the peak anonymous memory of process p. The returned function ends that, and
+// returns how far the peak rose above the initial value.
 func watchAnon(p *rig.Process) (stop func() (int64, error), err error) {
 	u, err := p.Usage()
 	if err != nil {

@@ -33,28 +33,28 @@ type extent struct {
 	msg      *expected // nil if the message was removed from its stream
 }
 
-// unit is a byte range that is read as a whole: a batch of the log, or a database page with its
-// overflow pages.
+// unit is a byte range that the edge reads as a whole: a batch in the log, or a database page with
+// its overflow pages.
 type unit struct {
 	from, to int64
 }
 
-// file is a file of a template store.
+// file describes one file of a prepared store (a template), copies of which get damaged.
 type file struct {
-	name    string // relative to the store
+	name    string // path relative to the store directory
 	size    int64
-	extents []extent // sorted by from
-	units   []unit   // sorted by from
+	extents []extent // where the file's messages are, sorted by start offset
+	units   []unit   // the file's log batches or database pages, sorted by start offset
 }
 
-// place is a byte range of a file that belongs to one damage class, such as a log header or a leaf
-// page.
+// place is a byte range of a file that holds one kind of structure, such as a log header or a leaf
+// page. Each such kind is called a damage class.
 type place struct {
 	file     *file
 	from, to int64
 }
 
-// survey classifies the byte ranges of the template's files.
+// survey finds out which kind of structure each byte range in the store's files holds.
 func (t *template) survey() error {
 	t.files, t.places = map[string]*file{}, map[string][]place{}
 	err := filepath.WalkDir(t.dir, func(path string, d fs.DirEntry, err error) error {
@@ -94,7 +94,7 @@ func (t *template) survey() error {
 		}
 		return nil
 	})
-	if t.name == "stopped" { // only for a cleanly stopped store: after a kill the log can recreate the streams that an old meta.db lacks
+	if t.name == "stopped" { // replace meta.db with an older copy only in a cleanly stopped store; after a kill, the log could recreate the streams that the copy lacks
 		t.add(older, t.files["meta.db"], 0, 1)
 	}
 	return err
@@ -109,7 +109,7 @@ func (t *template) add(class string, f *file, from, to int64) {
 	}
 }
 
-// next returns the name of the log segment that follows the named one.
+// next returns the name of the log segment that follows the segment called name.
 func next(name string) string {
 	n, err := strconv.ParseUint(strings.TrimSuffix(name, ".wal"), 16, 64)
 	if err != nil {
@@ -118,7 +118,8 @@ func next(name string) string {
 	return fmt.Sprintf("%016x.wal", n+1)
 }
 
-// surveyLog finds batches by their magic, which stands at the start of a sector.
+// surveyLog finds the batches in a log segment by their magic number, which is at the start of a
+// sector.
 func (t *template) surveyLog(f *file, b []byte, newest bool) {
 	if !strings.HasSuffix(f.name, ".wal") {
 		t.add("wal spare", f, 0, f.size)
@@ -164,7 +165,7 @@ func (t *template) surveyLog(f *file, b []byte, newest bool) {
 	}
 }
 
-// surveyDB classifies a database's pages with bbolt.
+// surveyDB uses bbolt to find out the type of each page in a database file.
 func (t *template) surveyDB(f *file, path string) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true})
 	if err != nil {
@@ -210,10 +211,10 @@ type damage struct {
 	op    string
 	file  *file
 	off   int64
-	n     int64 // bytes changed or truncated
+	n     int64 // number of bytes that are changed or cut off
 	bit   uint8
 	noise uint64
-	older string             // the replacement file
+	older string             // path of the older copy that replaces the file
 	hit   map[*expected]bool // messages that the damage may destroy
 }
 
@@ -229,13 +230,14 @@ func (d *damage) String() string {
 	return fmt.Sprintf("%d bytes of %s from %d on overwritten with %s", d.n, d.file.name, d.off, d.op)
 }
 
-// older is the damage class that replaces meta.db with an old copy, as a partial restore does. That
-// copy lists only one stream. The others must lose no data.
+// older names the kind of damage that replaces meta.db with an old copy, as a partial restore does.
+// That copy lists only one stream. The other streams must lose no data.
 const older = "meta.db older"
 
-// choose picks a random damage. It picks the class (the kind of file structure to hit) first, so
-// that rare classes get their share, and then a byte range of that class. If turn is not negative,
-// it selects the classes in rotation. choose returns nil if the store has no range of that class.
+// choose picks a random damage. It first picks the class, which is the kind of file structure to
+// hit, so that rare classes are tested too. Then it picks a byte range of that class. If turn is
+// not negative, it picks the classes in rotation instead of at random. choose returns nil if the
+// store has no byte range of the class.
 func (t *template) choose(r *rand.Rand, classes []string, turn int) *damage {
 	class := classes[r.IntN(len(classes))]
 	if turn >= 0 {
@@ -284,8 +286,8 @@ func (t *template) choose(r *rand.Rand, classes []string, turn int) *damage {
 	return d
 }
 
-// findHit records the messages that the damage may destroy: those that it touches, and all messages
-// of a unit whose structure it touches.
+// findHit records the messages that the damage may destroy. These are the messages that it
+// overlaps, and all messages of a log batch or database page whose structure it overlaps.
 func (d *damage) findHit() {
 	d.hit = map[*expected]bool{}
 	from, to := d.off, d.off+d.n
@@ -310,7 +312,8 @@ func (d *damage) findHit() {
 		if u.to <= from || u.from >= to {
 			continue
 		}
-		// Find the range of the unit's messages, without recording them yet.
+		// Find the byte range that the messages occupy in this log batch or database page. Do not
+		// record them as hit yet.
 		first, last := int64(-1), int64(-1)
 		for _, e := range d.file.extents {
 			if e.to > u.from && e.from < u.to {

@@ -39,7 +39,7 @@ type judge struct {
 	refused    bool
 	log        strings.Builder
 
-	held      map[string]map[uint64]bool // by stream: sequences found by the first check
+	held      map[string]map[uint64]bool // for each stream, the sequences that were found when it was first read after the damage
 	published map[string]map[uint64]rig.Sum
 }
 
@@ -56,13 +56,13 @@ const maxExamples = 12
 
 // Timeouts for a busy machine. A passing run never waits for them.
 const (
-	checkTimeout  = 3 * time.Minute  // for checking all streams
-	settleTimeout = 30 * time.Second // until a stream's counts match its messages
-	hubTimeout    = time.Minute      // until the hub has everything
+	checkTimeout  = 3 * time.Minute  // timeout for checking all streams
+	settleTimeout = 30 * time.Second // how long to wait until a stream's counts match its messages
+	hubTimeout    = time.Minute      // how long to wait until the hub has all messages
 )
 
-// run performs all checks. It returns only errors of the rig itself. The programs' faults go into
-// failures.
+// run performs all checks. It returns only errors of the test rig itself. Misbehavior of edge or
+// hub is recorded in j.failures.
 func (j *judge) run(ctx context.Context) error {
 	j.held, j.published = map[string]map[uint64]bool{}, map[string]map[uint64]rig.Sum{}
 	for _, name := range []string{"edge.log", "hub.log"} {
@@ -175,7 +175,7 @@ func (j *judge) logged(words ...string) bool {
 	return false
 }
 
-// check reads everything back and publishes to every stream.
+// check reads back all messages of all streams, and then publishes to every stream.
 func (j *judge) check(ctx context.Context, first bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -222,7 +222,8 @@ func (j *judge) check(ctx context.Context, first bool) {
 	}
 }
 
-// checkStream returns the sequences that are not there.
+// checkStream compares a stream with what it held before the damage, and returns the sequences of
+// the missing messages.
 func (j *judge) checkStream(ctx context.Context, js jetstream.JetStream, t *streamTemplate, first bool) (lost []uint64) {
 	name := t.name
 	s, err := js.Stream(ctx, name)
@@ -265,8 +266,9 @@ func (j *judge) checkStream(ctx context.Context, js jetstream.JetStream, t *stre
 			j.fail("%s: sequence %d, published after the damage, has other bytes", name, seq)
 		}
 	}
-	// A reader may hit the damage before the edge has found it. The edge then drops the lost
-	// messages or repairs the stream, and its counts must soon match.
+	// Retry for a while. A read may hit the damage before the edge has noticed it. The edge then
+	// drops the lost messages or repairs the stream, and the stream's counts must soon match its
+	// messages.
 	for wait, cancel := context.WithTimeout(ctx, settleTimeout); ; {
 		found = map[uint64]rig.Sum{}
 		err := readAll(wait, js.Conn(), s, take)
@@ -411,7 +413,8 @@ func (j *judge) checkConsumer(ctx context.Context, s jetstream.Stream, stream, n
 	}
 }
 
-// sumOf digests a message fetched by sequence. It ignores the headers that a direct get adds.
+// sumOf returns the digest of a message that was fetched by its sequence. It ignores the headers
+// that a direct get adds.
 func sumOf(m *jetstream.RawStreamMsg) rig.Sum {
 	h := maps.Clone(m.Header)
 	for _, k := range []string{jetstream.StreamHeader, jetstream.SubjectHeader, jetstream.SequenceHeader, jetstream.TimeStampHeaer} {
@@ -424,7 +427,7 @@ func sumOf(m *jetstream.RawStreamMsg) rig.Sum {
 func (j *judge) checkHub(ctx context.Context) {
 	t := j.template.streams[exported]
 	if len(j.published[exported]) == 0 {
-		return // already reported
+		return // this failure has already been reported
 	}
 	wait, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()

@@ -22,10 +22,11 @@ const answerTimeout = 15 * time.Second
 // errGone says that a consumer is not there any more.
 var errGone = errors.New("the consumer is gone")
 
-// readAll reads a stream to its end. If a repair deletes its consumer, it creates another.
+// readAll reads a stream to its end. If a repair of the stream deletes the consumer that readAll
+// uses, readAll creates another.
 //
-// It sends its own pull requests. The client library abandons a no-wait request after a second, and
-// loses later deliveries.
+// It sends its own pull requests, because the client library abandons a no-wait request after a
+// second and then loses later deliveries.
 func readAll(ctx context.Context, nc *nats.Conn, s jetstream.Stream, fn func(seq uint64, sum rig.Sum, subject string)) error {
 	next := uint64(1)
 	for {

@@ -27,7 +27,7 @@ const (
 	packed   = "PACKED"   // small messages, some removed
 	large    = "LARGE"    // messages of 5 to 150 KiB
 	values   = "VALUES"   // a few keys, written over and over
-	work     = "WORK"     // with consumers that have acknowledged half
+	work     = "WORK"     // has consumers that have acknowledged half of its messages
 	exported = "EXPORTED" // exported to a hub
 )
 
@@ -42,14 +42,14 @@ type expected struct {
 	size    int // length of the data
 }
 
-// streamTemplate is what a stream holds.
+// streamTemplate describes what a stream holds before any damage.
 type streamTemplate struct {
 	name     string
 	config   jetstream.StreamConfig
 	messages map[uint64]*expected
 	removed  map[uint64]bool
 	last     uint64
-	// Each consumer's acknowledgement floor, as a stream sequence, by name.
+	// consumers maps each consumer's name to its acknowledgement floor, as a stream sequence.
 	consumers map[string]uint64
 }
 
@@ -58,10 +58,10 @@ type streamTemplate struct {
 type template struct {
 	name    string // "stopped" or "killed"
 	dir     string
-	older   string // a copy of meta.db from when only one stream existed
+	older   string // path of an old copy of meta.db, made when only one stream existed
 	streams map[string]*streamTemplate
 	files   map[string]*file
-	places  map[string][]place // the byte ranges that can be damaged, by damage class
+	places  map[string][]place // the byte ranges that can be damaged, by the kind of structure that they hold
 }
 
 func (t *template) total() (n int) {
@@ -88,8 +88,9 @@ func body(stream string, n, size int) []byte {
 	return b
 }
 
-// makeTemplates runs an edge with a hub, fills its streams, and copies its
-// store as it is after a kill and after a stop. hub is the hub's store.
+// makeTemplates runs an edge with a hub and fills the edge's streams. It returns two copies of the
+// edge's store, one made after a kill and one after a clean stop. The result hub is the directory
+// of the hub's store.
 func makeTemplates(ctx context.Context, dir string, programs rig.Programs) (ts []*template, hub string, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, "", err
@@ -114,8 +115,9 @@ func makeTemplates(ctx context.Context, dir string, programs rig.Programs) (ts [
 	if err := site.WaitHub(ctx, exported, uint64(len(streams[exported].messages))); err != nil {
 		return nil, "", err
 	}
-	// Wait before copying the store. After an idle second the log marks its end as synced, and
-	// positions are saved. Before that, damage would look like a torn write.
+	// Wait before copying the store. After an idle second the edge marks the end of its log as
+	// synced, and saves its positions. Before that, damage to the end of the log would look like a
+	// torn write.
 	if err := idle(ctx, 2500*time.Millisecond); err != nil {
 		return nil, "", err
 	}
@@ -146,7 +148,7 @@ func makeTemplates(ctx context.Context, dir string, programs rig.Programs) (ts [
 	return ts, site.HubStore, add("stopped")
 }
 
-// idle lets time pass in which the programs have nothing to do.
+// idle waits for d, during which edge and hub have nothing to do.
 func idle(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
@@ -326,7 +328,8 @@ func copyTree(from, to string) error {
 	})
 }
 
-// copyFile preserves holes: preallocated space that was never written stays unwritten.
+// copyFile copies a file and preserves its holes: preallocated space that was never written stays
+// unwritten.
 func copyFile(from, to string) error {
 	in, err := os.Open(from)
 	if err != nil {

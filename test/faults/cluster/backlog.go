@@ -33,7 +33,8 @@ func (o *options) backlog(ctx context.Context, c *rig.Cluster) error {
 	var have uint64
 	var dead []*rig.Node
 	for kill := range 3 {
-		// The edge must resume sending while the previously killed leader is still down.
+		// Wait for more messages to arrive before restarting the previously killed leader. The edge
+		// must resume sending while that node is still down.
 		if have, err = arrived(ctx, c, min(max(have+1, uint64(kill*o.rows/4)), uint64(o.rows))); err != nil {
 			return err
 		}

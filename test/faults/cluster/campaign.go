@@ -16,11 +16,11 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// faultsPerRound is the number of faults injected into one cluster before a new one is started. An
-// interrupted run loses only the counts of its last cluster.
+// faultsPerRound is the number of faults injected into one cluster before a new cluster is started.
+// If the program is interrupted, only the results of the current cluster are lost.
 const faultsPerRound = 25
 
-// nemesis is a kind of fault. strike causes the fault and then ends it.
+// nemesis is a kind of fault. Its function strike causes the fault and then ends it.
 type nemesis struct {
 	disks, network bool // whether the fault needs a separate disk, or a separate network namespace, for each node
 	strike         func(*round, context.Context) error
@@ -33,7 +33,7 @@ var nemeses = map[string]nemesis{
 	"partition": {strike: (*round).partition, disks: true, network: true},
 }
 
-// round is one cluster under load.
+// round is one cluster under load, into which a series of faults is injected.
 type round struct {
 	*rig.Cluster
 	rand    *rand.Rand
@@ -44,7 +44,7 @@ type round struct {
 	story   []string // descriptions of the faults so far
 }
 
-// counts sums up the checks of all rounds.
+// counts holds the totals of what was checked, summed over all rounds.
 type counts struct {
 	Faults, Acknowledged, Found, Operations int
 	Time                                    time.Duration
@@ -159,7 +159,7 @@ func (r *round) close() (err error) {
 	return errors.Join(err, r.network.close())
 }
 
-// progress waits for more acknowledgements, and checks that all nodes still run.
+// progress waits until more publishes are acknowledged, and checks that all nodes still run.
 func (r *round) progress(ctx context.Context) error {
 	err := r.acknowledged(ctx)
 	for _, n := range r.Nodes {
@@ -170,8 +170,8 @@ func (r *round) progress(ctx context.Context) error {
 	return err
 }
 
-// acknowledged waits for more acknowledgements than could have been in flight, which proves that
-// the cluster accepts new publishes.
+// acknowledged waits until more publishes are acknowledged than could have been in flight. That
+// proves that the cluster accepts new publishes.
 func (r *round) acknowledged(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
 	defer cancel()

@@ -31,8 +31,8 @@ func (r *round) kill(ctx context.Context) error {
 	return r.Start(n)
 }
 
-// powercut drops the unsynced data of all nodes. Two of them restart first, which exposes an
-// acknowledgement that only one disk backed.
+// powercut simulates a power cut that drops the unsynced data of all nodes. At first only two nodes
+// restart. That exposes a message that was acknowledged while it was on only one disk.
 func (r *round) powercut(ctx context.Context) (err error) {
 	r.note("power cut")
 	for _, n := range r.Nodes {
@@ -67,7 +67,7 @@ func shutdown(d *rig.Disk) error {
 	return rig.Shutdown(dir)
 }
 
-// damage harms one node's store, and waits until the cluster has three good copies again.
+// damage harms one node's store, and waits until the cluster has three intact replicas again.
 func (r *round) damage(ctx context.Context) error {
 	n, err := r.victim(ctx)
 	if err != nil {
@@ -106,7 +106,7 @@ func (r *round) harm(store string) error {
 		return os.RemoveAll(store)
 	}
 	var paths []string
-	used := map[string][]byte{} // logs end in unused zeros, where damage would have no effect
+	used := map[string][]byte{} // the used part of each file; logs end in unused zeros, where damage would have no effect
 	if err := filepath.WalkDir(store, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err

@@ -20,14 +20,14 @@ import (
 
 const gatewayPort = ":7222"
 
-// side is one of two clusters, with a client on each node.
+// side is one of the two clusters that a gateway connects, with a client on each node.
 type side struct {
 	*rig.Cluster
 	far     *side
 	clients []jetstream.JetStream
 }
 
-// gateways cuts and heals the link between two clusters.
+// gateways interrupts and restores the network between two clusters that a gateway connects.
 func (o *options) gateways(ctx context.Context) error {
 	return o.withCluster("east", o.programs.Hub, func(a *rig.Cluster) error {
 		return o.withCluster("west", o.programs.Hub, func(b *rig.Cluster) (err error) {
@@ -58,8 +58,8 @@ func (o *options) gateways(ctx context.Context) error {
 	})
 }
 
-// start starts the cluster, which knows one node of the other. It gets a stream and a member of
-// the queue group that both clusters serve.
+// start starts the cluster, with a gateway to one node of the other cluster. It creates a stream
+// there, and a subscriber in the queue group that has members in both clusters.
 func (s *side) start(ctx context.Context) error {
 	for _, n := range s.Nodes {
 		n.More = fmt.Sprintf("gateway { name: %s, listen: %q, gateways: [{ name: %s, url: %q }] }",
@@ -77,7 +77,7 @@ func (s *side) start(ctx context.Context) error {
 	}
 	for _, subject := range []string{"ask.any", "ask." + s.Name} {
 		_, err := s.clients[2].Conn().QueueSubscribe(subject, "members", func(m *nats.Msg) {
-			_ = m.Respond([]byte(s.Name)) // the requester detects a failure
+			_ = m.Respond([]byte(s.Name)) // ignore the error: the requester notices a missing response
 		})
 		if err != nil {
 			return err
@@ -148,8 +148,8 @@ func (s *side) workAlone(ctx context.Context, round int) error {
 	return s.use(ctx, s, round)
 }
 
-// reachFar sends requests and publishes to the other cluster, and checks that the local one still
-// serves the shared queue group.
+// reachFar sends requests and publishes to the other cluster. It also checks that requests to the
+// queue group with members in both clusters are still answered by the local member.
 func (s *side) reachFar(ctx context.Context, round int) error {
 	if err := s.use(ctx, s.far, round); err != nil {
 		return err
@@ -166,8 +166,8 @@ func (s *side) reachFar(ctx context.Context, round int) error {
 	return nil
 }
 
-// use makes each node send a request to a cluster's responder, publish to its stream, and look up
-// its newest stream.
+// use makes the client of each node do three things with the cluster to: send a request to its
+// responder, publish to its stream, and look up its newest stream.
 func (s *side) use(ctx context.Context, to *side, round int) error {
 	for i, js := range s.clients {
 		err := rig.Retry(ctx, func(ctx context.Context) error {
@@ -185,7 +185,8 @@ func (s *side) use(ctx context.Context, to *side, round int) error {
 	return nil
 }
 
-// publishUnwanted publishes what the other cluster has not asked for, and counts what crosses.
+// publishUnwanted publishes on subjects that the other cluster has no interest in, and checks that
+// almost no bytes cross the gateway.
 func (s *side) publishUnwanted(ctx context.Context) error {
 	began := time.Now()
 	before, err := s.far.gatewayBytes()

@@ -85,7 +85,7 @@ func (o *options) eachStream(ctx context.Context, n *rig.Node, ask func(context.
 	return errors.Join(errs...)
 }
 
-// busiest returns the largest share of a core that a node takes during d.
+// busiest measures each node's CPU use during d, and returns the highest as a fraction of one core.
 func busiest(ctx context.Context, c *rig.Cluster, d time.Duration) (share float64, err error) {
 	before := make([]rig.Usage, len(c.Nodes))
 	for i, n := range c.Nodes {

@@ -69,7 +69,8 @@ func startLoad(ctx context.Context, c *rig.Cluster, pace time.Duration) (*load, 
 	return l, nil
 }
 
-// repeat runs a client's step until ctx ends. Steps fail while the cluster has a fault.
+// repeat keeps calling step, which is one operation of a client, until ctx ends. Steps are expected
+// to fail while the cluster has a fault.
 func (l *load) repeat(ctx context.Context, every time.Duration, step func(context.Context) error) {
 	once := func() error {
 		l.gate.RLock()
@@ -87,7 +88,8 @@ func (l *load) repeat(ctx context.Context, every time.Duration, step func(contex
 	})
 }
 
-// publisher returns a step that sends a message again, with the same id, until it is acknowledged.
+// publisher returns a client operation that publishes one message. The message is resent with the
+// same message ID until it is acknowledged.
 func (l *load) publisher(js jetstream.JetStream, id int) func(context.Context) error {
 	rows := &rig.Sized{Seed: uint64(id), Min: 16, Max: 4096}
 	var m *nats.Msg
@@ -106,7 +108,7 @@ func (l *load) publisher(js jetstream.JetStream, id int) func(context.Context) e
 	}
 }
 
-// rest calls fn while the clients do nothing.
+// rest pauses all clients, calls fn, and lets the clients continue.
 func (l *load) rest(fn func()) {
 	l.gate.Lock()
 	defer l.gate.Unlock()

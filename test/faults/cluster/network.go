@@ -18,7 +18,7 @@ import (
 // network gives each node a network namespace. A bridge in the rig's own namespace joins them, and
 // the rig's clients reach every node at all times.
 type network struct {
-	holders []*rig.Process // keep the namespaces alive
+	holders []*rig.Process // processes that keep the network namespaces alive
 	links   []string
 	cuts    []way
 }
@@ -26,7 +26,8 @@ type network struct {
 // way is one direction of the network path between two nodes.
 type way struct{ from, to *rig.Node }
 
-// ip runs commands of ip(8) in the namespace that wrapper enters.
+// ip runs commands of ip(8). wrapper is the command prefix that enters the network namespace to run
+// them in.
 func ip(wrapper []string, commands ...string) error {
 	for _, c := range commands {
 		args := slices.Concat(wrapper, []string{"ip"}, strings.Fields(c))
@@ -69,7 +70,8 @@ func hostOf(n *rig.Node) string {
 	return host
 }
 
-// cut drops packets silently, by sending them to an unused hardware address.
+// cut makes the network silently drop the packets in the given directions, by sending them to an
+// unused hardware address.
 func (w *network) cut(ways []way) (err error) {
 	w.cuts = ways
 	for _, c := range ways {

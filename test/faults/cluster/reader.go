@@ -18,10 +18,10 @@ const readerName = "reader"
 // reader consumes the stream that the test publishers fill, through one durable consumer.
 type reader struct {
 	mu        sync.Mutex
-	seen      map[uint64]string    // the publish at each sequence
-	confirmed map[uint64]time.Time // when the cluster confirmed an acknowledgement
-	repeated  []uint64             // sequences redelivered to a request that began after the confirmation
-	changed   []uint64             // sequences delivered with different contents
+	seen      map[uint64]string    // for each stream sequence, the ID of the publish that was delivered under it
+	confirmed map[uint64]time.Time // for each stream sequence, when the cluster confirmed the consumer's acknowledgement
+	repeated  []uint64             // sequences that were delivered again, to a pull request made after their acknowledgement was confirmed
+	changed   []uint64             // sequences that were delivered more than once, with different contents
 }
 
 func (r *reader) create(ctx context.Context, c *rig.Cluster) error {
@@ -81,7 +81,7 @@ func (r *reader) delivered(seq uint64, publish string, asked time.Time) {
 	r.seen[seq] = publish
 }
 
-// check consumes the rest, and compares the deliveries with the stream.
+// check consumes the remaining messages, and compares all deliveries with the stream's contents.
 func (r *reader) check(ctx context.Context, c *rig.Cluster, held []rig.Held, mayRepeat bool) error {
 	err := c.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
 		for _, h := range held {

@@ -22,11 +22,11 @@ const registerStream, registerSubject = "REGISTER", "register"
 // register models a shared variable for the linearizability check: a subject whose value is its
 // last sequence. Clients read it, and advance it by compare-and-set.
 type register struct {
-	clock atomic.Int64 // orders calls and returns
+	clock atomic.Int64 // a logical clock that timestamps the start and the end of each operation
 
 	mu      sync.Mutex
 	history []porcupine.Operation
-	unknown map[string]porcupine.Operation // writes without a certain answer, by id
+	unknown map[string]porcupine.Operation // writes whose outcome is unknown because no definite response came, by message ID
 }
 
 // observation is an operation with its result.
@@ -83,8 +83,8 @@ func (r *register) step(ctx context.Context, js jetstream.JetStream, client int)
 	return nil
 }
 
-// check returns the number of operations if they are linearizable. The stream tells which of the
-// unanswered writes took effect.
+// check verifies that the recorded operations are linearizable, and returns their number. It reads
+// the stream to learn which of the unanswered writes took effect.
 func (r *register) check(ctx context.Context, c *rig.Cluster) (int, error) {
 	held, err := c.Read(ctx, registerStream)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// state is the expected state of one of the extra streams; see beside.
+// state is the expected state of one of the extra streams that the type beside keeps changing.
 type state struct {
 	exists bool
 	msgs   uint64
@@ -26,19 +26,20 @@ type state struct {
 // beside holds the extra streams that are changed beside the main load. They are created, filled,
 // purged and deleted, one request at a time.
 type beside struct {
-	streams map[string]state // as the last answered request left them
-	// The request in flight, if any, and the state if it took effect.
+	streams map[string]state // each stream's state after the last request that was answered
+	// busy names the stream that a request in flight is changing, if any. then is that stream's
+	// state if the request takes effect.
 	busy string
 	then state
-	done int // requests answered
+	done int // number of requests that were answered
 }
 
 const besides = 6
 
 func newBeside() *beside { return &beside{streams: map[string]state{}} }
 
-// shake sends requests until the returned function is called or the server is
-// gone.
+// shake keeps sending requests that change the extra streams, until the returned function is called
+// or the server is gone.
 func (b *beside) shake(ctx context.Context, url string) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -102,8 +103,8 @@ func (b *beside) request(ctx context.Context, js jetstream.JetStream) (err error
 	return nil
 }
 
-// check compares the streams with their possible states, and adopts the outcome of the unanswered
-// request.
+// check compares the extra streams with the states that they may have after a kill. If a request
+// was unanswered, check records whether it took effect.
 func (b *beside) check(ctx context.Context, url string) error {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {

@@ -49,8 +49,8 @@ func run(ctx context.Context, args []string) error {
 	})
 }
 
-// round is the number of kills after which the rig switches to a new stream. That bounds the list
-// of publishes, which is compared in full after each kill.
+// round is the number of kills after which the rig switches to a new stream. That limits the length
+// of the list of publishes, all of which are checked after each kill.
 const round = 25
 
 // minAcked is the number of publishes that must be acknowledged before each kill.
@@ -94,7 +94,7 @@ func killAll(ctx context.Context, o options, site *rig.Site) error {
 	return nil
 }
 
-// roundOf holds the state of one round.
+// roundOf holds the state of one round, which is a series of kills that use the same stream.
 type roundOf struct {
 	stream string
 	ledger *rig.Ledger

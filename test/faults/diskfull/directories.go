@@ -48,7 +48,8 @@ func directories(ctx context.Context, site *rig.Site, disk *rig.Disk) error {
 	if err := disk.Remount("rw"); err != nil {
 		return err
 	}
-	// A refused directory works once its problem is fixed.
+	// The edge must start on the directory that it refused, now that the file system is writable
+	// again.
 	if err := site.StartEdge(); err != nil {
 		failed = append(failed, fmt.Errorf("after the file system can be written again: %w", err))
 	} else {

@@ -15,7 +15,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// run holds the state of the simulation for one seed.
+// run holds the state of the simulation for one random seed.
 type run struct {
 	*site
 	rng   *rand.Rand
@@ -23,22 +23,24 @@ type run struct {
 	trace []string
 	next  int // the next message's number
 
-	removal fleet.Cause // the cause of removals by the current action
+	removal fleet.Cause // the cause of loss to expect for messages that the current action removes
 
 	hubBackup, edgeBackup string
 	deletions             int
-	unconfirmed           bool // the hub may have messages that the edge thinks are waiting
-	// restored says that the edge has been restored, and replaced that it has been replaced. The hub
-	// then has messages that the model does not follow, and must keep them.
+	unconfirmed           bool // true if the hub may have stored messages that the edge still counts as waiting
+	// restored is true once the edge has been restored from a backup, and replaced once it has been
+	// replaced by new hardware. The hub then has messages that the model does not track, and must
+	// keep them.
 	restored, replaced bool
 }
 
-// action is one random operation. It reports whether it was possible.
+// action is one operation that the simulated operator may choose at random. Its function reports
+// whether the operation was possible.
 type action struct {
 	name   string
 	weight int
 	do     func(*run) bool
-	sudden bool // the edge may be killed before its next ledger update
+	sudden bool // the edge may be killed right after this action, before it updates its ledger
 }
 
 var actions = []action{
@@ -69,7 +71,7 @@ func (r *run) note(format string, args ...any) {
 
 func pick[T any](r *run, list ...T) T { return list[r.rng.IntN(len(list))] }
 
-// step takes one action and checks the ledgers.
+// step performs one random action, and then checks the ledgers (message counts) of edge and hub.
 func (r *run) step() {
 	total := 0
 	for _, a := range actions {
@@ -84,7 +86,7 @@ func (r *run) step() {
 		r.note("  (not now)")
 		return
 	}
-	if a.sudden && r.rng.IntN(6) == 0 && r.model.refused == refused { // do not kill after new refusals: a kill loses the count of the last second's refusals
+	if a.sudden && r.rng.IntN(6) == 0 && r.model.refused == refused { // do not kill the edge if it has just refused publishes, because a kill loses the count of the last second's refusals
 		r.note("  and kill the edge")
 		// If the store has a size limit, only the sum of the losses can be checked after the kill.
 		// The next start deletes a former capture stream that limits have emptied, and the cause of
@@ -95,7 +97,8 @@ func (r *run) step() {
 	r.verify()
 }
 
-// verify lets the site settle, and compares the ledgers of both ends with the model.
+// verify waits until edge and hub have nothing more to exchange, and compares the ledgers of both
+// with the model.
 func (r *run) verify() {
 	r.settle()
 	r.unconfirmed = r.unconfirmed && !r.flowing()
@@ -131,7 +134,7 @@ func (r *run) request(subject string, data []byte) (answer struct {
 	return answer
 }
 
-// send publishes one message, if an export takes the subject.
+// send publishes one message on subject, unless no export covers that subject.
 func (r *run) send(subject string, large bool) {
 	if _, exported := exportOf(r.exports, subject); !exported {
 		return
@@ -191,8 +194,9 @@ func (r *run) toggleEdgeDisk() bool {
 	return true
 }
 
-// configure returns two fixed stream exports, and one subject export for each route. The route
-// "ab>A" exports the subjects a and b to the hub's stream A.
+// configure returns the edge's exports: two fixed exports of whole streams, and one export by
+// subject for each of the routes. For example, the route "ab>A" exports the subjects a and b to the
+// hub's stream A.
 func (r *run) configure(routes ...string) []transfer.Export {
 	exports := []transfer.Export{{Stream: "RING", To: "R", OnFull: pick(r, export.Reject, export.DropOldest)}, {Stream: "VALUES", To: "V"}}
 	for _, route := range routes {
@@ -205,9 +209,10 @@ func (r *run) configure(routes ...string) []transfer.Export {
 	return exports
 }
 
-// edit splits, merges, renames, narrows, widens, removes and adds exports.
+// edit changes the edge's exports at random: it may split, merge, rename, narrow, widen, remove or
+// add them.
 func (r *run) edit() bool {
-	if r.restored || r.unconfirmed { // changing the exports now could deliver a message to two of the hub's streams
+	if r.restored || r.unconfirmed { // changing the exports now could make the hub store one message in two of its streams
 		return false
 	}
 	routes := slices.Concat(
@@ -233,7 +238,7 @@ func (r *run) purge() bool { return r.request("$JS.API.STREAM.PURGE."+r.anyStrea
 
 func (r *run) deleteMessage() bool {
 	st, _ := r.edge.engine.Stream(r.anyStream())
-	if st.Name() == "VALUES" && r.unconfirmed { // skip: the counts cannot tell whether the hub has this message, or one that it superseded
+	if st.Name() == "VALUES" && r.unconfirmed { // skip this action: the counts could not tell whether the hub has the deleted message, or an earlier one on the same subject
 		return false
 	}
 	if have := st.State(); have.Msgs > 0 {
@@ -243,7 +248,7 @@ func (r *run) deleteMessage() bool {
 }
 
 func (r *run) deleteStream() bool {
-	if r.deletions++; r.deletions > 3 { // limit the deletions, because a ledger tracks only its latest streams separately
+	if r.deletions++; r.deletions > 3 { // limit how often streams are deleted, because a ledger keeps separate counts only for its latest streams
 		return false
 	}
 	r.request("$JS.API.STREAM.DELETE."+r.anyStream(), nil)
@@ -281,9 +286,9 @@ func (r *run) restoreHub() bool {
 	return true
 }
 
-// restoreEdge restores the edge from its backup, which loses the messages accepted since. It checks
-// that the hub has forgotten no loss and that the new loss is reported with an unknown size. Then
-// it restarts the model.
+// restoreEdge restores the edge from its backup, which loses the messages accepted since the
+// backup. It checks that the hub still reports all earlier losses, and reports the new loss with an
+// unknown size. Then it starts a new model.
 func (r *run) restoreEdge() bool {
 	if r.edgeBackup == "" {
 		r.note("  back up")
@@ -322,8 +327,8 @@ func (r *run) restoreEdge() bool {
 }
 
 // replace simulates replacing the edge with new hardware. The messages that the hub knew to be
-// waiting are lost. So are those that it had stored in a stream that was deleted without the edge's
-// knowledge.
+// waiting at the old edge are lost. So are the messages that the hub had stored in a stream that
+// was deleted without the edge's knowledge.
 func (r *run) replace() bool {
 	known := slices.Clone(r.atHub().Exports)
 	before := sum(known)
@@ -334,7 +339,7 @@ func (r *run) replace() bool {
 	r.restored, r.replaced, r.unconfirmed, r.deletions = false, true, false, 0
 	r.startEdge()
 	r.settle()
-	time.Sleep(4 * timing.Idle) // the hub gives up the old connection
+	time.Sleep(4 * timing.Idle) // wait until the hub has closed the old edge's connection
 	after, want := sum(r.atHub().Exports), before.Lost.Total().Msgs+before.Waiting
 	for _, x := range orphaned {
 		if _, recreated := r.hub.engine.Stream(x.To); recreated {
@@ -349,7 +354,7 @@ func (r *run) replace() bool {
 	return true
 }
 
-// beginModel begins a model from what the edge and the hub have now.
+// beginModel starts a new model, whose initial state is what the edge and the hub have now.
 func (r *run) beginModel(edge *fleet.Edge) {
 	r.model = newModel()
 	all := sum(edge.Exports)

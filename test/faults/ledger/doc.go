@@ -1,6 +1,7 @@
-// Package ledger checks that every message is accounted for. An operator edits, reloads, purges,
-// deletes, fills, kills, restores and replaces at random, on a real edge and hub in simulated time.
-// After each action the ledgers of both must equal a model that follows every single message.
+// Package ledger checks that every message is accounted for. It runs a real edge and hub in
+// simulated time. A simulated operator edits, reloads, purges, deletes, fills, kills, restores and
+// replaces at random. After each action the ledgers (message counts) of edge and hub must equal
+// those of a model that tracks every single message.
 //
 //	go test ./test/faults/ledger -seeds 2000
 //	go test ./test/faults/ledger -v -first 17 -seeds 1        # one seed, with its actions and logs

@@ -20,7 +20,7 @@ var (
 	flagFirst = flag.Uint64("first", 0, "the first seed")
 )
 
-// steps is the number of actions of a seed.
+// steps is the number of random actions that are performed for each seed.
 const steps = 20
 
 func TestLedger(t *testing.T) {
@@ -39,9 +39,10 @@ func TestLedger(t *testing.T) {
 	}
 }
 
-// simulate runs a seed. Its error lists the actions.
+// simulate runs the simulation for one random seed. Its error lists the actions that were
+// performed.
 func simulate(t *testing.T, seed uint64) (err error) {
-	root, err := os.MkdirTemp("/dev/shm", "petiole-ledger-") // syncs cost nothing there
+	root, err := os.MkdirTemp("/dev/shm", "petiole-ledger-") // use a file system in memory, where syncs take no time
 	if err != nil {
 		root, err = t.TempDir(), nil
 	}
@@ -68,7 +69,7 @@ func simulate(t *testing.T, seed uint64) (err error) {
 		s.startHub()
 		s.startEdge()
 		r.verify()
-		if seed%3 == 0 { // otherwise few seeds get to a restore
+		if seed%3 == 0 { // begin every third seed with a restore of the edge, which few seeds would reach by chance
 			r.restoreEdge()
 		}
 		for range steps {

@@ -10,7 +10,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// fate is a message's state, as far as the edge can know it.
+// fate says what has become of a message, as far as the edge can know it.
 type fate uint8
 
 const (
@@ -23,12 +23,12 @@ const (
 // message is a published message that the edge has acknowledged.
 type message struct {
 	subject string
-	stream  string // the edge's stream, and the sequence there
+	stream  string // the edge's stream that holds the message; seq is its sequence there
 	seq     uint64
-	large   bool // the hub's streams reject it
+	large   bool // the message is too large for the hub's streams, which reject it
 	fate    fate
-	to      string      // if stored: the hub's stream
-	cause   fleet.Cause // if lost
+	to      string      // the hub's stream, if the message is stored there
+	cause   fleet.Cause // the cause, if the message is lost
 }
 
 func payload(id int, large bool) []byte {
@@ -40,18 +40,18 @@ func payload(id int, large bool) []byte {
 
 func idOf(data []byte) int { return must(strconv.Atoi(string(bytes.TrimSpace(data)))) }
 
-// model follows each message by looking into the streams of edge and hub. It shares no code with
-// the ledger.
+// model tracks what becomes of each message by looking into the streams of edge and hub. It shares
+// no code with the ledger that it checks.
 type model struct {
 	messages map[int]*message
 	refused  uint64
-	// stored is the message count of each hub stream when the edge last heard from the hub, minus
-	// the count in uncounted.
+	// stored holds, for each hub stream, its number of messages when the edge last heard from the
+	// hub. The messages that uncounted counts for that stream are subtracted.
 	stored, uncounted map[string]uint64
-	// base has the losses and refusals from before the model began.
+	// base holds the counts of lost and refused messages from before this model was started.
 	base fleet.Ledger
-	// blurred says that only the sum of the losses has to be right. For example, when a lost
-	// message reappears, the ledger may subtract it from another cause.
+	// blurred is true if only the total of the losses is checked, not the count for each cause. For
+	// example, when a lost message reappears, the ledger may subtract it from another cause.
 	blurred bool
 }
 
@@ -59,7 +59,7 @@ func newModel() *model {
 	return &model{messages: map[int]*message{}, stored: map[string]uint64{}, uncounted: map[string]uint64{}}
 }
 
-// exportOf returns the export that takes a subject.
+// exportOf returns the export that covers a subject, if there is one.
 func exportOf(exports []transfer.Export, subject string) (transfer.Export, bool) {
 	named := map[string]string{"r": "RING", "k": "VALUES", "l": "VALUES"}[subject]
 	i := slices.IndexFunc(exports, func(x transfer.Export) bool {
@@ -93,7 +93,7 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 		case was == stored && heard[msg.to]:
 			lose(fleet.HubRestored)
 		case was == lost && msg.stream == "APP" && atEdge[id] && exported && msg.seq > through["APP"]:
-			msg.fate = waiting // its export takes its subject again
+			msg.fate = waiting // the lost message is still at the edge, and an export covers its subject again
 		case was != waiting:
 		case msg.large && heard[x.To] && (atEdge[id] || removal != fleet.Deleted):
 			lose(fleet.Rejected)
@@ -108,15 +108,17 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 	}
 }
 
-// hubGoesBack notes that messages which the hub has rejected may be sent again.
+// hubGoesBack is called when the hub loses data. The edge may then resend messages that the hub had
+// rejected, so if there are any, only the total of the losses can be checked.
 func (m *model) hubGoesBack() {
 	for _, msg := range m.messages {
 		m.blurred = m.blurred || msg.large
 	}
 }
 
-// sum adds up ledgers. It counts losses by a stream's deletion at the hub as losses by a restore of
-// the hub, because the two look the same if the backup is older than the stream.
+// sum adds up the ledgers of the exports. It counts messages lost by the deletion of a hub stream
+// as lost by a restore of the hub. The two causes look the same if the hub's backup is older than
+// the stream.
 func sum(exports []fleet.Export) (all fleet.Ledger) {
 	for i := range exports {
 		l := exports[i].Counts()

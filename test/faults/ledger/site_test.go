@@ -57,13 +57,14 @@ const (
 	hubMaxMsg = 100
 )
 
-// timing is shorter than the default, because each simulated second costs a little real time.
+// timing holds link timeouts that are shorter than the defaults, because each simulated second
+// costs a little real time.
 var timing = link.Timing{Reconnect: 2 * time.Second, Attempt: 4 * time.Second, Ping: 2 * time.Second, Idle: 5 * time.Second, RetryMin: time.Second, RetryMax: 2 * time.Second}
 
 // network carries packets in memory.
 type network struct {
 	simnet.PerfectRouter
-	toHub, fromHub atomic.Bool // packets in that direction are dropped
+	toHub, fromHub atomic.Bool // if true, packets in that direction are dropped
 	ports          atomic.Uint32
 }
 
@@ -71,7 +72,7 @@ type network struct {
 func (n *network) SendPacket(p simnet.Packet) error {
 	toHub := p.To.(*net.UDPAddr).Port == hubPort
 	if toHub && !n.toHub.Load() || !toHub && !n.fromHub.Load() {
-		_ = n.PerfectRouter.SendPacket(p) // fails if the receiver is down
+		_ = n.PerfectRouter.SendPacket(p) // ignore the error, which means that the receiver is down
 	}
 	return nil
 }
@@ -102,7 +103,7 @@ func (s sparse) Open(name string, create bool) (vfs.File, error) {
 // Preallocate implements [vfs.File].
 func (f sparseFile) Preallocate(size int64) error { return f.Truncate(size) }
 
-// ballast is the file in which a store reserves room.
+// ballast is the name of the file with which a store reserves space for a full disk.
 const ballast = "ballast"
 
 // node is a broker with an engine.
@@ -129,7 +130,8 @@ func (n *node) stop() {
 	}
 }
 
-// messages calls fn for each message of the streams, by the number that it carries.
+// messages calls fn for each message in the node's streams, with the stream's name and the number
+// in the message's payload.
 func (n *node) messages(fn func(stream string, id int)) {
 	for _, st := range n.engine.Streams() {
 		if st.Name() == edges.Stream {
@@ -174,7 +176,7 @@ func (s *site) newDir() string {
 func (s *site) snapshot(dir string) string {
 	synctest.Wait()
 	to := s.newDir()
-	_ = os.Remove(filepath.Join(dir, ballast)) // the next start makes it again
+	_ = os.Remove(filepath.Join(dir, ballast)) // the edge recreates this file at its next start
 	check(os.CopyFS(to, os.DirFS(dir)))
 	return to
 }
@@ -254,7 +256,8 @@ func (s *site) stopEdge() {
 	s.edge.stop()
 }
 
-// startLink does what the edge does at its start and at a reload.
+// startLink sets up the exports and starts the link, as the edge program does at its start and at a
+// reload.
 func (s *site) startLink() {
 	var choices []export.SubjectExport
 	for _, x := range s.exports {
@@ -291,7 +294,8 @@ func (s *site) stopLink() {
 	}
 }
 
-// silently runs fn while no packet gets through, as when a process is killed.
+// silently runs fn while the network drops all packets. A program that fn stops thus cannot notify
+// its peer, as if it had been killed.
 func (s *site) silently(fn func()) {
 	synctest.Wait()
 	to, from := s.net.toHub.Swap(true), s.net.fromHub.Swap(true)
@@ -329,12 +333,13 @@ func (s *site) connected() bool { return !s.net.fromHub.Load() }
 // flowing reports whether messages reach the hub, and its acknowledgements reach the edge.
 func (s *site) flowing() bool { return s.connected() && !s.blocked.Load() }
 
-// settle waits until the link is in the state that the network and the hub permit, and until all
-// that can be sent and reported has been.
+// settle waits until the link is as connected as the simulated network and the hub allow, and until
+// the edge has sent and reported everything that it can.
 func (s *site) settle() {
 	const (
 		tries = 60
-		// The edge detects a backlog after 2 s, and reports a small change with its next ping.
+		// reported is how long the edge may take to report its counts. It detects a backlog after 2
+		// s, and reports a small change only with its next ping.
 		reported = 7 * time.Second
 	)
 	settled := func() bool {

@@ -18,8 +18,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// flip overwrites some bytes after bbolt's meta pages in a stream's file, while the program has it
-// open.
+// flip overwrites some bytes in a stream's file while the program has the file open. It spares
+// bbolt's meta pages at the start of the file.
 func (w *work) flip(store string) error {
 	files, err := filepath.Glob(filepath.Join(store, "streams", "*", "msgs.db"))
 	if err != nil || len(files) == 0 {
@@ -29,7 +29,7 @@ func (w *work) flip(store string) error {
 	name := files[w.r.IntN(len(files))]
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // its stream was deleted meanwhile
+		return nil // the file's stream was deleted meanwhile
 	}
 	if err != nil {
 		return err
@@ -60,8 +60,8 @@ func (w *work) flip(store string) error {
 	return nil
 }
 
-// damaged matches the errors for reading a damaged message, or a message that damage hides. They
-// last until the repair ends.
+// damaged matches the errors from reading a message that is damaged, or that damage makes
+// unreachable. These errors occur until the stream is repaired.
 var damaged = regexp.MustCompile(`message [0-9]+ is damaged on disk$|the stream's files are damaged and are being repaired; try again$`)
 
 // passing reports whether err is a temporary error of a stream under repair.
@@ -77,7 +77,8 @@ func (w *work) passing(err error) bool {
 	return damaged.MatchString(err.Error())
 }
 
-// persist retries ask while it fails with such a temporary error.
+// persist calls ask, and repeats the call while it fails with the temporary error of a stream under
+// repair.
 func (w *work) persist(ask func() error) error {
 	for begun := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		err := ask()
@@ -90,7 +91,7 @@ func (w *work) persist(ask func() error) error {
 	}
 }
 
-// span is a closed interval of sequences, as an advisory names it.
+// span is an inclusive range of sequences, as an advisory about lost messages reports it.
 type span struct {
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
@@ -104,7 +105,7 @@ func (w *work) heed() error {
 			Lost []span `json:"lost"`
 		}
 		if json.Unmarshal(m.Data, &a) != nil {
-			return // the loss then shows as unreported
+			return // ignore the advisory; a later check then finds that the loss was not reported
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -124,9 +125,9 @@ func (w *work) told(stream string, seq uint64) bool {
 	return slices.ContainsFunc(w.lost[stream], func(s span) bool { return s.First <= seq && seq <= s.Last })
 }
 
-// rot damages files while the program is idle, and returns the resulting view. Messages reported as
-// lost may be missing, and their stream's totals must match the rest. Everything else must be
-// unchanged.
+// rot damages stream files while the program is idle, and returns what clients see afterwards.
+// Messages that were reported as lost may be missing, and their stream's totals must match the
+// remaining messages. Everything else must be unchanged.
 func (w *work) rot(ctx context.Context, store string, places int, before *view) (*view, error) {
 	for range places {
 		if err := w.flip(store); err != nil {
@@ -137,7 +138,7 @@ func (w *work) rot(ctx context.Context, store string, places int, before *view) 
 	if err != nil {
 		return nil, err
 	}
-	if err := w.barrier(ctx); err != nil { // after the barrier the advisories have arrived
+	if err := w.barrier(ctx); err != nil { // wait for a round trip to the server, so that all advisories about losses have arrived
 		return nil, err
 	}
 	lost := map[string]int{}
@@ -154,8 +155,8 @@ func (w *work) rot(ctx context.Context, store string, places int, before *view) 
 	}
 	for what := range before.things {
 		stream, rest, _ := strings.Cut(what, " ")
-		// After a loss the states of the stream and its consumers may change. They are checked
-		// against the remaining messages instead.
+		// After a loss, the states of the stream and its consumers may differ from before. So they
+		// are not compared with their earlier values, but checked against the remaining messages.
 		if lost[stream] > 0 && (rest == "state" || strings.HasPrefix(rest, "consumer ")) && after.things[what] != "" {
 			before.things[what] = after.things[what]
 		}

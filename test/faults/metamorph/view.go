@@ -17,11 +17,12 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// view is everything that a client can see, under a name for each thing.
+// view holds everything that a client can see, such as messages, stream states and consumers. Each
+// item is stored as text under a name.
 type view struct {
 	things   map[string]string
 	messages int
-	wrong    []string // totals that do not match the messages
+	wrong    []string // descriptions of stream totals that do not match the stream's messages
 }
 
 // look records everything that a client can see. It fails if a message differs from what was
@@ -103,9 +104,10 @@ func (w *work) lookAt(ctx context.Context, name string) (*view, error) {
 	}
 	consumers := s.ListConsumers(ctx)
 	for c := range consumers.Info() {
-		c.Delivered.Last, c.AckFloor.Last = nil, nil // the times of last activity are not stored
+		c.Delivered.Last, c.AckFloor.Last = nil, nil // ignore the times of last activity, which the server does not store on disk
 		if w.flips > 0 && st.FirstSeq > 0 {
-			// A repair advances positions to the stream's first message.
+			// A repair advances a consumer's positions to the stream's first message. Do the same
+			// here, so that the positions compare equal before and after.
 			c.Delivered.Stream = max(c.Delivered.Stream, st.FirstSeq-1)
 			c.AckFloor.Stream = max(c.AckFloor.Stream, st.FirstSeq-1)
 		}
@@ -135,11 +137,11 @@ func size(m *jetstream.RawStreamMsg) uint64 {
 	return uint64(n + header + 4)
 }
 
-// note records an item as JSON, with sorted map keys.
+// note records an item of the view under the name what, as JSON with sorted map keys.
 func (v *view) note(what string, parts ...any) {
 	text, err := json.Marshal(parts)
 	if err != nil {
-		text = []byte(err.Error()) // cannot happen for decoded JSON; it would show as a difference
+		text = []byte(err.Error()) // cannot happen for values that were decoded from JSON; if it did, the text would show up as a difference
 	}
 	v.things[what] = string(text)
 }
@@ -164,12 +166,12 @@ func (v *view) differences(after *view) []string {
 	return d
 }
 
-// some is the first n of lines.
+// some joins the first n lines.
 func some(lines []string, n int) string { return strings.Join(lines[:min(n, len(lines))], "\n") }
 
-// settled returns the view once it stops changing: asynchronous requests, repairs and retention
-// have finished. All of it is then durable, because asynchronous records are synced with the next
-// synchronous one.
+// settled returns what clients see, once that has stopped changing because asynchronous requests,
+// repairs and retention have finished. All of that state is then durable, because asynchronous log
+// records are synced together with the next synchronous one.
 func (w *work) settled(ctx context.Context) (*view, error) {
 	last := &view{}
 	for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {

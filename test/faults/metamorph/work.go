@@ -17,13 +17,13 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// work holds the operations' state, and what the rig knows of the program's data.
+// work generates the random operations, and holds what the rig knows about the program's data.
 type work struct {
 	r  *rand.Rand
 	nc *nats.Conn
 	js jetstream.JetStream
 
-	published                   map[string]rig.Sum // the data of every publish, by its header
+	published                   map[string]rig.Sum // the digest of each published message, by the ID in its header
 	done, acked, flips, missing int
 	history                     []string
 
@@ -36,7 +36,8 @@ const streams = 5
 
 func streamName(i int) string { return fmt.Sprintf("S%d", i) }
 
-// barrierStream takes the publishes of barrier. It is not part of the view.
+// barrierStream is the stream to which the method barrier publishes. It is left out of the
+// comparisons.
 const barrierStream = "BARRIER"
 
 // start starts the program and connects to it.
@@ -60,11 +61,11 @@ func (w *work) start(ctx context.Context, t *target) error {
 	})
 }
 
-// patience is how long an answer may take.
+// patience is the timeout for a response from the server.
 const patience = 30 * time.Second
 
-// barrier returns when the program has read everything sent before, and its effects so far are
-// durable.
+// barrier returns when the program has read everything that was sent to it before, and all
+// resulting changes so far are durable.
 func (w *work) barrier(ctx context.Context) error {
 	if err := w.nc.FlushTimeout(patience); err != nil {
 		return err
@@ -130,7 +131,8 @@ func (w *work) operate(ctx context.Context) error {
 	return w.consume(ctx, s)
 }
 
-// answered records an operation. It returns err unless that is a response from the server.
+// answered records an operation in the history. It returns nil if err is an error response from the
+// server, and otherwise err.
 func (w *work) answered(what string, err error) error {
 	w.done++
 	var refused *jetstream.APIError
@@ -193,12 +195,12 @@ func (w *work) create(ctx context.Context, name string) error {
 	return w.answered(fmt.Sprintf("create %+v", c), err)
 }
 
-// publish publishes some messages, waiting for each acknowledgement or for all
-// of them in the end.
+// publish publishes some messages. It waits either for each acknowledgement in turn, or for all of
+// them at the end.
 func (w *work) publish(ctx context.Context, name string) error {
 	n, each, acked := 1+w.r.IntN(30), w.often(4), 0
 	var futures []jetstream.PubAckFuture
-	var first error // the first refusal
+	var first error // the error of the first publish that was refused
 	count := func(err error) error {
 		var refused *jetstream.APIError
 		switch {
@@ -264,7 +266,7 @@ func (w *work) any(name string) *nats.Msg {
 	return m
 }
 
-// remove deletes a message that may be there.
+// remove asks the server to delete a message, which may or may not exist.
 func (w *work) remove(ctx context.Context, s jetstream.Stream) error {
 	st := s.CachedInfo().State
 	if st.Msgs == 0 {
@@ -273,7 +275,7 @@ func (w *work) remove(ctx context.Context, s jetstream.Stream) error {
 	seq := st.FirstSeq + w.r.Uint64N(st.LastSeq-st.FirstSeq+1)
 	err := s.DeleteMsg(ctx, seq)
 	if errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) {
-		err = &jetstream.APIError{Description: err.Error()} // the client library keeps only the error's text
+		err = &jetstream.APIError{Description: err.Error()} // rebuild the API error, because the client library keeps only its text
 	}
 	return w.answered(fmt.Sprintf("delete message %d of %s", seq, s.CachedInfo().Config.Name), err)
 }
@@ -339,7 +341,7 @@ func (w *work) consumer(ctx context.Context, s jetstream.Stream) error {
 	return w.answered(fmt.Sprintf("consumer %s of %s, filter %v", c.Durable, name, c.FilterSubjects), err)
 }
 
-// consume takes some messages and acknowledges most.
+// consume fetches some messages from a consumer, and acknowledges most of them.
 func (w *work) consume(ctx context.Context, s jetstream.Stream) error {
 	name := s.CachedInfo().Config.Name + " " + w.durable()
 	stream, durable, _ := strings.Cut(name, " ")
@@ -363,7 +365,7 @@ func (w *work) consume(ctx context.Context, s jetstream.Stream) error {
 		got++
 		var err error
 		switch w.r.IntN(6) {
-		case 0: // leave it unacknowledged
+		case 0: // leave the message unacknowledged
 		case 1:
 			err = m.Nak()
 		case 2:

@@ -1,14 +1,15 @@
 //go:build linux
 
-// Mutants checks the fault rigs. It builds the programs with one mutant tag at a time, each of
-// which breaks one guarantee, and runs the rig that must detect it.
+// Mutants checks that the fault rigs detect faults. It builds the programs with one mutant build
+// tag at a time. Each tag adds a bug that breaks one guarantee. It then runs the rig that must
+// detect that bug.
 //
 //	go run ./test/faults/mutants              # all of them
 //	go run ./test/faults/mutants nofsync      # some
 //	go run ./test/faults/mutants -runs 10     # each ten times
 //
-// If the rig finds nothing wrong, the mutant survives and this program fails. The table is in
-// test/faults/README.md.
+// If the rig finds nothing wrong, the mutant survives and this program fails. test/faults/README.md
+// lists the mutants.
 package main
 
 import (
@@ -32,20 +33,22 @@ import (
 
 // mutant is a deliberately broken program, and the rig that must detect it.
 type mutant struct {
-	tag     string // without "mutant_"
+	tag     string // the build tag, without its prefix "mutant_"
 	program string // edge or hub
 	small   bool   // also build with the tag small_budgets
 	rig     string // the name of the rig that must detect the mutant, or goTest
 	args    []string
-	needs   []string // programs that the rig runs beside it: edge, hub
-	// evidence is what the rig has to print: another failure does not count.
+	needs   []string // the intact programs that the rig needs in addition to the mutant: edge, hub
+	// evidence is the text that the rig must print. A failure with another message does not count
+	// as detecting the mutant.
 	evidence string
-	// module is where a test is; empty: the module of the programs.
+	// module is the Go module that contains the test to run. If it is empty, that is the module of
+	// edge and hub.
 	module string
 }
 
-// goTest in place of a rig runs `go test` with the mutant's tag and args. It is for faults that a
-// real file system seldom shows.
+// goTest is a special value for mutant.rig. It runs `go test` with the mutant's tag and arguments
+// instead of a rig. Use it for faults that a real file system seldom shows.
 const goTest = "go test"
 
 var mutants = []mutant{
@@ -68,7 +71,7 @@ var mutants = []mutant{
 		evidence: `records are left of \d+ that were synced`,
 	},
 	{
-		// This mutant uses a unit test, because with a real log detection depends on where the
+		// A unit test must detect this mutant. With a real log, detection would depend on where the
 		// damage happens to fall.
 		tag: "truncatebad", rig: goTest, args: []string{"-run", "TestDamagedFiles", "./storage/wal"},
 		evidence: `nothing is said to be lost of what was damaged`,
@@ -110,8 +113,8 @@ var mutants = []mutant{
 	failing("beforeend", "./hub/gateway", "TestNothingCrossesBeforeEnd"),
 }
 
-// failing returns a mutant that fails the test written for its fault. The test is repeated,
-// because no seed fixes the scheduler or the timeouts of Raft.
+// failing returns a mutant that must make the given Go test fail. The test is run repeatedly,
+// because its outcome depends on the scheduler and on Raft's timeouts, which no seed controls.
 func failing(tag, pkg, test string) mutant {
 	return mutant{tag: tag, rig: goTest, args: []string{"-count", "10", "-failfast", "-run", "^" + test + "$", pkg}, evidence: "--- FAIL: " + test}
 }
@@ -170,7 +173,8 @@ func run(ctx context.Context, args []string) (err error) {
 	return o.all(ctx, chosen)
 }
 
-// all builds one mutant after the other, and runs rigs meanwhile.
+// all builds the mutants one after another. While it builds the next, the rigs run against those
+// already built.
 func (o options) all(ctx context.Context, chosen []mutant) error {
 	root, err := rig.ModuleRoot()
 	if err != nil {
@@ -248,7 +252,7 @@ func (o options) catch(ctx context.Context, m mutant, binary string) (string, er
 			return "", err
 		}
 		cmd.Dir = filepath.Join(cmd.Dir, m.module)
-		cmd.Env = append(os.Environ(), "GOGC=400") // compiling takes most of the time
+		cmd.Env = append(os.Environ(), "GOGC=400") // speed up the compiler, which takes most of the time
 	} else {
 		args := append(slices.Clone(m.args), "-dir", dir, "-"+m.program, binary)
 		for _, p := range m.needs {
@@ -260,7 +264,8 @@ func (o options) catch(ctx context.Context, m mutant, binary string) (string, er
 	cmd.WaitDelay = 10 * time.Second
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	// Only the output counts: on finding a loss, some rigs exit with success and others fail.
+	// Judge only the output, not the exit status: on finding a loss, some rigs exit with success
+	// and others fail.
 	runErr := cmd.Run()
 	evidence := regexp.MustCompile(m.evidence)
 	for line := range strings.Lines(out.String()) {

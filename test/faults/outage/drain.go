@@ -25,16 +25,16 @@ const (
 // traffic holds the publishers of one outage scenario.
 type traffic struct {
 	site     *rig.Site
-	total    int // rows on each of the two streams
+	total    int // number of messages to publish to each of the two streams
 	ledger   *rig.Ledger
 	plain    *rig.Ledger
-	gate     *rig.Gate // paces the acknowledged publishes
+	gate     *rig.Gate // limits how many JetStream publishes may be sent so far
 	plainTap *rig.Gate
 	done     chan error
 }
 
-// begin creates the streams and starts the publishers, which stay blocked until their gates are
-// opened.
+// begin creates the streams and starts the publishers. The publishers send nothing until a later
+// call opens their gates (see rig.Gate).
 func begin(ctx context.Context, s *rig.Site, rows []rig.Row) (*traffic, error) {
 	if err := errors.Join(
 		s.CreateStream(ctx, rowsStream, "plant.>", "till.>", "rows.>"),
@@ -61,8 +61,8 @@ func begin(ctx context.Context, s *rig.Site, rows []rig.Row) (*traffic, error) {
 	return t, nil
 }
 
-// alongside paces the plain publishes to keep step with the acknowledged ones, so that every kill
-// hits both.
+// alongside paces the core NATS publishes to keep step with the JetStream publishes, so that every
+// kill interrupts both kinds.
 func (t *traffic) alongside(ctx context.Context) error {
 	if err := t.plainTap.Pass(ctx); err != nil {
 		return err
@@ -70,12 +70,12 @@ func (t *traffic) alongside(ctx context.Context) error {
 	return t.ledger.WaitAcknowledged(ctx, min(t.plain.Sent()-500, t.total*9/10))
 }
 
-// until lets the publishers send the fraction part of the rows, and waits for their
-// acknowledgements.
+// until lets the publishers proceed until they have sent the given fraction of all messages, and
+// waits for the acknowledgements.
 func (t *traffic) until(ctx context.Context, part float64) error {
 	n := int(part * float64(t.total))
 	t.open(n)
-	return t.acknowledged(ctx, part-0.01) // expect slightly fewer: retries use up some of the publishes that the gate allows
+	return t.acknowledged(ctx, part-0.01) // expect slightly fewer acknowledgements, because retries use up some of the publishes that were allowed
 }
 
 func (t *traffic) open(n int) {
@@ -89,8 +89,8 @@ func (t *traffic) acknowledged(ctx context.Context, part float64) error {
 	return t.ledger.WaitAcknowledged(ctx, int(part*float64(t.total)))
 }
 
-// killMidDrain starts the hub, and kills it when it has the fraction part of the edge's messages.
-// It fails if the hub already had all of them.
+// killMidDrain starts the hub, and kills it when it has received the given fraction of the edge's
+// messages. It fails if the hub already had all of them.
 func (t *traffic) killMidDrain(ctx context.Context, part float64) error {
 	s := t.site
 	if err := s.StartHub(); err != nil {
@@ -107,8 +107,8 @@ func (t *traffic) killMidDrain(ctx context.Context, part float64) error {
 	return nil
 }
 
-// finish lets the publishers send the remaining rows, waits until the hub has everything, and
-// compares the streams.
+// finish lets the publishers send the remaining messages, waits until the hub has all of them, and
+// compares the streams of edge and hub.
 func (t *traffic) finish(ctx context.Context) error {
 	s := t.site
 	t.open(math.MaxInt)
@@ -204,14 +204,15 @@ func (o options) drain(ctx context.Context, s *rig.Site, rows []rig.Row) error {
 	return t.finish(ctx)
 }
 
-// hubHolds returns how many rows the hub holds at this moment.
+// hubHolds returns how many messages the hub holds at this moment.
 func (t *traffic) hubHolds(ctx context.Context) (n uint64, err error) {
 	n, _, err = rig.StreamLastAt(ctx, t.site.HubURL(), hubRowsStream)
 	return n, err
 }
 
-// cutAfter turns the relay into a black hole after it has passed n bytes to the hub, and then
-// closes the returned channel. Polling the hub instead could miss a fast drain.
+// cutAfter makes the UDP relay drop all packets once it has passed n bytes to the hub, and then
+// closes the returned channel. Polling the hub's progress instead could miss the moment if the
+// backlog is sent quickly.
 func cutAfter(relay *udprelay.Relay, n int) <-chan struct{} {
 	done := make(chan struct{})
 	cut := sync.OnceFunc(func() {
@@ -227,7 +228,8 @@ func cutAfter(relay *udprelay.Relay, n int) <-chan struct{} {
 	return done
 }
 
-// rowBytes is well below a row's size on the link, which is about 190 bytes for the samples.
+// rowBytes is a lower bound on the bytes that one message takes on the link. A sample message takes
+// about 190.
 const rowBytes = 30
 
 // blackHole makes the network drop every datagram for a while, as the hub is catching up.
@@ -288,7 +290,7 @@ func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) err
 	return t.finish(ctx)
 }
 
-// relayed prepares the site with a relay between edge and hub.
+// relayed prepares an edge and a hub that are connected through a UDP relay, and returns the relay.
 func relayed(s *rig.Site) (*udprelay.Relay, error) {
 	relay, err := udprelay.New("127.0.0.1:9") // a placeholder address: nothing is sent before the real target is set
 	if err != nil {

@@ -1,22 +1,20 @@
 //go:build linux
 
-// Outage checks what reaches the hub through everything that can go wrong on
-// the way: hub and edge run as processes of their own, linked by QUIC over UDP,
-// and clients publish rows to the edge, through JetStream on one stream and as
-// plain publishes on another.
+// Outage checks which messages reach the hub when processes are killed or the network fails. Hub
+// and edge run as separate processes, linked by QUIC over UDP. Clients publish messages (called
+// rows) to the edge: through JetStream to one stream, and as core NATS publishes to another.
 //
 // Variants:
 //
-//	drain      the hub is killed; the edge is killed in the middle of the stream;
+//	drain      the hub is killed; the edge is killed while clients publish;
 //	           the hub comes back and is killed twice while it is catching up
-//	blackhole  the network swallows every datagram for a while during catching up
-//	reconnect  the hub is restarted again and again: how long from its listening
-//	           to the first replayed message
-//	rtt        the same at a round trip of 150 ms, from the hub's first answer on
+//	blackhole  the network drops every datagram for a while as the hub catches up
+//	reconnect  the hub is restarted repeatedly; measures the time from when it
+//	           listens to the first message that it stores
+//	rtt        the same with a round trip of 150 ms, timed from the hub's first answer
 //
-// The hub's streams then have to hold every acknowledged row, and of the plain
-// publishes every row that the edge's stream held, exactly once, byte for byte,
-// in the edge's order.
+// Afterwards the hub's streams must hold every acknowledged message, and every core NATS publish
+// that the edge's stream held. Each must be there exactly once, unchanged, and in the edge's order.
 //
 //	go run ./test/faults/outage
 //	go run ./test/faults/outage -variants drain -data DIR
@@ -46,8 +44,9 @@ type options struct {
 	blackhole time.Duration
 }
 
-// leastRows is the minimum number of rows. It makes catching up last long enough to be interrupted
-// twice, and keeps the data in flight at a kill (3 windows) a small part of the whole.
+// leastRows is the minimum number of messages to publish. With that many, the hub takes long enough
+// to catch up to be killed twice meanwhile. The data in flight at a kill (3 send windows) is also
+// only a small part of the whole.
 const leastRows = 50_000
 
 var allVariants = []string{"drain", "blackhole", "reconnect", "rtt"}
@@ -122,8 +121,8 @@ func (o options) all(ctx context.Context, dir string, programs rig.Programs) err
 	cases := func(names ...string) error {
 		return rig.Cases("outage", slices.DeleteFunc(names, func(v string) bool { return !slices.Contains(o.variants, v) }), one)
 	}
-	// Run these variants apart from the timing measurements, which their load would disturb. The
-	// measurements mostly wait, so they run side by side.
+	// Run these two variants before the variants that measure times, because their load would
+	// disturb the measurements. The measuring variants mostly wait, so those run concurrently.
 	err = cases("drain", "blackhole")
 	rtt := make(chan error, 1)
 	go func() { rtt <- cases("rtt") }()
@@ -141,7 +140,7 @@ func logs(s *rig.Site) error {
 	return errors.New(b.String())
 }
 
-// readRows returns at least o.rows rows.
+// readRows returns the messages to publish, at least o.rows of them.
 func (o options) readRows() ([]rig.Row, error) {
 	read := rig.Samples
 	if o.data != "" {

@@ -25,8 +25,8 @@ import (
 // Time limits for the variants that measure how fast the edge reconnects.
 const reconnectP95 = 2500 * time.Millisecond
 
-// relayDelays are one-way delays. The longer one is a fallback for a busy machine, whose own
-// latency then matters less.
+// relayDelays are the one-way network delays to measure with. The longer one is a fallback for a
+// busy machine, whose own latency then matters less.
 var relayDelays = []time.Duration{75 * time.Millisecond, 300 * time.Millisecond}
 
 // trickle is a slow, continuous flow of publishes that can be paused.
@@ -54,7 +54,7 @@ func startTrickle(ctx context.Context, s *rig.Site) (*trickle, error) {
 		},
 	}}}
 	go func() {
-		_ = crew.Through(ctx) // ends with ctx
+		_ = crew.Through(ctx) // ignore the error: the publishers run until ctx ends
 		tick.Stop()
 	}()
 	t.gate.Open(math.MaxInt)
@@ -82,8 +82,9 @@ func (t *trickle) settle(ctx context.Context) (uint64, error) {
 	return n, t.site.WaitHub(ctx, hubRowsStream, n)
 }
 
-// restart stops the hub for the duration outage, calls starting, and restarts the hub. It returns
-// the times when the hub listened for edges again and when it stored its first new message.
+// restart stops the hub, waits for the duration outage, calls the function starting, and starts the
+// hub again. It returns the time at which the hub listened for edges again, and the time at which
+// it stored its first new message.
 func (t *trickle) restart(ctx context.Context, outage time.Duration, starting func()) (listening, stored time.Time, err error) {
 	s := t.site
 	held, err := t.settle(ctx)
@@ -154,8 +155,8 @@ func (t *trickle) verify(ctx context.Context) error {
 	return nil
 }
 
-// reconnect restarts the hub repeatedly, and measures the time from its listening to the first
-// message that it stores.
+// reconnect restarts the hub repeatedly. It measures the time from when the hub listens for edges
+// until it stores the first message.
 func (o options) reconnect(ctx context.Context, s *rig.Site) error {
 	s.Exports = s.Exports[:1]
 	if err := s.Prepare(); err != nil {
@@ -223,7 +224,8 @@ func (o options) roundTrips(ctx context.Context, s *rig.Site) error {
 	return errors.Join(err, t.verify(ctx))
 }
 
-// errFar says that a replay took too many round trips to begin.
+// errFar says that the edge needed too many network round trips before it resumed sending its
+// backlog.
 var errFar = errors.New("too many round trips")
 
 // roundTripsAt measures with the given one-way delay. answered is the time when the relay first
@@ -231,8 +233,8 @@ var errFar = errors.New("too many round trips")
 func (o options) roundTripsAt(ctx context.Context, t *trickle, delay time.Duration, answered *atomic.Int64) error {
 	var took []time.Duration
 	for i := range o.rttRuns {
-		// The outage exceeds the edge's idle timeout, so the hub's first packet belongs to a new
-		// connection.
+		// Keep the hub down for longer than the edge's idle timeout, so that the hub's first packet
+		// belongs to a new connection.
 		listening, stored, err := t.restart(ctx, 12*time.Second+time.Duration(rand.IntN(1000))*time.Millisecond, func() { answered.Store(0) })
 		if err != nil {
 			return fmt.Errorf("restart %d: %w", i+1, err)
@@ -246,8 +248,8 @@ func (o options) roundTripsAt(ctx context.Context, t *trickle, delay time.Durati
 	}
 	rttLimit := 2*delay*5/2 + 20*time.Millisecond
 	p50, p95 := report(fmt.Sprintf("%d hub restarts at a round trip of %v, hub's first answer to first message stored", o.rttRuns, 2*delay), took)
-	// Check the median. One round trip too many would show in every restart, whereas single
-	// restarts may be late because the machine is busy.
+	// Check only the median. An extra round trip in the protocol would show in every restart,
+	// whereas a single restart may be late because the machine is busy.
 	if p50 > rttLimit {
 		return fmt.Errorf("%w: p50 is %v, the limit %v (2.5 round trips and 20 ms)", errFar, p50, rttLimit)
 	}
@@ -267,7 +269,7 @@ func report(what string, took []time.Duration) (p50, p95 time.Duration) {
 	return at(0.5), at(0.95)
 }
 
-// waitUDP returns when a socket is bound to addr, looking at the kernel's table.
+// waitUDP waits until the kernel's socket table shows a UDP socket that is bound to addr.
 func waitUDP(ctx context.Context, p *rig.Process, addr string) (time.Time, error) {
 	ap, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -297,7 +299,8 @@ func waitUDP(ctx context.Context, p *rig.Process, addr string) (time.Time, error
 	return time.Time{}, fmt.Errorf("the hub does not listen on UDP %s after %v", addr, rig.StartTimeout)
 }
 
-// boundIn looks for a local address with the given port in a table of proc(5).
+// boundIn reports whether a socket table in /proc, such as /proc/net/udp, has a local address with
+// the given port suffix.
 func boundIn(table, suffix string) (bool, error) {
 	f, err := os.Open(table)
 	if errors.Is(err, os.ErrNotExist) {

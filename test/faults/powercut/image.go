@@ -16,7 +16,7 @@ import (
 // image is an ext4 or XFS file system in a file.
 type image struct {
 	fs, file, mountPoint string
-	root                 *os.File // the open mount point, so that shutdown needs no lookup
+	root                 *os.File // the mount point, kept open so that the method shutdown need not look up its path
 }
 
 // newImage makes a file system of sizeMiB in dir. XFS needs 300 MiB.
@@ -43,7 +43,7 @@ func newImage(dir, fs string, sizeMiB int64) (*image, error) {
 	return img, rig.Tool("mkfs."+fs, "-q", force, img.file)
 }
 
-// mount mounts the image over a loop device that goes away with the mount.
+// mount mounts the image through a loop device, which is released when the image is unmounted.
 func (i *image) mount() (err error) {
 	if err := rig.Tool("mount", "-o", "loop", "-t", i.fs, i.file, i.mountPoint); err != nil {
 		return err

@@ -20,8 +20,7 @@ import (
 // 100 ms, so most fdatasync calls wait for the disk, as on an SD card.
 const slowIOPS = 20
 
-// slowDisk is a control group whose processes may write to one disk at
-// slowIOPS only.
+// slowDisk is a control group that limits its processes to slowIOPS writes per second on one disk.
 type slowDisk struct {
 	dir string
 	v2  bool
@@ -82,11 +81,11 @@ func (s *slowDisk) put(file, text string) error {
 	return nil
 }
 
-// probes is the number of writes that check measures.
+// probes is the number of writes that the method check times.
 const probes = 3 * slowIOPS / 10
 
-// check measures a few synchronous writes on the throttled disk, and fails if
-// they do not take as long as the limit makes them.
+// check times a few synchronous writes on the throttled disk. It fails if they are faster than the
+// limit allows, which means that throttling does not work.
 func (s *slowDisk) check(ctx context.Context, mountPoint string) (perWrite time.Duration, err error) {
 	file := filepath.Join(mountPoint, "probe")
 	if err := os.WriteFile(file, make([]byte, probes*4096), 0o600); err != nil {
@@ -109,7 +108,7 @@ func (s *slowDisk) check(ctx context.Context, mountPoint string) (perWrite time.
 	return took / probes, nil
 }
 
-// remove takes the control group away once its processes have ended.
+// remove deletes the control group once its processes have ended.
 func (s *slowDisk) remove() error {
 	var err error
 	for range 40 {

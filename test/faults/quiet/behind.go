@@ -14,7 +14,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// growing is a stream that grows by a quarter every four seconds.
+// growing is a fake stream whose backlog grows by a quarter every four seconds.
 type growing struct {
 	empty
 	began time.Time

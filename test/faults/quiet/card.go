@@ -17,21 +17,23 @@ import (
 )
 
 const (
-	// To save time the rig simulates a minute with one reading per second in the shorter time
-	// cardMinute. The sync comes cardInterval after the first reading.
+	// The rig simulates a sensor that publishes one message per second, and an edge that syncs once
+	// a minute. To save time, it compresses each such minute into the duration cardMinute. The sync
+	// comes cardInterval after the minute's first message.
 	cardMessages = 60
 	cardPause    = 20 * time.Millisecond
 	cardInterval = 3 * time.Second
 	cardMinute   = cardInterval + time.Second/2
-	// cardBefore is the number of warm-up minutes, in which the log prepares its pages.
+	// cardBefore is the number of simulated minutes that are not measured, because the log is still
+	// preparing its pages.
 	cardBefore = 3
 	// cardLimit is the most that may be written to the device per message, in bytes. At one message
 	// per second that is 35 MB a day.
 	cardLimit = 405
 )
 
-// card measures the writes to an SD card with a long sync_interval, including the file system's
-// own.
+// card measures how many bytes an edge with a long sync_interval writes to a device such as an SD
+// card. That includes the file system's own writes.
 func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 	disk, err := rig.NewDisk(s.Dir, 1<<30)
 	if err != nil {
@@ -39,7 +41,8 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
 	defer s.Close() // stop the programs before the disk is unmounted
-	// Speed up the journal's five-second commit interval too.
+	// Because time is compressed, also shorten the commit interval of the file system's journal,
+	// which defaults to five seconds.
 	if err := disk.Remount("commit=1"); err != nil {
 		return err
 	}
@@ -82,8 +85,8 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 			minutes = append(minutes, after-before)
 		}
 	}
-	// On a busy machine a sync may fall among the readings, which only adds writes. So only the
-	// minutes with fewer writes are judged.
+	// Judge the lower quartile of the simulated minutes. On a busy machine a sync may happen while
+	// the messages are still being published, which can only add writes.
 	slices.Sort(minutes)
 	fmt.Printf("  bytes on the device in a minute: %d\n", minutes)
 	return limit("on the device for a message, synced once in sixty", float64(minutes[len(minutes)/4])/cardMessages, cardLimit, "bytes")

@@ -68,8 +68,8 @@ func (o options) disk(ctx context.Context, s *rig.Site) error {
 	return limit("written for a message, one a second, with a hub", with, diskLimit, "KiB")
 }
 
-// diskLimit is in KiB per message. A message dirties one page of the log, but the kernel may count
-// its whole folio of up to 64 KiB.
+// diskLimit is the most that the edge may write to disk per message, in KiB. A message dirties one
+// page of the log, but the kernel may count that page's whole folio of up to 64 KiB.
 const diskLimit = 72
 
 // written returns the bytes that the process has written to disk (proc_pid_io(5)).

@@ -23,16 +23,17 @@ import (
 // shop is an invited edge with its own store, inside this process. Its client subscribes to all
 // subjects, and answers each request with the shop's name.
 type shop struct {
-	Name, Token string // as `hub invite --json` prints them
+	Name, Token string // the edge's name and invitation token, as `hub invite --json` prints them
 
 	stop func() error // nil until the edge runs
 
 	mu    sync.Mutex
-	ready bool     // a broadcast on probeNews has arrived
-	heard []string // the subject and data of each message that has data
+	ready bool     // true once a broadcast on the subject probeNews has arrived
+	heard []string // subject and payload of each received message whose payload is not empty
 }
 
-// probeNews is broadcast until each shop has received it.
+// probeNews is the subject on which the hub's client broadcasts until each shop has received a
+// message.
 const probeNews = "news.probe"
 
 // start joins the hub, starts the edge and connects the client.
@@ -64,7 +65,7 @@ func (sh *shop) start(ctx context.Context, s *rig.Site) error {
 }
 
 func (sh *shop) receive(m *nats.Msg) {
-	if strings.HasPrefix(m.Subject, "$") || strings.HasPrefix(m.Subject, "_") { // advisories and answers
+	if strings.HasPrefix(m.Subject, "$") || strings.HasPrefix(m.Subject, "_") { // ignore advisories and replies
 		return
 	}
 	sh.mu.Lock()
@@ -74,7 +75,7 @@ func (sh *shop) receive(m *nats.Msg) {
 	}
 	sh.mu.Unlock()
 	if m.Reply != "" {
-		_ = m.Respond([]byte(sh.Name)) // the requester notices a failure
+		_ = m.Respond([]byte(sh.Name)) // ignore the error: the requester notices a missing response
 	}
 }
 
@@ -99,7 +100,8 @@ func eachShop(ctx context.Context, shops []*shop, fn func(*shop) error) error {
 	return context.Cause(ctx)
 }
 
-// fleet is the case of the same name.
+// fleet runs the case "fleet": it invites many edges, and checks that requests, broadcasts and
+// changed plans reach them.
 func (o options) fleet(ctx context.Context, s *rig.Site) (err error) {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err
@@ -175,7 +177,8 @@ func address(ctx context.Context, hub *nats.Conn, shops []*shop) error {
 		return err
 	}
 	err := eachShop(ctx, shops, func(sh *shop) error {
-		// A link keeps the order of messages, so all earlier ones have arrived when this is answered.
+		// Send one more request. A link keeps the order of messages, so all earlier messages have
+		// arrived when this one is answered.
 		if err := ask(sh, "probe", ""); err != nil {
 			return err
 		}
@@ -192,8 +195,9 @@ func address(ctx context.Context, hub *nats.Conn, shops []*shop) error {
 	return err
 }
 
-// changePlan gives all shops another live entry and another export, and times how soon the entry works.
-// The export makes each shop restart its link.
+// changePlan changes the settings (plan) that the hub gives to all shops: it adds a live subject
+// and an export. It measures how soon the live subject works. The new export makes each shop
+// restart its link.
 func (o options) changePlan(ctx context.Context, s *rig.Site, hub *nats.Conn, shops []*shop) error {
 	began := time.Now()
 	if _, err := s.HubCommand(ctx, "edges", "set", "store-*", "--down", "price.>", "--export", "stock.>=STOCK"); err != nil {

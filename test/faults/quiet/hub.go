@@ -19,7 +19,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// empty is a stream without messages, and the Sources that hold only it.
+// empty is a fake stream without messages. It also implements export.Sources, with itself as the
+// only stream.
 type empty struct {
 	uid  [16]byte
 	runs []export.Run
@@ -57,9 +58,10 @@ func (s *states) Put(key string, v []byte) error {
 type crowd struct {
 	site  *rig.Site
 	edges []*link.Edge
-	// overlap is how many edges may still be connecting when grow starts the next.
+	// overlap is how many edges may still be connecting when the method grow starts the next one.
 	overlap int
-	// held returns each edge's backlog, which the hub refuses (nil: the edges have no messages).
+	// held returns the streams with the backlog of edge i, which the hub refuses to take. If held
+	// is nil, the edges have no messages.
 	held func(i int) export.Sources
 }
 
@@ -111,7 +113,8 @@ func (c *crowd) grow(ctx context.Context, n int) error {
 	return nil
 }
 
-// linked waits until edge i exports, or only until it is connected if the hub refuses its export.
+// linked waits until the export of edge i is running. If the hub is meant to refuse the export, it
+// waits only until the edge is connected.
 func (c *crowd) linked(ctx context.Context, i int) error {
 	e := c.edges[i]
 	for st := e.Status(); !st.Exports[0].Active && (c.held == nil || !st.Connected); st = e.Status() {
@@ -136,11 +139,11 @@ func (c *crowd) hubCores(ctx context.Context, period time.Duration) (float64, er
 	return float64(after.CPU-before.CPU) / float64(time.Since(since)), err
 }
 
-// idleEdgeKB is the most that an idle edge may take of the hub's resident memory.
+// idleEdgeKB is the limit on the hub's resident memory for each idle edge, in KB.
 const idleEdgeKB = 95
 
 // memory measures the hub's memory per idle edge. It excludes the first edges, which cause one-time
-// allocations. It needs many edges, because the garbage varies by megabytes.
+// allocations. It needs many edges, because the amount of uncollected garbage varies by megabytes.
 func (o options) memory(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err

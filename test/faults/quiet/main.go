@@ -1,26 +1,26 @@
 //go:build linux
 
-// Quiet measures what an edge costs while little happens: on a radio contract, on an SD
-// card, in the memory of its hub. Hub and edge run as processes of their own.
+// Quiet measures what an edge costs while little happens: the traffic on a mobile data contract,
+// the writes to an SD card, and the memory of its hub. Hub and edge run as separate processes.
 //
 // Cases:
 //
-//	fleet     a request to each of 400 invited edges reaches only its own, a broadcast reaches
-//	          each once, and how soon a changed plan works at all; takes 3 GB of disk
-//	idle      bytes a month of a link on which nothing happens, over IPv4 and IPv6; it has live
+//	fleet     with 400 invited edges: a request reaches only the edge it is for, a broadcast
+//	          reaches each once, and how soon a changed plan takes effect; needs 3 GB of disk
+//	idle      bytes per month on an idle link, over IPv4 and IPv6; the link has live
 //	          entries and 100 subscriptions on each side
-//	messages  bytes on the link for a message of 90 B, one a second
-//	linger    the same if messages may wait for others
-//	memory    what an idle edge with one export takes in the hub's memory
-//	behind    the hub's processor time if 2,000 edges are behind, and more every few seconds
-//	return    how soon all edges are back after the hub restarts; its processor time and memory,
-//	          the size of the fleet's state, and how long `hub edges` takes
-//	outage    how soon they are back if the hub was away until all of them were dialling
-//	disk      bytes that the edge writes to disk for a message, with a hub and without
-//	card      bytes that get to the device if it syncs once for sixty messages; needs root,
-//	          mkfs.ext4 and a loop device
+//	messages  bytes on the link per message, at one message of 90 B per second
+//	linger    the same if messages may wait for others to share a batch
+//	memory    the hub's memory for an idle edge with one export
+//	behind    the hub's processor time while 2,000 edges report growing backlogs
+//	return    how soon all edges reconnect after the hub restarts; the hub's processor time
+//	          and memory, the size of the fleet's state, and how long `hub edges` takes
+//	outage    how soon all edges reconnect if the hub was down until all were dialling
+//	disk      bytes that the edge writes to disk per message, with a hub and without
+//	card      bytes that reach the device if the edge syncs once per sixty messages;
+//	          needs root, mkfs.ext4 and a loop device
 //
-// Each figure is printed beside its limit; one beyond it is a failure.
+// Each figure is printed beside its limit. The run fails if a figure exceeds its limit.
 //
 //	go run ./test/faults/quiet
 //	go run ./test/faults/quiet -short
@@ -48,10 +48,10 @@ type options struct {
 	invited int // number of edges in the case "fleet"
 	pings   int
 	short   bool
-	sample  time.Duration // duration of an idle hub's measurement
+	sample  time.Duration // how long the idle hub's CPU time is measured
 }
 
-// measured lists the cases in order.
+// measured lists all cases that this program can run.
 var measured = []struct {
 	name string
 	run  func(options, context.Context, *rig.Site) error

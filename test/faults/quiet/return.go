@@ -19,8 +19,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// comeBack is the case "return": the hub restarts, and all edges link again at once. Then it
-// measures what the fleet costs the hub.
+// comeBack runs the case "return": the hub restarts, and all edges reconnect at once. Then it
+// measures the hub's CPU time and other costs with those edges connected.
 func (o options) comeBack(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err
@@ -34,18 +34,18 @@ func (o options) comeBack(ctx context.Context, s *rig.Site) error {
 		return err
 	}
 	err := c.restart(ctx, "a restart")
-	if s.Hub == nil { // it did not start
+	if s.Hub == nil { // the hub did not start
 		return err
 	}
 	err = errors.Join(err, c.hubLoad(ctx, o.sample), c.listing(ctx, o.short), c.stateSize(ctx))
-	if o.short { // skip the kill in a short run: idle edges take up to 28 s to notice a crash, which leaves no margin on a busy machine
+	if o.short { // in a short run, do not also kill the hub: idle edges take up to 28 s to notice a crash, which leaves no margin on a busy machine
 		return err
 	}
 	s.Hub.Kill()
 	return errors.Join(err, c.restart(ctx, "kill -9"))
 }
 
-// outage measures how soon all edges are back if the hub starts only when all of them are already
+// outage measures how soon all edges reconnect if the hub starts only when all of them are already
 // dialling.
 func (o options) outage(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
@@ -63,7 +63,7 @@ func (o options) outage(ctx context.Context, s *rig.Site) error {
 	return c.restart(ctx, "an outage")
 }
 
-// restart starts the hub and times the return of the edges.
+// restart starts the hub, and measures how long the edges take to reconnect.
 func (c *crowd) restart(ctx context.Context, after string) error {
 	began := time.Now()
 	if err := c.site.StartHub(); err != nil {
@@ -85,7 +85,8 @@ func (c *crowd) restart(ctx context.Context, after string) error {
 		limit("hub's resident memory then", float64(u.RSS)/1e6, float64(64+2*idleEdgeKB*len(c.edges)/1000), "MB"))
 }
 
-// await returns when all edges are in a state at the same time.
+// await waits until the status of every edge satisfies the given predicate at the same time. The
+// parameter state describes that condition in error messages.
 func (c *crowd) await(ctx context.Context, state string, is func(link.EdgeStatus) bool) error {
 	for {
 		i := slices.IndexFunc(c.edges, func(e *link.Edge) bool { return !is(e.Status()) })
@@ -107,7 +108,8 @@ func (c *crowd) hubLoad(ctx context.Context, over time.Duration) error {
 	return limit("hub's processor time while they are idle", 100*cores, 100, "% of a core")
 }
 
-// listing times `hub edges`. With busy, it allows for what other work on the machine adds.
+// listing measures how long the command `hub edges` takes. If busy is true, the time limit is
+// extended according to the machine's load.
 func (c *crowd) listing(ctx context.Context, busy bool) error {
 	began := time.Now()
 	out, err := exec.CommandContext(ctx, c.site.Programs.Hub, "edges", "-sd", c.site.HubStore).CombinedOutput()
@@ -125,7 +127,8 @@ func (c *crowd) listing(ctx context.Context, busy bool) error {
 	return limit("hub edges answers in", 1000*took.Seconds(), float64(most.Milliseconds()), "ms")
 }
 
-// stateSize measures the fleet's bucket once it has every edge.
+// stateSize measures the size of the key-value bucket in which the hub stores the state of its
+// edges. It first waits until the bucket has a key for every edge.
 func (c *crowd) stateSize(ctx context.Context) error {
 	nc, err := nats.Connect(c.site.HubURL(), nats.Timeout(rig.StartTimeout))
 	if err != nil {
@@ -140,10 +143,10 @@ func (c *crowd) stateSize(ctx context.Context) error {
 		var st jetstream.StreamState
 		if s, err := js.Stream(ctx, "KV_"+edges.Bucket); err == nil {
 			st = s.CachedInfo().State
-		} else if !errors.Is(err, jetstream.ErrStreamNotFound) { // the hub creates it with its first write
+		} else if !errors.Is(err, jetstream.ErrStreamNotFound) { // the bucket may not exist yet, because the hub creates it with its first write
 			return fmt.Errorf("bucket %s: %w", edges.Bucket, err)
 		}
-		if st.Msgs > uint64(len(c.edges)) { // one key of the bucket belongs to the hub itself, so more keys than edges means all are there
+		if st.Msgs > uint64(len(c.edges)) { // the bucket has one key for the hub itself, so it has every edge once there are more keys than edges
 			return limit("the fleet's state in its bucket", float64(st.Bytes)/1000, float64(len(c.edges)+1), "KB")
 		}
 		if err := wait(ctx, time.After(time.Second)); err != nil {

@@ -16,14 +16,14 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// The edge's stream, and the hub's.
+// The names of the exported stream at the edge and at the hub.
 const (
 	stream    = "READINGS"
 	hubStream = "PLANT"
 	subject   = "plant.press.7"
 )
 
-// Bytes of the headers of IP and UDP.
+// The sizes of the IP and UDP headers, in bytes.
 const (
 	headers4 = 20 + 8
 	headers6 = 40 + 8
@@ -32,7 +32,7 @@ const (
 // month is the billing period of a data contract.
 const month = 30 * 24 * time.Hour
 
-// meter counts what passes a relay, both ways.
+// meter counts the packets and bytes that pass through a UDP relay, in both directions.
 type meter struct {
 	mu      sync.Mutex
 	packets int
@@ -59,7 +59,7 @@ func newMeter(r *udprelay.Relay) *meter {
 	return m
 }
 
-// take returns what has passed since the last call.
+// take returns the number of packets and bytes that have passed the relay since the last call.
 func (m *meter) take() (packets, bytes int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -68,7 +68,7 @@ func (m *meter) take() (packets, bytes int) {
 	return packets, bytes
 }
 
-// quiet returns when nothing has passed for d.
+// quiet waits until no packet has passed the relay for the duration d.
 func (m *meter) quiet(ctx context.Context, d time.Duration) error {
 	for {
 		select {
@@ -81,8 +81,8 @@ func (m *meter) quiet(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// linked starts hub and edge with a relay between them, and returns when a message has
-// got through. more is added to the edge's configuration.
+// linked starts hub and edge with a UDP relay between them, and returns when a first message has
+// reached the hub. The text in more is added to the edge's configuration.
 func linked(ctx context.Context, s *rig.Site, more string) (*meter, *nats.Conn, func(), error) {
 	relay, err := udprelay.New("127.0.0.1:9") // a placeholder address: nothing is sent before the real target is set
 	if err != nil {
@@ -114,7 +114,8 @@ func linked(ctx context.Context, s *rig.Site, more string) (*meter, *nats.Conn, 
 	return m, nc, stop, s.WaitHub(ctx, hubStream, 1)
 }
 
-// publish sends the reading of a second, 90 B of JSON, and waits for its acknowledgement.
+// publish sends sensor reading number i, which is 90 bytes of JSON, and waits for its
+// acknowledgement.
 func publish(ctx context.Context, nc *nats.Conn, i int) error {
 	return publishTo(ctx, nc, subject, i)
 }
@@ -133,8 +134,8 @@ func publishTo(ctx context.Context, nc *nats.Conn, subject string, i int) error 
 	return err
 }
 
-// subscribe makes 100 subscriptions below a subject, and returns when the other end of the link
-// reaches each of them.
+// subscribe makes 100 subscriptions on the connection at, to subjects with the prefix below. It
+// returns when each of them can be reached from other, a client at the other end of the link.
 func subscribe(ctx context.Context, at, other *nats.Conn, below string) error {
 	const subscriptions = 100
 	for i := range subscriptions {
@@ -150,7 +151,7 @@ func subscribe(ctx context.Context, at, other *nats.Conn, below string) error {
 	return nil
 }
 
-// idle measures one ping cycle, from one quiet period to the next.
+// idle measures the traffic of an idle link during one ping interval.
 func (o options) idle(ctx context.Context, s *rig.Site) error {
 	s.Permissions = `publish: "alarm.>", subscribe: "cmd.>"`
 	m, edge, stop, err := linked(ctx, s, `live: [{ up: "alarm.>" }, { down: "cmd.>" }]`)
@@ -166,9 +167,9 @@ func (o options) idle(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(subscribe(ctx, edge, hub, "cmd"), subscribe(ctx, hub, edge, "alarm")); err != nil {
 		return err
 	}
-	const pause = 2 * time.Second // longer than any one exchange of packets
-	// Wait for the edge's first report, which may be late. This does not lengthen the run: the
-	// first ping comes only after 25 s.
+	const pause = 2 * time.Second // a silence of this length means that an exchange of packets has ended
+	// Wait for the edge's first status report to the hub, which may be late. This does not lengthen
+	// the run, because the first ping comes only after 25 s.
 	if err := m.quiet(ctx, 5*pause); err != nil {
 		return err
 	}
@@ -209,8 +210,8 @@ func (o options) linger(ctx context.Context, s *rig.Site) error {
 	return o.oneASecond(ctx, s, fmt.Sprintf("90 B once a second, linger %v, UDP payload", s.Linger), 60)
 }
 
-// oneASecond publishes one message per second after a warm-up, and counts the traffic between two
-// quiet periods.
+// oneASecond publishes one message per second after a warm-up, and counts the bytes on the link.
+// Counting starts and ends while the link is silent.
 func (o options) oneASecond(ctx context.Context, s *rig.Site, what string, most float64) error {
 	m, nc, stop, err := linked(ctx, s, "")
 	defer stop()

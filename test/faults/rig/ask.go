@@ -32,10 +32,11 @@ type Answer struct {
 	ID      string // the publish's value of AttemptHeader
 	Seq     uint64
 	Took    time.Duration
-	Refused *jetstream.APIError // nil if it was acknowledged
+	Refused *jetstream.APIError // the server's error; nil if the publish was acknowledged
 }
 
-// Publish publishes the next row. The error is not nil if there was no answer.
+// Publish publishes the next message and waits for the response. A refusal by the server is
+// reported in the Answer. The error is for other failures, such as a missing response.
 func (a *Asker) Publish(ctx context.Context) (Answer, error) {
 	row, what, ok := a.Rows.Next()
 	if !ok {
@@ -75,8 +76,8 @@ type Askers struct {
 	answers atomic.Int64
 }
 
-// NewAskers returns n askers that share connection, ledger and rows; their
-// numbers in the ledger begin with first.
+// NewAskers returns n Askers that share a connection, a ledger and a source of messages. Their
+// publisher numbers in the ledger start at first.
 func NewAskers(nc *nats.Conn, l *Ledger, prefix string, rows Rows, first, n int) *Askers {
 	as := &Askers{refused: map[string]bool{}}
 	for i := range n {
@@ -85,8 +86,8 @@ func NewAskers(nc *nats.Conn, l *Ledger, prefix string, rows Rows, first, n int)
 	return as
 }
 
-// Run publishes from all askers until enough returns true for an answer, or ctx ends. It fails if
-// an answer takes longer than patience.
+// Run publishes from all askers until the function enough returns true for a response, or ctx ends.
+// It fails if a response takes longer than patience.
 func (as *Askers) Run(ctx context.Context, patience time.Duration, enough func(Answer) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -136,7 +137,8 @@ func (as *Askers) Slowest() time.Duration {
 	return d
 }
 
-// Stored returns an error if a refused publish was stored anyway.
+// Stored returns an error if held, the messages of a stream, includes a publish that the server
+// refused.
 func (as *Askers) Stored(held []Held) error {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -155,7 +157,7 @@ type Sized struct {
 	n        atomic.Uint64
 }
 
-// Next returns the next row.
+// Next returns the next message to publish, and its number.
 func (s *Sized) Next() (int, Row, bool) {
 	n := s.n.Add(1)
 	r := rand.New(rand.NewPCG(s.Seed, n))
@@ -166,5 +168,6 @@ func (s *Sized) Next() (int, Row, bool) {
 	return int(n), Row{Subject: "n", Data: b}, true
 }
 
-// Again does nothing: there are always more rows.
+// Again does nothing. An unacknowledged message need not be repeated, because the supply is
+// endless.
 func (s *Sized) Again(int) {}

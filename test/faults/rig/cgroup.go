@@ -58,7 +58,8 @@ func (c *Cgroup) LimitMemory(bytes int64) error {
 	return c.put(file, strconv.FormatInt(bytes, 10))
 }
 
-// LimitWrites bounds the writes to a disk, by number and by bytes a second.
+// LimitWrites limits the group's writes to a disk, in operations per second and in bytes per
+// second.
 func (c *Cgroup) LimitWrites(d *Disk, iops, bytes int64) error {
 	device, err := d.Device()
 	if err != nil {

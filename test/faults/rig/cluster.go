@@ -20,7 +20,7 @@ import (
 type Cluster struct {
 	Name         string
 	Dir, Program string
-	SyncAlways   bool // sets sync_interval, without which nats-server does not sync before it acknowledges
+	SyncAlways   bool // makes the nodes sync before each acknowledgement, which nats-server does only if sync_interval says so
 	Nodes        []*Node
 }
 
@@ -30,8 +30,8 @@ type Node struct {
 	Addr, RouteAddr string
 	JetStream       string   // further keys of the jetstream block
 	More            string   // further configuration
-	Wrapper         []string // a command that execs the program
-	*Process                 // nil before the first start
+	Wrapper         []string // a command prefix, such as nsenter, that execs the server program
+	*Process                 // the running server; nil before the first start
 }
 
 // URL is where clients connect.
@@ -100,10 +100,10 @@ func (c *Cluster) Close() {
 	}
 }
 
-// Patience bounds how long a cluster may take to recover, however busy the machine is.
+// Patience is how long a cluster may take to recover. It is long enough for a very busy machine.
 const Patience = 90 * time.Second
 
-// Retry calls fn until it succeeds, at most for Patience.
+// Retry calls fn until it succeeds, for no longer than [Patience].
 func Retry(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
@@ -121,7 +121,8 @@ func Retry(ctx context.Context, fn func(context.Context) error) error {
 	}
 }
 
-// Ask repeats a short request, on one node after the other, until it succeeds.
+// Ask calls fn, which makes a short JetStream request, with a client of one node after another
+// until a call succeeds.
 func (c *Cluster) Ask(ctx context.Context, fn func(context.Context, jetstream.JetStream) error) error {
 	turn := 0
 	return Retry(ctx, func(ctx context.Context) error {
@@ -187,8 +188,8 @@ func (c *Cluster) Verify(ctx context.Context) error {
 	return Retry(ctx, func(context.Context) error { return Tool(c.Program, "verify", "-c", c.Config(c.Nodes[0])) })
 }
 
-// Serve makes the cluster act as the hub of a prepared Site. The first node takes over the hub's
-// store and its address for edges, which is the only address that the edge knows.
+// Serve makes the cluster act as the hub of a prepared Site. The first node takes over the store of
+// the Site's hub, and that hub's address for edges. The edge knows only that address.
 func (c *Cluster) Serve(s *Site) error {
 	for _, n := range c.Nodes[1:] {
 		port, err := FreeUDPPort()

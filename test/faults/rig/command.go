@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// Main is a rig's main function: it runs the rig with its arguments until that
-// ends or a signal ends it.
+// Main is the main function of a rig, which is a fault-testing program. It calls run with the
+// command-line arguments, and a signal cancels the run.
 func Main(name string, run func(ctx context.Context, args []string) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, os.Args[1:])
@@ -27,19 +27,19 @@ func Main(name string, run func(ctx context.Context, args []string) error) {
 	}
 }
 
-// Command is the command line of a rig, with the flags that all have: -edge, -hub,
-// -dir and -timeout. The rig adds its own, calls Parse and then Work.
+// Command is the command line of a rig. It has the flags that all rigs share: -edge, -hub, -dir and
+// -timeout. A rig adds its own flags, and then calls Parse and Work.
 type Command struct {
 	*flag.FlagSet
-	Programs // set by -edge and -hub; Work builds the missing ones
+	Programs // the paths given with -edge and -hub; Work builds a program whose path is missing
 	// NeedsHub says that the rig needs the hub program. Tags are the build tags of its edge. Both
 	// may be changed until Work is called.
 	NeedsHub bool
 	Tags     []string
 	Mounts   bool          // the rig mounts something
 	Networks bool          // the rig makes network interfaces
-	Timeout  time.Duration // for the whole run, unless -timeout is given
-	Dir      string        // given with -dir
+	Timeout  time.Duration // time limit for the whole run, unless -timeout is given
+	Dir      string        // the working directory given with -dir
 	timeout  time.Duration
 }
 
@@ -53,7 +53,8 @@ func NewCommand(name string) *Command {
 	return c
 }
 
-// Choice adds a flag that selects a comma-separated subset of all. The default is all.
+// Choice adds a flag whose value is a comma-separated subset of the names in all. By default all
+// names are selected.
 func (c *Command) Choice(p *[]string, name string, all []string, usage string) {
 	*p = all
 	c.Func(name, fmt.Sprintf("%s: `names` with commas (default: %s)", usage, strings.Join(all, ",")), func(s string) error {
@@ -67,8 +68,8 @@ func (c *Command) Choice(p *[]string, name string, all []string, usage string) {
 	})
 }
 
-// Work calls fn with the directory to work in and the programs to run. It ends
-// fn's context after the time for the run, and keeps the directory if fn fails.
+// Work calls fn with the working directory and the programs under test. It cancels fn's context
+// when the run's time limit expires. It keeps the directory if fn fails.
 func (c *Command) Work(ctx context.Context, fn func(ctx context.Context, dir string, p Programs) error) (err error) {
 	if c.Mounts || c.Networks {
 		if inside, err := InNamespace(ctx, c.Networks); !inside {
@@ -89,8 +90,8 @@ func (c *Command) Work(ctx context.Context, fn func(ctx context.Context, dir str
 	return fn(ctx, dir, p)
 }
 
-// Cases runs the cases of a rig one after the other, says how long each took,
-// and ends with the first that fails.
+// Cases runs the cases of a rig one after another, and prints how long each took. It stops at the
+// first case that fails.
 func Cases(rig string, names []string, run func(name string) error) error {
 	for _, name := range names {
 		begun := time.Now()

@@ -39,8 +39,8 @@ func (c *Crew) Go(ctx context.Context) (stop func() error) {
 	}
 }
 
-// Through runs every publisher to the end of its rows, reconnecting as needed. It returns when all
-// are done or ctx ends.
+// Through runs every publisher until it has published all its messages, reconnecting as needed. It
+// returns when all are done or ctx ends.
 func (c *Crew) Through(ctx context.Context) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.Loads))
@@ -63,8 +63,8 @@ func (c *Crew) Through(ctx context.Context) error {
 	return errors.Join(append(errs, ctx.Err())...)
 }
 
-// Gate lets publishers through until a limit is reached. The zero value is
-// closed.
+// Gate limits the total number of publishes: a publisher that would exceed the limit waits. The
+// zero value lets none pass.
 type Gate struct {
 	mu          sync.Mutex
 	used, limit int
@@ -107,8 +107,8 @@ func (g *Gate) Pass(ctx context.Context) error {
 	}
 }
 
-// Copy is what a rig has read of one stream so far, extended as the stream
-// grows.
+// Copy holds the messages that a rig has read from one stream so far. [Copy.Update] adds the new
+// ones.
 type Copy struct {
 	Held []Held
 }

@@ -29,8 +29,8 @@ func NewDisk(dir string, size int64) (*Disk, error) { return NewDiskOf("ext4", d
 // NewDiskOf is NewDisk for a given file system: ext4 or btrfs.
 func NewDiskOf(kind, dir string, size int64) (*Disk, error) {
 	mkfs := map[string][]string{
-		// No reserve for root, because the rig fills the disk as root. No lazy initialisation,
-		// whose background writes would be counted as the edge's.
+		// Reserve no blocks for root, because the rig fills the disk as root. Turn off lazy
+		// initialisation, because its background writes would be counted as the edge's.
 		"ext4":  {"-q", "-F", "-m", "0", "-E", "lazy_itable_init=0,lazy_journal_init=0"},
 		"btrfs": {"-q", "-f", "--mixed", "-m", "single", "-d", "single"},
 	}[kind]
@@ -51,7 +51,7 @@ func NewDiskOf(kind, dir string, size int64) (*Disk, error) {
 	return d, d.Mount()
 }
 
-// Mount mounts the image over a loop device that goes away with the mount.
+// Mount mounts the image through a loop device, which is released when the image is unmounted.
 func (d *Disk) Mount() error {
 	if err := Tool("mount", "-o", "loop", "-t", d.kind, d.File, d.MountPoint); err != nil {
 		return err
@@ -83,7 +83,8 @@ func (d *Disk) Close() error {
 	return errors.Join(err, fmt.Errorf("unmount %s: still in use", d.MountPoint))
 }
 
-// From linux/fs.h: _IOWR('X', 119, int) and _IOWR('X', 120, int).
+// The ioctl numbers that freeze and thaw a file system, from linux/fs.h: _IOWR('X', 119, int) and
+// _IOWR('X', 120, int).
 const (
 	ioctlFreeze = 0xc0045877
 	ioctlThaw   = 0xc0045878
@@ -148,7 +149,7 @@ func (d *Disk) Device() (string, error) {
 	return fmt.Sprintf("%d:%d", unix.Major(uint64(st.Dev)), unix.Minor(uint64(st.Dev))), nil //nolint:unconvert // of 32 bits elsewhere
 }
 
-// Tool runs a program of the system; its output goes into the error.
+// Tool runs a system program. If the program fails, the error includes its output.
 func Tool(name string, args ...string) error {
 	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", name, err, out)
@@ -156,13 +157,14 @@ func Tool(name string, args ...string) error {
 	return nil
 }
 
-// namespaceEnv marks the process that runs in the mount namespace.
+// namespaceEnv is the environment variable that marks the child process that runs in the new mount
+// namespace.
 const namespaceEnv = "PETIOLE_RIG_NAMESPACE"
 
 // InNamespace runs this program again, with the same arguments, in a new mount namespace, so that
 // nothing stays mounted after it ends. In the child it returns true at once. In the parent it
-// returns when the child has ended. With network the child also gets a network namespace with a
-// working loopback.
+// returns when the child has ended. If network is true, the child also gets its own network
+// namespace with a working loopback interface.
 func InNamespace(ctx context.Context, network bool) (inside bool, err error) {
 	if os.Getenv(namespaceEnv) != "" {
 		if network {

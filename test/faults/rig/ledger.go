@@ -14,9 +14,9 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// AttemptHeader identifies each publish as "PUBLISHER-NUMBER", numbered from 1. A retry of a row is
-// a new attempt. So each attempt may be stored at most once, and each acknowledged one must be
-// stored.
+// AttemptHeader is the header that identifies each publish as "PUBLISHER-NUMBER", numbered from 1.
+// Publishing the same message again is a new attempt with a new number. So each attempt may be
+// stored at most once, and each acknowledged attempt must be stored.
 const AttemptHeader = "Rig-Attempt"
 
 // Held is one message that a stream holds, with a digest instead of its bytes.
@@ -56,8 +56,8 @@ type attempt struct {
 	sum               Sum
 	acked             bool
 	seq               uint64
-	// earlier is set if the acknowledgement said duplicate. It lists the earlier attempts with the
-	// same row, one of which must be stored.
+	// earlier is set if the server acknowledged this attempt as a duplicate. It lists the earlier
+	// attempts to publish the same message, one of which must be stored.
 	earlier []*attempt
 	at      uint64 // during a check: the stream sequence at which the message was found
 }
@@ -79,7 +79,7 @@ func NewLedger() *Ledger {
 	return &Ledger{attempts: map[string]*attempt{}, byRow: map[int][]*attempt{}, grew: make(chan struct{})}
 }
 
-// Sending records a publish before it is handed to the client.
+// Sending records a publish. Call it before passing the message to the NATS client.
 func (l *Ledger) Sending(publisher, number, row int, m *nats.Msg) {
 	id := fmt.Sprintf("%d-%d", publisher, number)
 	m.Header.Set(AttemptHeader, id)
@@ -90,9 +90,9 @@ func (l *Ledger) Sending(publisher, number, row int, m *nats.Msg) {
 	l.byRow[row] = append(l.byRow[row], a)
 }
 
-// Acked records an acknowledgement and its stream sequence. duplicate says that the server stored
-// an earlier attempt of the same row, whose acknowledgement was lost. That attempt must then be in
-// the stream.
+// Acked records that the publish id was acknowledged with the stream sequence seq. duplicate is
+// true if the server had already stored an earlier attempt to publish the same message, whose
+// acknowledgement was lost. That earlier attempt must then be in the stream.
 func (l *Ledger) Acked(id string, seq uint64, duplicate bool) {
 	now := time.Now()
 	l.mu.Lock()
@@ -156,17 +156,17 @@ func (l *Ledger) WaitAcknowledged(ctx context.Context, n int) error {
 	}
 }
 
-// Verdict is the outcome of comparing what a stream holds with what it should.
+// Verdict is the result of comparing the messages in a stream with the expected ones.
 type Verdict struct {
 	What         string // what was compared, for the report
-	Demand       string // label for the expected messages; default "acknowledged"
-	Acknowledged int    // expected messages
-	Found        int    // expected and stored
-	Missing      int    // expected, but not stored
+	Demand       string // how the report describes the expected messages; the default is "acknowledged"
+	Acknowledged int    // number of messages that must be stored
+	Found        int    // expected messages that are stored
+	Missing      int    // expected messages that are not stored
 	Duplicated   int    // extra copies of messages
-	Altered      int    // stored with another subject, header, data or sequence
-	OutOfOrder   int    // stored after a message that should come later
-	Foreign      int    // stored, but never published
+	Altered      int    // messages stored with another subject, header, data or sequence
+	OutOfOrder   int    // messages stored after one that should come later
+	Foreign      int    // messages that are stored but were never published
 	Examples     []string
 }
 
@@ -175,7 +175,7 @@ func (v Verdict) OK() bool {
 	return v.Missing+v.Duplicated+v.Altered+v.OutOfOrder+v.Foreign == 0
 }
 
-// String is one line of figures, with examples of what is wrong below it.
+// String formats the verdict as one line of counts, followed by examples of what is wrong.
 func (v Verdict) String() string {
 	demand := v.Demand
 	if demand == "" {
@@ -196,13 +196,14 @@ func (v *Verdict) wrong(counter *int, format string, args ...any) {
 	}
 }
 
-// Check compares a stream's messages, in stream order, with the ledger: every
-// acknowledged publish is there exactly once under the sequence that was
-// acknowledged, with its bytes; unacknowledged ones at most once; those of one
-// publisher in the order of publishing.
+// Check compares a stream's messages, given in stream order, with the ledger. Every acknowledged
+// publish must be there exactly once, unchanged, and under the acknowledged sequence. An
+// unacknowledged publish may be there at most once. The messages of each publisher must be in the
+// order in which it published them.
 func (l *Ledger) Check(what string, held []Held) Verdict { return l.check(what, held, true) }
 
-// CheckCopy is Check for a copy of the stream, which has its own sequences.
+// CheckCopy is like Check, for a stream to which the messages were copied, such as the hub's. It
+// does not compare sequences, because that stream has its own.
 func (l *Ledger) CheckCopy(what string, held []Held) Verdict { return l.check(what, held, false) }
 
 func (l *Ledger) check(what string, held []Held, sequences bool) Verdict {
@@ -255,8 +256,8 @@ func (l *Ledger) check(what string, held []Held, sequences bool) Verdict {
 	return v
 }
 
-// Compare checks that the hub's copy holds exactly what the edge's stream
-// holds: each message once, with the same bytes, in the edge's order.
+// Compare checks that the hub's stream holds exactly what the edge's stream holds: each message
+// once, with the same bytes, in the edge's order.
 func Compare(what string, edge, hub []Held) Verdict {
 	v := Verdict{What: what, Demand: "held by the edge", Acknowledged: len(edge)}
 	place := make(map[string]int, len(edge))

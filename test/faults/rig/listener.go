@@ -14,8 +14,8 @@ import (
 	"strings"
 )
 
-// listensOn reports whether the process itself listens on addr's TCP port. While a program is down,
-// another rig's program may take its port.
+// listensOn reports whether this very process listens on the TCP port of addr. That is worth
+// checking, because a program of another rig may take the port while this one is down.
 func (p *Process) listensOn(addr string) (bool, error) {
 	_, text, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -25,17 +25,17 @@ func (p *Process) listensOn(addr string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("port of %s: %w", addr, err)
 	}
-	listeners := map[string]bool{} // links in /proc/PID/fd
+	listeners := map[string]bool{} // the listening sockets, named as the symbolic links in /proc/PID/fd name them
 	for _, table := range []string{"tcp", "tcp6"} {
 		f, err := os.Open(fmt.Sprintf("/proc/%d/net/%s", p.PID(), table))
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // it has ended, or there is no IPv6
+			continue // the process has ended, or the system has no IPv6
 		}
 		if err != nil {
 			return false, err
 		}
-		// proc_net(5): local_address and st are the 2nd and 4th field, all
-		// hexadecimal, the inode is the 10th.
+		// In each line, the 2nd field is the local address, the 4th the socket's state, and the
+		// 10th its inode; see proc_net(5). Address and state are hexadecimal.
 		const listen = "0A"
 		local := fmt.Sprintf(":%04X", port)
 		lines := bufio.NewScanner(f)
@@ -54,7 +54,7 @@ func (p *Process) listensOn(addr string) (bool, error) {
 		return false, err
 	}
 	for _, fd := range fds {
-		// A descriptor that was closed meanwhile is not listening.
+		// Ignore errors: a file descriptor that was closed meanwhile is not a listener.
 		if to, err := os.Readlink(fd); err == nil && listeners[to] {
 			return true, nil
 		}

@@ -49,6 +49,6 @@ func AwaitResponder(ctx context.Context, nc *nats.Conn, subject string) error {
 
 // Respond answers all requests on a subject with an empty message.
 func Respond(nc *nats.Conn, subject string) error {
-	_, err := nc.Subscribe(subject, func(m *nats.Msg) { _ = m.Respond(nil) }) // the requester notices a failure
+	_, err := nc.Subscribe(subject, func(m *nats.Msg) { _ = m.Respond(nil) }) // ignore the error: the requester notices a missing response
 	return err
 }

@@ -16,19 +16,20 @@ import (
 
 // Rows is a source of rows, the messages to publish. Implementations are safe for concurrent use.
 type Rows interface {
-	// Next returns the next row; ok is false when there is none left.
+	// Next returns the next message to publish, and its number. ok is false if none is left.
 	Next() (row int, what Row, ok bool)
-	// Again takes back a row whose publish was not acknowledged, so that it can be published again.
+	// Again returns a message whose publish was not acknowledged to the source, so that it can be
+	// published again.
 	Again(row int)
 }
 
 // Load is one publisher with a connection of its own.
 type Load struct {
 	URL       string
-	Prefix    string // prefix of the rows' subjects
+	Prefix    string // prefix that is put before each message's subject
 	Publisher int    // the publisher's number in the ledger; no two Loads may share one
-	Window    int    // publishes that may wait for an acknowledgement; 1: a lone synchronous publisher
-	Plain     bool   // core NATS publishes without acknowledgements
+	Window    int    // maximum number of unacknowledged publishes; with 1, the publisher waits for each acknowledgement
+	Plain     bool   // use core NATS publishes, which are not acknowledged
 	Ledger    *Ledger
 	Rows      Rows
 	// Pace, if set, is called before each publish and may block.
@@ -40,9 +41,9 @@ type Load struct {
 // ErrConnection is returned by Load.Run when the server went away.
 var ErrConnection = errors.New("connection lost")
 
-// Run publishes until ctx ends or the rows run out (nil), or until the
-// connection is lost (ErrConnection). Rows without an acknowledgement go back
-// to Rows. It may be called again after it returned.
+// Run publishes until ctx ends or no messages are left, and then returns nil. It returns
+// [ErrConnection] if the connection is lost. Messages without an acknowledgement are returned to
+// Rows. Run may be called again after it has returned.
 func (l *Load) Run(ctx context.Context) error {
 	nc, err := nats.Connect(l.URL, nats.NoReconnect(), nats.Timeout(20*time.Second), nats.ErrorHandler(quiet))
 	if err != nil {
@@ -51,7 +52,7 @@ func (l *Load) Run(ctx context.Context) error {
 	defer nc.Close()
 	lost := nc.StatusChanged(nats.CLOSED)
 	var mu sync.Mutex
-	pending := map[string]int{} // the row of each unacknowledged publish, by attempt ID
+	pending := map[string]int{} // maps the attempt ID of each unacknowledged publish to the number of its message in Rows
 	slots := make(chan struct{}, l.Window)
 	finish := func(id string) {
 		mu.Lock()
@@ -71,8 +72,8 @@ func (l *Load) Run(ctx context.Context) error {
 			finish(id)
 		}),
 		jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, m *nats.Msg, err error) {
-			// After a refusal the publish keeps its place in the window, and its row stays pending.
-			// Run then ends below and returns the row to Rows.
+			// A refused publish keeps occupying its place among the Window publishes in flight, and
+			// its message stays in pending. Run then ends below, and returns that message to Rows.
 			mu.Lock()
 			defer mu.Unlock()
 			if refused == nil {
@@ -142,7 +143,7 @@ func (l *Load) Run(ctx context.Context) error {
 		}
 		return nil
 	}
-	for range l.Window { // when the whole window is free again, every publish has been acknowledged
+	for range l.Window { // acquire every slot of the window, which succeeds only when all publishes have been acknowledged
 		select {
 		case slots <- struct{}{}:
 		case <-lost:
@@ -154,11 +155,11 @@ func (l *Load) Run(ctx context.Context) error {
 	return nil
 }
 
-// quiet suppresses the client's output for errors that the rig causes on purpose. Run returns the
-// relevant ones.
+// quiet is an error handler that stops the NATS client from printing the errors that the rig causes
+// on purpose. Load.Run returns the relevant errors.
 func quiet(*nats.Conn, *nats.Subscription, error) {}
 
-// ReadStream returns what a stream holds from sequence from on, in stream order.
+// ReadStream returns a stream's messages in stream order, starting at the sequence from.
 func ReadStream(ctx context.Context, nc *nats.Conn, stream string, from uint64) ([]Held, error) {
 	js, err := jetstream.New(nc)
 	if err != nil {
@@ -223,7 +224,7 @@ func StreamLast(ctx context.Context, nc *nats.Conn, stream string) (msgs, last u
 	return st.Msgs, st.LastSeq, nil
 }
 
-// StreamLastAt is StreamLast with a connection of its own.
+// StreamLastAt is like StreamLast, but opens its own connection to url.
 func StreamLastAt(ctx context.Context, url, stream string) (msgs, last uint64, err error) {
 	err = on(url, func(nc *nats.Conn) error {
 		msgs, last, err = StreamLast(ctx, nc, stream)

@@ -25,7 +25,7 @@ type Process struct {
 	done    chan struct{}
 	once    sync.Once
 	started time.Time
-	ended   time.Time // set before done is closed
+	ended   time.Time // when the process ended; set before done is closed
 }
 
 // Start runs the program at path with args and appends what it prints to the
@@ -34,8 +34,8 @@ func Start(name, logPath, path string, args ...string) (*Process, error) {
 	return StartCmd(name, logPath, exec.Command(path, args...))
 }
 
-// StartCmd is Start for a command that was prepared by the caller; its output
-// and its parent-death signal are set here.
+// StartCmd is like Start, for a command that the caller has prepared. StartCmd sets the command's
+// output and its parent-death signal.
 func StartCmd(name, logPath string, cmd *exec.Cmd) (*Process, error) {
 	if err := os.MkdirAll(filepath.Dir(logPath), 0o755); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
@@ -127,8 +127,8 @@ func (p *Process) Kill() {
 // the kernel and will stop on its return. Afterwards the caller may only call Kill.
 func (p *Process) Freeze() error { return p.freeze("TD") }
 
-// Halt is Freeze that also waits until no thread is in the kernel any more. The
-// process goes on at SIGCONT.
+// Halt stops the process like Freeze, but also waits until no thread is in the kernel any more.
+// SIGCONT resumes the process.
 func (p *Process) Halt() error { return p.freeze("T") }
 
 // freeze waits until every thread is in one of the given states of
@@ -189,8 +189,8 @@ func (p *Process) Stop(grace time.Duration) error {
 	return nil
 }
 
-// busy is the factor by which Allow multiplies the duration of a trivial run of the program, to
-// allow for the machine's load.
+// busy is the safety factor of [Allow]. Allow times a trivial run of the program to gauge the
+// machine's load, and multiplies that time by busy.
 const busy = 20
 
 // Allow extends the time limit d for a busy machine. It measures the load by timing a trivial run
@@ -219,11 +219,11 @@ func (p *Process) tailHint() string {
 	return fmt.Sprintf("its log %s ends with:\n%s", p.logPath, p.Log(2000))
 }
 
-// Usage is what a process has consumed so far.
+// Usage holds the CPU time and the memory that a process uses.
 type Usage struct {
 	CPU  time.Duration // user and system time, in steps of 10 ms
 	RSS  int64         // resident set, bytes
-	Anon int64         // the part that is not file-backed, bytes
+	Anon int64         // the part of RSS that is not backed by files, in bytes
 }
 
 // Usage reads the process's CPU time and resident set from /proc.

@@ -1,11 +1,11 @@
 //go:build linux
 
-// Package rig holds what the fault rigs and the benchmarks share: building the
-// programs, running them as separate processes, choosing ports, waiting until
-// a server answers, and generating messages whose fate can be checked.
+// Package rig holds what the rigs (the fault-testing programs) and the benchmarks share: building
+// edge and hub, running them as separate processes, choosing ports, waiting until a server answers,
+// and generating messages that can be checked for loss later.
 //
-// It drives the programs from outside only, over sockets, signals and files;
-// it imports nothing of the product.
+// It drives the programs from outside only, over sockets, signals and files. It imports none of
+// their packages.
 package rig
 
 import (
@@ -25,8 +25,8 @@ import (
 	"time"
 )
 
-// ModuleRoot is the directory of the module petiole, seen from the module in
-// which the caller runs.
+// ModuleRoot returns the directory of the Go module petiole. It also works from another module that
+// depends on petiole.
 func ModuleRoot() (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "petiole").Output()
 	if err != nil {
@@ -51,14 +51,15 @@ func Build(ctx context.Context, moduleDir, pkg, out string, tags ...string) erro
 	return nil
 }
 
-// Programs are the paths of the programs under test; empty: not chosen yet.
+// Programs holds the paths of the programs under test. An empty path means that the program has not
+// been chosen or built yet.
 type Programs struct {
 	Edge string
 	Hub  string
 }
 
-// Missing compiles into dir those programs that have no path yet: cmd/edge with
-// the given build tags, and cmd/hub, without any, if hub is set.
+// Missing builds the programs whose paths are still empty, and puts them into dir. It builds
+// cmd/edge with the given build tags. It builds cmd/hub, without tags, only if hub is true.
 func (p *Programs) Missing(ctx context.Context, dir string, hub bool, edgeTags ...string) error {
 	if p.Edge != "" && (p.Hub != "" || !hub) {
 		return nil
@@ -95,8 +96,8 @@ func FreeUDPPort() (int, error) {
 // lowestPort is the lowest port that FreePort returns.
 const lowestPort = 10_000
 
-// A process tries the ports in one random order. So it never returns a port twice, even if that
-// port's program has not started yet.
+// Each process tries the ports in one fixed, random order. So FreePort never returns a port twice,
+// even if the program that is to use the port has not started yet.
 var (
 	portOrder  = sync.OnceValue(func() []int { return rand.Perm(1 << 16) })
 	portsTried atomic.Uint32
@@ -136,12 +137,12 @@ func freePort(listen func(port int) (io.Closer, error)) (int, error) {
 // Addr is the loopback address with the given port.
 func Addr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-// ErrEnded is returned by WaitReady when the process ended instead.
+// ErrEnded is returned by WaitReady if the process exited before it was ready.
 var ErrEnded = errors.New("the process ended before it answered")
 
-// WaitReady returns once the server that p runs answers PING with PONG on its
-// client port addr; that another process answers there does not count. It tries
-// every few milliseconds for at most timeout.
+// WaitReady waits until the server in process p answers a PING on its client port addr. An answer
+// from another process on that port does not count. WaitReady tries every few milliseconds, for no
+// longer than timeout.
 func WaitReady(p *Process, addr string, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	tick := time.NewTicker(2 * time.Millisecond)
@@ -206,9 +207,9 @@ func WriteFile(dir, name, text string) (string, error) {
 	return path, nil
 }
 
-// WorkDir returns the rig's working directory: given, or else a new temporary one. Defer the
-// returned function with the rig's error. It removes a temporary directory after success, and
-// prints its path after a failure.
+// WorkDir returns the rig's working directory. That is the parameter given, or a new temporary
+// directory if given is empty. Defer the returned function with a pointer to the rig's error. It
+// removes a temporary directory after success, and prints the directory's path after a failure.
 func WorkDir(given, pattern string) (dir string, remove func(*error), err error) {
 	if given != "" {
 		if dir, err = filepath.Abs(given); err != nil {

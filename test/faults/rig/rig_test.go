@@ -16,8 +16,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// published returns a ledger with n acknowledged publishes of one publisher and
-// the stream that holds them.
+// published returns a ledger with n acknowledged publishes of one publisher, and the messages of a
+// stream that holds them all.
 func published(t *testing.T, n int) (*Ledger, []Held) {
 	t.Helper()
 	l := NewLedger()
@@ -37,8 +37,8 @@ func TestVerdicts(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func([]Held) []Held
-		want   Verdict // expected from Check
-		hub    Verdict // expected from Compare with the unchanged stream
+		want   Verdict // the expected result of Ledger.Check
+		hub    Verdict // the expected result of Compare against the unchanged stream
 	}{
 		{"clean", func(h []Held) []Held { return h }, Verdict{Found: 5}, Verdict{Found: 5}},
 		{"missing", func(h []Held) []Held { return append(h[:2:2], h[3:]...) }, Verdict{Found: 4, Missing: 1}, Verdict{Found: 4, Missing: 1}},
@@ -97,7 +97,7 @@ func TestReadyIsOnesOwn(t *testing.T) {
 	}
 	go func() {
 		<-answered
-		<-answered // WaitReady retries
+		<-answered // wait until WaitReady has tried again
 		other.Kill()
 	}()
 	if err := WaitReady(other, addr, time.Minute); !errors.Is(err, ErrEnded) {
@@ -127,7 +127,7 @@ func TestUnacknowledgedMayBeThereOrNot(t *testing.T) {
 func TestAcknowledgedAsDuplicate(t *testing.T) {
 	l := NewLedger()
 	var held []Held
-	for i := 1; i <= 2; i++ { // the same row twice
+	for i := 1; i <= 2; i++ { // two attempts to publish the same message
 		m := nats.NewMsg("s")
 		l.Sending(1, i, 0, m)
 		held = append(held, Held{Seq: 1, Attempt: m.Header.Get(AttemptHeader), Sum: SumOf("s", m.Header, nil)})

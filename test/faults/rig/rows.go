@@ -26,15 +26,15 @@ type Row struct {
 	Data    []byte
 }
 
-// Endless makes rows of 64 to 512 bytes without end, each determined by seed
-// and number.
+// Endless is an endless source of messages of 64 to 512 bytes. The seed and a message's number
+// determine its contents.
 type Endless struct {
 	Seed uint64
 	mu   sync.Mutex
 	n    int
 }
 
-// Next returns the next row.
+// Next returns the next message to publish, and its number.
 func (e *Endless) Next() (int, Row, bool) {
 	e.mu.Lock()
 	e.n++
@@ -48,10 +48,12 @@ func (e *Endless) Next() (int, Row, bool) {
 	return n, Row{Subject: "n", Data: b}, true
 }
 
-// Again does nothing: there are always more rows.
+// Again does nothing. An unacknowledged message need not be repeated, because the supply is
+// endless.
 func (e *Endless) Again(int) {}
 
-// Finite hands out given rows, each until it was acknowledged.
+// Finite is a source of a fixed list of messages. A message that is returned with Again is handed
+// out again.
 type Finite struct {
 	mu    sync.Mutex
 	rows  []Row
@@ -59,10 +61,10 @@ type Finite struct {
 	again []int
 }
 
-// NewFinite returns the rows to publish; it keeps the slices.
+// NewFinite returns a source of the given messages. It does not copy them.
 func NewFinite(rows []Row) *Finite { return &Finite{rows: rows} }
 
-// Next returns a row that was given back, or the next one.
+// Next returns a message that was returned with Again, or else the next new one.
 func (f *Finite) Next() (int, Row, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -78,27 +80,27 @@ func (f *Finite) Next() (int, Row, bool) {
 	return f.next - 1, f.rows[f.next-1], true
 }
 
-// Again takes a row back.
+// Again queues an unacknowledged message to be published again.
 func (f *Finite) Again(row int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.again = append(f.again, row)
 }
 
-// Left returns how many rows have not been handed out.
+// Left returns how many messages have not been handed out.
 func (f *Finite) Left() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.rows) - f.next + len(f.again)
 }
 
-// maxRow is the longest row: with its header it has to fit into a message, whose
-// limit is 1 MiB by default.
+// maxRow is the maximum size of a message's data in bytes. Together with the header it must fit
+// into the server's payload limit, which is 1 MiB by default.
 const maxRow = 1<<20 - 4<<10
 
-// ReadRows returns the non-empty lines of all regular files under dir, in file name order and
-// without line ends. A row's subject is "rows." plus the file's name, with invalid characters
-// replaced.
+// ReadRows returns one message for each non-empty line of the regular files under dir, in file name
+// order and without line ends. A message's subject is "rows." plus the file's name, with invalid
+// characters replaced.
 func ReadRows(dir string) ([]Row, error) {
 	var rows []Row
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -134,7 +136,7 @@ func ReadRows(dir string) ([]Row, error) {
 	return rows, err
 }
 
-// Samples returns every row of the module's testdata.
+// Samples returns all sample messages in the module's testdata.
 func Samples() ([]Row, error) {
 	readings, err := testdata.Readings()
 	if err != nil {
@@ -151,8 +153,8 @@ func Samples() ([]Row, error) {
 	return rows, nil
 }
 
-// Repeat repeats rows until there are n. Each round gets new message IDs, so that repeated rows are
-// not duplicates.
+// Repeat repeats the messages in rows until there are n. Each repetition gets new message IDs, so
+// that the server does not drop it as a duplicate.
 func Repeat(rows []Row, n int) []Row {
 	out := rows
 	for round := 2; len(out) < n; round++ {

@@ -43,21 +43,22 @@ const (
 type Site struct {
 	Dir      string
 	Programs Programs
-	Exports  []Export // none: the edge works alone
+	Exports  []Export // the streams that the edge exports; if empty, the edge runs without a hub
 	// EdgeStore and HubStore are the store directories; default Dir/edge-store
 	// and Dir/hub-store.
 	EdgeStore, HubStore string
-	// Uplink is the UDP address that the edge is given for its hub; default
-	// the hub's own. A relay puts itself in between here.
+	// Uplink is the UDP address at which the edge is told to reach its hub. It defaults to the
+	// hub's own address. Set it to put a relay between the two.
 	Uplink string
-	// Linger sets linger in the edge's hub block; default none.
+	// Linger is the value of `linger` in the edge's `hub` block. By default the key is omitted.
 	Linger time.Duration
-	// SyncInterval sets the edge's sync_interval; default always.
+	// SyncInterval is the edge's sync_interval. By default the edge syncs before every
+	// acknowledgement.
 	SyncInterval time.Duration
 	// Permissions is the content of the hub's `permissions` block for EdgeUser; default none.
 	Permissions string
 
-	EdgeAddr, HubAddr string // client ports
+	EdgeAddr, HubAddr string // the addresses at which edge and hub listen for clients
 	LinkAddr          string // the hub's UDP port for edges
 	Pin               string // fingerprint of the hub's certificate
 	cert, key         string // the certificate's files
@@ -110,10 +111,11 @@ jetstream { store_dir: %q, sync_interval: always }
 	return err
 }
 
-// edgesBlock configures a hub to take the site's edge on an address.
+// edgesBlock returns the `edges` block of a hub's configuration, which accepts the site's edge on
+// the address listen.
 func (s *Site) edgesBlock(listen string) string {
 	var permissions string
-	if s.Permissions != "" { // older hubs do not know the key
+	if s.Permissions != "" { // write `permissions` only if it is set, because older hubs do not know the key
 		permissions = ", permissions { " + s.Permissions + " }"
 	}
 	return fmt.Sprintf(`edges {
@@ -127,8 +129,7 @@ func (s *Site) edgesBlock(listen string) string {
 `, listen, s.cert, s.key, EdgeUser, EdgePassword, permissions, LimitedUser, LimitedPassword, LimitedStream)
 }
 
-// WriteEdgeConfig writes the edge's configuration file with further text at its
-// end.
+// WriteEdgeConfig writes the edge's configuration file, and appends the text in more to it.
 func (s *Site) WriteEdgeConfig(more string) error {
 	var b strings.Builder
 	sync := "always"
@@ -176,7 +177,7 @@ func (s *Site) start(name, path, addr string) (*Process, error) {
 	return p, nil
 }
 
-// Close kills what still runs.
+// Close kills the edge and the hub if they are still running.
 func (s *Site) Close() {
 	for _, p := range []*Process{s.Edge, s.Hub} {
 		if p != nil {
@@ -206,7 +207,7 @@ func (s *Site) CreateStream(ctx context.Context, name string, subjects ...string
 	})
 }
 
-// ReadEdge reads a stream of the edge from a sequence on.
+// ReadEdge returns the messages of a stream at the edge, starting at the sequence from.
 func (s *Site) ReadEdge(ctx context.Context, stream string, from uint64) (held []Held, err error) {
 	err = s.onEdge(func(nc *nats.Conn) error {
 		held, err = ReadStream(ctx, nc, stream, from)

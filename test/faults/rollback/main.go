@@ -40,8 +40,9 @@ import (
 const (
 	stream    = "READINGS"
 	hubStream = "PLANT"
-	// twice is the period before a copy under load whose messages may be duplicated: the documented
-	// second, plus a margin for the rig.
+	// twice applies when a store is copied while clients publish. Messages acknowledged within this
+	// time before the copy may reach the hub twice. It is the documented second, plus a margin for
+	// the rig.
 	twice = 1500 * time.Millisecond
 )
 
@@ -75,13 +76,13 @@ func run(ctx context.Context, args []string) error {
 	})
 }
 
-// test is one case.
+// test holds the state of one rollback case.
 type test struct {
 	o      options
 	site   *rig.Site
 	ledger *rig.Ledger
 	next   int // number of the next publisher
-	// allowed is how many messages may be at the hub twice.
+	// allowed is the number of messages that the hub may have stored twice.
 	allowed int
 }
 
@@ -156,8 +157,8 @@ func (t *test) begin(ctx context.Context, pace func(context.Context) error) func
 	return crew.Go(ctx)
 }
 
-// publish publishes o.rows messages and waits for all acknowledgements. A message left in flight
-// could arrive after the hub was counted.
+// publish publishes o.rows messages and waits for all acknowledgements. Otherwise a message still
+// in flight could reach the hub after its messages have been counted.
 func (t *test) publish(ctx context.Context) error {
 	before, _ := t.ledger.Acknowledged()
 	var gate rig.Gate
@@ -209,8 +210,8 @@ func (t *test) arrived(ctx context.Context) (status, error) {
 	}
 }
 
-// save copies a store, and restore puts the copy in its place. The program must
-// not run.
+// save copies a store, and the function restore puts such a copy back in its place. The program
+// that uses the store must not be running.
 func save(store, name string) (string, error) {
 	to := store + "-" + name
 	return to, rig.Tool("cp", "-a", "--sparse=always", store, to)
@@ -220,7 +221,7 @@ func restore(store, from string) error {
 	return errors.Join(os.RemoveAll(store), rig.Tool("cp", "-a", "--sparse=always", from, store))
 }
 
-// compare checks what the hub holds.
+// compare checks the messages in the hub's stream against the acknowledged publishes.
 func (t *test) compare(ctx context.Context, when string) error {
 	held, err := t.site.ReadHub(ctx, hubStream, 1)
 	if err != nil {
@@ -232,7 +233,7 @@ func (t *test) compare(ctx context.Context, when string) error {
 		fine.Duplicated = 0
 	}
 	if fine.OK() {
-		v.Examples = nil // they would list permitted duplicates
+		v.Examples = nil // drop the examples of faults, which would list only the permitted duplicates
 	}
 	fmt.Println("rollback:", v)
 	if t.allowed > 0 {
@@ -244,8 +245,9 @@ func (t *test) compare(ctx context.Context, when string) error {
 	return nil
 }
 
-// regressed waits until the hub has all messages. It checks that the restored edge has begun a new
-// incarnation of its export, and has logged and counted that.
+// regressed waits until the hub has all messages of an edge that was restored from a copy. It
+// checks that the edge has noticed the restore: it must export under a new incarnation number, and
+// must have logged and counted that.
 func (t *test) regressed(ctx context.Context, before status) error {
 	st, err := t.arrived(ctx)
 	if err != nil {
@@ -385,8 +387,8 @@ func (t *test) hub(ctx context.Context) error {
 		if err := t.publish(ctx); err != nil {
 			return err
 		}
-		// Wait for the hub's own count first: the edge may not have noticed yet that the hub was
-		// restored.
+		// First wait until the hub's stream has all messages. The edge's status is not reliable
+		// yet, because the edge may not have noticed that the hub was restored.
 		acked, _ := t.ledger.Acknowledged()
 		if err := t.atHub(ctx, acked); err != nil {
 			return err
@@ -432,8 +434,8 @@ func (t *test) both(ctx context.Context) error {
 			return err
 		}
 	}
-	// Later publishes are in no copy, so restoring both stores loses them. They may or may not be
-	// found.
+	// Messages published from here on are in no copy of either store, so restoring both stores
+	// loses them. The checks therefore accept them as present or missing.
 	kept := t.ledger
 	for _, back := range []struct {
 		what       string
@@ -507,7 +509,7 @@ func (t *test) gap(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Purge old messages at the edge. That is legitimate, because the hub has them.
+	// Purge old messages at the edge. That loses nothing at this point, because the hub has them.
 	acked, _ := t.ledger.Acknowledged()
 	keep := uint64(acked - t.o.rows/4)
 	if err := t.purge(ctx, keep); err != nil {

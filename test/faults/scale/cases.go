@@ -23,7 +23,7 @@ const (
 	backlogReady  = 5 * time.Second
 	backlogAnon   = 150 * mib
 	backlogMemory = 300 * 1000 * 1000
-	// The limit on memory while publishing at full speed.
+	// The limit on the edge's memory while clients publish at full speed.
 	backlogPublish = 200 * mib
 
 	storedReady = time.Second
@@ -33,16 +33,17 @@ const (
 	drainWithin = time.Minute
 	drainP99    = 100 * time.Millisecond
 
-	// 128 stores are open at a time, with at most two files each. The rest is for the log, the meta
-	// store, connections, and new streams whose stores are not closed yet.
+	// The limit on open files. At most 128 stream stores are open at a time, with at most two files
+	// each. The rest is for the log, the meta store, connections, and new streams whose stores are
+	// not closed yet.
 	streamsFiles = 320
 	// Streams used within the last 30 s may keep up to this many additional file descriptors open.
 	borrowedFiles = 2400
-	// Messages that are not checkpointed yet are held in memory. The garbage collector may double
-	// that.
+	// The limit on anonymous memory. Messages that are not checkpointed yet are held in memory, and
+	// uncollected garbage may double that amount.
 	streamsAnon = 256 * mib
-	// The log may take its budget of 128 MiB, plus the active segment and the spare segments
-	// reserved for a full disk.
+	// The limit on the log's size on disk. The log may take its budget of 128 MiB, plus the active
+	// segment and the spare segments reserved for a full disk.
 	streamsLog = 320 * mib
 	// The limit on the start time, which includes opening all stores and replaying the log.
 	streamsReady = 5 * time.Second
@@ -70,7 +71,7 @@ func (b *bench) with(fn func(jetstream.JetStream) error) error {
 	return fn(js)
 }
 
-// fill publishes and prints the rate.
+// fill publishes messages with f until more returns false, and prints the rate.
 func (b *bench) fill(ctx context.Context, what string, f *flood, more func() bool) error {
 	f.url = b.site.EdgeURL()
 	begun := time.Now()
@@ -144,7 +145,8 @@ func (b *bench) backlog(ctx context.Context) error {
 	return b.backlogOnce(ctx, fmt.Sprintf(" in %d MB", backlogMemory/1_000_000), uint64(f.acked.Load()), group)
 }
 
-// backlogOnce starts the edge on the backlog, reads it and exports it.
+// backlogOnce starts the edge on a store with a large backlog, reads the backlog as a client, and
+// exports it to the hub.
 func (b *bench) backlogOnce(ctx context.Context, where string, msgs uint64, group *rig.Cgroup) error {
 	took, m, err := b.start(ctx, group)
 	if err != nil {
@@ -227,8 +229,8 @@ func (b *bench) read(ctx context.Context, d time.Duration) (msgs int, bytes int6
 	return msgs, bytes, err
 }
 
-// stored measures the start time, and the bytes read for it, with millions of small messages in the
-// store.
+// stored measures how long the edge takes to start, and how many bytes it reads meanwhile, with
+// millions of small messages in the store.
 func (b *bench) stored(ctx context.Context) error {
 	if err := b.site.StartEdge(); err != nil {
 		return err
@@ -259,7 +261,7 @@ func (b *bench) stored(ctx context.Context) error {
 		p := m.take()
 		m.close()
 		within(b, "ready after "+how, took, storedReady, duration)
-		if how == "kill -9" { // after a kill the log has to be replayed, so no limit on reads applies
+		if how == "kill -9" { // after a kill the edge has to replay its log, so the bytes read are not checked
 			fmt.Printf("scale: read after %s: %s from disk, %s by system calls\n", how, inMB(read), inMB(rchar))
 		} else {
 			within(b, "read from disk until the stream's state was told, after "+how, read, storedRead, inMB)
@@ -300,7 +302,8 @@ func (b *bench) drain(ctx context.Context) error {
 	return b.site.Edge.Stop(rig.StopTimeout)
 }
 
-// drained empties both streams and watches files and publishes.
+// drained empties both streams. Meanwhile it measures the size of their files and the latency of
+// publishes.
 func (b *bench) drained(ctx context.Context, probing *prober, expire jetstream.StreamConfig, half int) error {
 	begun := time.Now()
 	phase := func(what string) {
@@ -421,7 +424,7 @@ func (b *bench) consume(ctx context.Context, n int) error {
 	return nil
 }
 
-// empty returns once the streams hold nothing.
+// empty waits until the given streams hold no messages.
 func (b *bench) empty(ctx context.Context, streams ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -559,7 +562,8 @@ func (b *bench) idle(ctx context.Context) error {
 	if err := b.site.WaitHub(wait, "EXPORTED", 20_000); err != nil {
 		return err
 	}
-	// Wait for the writes that follow the last message (positions, checkpoints).
+	// Wait until the writes that follow the last message are over, such as checkpoints and saved
+	// export positions.
 	if err := sleep(ctx, 15*time.Second); err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func (m *monitor) look() {
 	m.anon, m.rss, m.fds = max(m.anon, u.Anon), max(m.rss, u.RSS), max(m.fds, len(fds))
 }
 
-// peak holds the highest values since the last reading.
+// peak holds the highest values of a process's resource use since the last call of monitor.take.
 type peak struct {
 	anon, rss int64
 	fds       int
@@ -105,7 +105,7 @@ func processIO(p *rig.Process, counter string) (int64, error) {
 	return 0, fmt.Errorf("/proc/%d/io has no %s", p.PID(), counter)
 }
 
-// onDisk is what the files under dir take on the disk, in bytes.
+// onDisk returns the disk space that the files under dir occupy, in bytes.
 func onDisk(dir string) (n int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
@@ -132,7 +132,7 @@ func skipGone(err error) error {
 type flood struct {
 	url      string
 	subjects []string
-	min, max int // bytes of a message
+	min, max int // minimum and maximum size of a message, in bytes
 	acked    atomic.Int64
 	bytes    atomic.Int64
 }
@@ -166,7 +166,7 @@ func (f *flood) one(ctx context.Context, i int, more func() bool) error {
 		noise[j] = byte(r.Uint32())
 	}
 	var refused atomic.Pointer[string]
-	slots := make(chan int, floodWindow) // holds the length of each publish under way
+	slots := make(chan int, floodWindow) // holds the size of each unanswered publish; its capacity limits their number
 	inbox := nats.NewInbox()
 	if _, err := nc.Subscribe(inbox, func(m *nats.Msg) {
 		if bytes.Contains(m.Data, []byte(`"error"`)) {
@@ -183,7 +183,7 @@ func (f *flood) one(ctx context.Context, i int, more func() bool) error {
 		size := f.min + r.IntN(f.max-f.min+1)
 		select {
 		case slots <- size:
-		default: // the window is full: flush the buffered publishes, or no answer can come
+		default: // too many publishes are unanswered: flush the client's buffer, or no answer can come
 			if err := nc.Flush(); err != nil {
 				return fmt.Errorf("publish: %w", err)
 			}
@@ -206,7 +206,7 @@ func (f *flood) one(ctx context.Context, i int, more func() bool) error {
 	if err := nc.Flush(); err != nil {
 		return fmt.Errorf("publish: %w", err)
 	}
-	for range floodWindow { // when the whole window is free again, every publish has been answered
+	for range floodWindow { // acquire every slot of the window, which succeeds only when all publishes have been answered
 		select {
 		case slots <- 0:
 		case <-lost:

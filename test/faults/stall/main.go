@@ -1,22 +1,22 @@
 //go:build linux && (amd64 || arm64)
 
-// Stall lets the disk hang, be slow and fail under the edge's store.
+// Stall checks the edge while the disk under its store hangs, is slow, or fails.
 //
 // Cases:
 //
 //	freeze    the file system is frozen for some seconds: nothing is acknowledged,
-//	          core publish/subscribe goes on undisturbed, log and status tell of
+//	          core publish/subscribe is not disturbed, log and status report
 //	          the stall, and everything is acknowledged afterwards
-//	slow      the disk takes 20 writes a second: publishing is slow, nothing else is
-//	fsync     one fdatasync of the log fails with EIO, once: nothing is acknowledged
-//	          after it, exit code 74 within a second (and what a busy machine takes
-//	          beside that), a restart finds everything
-//	shutdown  the file system shuts itself down: the same
+//	slow      the disk takes 20 writes a second: only JetStream publishing slows down
+//	fsync     one fdatasync of the log fails with EIO: nothing is acknowledged after
+//	          it, the edge exits with code 74 within a second (plus an allowance for
+//	          a busy machine), and a restart finds all acknowledged messages
+//	shutdown  the file system shuts itself down: the requirements are those of fsync
 //
 //	go run ./test/faults/stall
 //	go run ./test/faults/stall -cases freeze -freeze 30s
 //
-// It needs root, mkfs.ext4, a loop device, and for slow the control group blkio.
+// It needs root, mkfs.ext4 and a loop device. The case slow also needs the control group blkio.
 package main
 
 import (
@@ -45,13 +45,14 @@ const (
 	stream      = "STALL"
 	exitStorage = 74
 	exitWithin  = time.Second
-	// The 99th percentile of core NATS latency may be coreWithin, or coreFactor times that of a
-	// control edge without a store. Both edges see the same machine load.
+	// The 99th percentile of core NATS latency is acceptable if it is at most coreWithin, or at
+	// most coreFactor times that of a second edge without a store. That edge is a control: it runs
+	// under the same machine load.
 	coreWithin = 50 * time.Millisecond
 	coreFactor = 4
 	// publishers is the number of concurrent synchronous publishers.
 	publishers = 16
-	// leastAcks is the number of acknowledgements required before each failure.
+	// leastAcks is the number of publishes that must be acknowledged before each injected failure.
 	leastAcks = 100
 )
 
@@ -246,7 +247,8 @@ func (c *core) take() (d delays) {
 	return d
 }
 
-// cores measures the edge under test, and a control edge without a store.
+// cores measures core NATS latency at the edge under test, and for comparison at a second edge
+// without a store.
 type cores struct {
 	edge, control *core
 	program       *rig.Process
@@ -292,8 +294,8 @@ func (c *cores) stop() (err error) {
 	return err
 }
 
-// undisturbed checks the core NATS latencies of a period in which the disk was slow, or hung for
-// the duration hung.
+// undisturbed checks that core NATS latency stayed low while the disk was slow or frozen. It
+// compares the edge with a control edge that has no store. hung is how long the disk was frozen.
 func undisturbed(edge, control delays, hung time.Duration) error {
 	switch {
 	case hung > 0 && edge.slowest > hung/2:
@@ -361,8 +363,8 @@ func (b *bench) frozen(ctx context.Context, c *cores) error {
 	log := b.site.Edge.Log(1 << 20)
 	err := undisturbed(edge, control, b.o.freeze)
 	switch {
-	// Each publisher may still receive one acknowledgement that was synced before the freeze. Its
-	// next publish cannot be synced.
+	// Allow one acknowledgement per publisher during the freeze, for a message that was synced
+	// before it. No publisher's next message can be synced.
 	case during-before > publishers:
 		return fmt.Errorf("%d publishes were acknowledged while the disk hung, by %d publishers of which each waits for its answer", during-before, publishers)
 	case err != nil:
@@ -377,7 +379,7 @@ func (b *bench) frozen(ctx context.Context, c *cores) error {
 	return nil
 }
 
-// status asks the running edge.
+// status returns the status of the running edge.
 func (b *bench) status(ctx context.Context) (string, error) {
 	// The disk hangs during this request. If the status waited for the disk, it would time out.
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -432,8 +434,8 @@ func (b *bench) slow(ctx context.Context) error {
 	switch {
 	case after == before:
 		return errors.New("nothing was acknowledged on a slow disk")
-	// One disk write can acknowledge a message of every publisher, so the bound includes their
-	// number.
+	// The number of acknowledgements shows whether the disk was really slow. The bound is
+	// multiplied by the number of publishers, because one disk write can cover a message of each.
 	case float64(after-before) > b.o.slow.Seconds()*iops*publishers*2:
 		return errors.New("that is more than the disk could have written: it was not slow, or not asked")
 	}
@@ -447,7 +449,8 @@ func (b *bench) slow(ctx context.Context) error {
 	return b.verify(ctx, "after the slow disk")
 }
 
-// rounds repeats a failure, each time with an edge that has recovered.
+// rounds repeatedly injects a failure by calling fail. Before each repetition the edge restarts and
+// recovers.
 func (b *bench) rounds(ctx context.Context, fail func(context.Context) (time.Duration, error)) error {
 	if err := b.site.Edge.Stop(rig.StopTimeout); err != nil {
 		return err
@@ -497,8 +500,8 @@ func (b *bench) failSync(ctx context.Context) (time.Duration, error) {
 			return trap.Answer{}
 		}
 		return trap.Answer{Errno: unix.EIO, Before: func() {
-			// The sync is blocked, so nothing new can be acknowledged. Wait for earlier
-			// acknowledgements to arrive.
+			// This sync is held up here, so nothing new can be acknowledged. Wait until the
+			// acknowledgements of earlier syncs have arrived.
 			acked := b.settled()
 			f.mu.Lock()
 			f.acked = acked
@@ -571,8 +574,9 @@ func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, errors.Join(err, l.stop())
 	}
-	// Halt the edge outside the kernel during the shutdown. Unlike a failing disk, ext4 lets an
-	// fdatasync in progress succeed although its extents are not recorded.
+	// Stop the edge's threads outside the kernel while the file system shuts down. Unlike a failing
+	// disk, ext4 lets an fdatasync that is in progress succeed, although the file's extents are not
+	// recorded.
 	err = b.site.Edge.Halt()
 	if err == nil {
 		err = rig.Shutdown(dir)
@@ -580,7 +584,8 @@ func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	f := &failure{at: time.Now()}
 	f.acked, _ = b.ledger.Acknowledged()
 	err = errors.Join(err, dir.Close(), b.site.Edge.Signal(syscall.SIGCONT))
-	// Each publisher may still receive one acknowledgement that was synced before.
+	// Allow one more acknowledgement per publisher, for a message that was synced before the
+	// shutdown.
 	ended, e := b.ends(f, publishers)
 	_ = l.stop() // an error is expected, because the edge has exited
 	if err := errors.Join(err, e); err != nil {

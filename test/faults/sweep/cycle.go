@@ -22,16 +22,17 @@ import (
 const (
 	// exitWithin is how soon the edge has to end after a failed write or sync.
 	exitWithin = time.Second
-	// leastAcks is the minimum number of acknowledgements in a cycle that starts on an existing
-	// store.
+	// leastAcks is the minimum number of acknowledgements in a run of the workload that starts on
+	// an existing store.
 	leastAcks = 100
-	// readyWithin bounds each start, and patience all other waits. Both allow for a busy machine.
+	// readyWithin is the timeout for each start of the edge, and patience the timeout for all other
+	// waits. Both allow for a busy machine.
 	readyWithin = time.Minute
 	patience    = time.Minute
 )
 
-// The documented exit codes for a failed store and for other failures. The socket in the store
-// directory holds no data, so its failure is of the second kind.
+// The edge's documented exit codes for a storage failure and for other failures. A failure of the
+// admin socket in the store directory counts as another failure, because the socket holds no data.
 const (
 	exitFailure     = 1
 	exitCannotStore = 73
@@ -41,11 +42,11 @@ const (
 	deviceKey = "device.nk"
 )
 
-// errLate says that the edge took too long to exit. The machine may have been busy, so such a cycle
-// is repeated.
+// errLate says that the edge took too long to exit after a fault. The machine may have been busy,
+// so the run with that fault is repeated.
 var errLate = errors.New("the edge ended so long after the failure")
 
-// tries bounds the attempts for a cycle that fails with errLate.
+// tries is the maximum number of attempts for a run of the workload that fails with errLate.
 const tries = 3
 
 // cycle is one run of the workload, with a fault injected at one system call (the point).
@@ -58,10 +59,10 @@ type cycle struct {
 	mu      sync.Mutex
 	counts  map[string]int
 	reached bool
-	at      time.Time     // when the call failed
+	at      time.Time     // when the injected fault made the system call fail
 	code    int           // the edge's exit code after the fault, or the constant running if it did not exit
 	ended   time.Duration // time from a failed call to the exit
-	life    int           // which of the edge's starts in this cycle the fault hit
+	life    int           // the workload starts the edge twice; this says which of those runs the fault hit
 }
 
 func (c *cycle) total() (n int) {
@@ -71,7 +72,7 @@ func (c *cycle) total() (n int) {
 	return n
 }
 
-// cycle prepares a store and runs the workload with a fault at p.
+// cycle prepares a store and runs the workload, with a fault injected at the system call p.
 func (o options) cycle(ctx context.Context, dir string, p point) (*cycle, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*patience)
 	defer cancel()
@@ -96,7 +97,7 @@ func (c *cycle) run(ctx context.Context) error {
 		return fmt.Errorf("%w; the edge's log ends with:\n%s", err, c.log())
 	}
 	if c.point.mode != "" && !c.reached {
-		return nil // the chosen call never happened, so there is nothing new to verify: the run without faults is checked once
+		return nil // the chosen system call never happened, so this was a run without faults, and such a run has already been verified
 	}
 	if err := c.verify(ctx); err != nil {
 		return fmt.Errorf("afterwards: %w; the edge's log ends with:\n%s", err, c.log())
@@ -135,8 +136,8 @@ func (c *cycle) decide(call trap.Call) trap.Answer {
 		return trap.Answer{Errno: syscall.ENOSPC, Before: c.fails}
 	}
 	if c.fatal() && strings.Contains(k, " wal/") {
-		// After this failed log write or sync nothing may be acknowledged. So let earlier
-		// acknowledgements arrive first, and record the moment.
+		// This log write or sync is about to fail, and nothing may be acknowledged after that. So
+		// first let earlier acknowledgements arrive, and then record the time of the failure.
 		return trap.Answer{Errno: syscall.EIO, Before: func() { c.truth.whenQuiet(); c.fails() }}
 	}
 	return trap.Answer{Errno: syscall.EIO, Before: c.fails}
@@ -167,7 +168,8 @@ func (c *cycle) syncs() bool { return strings.Contains(c.point.kind, "sync ") }
 // disk cannot refuse such a write, so the edge is right to exit if it fails.
 func (c *cycle) setAside() bool { return strings.HasPrefix(c.point.kind, "pwrite64 wal/") }
 
-// lives runs the workload over two starts of the edge, or until the injected fault ends the edge.
+// lives runs the workload, which starts the edge twice. It returns early if the injected fault
+// makes the edge exit.
 func (c *cycle) lives(ctx context.Context) error {
 	c.code = running
 	for c.life = 1; c.life <= 2; c.life++ {
@@ -251,7 +253,7 @@ func (c *cycle) live(ctx context.Context, p *rig.Process) error {
 		case <-time.After(patience):
 			return fmt.Errorf("the edge did not end within %v of SIGTERM", patience)
 		}
-	default: // kill it during its background work
+	default: // kill the edge while it does its background work
 		c.mu.Lock()
 		waits := c.reached && c.fatal()
 		c.mu.Unlock()
@@ -275,8 +277,8 @@ func (c *cycle) live(ctx context.Context, p *rig.Process) error {
 	return c.judge(p, false)
 }
 
-// ends returns how long to wait for the edge to exit. It exceeds the allowed time, which judge
-// checks afterwards.
+// ends returns how long to wait for the edge to exit. That is longer than the edge is allowed to
+// take; the method judge checks the actual time afterwards.
 func (c *cycle) ends() time.Duration {
 	return rig.Allow(exitWithin, c.site.Programs.Edge) + 5*time.Second
 }
@@ -303,8 +305,9 @@ func (c *cycle) judge(p *rig.Process, starting bool) error {
 		c.ended = p.Ended().Sub(c.at)
 	}
 	allowed := []int{exitStorage}
-	// The exit code for an unusable store is allowed during the start, and for the device key,
-	// which is created after the edge has begun to serve clients.
+	// Also accept the exit code for an unusable store directory if the fault hit during the start.
+	// Accept it for a fault on the device key's file too, although the edge creates that file after
+	// it has begun to serve clients.
 	if starting || strings.Contains(c.point.kind, deviceKey) {
 		allowed = append(allowed, exitCannotStore)
 	}
@@ -327,7 +330,8 @@ func (c *cycle) judge(p *rig.Process, starting bool) error {
 	return nil
 }
 
-// verify starts the edge without faults, compares its data, does more work, and checks again.
+// verify starts the edge without faults, and compares its data with what the clients know. Then it
+// runs more operations and compares again.
 func (c *cycle) verify(ctx context.Context) error {
 	conf := filepath.Join(c.site.Dir, "edge.conf")
 	for round := 1; round <= 2; round++ {

@@ -7,8 +7,8 @@ import (
 	"hash/fnv"
 )
 
-// part selects one of several runs that divide the system calls to test among them, to keep each
-// run short. Its text form is like 2/10, counted from 1.
+// part selects a share of the system calls to test, so that several short runs of the program can
+// cover them all. The text "2/10" means the second of ten shares.
 type part struct{ n, of int }
 
 func (p part) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%d/%d", p.n, p.of), nil }
@@ -20,8 +20,9 @@ func (p *part) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// take returns the fault points that belong to this run. Which run gets a point does not depend on
-// the other points, because runs may count slightly different numbers of calls.
+// take returns the system calls (points) that belong to this share. The share of a point does not
+// depend on the other points, because separate runs of the program may count slightly different
+// numbers of calls.
 func (p part) take(points []point) (out []point) {
 	for _, at := range points {
 		h := fnv.New64a()

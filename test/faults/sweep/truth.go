@@ -12,8 +12,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// fate is what a client knows about a request: nothing was sent, it was sent
-// and perhaps done, or it was acknowledged.
+// fate is what a client knows about a request: it was never sent, it was sent and may have taken
+// effect, or it was acknowledged.
 type fate int
 
 const (
@@ -22,18 +22,18 @@ const (
 	done
 )
 
-// sent is one publish.
+// sent records one publish.
 type sent struct {
 	sum rig.Sum
-	seq uint64 // 0 until acknowledged
+	seq uint64 // the stream sequence; 0 until the publish is acknowledged
 }
 
 // stream is what a client knows about one stream.
 type stream struct {
 	created, deleted, purged fate
 	publishes                map[string]*sent // by attempt ID
-	before                   map[string]bool  // attempts acknowledged before a purge was asked for
-	removed                  map[uint64]fate  // single messages deleted
+	before                   map[string]bool  // IDs of the publishes that were acknowledged before a purge was requested
+	removed                  map[uint64]fate  // the state of each request to delete a single message, by sequence
 }
 
 func newStream() *stream {
@@ -45,12 +45,12 @@ func newStream() *stream {
 type truth struct {
 	mu       sync.Mutex
 	streams  map[string]*stream
-	consumer fate            // state of the creation of keepStream's durable consumer
-	taken    map[uint64]fate // messages that this consumer acknowledged
+	consumer fate            // the state of the request that creates the durable consumer of keepStream
+	taken    map[uint64]fate // the state of that consumer's acknowledgement of each message, by sequence
 	next     int             // number of the next attempt
 	acks     int             // number of acknowledgements
 	lastAck  time.Time       // when the latest acknowledgement came
-	failedAt time.Time       // from here on nothing may be acknowledged; zero: no such moment
+	failedAt time.Time       // time of the injected failure, after which nothing may be acknowledged; zero if there is none
 	late     []string        // requests acknowledged after failedAt
 	refused  map[string]int  // counts the error responses, by text
 }
@@ -81,8 +81,8 @@ func (t *truth) clone() *truth {
 	return c
 }
 
-// acknowledged records a response to the request named what. The function set records the request's
-// effect in t.
+// acknowledged records that the server has acknowledged a request. The parameter what describes the
+// request, and the function set records its effect in t.
 func (t *truth) acknowledged(what string, set func()) {
 	now := time.Now()
 	t.mu.Lock()
@@ -146,8 +146,9 @@ func (y *tally) err() error {
 	return fmt.Errorf("acknowledged %d, found %d:\n  %s", y.acknowledged, y.found, strings.Join(y.wrong, "\n  "))
 }
 
-// settle compares the existing streams and their messages with what the clients know. It then marks
-// each unanswered request as done or never sent, according to what it found.
+// settle compares the existing streams and their messages with what the clients know. For each
+// unanswered request it then records whether it took effect. A request without effect is treated as
+// never sent.
 func (t *truth) settle(y *tally, held map[string][]rig.Held) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -166,8 +167,8 @@ func (t *truth) settle(y *tally, held map[string][]rig.Held) {
 			y.badf("stream %s is there, which was deleted or never created", name)
 			continue
 		case !exists:
-			// The stream does not exist, so forget its creation and deletion. It must not reappear
-			// later.
+			// The stream does not exist, so treat its creation and deletion as never sent. The
+			// stream must not reappear later.
 			s.created, s.deleted, s.publishes = never, never, map[string]*sent{}
 			continue
 		}
@@ -208,7 +209,7 @@ func (s *stream) settle(y *tally, name string, msgs []rig.Held) {
 			if at[id] == 0 {
 				delete(s.publishes, id)
 			} else {
-				p.seq = at[id] // from now on it must be stored
+				p.seq = at[id] // the message was found, so later checks must find it too
 			}
 			continue
 		}
@@ -221,7 +222,7 @@ func (s *stream) settle(y *tally, name string, msgs []rig.Held) {
 		case at[id] != 0:
 			y.found++
 		case s.removed[p.seq] != never:
-			y.found++ // gone, as expected
+			y.found++ // the message is gone, as expected
 			delete(s.publishes, id)
 		default:
 			y.badf("%s: publish %s was acknowledged with %d and is not there", name, id, p.seq)

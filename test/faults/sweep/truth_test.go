@@ -11,8 +11,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// published returns what a client knows after three acknowledged publishes and
-// one whose answer never came, and what the stream holds.
+// published returns what a client knows after four publishes, of which three were acknowledged and
+// one got no response. It also returns the stream's messages.
 func published() (*truth, map[string][]rig.Held) {
 	t := newTruth()
 	s := t.streams[keepStream]
@@ -34,8 +34,8 @@ func TestSettle(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func(*truth, map[string][]rig.Held)
-		wrong  string // part of the complaint; empty: none
-		left   int    // publishes that have to be there from now on
+		wrong  string // part of the expected error; empty if none is expected
+		left   int    // number of publishes that later checks must find in the stream
 	}{
 		{"as it should", func(*truth, map[string][]rig.Held) {}, "", 4},
 		{"the unanswered one was not stored", func(_ *truth, h map[string][]rig.Held) { h[keepStream] = h[keepStream][:3] }, "", 3},

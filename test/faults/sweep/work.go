@@ -30,7 +30,8 @@ const (
 // errGone says that the edge does not answer any more.
 var errGone = errors.New("the edge is gone")
 
-// client is a connection that records in a truth which requests the edge acknowledges.
+// client is a connection to the edge. It records in a [truth] which of its requests the edge
+// acknowledges.
 type client struct {
 	nc   *nats.Conn
 	js   jetstream.JetStream
@@ -51,8 +52,8 @@ func connect(url string, t *truth) (*client, error) {
 	return &client{nc: nc, js: js, t: t, gone: nc.StatusChanged(nats.CLOSED)}, nil
 }
 
-// answered records a request's result: done, or refused with a JetStream error. It returns an error
-// if the edge is gone.
+// answered records the result of a request: it either succeeded or was refused with a JetStream
+// error. answered returns an error if the edge is gone.
 func (c *client) answered(what string, f *fate, err error) error {
 	if err == nil {
 		c.t.acknowledged(what, func() { *f = done })
@@ -63,7 +64,7 @@ func (c *client) answered(what string, f *fate, err error) error {
 		c.t.refuse(fmt.Sprintf("%s: %d, %d %s", what, api.APIError().Code, api.APIError().ErrorCode, api.APIError().Description))
 		return nil
 	}
-	if errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) { // this error has only the response's text
+	if errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) { // for this error, the client library keeps only the text of the server's response
 		c.t.refuse(fmt.Sprintf("%s: %v", what, err))
 		return nil
 	}
@@ -88,7 +89,7 @@ func (c *client) publish(ctx context.Context, name string, n int) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errGone, err)
 	}
-	defer func() { _ = sub.Unsubscribe() }() // fails if the connection is gone, which the caller knows
+	defer func() { _ = sub.Unsubscribe() }() // ignore the error: Unsubscribe fails only if the connection is gone, which the caller notices anyway
 	for range n {
 		t.mu.Lock()
 		id := fmt.Sprintf("a-%d", t.next)
@@ -125,8 +126,8 @@ func (c *client) publish(ctx context.Context, name string, n int) error {
 	return nil
 }
 
-// consume creates the consumer if there is none and acknowledges n messages,
-// each acknowledgement confirmed.
+// consume creates the consumer if it does not exist, and acknowledges n messages. It waits for the
+// server to confirm each acknowledgement.
 func (c *client) consume(ctx context.Context, n int) error {
 	t := c.t
 	t.try(&t.consumer)
@@ -204,7 +205,7 @@ func (c *client) deleteStream(ctx context.Context) error {
 	return c.answered("delete stream", &s.deleted, c.js.DeleteStream(ctx, goneStream))
 }
 
-// base is how many messages each stream has before the work begins.
+// base lists how many messages each stream has before the workload begins.
 var base = []struct {
 	stream string
 	msgs   int
@@ -273,8 +274,8 @@ func again(ctx context.Context, url string, t *truth) error {
 	return c.consume(ctx, 3)
 }
 
-// check compares what the edge at url holds with what its clients know, and resolves their
-// unanswered requests.
+// check compares what the edge at url holds with what its clients know. It also records which of
+// their unanswered requests took effect.
 func check(ctx context.Context, url string, t *truth) (*tally, error) {
 	nc, err := nats.Connect(url, nats.NoReconnect(), nats.Timeout(rig.StartTimeout))
 	if err != nil {
@@ -303,8 +304,8 @@ func check(ctx context.Context, url string, t *truth) (*tally, error) {
 	return y, t.checkConsumer(ctx, js, y)
 }
 
-// checkConsumer checks the consumer's remaining messages: confirmed acknowledgements must persist,
-// and no other message may count as acknowledged.
+// checkConsumer checks how many messages the consumer has left. An acknowledgement that the server
+// confirmed must have persisted, and a message that was never acknowledged must still be left.
 func (t *truth) checkConsumer(ctx context.Context, js jetstream.JetStream, y *tally) error {
 	if t.streams[keepStream].created != done {
 		return nil
@@ -334,8 +335,9 @@ func (t *truth) checkConsumer(ctx context.Context, js jetstream.JetStream, y *ta
 		}
 		return n
 	}
-	// The consumer may have at most the messages left whose acknowledgement was not confirmed, and
-	// must have at least those that were never acknowledged.
+	// Compute the bounds on the consumer's remaining messages. The upper bound counts all messages
+	// without a confirmed acknowledgement. The lower bound counts those for which no
+	// acknowledgement was sent.
 	left, most, fewest := int(info.NumPending)+info.NumAckPending, s2(done), s2(perhaps)
 	if left > most || left < fewest {
 		y.badf("the consumer has %d messages left to deliver or to be acknowledged, want %d to %d", left, fewest, most)

@@ -17,8 +17,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// furnish creates the data that must survive an upgrade unchanged: further kinds of streams,
-// consumers with work in progress, and a bucket.
+// furnish creates the data that must survive an upgrade unchanged: several kinds of streams,
+// consumers with work in progress, and a key-value bucket.
 func furnish(ctx context.Context, url string) error {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
@@ -76,7 +76,8 @@ func furnish(ctx context.Context, url string) error {
 	return errors.Join(kv.Delete(ctx, "key.3"), kv.Purge(ctx, "key.4"))
 }
 
-// view is what clients see of the streams, consumers and bucket that furnish created.
+// view holds what clients see of the streams, the consumers and the key-value bucket that the
+// function furnish created.
 type view map[string]string
 
 func look(ctx context.Context, url string) (view, error) {
@@ -96,7 +97,7 @@ func look(ctx context.Context, url string) (view, error) {
 			return nil, fmt.Errorf("stream %s: %w", name, err)
 		}
 		info := s.CachedInfo()
-		info.State.Consumers = 0 // ignore the count: it includes the rig's own temporary consumers, which expire
+		info.State.Consumers = 0 // ignore the number of consumers, because it includes the rig's own temporary consumers, which expire
 		cfg := info.Config
 		cfg.Metadata = nil
 		if err := v.add(name, struct {
@@ -123,7 +124,8 @@ func look(ctx context.Context, url string) (view, error) {
 		if err != nil {
 			return nil, fmt.Errorf("consumer of %s: %w", name, err)
 		}
-		// What was delivered and not acknowledged may be delivered again.
+		// A message that was delivered to a consumer and not acknowledged may be delivered again
+		// after the upgrade.
 		ci := c.CachedInfo()
 		v[name+" consumer"] = fmt.Sprint("acknowledged up to ", ci.AckFloor.Stream, ", ", ci.NumPending+uint64(ci.NumAckPending), " to go")
 	}

@@ -13,11 +13,12 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// hubTooOld is what `edge status` says about live entries while the hub is a released one.
+// hubTooOld is what `edge status` says about live subjects while the hub still runs the old
+// release, which does not support them.
 const hubTooOld = "the hub is too old for live subjects; upgrade it"
 
-// configure gives the new programs a live entry and the right to it. The released programs would
-// refuse these keys.
+// configure gives the new edge a live subject, and makes the new hub permit it. The old release's
+// programs would refuse these configuration keys.
 func (r *roll) configure() error {
 	var live string
 	if r.site.Programs.Edge == r.now.Edge {
@@ -30,7 +31,8 @@ func (r *roll) configure() error {
 	return errors.Join(r.site.WriteEdgeConfig(live), r.site.WriteHubConfig())
 }
 
-// checkLive checks that a new edge's live entry works, or that its status names the old hub.
+// checkLive checks that the live subject of an upgraded edge works. If the hub is still the old
+// release, the edge's status must instead say that the hub is too old.
 func (r *roll) checkLive(ctx context.Context) error {
 	switch {
 	case r.site.Programs.Edge != r.now.Edge:
@@ -41,7 +43,8 @@ func (r *roll) checkLive(ctx context.Context) error {
 	return withResponder(r.site, func(hub *nats.Conn) error { return rig.AwaitResponder(ctx, hub, "rig-edge.cmd.open") })
 }
 
-// withResponder calls fn with a client of the hub, while a client of the edge answers on cmd.open.
+// withResponder calls fn with a client of the hub. Meanwhile a client of the edge answers requests
+// on the subject cmd.open.
 func withResponder(s *rig.Site, fn func(hub *nats.Conn) error) error {
 	edge, err := nats.Connect(s.EdgeURL(), nats.Timeout(rig.StartTimeout))
 	if err != nil {

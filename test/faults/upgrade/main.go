@@ -31,17 +31,19 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// released is the oldest commit whose stores and links have to go on working.
+// released is the oldest released commit. The current programs must work with its stores, and over
+// a link with its programs.
 const released = "7a37432"
 
-// beforePlans is the last release without plans. Unlike the oldest one, it has invitations.
+// beforePlans is the last release in which a hub could not send settings (plans) to its edges.
+// Unlike the oldest release, it has invitations.
 const beforePlans = "b1a2fc5"
 
 const casePlans = "plans"
 
 const (
 	exported = "READINGS" // the stream's name at the edge
-	arrived  = "PLANT"    // its name at the hub
+	arrived  = "PLANT"    // the stream's name at the hub
 )
 
 type options struct {
@@ -91,8 +93,7 @@ func run(ctx context.Context, args []string) error {
 	})
 }
 
-// buildOld compiles those of the programs that have no path yet from the source of
-// a commit.
+// buildOld builds the programs whose paths in p are empty, from the source at the given commit.
 func buildOld(ctx context.Context, p *rig.Programs, commit, dir string) error {
 	if p.Edge != "" && p.Hub != "" {
 		return nil
@@ -115,7 +116,7 @@ func buildOld(ctx context.Context, p *rig.Programs, commit, dir string) error {
 		return out, err
 	}
 	if _, err := git("cat-file", "-e", commit+"^{commit}"); err != nil {
-		if _, err := git("fetch", "--quiet", "--unshallow"); err != nil { // a shallow clone lacks the old commit
+		if _, err := git("fetch", "--quiet", "--unshallow"); err != nil { // fetch the full history, because a shallow clone lacks the old commit
 			return fmt.Errorf("the history of this clone has no commit %s: %w", commit, err)
 		}
 	}

@@ -15,17 +15,20 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// The invited edge, and the subject at the hub that its plan makes live.
+// The name of the invited edge, and the hub's subject whose messages the edge's plan forwards to
+// it.
 const (
 	shopName    = "store-1"
 	shopCommand = shopName + ".cmd.open"
 )
 
-// invited is the case "plans": an edge that joined with released programs gets a plan.
+// invited holds the state of the case "plans". In that case an edge joins a hub while both run an
+// old release, and after the upgrade the hub sends it settings (a plan).
 type invited struct {
 	old, now rig.Programs
 	site     *rig.Site
-	// published counts the messages of each export, by its stream at the hub.
+	// published holds the number of messages published to each export, by the name of the export's
+	// stream at the hub.
 	published map[string]uint64
 }
 
@@ -64,7 +67,8 @@ func runPlans(ctx context.Context, old, now rig.Programs, dir string) error {
 	return nil
 }
 
-// switchTo stops the programs that differ from the given ones, and starts those instead.
+// switchTo replaces the running edge and hub with the programs in to. A program that is already the
+// right one keeps running.
 func (p *invited) switchTo(to rig.Programs) error {
 	s, from := p.site, p.site.Programs
 	s.Programs = to
@@ -109,7 +113,8 @@ func (p *invited) accept(ctx context.Context) error {
 		return err
 	}
 	return withResponder(p.site, func(hub *nats.Conn) error {
-		// The export's round trip gives a wrongly announced subscription the time to arrive.
+		// Export a message first. That round trip takes long enough for the hub to learn of the
+		// edge's subscription, if the edge has wrongly applied the plan already.
 		if err := p.export(ctx); err != nil {
 			return err
 		}

@@ -15,7 +15,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// way is one order of upgrading the two programs.
+// way describes one variant of the upgrade: which program is upgraded first, and how the old
+// programs are ended.
 type way struct {
 	name string
 	// first and second name the programs in the order in which they are upgraded.
@@ -98,8 +99,8 @@ func (r *roll) steps(ctx context.Context, w way) error {
 	return r.grow(ctx, w.killed)
 }
 
-// mirror checks that the released edge refuses its store while that has a mirror, and opens it again
-// once the mirror is deleted.
+// mirror checks that the old release's edge refuses to open a store that contains a mirror stream,
+// and opens it again once the mirror is deleted.
 func (r *roll) mirror(ctx context.Context) error {
 	withNewEdge := func(change func(jetstream.JetStream) error) error {
 		r.site.Programs.Edge = r.now.Edge
@@ -136,8 +137,8 @@ func (r *roll) mirror(ctx context.Context) error {
 	return r.site.StartEdge()
 }
 
-// grow makes the released hub's store the first node of a cluster, while the released edge stays
-// linked. Then it restarts the nodes one by one.
+// grow starts a new cluster whose first node uses the store of the old release's hub, while the old
+// release's edge keeps running. Then it restarts the nodes one by one.
 func (r *roll) grow(ctx context.Context, kill bool) error {
 	if kill {
 		r.site.Hub.Kill()
@@ -182,8 +183,8 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 	return c.Verify(ctx)
 }
 
-// refused checks that a released program refuses to open a store with newer data that it would
-// mishandle.
+// refused checks that a program of the old release refuses to open a store with newer data that it
+// would mishandle.
 func refused(program, what string, start func() error) error {
 	switch err := start(); {
 	case err == nil:
@@ -195,8 +196,8 @@ func refused(program, what string, start func() error) error {
 	return nil
 }
 
-// replace ends a program while the edge takes messages that the hub does not have
-// yet, starts another version on its store, and checks everything.
+// replace stops or kills the edge or the hub while clients publish messages that the hub does not
+// have yet. It then starts that program's version from by on the same store, and checks all data.
 func (r *roll) replace(ctx context.Context, program string, kill bool, by rig.Programs) error {
 	p, start := r.site.Edge, r.site.StartEdge
 	if program == "hub" {
@@ -278,8 +279,8 @@ func (r *roll) settle(ctx context.Context, when string) error {
 	return nil
 }
 
-// both reads the messages at the edge and at the hub, once their numbers are equal. Stopped
-// publishers may have left messages in flight.
+// both returns the messages at the edge and at the hub, once both hold the same number. It has to
+// wait, because the stopped publishers may have left messages in flight.
 func (r *roll) both(ctx context.Context) (edge, hub []rig.Held, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.o.linking)
 	defer cancel()

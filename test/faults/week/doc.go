@@ -1,5 +1,5 @@
-// Package week runs a shop and its hub for a week of simulated time. Brokers, engines, files,
-// export, QUIC and ingest are the real ones; only the clock and the network are simulated.
+// Package week runs a shop's edge and its hub for a week of simulated time. Only the clock and the
+// network are simulated. Brokers, JetStream engines, files, exports and QUIC are the real ones.
 //
 //	go test ./test/faults/week            # short days and small logs
 //	go test -v ./test/faults/week -full   # whole days and the default sizes

@@ -107,8 +107,8 @@ func (n *network) connect(t *testing.T, shop, hub *node, x transfer.Export) *lin
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.Addr().String()}, Auth: auth.Login{User: "shop", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.Fingerprint()}, Exports: []transfer.Export{x},
-			// Retry rarely, because connection attempts cost real time: one a second for a
-			// simulated day would be most of the run.
+			// Make the edge reconnect rarely, because connection attempts cost real time. One
+			// attempt per second for a simulated day would take most of the test's time.
 			Timing: link.Timing{Reconnect: 20 * time.Second},
 		},
 	})

@@ -21,15 +21,16 @@ var full = flag.Bool("full", false, "run days of 24 hours with the engine's defa
 const (
 	perMinute = 60   // messages per minute; each stands for a sale
 	saleSize  = 1000 // bytes per message
-	warmDays  = 2    // days within which the log reaches its steady size
+	warmDays  = 2    // number of simulated days that the log may take to reach its steady size
 	outageDay = 4
 )
 
-// A shop sells all week into a work queue that a local worker and the hub both drain. Its
-// disk stays flat while the hub is reachable, and the hub gets every sale of a day without it.
+// For a simulated week, a shop publishes its sales to a work queue. A local worker consumes them,
+// and they are also exported to the hub. The shop's disk usage must not grow while the hub is
+// reachable. After a day without the hub, the hub must get all sales of that day.
 func TestWeek(t *testing.T) {
 	minutes, sizes := 24*60, engine.Options{}
-	if !*full { // short days and small budgets; a day still writes more than the log holds
+	if !*full { // use short days and small size limits; a day still writes more than the log holds
 		minutes, sizes = 20, engine.Options{WALBudget: 1 << 20, SegmentSize: 256 << 10, TableBudget: 128 << 10}
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -49,7 +50,7 @@ func TestWeek(t *testing.T) {
 				if want := uint64(minutes * perMinute); kept != want {
 					t.Errorf("day %d: the shop keeps %d sales for the hub, want %d", day, kept, want)
 				}
-			case day == outageDay+1: // check nothing: this day starts with the outage's backlog
+			case day == outageDay+1: // check nothing on this day, because it starts with the backlog from the outage
 			case kept > 0:
 				t.Errorf("day %d: the shop keeps %d sales for a minute although the hub is reachable", day, kept)
 			case day <= warmDays:
@@ -65,7 +66,7 @@ func TestWeek(t *testing.T) {
 	})
 }
 
-// sale returns the nth sale. It does not compress.
+// sale returns the payload of the nth sale, which is incompressible.
 func sale(n uint64) []byte {
 	r := rand.NewPCG(n, n)
 	b := make([]byte, 0, saleSize)
@@ -94,8 +95,8 @@ func openShop(t *testing.T, o engine.Options) *shop {
 	return s
 }
 
-// trade sells for the given number of minutes. It returns the peak size of the store and the peak
-// queue length, sampled each minute.
+// trade publishes sales for the given number of simulated minutes. It returns the peak size of the
+// store and the peak length of the work queue, sampled each minute.
 func (s *shop) trade(t *testing.T, minutes int) (disk int64, kept uint64) {
 	t.Helper()
 	for range minutes {
@@ -110,7 +111,8 @@ func (s *shop) trade(t *testing.T, minutes int) (disk int64, kept uint64) {
 	return disk, kept
 }
 
-// sell publishes a minute's sales, and has the worker take each once and in order.
+// sell publishes one minute's sales, and checks that the worker receives each of them once and in
+// order.
 func (s *shop) sell(t *testing.T) {
 	t.Helper()
 	for range perMinute {

@@ -32,9 +32,10 @@ func main() { rig.Main("wine", run) }
 const (
 	lives   = 3
 	streams = 3
-	// most bounds the file size of a stream with few messages, in bytes.
+	// most is the maximum file size, in bytes, for a stream with few messages.
 	most = 4 << 20
-	// startTimeout allows for wine, which creates its drive at the first start.
+	// startTimeout is how long the edge may take to start. It is long because wine creates its
+	// virtual drive at the first start.
 	startTimeout = 3 * time.Minute
 )
 
@@ -78,14 +79,15 @@ type test struct {
 	sent      int // number of messages published to each stream
 }
 
-// random is the C source of the DLL from which Go programs get random numbers. Older versions of
-// wine lack it.
+// random is the C source of a replacement for the Windows DLL from which Go programs get random
+// numbers. Older versions of wine lack that DLL.
 const random = `#include <windows.h>
 BOOLEAN WINAPI SystemFunction036(PVOID, ULONG);
 __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE p, SIZE_T n) { return SystemFunction036(p, (ULONG)n); }
 `
 
-// prepare puts the program, the library and a configuration into the directory.
+// prepare puts the edge program, the DLL for random numbers and a configuration file into the
+// test's directory.
 func (t *test) prepare(edge string) error {
 	if edge == "" {
 		cmd := exec.CommandContext(t.ctx, "go", "build", "-o", t.exe, "petiole/cmd/edge")
@@ -133,7 +135,7 @@ func (t *test) settle() error {
 	return nil
 }
 
-// live starts the edge, checks the earlier messages, publishes more, and kills it.
+// live starts the edge, checks the messages of earlier starts, publishes more, and kills the edge.
 func (t *test) live(msgs int) error {
 	cmd := exec.Command(t.wine, t.exe, "-c", "edge.conf")
 	cmd.Dir = t.dir

@@ -40,7 +40,7 @@ func (t *test) service() error {
 	}
 	end := func() {
 		enter.Close()
-		_ = other.Wait() // how it ends does not matter
+		_ = other.Wait() // ignore how this helper program ends
 	}
 	defer end()
 	if err := do("install", "-c", "edge.conf"); err != nil {

@@ -70,7 +70,7 @@ func (g generator) config() string {
 			b.WriteString(g.one("mappings { s.1: s.2 }\n", "mappings { q.1: q.2 }\n", `mappings { "t.*": "u.$1" }`+"\n"))
 		}
 		b.WriteString("exports: [\n")
-		for i, first := range []string{"s", "t", "q", "r"} { // two streams, two services
+		for i, first := range []string{"s", "t", "q", "r"} { // the first two prefixes are for stream exports, the other two for service exports
 			if g.IntN(3) == 0 {
 				continue
 			}
@@ -105,7 +105,7 @@ func (g generator) config() string {
 			case 1:
 				to = fmt.Sprintf(", to: %q", g.one("m", "m.*", "m.$1", "m.$2.$1", "m.>", "s.1", "q.*"))
 				if !strings.ContainsAny(subj, "*>") {
-					to = ", to: m.1" // only Petiole refuses a reference to a missing wildcard
+					to = ", to: m.1" // avoid references to wildcards that the subject lacks, because Petiole refuses those and nats-server does not
 				}
 			case 2:
 				if e.kind == "stream" {
@@ -163,8 +163,8 @@ func newWorlds(t *testing.T, seed uint64, text string) (*worlds, bool) {
 	return w, true
 }
 
-// acceptedHereOnly matches errors that only nats-server gives: a stream imported under two
-// subjects, and an import cycle that no message can follow.
+// acceptedHereOnly matches nats-server's errors for configurations that Petiole accepts on purpose:
+// a stream imported under two subjects, and an import cycle that no message can follow.
 var acceptedHereOnly = regexp.MustCompile("stream import already exists|import forms a cycle")
 
 // load parses the configuration with both programs. They must agree on whether it is valid.
@@ -228,7 +228,7 @@ func (w *worlds) live(t *testing.T, g generator, seed uint64, texts []string) {
 				subj = g.subject()
 			}
 			if g.IntN(4) == 0 {
-				queue, serves = "workers"+names[nc], false // the servers may choose different queue members, so members do not respond
+				queue, serves = "workers"+names[nc], false // queue subscribers do not respond, because the two servers may deliver a request to different members
 			}
 			what = fmt.Sprintf("%s: SUB %s %s, serves %v", names[nc], subj, queue, serves)
 			op = func(w *world) []string { return w.subscribe(nc, subj, queue, serves) }
@@ -286,7 +286,7 @@ func (w *world) subscribe(client int, subj, queue string, serves bool) []string 
 	}
 	label := fmt.Sprint(names[client], " #", len(w.subs))
 	if queue != "" {
-		label = queue // record only the queue group, because any member may get the message
+		label = queue // record the queue group instead of the subscriber, because any member may get the message
 	}
 	w.subs = append(w.subs, &sub{s, client, label, serves})
 	return w.settle()
@@ -303,7 +303,7 @@ func (w *world) publish(client int, subj, reply string) []string {
 func (w *world) settle() (got []string) {
 	for again := true; again; {
 		again = false
-		for range 2 { // twice, to catch messages from clients later in the list
+		for range 2 { // flush all clients twice, so that each also receives what the clients after it in the list have sent
 			for _, nc := range w.conns {
 				if err := nc.Flush(); err != nil {
 					w.t.Fatal(err)

@@ -25,8 +25,9 @@ import (
 
 var record = flag.Bool("record", false, "write down what nats-server lets whom do in testdata/matrix.txt; remarks there stay")
 
-// matrixConfig has four accounts: OWN, with the data that others must not reach; an unrelated one;
-// one that imports OWN's JetStream API and the system account's exports; and the system account.
+// matrixConfig defines four accounts. OWN has the data that other accounts must not reach. The
+// second account is unrelated to it. The third imports OWN's JetStream API and the system account's
+// exports. The fourth is the system account.
 const matrixConfig = `
 listen: "127.0.0.1:-1"
 server_name: main
@@ -46,13 +47,15 @@ system_account: SYS
 // private is a marker text in all data of the account OWN that other accounts must not see.
 const private = "private"
 
-// setting is a configuration with the accounts of matrixConfig, and their logins.
+// setting is one way to define the accounts of matrixConfig, either in the configuration file or by
+// an operator. It includes the users' logins.
 type setting struct {
-	// mark is appended to a user's name in the table where this setting gives a different result.
+	// mark is the suffix of a user's name in the table of recorded results, for rows in which this
+	// setting's result differs from the other's.
 	mark string
 	// conf is the configuration; %q stands for the store's directory.
 	conf string
-	// own is the name of the account OWN in this setting, and jwt is its JWT.
+	// own is the name that the account OWN has in this setting, and jwt is that account's JWT.
 	own, jwt string
 	// secrets are the JWTs of all accounts.
 	secrets []string
@@ -71,8 +74,8 @@ func configured() *setting {
 	return s
 }
 
-// matrixRequests are the operations of JetStream and the system's subjects, each with a body.
-// OWN, JWT and ID stand for the account, its JWT and the server.
+// matrixRequests lists the requests to try on JetStream and system subjects, each with a body. The
+// placeholders OWN, JWT and ID stand for the account's name, the account's JWT and the server's ID.
 const matrixRequests = `
 $JS.API.INFO
 $JS.API.STREAM.CREATE.NEW {"name":"NEW","subjects":["new"],"storage":"memory"}
@@ -136,12 +139,13 @@ $SYS.REQ.CLAIMS.DELETE JWT
 // users of the account OWN.
 var askers = []string{"own", "other", "importing", "system", "scoped", "expired", "revoked"}
 
-// cell holds one user's result: nats-server's, and Petiole's with a reason if it differs.
+// cell holds the result of one request by one user. theirs is nats-server's result. If Petiole's
+// differs, ours holds it and reason explains why.
 type cell struct{ theirs, ours, reason string }
 
 const matrixFile = "testdata/matrix.txt"
 
-// readMatrix reads what has been recorded, by request and user.
+// readMatrix reads the table of recorded results, keyed by request and user.
 func readMatrix(t *testing.T) map[string]*cell {
 	t.Helper()
 	cells := make(map[string]*cell)
@@ -164,9 +168,10 @@ func readMatrix(t *testing.T) map[string]*cell {
 	return cells
 }
 
-// Each user may do what nats-server allows, unless the table gives a reason for a difference. No
-// account can see or change another from which it imports nothing. Configured accounts and an
-// operator's behave alike, except as the table says.
+// TestAuthorisation sends every request as every user. Each user may do exactly what nats-server
+// allows, unless the table of recorded results gives a reason for a difference. No account can see
+// or change another from which it imports nothing. Accounts from the configuration file and
+// accounts of an operator behave alike, except as the table says.
 func TestAuthorisation(t *testing.T) {
 	cells := readMatrix(t)
 	outcomes := make(map[string]string)
@@ -235,8 +240,9 @@ func (s *setting) ask(t *testing.T, cells map[string]*cell, outcomes map[string]
 	}
 }
 
-// writeMatrix rewrites the table and keeps its comments. It lists an operator's users only where
-// they differ from the configured ones, or have no counterpart.
+// writeMatrix rewrites the table of recorded results, and keeps its comments. It lists a user of
+// operator mode only if the result differs from that of the corresponding configured user, or if
+// there is no such user.
 func writeMatrix(t *testing.T, cells map[string]*cell, outcomes map[string]string) {
 	t.Helper()
 	var table strings.Builder
@@ -308,7 +314,7 @@ func startNATS(t *testing.T, conf string) (url, id string) {
 	return s.ClientURL(), s.ID()
 }
 
-// prepareMatrix recreates the account's stream, and returns the account's state.
+// prepareMatrix recreates the stream of the account OWN, and returns that account's state.
 func prepareMatrix(t *testing.T, own *nats.Conn) string {
 	t.Helper()
 	for _, request := range []string{
@@ -356,8 +362,9 @@ func stateOfMatrix(t *testing.T, own *nats.Conn) string {
 	return all.String()
 }
 
-// outcome sends a request and summarizes the response. It uses a short timeout only if no response
-// is expected. Secrets in a response count as private data.
+// outcome sends a request and summarizes the response. If answered is false, no response is
+// expected, and it waits only briefly. A response that contains one of the secrets counts as
+// revealing private data.
 func outcome(t *testing.T, nc *nats.Conn, subj, body string, secrets []string, answered bool) string {
 	t.Helper()
 	patience := 300 * time.Millisecond

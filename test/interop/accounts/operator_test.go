@@ -23,8 +23,9 @@ import (
 // mode.
 const ofOperator = " of an operator"
 
-// operated returns the setting of matrixConfig in operator mode. An export that matrixConfig limits
-// to one account is private here, and that account has an activation token.
+// operated returns the accounts of matrixConfig as an operator would define them. Where
+// matrixConfig restricts an export to one account, the export is private here, and that account has
+// an activation token for it.
 func operated(t *testing.T) *setting {
 	t.Helper()
 	op := optest.NewOperator(t)
@@ -49,7 +50,7 @@ func operated(t *testing.T) *setting {
 	share(own, "$JS.API.>")
 	share(sys, "$SYS.REQ.ACCOUNT.*.INFO")
 
-	// The scoped user may read one stream.
+	// The user of this scoped signing key may read one stream.
 	reader, key := optest.Pair(t, nkeys.CreateAccount)
 	scope := jwt.NewUserScope()
 	scope.Key, scope.Role = key, "reader"
@@ -128,7 +129,7 @@ func TestAccountOfOperator(t *testing.T) {
 	detail := func(start func(*testing.T, string) (url, id string)) map[string]any {
 		url, _ := start(t, s.conf)
 		var nc *nats.Conn
-		for _, who := range []string{"own", "system"} { // an account is loaded at its first login
+		for _, who := range []string{"own", "system"} { // log in first, because the server loads an account only at its first login
 			var err error
 			if nc, err = nats.Connect(url, s.logins[who], nats.Timeout(time.Minute)); err != nil {
 				t.Fatal(err)

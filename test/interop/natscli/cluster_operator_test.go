@@ -63,7 +63,8 @@ func (o *operated) awaitRefusal(u *optest.User) {
 	}
 }
 
-// push sends an account to the first node, until the given number of nodes answer.
+// push sends an account's JWT to the first node. It repeats that until the given number of nodes
+// acknowledge the push.
 func (o *operated) push(a *optest.Account, nodes int) {
 	o.t.Helper()
 	nc := o.login(o.Nodes[0], o.admin)
@@ -89,7 +90,9 @@ func fails(t *testing.T, code int, fn func() error) {
 	})
 }
 
-// fullResolvers tests tiers, missed pushes and restarts. Node b has only a cache.
+// fullResolvers tests a cluster in operator mode: account limits by replica tier, account updates
+// that nodes have missed, and restarts. Nodes a and c have full resolvers, and node b has a caching
+// one.
 func fullResolvers(t *testing.T, hub string) {
 	op, ctx := optest.NewOperator(t), t.Context()
 	app := op.Account("APP", func(c *jwt.AccountClaims) {
@@ -101,7 +104,7 @@ func fullResolvers(t *testing.T, hub string) {
 	})
 	a, b, c := o.Nodes[0], o.Nodes[1], o.Nodes[2]
 	o.push(app, 3)
-	js := o.jetStream(a, user) // nodes b and c have no client of the account
+	js := o.jetStream(a, user) // connect only to node a, so that nodes b and c have no client of the account
 	put := func(name string, replicas int) func() error {
 		return func() error {
 			_, err := js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{Name: name, Replicas: replicas})
@@ -132,11 +135,12 @@ func fullResolvers(t *testing.T, hub string) {
 	})
 	fails(t, 10002, publish("THREE", 6001))
 
-	// Two nodes miss a revocation and a new account. Then all restart.
+	// Kill two nodes, so that they miss the revocation of a user and a new account. Then restart
+	// all nodes.
 	check(t, o.Verify(ctx))
 	b.Kill()
 	c.Kill()
-	time.Sleep(time.Until(time.Unix(app.Claims.IssuedAt+1, 0))) // JWTs are dated in seconds
+	time.Sleep(time.Until(time.Unix(app.Claims.IssuedAt+1, 0))) // wait for the next second, so that the new JWT has a later issue time than the old one
 	app.Edit(func(c *jwt.AccountClaims) { c.Revoke(revoked.Key) })
 	late := op.Account("LATE")
 	o.push(app, 1)
@@ -153,7 +157,8 @@ func fullResolvers(t *testing.T, hub string) {
 	fails(t, 10002, publish("THREE", 6001))
 }
 
-// memoryResolvers tests revocation, and imports and auth callout across nodes.
+// memoryResolvers tests a cluster whose nodes have in-memory resolvers: revocation of users, and
+// imports and auth callout between nodes.
 func memoryResolvers(t *testing.T, hub string) {
 	op := optest.NewOperator(t)
 	exporter := op.Account("EXPORTER", func(c *jwt.AccountClaims) {

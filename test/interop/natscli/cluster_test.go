@@ -54,8 +54,9 @@ func clusterCommands(t *testing.T, cli, hub string) {
 		n.More, n.JetStream = users, "domain: hub, limits { max_ha_assets: 2, max_ack_pending: 50, max_request_batch: 7 }"
 	})
 	r := &runner{cli: cli, url: c.Nodes[0].URL(), home: t.TempDir()}
-	// run repeats a command until its output matches, because any command may hit an election. So
-	// some commands that change state also accept the response to a repeat.
+	// run repeats a CLI command until its output matches, because any command may fail during an
+	// election. An earlier attempt may have taken effect, so some callers also accept the output of
+	// a repeated command.
 	run := func(args string, want ...string) {
 		t.Helper()
 		if strings.HasPrefix(args, "server") {

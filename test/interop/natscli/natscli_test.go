@@ -28,12 +28,12 @@ var (
 	baseFlag   = flag.Bool("baseline-only", false, "run against nats-server only")
 )
 
-// leastShare is the share of the steps that pass on nats-server that must also pass on the edge.
+// leastShare is the minimum pass rate of the edge, among the steps that pass on nats-server.
 const leastShare = 0.90
 
-// TestCLI runs every step against nats-server and against edge. A step that
-// passes on nats-server must pass on edge unless expected-failures.txt lists
-// it; a listed step that passes must leave the list.
+// TestCLI runs every step of the CLI script against nats-server and against the edge. A step that
+// passes on nats-server must pass on the edge, unless expected-failures.txt lists it. A listed step
+// that passes must be removed from that file.
 func TestCLI(t *testing.T) {
 	pick, err := regexp.Compile(*stepsFlag)
 	if err != nil {
@@ -133,7 +133,8 @@ accounts { SYS { users: [ { user: sys, password: p } ] } }
 type outcome struct {
 	name string
 	err  error
-	// anyway marks a setup step, which is not counted.
+	// anyway is true for a step that only sets something up. Such a step is not counted in the
+	// results.
 	anyway bool
 }
 
@@ -189,8 +190,8 @@ func runAll(dir, peer, binary, cli string, pick *regexp.Regexp) (out []outcome, 
 	return out, proc.Stop(rig.StopTimeout)
 }
 
-// readExpected returns the names listed in expected-failures.txt; what follows
-// a name is the reason.
+// readExpected returns the names of the steps that expected-failures.txt lists. It ignores the
+// reason that follows each name.
 func readExpected(t *testing.T) []string {
 	t.Helper()
 	f, err := os.Open("testdata/expected-failures.txt")

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stepTimeout bounds each command of a step, so that a server that does not
-// answer costs a bounded time.
+// stepTimeout is the timeout of each CLI command, so that a server that does not answer cannot hang
+// the test.
 const stepTimeout = 15 * time.Second
 
 // runner runs steps against one server.
@@ -34,7 +34,7 @@ type runner struct {
 type process struct {
 	cmd    *exec.Cmd
 	cancel context.CancelFunc
-	copied chan struct{} // with a terminal: closed once all output was taken
+	copied chan struct{} // used if the command has a terminal: closed once all its output has been read
 	done   chan struct{}
 	err    error
 
@@ -94,8 +94,8 @@ func (r *runner) start(c command) (*process, error) {
 }
 
 // onTerminal gives the command a new pseudo terminal as its controlling terminal, and copies the
-// output to p. Call the returned function after the command has started: it closes the rig's copy
-// of the command's end.
+// output to p. Call the returned function after the command has started. It closes this process's
+// descriptor for the command's side of the terminal.
 func (p *process) onTerminal() (func(), error) {
 	outer, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	if err != nil {
@@ -137,7 +137,7 @@ func (p *process) stop() {
 	<-p.done
 }
 
-// until waits for output that matches.
+// until waits until the command's output matches re.
 func (p *process) until(re *regexp.Regexp) error {
 	for {
 		text, change := p.output()
@@ -155,7 +155,7 @@ func (p *process) until(re *regexp.Regexp) error {
 	}
 }
 
-// ready waits until a background command listens.
+// ready waits until a command that runs in the background is ready to receive messages.
 func (r *runner) ready(p *process, b *background) error {
 	if b.when != nil {
 		return p.until(b.when)
@@ -173,8 +173,9 @@ func (r *runner) ready(p *process, b *background) error {
 	return fmt.Errorf("nobody listens on %s after %v", b.on, stepTimeout)
 }
 
-// probe reports whether a subject has a subscriber. The subscriber need not reply: the server sends
-// "no responders" before it answers the flush.
+// probe reports whether a subject has a subscriber. It sends a request and then a flush. The
+// subscriber need not reply: without one, the server sends "no responders" before it answers the
+// flush.
 func (r *runner) probe(subject string) (bool, error) {
 	sub, err := r.nc.SubscribeSync(nats.NewInbox())
 	if err != nil {
@@ -237,7 +238,7 @@ func (r *runner) run(s step) error {
 	return judge(s, p)
 }
 
-// drive does what has to happen while the step's command runs.
+// drive performs the actions that the step requires while its CLI command is running.
 func (r *runner) drive(s step, p *process) error {
 	if s.self != nil {
 		if err := r.ready(p, s.self); err != nil {
@@ -271,7 +272,7 @@ func (r *runner) drive(s step, p *process) error {
 	return nil
 }
 
-// judge compares a finished command with what the step wants.
+// judge compares the result of a finished CLI command with what the step expects.
 func judge(s step, p *process) error {
 	text, _ := p.output()
 	if s.until == nil {

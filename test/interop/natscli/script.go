@@ -29,7 +29,8 @@ type background struct {
 	when *regexp.Regexp // alternatively, it is ready once its output matches
 }
 
-// step is one line of the script with its directives.
+// step is one command line of the test script, together with the directives that say how to run and
+// check it.
 type step struct {
 	name string
 	command
@@ -37,14 +38,14 @@ type step struct {
 	exit   int
 	before []command
 	beside *background
-	self   *background // the step itself runs in the background
+	self   *background // set if the step's own command runs in the background
 	then   []command
 	until  *regexp.Regexp
 	same   [2]string
 	anyway bool
 }
 
-// parseFile reads a script; expand replaces $NAME.
+// parseFile reads a test script. The function expand returns the value of each $NAME in it.
 func parseFile(path string, expand func(string) string) ([]step, error) {
 	f, err := os.Open(path)
 	if err != nil {

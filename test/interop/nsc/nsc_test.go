@@ -26,7 +26,7 @@ var (
 	baseFlag   = flag.Bool("baseline-only", false, "run against nats-server only")
 )
 
-// patience bounds the wait for events that must happen.
+// patience is the timeout for events that the test expects.
 const patience = time.Minute
 
 // TestOperator manages accounts with nsc while their users are connected. nats-server and the edge
@@ -60,8 +60,8 @@ func TestOperator(t *testing.T) {
 	}
 }
 
-// manage runs typical operator tasks. better says that the server accepts a deleted account again
-// when it is pushed unchanged.
+// manage performs an operator's typical tasks with nsc against the server program. better is true
+// for a server that accepts a deleted account again when its unchanged JWT is pushed.
 func manage(t *testing.T, tool, program string, better bool) {
 	s := newSite(t, tool, program)
 	s.nsc("add", "operator", "--generate-signing-key", "--sys", "--name", "OP")
@@ -129,7 +129,8 @@ func manage(t *testing.T, tool, program string, better bool) {
 	cid.ends("the pruning of his account")
 }
 
-// site is a server with its nsc setup. All their files are in dir.
+// site is a server together with the nsc data for its operator and accounts. All their files are in
+// dir.
 type site struct {
 	t             *testing.T
 	dir           string
@@ -226,7 +227,8 @@ func (s *site) signingKey() string {
 	return doc.Nats.Keys[0]
 }
 
-// expiring creates a user of APP whose JWT is valid for d. nsc cannot issue less than a minute.
+// expiring creates a user of the account APP whose JWT is valid for d. It does not use nsc, which
+// cannot issue a JWT for less than a minute.
 func (s *site) expiring(d time.Duration) nats.Option {
 	s.t.Helper()
 	key := s.signingKey()

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// runTool runs nsc with its data below dir, and returns its output. nsc contacts only the server in
-// the operator's JWT, except in its command "update".
+// runTool runs nsc with its data below dir, and returns its output. nsc contacts only the server
+// that the operator's JWT names, unless the command is `nsc update`.
 func runTool(ctx context.Context, tool, dir string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, tool, args...)
 	cmd.Dir = dir

@@ -14,11 +14,11 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// Programs are the paths of edge and of nats-server.
+// Programs holds the paths of the edge program and of nats-server.
 type Programs struct{ Edge, NatsServer string }
 
-// Missing builds those that have no path: edge from this repository into dir,
-// nats-server as this module's go.mod pins it.
+// Missing builds the programs whose paths are empty. It builds the edge from this repository into
+// dir, and nats-server in the version that this module's go.mod pins.
 func (p *Programs) Missing(ctx context.Context, dir string) error {
 	own := rig.Programs{Edge: p.Edge}
 	if err := own.Missing(ctx, dir, false); err != nil {
@@ -33,15 +33,15 @@ func (p *Programs) Missing(ctx context.Context, dir string) error {
 	return err
 }
 
-// NatsServer returns the path of nats-server, which the go command caches after linking. Tests of
-// several packages start at the same time, so a lock lets only one of them link.
+// NatsServer builds nats-server if needed, and returns its path in the go command's cache. Tests of
+// several packages start at the same time, so a lock ensures that only one of them runs the linker.
 func NatsServer(ctx context.Context) (path string, err error) {
 	root, err := rig.ModuleRoot()
 	if err != nil {
 		return "", err
 	}
 	module := filepath.Join(root, "test", "interop")
-	lock, err := os.Open(module) // the go command has its own locks, on files
+	lock, err := os.Open(module) // lock the module's directory, which does not conflict with the go command's own locks on files
 	if err != nil {
 		return "", err
 	}

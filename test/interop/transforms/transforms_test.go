@@ -101,7 +101,8 @@ func (g generator) destination(source string) string {
 	return strings.Join(tokens, ".")
 }
 
-// subject fills in the wildcards of a source.
+// subject returns a random subject that is made from the mapping's source by filling in its
+// wildcards.
 func (g generator) subject(source string) string {
 	if source == "" {
 		source = ">"
@@ -120,8 +121,8 @@ func (g generator) subject(source string) string {
 	return strings.Join(tokens, ".")
 }
 
-// refusedHereOnly matches arguments that only nats-server accepts: negative numbers, and an empty
-// delimiter.
+// refusedHereOnly matches the arguments of mapping functions that Petiole refuses and nats-server
+// accepts: negative numbers, and an empty delimiter.
 var refusedHereOnly = regexp.MustCompile(`\$-|[(,]\s*-\d|(?i:split)\s*\([^)]*,\s*\)`)
 
 // theirs maps a subject with nats-server's code. panics reports that this code panicked, so that
@@ -159,7 +160,8 @@ func TestSameMappings(t *testing.T) {
 			if refusedHereOnly.MatchString(destination) && err != nil {
 				continue
 			}
-			// With several mistakes, each side may report a different one.
+			// If a mapping has several mistakes, each implementation may report a different one. So
+			// compare the error texts only for mappings that are too simple for that.
 			one := subject.Valid(source) && strings.Count(strings.TrimSuffix(destination, ".>"), ".") == 0
 			if err == nil || wantErr == nil || one && err.Error() != wantErr.Error() {
 				t.Errorf("%q to %q: %v, nats-server: %v", source, destination, err, wantErr)
@@ -170,7 +172,7 @@ func TestSameMappings(t *testing.T) {
 			continue
 		}
 		got, ok := tr.Apply(subj)
-		if !subject.Valid(want) { // a token of only separators becomes empty
+		if !subject.Valid(want) { // skip the case if nats-server's result is not a valid subject, as when a token consists only of separators
 			continue
 		}
 		if got != want || ok != matches {

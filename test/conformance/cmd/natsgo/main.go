@@ -1,6 +1,6 @@
-// Command natsgo runs the test suites of nats.go, unchanged, against edge, hub
-// or nats-server, and says how much of what nats-server passes the server
-// passes. README.md has examples.
+// Command natsgo runs the test suites of nats.go, unchanged, against edge, hub or nats-server. Of
+// the tests that pass on nats-server, it reports how many pass on the tested server. README.md has
+// examples.
 package main
 
 import (

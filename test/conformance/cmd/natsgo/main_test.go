@@ -16,8 +16,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// sample is the short form of the suites: some tests of each area, none of
-// which measures how fast the machine is.
+// sample lists the tests for a short run of the nats.go suites: a few tests of each area, none of
+// which depends on the machine's speed.
 var sample = map[string]string{
 	"connection":   "ConnectedServer ConnectVerbose GetClientIP ErrOnMaxPayloadLimit NoEcho GetRTT ServersOption MaxControlLineExceededErrorHandler MaxSubscriptionsExceeded NoHeaderSupport",
 	"reconnect":    "BasicReconnectFunctionality ExtendedReconnectFunctionality QueueSubsOnReconnect ForceReconnect AutoUnsubAndReconnect BasicClusterReconnect",
@@ -30,7 +30,7 @@ var sample = map[string]string{
 	"micro":        "ServiceBasics Groups MonitoringHandlers CustomQueueGroup",
 }
 
-// TestEdge runs the sample against edge; all of it has to pass.
+// TestEdge runs the nats.go tests listed in sample against the edge. All of them must pass.
 func TestEdge(t *testing.T) {
 	var names []string
 	for _, area := range sample {

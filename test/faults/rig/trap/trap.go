@@ -66,9 +66,9 @@ type Answer struct {
 	Before func()
 }
 
-// Handler decides about calls. It is called for one call at a time, in the
-// order in which they arrive, and only for calls that would create, change,
-// sync, lock, map or remove a file under the directory given to Start.
+// Handler decides what happens to an intercepted system call. It is called for one system call at a
+// time, in the order in which they arrive. It sees only calls that would create, change, sync,
+// lock, map or remove a file under the directory given to [Command].
 type Handler func(Call) Answer
 
 const (
@@ -99,8 +99,9 @@ func become() error {
 	}
 	prog := filter()
 	fprog := unix.SockFprog{Len: uint16(len(prog)), Filter: &prog[0]}
-	// Without WAIT_KILLABLE_RECV the signals that Go's scheduler sends to its
-	// own threads would interrupt and repeat calls that wait for an answer.
+	// Use WAIT_KILLABLE_RECV. Otherwise the signals that Go's scheduler sends to its own threads
+	// would interrupt a system call that waits for the rig's decision, and the call would be
+	// repeated.
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
 		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, uintptr(unsafe.Pointer(&fprog)))
 	if errno != 0 {
@@ -112,18 +113,19 @@ func become() error {
 	return fmt.Errorf("run %s: %w", path, syscall.Exec(path, args, env))
 }
 
-// filter is a BPF program over struct seccomp_data {int nr; u32 arch; u64 ip;
-// u64 args[6]}: trapped calls notify, all others pass.
+// filter returns the seccomp BPF program. It makes the kernel notify the rig of the system calls in
+// trapped, and lets all others pass. Its input is struct seccomp_data {int nr; u32 arch; u64 ip;
+// u64 args[6]}.
 func filter() []unix.SockFilter {
 	const (
 		load  = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		equal = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
 		ret   = unix.BPF_RET | unix.BPF_K
-		fdArg = 16 + 8*4 // mmap's file descriptor, lower half (little endian)
+		fdArg = 16 + 8*4 // offset in seccomp_data of the lower half of mmap's file descriptor argument (little endian)
 	)
 	prog := []unix.SockFilter{
 		{Code: load, K: 0},
-		// Let anonymous mappings pass: the runtime makes many.
+		// Do not intercept anonymous memory mappings, because the Go runtime makes many.
 		{Code: equal, Jf: 4, K: unix.SYS_MMAP},
 		{Code: load, K: fdArg},
 		{Code: equal, Jf: 1, K: 0xffffffff},
@@ -138,19 +140,19 @@ func filter() []unix.SockFilter {
 	return append(prog, unix.SockFilter{Code: ret, K: unix.SECCOMP_RET_ALLOW})
 }
 
-// Trap answers the calls of one program.
+// Trap intercepts the system calls of one program, and applies the Handler's decisions to them.
 type Trap struct {
 	dir     string
 	handler Handler
-	peer    *os.File // the child's end
+	peer    *os.File // the child process's end of the socket pair
 	sock    *os.File
 	wg      sync.WaitGroup
 	mu      sync.Mutex
 	err     error
 }
 
-// Command prepares a process that becomes path with args, its calls on files
-// under dir decided by h. Run Serve once the command was started.
+// Command prepares a process that will run the program at path with args. h decides about the
+// program's system calls on files under dir. Call [Trap.Serve] after starting the returned command.
 func Command(dir string, h Handler, path string, args ...string) (*exec.Cmd, *Trap, error) {
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = resolved
@@ -166,7 +168,8 @@ func Command(dir string, h Handler, path string, args ...string) (*exec.Cmd, *Tr
 	return cmd, t, nil
 }
 
-// Serve answers calls in the background until the program has ended.
+// Serve handles the program's intercepted system calls in the background, until the program has
+// ended.
 func (t *Trap) Serve() error {
 	t.peer.Close()
 	defer t.sock.Close()
@@ -200,8 +203,8 @@ func (t *Trap) Serve() error {
 	return nil
 }
 
-// Wait returns once the program has ended and every call was answered, with
-// what went wrong in answering.
+// Wait returns once the program has ended and all its intercepted system calls have been handled.
+// It returns any error that occurred in handling them.
 func (t *Trap) Wait() error {
 	t.wg.Wait()
 	t.mu.Lock()
@@ -251,7 +254,7 @@ func (t *Trap) listen(fd int) error {
 		var n notification
 		switch errno := ioctl(fd, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)); errno {
 		case 0:
-		case unix.EINTR, unix.ENOENT: // the caller was killed meanwhile
+		case unix.EINTR, unix.ENOENT: // the program that made the system call was killed meanwhile
 			continue
 		default:
 			return fmt.Errorf("trap: receive: %w", errno)
@@ -281,8 +284,8 @@ func (t *Trap) answer(fd int, n *notification, a Answer) error {
 				return err
 			}
 		}
-		// n.pid is a thread's id; a signal to it with kill(2) is for the
-		// whole process. The call never happens: its caller is dead.
+		// n.pid is a thread's ID, but kill(2) signals that thread's whole process. The intercepted
+		// system call is then never executed.
 		if err := unix.Kill(int(n.pid), unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("trap: kill: %w", err)
 		}
@@ -298,7 +301,8 @@ func (t *Trap) answer(fd int, n *notification, a Answer) error {
 	return nil
 }
 
-// half writes the first half of a pwrite64 on the program's behalf.
+// half performs the first half of an intercepted pwrite64 on the program's behalf, which simulates
+// a torn write.
 func half(n *notification) error {
 	if n.nr != unix.SYS_PWRITE64 {
 		return fmt.Errorf("trap: %s cannot be torn", trapped[n.nr])
@@ -339,7 +343,7 @@ func (t *Trap) decide(n *notification) Answer {
 	case unix.SYS_MMAP:
 		c.Path = opened(pid, n.args[4])
 	case unix.SYS_MSYNC:
-		c.Path = t.dir // finding the exact file would need a lookup by address
+		c.Path = t.dir // report the watched directory, because finding the exact file of an msync would need a lookup by memory address
 	default:
 		c.Path = opened(pid, n.args[0])
 	}
@@ -361,8 +365,8 @@ func opened(pid int, fd uint64) string {
 // named resolves a directory descriptor and a name in the program's memory to a path.
 func named(pid int, dirfd, ptr uint64) string {
 	buf := make([]byte, unix.PathMax)
-	// A read must not cross into an unmapped page. So read up to the end of the first page, and
-	// then the rest.
+	// A read of the program's memory must not cross into an unmapped page. So read the name up to
+	// the end of its first page, and then read the rest.
 	var name string
 	for got := 0; got < len(buf); {
 		want := min(len(buf)-got, 4096-int((ptr+uint64(got))%4096))

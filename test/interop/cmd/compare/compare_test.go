@@ -26,8 +26,9 @@ func servers(t *testing.T) programs.Programs {
 	return p
 }
 
-// TestCompare runs all cases, then a few seeds. Each difference must be in the table of intended
-// ones, and each entry of that table needs a case.
+// TestCompare runs all saved cases on both servers, and then a few random seeds. Each difference
+// between the servers must match a rule for an intended difference, and each such rule needs a
+// saved case.
 func TestCompare(t *testing.T) {
 	servers := servers(t)
 	t.Run("cases", func(t *testing.T) {
@@ -50,7 +51,7 @@ func TestCompare(t *testing.T) {
 			clear(p.passed)
 			d, err := p.run(steps)
 			if err != nil || d != nil || meant && p.passed[name] == 0 || !meant && len(p.passed) > 0 {
-				clear(p.passed) // a busy machine may be the cause
+				clear(p.passed) // the result is unexpected, perhaps because the machine is busy, so reset the counts and repeat the case slowly
 				d, err = p.confirm(steps)
 			}
 			if err != nil {
@@ -99,8 +100,8 @@ func TestMeantAreNamed(t *testing.T) {
 	}
 }
 
-// TestDraw checks that a seed always gives the same history, and that every theme's steps can be
-// parsed.
+// TestDraw checks that a random seed always generates the same steps, and that the steps generated
+// for every theme can be parsed.
 func TestDraw(t *testing.T) {
 	for _, theme := range themes {
 		for seed := range uint64(5) {

@@ -7,9 +7,9 @@ const repetitions = 3
 
 // pace says how much time the servers get.
 type pace struct {
-	patience time.Duration // time for both servers to reach the same state
-	rest     time.Duration // time that consumers must stay unchanged before the next step
-	stretch  int           // factor for the expiry of short pull requests
+	patience time.Duration // how long to wait for both servers to reach the same state
+	rest     time.Duration // how long the consumers' state must stay unchanged before the next step runs
+	stretch  int           // factor by which the expiry of short pull requests is multiplied
 }
 
 var (
@@ -19,14 +19,15 @@ var (
 	careful = pace{patience: 5 * time.Second, rest: 50 * time.Millisecond, stretch: 10}
 )
 
-// sighting is the value that a server showed for one part of its state after one step.
+// sighting records the value that one part of a server's state had after one step.
 type sighting struct {
 	step       int
 	part, text string
 }
 
-// confirm repeats a sequence of steps slowly, and returns a difference that timing does not
-// explain, or nil. One run with such a difference is enough, so a race in the edge is reported too.
+// confirm repeats a sequence of steps slowly, several times. It returns a difference between the
+// servers that timing does not explain, or nil. One repetition with such a difference is enough, so
+// a race in the edge is reported too.
 func (p *pair) confirm(steps []step) (*difference, error) {
 	defer func(was pace) { p.pace, p.oracle = was, nil }(p.pace)
 	p.pace, p.oracle = careful, map[sighting]bool{}
@@ -43,8 +44,9 @@ func (p *pair) confirm(steps []step) (*difference, error) {
 	return unexplained(found, p.oracle), nil
 }
 
-// unexplained returns the first difference in which no step raced a timer and the edge
-// showed something that nats-server showed in none of the runs.
+// unexplained returns the first difference in found that timing does not explain. That means that
+// no step overlapped a server's timer, and that the edge's value is not in oracle, the set of
+// values that nats-server showed in any repetition.
 func unexplained(found []*difference, oracle map[sighting]bool) *difference {
 	for _, d := range found {
 		if !d.raced && !oracle[sighting{d.step, d.part, d.edge}] {
@@ -54,8 +56,8 @@ func unexplained(found []*difference, oracle map[sighting]bool) *difference {
 	return nil
 }
 
-// witness records the state that nats-server showed after a step. It does so only while confirm
-// runs.
+// witness records in p.oracle the state that nats-server showed after a step. It does nothing
+// unless the method confirm is running.
 func (p *pair) witness(step int, v view) {
 	if p.oracle == nil {
 		return

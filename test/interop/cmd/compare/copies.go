@@ -9,17 +9,21 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// copyTimeout bounds the wait for a copy. nats-server may pause for 10 s before it asks again.
+// copyTimeout is how long to wait for a mirror or source to catch up. nats-server may pause for 10
+// s before it asks the origin stream again.
 const copyTimeout = 15 * time.Second
 
 var (
-	// copyConsumer matches the name that a server gives the consumer of a copy.
+	// copyConsumer matches the name of the consumer that a server creates to feed a mirror or
+	// source.
 	copyConsumer = regexp.MustCompile(`JS_(MIRROR|SRC)_[\w-]+`)
-	// originIdentity matches Nats-Stream-Source, whose last field differs between servers.
+	// originIdentity matches the header Nats-Stream-Source. Its submatch omits the last field,
+	// which differs between the servers.
 	originIdentity = regexp.MustCompile(`^(Nats-Stream-Source: S \d+ [^ ]+ [^ ]+ [^ ]+) \w{8}$`)
 )
 
-// awaitCopy waits until the copy has caught up with S. It returns why it has not, or "".
+// awaitCopy waits until the stream that mirrors or sources the test stream S has caught up. It
+// returns "" on success, and otherwise the reason why the stream is still behind.
 func (p *peer) awaitCopy() (string, error) {
 	for end := time.Now().Add(copyTimeout); ; time.Sleep(pollInterval) {
 		if why, err := p.copyLag(); why == "" || err != nil || time.Now().After(end) {
@@ -28,8 +32,9 @@ func (p *peer) awaitCopy() (string, error) {
 	}
 }
 
-// copyLag returns what the copy still has to do, or "". The reported lag does not tell, because it
-// is as old as the last delivery.
+// copyLag returns why the stream that mirrors or sources S has not caught up, or "" if it has. It
+// does not use the lag that the server reports, because that is updated only when a message is
+// delivered.
 func (p *peer) copyLag() (string, error) {
 	var c, s api.StreamInfo
 	if err := p.ask("STREAM.INFO."+copyName, nil, &c); err != nil {
@@ -51,7 +56,7 @@ func (p *peer) copyLag() (string, error) {
 			filters = []string{">"}
 		}
 		from := cmp.Or(src.OptStartSeq, 1)
-		if s.Config.Retention == api.LimitsPolicy { // other origins must also have removed what was copied
+		if s.Config.Retention == api.LimitsPolicy { // with limits retention, copied messages stay in S, so look only after them; with other policies, S must also have removed them
 			from = max(from, through+1)
 		}
 		for _, filter := range filters {

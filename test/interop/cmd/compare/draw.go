@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// themes lists the topics for random histories (sequences of steps). Each is a few feature names,
-// called traits, joined by "+".
+// themes lists the topics from which random sequences of steps (histories) are generated. Each
+// topic is a few feature names, called traits, joined by "+".
 var themes = []string{
 	// Publishing and storage.
 	"publish", "publish+edit", "publish+restart", "publish+edit+restart", "publish+get", "publish+values", "publish+twice",
@@ -18,7 +18,7 @@ var themes = []string{
 	"consume+interest", "consume+interest+push+filter", "consume+interest+restart", "consume+work", "consume+work+restart+push", "consume+priority", "consume+limits",
 	// Mirrors and sources.
 	"copy+mirror", "copy+source", "copy+mirror+restart", "copy+source+restart", "copy+source+work", "copy+mirror+work+restart", "flow-values",
-	// Whole features, and requests that may be wrong.
+	// Key-value buckets, and configurations and API requests that may be invalid.
 	"key", "key+restart", "stream-values", "consumer-values", "requests",
 }
 
@@ -30,15 +30,16 @@ type author struct {
 	traits    []string
 	steps     []step
 	stream    object            // configuration of the test stream S
-	copy      object            // configuration of C; nil until it exists
+	copy      object            // configuration of the stream C, which mirrors or sources S; nil until it exists
 	consumers map[string]object // the consumers that should exist, by name
 	published int
-	extra     int // steps that do not count towards the history's length: the publishes of one feed call count as one
+	extra     int // number of steps that do not count towards the sequence's length, because the publishes of one call of feed count as a single step
 	batches   int
 	open      map[int]int // the last message number used in each atomic batch that is not committed yet
 }
 
-// draw generates n random steps about a theme from a seed. If theme is empty, the seed chooses one.
+// draw generates n random steps that exercise the features in theme. The seed determines the steps,
+// and also the theme if theme is empty.
 func draw(seed uint64, theme string, n int) (string, []step) {
 	a := &author{Rand: rand.New(rand.NewPCG(seed, 0)), consumers: map[string]object{}, open: map[int]int{}}
 	decided := themes[a.IntN(len(themes))]
@@ -60,7 +61,7 @@ func draw(seed uint64, theme string, n int) (string, []step) {
 	return theme, inJSON(a.steps)
 }
 
-// about reports whether the history's theme includes one of the given features.
+// about reports whether the theme of the generated steps includes one of the given features.
 func (a *author) about(traits ...string) bool {
 	return slices.ContainsFunc(traits, func(t string) bool { return slices.Contains(a.traits, t) })
 }
@@ -70,7 +71,7 @@ func (a *author) chance(percent int) bool { return a.IntN(100) < percent }
 
 func one[T any](a *author, of ...T) T { return of[a.IntN(len(of))] }
 
-// maybe sets a key to one of the values, with the given probability in percent.
+// maybe sets o[key] to one of the values, with the given probability in percent.
 func (a *author) maybe(o object, percent int, key string, values ...any) {
 	if a.chance(percent) {
 		o[key] = one(a, values...)
@@ -79,7 +80,8 @@ func (a *author) maybe(o object, percent int, key string, values ...any) {
 
 func (a *author) add(verb string, args object) { a.steps = append(a.steps, step{verb, args}) }
 
-// move is a possible next step. One is chosen at random by weight.
+// move is a kind of step that the generator may add next. The generator chooses among the moves at
+// random, by their weights.
 type move struct {
 	weight int
 	about  []string // the move applies only if the theme has one of these features; empty: always

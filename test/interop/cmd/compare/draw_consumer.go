@@ -6,8 +6,9 @@ import (
 
 var filters = []any{"s.a.*", "s.*.1", "s.a.1", "s.c", "s.>", "s.b.>"}
 
-// feed publishes a few messages for consumers. Each is a step, so that its deliveries are
-// over before the next message can replace it or change what is pending.
+// feed adds steps that publish a few messages for the consumers. Each publish is a separate step.
+// So a message has been delivered before the next one can replace it or change the number of
+// pending messages.
 func (a *author) feed() {
 	n, size := 1+a.IntN(4), one(a, 1, 10, 100)
 	for range n {
@@ -36,8 +37,8 @@ func (a *author) consumer() {
 	}
 	c := object{"name": name, "ack_policy": one(a, "explicit", "explicit", "explicit", "all", "none")}
 	if a.stream["max_msgs"] != nil || a.stream["max_msgs_per_subject"] != nil {
-		// Avoid the policy "all" with limits: in nats-server the removal of a message then
-		// acknowledges those before it.
+		// Avoid the ack policy "all" if the stream has message limits. With that policy,
+		// nats-server treats the removal of a message as acknowledging all messages before it.
 		c["ack_policy"] = one(a, "explicit", "explicit", "explicit", "none")
 	}
 	if a.about("work") {
@@ -83,8 +84,8 @@ func (a *author) start(c object) {
 	case 1:
 		c["deliver_policy"] = "new"
 	case 2, 3:
-		// Use this policy only without removals and restarts, after which nats-server's pending
-		// count for it changes.
+		// Use the deliver policy last_per_subject only if no messages get removed and the server is
+		// not restarted. Either event changes nats-server's pending count for such a consumer.
 		if a.published > 0 && !a.about("interest", "restart", "limits", "priority", "reset") && a.stream["max_msgs"] == nil && a.stream["max_msgs_per_subject"] == nil {
 			c["deliver_policy"], c["filter_subject"] = "last_per_subject", one(a, "s.>", "s.a.*")
 		}
@@ -98,7 +99,8 @@ func (a *author) start(c object) {
 	}
 }
 
-// fetch pulls messages from a consumer, or subscribes to or unsubscribes from a push consumer.
+// fetch adds a step that pulls messages from a pull consumer. For a push consumer, the step
+// subscribes or unsubscribes instead.
 func (a *author) fetch() {
 	name, ok := a.some()
 	if !ok {
@@ -121,7 +123,7 @@ func (a *author) fetch() {
 		q["no_wait"], q["expires"] = true, 60*second/1000
 	}
 	if c["max_ack_pending"] != nil && q["expires"] == nil {
-		delete(q, "no_wait") // a no_wait request without expiry never ends once it has a message and max_ack_pending blocks it
+		delete(q, "no_wait") // without an expiry, a no_wait request would never end if it got one message and then max_ack_pending blocked further ones
 	}
 	a.maybe(q, 16, "max_bytes", 50, 150, 300, 1000)
 	if a.about("priority") && a.chance(88) {
@@ -154,7 +156,7 @@ func (a *author) acknowledge() {
 	a.add("ack", object{"name": name, "delivery": a.IntN(30), "say": one(a, say...)})
 }
 
-// editConsumer changes one thing about a consumer.
+// editConsumer adds a step that changes one setting of a consumer.
 func (a *author) editConsumer() {
 	name, ok := a.some()
 	if !ok {
@@ -179,11 +181,11 @@ func (a *author) editConsumer() {
 	a.add("consumer", c)
 }
 
-// thin adds a step that removes messages from the consumers' stream.
+// thin adds a step that removes messages from the stream that the consumers read.
 func (a *author) thin() {
 	for _, c := range a.consumers {
 		if c["ack_policy"] == "all" || c["deliver_policy"] == "last_per_subject" {
-			return // with these policies nats-server's consumer state changes on removals; see consumer and start
+			return // skip the removal, because it would change the state of such a consumer in nats-server; see the methods consumer and start
 		}
 	}
 	if a.chance(50) {

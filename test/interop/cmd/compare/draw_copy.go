@@ -1,10 +1,11 @@
 package main
 
-// copyName is the stream that mirrors or sources S.
+// copyName is the name of the stream that mirrors or sources the test stream S.
 const copyName = "C"
 
-// createCopy draws the copy of S, unless it exists. It has no limit on its size, where the servers
-// differ on purpose, and it allows roll-ups, which nats-server always applies.
+// createCopy adds a step that creates a stream that mirrors or sources S, unless there is one
+// already. That stream gets no size limit, because the servers differ there on purpose. It allows
+// roll-ups, because nats-server applies them in any case.
 func (a *author) createCopy() {
 	if a.copy != nil {
 		return
@@ -22,7 +23,8 @@ func (a *author) createCopy() {
 	a.add("stream", c)
 }
 
-// origin draws what a copy takes from S.
+// origin returns a random configuration for a mirror or source of the stream S, with or without a
+// filter or subject transforms.
 func (a *author) origin() object {
 	o := object{"name": "S"}
 	switch a.IntN(3) {
@@ -38,7 +40,8 @@ func (a *author) origin() object {
 	return o
 }
 
-// thinCopy removes messages from the copy, which must not fetch them again.
+// thinCopy adds a step that removes messages from the stream that mirrors or sources S. That stream
+// must not fetch them from S again.
 func (a *author) thinCopy() {
 	if a.copy == nil {
 		return
@@ -50,7 +53,8 @@ func (a *author) thinCopy() {
 	a.add("request", object{"subject": "STREAM.MSG.DELETE." + copyName, "body": object{"seq": 1 + a.IntN(a.published+1)}})
 }
 
-// flowConsumer asks for a consumer of the kinds that copies use, with settings that may be wrong.
+// flowConsumer adds a step that creates a consumer with the ack policy flow_control, which mirrors
+// and sources use. Its other settings are random and may be invalid.
 func (a *author) flowConsumer() {
 	name := one(a, "c0", "c1")
 	c := object{"name": name, "ack_policy": "flow_control"}

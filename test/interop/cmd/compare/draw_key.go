@@ -11,7 +11,7 @@ func (a *author) bucket() {
 	a.add("bucket", b)
 }
 
-// key adds an operation on one key or many.
+// key adds a step that operates on one or several keys of the key-value bucket.
 func (a *author) key() {
 	a.published++
 	k := object{

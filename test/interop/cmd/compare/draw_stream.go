@@ -101,7 +101,7 @@ func (a *author) republish(c object) {
 		object{"src": ">", "dest": "again.>", "headers_only": true}, object{"dest": "again.>"})
 }
 
-// edit changes one thing about the stream.
+// edit adds a step that changes one setting of the stream.
 func (a *author) edit() {
 	c := without(a.stream)
 	switch a.IntN(7) {
@@ -133,7 +133,7 @@ func (a *author) edit() {
 	a.add("edit", c)
 }
 
-// limit edits the limits and the retention of a stream that is consumed.
+// limit adds a step that changes the limits or the retention policy of a stream that has consumers.
 func (a *author) limit() {
 	c := without(a.stream)
 	switch a.IntN(3) {
@@ -263,13 +263,15 @@ func (a *author) publish() {
 	a.published++
 }
 
-// batch adds a random atomic batch, or only a part of one if the theme interleaves batches.
+// batch adds a step that publishes a random atomic batch. If the theme interleaves batches, the
+// step may publish only a part of one.
 func (a *author) batch() {
 	n := 1 + a.IntN(4)
 	messages := make([]object, n)
 	for i := range messages {
 		messages[i] = object{"to": one(a, subjects...), "size": a.size()}
-		// Most messages get no header. Otherwise few batches would succeed.
+		// Leave most messages without a random header. Otherwise the servers would refuse most
+		// batches.
 		if h := a.header(); len(h) > 0 && a.chance(33) {
 			messages[i]["header"] = h
 		}

@@ -77,7 +77,8 @@ var streamChoices = []choice{
 	{"placement", []any{object{"tags": []string{"x"}}, object{"cluster": "x"}, object{}}},
 }
 
-// streamValues creates or edits the stream with one to three values changed.
+// streamValues adds a step that creates or edits the stream, with one to three settings changed to
+// random values that may be invalid.
 func (a *author) streamValues() {
 	c := without(a.stream)
 	for range 1 + a.IntN(3) {
@@ -134,8 +135,8 @@ var consumerChoices = []struct {
 	{2, choice{"unknown_field", []any{1}}},
 }
 
-// consumerValues adds a step that creates or edits a consumer, through one of the API's ways to do
-// so.
+// consumerValues adds a step that creates or edits a consumer, through one of the several API
+// subjects that can do so.
 func (a *author) consumerValues() {
 	name := one(a, "c0", "c0", "c1", "c2")
 	if a.chance(16) {

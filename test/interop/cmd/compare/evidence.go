@@ -11,7 +11,8 @@ import (
 	"petiole/storage"
 )
 
-// This file holds the predicates with which the rules in meant.go recognize an intended difference.
+// This file holds the predicates that the rules in meant.go use to recognize an intended difference
+// between the edge and nats-server.
 
 // snapshot is the state of one server at one moment.
 type snapshot struct {
@@ -20,7 +21,7 @@ type snapshot struct {
 	at     time.Time
 }
 
-// contents is a stream with its settings.
+// contents holds a stream's messages and its configuration.
 type contents struct {
 	config   streamConfig
 	messages []stored
@@ -28,7 +29,8 @@ type contents struct {
 	bytes    int
 }
 
-// streamConfig is the part of a stream's configuration that rules and timers need.
+// streamConfig holds the settings of a stream that are needed to recognize intended differences and
+// to predict the servers' timers.
 type streamConfig struct {
 	Storage, Retention string
 	Sealed             bool
@@ -44,7 +46,7 @@ type streamConfig struct {
 // limited reports whether the stream has a limit on its size.
 func (c contents) limited() bool { return c.config.MaxMsgs > 0 || c.config.MaxBytes > 0 }
 
-// withinLimits reports whether the stream keeps all its limits.
+// withinLimits reports whether the stream stays within all its configured limits.
 func (c contents) withinLimits() bool {
 	over := func(n, limit int) bool { return limit > 0 && n > limit }
 	count := map[string]int{}
@@ -61,32 +63,33 @@ func (c contents) has(m stored) bool {
 	return slices.ContainsFunc(c.messages, func(x stored) bool { return x.line == m.line })
 }
 
-// beyond returns the messages that c holds and other lacks.
+// beyond returns the messages that are in c but not in other.
 func (c contents) beyond(other contents) []stored {
 	return slices.DeleteFunc(slices.Clone(c.messages), other.has)
 }
 
-// exceeds reports whether c holds all messages of other and some more, and ok returns true for each
-// extra message.
+// exceeds reports whether c holds all messages of other plus some extra ones, and the predicate ok
+// is true for each extra message.
 func (c contents) exceeds(other contents, ok func(stored) bool) bool {
 	extra := c.beyond(other)
 	return len(extra) > 0 && len(other.beyond(c)) == 0 && len(slices.DeleteFunc(extra, ok)) == 0
 }
 
-// keepsOldest reports whether the edge keeps its limits and differs only in holding older
-// messages than nats-server.
+// keepsOldest reports whether the edge's stream stays within its limits, and differs from
+// nats-server's only by also holding some older messages.
 func (d *difference) keepsOldest() bool {
 	edge, nats := d.ofEdge.stream, d.ofNats.stream
 	return edge.limited() && edge.withinLimits() &&
 		edge.exceeds(nats, func(m stored) bool { return len(nats.messages) == 0 || m.seq < nats.messages[0].seq })
 }
 
-// sameMessages reports whether both servers store the same.
+// sameMessages reports whether the test stream has the same messages on both servers.
 func (d *difference) sameMessages() bool {
 	return d.ofEdge.view["messages of S"] == d.ofNats.view["messages of S"]
 }
 
-// removed reports whether the step removed messages, the same on both servers.
+// removed reports whether the step removed messages from the test stream, and both servers removed
+// the same ones.
 func (d *difference) removed() bool {
 	return d.sameMessages() && len(d.was.stream.beyond(d.ofEdge.stream)) > 0
 }
@@ -101,18 +104,21 @@ func neverExpires(m stored) bool { return strings.Contains(m.line, "Nats-TTL: ne
 
 func isMarker(m stored) bool { return strings.Contains(m.line, "Nats-Marker-Reason") }
 
-// behind reports whether an earlier step matches r.
+// behind reports whether the regular expression r matches one of the steps before the step at which
+// the servers differed.
 func (d *difference) behind(r *regexp.Regexp) bool {
 	return slices.ContainsFunc(d.before, func(s step) bool { return r.MatchString(s.String()) })
 }
 
-// met reports whether the step that differed, or an earlier one, matches r.
+// met reports whether the regular expression r matches the step at which the servers differed, or
+// an earlier step.
 func (d *difference) met(r *regexp.Regexp) bool {
 	return r.MatchString(d.after.String()) || d.behind(r)
 }
 
-// forgottenID reports whether the header of the step names an id that was published before
-// a restart and whose message is gone.
+// forgottenID reports whether the step's message has a header with the given name that refers to a
+// message ID that a server may have forgotten. That is an ID that was published before a restart,
+// and whose message is gone or has left the duplicate window.
 func (d *difference) forgottenID(header string) bool {
 	for _, found := range re(`"`+header+`: ([^"]+)"`).FindAllStringSubmatch(d.after.String(), -1) {
 		id := `Nats-Msg-Id: ` + regexp.QuoteMeta(found[1])
@@ -126,7 +132,8 @@ func (d *difference) forgottenID(header string) bool {
 	return false
 }
 
-// published returns the step as text, with the earlier parts of its batch.
+// published returns the step at which the servers differed, as text. If the step is part of an
+// atomic batch, the text includes the batch's earlier steps.
 func (d *difference) published() string {
 	parts := slices.DeleteFunc(slices.Clone(d.before), func(s step) bool {
 		return s.verb != "batch" || s.args["id"] != d.after.args["id"]
@@ -134,7 +141,8 @@ func (d *difference) published() string {
 	return printCase(append(parts, d.after))
 }
 
-// replaces reports whether the step publishes a roll-up, or to a subject that is at its limit.
+// replaces reports whether the step publishes a message that replaces stored ones: a roll-up, or a
+// message to a subject that has reached its per-subject limit.
 func (d *difference) replaces() bool {
 	sent, s := d.published(), d.was.stream
 	if strings.Contains(sent, "Nats-Rollup") || d.after.args["do"] == "purge" {
@@ -147,7 +155,7 @@ func (d *difference) replaces() bool {
 	for _, m := range s.messages {
 		count[strings.TrimPrefix(m.subject, "$KV.B.")]++
 		if s.config.Transform != nil && count[m.subject] >= s.config.MaxPerSubject {
-			return true // the step does not say where its message is stored
+			return true // assume a replacement, because with a subject transform the step does not show under which subject its message is stored
 		}
 	}
 	for _, to := range re(`"(?:to|key)":\[?"([^"]*)"`).FindAllStringSubmatch(sent, -1) {
@@ -160,7 +168,8 @@ func (d *difference) replaces() bool {
 
 var consumerPart = re(`^(?:consumer |what came to pu(?:ll|sh)\.)([^.]+)`)
 
-// consumer returns the name of the consumer that differs, or else the one in the step.
+// consumer returns the name of the consumer whose state differs between the servers, or else of the
+// consumer that the step names.
 func (d *difference) consumer() string {
 	if found := consumerPart.FindStringSubmatch(d.part); found != nil {
 		return found[1]
@@ -169,7 +178,7 @@ func (d *difference) consumer() string {
 	return name
 }
 
-// life returns the steps that named the consumer since it was last removed.
+// life returns the steps that named the differing consumer, since that consumer was last removed.
 func (d *difference) life() (steps []step) {
 	for _, s := range append(slices.Clone(d.before), d.after) {
 		if s.args["name"] != d.consumer() {
@@ -182,7 +191,7 @@ func (d *difference) life() (steps []step) {
 	return steps
 }
 
-// filters returns the filters that the consumer has had, in order.
+// filters returns the subject filters that the differing consumer has had, oldest first.
 func (d *difference) filters() (had []string) {
 	for _, s := range d.life() {
 		if s.verb == "consumer" {
@@ -195,7 +204,7 @@ func (d *difference) filters() (had []string) {
 // noFilter is the value that difference.filters returns for a consumer without a filter.
 const noFilter = "nullnull"
 
-// count returns the numeric field key from the state of a consumer.
+// count returns the value of the numeric JSON field named key in the state of a consumer.
 func (s snapshot) count(consumer, key string) float64 {
 	n, _ := fields(s.view["consumer "+consumer])[key].(float64)
 	return n
@@ -207,13 +216,14 @@ func (d *difference) lead(key string) float64 {
 	return d.ofEdge.count(d.consumer(), key) - d.ofNats.count(d.consumer(), key)
 }
 
-// only reports whether both sides are JSON objects that differ in no other keys.
+// only reports whether the values of both servers are JSON objects that are equal except for the
+// given keys.
 func (d *difference) only(keys ...string) bool {
 	edge, nats := fields(d.edge), fields(d.nats)
 	return edge != nil && nats != nil && text(without(edge, keys...)) == text(without(nats, keys...))
 }
 
-// fields returns the JSON object in s, or nil.
+// fields parses s as a JSON object. It returns nil if s is not one.
 func fields(s string) (o object) {
 	if json.Unmarshal([]byte(s), &o) != nil {
 		return nil
@@ -221,7 +231,7 @@ func fields(s string) (o object) {
 	return o
 }
 
-// numeric returns a numeric argument, or 0.
+// numeric returns the number in args[key], or 0 if there is none.
 func numeric(args object, key string) uint64 {
 	n, _ := args[key].(json.Number)
 	i, _ := n.Int64()
@@ -238,8 +248,9 @@ func (d *difference) sameConsumers() bool {
 	return true
 }
 
-// released reports whether the edge's consumer has stopped waiting for a message, or has
-// gone on, where nats-server's has not.
+// released reports whether the consumer is further along on the edge than on nats-server. Either it
+// has delivered more messages, or it has fewer unacknowledged messages, redeliveries or waiting
+// requests.
 func (d *difference) released() bool {
 	return d.lead("delivered") > 0 ||
 		d.lead("delivered") == 0 && (d.lead("num_ack_pending") < 0 || d.lead("num_redelivered") < 0 || d.lead("num_waiting") < 0)
@@ -275,16 +286,17 @@ func (d *difference) countsSurvivors() bool {
 	return d.ofEdge.count(name, "num_pending") == survivors
 }
 
-// countsUndelivered reports whether the messages that only the new filter selects explain
-// the edge's higher num_pending.
+// countsUndelivered reports whether a change of the consumer's filter explains why num_pending is
+// higher on the edge. The excess must be no more than the number of messages that match the new
+// filter but not the old one.
 func (d *difference) countsUndelivered() bool {
 	name := d.consumer()
 	gained := contents{messages: d.ofEdge.selected(name)}.beyond(contents{messages: d.was.selected(name)})
 	return d.lead("num_pending") <= float64(len(gained))
 }
 
-// deletedBeforeFirst reports whether the lists of deleted sequences agree from first_seq on,
-// and the edge lists no others.
+// deletedBeforeFirst reports whether the servers' lists of deleted sequences differ only in that
+// nats-server also lists sequences below first_seq.
 func (d *difference) deletedBeforeFirst() bool {
 	var edge, nats struct {
 		First   uint64 `json:"first_seq"`
@@ -303,7 +315,8 @@ func (d *difference) heeded() bool {
 	return d.released() || d.lead("num_redelivered") > 0 || len(d.ofEdge.view["notices"]) > len(d.ofNats.view["notices"])
 }
 
-// redeliveriesPermuted reports whether the deliveries differ only in the order of repeated ones.
+// redeliveriesPermuted reports whether the servers' deliveries differ only in the order of
+// redelivered messages.
 func (d *difference) redeliveriesPermuted() bool {
 	unordered := func(came string) []string {
 		lines := strings.Split(came, "\n")
@@ -317,7 +330,8 @@ func (d *difference) redeliveriesPermuted() bool {
 	return slices.Equal(unordered(d.edge), unordered(d.nats))
 }
 
-// tooLarge reports whether a pull request of the consumer has ended at its max_bytes.
+// tooLarge reports whether nats-server has ended a pull request of the consumer because a message
+// exceeded the request's max_bytes.
 func (d *difference) tooLarge() bool {
 	for part, came := range d.ofNats.view {
 		if strings.HasPrefix(part, "what came to pull."+d.consumer()+".") && strings.Contains(came, "Exceeds MaxBytes") {

@@ -18,11 +18,11 @@ func (v view) delivers() bool {
 	return slices.ContainsFunc(sortedKeys(v), func(part string) bool { return strings.HasPrefix(part, "what came to") })
 }
 
-// memory caches a server's state. References in steps resolve against it (refs.go), and no message
-// is read twice.
+// memory caches what the client has read of a server's state, so that no message is read twice.
+// References in steps, such as @last, are resolved from it; see refs.go.
 type memory struct {
-	last   uint64            // sequence of stream S
-	of     map[string]uint64 // last sequences of its subjects
+	last   uint64            // the last sequence of the test stream S
+	of     map[string]uint64 // the last sequence of each subject in S
 	stored map[string]stored // messages by stream and sequence
 	stream contents          // the test stream S, or the key-value bucket's stream
 	timers timers
@@ -78,7 +78,7 @@ func (p *peer) look() (view, error) {
 	return v, nil
 }
 
-// ask decodes the JetStream API's response into v.
+// ask sends a request to the JetStream API, and decodes the response into v.
 func (p *peer) ask(subject string, body, v any) error {
 	a := p.request(subject, body)
 	if err := a.err(); err != nil {
@@ -137,13 +137,15 @@ func (p *peer) lookAtStream(v view, name string) error {
 		p.seen.stream = held
 	}
 	v["messages of "+name] = strings.Join(lines, "\n")
-	// nats-server reports varying values for an empty stream.
+	// List the fields that are not compared, because nats-server reports varying values for them if
+	// the stream is empty.
 	gone := []string{"first_ts", "last_ts"}
 	if state.Messages == 0 {
 		gone = append(gone, "first_seq", "deleted", "num_deleted")
 	}
-	// Unlike nats-server, the edge counts the bytes of memory streams as it does for files.
-	if info.Config.Storage == "memory" || name == "T" { // the messages of stream T hold timestamps, whose length varies
+	// Do not compare the byte counts of memory streams. Unlike nats-server, the edge counts them as
+	// it does for file streams.
+	if info.Config.Storage == "memory" || name == "T" { // nor those of stream T, whose messages hold timestamps of varying length
 		gone = append(gone, "bytes")
 	}
 	v["state of "+name] = text(without(info.State, gone...))
@@ -175,8 +177,8 @@ func (p *peer) message(stream string, seq uint64) (stored, error) {
 	return p.seen.stored[key], nil
 }
 
-// rawHeaderText returns a stored header in sorted order, because nats.go does not preserve the
-// order.
+// rawHeaderText returns a stored message's header with its lines sorted, because nats.go does not
+// preserve their order.
 func rawHeaderText(header []byte) string {
 	var lines []string
 	for line := range strings.Lines(string(header)) {
@@ -228,7 +230,7 @@ func consumerState(info answer) string {
 	return text(state)
 }
 
-// unlike returns the first part in which two views differ.
+// unlike returns the name of the first part of the state in which two views differ.
 func unlike(a, b view) (part string, differ bool) {
 	both := maps.Clone(a)
 	maps.Copy(both, b)

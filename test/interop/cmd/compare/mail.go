@@ -17,11 +17,11 @@ import (
 type mail struct {
 	mu      sync.Mutex
 	boxes   map[string]*box
-	got     map[string][]delivery // by consumer
+	got     map[string][]delivery // the delivered messages, by consumer
 	pins    map[string]string     // the pin ID of each consumer with a pinned client
 	notices []string              // republished messages and advisories
-	named   []string              // consumers whose names the server made
-	changed chan struct{}         // closed at the next change
+	named   []string              // the consumer names that the server has generated
+	changed chan struct{}         // closed at the next change of the received messages, which wakes waiting goroutines
 }
 
 // box holds one subscription and its messages.
@@ -29,7 +29,7 @@ type box struct {
 	sub      *nats.Subscription
 	lines    []string
 	messages int
-	ended    bool // a status said that nothing more comes
+	ended    bool // true once a status message has said that no more messages will come
 }
 
 // delivery is a message that a consumer delivered.
@@ -66,8 +66,9 @@ func (p *peer) listen() error {
 		return func(m *nats.Msg) {
 			p.mail.mu.Lock()
 			defer p.mail.mu.Unlock()
-			// After a restart nats-server may repeat the advisory of a stream's creation, and a copy
-			// may create its next consumer before or after the client has reconnected.
+			// Record some advisories only once. After a restart, nats-server may repeat the
+			// advisory of a stream's creation. Also, a mirror or source may create its next
+			// consumer either before or after this client has reconnected.
 			line := copyConsumer.ReplaceAllString(what(m), generated)
 			repeats := strings.Contains(line, ".STREAM.CREATED.") || copyConsumer.MatchString(m.Subject)
 			if line != "" && !(repeats && slices.Contains(p.mail.notices, line)) {
@@ -91,8 +92,9 @@ func republished(m *nats.Msg) string {
 	return fmt.Sprintf("%s %s, %d bytes", m.Subject, headerText(m.Header), len(m.Data))
 }
 
-// advisory returns an advisory without its client and time. It ignores deletions, which may arrive
-// during the next history, and the client library's bucket consumers.
+// advisory returns an advisory as text, without its client and time. It ignores advisories about
+// deletions, which may arrive during the next sequence of steps. It also ignores those about the
+// consumers that the client library creates for key-value buckets.
 func advisory(m *nats.Msg) string {
 	if strings.Contains(m.Subject, ".DELETED.") || strings.Contains(m.Subject, ".KV_B.") {
 		return ""
@@ -102,13 +104,13 @@ func advisory(m *nats.Msg) string {
 		return m.Subject + " " + string(m.Data)
 	}
 	if a["reason"] == "Unacknowledged message was deleted" {
-		return "" // nats-server sends this advisory for only some removals
+		return "" // ignore this advisory, because nats-server sends it for only some removals
 	}
 	return m.Subject + " " + text(common(without(a, "id", "pinned_id", "account")))
 }
 
-// headerText returns a header without its time and in sorted order, because nats.go does not
-// preserve the order.
+// headerText returns a header as text, without its timestamp. The lines are sorted, because nats.go
+// does not preserve their order.
 func headerText(h nats.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
@@ -148,8 +150,8 @@ func (p *peer) shut(prefix string) error {
 	return p.nc.Flush()
 }
 
-// receive records a message in its box. It answers heartbeats and flow control without recording
-// them, because their number depends on timing.
+// receive records a message that arrived on the subscription b. It answers heartbeats and flow
+// control without recording them, because their number depends on timing.
 func (p *peer) receive(b *box, m *nats.Msg) {
 	p.mail.mu.Lock()
 	defer p.mail.mu.Unlock()
@@ -185,7 +187,8 @@ func (m *mail) note(msg *nats.Msg) (line string, status bool) {
 	if !ok {
 		return fmt.Sprintf("%s %q, reply %q", msg.Subject, msg.Data, msg.Reply), false
 	}
-	// The client library does not order messages across subscriptions.
+	// Sort the consumer's deliveries by sequence, because the client library does not keep the
+	// order of messages across subscriptions.
 	m.got[ack.consumer] = append(m.got[ack.consumer], delivery{msg.Reply, ack.seq})
 	slices.SortFunc(m.got[ack.consumer], func(a, b delivery) int { return a.seq - b.seq })
 	line = fmt.Sprintf("%s #%d, delivery %d, as %d, %d bytes", msg.Subject, ack.stream, ack.times, ack.seq, len(msg.Data))
@@ -199,7 +202,7 @@ func (m *mail) note(msg *nats.Msg) (line string, status bool) {
 	return line, false
 }
 
-// ack is what the reply subject of a delivered message says.
+// ack holds the fields that are encoded in the reply subject of a delivered message.
 type ack struct {
 	consumer           string
 	times, stream, seq int

@@ -7,20 +7,24 @@ import (
 	"strings"
 )
 
-// meantDifference is a rule for an intended difference. README.md of interop explains each
-// by its name, and a case in testdata/cases shows it. A rule names the cause and the
-// direction of its difference, so that it hides no fault nearby.
+// meantDifference is a rule that recognizes an intended difference between the edge and
+// nats-server. The README.md of test/interop explains each rule under its name, and a case in
+// testdata/cases demonstrates it. A rule checks both the cause of the difference and which server
+// shows which value, so that it does not hide a similar fault.
 type meantDifference struct {
 	name string
-	// Each pattern that is set must match. step applies to the step's text, behind to an earlier
-	// step, and part to the name of the part that differs. edge and nats apply to each server's
-	// value of that part.
+	// Each of these patterns must match if it is set. The pattern step is matched against the text
+	// of the step at which the servers differ, and behind against an earlier step. The pattern part
+	// is matched against the name of the part of the state that differs. The patterns edge and nats
+	// are matched against that part's value on each server.
 	step, behind, part, edge, nats *regexp.Regexp
-	// life must match the steps that named the consumer that differs, joined by newlines.
+	// life is a pattern that must match the text of all steps that named the differing consumer,
+	// joined by newlines.
 	life *regexp.Regexp
-	// only lists the keys in which the two JSON objects may differ.
+	// only, if set, requires that both servers' values are JSON objects that differ in no keys but
+	// these.
 	only []string
-	// also is a further condition.
+	// also, if set, is a further condition that the difference must meet.
 	also func(*difference) bool
 	// rare is set if nats-server shows the difference only sometimes, so that no test case can
 	// reproduce it.
@@ -50,8 +54,9 @@ var (
 var meantDifferences = slices.Concat(meantOfPublishing, meantOfStreams, meantOfConsumers)
 
 var meantOfPublishing = []meantDifference{
-	// A request with several mistakes may be refused for a different one by each server. This rule
-	// covers publishes; for other requests [pair.severalReasons] proves it.
+	// If a request has several mistakes, each server may refuse it for a different one. This rule
+	// accepts that for publishes. For other requests, [pair.severalReasons] verifies that this is
+	// the cause.
 	{name: "several-reasons", step: re(`^(publish .*"header":\["[^"]*",|batch)`), part: anAnswer, edge: aRefusal, nats: aRefusal},
 	{name: "several-reasons", part: anAnswer, edge: re(`error 10077`), nats: re(`error 10077`)},
 	{
@@ -62,8 +67,8 @@ var meantOfPublishing = []meantDifference{
 		name: "ids-after-restart", nats: re(`error 10070`),
 		also: func(d *difference) bool { return d.forgottenID("Nats-Expected-Last-Msg-Id") },
 	},
-	// After a restart both servers refuse the publish, but only the edge can name the last message
-	// ID.
+	// After a restart, both servers refuse a publish with a wrong expected last message ID, but
+	// only the edge's error names the actual last ID.
 	{name: "ids-after-restart", behind: aRestart, edge: re(`error 10070`), nats: re(`error 10070: wrong last msg ID: $`)},
 	{
 		name: "room-by-replacing", step: re(`^(publish|batch|key) `), nats: re(`(error |err_code=)10077`),
@@ -113,7 +118,7 @@ var meantOfStreams = []meantDifference{
 			return d.ofEdge.stream.config.MarkerTTL > 0 && d.ofEdge.stream.last > d.was.stream.last && d.keepsOldest()
 		},
 	},
-	{ // The oldest message expires within the same step, and gets a marker from the edge only.
+	{ // The oldest message expires during the step, and only the edge stores a delete marker for it.
 		name: "marker-in-place", part: re(`^(state|messages) of S`),
 		also: func(d *difference) bool {
 			was, edge, nats := d.was.stream, d.ofEdge.stream, d.ofNats.stream
@@ -190,7 +195,8 @@ var meantOfStreams = []meantDifference{
 var meantOfConsumers = []meantDifference{
 	{
 		name: "edit-after-restart", step: re(`^consumer `), part: anAnswer, edge: aConfig, behind: aRestart,
-		// The configurations themselves are compared after the step.
+		// This rule excuses only the responses. The consumers' configurations are still compared
+		// after the step.
 		nats: aConfig, life: re(`(?s)consumer .*\nconsumer `),
 	},
 	{name: "generated-name", step: re(`^request .*CONSUMER`), edge: re(`"name":"` + generated + `"`), only: []string{"name"}},
@@ -236,7 +242,7 @@ var meantOfConsumers = []meantDifference{
 		name: "purge-of-pending", step: aRemoval, part: consumerPart,
 		also: func(d *difference) bool { return d.removed() && d.released() },
 	},
-	{ // A limit or another consumer's answer removes a pending message that the consumer's new filter excludes.
+	{ // A stream limit or another consumer's acknowledgement removes a message that this consumer has pending, and that its changed filter excludes.
 		name: "purge-of-pending", step: re(`^(publish|batch|edit|ack) `), part: consumerPart,
 		also: func(d *difference) bool { return len(d.filters()) > 1 && d.removed() && d.released() },
 	},
@@ -292,7 +298,8 @@ var meantOfConsumers = []meantDifference{
 	},
 }
 
-// meant reports whether a difference is intended, and counts it.
+// meant reports whether a difference between the servers matches a rule for an intended difference.
+// If so, it counts the match in p.passed.
 func (p *pair) meant(d *difference) bool {
 	for i := range meantDifferences {
 		if m := &meantDifferences[i]; m.covers(d) {

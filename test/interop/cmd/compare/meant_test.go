@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestRulesHideNoFaults checks that the rules reject faults that resemble intended differences.
+// TestRulesHideNoFaults checks that the rules for intended differences do not match faults that
+// merely resemble those differences.
 func TestRulesHideNoFaults(t *testing.T) {
 	holding := func(c streamConfig, seqs ...uint64) snapshot {
 		s := snapshot{view: view{"messages of S": fmt.Sprint(seqs)}, stream: contents{config: c}}

@@ -12,14 +12,16 @@ import (
 	"petiole/test/interop/programs"
 )
 
-// pollInterval is the interval for polling state that has no notification.
+// pollInterval is the interval for polling those parts of a server's state whose changes it does
+// not announce.
 const pollInterval = 3 * time.Millisecond
 
 // pair is an edge and a nats-server that get the same steps.
 type pair struct {
 	edge, nats *peer
 	pace       pace
-	// oracle collects what nats-server shows while a difference is confirmed.
+	// oracle collects the values that nats-server shows while the method confirm repeats a sequence
+	// of steps.
 	oracle map[sighting]bool
 	// passed counts the intended differences found, by name.
 	passed map[string]int
@@ -54,7 +56,8 @@ func (p *pair) close() {
 	}
 }
 
-// both runs f for the edge (first) and for nats-server at the same time.
+// both calls f twice concurrently: with first set to true for the edge, and with false for
+// nats-server.
 func (p *pair) both(f func(first bool) error) error {
 	var errs [2]error
 	var wg sync.WaitGroup
@@ -64,7 +67,7 @@ func (p *pair) both(f func(first bool) error) error {
 	return errors.Join(errs[:]...)
 }
 
-// ask is both with a result.
+// ask calls f for both servers concurrently, and returns both results.
 func ask[T any](p *pair, f func(*peer) (T, error)) (edge, nats T, err error) {
 	err = p.both(func(first bool) (err error) {
 		if first {
@@ -82,7 +85,7 @@ type difference struct {
 	step       int
 	before     []step
 	after      step
-	part       string // "answer", or the name of a part of view
+	part       string // what differs: "answer" for the step's response, or else the name of a part of the server's state (see view)
 	edge, nats string
 	// was is the edge's state before the step, when both servers agreed. ofEdge and ofNats are the
 	// servers' states after it. They are not set if the responses already differ.
@@ -98,7 +101,8 @@ func (d *difference) String() string {
 
 var errorCode = regexp.MustCompile(`error \d+|"err_code":\d+|err_code=\d+`)
 
-// kind classifies a difference, so that shrinking preserves it.
+// kind classifies a difference. When the steps are shrunk to a minimal case, the difference must
+// stay of the same kind.
 func (d *difference) kind() string {
 	part, _, _ := strings.Cut(d.part, " ")
 	return fmt.Sprint(d.after.verb, part, errorCode.FindString(d.edge), errorCode.FindString(d.nats))
@@ -135,11 +139,12 @@ type verdict int
 
 const (
 	alike     verdict = iota // the servers agree, and the next step can run
-	parted                   // an intended difference has left the servers in different states
-	different                // no rule covers the difference
+	parted                   // the servers differ as intended, but their states now differ too, so no further step can run
+	different                // the servers differ, and no rule for intended differences explains it
 )
 
-// compareAnswers does the step of d to both servers and puts their answers into d.
+// compareAnswers runs the step d.after on both servers, stores their responses in d, and compares
+// them.
 func (p *pair) compareAnswers(d *difference) (_ verdict, err error) {
 	s, start := d.after, time.Now()
 	d.part = "answer"
@@ -166,8 +171,8 @@ func (p *pair) compareAnswers(d *difference) (_ verdict, err error) {
 	return alike, nil
 }
 
-// compareViews compares the servers after the step of d, and again after each timer that
-// is about to fire.
+// compareViews compares the servers' states after the step d.after. If a server's timer is about to
+// fire, it waits for that and compares again.
 func (p *pair) compareViews(d *difference) (verdict, error) {
 	for {
 		start := time.Now()
@@ -197,8 +202,9 @@ func changed(answer string) bool {
 	return !refused(answer) && !strings.Contains(answer, `"duplicate":true`)
 }
 
-// settle waits until both servers show the same and have stopped changing, because one may be
-// slower. It stores their views in d, with the part that still differs at the timeout.
+// settle waits until both servers show the same state and have stopped changing, because one server
+// may be slower than the other. It stores their states in d. If they still differ at the timeout,
+// it also stores the name of the differing part.
 func (p *pair) settle(d *difference) (err error) {
 	var since time.Time // time of the last change
 	for end := time.Now().Add(p.pace.patience); ; time.Sleep(max(pollInterval, time.Since(since)/4)) {
@@ -219,7 +225,7 @@ func (p *pair) settle(d *difference) (err error) {
 	}
 }
 
-// clear removes all streams, and what the client knows.
+// clear deletes all streams on both servers, and resets the clients' records of them.
 func (p *pair) clear() error {
 	_, _, err := ask(p, func(x *peer) (struct{}, error) {
 		var names struct{ Streams []string }

@@ -22,7 +22,7 @@ const (
 // answerTimeout bounds the wait for an immediate response. It allows for a busy machine.
 const answerTimeout = 10 * time.Second
 
-// peer is one of the two servers, and the client that does the steps to it.
+// peer is one of the two compared servers, together with the client that runs the steps against it.
 type peer struct {
 	name   string
 	binary string
@@ -32,7 +32,8 @@ type peer struct {
 	nc     *nats.Conn
 	mail   mail
 	seen   memory
-	// stretch multiplies the expiry of short pull requests. It is copied from the pair's pace.
+	// stretch is the factor by which the expiry of short pull requests is multiplied. It is copied
+	// from pair.pace.
 	stretch int
 }
 
@@ -118,10 +119,11 @@ func (p *peer) close() {
 // object is a JSON object.
 type object = map[string]any
 
-// answer is what the JetStream API answers.
+// answer is a decoded response of the JetStream API.
 type answer object
 
-// request asks the JetStream API. A body of bytes is sent as it is.
+// request sends a request to the JetStream API. A body of type []byte is sent unchanged, and any
+// other as JSON.
 func (p *peer) request(subject string, body any) answer {
 	data, raw := body.([]byte)
 	if !raw && body != nil {
@@ -152,13 +154,13 @@ func (a answer) err() error {
 	return nil
 }
 
-// part returns the object that the answer has under a name.
+// part returns the JSON object in the response's field name.
 func (a answer) part(name string) object {
 	o, _ := a[name].(object)
 	return o
 }
 
-// text is v as JSON, with sorted keys.
+// text returns v as JSON, with sorted keys.
 func text(v any) string {
 	var b strings.Builder
 	e := json.NewEncoder(&b)

@@ -1,8 +1,9 @@
 package main
 
-// severalReasons reports whether both servers refuse a step for different mistakes in it. To prove
-// that, it corrects one mistake at a time until one server gives the other's first error. If a
-// corrected step is accepted, the servers have changed and the history cannot continue.
+// severalReasons reports whether the servers give different errors for a step only because the step
+// has several mistakes. To prove that, it corrects one mistake at a time, until one server gives
+// the error that the other gave at first. The result changed is true if a server accepted a
+// corrected step. Its state has then changed, so the remaining steps cannot run.
 func (p *pair) severalReasons(d *difference) (proven, changed bool, err error) {
 	if !refused(d.edge) || !refused(d.nats) {
 		return false, false, nil
@@ -30,8 +31,9 @@ func (p *pair) severalReasons(d *difference) (proven, changed bool, err error) {
 	return false, changed, nil
 }
 
-// corrections returns variants of args. Each omits one part, or resets it to its value in the
-// object's last creation.
+// corrections returns variants of a step's arguments, in search of one with fewer mistakes. Each
+// variant omits one argument, or resets it to the value in the last step that created or edited the
+// same stream or consumer.
 func corrections(args object, d *difference) []object {
 	var out []object
 	for _, v := range smaller(args) {

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// Steps refer to what only the servers know, each to its own:
+// resolve returns v with its references replaced by their values on this server. A step uses a
+// reference for a value that only the server knows, and that may differ between the two servers. A
+// reference to something that does not exist becomes nil. The references are:
 //
-//	@last  @last-1  @last+1   the last sequence of stream S
-//	@subject                  that of the subject which is published to
-//	@time 3 -1                when message 3 was stored, less 1 ns
-//	@now 60s                  in a minute
-//	@pin c0                   the id that consumer c0 has pinned
-//
-// resolve returns v with what they stand for. A reference to nothing is nil.
+//	@last  @last-1  @last+1   the last sequence of stream S, with an optional offset
+//	@subject                  the last sequence of the subject that the step publishes to
+//	@time 3 -1                the time at which message 3 was stored, minus 1 ns
+//	@now 60s                  the time one minute from now
+//	@pin c0                   the ID of the client that consumer c0 has pinned
 func (p *peer) resolve(v any, subject string) any {
 	switch v := v.(type) {
 	case string:

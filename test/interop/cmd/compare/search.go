@@ -12,10 +12,11 @@ import (
 	"petiole/test/interop/programs"
 )
 
-// shrinkTime bounds the work on one difference.
+// shrinkTime is the time limit for shrinking the steps that show one difference to a minimal case.
 const shrinkTime = 30 * time.Second
 
-// search tries seeds on several pairs of servers.
+// search looks for differences by running the steps of many random seeds, on several pairs of
+// servers in parallel.
 type search struct {
 	servers programs.Programs
 	work    string // directory of the stores
@@ -37,7 +38,7 @@ type search struct {
 	passed   map[string]int // number of intended differences by name
 }
 
-// run returns the number of kinds of unintended difference that it found.
+// run performs the search, and returns how many kinds of unintended difference it found.
 func (s *search) run(ctx context.Context) (int, error) {
 	s.kinds, s.passed = map[string]int{}, map[string]int{}
 	end := time.Now().Add(s.limit)
@@ -78,7 +79,8 @@ func (s *search) worker(ctx context.Context, number int, end time.Time) error {
 			}
 		}
 		if err := s.try(p, seed); err != nil {
-			// A server that did not start or answer in time may do so when nothing else runs.
+			// Retry the seed while nothing else runs. A server may have failed to start or answer
+			// in time only because the machine was busy.
 			p.close()
 			if p, err = s.again(seed, err); err != nil {
 				return fmt.Errorf("seed %d: %w", seed, err)
@@ -106,8 +108,8 @@ func (s *search) again(seed uint64, why error) (*pair, error) {
 	return p, nil
 }
 
-// try runs one seed. A difference counts only if it recurs while nothing else runs. The first of
-// each kind is shrunk and reported.
+// try runs the steps of one random seed. A difference counts only if it recurs while nothing else
+// runs. The first difference of each kind is shrunk to a minimal case and reported.
 func (s *search) try(p *pair, seed uint64) error {
 	theme, steps := draw(seed, s.theme, s.steps)
 	clear(p.passed)
@@ -156,7 +158,7 @@ func (s *search) try(p *pair, seed uint64) error {
 	return nil
 }
 
-// repeat confirms a difference while no other pair works.
+// repeat runs the steps again to confirm a difference, while all other pairs of servers are paused.
 func (s *search) repeat(p *pair, steps []step) (*difference, error) {
 	s.alone.Lock()
 	defer s.alone.Unlock()

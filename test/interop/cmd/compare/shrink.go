@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// shrink returns the shortest history that it finds within the budget with the same kind of
-// difference. It omits steps, and then parts of the remaining steps.
+// shrink searches for the shortest sequence of steps that still shows the same kind of difference,
+// for no longer than budget. It first omits whole steps, and then arguments of the remaining steps.
 func (p *pair) shrink(steps []step, found *difference, budget time.Duration) ([]step, *difference, error) {
 	steps = steps[:found.step+1]
 	kind, end := found.kind(), time.Now().Add(budget)
@@ -43,7 +43,7 @@ func (p *pair) shrink(steps []step, found *difference, budget time.Duration) ([]
 				}
 				if ok {
 					shorter = true
-					i-- // try to shrink the result further
+					i-- // stay at this step, and try to shrink it further
 					break
 				}
 			}
@@ -52,7 +52,8 @@ func (p *pair) shrink(steps []step, found *difference, budget time.Duration) ([]
 	return steps, found, nil
 }
 
-// smaller returns copies of v that each lack one part, at any depth.
+// smaller returns copies of the JSON value v, each of which lacks one field or element, at any
+// depth.
 func smaller(v any) []any {
 	var out []any
 	switch v := v.(type) {

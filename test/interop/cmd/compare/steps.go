@@ -17,7 +17,7 @@ type step struct {
 	args object
 }
 
-// String is the line for the step in a case.
+// String formats the step as a line of a case file.
 func (s step) String() string {
 	if len(s.args) == 0 {
 		return s.verb
@@ -25,7 +25,7 @@ func (s step) String() string {
 	return s.verb + " " + text(s.args)
 }
 
-// printCase returns the steps as a file that can be run.
+// printCase formats the steps as the contents of a case file, which can be run again.
 func printCase(steps []step) string {
 	var b strings.Builder
 	for _, s := range steps {
@@ -34,7 +34,7 @@ func printCase(steps []step) string {
 	return b.String()
 }
 
-// readCase reads the steps of a file: one a line, the verb and a JSON object.
+// readCase reads the steps from a case file. Each line has one step: a verb and a JSON object.
 // Lines that begin with # are comments.
 func readCase(path string) ([]step, error) {
 	f, err := os.Open(path)
@@ -61,7 +61,7 @@ func parseCase(path string, r io.Reader) ([]step, error) {
 		}
 		if args != "" {
 			d := json.NewDecoder(strings.NewReader(args))
-			d.UseNumber() // sequences have more digits than a float64
+			d.UseNumber() // do not decode numbers as float64, which is too imprecise for large sequences
 			if err := d.Decode(&s.args); err != nil {
 				return nil, fmt.Errorf("%s:%d: %w", path, n, err)
 			}
@@ -71,7 +71,7 @@ func parseCase(path string, r io.Reader) ([]step, error) {
 	return steps, lines.Err()
 }
 
-// decode gives the arguments the type that a verb wants them in.
+// decode converts a step's arguments into a value of type T.
 func decode[T any](args object) (v T, err error) {
 	err = json.Unmarshal([]byte(text(args)), &v)
 	return v, err

@@ -9,13 +9,14 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// verb runs a step on a server and returns the normalized response. An error means that the
-// comparison itself failed. The step's number gives it unique subjects.
+// verb is the function that runs one kind of step on a server. It returns the normalized response.
+// An error means that the comparison itself failed. The parameter number is the step's index, which
+// verbs use to make subjects unique.
 type verb func(p *peer, args object, number int) (string, error)
 
 var verbs map[string]verb
 
-func init() { // avoids an initialization cycle
+func init() { // the table of verbs is filled in here to avoid an initialization cycle
 	verbs = map[string]verb{
 		"stream":      makeStream,
 		"edit":        editStream,
@@ -52,7 +53,8 @@ func told(a answer, unsaid ...string) string {
 	return text(common(without(object(a), unsaid...)))
 }
 
-// own lists the keys of server-specific fields: times, names, versions.
+// own lists the JSON keys whose values differ between any two servers, such as times, names and
+// versions.
 var own = []string{"type", "created", "ts", "cluster", "opt_start_time", "pause_until", "pause_remaining", "timestamp", "last_active", "time", "first_ts", "last_ts"}
 
 // common returns v without server-specific fields, at any depth.
@@ -129,8 +131,8 @@ func request(p *peer, args object, _ int) (string, error) {
 	return p.mail.nameless(said), nil
 }
 
-// uncounted removes from a list of streams the fields that lookAtStream also ignores: the bytes of
-// memory streams, and the first sequence of an empty stream.
+// uncounted removes two fields from a response that lists streams: the byte count of memory
+// streams, and the first sequence of empty streams. lookAtStream ignores the same fields.
 func uncounted(a answer) answer {
 	streams, _ := a["streams"].([]any)
 	for _, s := range streams {
@@ -147,8 +149,9 @@ func uncounted(a answer) answer {
 	return a
 }
 
-// restart ends open pulls and restarts the server. With kill only the edge is killed, because
-// nats-server may lose acknowledged messages.
+// restart ends the open pull requests and restarts the server. If the step asks for a kill, only
+// the edge is killed. nats-server is stopped cleanly, because a kill may make it lose acknowledged
+// messages.
 func restart(p *peer, args object, _ int) (string, error) {
 	if err := p.shut("pull."); err != nil {
 		return "", err

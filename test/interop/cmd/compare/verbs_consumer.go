@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// makeConsumer creates a consumer of stream S, or edits it: "name" is its name, the
-// rest its configuration.
+// makeConsumer creates or edits a consumer of the stream S. The argument "name" is the consumer's
+// name, and the other arguments are its configuration.
 func makeConsumer(p *peer, args object, _ int) (string, error) {
 	c := object{"durable_name": args["name"], "ack_policy": "explicit"}
 	maps.Copy(c, without(args, "name"))
@@ -17,8 +17,9 @@ func makeConsumer(p *peer, args object, _ int) (string, error) {
 	return plain(a), nil
 }
 
-// removeConsumer removes a consumer and forgets its deliveries. nats-server would apply their
-// acknowledgements to the next consumer with that name.
+// removeConsumer deletes a consumer, and makes the client forget its deliveries. Otherwise the
+// client could acknowledge them later, and nats-server would apply that to the next consumer with
+// the same name.
 func removeConsumer(p *peer, args object, _ int) (string, error) {
 	p.mail.mu.Lock()
 	delete(p.mail.got, fmt.Sprint(args["name"]))
@@ -26,7 +27,8 @@ func removeConsumer(p *peer, args object, _ int) (string, error) {
 	return told(p.request(fmt.Sprint("CONSUMER.DELETE.S.", args["name"]), nil)), nil
 }
 
-// pauseConsumer pauses for as long as "for" says, or ends the pause.
+// pauseConsumer pauses a consumer for the duration in the argument "for". Without a duration it
+// ends the pause.
 func pauseConsumer(p *peer, args object, _ int) (string, error) {
 	body := object{}
 	if d, ok := args["for"]; ok {
@@ -39,7 +41,8 @@ func unpinConsumer(p *peer, args object, _ int) (string, error) {
 	return told(p.request(fmt.Sprint("CONSUMER.UNPIN.S.", args["name"]), object{"group": "g"})), nil
 }
 
-// resetConsumer sets the next message to that with sequence "seq", if there is one.
+// resetConsumer resets a consumer. If the argument "seq" is given, delivery resumes at that stream
+// sequence.
 func resetConsumer(p *peer, args object, _ int) (string, error) {
 	a := p.request(fmt.Sprint("CONSUMER.RESET.S.", args["name"]), without(args, "name"))
 	if err := a.err(); err != nil {
@@ -61,8 +64,9 @@ func unsubscribe(p *peer, args object, _ int) (string, error) {
 	return "", p.shut(fmt.Sprint("push.", args["name"]))
 }
 
-// pull asks consumer "name" for messages: the rest is the request. It returns when
-// the request has ended, unless it may wait for longer than a second.
+// pull sends a pull request to the consumer in the argument "name". The other arguments are the
+// request. pull waits for the request to end, unless the request may stay open for longer than a
+// second.
 func pull(p *peer, args object, number int) (string, error) {
 	inbox := fmt.Sprintf("pull.%v.%d", args["name"], number)
 	b, err := p.open(inbox, "")
@@ -80,7 +84,7 @@ func pull(p *peer, args object, number int) (string, error) {
 	return p.outcome(b, args)
 }
 
-// outcome waits for the end of a pull request that does not wait for long.
+// outcome waits for the end of a pull request, unless the request has a long expiry.
 func (p *peer) outcome(b *box, request object) (string, error) {
 	r, err := decode[struct {
 		Batch   int
@@ -104,8 +108,9 @@ func leavePulls(p *peer, args object, _ int) (string, error) {
 	return "", p.shut(fmt.Sprintf("pull.%v.", args["name"]))
 }
 
-// acknowledge sends "say" for a delivery of consumer "name". The index "delivery" is taken modulo
-// the number of deliveries. It waits for a response unless "quiet" is set.
+// acknowledge responds to a message that a consumer has delivered. The argument "name" is the
+// consumer, and "say" is the text to send. The argument "delivery" selects the message, modulo the
+// number of deliveries. acknowledge waits for the server's response unless "quiet" is set.
 func acknowledge(p *peer, args object, number int) (string, error) {
 	a, err := decode[struct {
 		Name     string

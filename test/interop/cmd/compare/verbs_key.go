@@ -42,8 +42,8 @@ func makeBucket(p *peer, args object, _ int) (string, error) {
 	}
 }
 
-// keyArgs are the arguments of "key": what to do to which key, or to those that a
-// pattern names.
+// keyArgs are the arguments of the verb "key". Do names the key-value operation, and Key is a key
+// or a pattern of keys.
 type keyArgs struct {
 	Do       string
 	Key      string
@@ -125,7 +125,7 @@ func (a keyArgs) use(ctx context.Context, kv jetstream.KeyValue) (string, error)
 	return fmt.Sprintf("nothing is known of doing %q to a key", a.Do), nil
 }
 
-// watch returns a watcher's initial entries.
+// watch starts a key-value watcher, and returns its initial entries as text.
 func (a keyArgs) watch(ctx context.Context, kv jetstream.KeyValue) (string, error) {
 	var opts []jetstream.WatchOpt
 	if a.IgnoreDeletes {

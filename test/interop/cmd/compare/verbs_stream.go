@@ -10,8 +10,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// configOf is the configuration of a stream: S, with subjects s.>, unless args say
-// something else.
+// configOf returns a stream configuration from a step's arguments. The name defaults to S, and the
+// subjects to s.>.
 func configOf(args object) object {
 	c := object{"name": "S", "subjects": []string{"s.>"}}
 	maps.Copy(c, args)
@@ -23,7 +23,8 @@ func makeStream(p *peer, args object, _ int) (string, error) {
 	end := time.Now().Add(answerTimeout)
 	for {
 		a := p.request(fmt.Sprint("STREAM.CREATE.", c["name"]), c)
-		// nats-server refuses names whose streams it is still deleting.
+		// Retry on error 10049, because nats-server refuses a name while it is still deleting an
+		// earlier stream of that name.
 		if said := plain(a); !strings.HasPrefix(said, "error 10049") || time.Now().After(end) {
 			return said, nil
 		}
@@ -72,8 +73,8 @@ func getMessage(p *peer, args object, _ int) (string, error) {
 	return told(a), nil
 }
 
-// directGet asks for one or many messages. "of" is a subject to append to the stream's name, and
-// "body" is the request.
+// directGet sends a direct get for one or many messages. The argument "of" is a subject to append
+// to the stream's name, and "body" is the request.
 func directGet(p *peer, args object, number int) (string, error) {
 	a, err := decode[struct {
 		Of   string
@@ -134,8 +135,8 @@ func (m message) msg(p *peer) *nats.Msg {
 	return out
 }
 
-// publish sends a message to one subject or many, one after the other. With "quiet"
-// no answer is awaited.
+// publish sends a message to each of the given subjects in turn. If the argument "quiet" is set, it
+// does not wait for responses.
 func publish(p *peer, args object, _ int) (string, error) {
 	a, err := decode[struct {
 		To     []string
@@ -160,9 +161,10 @@ func publish(p *peer, args object, _ int) (string, error) {
 	return strings.Join(lines, "\n"), p.nc.Flush()
 }
 
-// publishBatch sends the messages of an atomic batch, numbered from "from" (default 1). The last
-// one commits it if "commit" has a value. It returns the last response, or the batch's refusal,
-// which one server may send earlier than the other.
+// publishBatch sends the messages of an atomic batch. They are numbered from the argument "from",
+// which defaults to 1. If the argument "commit" has a value, the last message commits the batch.
+// publishBatch returns the last response. If the batch is refused, it returns that refusal, because
+// one server may send it earlier than the other.
 func publishBatch(p *peer, args object, _ int) (string, error) {
 	a, err := decode[struct {
 		ID       string

@@ -18,23 +18,26 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// benchCase is one kind of load. run returns the figures of the case, the
-// number of messages it counts and the server's CPU time spent on them.
+// benchCase is one kind of load to measure. Its function run returns the case's metrics, the number
+// of messages that it processed, and the CPU time that the server spent on them.
 type benchCase struct {
 	name string
-	// syncAlways asks nats-server to fsync before it acknowledges, which
-	// petiole always does here.
+	// syncAlways configures nats-server to sync to disk before each acknowledgement. Petiole does
+	// that in all cases.
 	syncAlways bool
-	// extra is additional time that the case may take per million of -messages, beyond -duration.
+	// extra extends the case's time limit beyond -duration, by this much for each million of
+	// -messages.
 	extra time.Duration
-	// most bounds the repetitions of a case whose figures hardly vary; 0: no bound.
+	// most limits the number of repetitions, for a case whose results hardly vary. 0 means no
+	// limit.
 	most int
 	// accounts is the number of accounts with clients; 0: no accounts.
 	accounts int
 	// replicated runs the case on the leader of a three-node cluster. For Petiole the nodes are
 	// hubs.
 	replicated bool
-	// hop runs the case on two nodes, with a route, a gateway or a link between them.
+	// hop, if set, runs the case on two nodes. It says what connects them: a route, a gateway or a
+	// link.
 	hop  string
 	conf string // further lines of the configuration
 	run  func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
@@ -61,7 +64,8 @@ func cases() []benchCase {
 		{name: "link-128B-up", hop: hopUp, run: benchWindow},
 		{name: "link-128B-down", hop: hopDown, run: benchWindow},
 		{name: caseEdges, hop: hopCrowd, most: 2},
-		// By default nats-server compresses, like the link, which takes it about 2 MB for each connection.
+		// Also measure nats-server without compression. By default it compresses leaf node
+		// connections, as Petiole's link does, and that costs it about 2 MB for each connection.
 		{name: caseEdges + "-plain", hop: hopCrowd, most: 2, conf: "compression: off"},
 		{name: "core-request", run: benchRequest},
 		{name: "core-subs", run: benchSubs},
@@ -77,8 +81,8 @@ func cases() []benchCase {
 	}, waitBenches(), growthBenches())
 }
 
-// benchStart reports how long the server takes to answer its first PING with
-// JetStream enabled on an empty store, and what it holds in memory when idle.
+// benchStart measures how long the server takes to answer its first PING, with JetStream enabled on
+// an empty store. It also measures the idle server's memory.
 func benchStart(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	select { // measure the idle server's memory one second later
 	case <-ctx.Done():
@@ -137,14 +141,14 @@ type shape struct {
 	pubs, subs, size int
 }
 
-// benchCore publishes from sh.pubs connections on one subject for the load
-// time; each of sh.subs connections receives every message. The rate counts
-// deliveries (publishes when nobody subscribes) until the last one arrived.
+// benchCore returns a core NATS benchmark. sh.pubs connections publish on one subject for
+// -duration, and each of sh.subs connections receives every message. The rate counts deliveries, up
+// to the arrival of the last one. If there are no subscribers, it counts publishes.
 func benchCore(sh shape) func(context.Context, *env) ([]metric, int, time.Duration, error) {
 	return func(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 		const subject = "bench.core"
 		var got atomic.Int64
-		var want atomic.Int64 // deliveries to wait for; known after publishing
+		var want atomic.Int64 // number of deliveries to wait for; it is known only when publishing has ended
 		want.Store(-1)
 		arrived := make(chan struct{}, 1)
 		subConns, err := e.connectN(sh.subs)
@@ -282,7 +286,7 @@ func benchRequest(ctx context.Context, e *env) ([]metric, int, time.Duration, er
 	})
 }
 
-// roundTrips calls one for the load time and reports its latency.
+// roundTrips calls the function one repeatedly for -duration, and reports the latency of the calls.
 func (e *env) roundTrips(one func() error) ([]metric, int, time.Duration, error) {
 	for range 50 { // warm up connections, caches and the stream's first file
 		if err := one(); err != nil {
@@ -338,7 +342,7 @@ func (e *env) stream(ctx context.Context, opts ...jetstream.JetStreamOpt) (jetst
 	return js, nil
 }
 
-// benchSyncPublish has one publisher that waits for each acknowledgement.
+// benchSyncPublish measures a single JetStream publisher that waits for each acknowledgement.
 func benchSyncPublish(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	js, err := e.stream(ctx)
 	if err != nil {
@@ -354,8 +358,9 @@ func benchSyncPublish(ctx context.Context, e *env) ([]metric, int, time.Duration
 // asyncWindow is how many publishes may wait for their acknowledgement.
 const asyncWindow = 4000
 
-// benchDisk stores a million messages and stops the server cleanly, twice. The growth by the second
-// million gives the disk space per message, without the store's fixed overhead.
+// benchDisk measures the disk space per message. It stores a million messages and stops the server
+// cleanly, and then does both again. Only the growth from the second million counts, which excludes
+// the store's fixed overhead.
 func benchDisk(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	const million = 1_000_000
 	var size, reserved [2]int64
@@ -390,8 +395,9 @@ func benchDisk(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 	}, 0, 0, nil
 }
 
-// allocated returns the disk space under dir, in bytes: the space for messages, and the space that
-// Petiole reserves (its preallocated log, and the file that it frees when the disk is full).
+// allocated returns the disk space that is in use under dir, in bytes. size is the space for
+// messages. reserved is the space that Petiole sets aside: its preallocated log, and the file that
+// it frees when the disk is full.
 func allocated(dir string) (size, reserved int64, err error) {
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -419,9 +425,9 @@ func allocated(dir string) (size, reserved int64, err error) {
 	return size, reserved, err
 }
 
-// async returns a JetStream context for windowed publishing and a function that
-// publishes until more returns false, waits for every acknowledgement and
-// returns how many there were.
+// async returns a JetStream context that allows a limited number of unacknowledged publishes, and a
+// function that publishes through it. That function publishes until more returns false, waits for
+// all acknowledgements, and returns their number.
 func (e *env) async(ctx context.Context) (jetstream.JetStream, func(more func(sent int) bool) (int, error), error) {
 	var acked atomic.Int64
 	var failed atomic.Pointer[error]
@@ -452,7 +458,8 @@ func (e *env) async(ctx context.Context) (jetstream.JetStream, func(more func(se
 	}, nil
 }
 
-// benchAsyncPublish has one publisher with asyncWindow publishes in flight.
+// benchAsyncPublish measures a single JetStream publisher that has up to asyncWindow publishes in
+// flight.
 func benchAsyncPublish(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	_, publish, err := e.async(ctx)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// The cases here have many streams, consumers or deleted messages. Their goals are in
-// growth.go.
+// The benchmark cases in this file have many streams, consumers or deleted messages. growth.go has
+// the limits for their results.
 const (
 	caseConsumers = "many-consumers"
 	caseStreams   = "many-streams"
@@ -20,10 +20,12 @@ const (
 	prefixStop = "stop with "
 )
 
-// crowd is the number of streams or consumers: 10,000 by default.
+// crowd returns the number of streams or consumers to create. It is 10,000 with the default
+// -messages.
 func (e *env) crowd() int { return e.messages / 100 }
 
-// createConsumers creates the durable consumers numbered from to to-1, one at a time.
+// createConsumers creates durable consumers one at a time, numbered from the parameter from up to,
+// but not including, the parameter to.
 func createConsumers(ctx context.Context, s jetstream.Stream, from, to int, filter string) error {
 	for i := from; i < to; i++ {
 		cfg := jetstream.ConsumerConfig{Durable: fmt.Sprint("C", i), FilterSubject: filter, AckPolicy: jetstream.AckExplicitPolicy}
@@ -40,7 +42,8 @@ func benchConsumers(ctx context.Context, e *env) ([]metric, int, time.Duration, 
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	// nats-server stops at 1,000 consumers unless the stream allows more.
+	// Raise the stream's consumer limit, because nats-server allows only 1,000 consumers by
+	// default.
 	s, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxConsumers: e.crowd()})
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("create stream: %w", err)
@@ -89,7 +92,8 @@ func benchStreams(ctx context.Context, e *env) ([]metric, int, time.Duration, er
 	return ms, 0, 0, nil
 }
 
-// benchDeleted asks a long stream for the few messages that were deleted from its middle.
+// benchDeleted measures how long a long stream takes to list the few messages that were deleted
+// from its middle.
 func benchDeleted(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	const deleted, asked = 10, 50
 	js, err := e.publisher()

@@ -53,7 +53,8 @@ func (d *disk) sync() (time.Duration, error) {
 	return time.Since(start), nil
 }
 
-// bareSyncs returns the number of such syncs per second.
+// bareSyncs returns how many writes of 512 bytes, each followed by a sync, the disk under dir
+// completes per second.
 func bareSyncs(dir string, during time.Duration) (float64, error) {
 	d, err := newDisk(dir)
 	if err != nil {
@@ -69,7 +70,7 @@ func bareSyncs(dir string, during time.Duration) (float64, error) {
 	return float64(n) / time.Since(start).Seconds(), nil
 }
 
-// probeDisk returns the median duration of such a sync, in microseconds.
+// probeDisk returns the median duration of a write of 512 bytes and its sync, in microseconds.
 func probeDisk(dir string) (float64, error) {
 	d, err := newDisk(dir)
 	if err != nil {

@@ -16,8 +16,9 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// These cases test scale: a large message, many subjects, a long log. Their figures have absolute
-// goals. Petiole may miss one if nats-server takes at least as long in the same run.
+// The benchmark cases in this file test scale: a large message, many subjects, a long log. Their
+// results have absolute limits, called goals. Petiole may exceed a time limit if nats-server takes
+// at least as long in the same run.
 
 // goal is the upper limit for a figure.
 type goal struct {
@@ -74,7 +75,7 @@ func growthBenches() []benchCase {
 	}
 }
 
-// benchLargeMessage has one publisher of messages of 8 MB, who waits for each
+// benchLargeMessage measures a single publisher that sends messages of 8 MB and waits for each
 // acknowledgement.
 func benchLargeMessage(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	const messages = 40
@@ -157,7 +158,7 @@ func benchSubjects(ctx context.Context, e *env) ([]metric, int, time.Duration, e
 		return nil, 0, 0, err
 	}
 	rest := watchMemory(e.proc)
-	select { // petiole closes a stream's file after half a minute without use
+	select { // wait 45 s, because Petiole closes a stream's file only after half a minute without use
 	case <-time.After(45 * time.Second):
 	case <-ctx.Done():
 	}
@@ -181,8 +182,9 @@ type step struct {
 // steps returns two stages: from 0 to a tenth of n, and from there to n.
 func steps(n int) []step { return []step{{metricTenth, 0, n / 10}, {metricAll, n / 10, n}} }
 
-// inSteps calls the function one with a tenth of the messages, and then with all. cpu is the
-// server's CPU time for the second call.
+// inSteps measures an operation at two sizes: with a tenth of the messages, and with all of them.
+// The function grow adds the messages, and the function one runs the operation. The result cpu is
+// the server's CPU time for the second run.
 func inSteps(e *env, grow func(from, to int) error, one func(n int) (time.Duration, error)) (ms []metric, cpu time.Duration, err error) {
 	for _, step := range steps(e.messages) {
 		if err := grow(step.from, step.to); err != nil {
@@ -204,7 +206,7 @@ func inSteps(e *env, grow func(from, to int) error, one func(n int) (time.Durati
 	return ms, cpu, nil
 }
 
-// benchKeys lists the keys of a bucket.
+// benchKeys measures how long it takes to list the keys of a key-value bucket.
 func benchKeys(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	js, err := e.publisher()
 	if err != nil {
@@ -238,8 +240,8 @@ func benchKeys(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 // lastAsked is the number of requests in the case "last-of-pattern".
 const lastAsked = 50
 
-// benchLast asks for the last message of a pattern that selects a thousandth of the
-// subjects, none of them one of the newest.
+// benchLast measures requests for the last message that matches a wildcard subject. The wildcard
+// selects a thousandth of the stream's subjects, and none of those has a recent message.
 func benchLast(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	js, err := e.publisher()
 	if err != nil {
@@ -280,7 +282,7 @@ func benchLast(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 	return ms, lastAsked, cpu, err
 }
 
-// benchKilled kills the server while messages come in, and starts it again.
+// benchKilled kills the server while messages are being published, and measures its restart.
 func benchKilled(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	js, publish, err := e.async(ctx)
 	if err != nil {
@@ -349,8 +351,8 @@ func (m *memory) stop() error {
 func (m *memory) most() float64  { return float64(m.high) / (1 << 20) }
 func (m *memory) least() float64 { return float64(m.low) / (1 << 20) }
 
-// judgeGoals prints what has been measured beside the goals, and returns how many were
-// missed.
+// judgeGoals prints each measurement that has an absolute limit beside that limit, and returns how
+// many exceeded theirs.
 func (r *report) judgeGoals(w io.Writer, ran func(name string) bool) (missed int, err error) {
 	medians := r.medians()
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -370,7 +372,7 @@ func (r *report) judgeGoals(w io.Writer, ran func(name string) bool) (missed int
 			continue
 		}
 		limit := g.most
-		if peer := f.peers[peerNATS]; len(peer) > 0 && f.Unit == "ms" { // a slower nats-server raises only time limits, because memory does not depend on the machine's load
+		if peer := f.peers[peerNATS]; len(peer) > 0 && f.Unit == "ms" { // raise a time limit to nats-server's time if that is longer, as on a busy machine; memory limits stay, because memory does not depend on the load
 			limit = max(limit, median(peer))
 		}
 		verdict := "met"

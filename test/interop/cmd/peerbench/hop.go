@@ -11,13 +11,15 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// The kinds of hop between the publisher's and the subscriber's node, named by configuration block.
+// The kinds of connection between the publisher's node and the subscriber's node. Each is named
+// after its configuration block.
 const (
 	hopRoute   = "cluster"
 	hopGateway = "gateway"
 )
 
-// runHop is runOnce for two nodes without JetStream. Subscribers connect to the second one.
+// runHop is like runOnce, but runs the case on two connected nodes without JetStream. Subscribers
+// connect to the second node.
 func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error) {
 	if c.hop != hopRoute && c.hop != hopGateway {
 		return runLink(ctx, c, peer, binary, dir, o)
@@ -25,7 +27,7 @@ func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *optio
 	if peer == peerPetiole {
 		binary = o.hub
 	}
-	var addrs [4]string // the two client addresses, then the two ends of the hop
+	var addrs [4]string // the client addresses of both nodes, followed by their addresses for the route or gateway between them
 	for i := range addrs {
 		port, err := rig.FreePort()
 		if err != nil {
@@ -44,7 +46,8 @@ func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *optio
 	return runPair(ctx, c, nodes[0], nodes[1], nodes)
 }
 
-// runPair starts two servers in the given order, and runs the case with its subscribers on the far one.
+// runPair starts the servers near and far, in the sequence given by order. It runs the case with
+// the publishers on near and the subscribers on far.
 func runPair(ctx context.Context, c benchCase, near, far *env, order [2]*env) (ms []metric, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*near.duration+rig.Patience)
 	defer cancel()
@@ -82,8 +85,8 @@ func (e *env) writeHop(hop string, i int, listen, other string) error {
 	return err
 }
 
-// awaitFar waits until this node knows the other node's current subscriptions. Subscriptions
-// propagate in order, so it is enough to wait for one made later.
+// awaitFar waits until this node knows the other node's current subscriptions. It makes one more
+// subscription there and waits for that, which is enough because subscriptions propagate in order.
 func (e *env) awaitFar(ctx context.Context) error {
 	const subject = "bench.hop"
 	if e.far == nil {

@@ -17,11 +17,12 @@ import (
 // The cases here compare an edge's link with a leaf node of nats-server. The link is always
 // encrypted, so the leaf node uses TLS.
 
-// The kinds of hop over a link, named by the direction from the publisher to the subscriber.
+// The kinds of connection over a link between edge and hub. Each is named after the direction from
+// the publisher to the subscriber.
 const (
 	hopUp   = "up"
 	hopDown = "down"
-	// hopCrowd starts only the hub. The case brings its own edges.
+	// hopCrowd starts only the hub, because the benchmark case starts its many edges itself.
 	hopCrowd = "crowd"
 )
 
@@ -73,7 +74,8 @@ func (l linkEnd) edgeConf(peer, direction string) string {
 		l.addr, linkUser, linkPassword, l.pin, direction)
 }
 
-// newLinked prepares a server in a directory below dir. It does not start it.
+// newLinked prepares a server for one end of a link, in a directory below dir. It does not start
+// the server.
 func newLinked(peer, binary, dir, name, conf string, o *options) (*env, error) {
 	port, err := rig.FreePort()
 	if err != nil {
@@ -92,7 +94,7 @@ func newLinked(peer, binary, dir, name, conf string, o *options) (*env, error) {
 	return e, err
 }
 
-// runLink is runOnce for a hub and its edge.
+// runLink is like runOnce, but runs the case on a hub and an edge that is linked to it.
 func runLink(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error) {
 	l, err := newLinkEnd(peer, dir)
 	if err != nil {
@@ -119,9 +121,9 @@ func runLink(ctx context.Context, c benchCase, peer, binary, dir string, o *opti
 	return runPair(ctx, c, edge, hub, [2]*env{hub, edge})
 }
 
-// benchWindow sends messages of 128 B from one raw client to one on the far server, with at most
-// asyncWindow under way. Without a window a link would drop what exceeds its queue, whereas
-// nats-server would slow the publisher.
+// benchWindow sends messages of 128 B from a raw client on one server to a raw client on the other,
+// with at most asyncWindow messages in flight. Without that limit, Petiole's link would drop what
+// exceeds its queue, whereas nats-server would slow the publisher down.
 func benchWindow(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	const size, each = 128, asyncWindow / 10
 	sub, err := e.far.raw(ctx)
@@ -160,13 +162,13 @@ func benchWindow(ctx context.Context, e *env) ([]metric, int, time.Duration, err
 		for sent+each-int(got.Load()) > asyncWindow {
 			select {
 			case <-progress:
-			case err := <-received: // also when the time limit has killed the servers
+			case err := <-received: // the receiver has ended early, which also happens when the time limit has killed the servers
 				return nil, 0, 0, failed(err)
 			}
 		}
 		last := time.Since(m.start) >= e.duration
 		if sent += each; last {
-			total.set(sent) // before the write, so that the receiver ends with the last message
+			total.set(sent) // set the total before the last write, so that the receiver stops as soon as it has the last message
 		}
 		if _, err := pub.Write(chunk); err != nil {
 			return nil, 0, 0, failed(err)

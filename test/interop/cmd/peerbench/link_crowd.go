@@ -21,11 +21,11 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// caseEdges measures a hub's memory with -edges edges. Each has one subscription, and has answered
-// one request.
+// caseEdges is the case that measures a hub's memory with as many edges as the flag -edges says.
+// Each edge has one subscription, and has answered one request.
 const caseEdges = "link-edges"
 
-// crowdLimit bounds one repetition of caseEdges.
+// crowdLimit is the time limit for one repetition of the case caseEdges.
 const crowdLimit = 10 * time.Minute
 
 // edgeSubject returns the subject on which edge i answers.
@@ -34,7 +34,7 @@ func edgeSubject(i int) string { return fmt.Sprint("bench.", i) }
 // runCrowd starts the hub, links the edges, and reads the hub's memory after it has idled for -duration.
 func runCrowd(ctx context.Context, hub *env, l linkEnd, o *options) (ms []metric, err error) {
 	ctx, cancel := context.WithTimeout(ctx, crowdLimit)
-	defer cancel() // this also ends the edges
+	defer cancel() // cancelling the context also stops the edges
 	defer hub.kill()
 	if err := hub.start(); err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func runCrowd(ctx context.Context, hub *env, l linkEnd, o *options) (ms []metric
 	if err != nil {
 		return nil, err
 	}
-	const overlap = 16 // edges that may be linking at the same time
+	const overlap = 16 // maximum number of edges that may be connecting at the same time
 	for i := range o.edges + overlap {
 		if i < o.edges {
 			client, err := connect(i)
@@ -106,8 +106,9 @@ func (l linkEnd) leafNodes(hub *env, o *options) (connect func(i int) (*nats.Con
 	return connect, func() error { e.kill(); return nil }, e.start()
 }
 
-// edgesInProcess is leafNodes for Petiole. connect starts edge i in this process, as a broker and a
-// link without a store: thousands of stores would take gigabytes.
+// edgesInProcess is Petiole's counterpart of leafNodes. The returned function connect starts edge i
+// in this process. Such an edge is only a broker and a link, without a store, because thousands of
+// stores would take gigabytes.
 func (l linkEnd) edgesInProcess() (connect func(i int) (*nats.Conn, error), stop func() error) {
 	var stops []func() error
 	stop = func() (err error) {

@@ -1,7 +1,7 @@
-// Peerbench measures petiole's edge and nats-server v2.15.2 side by side: the
-// same client (nats.go), the same cases, the same machine and disk, in the same
-// run, each server alone in a process of its own with an empty store, in
-// alternating order. It prints one table with medians and the ratio of the two.
+// Peerbench compares the performance of Petiole's edge and nats-server v2.15.2. Both get the same
+// client (nats.go) and the same cases, on the same machine and disk. They run one at a time in
+// alternating order, each in its own process with an empty store. Peerbench prints one table with
+// the medians of both and their ratio.
 //
 //	go run ./cmd/peerbench -count 5 -check
 //	go run ./cmd/peerbench -run 'js-sync|request' -json result.json
@@ -9,12 +9,11 @@
 //	go run ./cmd/peerbench -accounts 20 -check
 //	go run ./cmd/peerbench -list
 //
-// A ratio above 1 means that petiole's figure is the larger one; the column
-// "better" says which direction is good. With -check the ratios have to be what
-// the table in targets.go wants (also: -list), or the exit status is 2; it is 1
-// when something could not be measured. Traffic stays on the loopback
-// interface. A case that does not end is killed with its server, and the whole
-// run ends after -limit with what there is by then.
+// A ratio above 1 means that Petiole's figure is the larger one. The column "better" says which
+// direction is good. With -check the ratios must meet the targets in targets.go, which -list
+// prints. Otherwise the exit status is 2. It is 1 if something could not be measured. Traffic stays
+// on the loopback interface. A case that does not end is aborted, and its server is killed. After
+// the time given with -limit, the whole run ends with the results so far.
 package main
 
 import (
@@ -233,7 +232,7 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 			fmt.Fprintln(os.Stderr, summary(m))
 			r.Samples = append(r.Samples, sample{Case: name, Peer: peer, Metrics: m})
 		}
-		if stolen := readTicks().stolenSince(before); stolen > o.steal { // the hypervisor took too much CPU time: discard both servers' results, good or bad
+		if stolen := readTicks().stolenSince(before); stolen > o.steal { // the hypervisor took too much CPU time from this machine, so discard this repetition for both servers, whatever its results
 			fmt.Fprintf(os.Stderr, "%s %d/%d is repeated: the host took %.1f %% of the processors\n", name, i+1, count, stolen)
 			r.Samples = r.Samples[:kept]
 			continue
@@ -242,7 +241,7 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 	}
 }
 
-// list prints the cases and what -check wants of them.
+// list prints the benchmark cases and the targets that -check requires of them.
 func list(w io.Writer) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "case\tmetric\ttarget (petiole / nats-server)\t")
@@ -278,7 +277,8 @@ func names() []string {
 	return out
 }
 
-// build compiles what the options do not name and returns the paths by peer.
+// build builds the servers whose paths the options do not give, and returns the path of each server
+// by its name.
 func build(ctx context.Context, o *options, dir string) (map[string]string, error) {
 	p := programs.Programs{Edge: o.edge, NatsServer: o.natsServer}
 	for name, path := range map[string]*string{peerPetiole: &p.Edge, peerNATS: &p.NatsServer} {

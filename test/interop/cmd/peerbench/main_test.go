@@ -48,7 +48,8 @@ func TestParseRejects(t *testing.T) {
 	}
 }
 
-// With accounts, a target counts only if it is met without them.
+// A missed target in a run with accounts counts as a failure only if the same target was met in the
+// run without accounts.
 func TestJudgeAccounts(t *testing.T) {
 	one := func(rate, p99 float64) []metric {
 		return []metric{{Name: "rate", Value: rate}, {Name: "p99", Value: p99}, {Name: metricCPU, Value: 1}}
@@ -75,7 +76,7 @@ func TestJudgeAccounts(t *testing.T) {
 	}
 }
 
-// A target with an unknown case or figure would never be checked.
+// Every target must name an existing case and metric. Otherwise it would never be checked.
 func TestTargetsNameCases(t *testing.T) {
 	for _, tt := range targets() {
 		if !slices.Contains(names(), tt.name) {
@@ -103,7 +104,8 @@ func TestJudge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The rate is met, p99 is not, and CPU was not measured.
+	// The rate meets its target. The two misses are p99, which is too high, and CPU time, which was
+	// not measured.
 	if missed != 2 {
 		t.Errorf("%d targets missed, want 2:\n%s", missed, b.String())
 	}
@@ -135,7 +137,8 @@ func TestPublishersTable(t *testing.T) {
 	}
 }
 
-// A wait is compared with the wait beside an idle stream, or with nats-server's if that is longer.
+// The limit for a publisher's longest wait is based on its wait while the other stream is idle, or
+// is nats-server's wait if that is longer.
 func TestJudgeWaits(t *testing.T) {
 	waits := func(idle, other, own float64) []metric {
 		return []metric{{Name: metricIdle, Value: idle}, {Name: metricOther, Value: other}, {Name: metricOwn, Value: own}}

@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// benchMirror creates a mirror of a filled stream on the same server, and waits until it has caught
-// up. Only Petiole syncs the mirror meanwhile.
+// benchMirror creates a mirror of a filled stream on the same server, and measures how long the
+// mirror takes to catch up. Of the two servers, only Petiole syncs the mirror to disk meanwhile.
 func benchMirror(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	const stored = 500_000
 	js, publish, err := e.async(ctx)

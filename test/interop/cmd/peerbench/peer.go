@@ -20,15 +20,16 @@ const (
 	peerPetiole = "petiole"
 )
 
-// env is what a case runs against: one server on a store that was empty.
+// env is the environment of one benchmark case: a server that was started on an empty store, and
+// the settings for the load.
 type env struct {
 	peer     string
 	binary   string
-	dir      string // configuration, log, and store in "js"
+	dir      string // directory with the server's configuration and log, and its store in the subdirectory "js"
 	addr     string
 	mu       sync.Mutex
-	proc     *rig.Process // under mu; nil before the first start
-	expired  bool         // under mu: the time limit has passed, so start nothing more
+	proc     *rig.Process // guarded by mu; nil before the first start
+	expired  bool         // guarded by mu; true once the time limit has passed, after which no server may be started
 	url      string
 	ready    time.Duration // time from the process's creation to its first PONG
 	duration time.Duration
@@ -36,7 +37,7 @@ type env struct {
 	accounts int  // number of accounts with clients; 0: no accounts
 	replicas int  // replicas of the stream; 0: the default
 	window   int  // publishes in flight; 0: asyncWindow
-	far      *env // the subscribers' node; nil: this one
+	far      *env // the node to which subscribers connect; nil if that is this node
 	conns    []*nats.Conn
 	raws     []*rawConn
 	clients  time.Duration // the clients' CPU time during the measurement
@@ -144,9 +145,9 @@ func (e *env) connectN(n int) ([]*nats.Conn, error) {
 	return out, nil
 }
 
-// runOnce starts the peer on an empty store, runs the case once and stops it.
-// Cases return their own metrics; CPU per message and resident set are added
-// here, so that every case reports them the same way.
+// runOnce starts a server on an empty store, runs the case once, and stops the server. A case
+// returns its own metrics. runOnce adds the CPU time per message and the resident memory, so that
+// every case reports them the same way.
 func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *options) (ms []metric, err error) {
 	dir, err := os.MkdirTemp(work, c.name+"-"+peer+"-")
 	if err != nil {
@@ -173,7 +174,8 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 		return nil, err
 	}
 	defer e.kill()
-	// Some client calls cannot be canceled. Killing the server ends them.
+	// Set a time limit, after which the server is killed. Some client calls cannot be canceled, and
+	// end only that way.
 	ctx, cancel := context.WithTimeout(ctx, 4*o.duration+30*time.Second+c.extra*time.Duration(max(1, o.messages/1_000_000)))
 	defer cancel()
 	defer context.AfterFunc(ctx, e.kill)()

@@ -15,9 +15,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// js-publishers shows group commit with a growing number of synchronous publishers. With one
-// publisher each message costs a sync. With many, the message rate grows while the sync rate does
-// not.
+// casePublishers is the case that shows group commit with a growing number of synchronous
+// publishers. With one publisher, each message costs a sync. With many, the message rate grows
+// while the sync rate does not.
 const casePublishers = "js-publishers"
 
 // publisherCounts are the numbers of publishers that js-publishers measures, one per line of its
@@ -93,8 +93,8 @@ func benchPublishers(ctx context.Context, e *env) (ms []metric, messages int, cp
 	return ms, messages, cpu, nil
 }
 
-// publishEach has each of the publishers publish one message after the other
-// and returns, sorted, how long they took.
+// publishEach lets all publishers publish concurrently for the given duration. Each waits for every
+// acknowledgement. It returns the latencies of all publishes, sorted.
 func publishEach(ctx context.Context, publishers []jetstream.JetStream, during time.Duration) ([]time.Duration, error) {
 	payload := make([]byte, 128)
 	took := make([][]time.Duration, len(publishers))
@@ -124,8 +124,8 @@ func publishEach(ctx context.Context, publishers []jetstream.JetStream, during t
 	return all, nil
 }
 
-// syncs returns how many fdatasync calls of the log petiole's edge has counted;
-// nats-server does not count its own.
+// syncs returns how many times Petiole's edge has called fdatasync on its log. For nats-server,
+// which does not count its syncs, counted is false.
 func (e *env) syncs(ctx context.Context) (n uint64, counted bool, err error) {
 	if e.peer != peerPetiole {
 		return 0, false, nil

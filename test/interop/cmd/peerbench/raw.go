@@ -14,9 +14,10 @@ import (
 	"time"
 )
 
-// Raw clients use almost no CPU. A client library needs more CPU per message than either server, so
-// on a shared machine it would dominate the measurement. A rawConn writes prebuilt messages, many
-// per system call, and parses only the control line of each message that it reads.
+// The raw clients in this file speak the NATS protocol directly, and use almost no CPU. A client
+// library needs more CPU per message than either server, so on a shared machine it would dominate
+// the measurement. A rawConn writes prebuilt messages, many per system call, and parses only the
+// control line of each message that it reads.
 
 const rawSubject = "bench.core"
 
@@ -66,8 +67,8 @@ func (r *rawConn) roundTrip(within time.Duration) error {
 	return r.SetReadDeadline(time.Time{})
 }
 
-// publish publishes messages of size bytes until end, then waits until the
-// server has them, and returns how many there were.
+// publish publishes messages of size bytes until the time end. It then waits until the server has
+// processed them, and returns their number.
 func (r *rawConn) publish(size int, end time.Time) (n int, err error) {
 	one := fmt.Appendf(nil, "PUB %s %d\r\n%s\r\n", rawSubject, size, strings.Repeat("x", size))
 	each := max(1, rawChunk/len(one))
@@ -91,8 +92,9 @@ func (r *rawConn) subscribe() error {
 
 var errNotAMessage = errors.New("what arrived is not a message that was published")
 
-// receive counts messages of size bytes until it has as many as want returns. It calls want with its
-// count after each read. A negative result means that the total is not known yet.
+// receive reads and counts messages of size bytes, until it has as many as the function want
+// returns. It calls want with the current count after each read from the socket. A negative result
+// of want means that the total is not known yet.
 func (r *rawConn) receive(size int, want func(got int64) int64) (n int64, err error) {
 	line := fmt.Appendf(nil, "MSG %s 1 %d\r\n", rawSubject, size)
 	frame := len(line) + size + 2
@@ -102,7 +104,7 @@ func (r *rawConn) receive(size int, want func(got int64) int64) (n int64, err er
 		if w := want(n); w >= 0 && n >= w {
 			return n, nil
 		}
-		_ = r.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // so that want is called again
+		_ = r.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // time out regularly, so that want is called again even if no message arrives
 		k, err := r.Read(buf[have:])
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
@@ -181,7 +183,7 @@ func benchRaw(sh shape) func(context.Context, *env) ([]metric, int, time.Duratio
 			published += n
 		}
 		total.set(published)
-		stop := context.AfterFunc(ctx, func() { // so that receivers end
+		stop := context.AfterFunc(ctx, func() { // close the subscribers' connections when ctx ends, so that their goroutines return
 			for _, r := range subs {
 				_ = r.Close()
 			}
@@ -206,7 +208,8 @@ func benchRaw(sh shape) func(context.Context, *env) ([]metric, int, time.Duratio
 	}
 }
 
-// counter is a total that becomes known when publishing ends.
+// counter holds the total number of published messages, which becomes known only when publishing
+// ends.
 type counter struct {
 	mu   sync.Mutex
 	n    int64
@@ -219,7 +222,7 @@ func (c *counter) set(n int) {
 	c.n, c.done = int64(n), true
 }
 
-// known returns the number, or -1.
+// known returns the total number of published messages, or -1 if that is not known yet.
 func (c *counter) known() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

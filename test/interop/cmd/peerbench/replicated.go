@@ -7,8 +7,9 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// runReplicated is runOnce for three nodes. The client connects to the stream's leader, so that
-// chance does not give one server an extra hop.
+// runReplicated is like runOnce, but runs the case on a cluster of three nodes. The client always
+// connects to the stream's leader. Otherwise chance could give one of the compared servers an extra
+// network hop.
 func runReplicated(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error) {
 	if peer == peerPetiole {
 		binary = o.hub

@@ -10,11 +10,11 @@ import (
 	"text/tabwriter"
 )
 
-// metric is one figure of one repetition.
+// metric is one measured value from one repetition of a benchmark case.
 type metric struct {
 	Name   string  `json:"name"`
 	Unit   string  `json:"unit"`
-	Better string  `json:"better"` // "more" or "less"; "" if neither is
+	Better string  `json:"better"` // which direction is better: "more" or "less", or "" if neither is
 	Value  float64 `json:"value"`
 }
 
@@ -40,14 +40,16 @@ type report struct {
 	Samples         []sample `json:"samples"`
 	Failures        []string `json:"failures,omitempty"`
 
-	// The figures that miss their target, and those whose miss does not count.
+	// missed holds the metrics that have missed their target. excused holds those for which a miss
+	// does not count as a failure.
 	missed, excused map[key]bool
 }
 
 // inAccounts is appended to the name of a case that was measured with accounts.
 const inAccounts = " (accounts)"
 
-// in returns the report for the cases with that name suffix, and strips the suffix.
+// in returns a report of only those cases whose names end in suffix, with the suffix removed from
+// their names.
 func (r *report) in(suffix string) *report {
 	part := &report{}
 	for _, s := range r.Samples {
@@ -59,7 +61,8 @@ func (r *report) in(suffix string) *report {
 	return part
 }
 
-// miss records that a figure misses its target. It returns the verdict, and 1 if the miss counts.
+// miss records that the metric k has missed its target. It returns the text to print, and the
+// number of failures to add: 1, or 0 if the miss is excused.
 func (r *report) miss(k key) (verdict string, counts int) {
 	if r.excused[k] {
 		return "missed without accounts, too", 0
@@ -71,16 +74,16 @@ func (r *report) miss(k key) (verdict string, counts int) {
 	return "MISSED", 1
 }
 
-// key names a figure.
+// key identifies one metric of one benchmark case.
 type key struct{ name, metric string }
 
-// figures are all samples of one figure.
+// figures holds the values of one metric from all repetitions, for both servers.
 type figures struct {
 	metric
 	peers map[string][]float64
 }
 
-// ratio of petiole's median to nats-server's, if there are both.
+// ratio returns Petiole's median divided by nats-server's. ok is false unless both were measured.
 func (f *figures) ratio() (ratio float64, ok bool) {
 	if f == nil {
 		return 0, false
@@ -100,7 +103,7 @@ func (f *figures) cell(peer string) string {
 	return figure(median(f.peers[peer]))
 }
 
-// medians gathers the samples by figure.
+// medians groups the measured values by case and metric, so that their medians can be computed.
 func (r *report) medians() map[key]*figures {
 	out := map[key]*figures{}
 	for _, s := range r.Samples {
@@ -133,8 +136,8 @@ func (r *report) write(jsonPath string, stdout io.Writer) error {
 	return r.table(stdout)
 }
 
-// table prints medians, one line for each case and metric, and the table of
-// js-publishers apart.
+// table prints the medians, one line for each case and metric. The case js-publishers gets a
+// separate table.
 func (r *report) table(w io.Writer) error {
 	fmt.Fprintf(w, "%s, %d CPUs, median of %d, %.3g s of load each; one write of 512 bytes with fdatasync here: p50 %.0f us\n",
 		r.Go, r.CPUs, r.Count, r.Seconds, r.FdatasyncMicros)

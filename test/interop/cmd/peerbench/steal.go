@@ -8,7 +8,8 @@ import (
 // ticks holds the machine's CPU time, and the part that its hypervisor stole.
 type ticks struct{ all, stolen uint64 }
 
-// readTicks returns zero where there is no /proc/stat.
+// readTicks reads the machine's CPU times from /proc/stat. It returns zeros on systems without that
+// file.
 func readTicks() ticks {
 	stat, _ := os.ReadFile("/proc/stat")
 	return parseTicks(string(stat))

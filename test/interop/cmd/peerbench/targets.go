@@ -6,19 +6,19 @@ import (
 	"text/tabwriter"
 )
 
-// slack is the tolerance for a figure that should match nats-server's. Medians of the same program
-// vary that much between runs.
+// slack is the tolerated ratio for a metric that should equal nats-server's. The medians of one and
+// the same program vary that much between runs.
 const slack = 1.05
 
 // target bounds the ratio of Petiole's median to nats-server's.
 type target struct {
 	name, metric string  // the case, and one of its metrics
-	min, max     float64 // one of them is set
+	min, max     float64 // lower or upper bound of the ratio; only one of them is set
 }
 
-// targets returns the ratios that -check requires. Petiole syncs before every acknowledgement.
-// nats-server does so only in the cases that end in "always". js-async-always has no target,
-// because the disk's sync time decides its ratio.
+// targets returns the ratios that -check requires. Petiole syncs to disk before every
+// acknowledgement, whereas nats-server does so only in the cases whose names end in "always". The
+// case js-async-always has no target, because its ratio depends mainly on the disk's sync time.
 func targets() []target {
 	ts := []target{
 		{name: "js-sync-always", metric: "rate", min: 1.2},
@@ -96,8 +96,8 @@ func (r *report) judgeAll(w io.Writer, ran func(name string) bool) (missed int, 
 	return missed + waits + grown, err
 }
 
-// judge prints the targets of the cases that ran and returns how many were
-// missed. What could not be measured counts as missed.
+// judge prints the targets of the cases that ran, and returns how many were missed. A target whose
+// metric could not be measured counts as missed.
 func (r *report) judge(w io.Writer, ran func(name string) bool) (missed int, err error) {
 	medians := r.medians()
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

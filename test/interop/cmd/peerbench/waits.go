@@ -18,7 +18,7 @@ import (
 // stream. The result is each client's longest wait.
 const prefixWait = "wait-"
 
-// Figures of these cases.
+// The names of the metrics that the "wait-*" cases report.
 const (
 	metricIdle  = "longest wait beside an idle stream"
 	metricOther = "longest wait"
@@ -26,8 +26,9 @@ const (
 	metricDone  = "done after"
 )
 
-// The extra wait allowed for the publishers of another stream and of the busy one, compared with an
-// idle stream. nats-server's wait is allowed if that is longer.
+// These are the limits on how much longer a publisher may wait than it does while the stream is
+// idle. One is for a publisher to another stream, and one for a publisher to the busy stream. If
+// nats-server's wait is longer than that, it becomes the limit.
 const (
 	otherMayWait = 50 * time.Millisecond
 	ownMayWait   = 200 * time.Millisecond
@@ -36,15 +37,16 @@ const (
 // waitCase is one way to keep a stream busy.
 type waitCase struct {
 	name string
-	cfg  jetstream.StreamConfig // without name and subjects
-	// subjects returns the number of subjects for n messages.
+	cfg  jetstream.StreamConfig // the busy stream's configuration, except for its name and subjects
+	// subjects returns how many distinct subjects the stream's n messages are spread over.
 	subjects func(n int) int
 	header   func(i, n int) nats.Header // returns the header of message i; nil: no headers
 	// prepare runs before the stream is filled. It may be nil.
 	prepare func(ctx context.Context, e *env, js jetstream.JetStream, s jetstream.Stream) error
-	// begin starts the work, and returns when the request is answered.
+	// begin sends the request that starts the stream's long operation, and returns when the request
+	// is answered.
 	begin func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error
-	// left returns the number of messages that remain when the work is done.
+	// left returns how many of the stream's n messages remain when the long operation is done.
 	left    func(n int) int
 	crowded bool // the stream has many consumers
 }
@@ -58,7 +60,7 @@ func halfAsMany(n int) int { return n / 2 }
 // fillTime is the time allowed for storing messages that must expire together.
 const fillTime = 20 * time.Second
 
-// change returns how a case changes the stream's configuration.
+// change returns a function for waitCase.begin that updates the stream's configuration with edit.
 func change(edit func(*jetstream.StreamConfig)) func(context.Context, jetstream.JetStream, jetstream.Stream) error {
 	return func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error {
 		cfg := s.CachedInfo().Config
@@ -143,7 +145,8 @@ func waitBenches() (out []benchCase) {
 		benchCase{name: "expire-large", extra: time.Minute, run: benchLarge})
 }
 
-// busySubject is the subject of message i: every other one is below "busy.*.1".
+// busySubject returns the subject of message i. The subjects of odd-numbered messages match
+// "busy.*.1".
 func busySubject(i, subjects int) string { return fmt.Sprintf("busy.%d.%d", i%subjects, i%2) }
 
 func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
@@ -215,7 +218,7 @@ func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duratio
 		if err != nil {
 			return nil, 0, 0, err
 		}
-		if info.State.Msgs <= uint64(c.left(n))+own.count.Load()+1 { // new messages may remain
+		if info.State.Msgs <= uint64(c.left(n))+own.count.Load()+1 { // the operation is done; the messages that were published meanwhile may remain in addition
 			break
 		}
 		select {
@@ -242,7 +245,8 @@ func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duratio
 	}, int(other.count.Load() + own.count.Load()), cpu, err
 }
 
-// publisher returns a JetStream context for windowed publishing.
+// publisher returns a JetStream context for asynchronous publishing, with a limited number of
+// publishes in flight.
 func (e *env) publisher() (jetstream.JetStream, error) {
 	nc, err := e.connect()
 	if err != nil {
@@ -319,7 +323,7 @@ func (p *probe) run(subject string) {
 	}
 }
 
-// stop returns the longest time that a message took.
+// stop ends the publishing, and returns the highest latency of a publish.
 func (p *probe) stop() (time.Duration, error) {
 	close(p.end)
 	<-p.ended
@@ -334,10 +338,10 @@ func benchNever(ctx context.Context, e *env) ([]metric, int, time.Duration, erro
 	})
 }
 
-// benchLarge publishes while a large message is the next to expire.
+// benchLarge measures publishing to a stream in which a large message is the next to expire.
 func benchLarge(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 	return e.beside(ctx, jetstream.StreamConfig{}, e.messages/10, func(i int) *nats.Msg {
-		if i > 0 { // these push the large message out of memory
+		if i > 0 { // the small messages that follow the large one push it out of the server's memory
 			return &nats.Msg{Subject: busySubject(i, 1000), Data: make([]byte, 100)}
 		}
 		return &nats.Msg{Subject: "busy.large", Data: make([]byte, 1_000_000), Header: nats.Header{jetstream.MsgTTLHeader: {"1h"}}}

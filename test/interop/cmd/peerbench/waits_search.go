@@ -38,7 +38,8 @@ func searchCases() []waitCase {
 	}
 }
 
-// fetchFromNew creates a consumer on disk and fetches its first messages.
+// fetchFromNew returns a function that creates a file-backed consumer and fetches its first
+// messages.
 func fetchFromNew(cfg jetstream.ConsumerConfig) func(context.Context, jetstream.JetStream, jetstream.Stream) error {
 	return func(ctx context.Context, _ jetstream.JetStream, s jetstream.Stream) error {
 		c, err := s.CreateConsumer(ctx, cfg)
@@ -55,8 +56,8 @@ func fetchFromNew(cfg jetstream.ConsumerConfig) func(context.Context, jetstream.
 	}
 }
 
-// expiryBesideBacklogs lets a few old messages expire one by one, while consumers with a filter
-// are in the middle of the stream.
+// expiryBesideBacklogs returns the case in which a few old messages expire one by one, while
+// filtered consumers are positioned in the middle of the stream.
 func expiryBesideBacklogs() waitCase {
 	const old, apart, consumers = 100, 30 * time.Millisecond, 20
 	var oldest time.Time
@@ -70,7 +71,7 @@ func expiryBesideBacklogs() waitCase {
 				}
 				time.Sleep(apart)
 			}
-			time.Sleep(time.Second) // wait, so that the remaining messages expire only after the measurement
+			time.Sleep(time.Second) // leave a gap after the old messages, so that the later ones expire only after the measurement
 			for i := range min(consumers, e.crowd()) {
 				if _, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{
 					Durable: fmt.Sprint("c", i), FilterSubject: "busy.*.1",
