@@ -14,11 +14,12 @@ import (
 // advisory repeats at that interval.
 const quorumLostAfter = 10 * time.Second
 
-// advisor publishes advisories. It has its own goroutine, because a stream may capture them.
+// advisor publishes JetStream advisories about leaders and cluster members. It has its own
+// goroutine, because publishing can block if a stream stores the advisories.
 type advisor struct {
 	n     *Node
-	lead  leaderClaim  // the meta leader's group and term at the last check
-	nodes []*meta.Node // the members at the last check
+	lead  leaderClaim  // the Raft group and term of the meta leader when the advisor last looked for changes
+	nodes []*meta.Node // the cluster's members when the advisor last looked for changes
 }
 
 func (a *advisor) work() {

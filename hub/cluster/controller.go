@@ -11,7 +11,8 @@ import (
 // proposes repairs and raises the protocol version.
 type metaController struct {
 	n *Node
-	// The inputs and the time of the last check for repairs.
+	// The meta state, the online nodes and the time at which the controller last checked whether a
+	// repair is needed.
 	state  *meta.State
 	online []string
 	at     time.Time
@@ -26,7 +27,7 @@ func (w *metaController) work() {
 	s, st := n.State(), replica.Status() // this node is the meta leader, so its meta state is up to date
 	want := s.Voters(replica.id)
 	if !slices.Contains(want, replica.Self()) && !n.removed() {
-		return // leave the group's members unchanged until the meta state lists this node's own replica
+		return // do not change the meta group's members until the meta state lists this node's own replica
 	}
 	if !reached(st, want) {
 		replica.SetMembers(want)

@@ -18,23 +18,24 @@ import (
 // entryTimeout is how long a replica waits for the log entry at which a digest is requested.
 const entryTimeout = 2 * time.Second
 
-// Digest is a hash of one replica's state. Replicas at the same index have the same sum.
+// Digest is a hash of one replica's state. Replicas that have applied the log up to the same index
+// must have the same hash.
 type Digest struct {
 	Node  string
 	Index uint64
 	Sum   [sha256.Size]byte
 }
 
-// digestRequest asks for a digest of the current state. If At is set, it asks for the state at that
-// future log index.
+// digestRequest asks a replica for a hash of its current state. If At is set, it asks for the hash
+// that the replica will have when it reaches that log index.
 type digestRequest struct {
 	meta.Key
 	At uint64 `json:",omitempty"`
 }
 
 // Digests returns the digests of a stream's replicas, sorted by node. If name is empty, it returns
-// the digests of the meta state. The error names the nodes that returned none. A local stream has
-// no digest.
+// the digests of the meta state. The error names the nodes that returned no digest. An unreplicated
+// stream has no digest.
 func (n *Node) Digests(ctx context.Context, account, name string) ([]Digest, error) {
 	return n.digests(ctx, digestRequest{Key: meta.Key{Account: account, Name: name}})
 }

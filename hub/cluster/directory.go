@@ -38,8 +38,8 @@ type accountUsage = tenant.Usage
 // peerState holds everything that a node has reported since it connected.
 type peerState struct {
 	contact
-	leads  map[group.ID]leaderClaim // the streams and the meta group that the node leads, by [meta.Family] of their group ID
-	usage  map[string]accountUsage  // by account; the map is replaced, never modified
+	leads  map[group.ID]leaderClaim // the streams and the meta group that the node leads; the key is [meta.Family] of the Raft group's ID
+	usage  map[string]accountUsage  // the node's storage usage, by account; the map is replaced, never modified
 	cancel context.CancelFunc
 }
 
@@ -51,7 +51,7 @@ type directory struct {
 
 	mu     sync.RWMutex
 	self   *peerState
-	peers  []*peerState // sorted by name; includes self
+	peers  []*peerState // the connected nodes and this node itself, sorted by name
 	closed bool
 	// seq counts the changes that this node reports to other nodes. journal has one item for each
 	// recent change: the [meta.Family] of the group whose leadership changed, or 0 for any other
@@ -80,7 +80,7 @@ func newDirectory(name string, version int, onChange func()) *directory {
 	return d
 }
 
-// close closes the directory, and reports whether it was open.
+// close closes the directory, and reports whether the directory was still open.
 func (d *directory) close() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -90,7 +90,7 @@ func (d *directory) close() bool {
 	return open
 }
 
-// add lists a node and calls start, unless the directory is closed.
+// add adds a node to the directory and calls start. It does neither if the directory is closed.
 func (d *directory) add(l *peerState, start func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -110,8 +110,9 @@ func (d *directory) remove(name string) {
 	}
 }
 
-// review runs [checkPeer] on all nodes again, and determines the meta leader. It returns the nodes
-// that are refused for a new reason, and the numbers of the nodes that no longer get Raft messages.
+// review decides again for each connected node whether to trust it (see [checkPeer]), and
+// determines the meta leader. It returns the nodes that are refused for a new reason, and the
+// numbers of the nodes that no longer get Raft messages.
 func (d *directory) review(state func() *meta.State, voting []group.NodeID) (refused []contact, down []group.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -180,7 +181,8 @@ func (d *directory) own() nodeInfo {
 	return d.self.nodeInfo
 }
 
-// newest returns the highest meta group ID among the trusted nodes.
+// newest returns the ID of the most recently recovered meta group: the highest meta group ID that
+// any trusted node reports.
 func (d *directory) newest() group.ID {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -288,8 +290,8 @@ func (d *directory) recordChangeLocked(family group.ID) {
 	d.fresh = make(chan struct{})
 }
 
-// since returns this node's changes after seq. If there are none, it returns a channel that is
-// closed at the next change.
+// since returns this node's changes that have a sequence number above seq. If there are none, it
+// returns a channel that is closed at the next change.
 func (d *directory) since(seq uint64) (*pollResponse, <-chan struct{}) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

@@ -5,7 +5,8 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Upgrade makes a node the next version of the program, which has introduced a kind of command.
+// Upgrade makes a node behave like a future version of the program, one that has introduced the
+// given kind of command.
 func (o *Options) Upgrade(added command.Kind) {
 	o.protocol = protocol{meta.Version + 1, func(head []byte) int {
 		if command.KindOf(head) == added {
@@ -15,5 +16,6 @@ func (o *Options) Upgrade(added command.Kind) {
 	}}
 }
 
-// Downgrade makes a node the oldest version of the program that this one works with.
+// Downgrade makes a node behave like the oldest version of the program that this version can form a
+// cluster with.
 func (o *Options) Downgrade() { o.protocol = protocol{oldestVersion, commandVersion} }

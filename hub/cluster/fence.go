@@ -7,14 +7,14 @@ import (
 	"petiole/hub/meta"
 )
 
-// fence keeps an outdated copy of a stream from answering clients, and announces a valid
-// unreplicated stream as led by this node. An outdated copy would acknowledge messages whenever the
-// real stream has no leader, and those messages would be overwritten later. fence changes no files,
-// so it may act on an outdated meta state.
+// fence keeps an outdated copy of a stream from answering clients. If the copy is a valid
+// unreplicated stream, fence announces that this node leads it. Without fencing, an outdated copy
+// would acknowledge messages whenever the real stream has no leader, and those messages would be
+// overwritten later. fence changes no files, so it is safe to call with an outdated meta state.
 func (r *reconciler) fence(s *observation) error {
 	switch {
 	case s.tombstone != nil && s.tombstone.UID == s.uid && s.me != nil:
-		return nil // the copy is about to be removed by bury, which notifies the clients of the deletion
+		return nil // nothing to do: the step bury is about to remove this copy, and will notify the clients of the deletion
 	case s.kind == replicated:
 		r.fenceReplica(s)
 		return nil
@@ -55,7 +55,8 @@ func (r *reconciler) fenceReplica(s *observation) {
 	}
 }
 
-// mayServe reports whether a local stream is the one that the meta state lists.
+// mayServe reports whether this node's unreplicated stream may serve clients, because it is the
+// stream that the meta state lists under its name.
 func (r *reconciler) mayServe(s *observation) bool {
 	m, me := r.n.member, s.state.Node(r.n.o.Name)
 	if m.expelled.Load() || s.restored || !s.stateUsable || me == nil || s.stream == nil || s.stream.UID != s.uid {
@@ -64,8 +65,8 @@ func (r *reconciler) mayServe(s *observation) bool {
 	return origin(s.stream, me.Name) && (s.stream.Group == 0 || s.stream.On(me.Name).Born > me.Since)
 }
 
-// origin reports whether a node's copy is the source of a stream: the stream is local to that node,
-// or its group was founded on that copy alone.
+// origin reports whether a stream's data comes from the given node's copy: either the stream is
+// unreplicated and lives on that node, or its Raft group was founded from that copy alone.
 func origin(s *meta.Stream, node string) bool {
 	r := s.On(node)
 	return r != nil && (s.Group == 0 || slices.Equal(s.Founders, []group.ReplicaID{r.ID}))

@@ -31,8 +31,8 @@ func (r *rig) unacknowledged(i int, subject string) {
 	}
 }
 
-// The old majority must not serve in place of a recovered stream, because its data is overwritten
-// later.
+// After a stream was recovered from one replica, the other replicas return and form a majority of
+// the old Raft group. They must not serve clients, because their data is overwritten later.
 func TestFenceOldGroup(t *testing.T) {
 	long(t)
 	run(t, 4, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i > 0)} }, func(r *rig) {
@@ -76,7 +76,8 @@ func TestFenceRemovedNodes(t *testing.T) {
 	})
 }
 
-// A restored backup holds the local copy of a stream that has since moved.
+// A node is restored from a backup that holds an unreplicated stream which has since moved to
+// another node. The outdated copy must not serve clients.
 func TestFenceRestoredCopy(t *testing.T) {
 	long(t)
 	run(t, 4, nil, func(r *rig) {
@@ -99,8 +100,8 @@ func TestFenceRestoredCopy(t *testing.T) {
 	})
 }
 
-// A new node brings newer streams with the names of existing ones. They would get the clients'
-// messages if the node did not suspend them.
+// A new node has its own streams, which are newer than the cluster's streams of the same names. The
+// node must suspend them, or they would get the clients' messages.
 func TestFenceNamesakes(t *testing.T) {
 	run(t, 2, func(i int, c *nodetest.Config) {
 		if i == 2 {
@@ -175,8 +176,8 @@ type shrinkingDisk struct {
 
 func (d shrinkingDisk) Free(string) (int64, error) { return d.free.Load(), nil }
 
-// A stream that waits for disk space to become replicated must keep serving, because its owner may
-// have to purge it to make that space.
+// A stream is scaled up, but must wait for disk space before it can become replicated. Meanwhile it
+// must keep serving, because a client may have to purge it to make that space.
 func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
 	long(t)
 	var free atomic.Int64
@@ -223,8 +224,8 @@ func (f fullFile) Preallocate(size int64) error {
 	return f.File.Preallocate(size)
 }
 
-// A node whose log is full cannot catch up. It must serve anyway, because a purge may be the only
-// way to free space.
+// A node whose Raft log has no disk space cannot catch up with the meta leader. It must serve its
+// streams anyway, because a purge may be the only way to free space.
 func TestFullNodeServesWithoutCatchingUp(t *testing.T) {
 	var full atomic.Bool
 	run(t, 3, func(i int, c *nodetest.Config) {
@@ -251,7 +252,8 @@ func TestFullNodeServesWithoutCatchingUp(t *testing.T) {
 	})
 }
 
-// A node's saved state lists streams that were deleted while it was down.
+// A node's saved meta state lists streams that were deleted while the node was down. So after a
+// start it must wait for the meta leader before it serves any stream.
 func TestStartingNodeWaitsForTheMetaLeader(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.create("KEPT", 1, on("n2"))
@@ -270,7 +272,7 @@ func TestStartingNodeWaitsForTheMetaLeader(t *testing.T) {
 		r.unacknowledged(2, "LOCAL")
 		r.unacknowledged(2, "MOVED")
 
-		time.Sleep(3 * time.Second) // now the node falls back to its saved state
+		time.Sleep(3 * time.Second) // by now the node has stopped waiting for a meta leader, and serves from its saved meta state
 		if reply, err := r.Connect(2).Request("KEPT", nil, time.Second); err != nil || !strings.Contains(string(reply.Data), `"seq":2`) {
 			r.t.Errorf("a node that is cut off does not serve its stream: %v, %v", reply, err)
 		}

@@ -13,8 +13,9 @@ import (
 	"petiole/storage/vfs"
 )
 
-// A sealed document consists of the magic (which includes the format version), the content's length
-// (4 bytes), its CRC-32C (4 bytes), and the content.
+// The cluster's small files are stored as checksummed ("sealed") documents. Each consists of the
+// magic bytes (which include the format version), the content's length (4 bytes), the content's
+// CRC-32C (4 bytes), and the content.
 const (
 	magic      = "PTCLUST1"
 	headerSize = len(magic) + 8
@@ -29,7 +30,7 @@ func seal(content []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, checksum(content)), content...)
 }
 
-// unseal reads exactly one sealed document, and returns its content.
+// unseal reads exactly one checksummed document, as written by seal, and returns its content.
 func unseal(r io.Reader) ([]byte, error) {
 	var header [headerSize]byte
 	var content bytes.Buffer // grows with the bytes read, because the length in the header is untrusted
@@ -51,7 +52,7 @@ func unseal(r io.Reader) ([]byte, error) {
 	return content.Bytes(), nil
 }
 
-// files stores sealed documents in the cluster's directory.
+// files reads and writes the checksummed documents in the node's cluster directory.
 type files struct {
 	fs     vfs.FS
 	dir    string
@@ -79,7 +80,7 @@ func (f files) write(name string, content []byte) error {
 		err = f.fs.SyncDir(f.dir)
 	}
 	if vfs.IsNoSpace(err) {
-		_ = f.fs.Remove(path + ".new") // only to free its disk space
+		_ = f.fs.Remove(path + ".new") // remove the temporary file, only to free its disk space, so an error does not matter
 	} else if err != nil && !vfs.IsNoFiles(err) {
 		go f.onFail(err)
 	}

@@ -11,8 +11,9 @@ import (
 // it founds a new cluster. It covers several reconnect attempts of those nodes.
 const foundingGrace = time.Second
 
-// MeshStarted starts the wait of foundingGrace, because other nodes can connect from now on. The
-// node does not wait if it has no listener for routes.
+// MeshStarted tells the node that other nodes can connect from now on. A node that is the only
+// configured founder then waits foundingGrace for them before it founds a cluster, unless it has no
+// listener for routes.
 func (n *Node) MeshStarted() {
 	end := time.Now()
 	if n.net.mesh.Load().Addr() != nil {
@@ -31,8 +32,8 @@ func (n *Node) inFoundingGrace() bool {
 	return (end == nil || time.Now().Before(*end)) && !slices.ContainsFunc(n.dir.own().Founders, witness)
 }
 
-// announceFounders publishes the list of founders in the nodeInfo, as long as the node belongs to
-// no cluster.
+// announceFounders tells the other nodes, through this node's nodeInfo, which nodes it expects to
+// found the cluster. It does so only while this node belongs to no cluster.
 func (n *Node) announceFounders() {
 	if n.dir.own().Cluster != "" {
 		return

@@ -56,14 +56,16 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 	return fmt.Errorf("the replica of stream %s is catching up", s.Key())
 }
 
-// founding reports whether a stream has just been created on this running node.
+// founding reports whether mine is one of the first replicas of a stream that was created within
+// the last gracePeriod, and after this node started.
 func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
 	founder := s.Group == 0 || slices.Contains(s.Founders, mine.ID)
 	return founder && s.Created.After(n.started) && time.Since(s.Created).Abs() < gracePeriod
 }
 
-// movingIn reports whether a stream is being moved or scaled onto this running node. The group does
-// not depend on such a replica yet. It does depend on the replacement for a lost replica.
+// movingIn reports whether this node's replica is new because the stream is being moved or scaled
+// onto this node while the node runs. The Raft group does not depend on such a replica yet. The
+// replacement for a lost replica does not count as moving in, because the group does depend on it.
 func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) bool {
 	arrival, arrived := n.member.arrival.Load(), st.Self == mine.ID && st.EverCaughtUp && memberOf(st, st.Self).Voter
 	if arrival == nil || arrived || s.Group == 0 || slices.Contains(s.Founders, mine.ID) {
@@ -73,7 +75,8 @@ func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) boo
 	return before == nil || before.UID != s.UID || before.On(n.o.Name) == nil
 }
 
-// atLimit returns the cause and remedy for a node that has reached a storage limit.
+// atLimit returns the status text, with cause and remedy, for a node that has reached a storage
+// limit.
 func atLimit(node, limit string) string {
 	return fmt.Sprintf("%s has reached %s; raise that limit, or purge or move streams", node, limit)
 }

@@ -20,8 +20,8 @@ func (r *rig) fill(stream string, n int) int {
 	return n
 }
 
-// A rolling upgrade stops the next node as soon as the health check passes, so it must not pass
-// early.
+// A rolling upgrade stops the next node as soon as the health check passes. So the check must not
+// pass before the node's replicas have reached their leaders' commit index.
 func TestHealthWaitsForTheCommit(t *testing.T) {
 	for name, budget := range map[string]int64{"entries": 0, "snapshot": 1 << 20} {
 		t.Run(name, func(t *testing.T) {

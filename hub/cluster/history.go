@@ -20,13 +20,13 @@ import (
 const (
 	historyFile = "history"
 	maxRuns     = 256
-	// positionDelay is how long another node's new log position may stay unsaved. The news that a
-	// node has restarted is saved at once.
+	// positionDelay is how long this node may wait before it saves the log position that another
+	// node has reported. A report that the other node has restarted is saved at once.
 	positionDelay = 5 * time.Second
 )
 
-// run identifies one run of a node (from one start to the next), and a synced log position in that
-// run.
+// run identifies one lifetime of a node's process, from one start to the next, and a log position
+// that was synced during that lifetime.
 type run struct {
 	// Boot is the boot counter. It increases by a random amount, so that two copies of a disk get
 	// different values.
@@ -34,7 +34,8 @@ type run struct {
 	Synced uint64
 }
 
-// runs is the content of the history file.
+// runs is the content of the history file: this node's own starts, and the latest start and log
+// position that it knows of each other node.
 type runs struct {
 	// Since is the oldest boot counter that this history covers. What other nodes remember of
 	// earlier boots is ignored.
@@ -58,8 +59,8 @@ func (r *runs) rollbackEvidence(seen run) string {
 	return ""
 }
 
-// begin records a new start of this node, with a boot counter above floor and above all earlier
-// ones. If reset is true, it forgets the earlier starts.
+// begin records a new start of this node. The new boot counter is above the argument floor and
+// above all earlier counters. If reset is true, begin forgets the earlier starts.
 func (r *runs) begin(floor, synced uint64, reset bool) {
 	if len(r.Own) > 0 {
 		floor = max(floor, r.current().Boot)
@@ -84,15 +85,16 @@ type history struct {
 	n      *Node
 	disk   files
 	urgent lifecycle.Signal
-	// changing is a lock for writing the file and for handling a rollback.
+	// changing is a channel used as a lock. It is held while the history file is written and while
+	// a disk rollback is handled.
 	changing chan struct{}
 	written  []byte // the file's content; guarded by changing
 	failed   bool   // guarded by changing: a rollback could not be recorded, so the file must not be written again
 
 	mu   sync.Mutex
 	runs runs
-	// announced is the boot counter that may be sent to other nodes, or 0. It is already in the
-	// file.
+	// announced is the boot counter that may be sent to other nodes, or 0 if none may. A counter is
+	// set here only after it has been written to the history file.
 	announced uint64
 }
 
@@ -126,9 +128,10 @@ func openHistory(n *Node, disk files) (*history, error) {
 	return h, nil
 }
 
-// clockBoot derives a boot counter from the clock. If the clock is right, the counter is above
-// those that a restored store has forgotten. Otherwise the first node that remembers a higher
-// counter makes this node treat its disk as rolled back once more, needlessly.
+// clockBoot derives a boot counter from the clock. If the clock is right, the result is above all
+// boot counters that a store has forgotten by being restored from a backup. If the clock is wrong,
+// another node may remember a higher counter. This node then treats its disk as rolled back once
+// more, needlessly.
 func clockBoot() uint64 { return uint64(max(time.Now().UnixNano(), 0)) }
 
 // markAllLost marks all replicas as lost. The caller holds the lock h.changing, unless no other
@@ -149,9 +152,9 @@ func (h *history) seen() map[string]run {
 	return maps.Clone(h.runs.Seen)
 }
 
-// check detects a rollback of this node's disk from the boot counter and log position that a
-// connecting node remembers. The new connection waits for check, so check touches the disk only if
-// it finds a rollback.
+// check detects whether this node's disk has gone back to an older state. It compares the local
+// history with the boot counter and log position that a connecting node remembers of this node. The
+// new connection waits for the result, so the disk is accessed only if a rollback is found.
 func (h *history) check(name string, seen run) {
 	find := func() string {
 		h.mu.Lock()
@@ -169,15 +172,16 @@ func (h *history) check(name string, seen run) {
 	}
 }
 
-// rolledBack handles a rollback that Raft has detected.
+// rolledBack handles the case that Raft has found this node's disk to have gone back to an older
+// state.
 func (h *history) rolledBack(evidence string) {
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
 	h.markRolledBack(evidence, 0)
 }
 
-// markRolledBack treats the running node as restored from a backup, and restarts the history with a
-// boot counter above floor. The caller holds the lock h.changing.
+// markRolledBack treats the running node as restored from a backup, and starts a new history whose
+// boot counter is above the argument floor. The caller holds the lock h.changing.
 func (h *history) markRolledBack(evidence string, floor uint64) {
 	h.mu.Lock()
 	h.announced = 0 // announce no boot counter until the rollback is on disk, so that other nodes keep the old one that proves it
@@ -237,8 +241,8 @@ func (h *history) autosave(ctx context.Context) {
 	}
 }
 
-// save writes the file if its content has changed. A write error either stops the node, or the next
-// call retries.
+// save writes the history file if its content has changed. After a write error either the node
+// stops, or the next call of save tries again.
 func (h *history) save() {
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()

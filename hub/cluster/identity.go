@@ -16,10 +16,11 @@ import (
 // ErrRenamed means that the store joined its cluster under a different server name.
 var ErrRenamed = errors.New("a node of a cluster cannot be renamed")
 
-// identityFiles hold the same document. The first one is written first.
+// identityFiles names the two files that each hold a copy of the node's identity. They are written
+// in this order.
 var identityFiles = []string{"identity.1", "identity.2"}
 
-// identity ties a store to a node and a cluster.
+// identity records which node and which cluster a store directory belongs to.
 type identity struct {
 	ID      string
 	Name    string

@@ -17,13 +17,13 @@ type localCopy struct {
 	local   bool // the copy is an unreplicated stream that serves clients
 	machine *jetstream.Replicated
 	group   *group.Group // the Raft replica that drives the stream's state machine, or nil
-	id      group.ID     // the Raft group ID of the field group
+	id      group.ID     // the ID of the Raft group that the replica above belongs to
 	// burying is set once the node has begun to remove this copy, and holds the order (tombstone)
 	// to do so. The removal must finish even if the meta state withdraws the order.
 	burying *meta.Tombstone
 
 	since     time.Time // when this node began to lead
-	confirmed uint64    // the stream's Raft term in which this node, as its leader, last caught up with the meta state
+	confirmed uint64    // the last Raft term of the stream in which this node, as the stream's leader, has caught up with the meta state
 	salvaged  time.Time
 	fenced    bool   // the copy may be outdated, so the unreplicated stream is suspended or the Raft replica is stopped
 	standby   bool   // the Raft replica may vote, but may not serve clients yet
@@ -40,8 +40,8 @@ type inventory struct {
 	copies map[meta.Key]localCopy
 	keys   map[group.ID]meta.Key   // stream names, by [meta.Family] of the stream's group ID
 	logs   map[group.ID][]group.ID // the IDs of each stream's Raft logs in ascending order, by [meta.Family]
-	// For advisories: the streams that this node has begun to lead, and the time since which each
-	// leaderless stream has had no leader.
+	// The events that advisories are published for: the streams that this node has begun to lead,
+	// and for each stream without a leader the time since which it has had none.
 	elected    map[meta.Key]bool
 	leaderless map[meta.Key]time.Time
 }
@@ -65,8 +65,8 @@ func (v *inventory) all() map[meta.Key]localCopy {
 	return maps.Clone(v.copies)
 }
 
-// of returns this node's copies of the stream that family identifies (see [meta.Family]), or of all
-// streams for [allFamilies].
+// of returns this node's copies of one stream, which the argument family identifies (see
+// [meta.Family]). For [allFamilies] it returns the copies of all streams.
 func (v *inventory) of(family group.ID) []localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -86,8 +86,8 @@ func (v *inventory) keyOf(id group.ID) (meta.Key, bool) {
 	return k, ok
 }
 
-// edit changes the record of a stream's copy, and updates the announcement of whether this node
-// leads the stream.
+// edit changes the inventory's entry for this node's copy of a stream, and then updates what other
+// nodes are told about whether this node leads the stream.
 func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

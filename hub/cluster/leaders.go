@@ -25,7 +25,7 @@ func (n *Node) Leader(account, name string) (node string, exists bool) {
 func (n *Node) leaderOf(s *meta.Stream) string {
 	node, claim := n.dir.leader(meta.FamilyOf(s.UID))
 	if local := claim.Term == 0; local && !origin(s, node) || !local && claim.Group < s.Group {
-		return "" // ignore the claimed leadership: it is from a group that a recovery has superseded, or from an outdated unreplicated copy
+		return "" // ignore the node that says it leads: it leads either a Raft group that a recovery has superseded, or an outdated unreplicated copy
 	}
 	return node
 }
@@ -90,7 +90,8 @@ func (n *Node) Members() []string {
 	return append(ready, others...)
 }
 
-// stepDown asks a leader to hand over its leadership. The zero key means the meta group.
+// stepDown is the request that asks a leader to hand over its leadership. If its stream key is the
+// zero value, it concerns the meta group.
 type stepDown struct {
 	meta.Key
 	Placement *api.Placement
@@ -173,7 +174,8 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	return true, g.Transfer(ctx, to[rand.N(len(to))])
 }
 
-// successors returns the wanted voters that could take over the leadership now. p may be nil.
+// successors returns those voters in the list want that could take over the leadership now. The
+// placement p may be nil.
 func successors(s *meta.State, st group.Status, want []group.ReplicaID, p *api.Placement) (ids []group.ReplicaID) {
 	for _, m := range st.Members {
 		node := s.Numbered(m.Replica.Node())

@@ -27,11 +27,11 @@ type machine struct {
 	version  int
 	onChange func(keys []meta.Key, all bool)
 
-	core         *meta.Machine // used by Apply and Install only
+	core         *meta.Machine // only Apply and Install use this field
 	state, saved atomic.Pointer[meta.State]
 	term         atomic.Uint64 // the term in which this node leads, or 0
 	unsaved      lifecycle.Signal
-	writing      chan struct{} // a lock for the file
+	writing      chan struct{} // a channel used as a lock, held while the state file is written
 }
 
 // outcome receives the result of a proposed command, and is passed to the log as the proposal's
@@ -50,8 +50,8 @@ func (m *machine) reset(s *meta.State) {
 	m.saved.Store(s)
 }
 
-// load reads the saved state. Without one the machine starts empty, and is rebuilt from the log or
-// a snapshot.
+// load reads the meta state from its file. If no state is saved, the machine starts empty, and is
+// rebuilt from the Raft log or from a snapshot.
 func (m *machine) load(log *slog.Logger) error {
 	b, err := m.disk.read(stateFile)
 	switch {
@@ -99,8 +99,8 @@ func (m *machine) Apply(entries []replication.Entry) (err error) {
 	return err
 }
 
-// apply publishes the new state only after all commands of the entry, so that one index always
-// means one state.
+// apply applies all commands of one log entry, and only then makes the new state visible. So each
+// log index corresponds to exactly one state.
 func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
 	before := m.state.Load()
 	var changed []meta.Key
@@ -135,8 +135,9 @@ func (m *machine) Save() error {
 	return err
 }
 
-// autosave saves the state soon after it changes, because a node that restarts alone cannot tell
-// whether its last entries are committed. It spends at most 5% of the time saving.
+// autosave saves the meta state soon after each change. The Raft log alone is not enough, because a
+// node that restarts without the other nodes cannot tell whether its last entries are committed.
+// autosave spends at most 5% of the time saving.
 func (m *machine) autosave(ctx context.Context) {
 	for delay := saveDelay; ; {
 		select {

@@ -34,9 +34,10 @@ type membership struct {
 	disk    files
 	replica atomic.Pointer[metaReplica]
 	problem atomic.Pointer[string] // why the node is not ready
-	claimMu sync.Mutex             // serializes announce
-	// restored means that the node has no intact meta replica from before (after a restore, for
-	// example), and has not caught up yet.
+	claimMu sync.Mutex             // serializes the calls of the method announce
+	// restored is true if the node's previous replica of the meta group is missing or cannot be
+	// trusted (after a restore from a backup, for example), and the node has not caught up with the
+	// meta leader yet.
 	restored atomic.Bool
 	// stateUsable means that the node has caught up since it started, or has given up waiting for a
 	// meta leader. Until then it serves no stream, because its saved state may list a deleted
@@ -50,12 +51,12 @@ type membership struct {
 	// It then serves no streams.
 	expelled atomic.Bool
 
-	busy     chan struct{} // a lock for the fields below and for replacing the replica
+	busy     chan struct{} // a channel used as a lock; it guards the fields below, and is held while the meta replica is replaced
 	id       identity
 	admitted uint64    // the log index at which the meta leader admitted the replica; 0 if that has not happened since the process started
 	heard    time.Time // when the replica last had a leader, or was admitted
 	waiting  time.Time // when the node began to wait for a meta leader
-	since    time.Time // when the problem began; zero once it is logged
+	since    time.Time // when the current problem began; reset to zero once the problem is logged
 }
 
 func openMembership(n *Node, disk files, id identity) (*membership, error) {
@@ -69,7 +70,7 @@ func openMembership(n *Node, disk files, id identity) (*membership, error) {
 		}
 		if m.replica.Load() == nil && id.Cluster != "" && k.Replica.Node() == id.Number {
 			m.replica.Store(&metaReplica{Group: n.host.Group(k.Group), id: k.Group})
-		} else if err := n.host.Remove(k.Group); err != nil { // left over from a crash or an earlier identity
+		} else if err := n.host.Remove(k.Group); err != nil { // remove a replica that is left over from a crash, or from an earlier identity of this node
 			return nil, err
 		}
 	}
@@ -90,13 +91,14 @@ func (m *membership) start() {
 		err := m.advance()
 		m.note(err)
 		<-m.busy
-		if final(err) != nil { // slow down, because each refused admission is a command in the log
+		if final(err) != nil { // wait before asking for admission again, because each refused request adds a command to the meta group's log
 			wait.Sleep(m.n.ctx, gracePeriod)
 		}
 	})
 }
 
-// publishInfo copies the identity and the meta group's ID into the nodeInfo, and clears Ready.
+// publishInfo copies this node's identity and its meta group's ID into the nodeInfo that other
+// nodes see, and marks the node as not ready there.
 func (m *membership) publishInfo() {
 	m.n.dir.edit(func(c *nodeInfo) {
 		c.Identity, c.Cluster, c.Number, c.Ready = m.id.ID, m.id.Cluster, m.id.Number, false
@@ -145,14 +147,16 @@ func (m *membership) entry() (*meta.State, *meta.Node) {
 // removed reports whether the cluster has removed this node's identity.
 func (n *Node) removed() bool { return n.member.expelled.Load() || n.removedSince(0) }
 
-// removedSince is like removed, but ignores nodes whose meta group is older than id.
+// removedSince reports whether the cluster has removed this node, according to the local meta state
+// or to another trusted node. It ignores what nodes say whose meta group is older than id.
 func (n *Node) removedSince(id group.ID) bool {
 	own := n.dir.own()
 	return slices.Contains(n.State().Removed, own.Identity) && own.Group >= n.dir.newest() ||
 		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.trusted() && c.Group >= id })
 }
 
-// forget makes a running node distrust its meta state, as it does after a start from a backup.
+// forget makes a running node treat its meta state as outdated until it has caught up again, as it
+// does after a start from a backup.
 func (m *membership) forget() {
 	m.restored.Store(true)
 	if s := m.replica.Load(); s != nil {
@@ -161,9 +165,9 @@ func (m *membership) forget() {
 	m.n.local.markAll()
 }
 
-// awaitLeader falls back to the saved meta state once the node has had no meta leader for
-// gracePeriod. A full disk counts like a missing leader: the node may be unable to follow, and its
-// streams must serve so that they can be purged.
+// awaitLeader makes the node serve from its saved meta state once it has had no meta leader for
+// gracePeriod. A full disk counts like a missing leader: the node may be unable to store new
+// entries, and its streams must serve clients so that they can be purged.
 func (m *membership) awaitLeader(found bool) {
 	if found && !m.n.host.Health().Full || m.n.graceEnd.Load() == nil { // graceEnd is nil until the mesh has started; no leader can be found before that, so the wait does not count
 		m.waiting = time.Now()
@@ -172,8 +176,8 @@ func (m *membership) awaitLeader(found bool) {
 	}
 }
 
-// expel stops all streams from serving if the cluster has removed this node. It does not believe
-// nodes that have missed a recovery of the meta group.
+// expel stops all streams from serving if the cluster has removed this node. It ignores such a
+// report from a node that has missed a recovery of the meta group.
 func (m *membership) expel() {
 	if n := m.n; n.removedSince(n.dir.own().Group) && !m.expelled.Swap(true) {
 		n.local.markAll()
@@ -183,7 +187,8 @@ func (m *membership) expel() {
 // noMetaLeader is the prefix of the problem text of a node that knows no meta leader.
 const noMetaLeader = "the cluster has no meta leader"
 
-// errNoMetaLeader returns an error with the remedy, if that is known.
+// errNoMetaLeader returns the error that says that the cluster has no meta leader. The error
+// includes the remedy, if that is known.
 func (m *membership) errNoMetaLeader() error {
 	return errors.New(noMetaLeader + "; " + *cmp.Or(m.advice.Load(), new("`hub status` says what to do")))
 }
@@ -246,7 +251,7 @@ func (m *membership) advance() error {
 	return nil
 }
 
-// note records the problem, and logs it if it lasts.
+// note records why the node is not ready, and logs that reason if it persists.
 func (m *membership) note(err error) {
 	text := ""
 	if err != nil {
@@ -271,8 +276,8 @@ func (m *membership) profile() *meta.Profile {
 	}
 }
 
-// found makes this node the only voter of a new cluster. The identity is saved last, so a crash
-// before that leaves no cluster behind.
+// found creates a new cluster with this node as its only voter. The identity file is saved last, so
+// a crash before that leaves no half-created cluster behind.
 func (m *membership) found() error {
 	n := m.n
 	n.announceFounders()
@@ -358,7 +363,7 @@ func (m *membership) startReplica(id group.ID, joined bool) {
 	m.announce()
 }
 
-// recover makes this node the only voter of the next meta group.
+// recover replaces the meta group with a new one in which this node is the only voter.
 func (m *membership) recover(ctx context.Context) error {
 	select {
 	case m.busy <- struct{}{}:

@@ -26,7 +26,7 @@ import (
 const (
 	tick        = 250 * time.Millisecond // polling interval for conditions that send no notification
 	retryPause  = 20 * time.Millisecond  // delay before a call is retried
-	callTimeout = 10 * time.Second       // for an operation whose context has no deadline
+	callTimeout = 10 * time.Second       // the timeout of an operation whose context has no deadline
 	// bestEffortWait bounds a wait that is only a convenience for clients, so that one unresponsive
 	// node does not fail their request.
 	bestEffortWait = time.Second
@@ -35,18 +35,20 @@ const (
 // Options configures a node. Name is required, and so is Dir if there is an Engine.
 type Options struct {
 	FS      vfs.FS // default vfs.OS
-	Dir     string // STORE/cluster
+	Dir     string // the subdirectory "cluster" of the store directory
 	Name    string // the server name
 	Cluster string
 	// Nodes names the founders: the nodes that must all be connected to form a new cluster. By
 	// default they are the nodes that the routes reach.
 	Nodes []string
 	Tags  []string
-	// UniqueTag is a prefix. The nodes of a stream need different tags that begin with it.
+	// UniqueTag is a prefix of server tags, such as "az:". The nodes that hold replicas of one
+	// stream must each have a different tag with this prefix.
 	UniqueTag string
 	// Engine is nil on a node without JetStream. Such a node stores nothing and is not a member.
 	Engine *jetstream.Engine
-	// System returns the account that gets copies of advisories, or nil. It is optional.
+	// System returns the system account, in which advisories are also published, or nil. The
+	// function itself may be nil.
 	System func() *broker.Account
 	Log    *slog.Logger
 	// OnFail is called when a write or sync has failed. The process must then exit.
@@ -66,7 +68,7 @@ type Node struct {
 	dir     *directory
 	machine *machine
 	net     transport
-	remote  map[string]accountUsage // the other nodes' usage as last passed to the accounts; owned by shareUsage
+	remote  map[string]accountUsage // the other nodes' storage usage, as last passed to this node's accounts; only shareUsage uses it
 
 	// These fields are nil without an engine.
 	host    *group.Host
@@ -76,7 +78,7 @@ type Node struct {
 
 	started   time.Time
 	opened    atomic.Bool               // true once Open has set the fields above
-	graceEnd  atomic.Pointer[time.Time] // see inFoundingGrace
+	graceEnd  atomic.Pointer[time.Time] // until when a sole founder waits for other nodes before it founds a cluster; nil before MeshStarted
 	ready     chan struct{}
 	markReady func()
 	ctx       context.Context
@@ -153,7 +155,8 @@ func (n *Node) openStore(disk files) error {
 }
 
 // Start registers the node with a mesh that has not started yet, and starts the replicas found on
-// disk. They serve once the node has caught up with a meta leader, or has given up waiting for one.
+// disk. The replicas serve clients once the node has caught up with a meta leader, or has given up
+// waiting for one.
 func (n *Node) Start(m *mesh.Mesh) {
 	n.net.mesh.Store(m)
 	m.Watch(n.peerChanged)
@@ -181,7 +184,8 @@ func (n *Node) Start(m *mesh.Mesh) {
 	n.wg.Go(func() { n.history.autosave(n.ctx) })
 }
 
-// Leave hands over all leaderships before a stop. New replicas go to other nodes if possible.
+// Leave prepares the node for stopping: it hands all leaderships to other nodes. From then on, new
+// replicas are placed on other nodes if possible.
 func (n *Node) Leave(ctx context.Context) error {
 	if n.host == nil {
 		return nil
@@ -190,7 +194,8 @@ func (n *Node) Leave(ctx context.Context) error {
 	return n.host.HandOver(ctx)
 }
 
-// Close stops the node without a hand-over. The caller closes the engine afterwards.
+// Close stops the node without handing its leaderships to other nodes. The caller closes the engine
+// afterwards.
 func (n *Node) Close() error {
 	if !n.dir.close() {
 		return nil
@@ -200,7 +205,7 @@ func (n *Node) Close() error {
 		n.wg.Wait()
 		return nil
 	}
-	err := n.host.Close() // releases the callers that wait for proposals
+	err := n.host.Close() // closing the host also unblocks the callers that wait for the outcome of a proposal
 	n.wg.Wait()
 	if err == nil {
 		n.history.save()
@@ -211,8 +216,8 @@ func (n *Node) Close() error {
 	return err
 }
 
-// Ready returns a channel that is closed once the node is a member and has a meta state, possibly
-// the saved one.
+// Ready returns a channel that is closed once the node is a member of the cluster and has a meta
+// state. That may be the state from its disk, if the node has not caught up yet.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
 // State returns this node's copy of the meta state. It is empty before the node has joined.
@@ -225,17 +230,20 @@ func (n *Node) Host() *group.Host { return n.host }
 // may be coalesced into one call. fn must not block.
 func (n *Node) Watch(fn func()) (cancel func()) { return n.changes.watch(fn) }
 
-// Value returns a value and its revision, which is 0 if there is none.
+// Value returns the value that the meta state stores under key, and its revision. The revision is 0
+// if the key does not exist.
 func (n *Node) Value(key string) (value []byte, rev uint64) {
 	v := n.State().Value(key)
 	return v.Data, v.Rev
 }
 
-// Values yields the values whose keys have the prefix, all from one state.
+// Values yields the meta state's key-value entries whose keys have the prefix. All come from the
+// same version of the state.
 func (n *Node) Values(prefix string) iter.Seq2[string, meta.Value] { return n.State().Values(prefix) }
 
-// Put applies all changes atomically, or none and returns [meta.ErrRevision]. When it returns,
-// [Node.State] reflects the outcome.
+// Put changes key-value entries of the meta state atomically. If a change's revision condition
+// fails, Put changes nothing and returns [meta.ErrRevision]. When it returns, [Node.State] reflects
+// the outcome.
 func (n *Node) Put(ctx context.Context, changes ...meta.Change) error {
 	if len(changes) == 0 {
 		return nil

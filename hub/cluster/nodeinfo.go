@@ -20,7 +20,7 @@ type nodeInfo struct {
 	// Ready means that the node has caught up with the meta state and acts on it.
 	Ready bool `json:",omitempty"`
 	// Adopting means that the node has started with unreplicated streams that its saved meta state
-	// did not list, and may still have to add them.
+	// did not list. The node may still have to add those streams to the meta state.
 	Adopting bool `json:",omitempty"`
 	Stopping bool `json:",omitempty"`
 }
@@ -29,7 +29,7 @@ type nodeInfo struct {
 type contact struct {
 	name string
 	nodeInfo
-	changed time.Time // when its nodeInfo or the meta leader last changed
+	changed time.Time // when the node's nodeInfo or the cluster's meta leader last changed
 	// objection is the reason why the node is not trusted with replicas. It is empty if there is
 	// none.
 	objection string
@@ -39,9 +39,10 @@ type contact struct {
 
 func (c *contact) trusted() bool { return c.Identity != "" && c.objection == "" }
 
-// checkPeer decides whether this node (own) exchanges Raft messages with node c. It returns c's
-// node number if so, 0 if not yet, or an objection. voting lists the members of the meta group: a
-// removed node is still accepted until that group has dropped it.
+// checkPeer decides whether this node, which own describes, exchanges Raft messages with node c. If
+// so, it returns c's node number. If that cannot be decided yet, it returns 0. If c is refused, it
+// returns the reason as objection. voting lists the members of the meta group: a removed node is
+// still accepted until that group has dropped it.
 func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (number group.NodeID, objection string) {
 	switch {
 	case c.Version < own.Oldest || own.Version < c.Oldest:
@@ -64,7 +65,7 @@ func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (
 	if c.Cluster == "" || s.Numbered(c.Number) != nil {
 		return 0, ""
 	}
-	return c.Number, "" // the meta state s does not list c yet
+	return c.Number, "" // the meta state does not list node c yet, so use the number that c reports
 }
 
 const rejoin = `delete the directory "cluster" in its store and restart it to join as a new node`

@@ -56,7 +56,7 @@ func TestStreamsServeWithoutMetaLeader(t *testing.T) {
 		r.troubled(0, "no meta leader", "start n2 and n3 and n4")
 		r.refused(r.tryCreate("C", 1), api.ErrClusterNotAvail, "")
 		_, err := r.node(0).AwaitLeader(r.ctx, global, "C")
-		r.refused(err, api.ErrClusterNotAvail, "") // the error must not be "not found"
+		r.refused(err, api.ErrClusterNotAvail, "") // the error must say that the cluster is unavailable, not that the stream was not found
 	})
 }
 
@@ -108,7 +108,7 @@ func TestLostFiles(t *testing.T) {
 			run(t, 3, nil, func(r *rig) {
 				r.create("A", 3)
 				r.publish("A", 2)
-				r.must(r.update("A", 3, func(c *api.StreamConfig) { c.MaxMsgSize = 1 })) // would refuse the earlier messages if a replay applied it too early
+				r.must(r.update("A", 3, func(c *api.StreamConfig) { c.MaxMsgSize = 1 })) // this limit would refuse the earlier messages if a replay of the log applied it too early
 				r.converged("A", 3, 2)
 				identity, replica := r.first().State().Node("n2").Identity, r.entry("A").On("n2").ID
 				r.lose(2, strings.Fields(c.files)...)
@@ -129,8 +129,8 @@ func TestLostFiles(t *testing.T) {
 	}
 }
 
-// If two of three replicas were recreated, they would elect a leader without the acknowledged
-// message.
+// Of a stream's three nodes, one was down when the stream was created, and another loses its files.
+// If both created an empty replica, they would elect a leader that lacks an acknowledged message.
 func TestReplicaIsCreatedOnce(t *testing.T) {
 	long(t)
 	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i >= 2)} }, func(r *rig) {
@@ -259,7 +259,7 @@ func TestValues(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.net.SetDelay(10 * time.Millisecond)
 		done := make(chan error)
-		go func() { // each Put takes effect once, although its response may be lost
+		go func() { // each Put must take effect exactly once, although its response may be lost
 			var err error
 			for i := 0; i < 20 && err == nil; i++ {
 				err = r.node(1).Put(r.ctx, meta.Change{Key: fmt.Sprint("k", i), Value: []byte{}, IfRev: meta.Absent})

@@ -12,15 +12,15 @@ type kind uint8
 
 const (
 	absent     kind = iota
-	local           // a stream without a Raft group
-	offline         // a local stream under repair or in quarantine
+	local           // an unreplicated stream, which has no Raft group
+	offline         // an unreplicated stream that is being repaired or is quarantined
 	replicated      // the state machine of a replica
 )
 
 // facts holds all inputs of [plan] for one stream name.
 type facts struct {
-	// These facts come from the meta state. The field me, this node's entry, must be set; the
-	// others may be nil.
+	// These facts come from the meta state. The field me is this node's entry in that state, and
+	// must be set. The other fields may be nil.
 	me        *meta.Node
 	stream    *meta.Stream
 	tombstone *meta.Tombstone
@@ -28,22 +28,23 @@ type facts struct {
 	// These facts come from the JetStream engine.
 	kind    kind
 	uid     [16]byte
-	deleted bool // the meta state lists uid as deleted
+	deleted bool // the meta state lists the stream with this UID as deleted
 	drifted bool // the stream's configuration differs from the one in the meta state
 
-	// These facts come from the node's Raft groups: the ID of the stream's newest log or 0, the ID
-	// of an older log or 0, and the newest log's status.
+	// These facts come from the node's Raft groups. log is the group ID of the stream's newest Raft
+	// log on this node, and older is that of an older log; each is 0 if there is no such log. The
+	// status is that of the newest log.
 	log, older group.ID
 	status     group.Status
 	started    bool
 
 	led       bool // some node leads the Raft group that the meta state lists for the stream
-	sole      bool // the node has a copy, and the stream cannot have another replica
-	confirmed bool // the meta state was read after this node's leadership began
+	sole      bool // this node has a copy of the stream, and no other replica of the stream can exist
+	confirmed bool // this node has caught up with the meta state since it became the stream's leader
 }
 
-// action is either one durable step, or a result that needs no step. The node may crash after any
-// step.
+// action is what [plan] decides for a stream: either one durable step, or a reason why no step is
+// taken. The node may crash after any step.
 type action string
 
 const (
@@ -55,30 +56,30 @@ const (
 	diverged action = "diverged" // the replica's log contradicts its leader's; it is kept, because it may have the only copy of acknowledged messages
 
 	// These steps change the node's own store.
-	bury          action = "bury"           // remove the copy that the tombstone names, and report the removal
+	bury          action = "bury"           // remove this node's copy of the stream, as the meta state orders with a tombstone, and report the removal
 	createLocal   action = "create local"   // create an empty local stream
 	createMachine action = "create machine" // create an empty state machine
 	replicate     action = "replicate"      // turn the local stream into a replicated state machine
-	foundLog      action = "found log"      // create the log of a founding replica
+	foundLog      action = "found log"      // create the Raft log for one of a new group's first replicas
 	recoverLog    action = "recover log"    // move the log's entries into the recovered group
 	joinLog       action = "join log"       // create an empty log; the replica then fetches a snapshot
-	dropOlder     action = "drop older"     // remove the log of an earlier group
+	dropOlder     action = "drop older"     // remove the Raft log of a group that the stream had before a recovery
 	start         action = "start"
 
 	// Steps that send a command to the meta leader.
 	adopt   action = "adopt"   // add the local stream to the meta state
 	condemn action = "condemn" // ask the meta leader to order the removal of a deleted stream that a backup has brought back
-	disown  action = "disown"  // report a copy that the meta state does not want
+	disown  action = "disown"  // report to the meta leader that this node has a copy that the meta state does not assign to it
 	replace action = "replace" // request a new id for this node's replica, so that it can rejoin its group
 	salvage action = "salvage" // rebuild a stream's only replica from what is readable in its damaged store
 	rescue  action = "rescue"  // restart a group of two replicas from this one, if the other is lost
 	resume  action = "resume"  // restart a group from its only replica, which was restored from a backup or has no Raft log
-	settle  action = "settle"  // report that the local stream exists
+	settle  action = "settle"  // report that the unreplicated stream has been created on this node
 
 	// Steps of a stream's leader.
 	refresh   action = "refresh"   // catch up with the meta state
 	configure action = "configure" // make the stream's configuration match the meta state
-	steer     action = "steer"     // change the group's members to the wanted ones, and report when done
+	steer     action = "steer"     // change the Raft group's members to the replicas that the meta state lists, and report when that is done
 	handOver  action = "hand over"
 )
 
@@ -91,7 +92,7 @@ func plan(f *facts) action {
 	case f.tombstone != nil:
 		return bury
 	case foreign && f.deleted && (f.kind == replicated || s != nil):
-		return condemn // have the deleted stream removed; an unreplicated one whose name is free is kept instead, as on a single hub
+		return condemn // ask the meta leader to order the removal of the deleted stream; but an unreplicated stream whose name is free is kept, as on a single hub
 	case foreign:
 		return planUnlisted(f)
 	case s == nil:
@@ -107,12 +108,12 @@ func plan(f *facts) action {
 		return pause
 	case s.Group == 0:
 		return planLocal(f)
-	case f.log > s.Group: // the node has a later group than is listed, because the meta state was recovered from an old copy
+	case f.log > s.Group: // this node's Raft group is newer than the one that the meta state lists, because the meta state was recovered from an old copy
 		return stray
 	case mine == nil:
 		return whenLed(f, disown)
 	case f.status.Diverged && f.status.Self.Node() == f.me.Number() && (f.log == s.Group || !origin(s, f.me.Name)):
-		return diverged // keep the diverged replica stopped; the condition excludes one from which an operator has recovered the stream
+		return diverged // keep the diverged replica stopped, unless an operator has recovered the stream from it
 	case f.log == s.Group && f.status.Self == mine.ID && mine.ID.Node() == f.me.Number() && !f.status.Lost:
 		return planMember(f)
 	}
@@ -142,7 +143,8 @@ func planLocal(f *facts) action {
 	return rest
 }
 
-// planNewReplica plans for a listed replica that has no intact log on this node.
+// planNewReplica returns the next step for a replica that the meta state lists on this node, but
+// that has no intact Raft log here.
 func planNewReplica(f *facts, mine *meta.Replica) action {
 	s := f.stream
 	// A replica must be created only once: if it were recreated, it would vote as if it had
@@ -165,7 +167,7 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 	case mine.Leaving:
 		return rest
 	case !unborn && f.sole && !f.led && (f.status.Restored || !f.status.Lost):
-		return resume // continue from the only copy, as a restored unreplicated stream does; if the log is damaged, the operator decides instead
+		return resume // continue from the only copy, as an unreplicated stream does after a restore; if the Raft log is damaged, the operator must decide instead
 	case !unborn:
 		return whenLed(f, replace)
 	case f.kind == absent && f.log == 0:
@@ -174,8 +176,8 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 	return whenLed(f, joinLog)
 }
 
-// whenLed postpones a step that discards a copy until the group has a leader. Until then an
-// operator may need the copy for a recovery.
+// whenLed postpones a step that discards this node's copy of a stream until the stream's Raft group
+// has a leader. Until then an operator may need the copy for a recovery.
 func whenLed(f *facts, a action) action {
 	if f.led {
 		return a
@@ -183,7 +185,8 @@ func whenLed(f *facts, a action) action {
 	return pause
 }
 
-// planMember plans for a replica whose log is the one that the meta state lists.
+// planMember returns the next step for a replica whose Raft log belongs to the group that the meta
+// state lists.
 func planMember(f *facts) action {
 	s, st := f.stream, f.status
 	switch {

@@ -12,15 +12,16 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// pollResponse is a node's response to a long poll. The mesh delivers it after that node's
-// subscription interest, so a node that knows a stream's leader also knows the stream's subjects.
+// pollResponse carries a node's changes, such as the streams that it leads, in response to another
+// node's long poll. The mesh delivers the response after the sender's subscription changes. So a
+// node that knows a stream's leader also knows the stream's subjects.
 type pollResponse struct {
 	Seq     uint64
 	Card    nodeInfo
 	Whole   bool                     `json:",omitempty"` // Leads lists all groups that the node leads, not only the changes
 	Leads   map[group.ID]leaderClaim `json:",omitempty"`
 	Usage   map[string]accountUsage  `json:",omitempty"`
-	Refused string                   `json:",omitempty"` // the polling node's identity, if it was removed from the cluster
+	Refused string                   `json:",omitempty"` // set to the polling node's identity if that node was removed from the cluster
 }
 
 // greeting is the first message that two nodes exchange when they connect.
@@ -52,8 +53,9 @@ func (n *Node) peerChanged(p mesh.Peer, up bool) {
 	n.changes.raise()
 }
 
-// greet adds a node that has connected to the directory. It checks the history first, because Raft
-// messages flow as soon as the node is listed.
+// greet adds a newly connected node to the directory. First it checks whether that node has
+// evidence that this node's disk was rolled back, because Raft messages flow as soon as the node is
+// in the directory.
 func (n *Node) greet(p mesh.Peer) {
 	var g greeting
 	if json.Unmarshal(p.Hello, &g) != nil {
@@ -73,7 +75,8 @@ func (n *Node) greet(p mesh.Peer) {
 	})
 }
 
-// review updates the Raft routes and the meta leader.
+// review updates which nodes this node exchanges Raft messages with, and which node it regards as
+// the meta leader.
 func (n *Node) review() {
 	var voting []group.NodeID
 	if len(n.State().Removed) > 0 {
@@ -122,8 +125,8 @@ func (n *Node) servePoll(ctx context.Context, from string, seq uint64) (*pollRes
 	}
 }
 
-// shareUsage exchanges storage usage, so that each account's limits count its bytes on all
-// connected nodes.
+// shareUsage exchanges the accounts' storage usage with the other nodes, so that an account's
+// limits apply to its total on all connected nodes.
 func (n *Node) shareUsage() {
 	tenants := n.o.Engine.Tenants()
 	names, own := tenants.Names(), map[string]accountUsage{}

@@ -14,8 +14,9 @@ import (
 	"petiole/storage/replication"
 )
 
-// Operations wait for a node that is not ready yet, or is still adding its own streams to the meta
-// state. These are the limits of that wait, counted from the node's last change (contact.changed).
+// An operation waits up to arrivalGrace for a connected node that is not ready yet, and up to
+// adoptionGrace for one that is still adding its own streams to the meta state. Both times count
+// from that node's last change (contact.changed).
 const (
 	arrivalGrace  = 3 * time.Second
 	adoptionGrace = time.Minute
@@ -34,8 +35,8 @@ type metaResponse struct {
 	Result  meta.Result
 }
 
-// Sync waits until [Node.State] includes everything that was committed before the call, and the
-// local streams of nodes that have just joined.
+// Sync waits until [Node.State] includes everything that was committed before the call. It also
+// waits until nodes that have just joined have added their unreplicated streams to the state.
 func (n *Node) Sync(ctx context.Context) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -49,7 +50,8 @@ func adopting(c contact) bool {
 	return c.trusted() && c.Adopting && time.Since(c.changed) < adoptionGrace
 }
 
-// arriving reports whether a node is about to be ready.
+// arriving reports whether a connected node is expected to become ready shortly, or is still adding
+// its own streams to the meta state.
 func arriving(c contact) bool {
 	return adopting(c) || c.trusted() && !c.Ready && time.Since(c.changed) < arrivalGrace
 }
@@ -165,7 +167,8 @@ func (n *Node) submit(ctx context.Context, replica *metaReplica, c *meta.Command
 	}
 }
 
-// view returns the members that are ready for replicas.
+// view returns the inputs that the meta leader adds to a command: the member nodes that are ready
+// to take replicas, and Options.UniqueTag.
 func (n *Node) view() meta.View {
 	s, v := n.State(), meta.View{UniqueTag: n.o.UniqueTag}
 	for _, c := range n.dir.contacts() {
@@ -176,7 +179,7 @@ func (n *Node) view() meta.View {
 	return v
 }
 
-// confirm waits for a linearizable read.
+// confirm starts a linearizable read by calling read, and waits for its result.
 func confirm(ctx context.Context, read func(done func(error))) error {
 	done := make(chan error, 1)
 	read(func(err error) { done <- err })

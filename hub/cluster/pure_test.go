@@ -32,7 +32,7 @@ func TestFoundingObstacle(t *testing.T) {
 	}{
 		{"a", []contact{a, b}, ""},
 		{"a", []contact{a, b, node("c", "a c")}, ""},
-		{"a", []contact{node("a", "a"), b, node("c", "b c")}, ""}, // a chain of routes
+		{"a", []contact{node("a", "a"), b, node("c", "b c")}, ""}, // the routes form a chain, so the nodes list different founders
 		{"b", []contact{core, b}, ""},
 		{"b", []contact{a, b}, "node a is about to found"},
 		{"a", []contact{a}, "founder b is not connected"},
@@ -72,7 +72,8 @@ func TestCheckPeer(t *testing.T) {
 	}
 }
 
-// The rules that protect data hold for every combination of facts, even an impossible one.
+// The function plan obeys the rules that protect data for every combination of its inputs, even an
+// impossible one.
 func TestPlanIsSafe(t *testing.T) {
 	if testing.Short() {
 		t.Skip("262,144 cases on one goroutine are slow under the race detector, and show it nothing")
@@ -94,7 +95,7 @@ func TestPlanIsSafe(t *testing.T) {
 		a := plan(f)
 		switch a {
 		case bury, condemn:
-			ok = false // nothing may be removed, because the meta state has neither a tombstone nor a deletion for the stream
+			ok = false // nothing may be removed, because the meta state neither orders the removal of this copy nor lists the stream as deleted
 		case foundLog, recoverLog, joinLog:
 			ok = ours && mine.Node == "a" && mine.Born > f.me.Since && f.status.Self != id && (a != joinLog || f.led || f.kind == absent && f.log == 0)
 		case rescue, resume:
@@ -150,7 +151,8 @@ func TestSealFindsDamage(t *testing.T) {
 	}
 }
 
-// Replica 4 replaces the lost voter 2 on node b.
+// The learner with id 4 is replacing the lost voter 2 on node b. The learner must not count towards
+// a majority.
 func TestLearnersMakeNoQuorum(t *testing.T) {
 	st := group.Status{Last: 9, Members: []group.Member{
 		{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true}, {Replica: 3, Voter: true}, {Replica: 4, Current: true},
@@ -177,7 +179,8 @@ func TestLearnersMakeNoQuorum(t *testing.T) {
 	}
 }
 
-// This test fails when commands or rules change without the steps under "Versions" in README.md.
+// This test fails if commands, or the rules for applying them, are changed without following the
+// steps under "Versions" in README.md.
 func TestCommandsAndRulesHaveVersions(t *testing.T) {
 	for i := range 255 {
 		k := command.Kind(i + 1)
@@ -199,7 +202,7 @@ func TestRollbackEvidence(t *testing.T) {
 	r.begin(0, 9, false)
 	second := r.current().Boot
 	for seen, rolledBack := range map[run]bool{
-		{100, 50}:  false, // a boot from before the last restore proves nothing
+		{100, 50}:  false, // a boot counter from before the last restore proves no rollback
 		{first, 5}: false, {first, 6}: true, {second, 9}: false, {second, 10}: true, {second + 1, 0}: true,
 	} {
 		if got := r.rollbackEvidence(seen); (got != "") != rolledBack {
@@ -214,7 +217,8 @@ func TestRollbackEvidence(t *testing.T) {
 	}
 }
 
-// To the leader, a damaged follower looks like one that fetches a snapshot.
+// To the leader, a damaged follower looks like a healthy one that fetches a snapshot. The status
+// must blame the disk only if the follower really is damaged.
 func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 	s := &meta.Stream{Group: 1, Replicas: []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 2}}}
 	s.Config.Name = "S"

@@ -21,11 +21,12 @@ type queue struct {
 	later   map[meta.Key]retry
 }
 
-// The retry delay of a key doubles between these bounds. Adding the key resets it.
+// The delay before a stream's key is retried doubles from minRetry to maxRetry. Adding the key to
+// the queue again resets the delay.
 const minRetry, maxRetry = tick / 2, time.Second
 
 type retry struct {
-	at    time.Time // zero once the retry is queued
+	at    time.Time // when the retry is due; zero once the key has been queued again
 	delay time.Duration
 }
 
@@ -50,7 +51,7 @@ func (q *queue) addLocked(k meta.Key) {
 	q.wanted[k] = true
 }
 
-// addDue adds the keys whose delay has passed.
+// addDue queues the keys whose retry delay has passed.
 func (q *queue) addDue() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

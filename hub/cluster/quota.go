@@ -21,7 +21,7 @@ func slack(limit int64) int64 { return min(limit/16, 32<<20) }
 // leader that has reached its own limit.
 func margin(limit int64) int64 { return max(slack(limit), min(limit/4, 1<<20)) }
 
-// budget tracks one of the node's limits, max_file or max_mem.
+// budget tracks the use of one of the node's storage limits, max_file or max_mem.
 type budget struct {
 	quota  *tenant.Quota
 	memory bool
@@ -30,7 +30,8 @@ type budget struct {
 	reserved int64 // bytes reserved for snapshots in progress
 }
 
-// limitKey returns the configuration key of the limit that a stream counts against.
+// limitKey returns the name of the configuration option, max_file or max_mem, that limits a stream
+// on this node.
 func limitKey(cfg *api.StreamConfig) string {
 	if cfg.Storage == api.MemoryStorage {
 		return "max_mem"
@@ -38,13 +39,13 @@ func limitKey(cfg *api.StreamConfig) string {
 	return "max_file"
 }
 
-// quota enforces the node's limit on one replica. It implements [group.Quota].
+// quota enforces the node's storage limit on one replica. It implements [group.Quota].
 type quota struct {
 	*budget
 	n       *Node
 	machine *jetstream.Replicated
 	key     meta.Key
-	name    string // the limit's configuration key
+	name    string // the name of the configuration option that sets the limit
 }
 
 func (r *reconciler) quotaOf(k meta.Key, m *jetstream.Replicated) *quota {
@@ -65,8 +66,9 @@ func (q *quota) Room() group.Room {
 	return group.Room{Bytes: free + slack(limit), Tight: refusing || free < margin(limit), Refusing: refusing}
 }
 
-// Reserve accepts a snapshot only if it leaves space for further entries, or shrinks the replica by
-// more than an eighth. Otherwise a full replica would fetch one snapshot after another.
+// Reserve reserves space for a snapshot. It accepts the snapshot only if space remains for further
+// entries, or if the snapshot shrinks the replica by more than an eighth. Otherwise a full replica
+// would fetch one snapshot after another.
 func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(), _ error) {
 	if limit, _ := q.quota.Bounds(q.memory); limit <= 0 {
 		return func() {}, nil

@@ -8,9 +8,10 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-const smallLimit = 2 << 20 // 32 of the messages that fill publishes
+const smallLimit = 2 << 20 // enough for 32 of the messages that the helper fill publishes
 
-// limited sets smallLimit on the nodes with index first or higher.
+// limited returns a configuration function that gives the storage limit smallLimit to the nodes
+// with index first or higher.
 func limited(first int) func(int, *nodetest.Config) {
 	return func(i int, c *nodetest.Config) {
 		if i >= first {
@@ -53,7 +54,7 @@ func TestFullFollowerFallsBehind(t *testing.T) {
 				r.Await("the leader knows", func() bool { return !r.node(0).Info(global, "A").Replicas[1].Current })
 				r.refused(r.first().StepDown(r.ctx, global, "A", &api.Placement{Preferred: "n2"}), api.ErrClusterNoPeers, "no current replica")
 
-				r.lose(2, ".") // wipe the follower's store; a snapshot does not fit within its limit either
+				r.lose(2, ".") // wipe the follower's store; the snapshot that it then needs does not fit within its limit either
 				r.Restart(2)
 				r.troubled(0, "node n2 has reached "+limit)
 				r.withinLimit(2, limit == "max_mem")
@@ -75,7 +76,7 @@ func TestFullLeaderHandsOver(t *testing.T) {
 			r.t.Fatalf("the stream took %d messages, and then %d", n, more)
 		}
 		r.withinLimit(2, false)
-		r.Nodes[2].Engine.SetLimits(0, 0) // the replica must not have skipped an entry
+		r.Nodes[2].Engine.SetLimits(0, 0) // lift the limit; the replicas then converge only if this one has skipped no entry
 		r.converged("A", 3, uint64(1+n+20))
 	})
 }

@@ -12,8 +12,8 @@ import (
 
 var seeds = flag.Uint64("seeds", 1, "how many seeds TestOverlappingChanges runs")
 
-// Changes overlap while nodes restart or are cut off. A change may fail, but in the end every
-// stream has its messages on the configured number of nodes.
+// Changes to streams overlap while nodes restart or are cut off. A change may fail, but in the end
+// every stream must have its messages on the configured number of nodes.
 func TestOverlappingChanges(t *testing.T) {
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

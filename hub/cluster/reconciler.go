@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	workers    = 32          // concurrent workers share syncs and meta log entries
-	maxSteps   = 16          // consecutive steps for one stream
+	workers    = 32          // the number of streams reconciled concurrently; concurrent workers share disk syncs and entries of the meta log
+	maxSteps   = 16          // the most steps that a worker takes for one stream in a row
 	auditEvery = time.Minute // interval of the periodic pass over all streams
 )
 
@@ -75,7 +75,7 @@ func (r *reconciler) start() {
 		}
 	}
 	for _, k := range r.engineKeys() {
-		_ = r.fence(r.observe(k)) // suspend outdated copies before clients connect; only resuming a copy can fail
+		_ = r.fence(r.observe(k)) // suspend outdated copies of streams before clients connect; the error is ignored, because suspending cannot fail, only resuming can
 	}
 	for range workers {
 		n.wg.Go(func() { r.queue.work(n.ctx, r.reconcile) })
@@ -103,7 +103,7 @@ func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID, st
 	g.Start(m)
 }
 
-// markAll schedules a pass over all streams. It does not block.
+// markAll schedules all streams to be reconciled again. It does not block.
 func (r *reconciler) markAll() { r.audit.Wake() }
 
 func (r *reconciler) allKeys() (keys []meta.Key) {
@@ -156,15 +156,16 @@ type observation struct {
 	key   meta.Key
 	state *meta.State
 	copy  localCopy
-	// Copies of the fields in [membership], read before the meta state.
+	// The values of the [membership] fields with the same names. They are read before the meta
+	// state is.
 	stateUsable, restored bool
 
-	spec   meta.Spec         // the spec of the node's copy
+	spec   meta.Spec         // the description of the stream as this node's copy has it
 	served *jetstream.Stream // nil unless the engine has the stream open
 }
 
-// observe collects the facts about a stream name. It leaves the field me nil while the meta state
-// is not current; the store must not change then.
+// observe collects the facts about a stream name. While this node's meta state may be outdated, it
+// leaves the result's field me nil, and the caller must then not change the store.
 func (r *reconciler) observe(k meta.Key) *observation {
 	stateUsable, restored := r.n.member.stateUsable.Load(), r.n.member.restored.Load()
 	state, me := r.n.member.entry()
@@ -234,7 +235,7 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	for range maxSteps {
 		s := r.observe(k)
 		err := r.fence(s)
-		if s.me == nil { // the meta state is not current, so take no step; retry a suspended copy, which a repair may allow to serve before the catch-up
+		if s.me == nil { // the meta state may be outdated, so take no step; but retry later if the copy is suspended, because a repair may let it serve before the node has caught up
 			return err != nil || r.get(k).fenced
 		}
 		a := plan(&s.facts)

@@ -85,8 +85,8 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 	return n.await(ctx, func() bool { return n.dir.own().Ready })
 }
 
-// copies asks all connected nodes for their copies of a stream, because any node may have a copy
-// that the meta state does not list.
+// copies asks all connected nodes to describe their copies of a stream. It asks all of them,
+// because any node may have a copy that the meta state does not list.
 func (n *Node) copies(ctx context.Context, s *observation) *admin.Group {
 	family := meta.FamilyOf(s.uid)
 	v := n.survey(ctx, family)
@@ -111,7 +111,7 @@ func RecoveryObstacle(g *admin.Group, node string) (why string) {
 	for _, other := range g.Replicas {
 		switch order := other.Compare(best); {
 		case other.State == admin.ReplicaOffline || other.Index == 0:
-		case g.Name == "" && (own.LastTerm == 0 || other.LastTerm == 0): // without terms, meta replicas cannot be ranked here; metaObstacle compares their revisions instead
+		case g.Name == "" && (own.LastTerm == 0 || other.LastTerm == 0): // the Raft terms are unknown, so replicas of the meta group cannot be ranked here; metaObstacle compares their revisions instead
 		case other.State == admin.ReplicaDamaged:
 			if damaged && order > 0 && why == "" {
 				why = fmt.Sprintf("node %s has a newer replica, which is damaged too; run the command there", other.Node)

@@ -90,7 +90,8 @@ func TestRestoreCluster(t *testing.T) {
 	})
 }
 
-// Lost or outdated metadata never causes a replica to be removed.
+// All nodes lose their cluster metadata. Replicas that the meta state no longer lists must not be
+// removed, so that an operator can recover them.
 func TestUnlistedReplicas(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -145,7 +146,8 @@ func TestOnlyReplicaDamaged(t *testing.T) {
 }
 
 // Nodes that restart without reaching the meta leader still serve streams that were deleted or
-// recovered. They must not get the messages that are published on other nodes.
+// recovered meanwhile. Those outdated streams must not get the messages that are published on other
+// nodes.
 func TestStaleLeadersGetNoMessages(t *testing.T) {
 	long(t)
 	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i >= 2)} }, func(r *rig) {
@@ -155,7 +157,7 @@ func TestStaleLeadersGetNoMessages(t *testing.T) {
 			r.converged(name, 3, 1)
 		}
 		r.Kill(2)
-		for range 4 { // raises the old groups' terms
+		for range 4 { // each round raises the Raft terms of the old groups
 			for _, name := range streams {
 				r.must(r.first().StepDown(r.ctx, global, name, nil))
 			}
@@ -184,7 +186,8 @@ func TestStaleLeadersGetNoMessages(t *testing.T) {
 	})
 }
 
-// Outdated metadata holds removals and changes that have since been applied and reversed.
+// The meta group is recovered from an outdated copy. That copy still orders a replica's removal and
+// holds a stream limit, both of which have since been undone. Neither may remove any messages.
 func TestOldMetadataRemovesNothing(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -220,7 +223,8 @@ func TestOldMetadataRemovesNothing(t *testing.T) {
 	})
 }
 
-// A survivor that responds late may have the only copy of acknowledged data.
+// A recovery must not ignore a surviving node that responds late, because that node may have the
+// only copy of acknowledged data.
 func TestRecoverDoesNotPassOverSlowSurvivors(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -244,7 +248,7 @@ func TestRecoverDoesNotPassOverSlowSurvivors(t *testing.T) {
 		r.troubled(0, "no meta leader")
 		whileSlow(func() error { return r.node(0).RecoverMeta(r.ctx) })
 		r.must(r.node(1).RecoverMeta(r.ctx))
-		r.Restart(2) // node 2 becomes the meta leader, so its responses arrive in time
+		r.Restart(2) // node 2 is made the meta leader below, so that the meta leader's responses arrive in time
 		r.Ready()
 		r.eventually(func() error { return r.node(0).MetaStepDown(r.ctx, &api.Placement{Preferred: "n2"}) })
 		whileSlow(func() error { return r.node(0).Recover(r.ctx, global, "A") })

@@ -14,12 +14,12 @@ import (
 // report is one node's contribution to the cluster status.
 type report struct {
 	Node     string
-	Time     time.Time // by the node's clock, like the times in Groups
+	Time     time.Time // when the report was made, by the reporting node's clock, which the times in Groups use too
 	Rev      uint64    // the revision of the node's meta state
 	Disk     group.Health
 	Groups   map[group.ID]group.Status // replica statuses by [meta.Family] of the group ID; a replica that is stopped as outdated or has no Raft log counts as lost
-	Limits   []string                  `json:",omitempty"` // the configuration keys of the limits that make replicas lag
-	Refusing string                    `json:",omitempty"` // the configuration key of the limit that makes the node refuse messages
+	Limits   []string                  `json:",omitempty"` // the names of the storage limits (configuration options) that make this node's replicas lag
+	Refusing string                    `json:",omitempty"` // the name of the storage limit (configuration option) that makes the node refuse messages
 	Problem  string                    // why the node is not a ready member
 	Troubles []string                  // the problems of the node's streams
 }
@@ -35,11 +35,12 @@ func (n *Node) Status(ctx context.Context) admin.Replication {
 	return v.status()
 }
 
-// allFamilies asks for a report on every group.
+// allFamilies is passed in place of one Raft group's ID to ask for a report on every group.
 const allFamilies group.ID = 0
 
-// survey collects the connected nodes' reports on the stream or meta group that family identifies,
-// or on all for allFamilies. It leaves the result's leaders unset.
+// survey collects the connected nodes' reports on one stream or on the meta group, which the
+// argument family identifies (see [meta.Family]). For allFamilies it collects reports on all
+// groups. It does not fill in the result's field leaders.
 func (n *Node) survey(ctx context.Context, family group.ID) *survey {
 	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()

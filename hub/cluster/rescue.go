@@ -11,7 +11,8 @@ import (
 // A group recovers without an operator only if that loses nothing: no other replica can have an
 // acknowledged entry that the survivor lacks. All other cases need `hub recover`.
 
-// rescue recovers a stream of two replicas from this one, once the other is permanently lost.
+// rescue recovers a stream with two replicas from this node's replica, once the other replica is
+// permanently lost.
 func (r *reconciler) rescue(s *observation) error {
 	if !soleSurvivor(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
 		return errLater
@@ -19,8 +20,8 @@ func (r *reconciler) rescue(s *observation) error {
 	return r.recoverAlone(s, "the other of a stream's two replicas is lost; the stream continues from this one, which has all acknowledged messages")
 }
 
-// soleSurvivor reports whether an undamaged replica is part of every majority, and all other voters
-// are lost.
+// soleSurvivor reports whether the replica with status st is undamaged and part of every majority,
+// and all other voters are lost.
 func soleSurvivor(st group.Status, lost func(group.ReplicaID) bool) bool {
 	remains := func(id group.ReplicaID) bool { return id != st.Self && !lost(id) }
 	return st.Essential && !st.Damaged && !alone(st) && !slices.ContainsFunc(voters(st), remains)
@@ -29,7 +30,7 @@ func soleSurvivor(st group.Status, lost func(group.ReplicaID) bool) bool {
 // partnerLost reports whether another node's replica of a stream will never vote again.
 func (r *reconciler) partnerLost(s *observation, id group.ReplicaID) bool {
 	node := s.state.Numbered(id.Node())
-	if node == nil { // the node was removed, or has a new disk
+	if node == nil { // the replica's node was removed from the cluster or has a new disk, so the replica is gone for good
 		return true
 	}
 	if c := r.dir.contact(node.Name); !c.Ready || c.Identity != node.Identity {

@@ -10,7 +10,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// For a stream of two replicas, the remedies in the manual work without `hub recover`.
+// A stream with two replicas loses one. The remedies that the manual gives for that must work
+// without `hub recover`.
 func TestOneOfTwoReplicasIsLost(t *testing.T) {
 	for _, c := range []struct {
 		remedy string
@@ -70,7 +71,8 @@ func TestRestoreMovedStream(t *testing.T) {
 	})
 }
 
-// One of three replicas may lack acknowledged messages, so the operator decides.
+// Two of a stream's three nodes get new disks. The remaining replica may lack acknowledged
+// messages, so the stream must wait until an operator recovers it.
 func TestTwoNewDisksNeedRecovery(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)
@@ -90,7 +92,8 @@ func TestTwoNewDisksNeedRecovery(t *testing.T) {
 	})
 }
 
-// n0 has the longest log, but it ends in entries of an older term that were never committed.
+// Node n0 has the longest log, but that log ends in entries of an older term that were never
+// committed. So a recovery must prefer the replica with the higher term.
 func TestRecoverRanksByTerm(t *testing.T) {
 	long(t)
 	run(t, 5, nil, func(r *rig) {

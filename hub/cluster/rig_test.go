@@ -34,8 +34,8 @@ import (
 
 const global = broker.GlobalAccount
 
-// rig is a cluster in simulated time. Its nodes are n0, n1, …, and each stream's subject is its
-// name.
+// rig is a test cluster that runs in simulated time. Its nodes are n0, n1, …, and each stream's
+// subject is the stream's name.
 type rig struct {
 	*nodetest.Cluster
 	t   *testing.T
@@ -219,7 +219,8 @@ func (r *rig) check(name string, replicas int, messages uint64) error {
 	return err
 }
 
-// healthy waits until the running nodes are the members, with no problems and no pending work.
+// healthy waits until the cluster's members are exactly the running nodes, and no node has problems
+// or pending work.
 func (r *rig) healthy() {
 	r.t.Helper()
 	r.eventually(func() error {
@@ -254,7 +255,7 @@ func (r *rig) troubled(i int, texts ...string) {
 	})
 }
 
-// lose stops a node and removes parts of its store.
+// lose stops a node and deletes the given paths in its store directory.
 func (r *rig) lose(i int, paths ...string) {
 	r.Kill(i)
 	for _, p := range paths {
@@ -301,7 +302,8 @@ func singleHub(t *testing.T, o jetstream.Options, streams ...*api.StreamConfig) 
 	}
 }
 
-// keepPublishing publishes through a node until stop, which returns the number of messages.
+// keepPublishing publishes to a stream through one node until stop is called. stop returns the
+// number of messages published.
 func (r *rig) keepPublishing(node int, stream string, pause time.Duration) (stop func() uint64) {
 	js, err := r.Connect(node).JetStream(nats.MaxWait(time.Second))
 	r.must(err)

@@ -13,8 +13,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// image copies a part of a node's store. rollBack kills the node and puts the copy back, without
-// the marker file of a restore.
+// image copies a part of a node's store directory. The returned function kills the node and puts
+// that copy back, without the marker file that a restore from a backup leaves.
 func (r *rig) image(i int, part string) (rollBack func()) {
 	r.Stop(i)
 	dir, path := r.t.TempDir(), filepath.Join(r.Nodes[i].Dir, part)
@@ -26,8 +26,8 @@ func (r *rig) image(i int, part string) (rollBack func()) {
 	}
 }
 
-// n0 and n2 acknowledge a message while n1 is down. Then n2 is rolled back, and its vote could
-// elect n1.
+// Nodes n0 and n2 acknowledge a message while n1 is down. Then n2's disk goes back to an older
+// state. Node n2 must not vote, because its vote could elect n1, which lacks the message.
 func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	for name, part := range map[string]string{"whole disk": ".", "tail of the log": "cluster/log"} {
 		t.Run(name, func(t *testing.T) {
@@ -37,7 +37,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 			run(t, 3, nil, func(r *rig) {
 				r.create("A", 3)
 				r.healthy()
-				if part != "." { // with only part of the store rolled back, only n2 itself knows that it has run since the copy
+				if part != "." { // if only part of the store is rolled back, stop another node, so that only n2's own files show that it has run since the copy was made
 					r.Stop(1)
 				}
 				rollBack := r.image(2, part)
@@ -70,8 +70,9 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	}
 }
 
-// No running node knows of the rollback, so the stream continues with a log that contradicts the
-// one on the absent node.
+// A node's disk goes back to an older state, and no running node can notice. So the stream
+// continues with a log that contradicts the one on an absent node. When that node returns, its
+// replica must keep its files.
 func TestDivergedReplicaKeepsItsFiles(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -87,7 +88,7 @@ func TestDivergedReplicaKeepsItsFiles(t *testing.T) {
 		r.Restart(1)
 		r.Restart(2)
 		r.publish("A", 2)
-		for range 3 { // the history with the higher term wins
+		for range 3 { // raise the Raft term, because of two conflicting logs the one with the higher term wins
 			r.must(r.node(1).StepDown(r.ctx, global, "A", nil))
 		}
 		r.Restart(0)
@@ -132,8 +133,8 @@ func (d hangingDisk) Rename(from, to string) error {
 	return d.FS.Rename(from, to)
 }
 
-// n2 writes its history file when n1 stops, and checks the history when n1 returns. A hanging disk
-// must not block that reconnection.
+// Node n2 writes its history file when n1 stops, and reads the history when n1 reconnects. If that
+// write hangs on the disk, the reconnection must not be blocked.
 func TestHangingDiskDoesNotHoldUpRoutes(t *testing.T) {
 	var hangs atomic.Bool
 	var thaw chan struct{}
@@ -155,7 +156,8 @@ func TestHangingDiskDoesNotHoldUpRoutes(t *testing.T) {
 	})
 }
 
-// A removed node gets no responses, and must not report the other replicas as lagging.
+// A node that was removed from the cluster gets no responses from the members. It must not report
+// their replicas as lagging because of that.
 func TestRemovedNodeJudgesNoReplica(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)

@@ -14,11 +14,11 @@ import (
 // survey holds all inputs of the cluster status.
 type survey struct {
 	self     string
-	removed  bool // this node was removed, so its state is outdated and members do not respond to it
+	removed  bool // this node was removed from the cluster, so its meta state is outdated and the members do not respond to it
 	state    *meta.State
 	contacts []contact
-	reports  map[string]report   // by node
-	leaders  map[meta.Key]string // the zero key stands for the meta group
+	reports  map[string]report   // the nodes' reports, by node name
+	leaders  map[meta.Key]string // the leading node of each stream; the zero key stands for the meta group
 
 	severe, mild []admin.Trouble
 }
@@ -101,7 +101,7 @@ func (v *survey) checkContact(c contact) {
 	for _, limit := range r.Limits {
 		v.trouble(false, "replicas stay behind: %s", atLimit("node "+c.name, limit))
 	}
-	if r.Refusing != "" && c.name != v.self { // the local node's status reports its own limit elsewhere
+	if r.Refusing != "" && c.name != v.self { // skip the local node, because another part of its status already reports that it has reached its limit
 		v.trouble(false, "messages are refused: %s", atLimit("node "+c.name, r.Refusing))
 	}
 	if r.Disk.Slow {
@@ -139,8 +139,8 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 	return g
 }
 
-// causeOf returns the end of a sentence about a lost or damaged replica. It blames the disk only
-// for damage, not for a restore.
+// causeOf returns the last part of the status message for a lost or damaged replica. The text
+// points to the disk only if the cause is damage, not a restore from a backup.
 func causeOf(st group.Status) string {
 	switch {
 	case st.Cause == "":
@@ -193,9 +193,9 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 			out.State = admin.ReplicaDiverged
 		case own.Lost || m.Lost:
 			out.State = admin.ReplicaLost
-		// Only the replica's own Damaged flag counts: to the leader, damage looks like a catch-up
-		// by snapshot. A new learner sets that flag only because it waits for its first snapshot,
-		// so it is not reported as damaged.
+		// Report the replica as damaged only if it says so itself: the leader cannot tell damage
+		// from an ordinary catch-up by snapshot. A new learner also sets its Damaged flag while it
+		// waits for its first snapshot, so it is not reported as damaged.
 		case own.Damaged && (!out.Learner || !lead.Serving):
 			out.State = admin.ReplicaDamaged
 		case m.Current:
@@ -212,8 +212,8 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 	return g
 }
 
-// inNewestMeta reports whether no connected node has a later meta group than this node. Terms of
-// different groups are not comparable.
+// inNewestMeta reports whether the named node is in the newest meta group that any connected node
+// has. That matters because Raft terms of different groups cannot be compared.
 func (v *survey) inNewestMeta(node string) bool {
 	i := slices.IndexFunc(v.contacts, func(c contact) bool { return c.name == node })
 	return i >= 0 && !slices.ContainsFunc(v.contacts, func(c contact) bool { return c.trusted() && c.Group > v.contacts[i].Group })

@@ -19,7 +19,7 @@ import (
 // store.
 const salvageEvery = time.Minute
 
-// take executes one action.
+// take executes one action that [plan] has chosen.
 func (r *reconciler) take(a action, s *observation) error {
 	switch a {
 	case rest:
@@ -154,7 +154,8 @@ func (r *reconciler) makeLog(a action, s *observation) error {
 }
 
 // salvaged returns the applied index of a state machine that has no other replica to fetch a
-// snapshot from. If the machine is damaged, it is first rebuilt from what is still readable.
+// snapshot from. If the state machine is damaged, salvaged first rebuilds it from what is still
+// readable.
 func salvaged(m *jetstream.Replicated) (uint64, error) {
 	if _, damage := m.Applied(); damage != nil {
 		if err := m.Salvage(); err != nil {
@@ -174,8 +175,8 @@ func (r *reconciler) startMachine(s *observation) error {
 	return nil
 }
 
-// adopt adds this node's unreplicated stream to the meta state. If it conflicts with a listed
-// stream, it keeps its messages but stays suspended.
+// adopt adds this node's unreplicated stream to the meta state. If the stream conflicts with one
+// that is already listed there, it keeps its messages but stays suspended.
 func (r *reconciler) adopt(s *observation) error {
 	var rival *meta.Stream
 	if s.copy.conflict {
@@ -208,8 +209,8 @@ func conflictingStream(state *meta.State, spec *meta.Spec, node string) *meta.St
 	return nil
 }
 
-// replace lists the node's replica in the meta state: under its actual id if it is intact, and
-// otherwise under a new id.
+// replace has the meta state list this node's replica. An intact replica is listed under the id
+// that it has. Any other replica gets a new id.
 func (r *reconciler) replace(s *observation) error {
 	c := &meta.Replace{Key: s.key, New: s.status.Self}
 	if s.log != s.stream.Group || s.status.Lost || c.New.Node() != s.me.Number() {
@@ -242,9 +243,9 @@ func (r *reconciler) refresh(s *observation) error {
 	return err
 }
 
-// configure applies a pending configuration, and reports the stream's resulting configuration. It
-// first does a linearizable read of both the meta state and the stream, because an outdated
-// configuration could remove messages.
+// configure applies a pending configuration to the stream, and reports the resulting configuration
+// to the meta leader. It first does a linearizable read of both the meta state and the stream,
+// because applying an outdated configuration could remove messages.
 func (r *reconciler) configure(s *observation) error {
 	n := r.n
 	if s.served == nil || n.catchUp(n.ctx) != nil || confirm(n.ctx, s.served.Read) != nil {
@@ -294,7 +295,7 @@ func (r *reconciler) handOver(s *observation) error {
 
 // EraseRemoved overwrites the log entries of the replicas that have been removed from this node.
 func (n *Node) EraseRemoved(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute) // a full disk must not hold up other erasures
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // limit the time, so that a full disk does not hold up other erasures
 	defer cancel()
 	return n.host.Erase(ctx)
 }

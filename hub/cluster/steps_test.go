@@ -12,7 +12,8 @@ import (
 	"petiole/hub/node/nodetest"
 )
 
-// tripwire is a log handler that ends a worker of the reconciler whenever the worker logs a step.
+// tripwire is a log handler that simulates a crash: it ends a worker goroutine of the reconciler
+// whenever that worker logs a step.
 type tripwire struct {
 	slog.Handler
 	trip func(step string)
@@ -23,8 +24,8 @@ func (tripwire) Enabled(context.Context, slog.Level) bool { return true }
 func (w tripwire) Handle(ctx context.Context, rec slog.Record) error {
 	err := w.Handler.Handle(ctx, rec)
 	for a := range rec.Attrs {
-		// These two steps persist nothing, so a node that restarted after them would make no
-		// progress.
+		// Do not interrupt these two steps. They persist nothing, so a node that restarted after
+		// each of them would never make progress.
 		if step := a.Value.String(); a.Key == "step" && step != "refresh" && step != "start" {
 			w.trip(step)
 			runtime.Goexit()
@@ -62,7 +63,7 @@ func TestRestartAfterEveryStep(t *testing.T) {
 			r.t.Helper()
 			finish(func() bool { return r.check(name, replicas, messages) == nil })
 		}
-		// The requests time out, and the cluster completes them.
+		// The following requests time out, but the cluster must complete them anyway.
 		r.tryCreate("A", 1, on("n1"))
 		has("A", 1, 0)
 		r.publish("A", 1)

@@ -34,8 +34,8 @@ func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.Stream
 	return res.Created, n.awaitService(ctx, c.Key())
 }
 
-// check runs the checks that do not depend on other streams. It returns the account's limits,
-// against which the meta state checks the rest.
+// check validates a stream's configuration as far as that does not depend on other streams. It
+// returns the account's limits, which the meta state needs for the remaining validation.
 func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error) {
 	if n.host == nil {
 		return meta.Limits{}, api.ErrClusterNotAvail
@@ -79,7 +79,7 @@ func (n *Node) awaitService(ctx context.Context, k meta.Key) error {
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, 2*bestEffortWait)
 		defer cancel()
-		_, _ = call[struct{}](ctx, n, leader, settleService, nil) // the error is ignored: if the leader fails, its successor announces the subjects
+		_, _ = call[struct{}](ctx, n, leader, settleService, nil) // the error is ignored: if the leader fails, the next leader announces the stream's subjects
 	}
 	return err
 }
@@ -96,9 +96,9 @@ func (n *Node) spreadInterest(ctx context.Context) {
 	_ = n.net.mesh.Load().Settle(ctx) // the error is ignored: nodes that do not respond learn the subscriptions later
 }
 
-// UpdateStream changes a stream's configuration, and returns when its leader has applied it.
-// Replicas are added, moved and removed in the background. If cfg.Replicas is 0, their number
-// stays.
+// UpdateStream changes a stream's configuration, and returns when the stream's leader has applied
+// the change. Replicas are added, moved and removed in the background. If cfg.Replicas is 0, the
+// number of replicas stays the same.
 func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) (err error) {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -127,7 +127,7 @@ func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.Stream
 		n.awaitFor(ctx, bestEffortWait, func() bool { return n.settled(s.Key()) })
 	}
 	if to := s.Preferred(); to != "" && old != nil && to != old.Preferred() && n.settled(s.Key()) {
-		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // best effort: the preferred node may lead already, or be unable to
+		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // the error is ignored: the preferred node may be the leader already, or be unable to lead
 	}
 	return nil
 }

@@ -127,7 +127,7 @@ func TestAdoption(t *testing.T) {
 		r.troubled(0, "stream OVERLAP on node n3", "stream EDGE has")
 		r.publish("A", 2)
 		r.publish("EDGE", 2)
-		r.converged("EDGE", 1, 2) // it does not grow, because its owner has set the number of replicas
+		r.converged("EDGE", 1, 2) // the stream keeps one replica, because a client has set the number of replicas explicitly
 		r.must(r.first().DeleteStream(r.ctx, global, "A"))
 		r.must(r.first().DeleteStream(r.ctx, global, "EDGE"))
 		r.healthy()

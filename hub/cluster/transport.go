@@ -70,8 +70,8 @@ func (t *transport) receive(h *group.Host) {
 	})
 }
 
-// envelope wraps a service's response. An error in Err is final. A call that fails in any other way
-// may be retried.
+// envelope wraps a service's response. If Err is set, the service has refused the request, and a
+// retry would not help. A call that fails in any other way may be retried.
 type envelope[A any] struct {
 	Answer A
 	Err    *api.Error `json:",omitempty"`

@@ -10,21 +10,22 @@ import (
 // oldestVersion is the lowest [meta.Version] that this program interoperates with.
 const oldestVersion = 1
 
-// copyVersion is the version that introduced mirrors and sources.
+// copyVersion is the version of the cluster protocol that introduced mirrors and sources.
 const copyVersion = 2
 
 // RequireCopies returns an error until all nodes support mirrors and sources.
 func (n *Node) RequireCopies() error { return n.State().Require(copyVersion) }
 
-// protocol holds the highest version that a program supports, and a function that returns the
-// version that a stream command needs.
+// protocol holds the highest version of the cluster protocol that a program supports, and a
+// function that returns the version that a stream command needs.
 type protocol struct {
 	version int
 	needs   func(head []byte) int
 }
 
-// commandVersion returns the version that introduced a stream command, given the command's first
-// part. A kind that is not listed here is never proposed.
+// commandVersion returns the version of the cluster protocol that introduced a stream command. head
+// is the beginning of the encoded command. A kind of command that is not listed here is never
+// proposed.
 func commandVersion(head []byte) int {
 	switch k := command.KindOf(head); {
 	case k >= command.KindPublish && k <= command.KindAnnotated,
@@ -37,8 +38,9 @@ func commandVersion(head []byte) int {
 	}
 }
 
-// commonVersion returns the version for the meta leader's next command. It includes connected nodes
-// that are not members yet, so a new cluster begins at the version of its oldest founder.
+// commonVersion returns the protocol version for the meta leader's next command: the highest one
+// that all nodes support. It also counts connected nodes that are not members yet, so a new cluster
+// begins at the version of its oldest founder.
 func (n *Node) commonVersion() int {
 	s := n.State()
 	version := s.CommonVersion(n.o.protocol.version)
@@ -50,8 +52,9 @@ func (n *Node) commonVersion() int {
 	return version
 }
 
-// versionGate wraps a stream's log, and accepts only commands that all members of the cluster
-// support. The cluster's version never decreases, so a stale meta state errs on the safe side.
+// versionGate wraps a stream's replicated log, and accepts only commands that all members of the
+// cluster support. The cluster's version never decreases, so an outdated meta state can only make
+// the gate refuse too much, never too little.
 type versionGate struct {
 	*group.Group
 	n *Node

@@ -18,8 +18,8 @@ import (
 	"petiole/storage"
 )
 
-// The test pretends that the next version introduces the purge command. Node n3 only serves
-// clients.
+// The test pretends that the next version of the program introduces the purge command. Node n3 has
+// no JetStream, and only serves clients.
 func TestRollingUpgrade(t *testing.T) {
 	long(t)
 	upgraded := map[int]bool{}
@@ -60,10 +60,10 @@ func TestRollingUpgrade(t *testing.T) {
 		replace(1, true)
 		r.create("MIXED", 3)
 		r.Kill(2)
-		refused("n2") // offline members count
+		refused("n2") // a member that is not upgraded blocks the new command even while it is offline
 		r.Restart(2)
 		r.healthy()
-		replace(1, false) // a downgrade is still possible
+		replace(1, false) // a node can still be downgraded, because not all nodes have been upgraded yet
 		replace(2, true)
 		refused("n1")
 		if first := r.Nodes[1].Engine.AllReplicated()[0].Stream().State().First; first != 1 {
@@ -77,7 +77,8 @@ func TestRollingUpgrade(t *testing.T) {
 			r.t.Errorf("status: %+v", st)
 		}
 
-		// The version is saved, and keeps older programs out.
+		// The cluster's protocol version is saved on disk, so an older program can neither open the
+		// store nor join.
 		r.Stop(1)
 		old := cluster.Options{Name: "n1", Dir: filepath.Join(r.Nodes[1].Dir, "cluster"), Engine: r.Nodes[0].Engine}
 		if _, err := cluster.Open(old); !errors.Is(err, storage.ErrFormat) {
@@ -87,7 +88,8 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// The first founder admits the others one by one, and must not leave an older one out.
+// The first founder admits the others one by one. It must not raise the protocol version meanwhile,
+// which would lock out a founder that runs an older version.
 func TestFoundersOfMixedVersions(t *testing.T) {
 	run(t, 3, func(i int, c *nodetest.Config) {
 		if i < 2 {
@@ -127,7 +129,8 @@ func TestUnannouncedDowngrade(t *testing.T) {
 	})
 }
 
-// An older node would accept a mirror and copy nothing, even if the mirror has one replica.
+// A mirror is refused until all nodes are upgraded, even if it has only one replica, because an
+// older node would accept the mirror and copy nothing.
 func TestCopiesWaitForAllNodes(t *testing.T) {
 	run(t, 3, func(i int, c *nodetest.Config) {
 		if i == 2 {

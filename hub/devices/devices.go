@@ -35,7 +35,7 @@ type Registry struct {
 	store   Store    // set on a single hub
 	replica *replica // set in a cluster
 	now     func() time.Time
-	writing sync.Mutex // held while a change is computed and saved
+	writing sync.Mutex // held while a change of the registry is computed and saved
 	closed  bool       // guarded by writing
 	state   atomic.Pointer[state]
 }
@@ -56,14 +56,16 @@ func Open(store Store) (*Registry, error) {
 }
 
 // Close waits for a change in progress, and refuses later ones. The caller may then open another
-// registry on the store without missing a change. A shared registry ignores Close.
+// registry on the store without missing a change. Close does nothing on the registry of a cluster's
+// node.
 func (b *Registry) Close() {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	b.closed = true
 }
 
-// change saves the entries that decide returns, and then applies them to the state.
+// change calls decide to compute the entries to write, saves them, and then applies them to the
+// in-memory state.
 func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error)) error {
 	if b.replica != nil {
 		return b.changeShared(context.Background(), decide)
@@ -89,7 +91,8 @@ func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error))
 	return nil
 }
 
-// Errors that changes return. They are wrapped with the edge's name and a remedy.
+// These errors are returned by the methods that change the registry. They are wrapped with the
+// edge's name and a remedy.
 var (
 	ErrName    = errors.New("is not a valid edge name")
 	ErrTaken   = errors.New("already exists")
@@ -125,8 +128,8 @@ type Request struct {
 	Name string
 	Rights
 	Valid time.Duration // how long the invitation is valid
-	// UniqueToken refuses the request if the name of another edge in the account expands to the
-	// same subject token for the placeholder {name}.
+	// UniqueToken makes the invitation fail if another edge in the account has a name that gives
+	// the same subject token for the placeholder {name}.
 	UniqueToken bool
 }
 
@@ -137,7 +140,8 @@ type Invited struct {
 	Expires time.Time
 }
 
-// Invite creates invitations atomically. Each one withdraws earlier invitations for the same name.
+// Invite creates the requested invitations atomically. Each new invitation withdraws earlier ones
+// for the same edge name.
 func (b *Registry) Invite(requests ...Request) ([]Invited, error) {
 	return b.invite(func(*state, time.Time) ([]Request, error) { return requests, nil })
 }
@@ -228,7 +232,8 @@ func (b *Registry) List() []Device {
 }
 
 // Unused returns the invitations that were neither used nor withdrawn, sorted by name. It includes
-// expired ones until they are withdrawn or pruned, because their edge is still missing.
+// expired invitations until they are withdrawn or pruned, because the invited edge has still not
+// joined.
 func (b *Registry) Unused() (list []Invitation) {
 	s, now := b.state.Load(), b.now()
 	for _, name := range slices.Sorted(maps.Keys(s.unused)) {
@@ -238,8 +243,9 @@ func (b *Registry) Unused() (list []Invitation) {
 				latest = i
 			}
 		}
-		// Skip an invitation that is older than the one that the device has used. Older versions
-		// did not withdraw an expired invitation when they created the next one.
+		// Skip an unused invitation if the device has already joined with a newer one. Such
+		// leftovers exist because older versions did not withdraw an expired invitation when they
+		// created the next one.
 		if d := s.devices[name]; !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= invitationRetention {
 			list = append(list, latest)
 		}
@@ -289,12 +295,13 @@ func (i *Invitation) refusal(known bool, now time.Time) string {
 	return ""
 }
 
-// revokedRetry is how many seconds a revoked edge waits before it retries. It is long because the
-// edge's connection may be metered. An edge that joins again connects at once anyway.
+// revokedRetry is how many seconds a revoked edge waits before it tries to connect again. The wait
+// is long because the edge's connection may be metered. It does not delay an edge that joins with a
+// new invitation.
 const revokedRetry = 3600
 
-// Find returns the device with this key. If the device is revoked or replaced, it returns the error
-// to send to the edge. Both results are nil for an unknown key.
+// Find returns the device with this public key. If the device is revoked or replaced, it returns
+// the error to send to the edge. Both results are nil for an unknown key.
 func (b *Registry) Find(key string) (*Device, error) {
 	s := b.state.Load()
 	d, ok := s.devices[s.names[key]]

@@ -90,7 +90,7 @@ func TestJoin(t *testing.T) {
 		if err != nil || w.Name != "store-1" || !reflect.DeepEqual(w.Exports, []invite.Export{{Stream: "S", To: "T"}}) || !w.Time.Equal(time.Now()) {
 			t.Fatalf("%+v, %v", w, err)
 		}
-		time.Sleep(48 * time.Hour) // the response was lost, and the device was off for two days
+		time.Sleep(48 * time.Hour) // suppose that the response to the join was lost, and that the device was then off for two days
 		before := len(m.entries)
 		if _, err := b.Join("U1", secret); err != nil || len(m.entries) != before {
 			t.Errorf("the same device again: %v, %d entries more", err, len(m.entries)-before)
@@ -193,7 +193,8 @@ func TestReplace(t *testing.T) {
 	_, err = b.Find("U1")
 	refused(t, err, "another device has taken the place of this one", "store-1")
 
-	// The old device joins under another name, and its former role no longer counts.
+	// The replaced device joins under another name, and is no longer refused as the old hardware of
+	// store-1.
 	if _, err := b.Join("U1", invited(t, b, "store-2")); err != nil {
 		t.Fatal(err)
 	}
@@ -202,7 +203,7 @@ func TestReplace(t *testing.T) {
 			t.Errorf("%s is %+v, %v", key, d, err)
 		}
 	}
-	// It joins under a third name, which leaves the second name without a device.
+	// The same device joins under a third name, which leaves its second name without a device.
 	if _, err := b.Join("U1", invited(t, b, "store-3")); err != nil {
 		t.Fatal(err)
 	}
@@ -272,7 +273,7 @@ func TestInviteMany(t *testing.T) {
 	}
 }
 
-// A device that reuses an old token gets its most recent rights.
+// A device that joins again with an old invitation token gets its most recent rights.
 func TestOldToken(t *testing.T) {
 	b := open(t, &memory{})
 	first := invited(t, b, "store-1")
@@ -291,7 +292,8 @@ func TestOldToken(t *testing.T) {
 	}
 }
 
-// A closed registry refuses changes, which its successor would not see.
+// A closed registry refuses changes, because a registry that was opened on the same store
+// afterwards would not see them.
 func TestClose(t *testing.T) {
 	m := &memory{}
 	b := open(t, m)

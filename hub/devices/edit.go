@@ -11,15 +11,16 @@ import (
 // Edit is a change of an edge's rights, as `hub edges set` describes it. A nil field keeps the
 // current value.
 type Edit struct {
-	// Entries holds the streams, exports, imports, live entries and further rights to add or remove.
-	// They may have placeholders.
+	// Entries holds what is to be added or removed: streams, exports, imports, live (forwarded)
+	// subjects and further rights. They may contain placeholders such as {name}.
 	Entries Rights `json:"entries"`
 	Remove  bool   `json:"remove,omitempty"`
 
 	Manage *bool `json:"manage,omitempty"`
 	HubAPI *bool `json:"hub_api,omitempty"`
 
-	// These options apply to the exports in Entries, and Prefix also to its live entries.
+	// These options apply to the exports in Entries. Prefix also applies to the live subjects in
+	// Entries.
 	Prefix *string `json:"prefix,omitempty"`
 	Origin *bool   `json:"origin,omitempty"`
 	Keep   *string `json:"keep,omitempty"`
@@ -43,7 +44,7 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 			l.Prefix = given.Prefix
 		}
 	}
-	if err := given.Validate(); err != nil { // entries of one command must not replace each other
+	if err := given.Validate(); err != nil { // validate the given entries on their own, because two entries of one command must not replace each other
 		return r, err
 	}
 
@@ -58,8 +59,9 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	next.Extra.Publish.Allow = editList(next.Extra.Publish.Allow, given.Extra.Publish.Allow, e.Remove)
 	next.Extra.Subscribe.Allow = editList(next.Extra.Subscribe.Allow, given.Extra.Subscribe.Allow, e.Remove)
 	next.Extra.Read = editList(next.Extra.Read, given.Extra.Read, e.Remove)
-	// The right to write a stream ends with the last export to it. Otherwise the edge could go on
-	// writing there, without the prefix that the hub enforces for an export.
+	// When the last export to a stream is removed, the right to write that stream is removed too.
+	// Otherwise the edge could go on writing there, without the subject prefix that the hub
+	// enforces for an export.
 	for _, x := range r.Exports {
 		if !slices.ContainsFunc(next.Exports, func(y plan.Export) bool { return y.To == x.To }) && (e.Remove || !slices.Contains(given.Streams, x.To)) {
 			next.Streams = editList(next.Streams, []string{x.To}, true)
@@ -82,7 +84,8 @@ func (e *Edit) add(r, given *Rights) {
 		r.Imports = replace(r.Imports, i, i.Conflicts)
 	}
 	for _, named := range given.Exports {
-		// An export keeps the options that are not given, and its subjects that do not overlap the new ones.
+		// If the export exists already, it keeps the options that the edit does not set, and those
+		// of its subjects that do not overlap the new ones.
 		same := func(x plan.Export) bool { return x.Stream == named.Stream && (x.Stream != "" || x.To == named.To) }
 		x := plan.Export{Stream: named.Stream, Prefix: given.Prefix}
 		if i := slices.IndexFunc(r.Exports, same); i >= 0 {
@@ -124,7 +127,8 @@ func (e *Edit) remove(r, given *Rights) {
 	}
 }
 
-// dropSubjects removes the subjects that drop selects, and the exports that then have none.
+// dropSubjects removes from the exports the subjects for which drop returns true. It also removes
+// each export that is then left without subjects.
 func dropSubjects(exports []plan.Export, drop func(*plan.Export, string) bool) []plan.Export {
 	for i := range exports {
 		x := &exports[i]
@@ -133,8 +137,8 @@ func dropSubjects(exports []plan.Export, drop func(*plan.Export, string) bool) [
 	return slices.DeleteFunc(exports, func(x plan.Export) bool { return x.Stream == "" && len(x.Subjects) == 0 })
 }
 
-// Ended returns the exports in the list before that the list after drops, entirely or for some of
-// their subjects.
+// Ended compares two lists of exports. It returns those exports of the old list (before) that the
+// new list (after) no longer has, either entirely or for some of their subjects.
 func Ended(before, after []plan.Export) []plan.Export {
 	exported := func(s string) bool {
 		return slices.ContainsFunc(after, func(x plan.Export) bool {
@@ -149,7 +153,8 @@ func Ended(before, after []plan.Export) []plan.Export {
 	})
 }
 
-// replace puts item in the place of the entries that it replaces, or appends it.
+// replace puts item in place of the list's elements for which the function replaces returns true.
+// If there are none, it appends item.
 func replace[E any](list []E, item E, replaces func(E) bool) []E {
 	i := slices.IndexFunc(list, replaces)
 	if i < 0 {
@@ -158,7 +163,8 @@ func replace[E any](list []E, item E, replaces func(E) bool) []E {
 	return slices.Insert(slices.DeleteFunc(list, replaces), i, item)
 }
 
-// editList returns a copy of list with or without the items.
+// editList returns a copy of list with the items added, or with the items removed if remove is
+// true.
 func editList[E comparable](list, items []E, remove bool) []E {
 	list = slices.Clone(list)
 	for _, item := range items {

@@ -39,7 +39,7 @@ func TestEdit(t *testing.T) {
 	)
 	for name, c := range map[string]struct {
 		edit           Edit
-		removed, added string // lines, separated by "|"
+		removed, added string // the expected lines of the rights' description that are removed and added, separated by "|"
 		ended          int
 		refusal        string
 	}{
@@ -71,7 +71,8 @@ func TestEdit(t *testing.T) {
 		"import an export":  {edit: Edit{Entries: imports("R")}, refusal: "both imported and exported"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			// The record of a version without plans has its prefix only in the exports.
+			// Rights that an older version has stored have no field for the default prefix. The
+			// prefix appears only in their exports.
 			var r Rights
 			if err := json.Unmarshal([]byte(`{"streams":["SALES","READINGS"],"exports":[
 				{"subjects":["pos.>","stock.>"],"to":"SALES","prefix":"p","keep":"7d"},{"stream":"R","to":"READINGS","prefix":"p"}]}`), &r); err != nil {
@@ -132,7 +133,7 @@ func TestUpdate(t *testing.T) {
 			t.Error("a refused update has changed an edge")
 		}
 
-		b.now = func() time.Time { return time.Now().Add(-time.Hour) } // the time of a plan rises even if the clock falls
+		b.now = func() time.Time { return time.Now().Add(-time.Hour) } // set the clock back; the modification time of the edge's plan must still increase
 		update.Pattern = "*e-1"
 		if _, err := b.Update(update); err != nil {
 			t.Fatal(err)
@@ -177,7 +178,7 @@ func TestUniqueToken(t *testing.T) {
 	refused(t, err, `"a b" and "a/b"`)
 }
 
-// oneNode is the Shared of a cluster with one node.
+// oneNode implements [Shared] for a cluster with one node.
 type oneNode struct {
 	entries map[string][]byte
 	version uint64
@@ -195,7 +196,8 @@ func (n *oneNode) Swap(_ context.Context, _ uint64, changes []Entry) error {
 	return nil
 }
 
-// Until all nodes know plans, a cluster invites only as the older nodes do.
+// Until all nodes can store plans (edge configurations beyond exports), a cluster accepts only
+// invitations that the older nodes understand.
 func TestPlansWaitForAllNodes(t *testing.T) {
 	older, reviews := errors.New("upgrade b"), 0
 	b, err := OpenShared(SharedOptions{

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// ReplyKey returns the hub's secret for the reply subjects of its requests to edges. It creates the
-// secret on first use. All nodes of a cluster get the same one, so any of them accepts an answer.
+// ReplyKey returns the secret that the hub uses in the reply subjects of its requests to edges. It
+// creates the secret on first use. All nodes of a cluster get the same secret, so any node accepts
+// an edge's reply.
 func (b *Registry) ReplyKey() ([]byte, error) {
 	if key := b.state.Load().replyKey; key != nil {
 		return key, nil

@@ -12,12 +12,12 @@ import (
 // Rights are the permissions and settings of an invited edge. Treat stored Rights as immutable.
 type Rights struct {
 	Account string   `json:"account,omitempty"` // the hub account that the edge writes to; empty: the global account
-	Streams []string `json:"streams,omitempty"` // the streams that it may write; "*" matches any characters
-	// Plan is the configuration that the hub sends to the edge. It is embedded, so that its exports
-	// are stored under the JSON key that older versions, which know only exports, use.
+	Streams []string `json:"streams,omitempty"` // the hub's streams that the edge may write to; "*" matches any characters
+	// Plan is the configuration that the hub sends to the edge. The struct is embedded so that its
+	// exports keep the JSON key that older versions use. Those versions know only the exports.
 	plan.Plan
-	Extra  plan.Rights `json:"extra,omitzero"`   // rights in addition to those that the plan needs
-	Prefix string      `json:"prefix,omitempty"` // the default subject prefix of exports and live subjects that are added later
+	Extra  plan.Rights `json:"extra,omitzero"`   // further rights, beyond those that the edge needs to carry out Plan
+	Prefix string      `json:"prefix,omitempty"` // the default subject prefix for exports and live subjects that are added to these rights later
 }
 
 // ExportsOnly reports whether the rights have nothing beyond exports and writable streams, so that
@@ -27,8 +27,9 @@ func (r *Rights) ExportsOnly() bool { return r.OnlyExports() && r.Extra.IsZero()
 // Empty reports whether the rights permit nothing.
 func (r *Rights) Empty() bool { return len(r.Streams)+len(r.Exports) == 0 && r.ExportsOnly() }
 
-// DefaultPrefix returns the subject prefix for exports and live subjects that are added later.
-// Records of older versions lack the field Prefix, so it is taken from their exports.
+// DefaultPrefix returns the subject prefix for exports and live subjects that are added to the
+// rights later. Rights that an older version has stored lack the field Prefix, so for them the
+// prefix is taken from their exports.
 func (r *Rights) DefaultPrefix() string {
 	if len(r.Exports) == 0 {
 		return r.Prefix
@@ -46,7 +47,8 @@ func (r *Rights) PermitExports() {
 	}
 }
 
-// Expand returns a deep copy of the rights for the named edge, without placeholders.
+// Expand returns a deep copy of the rights, in which the placeholders are replaced with the values
+// for the named edge.
 func (r *Rights) Expand(name string) (Rights, error) {
 	p, err := r.Plan.Expand(name)
 	if err != nil {
@@ -71,7 +73,7 @@ func (r *Rights) Expand(name string) (Rights, error) {
 	return out, err
 }
 
-// Validate checks the plan and the further rights.
+// Validate checks the fields Plan and Extra.
 func (r *Rights) Validate() error {
 	if err := cmp.Or(r.Plan.Validate(), r.Extra.Validate()); err != nil {
 		return err
@@ -86,7 +88,8 @@ func (r *Rights) Validate() error {
 	return nil
 }
 
-// Lines describes the rights that do not follow from the plan, one in each line.
+// Lines returns one line of text for each right that the edge has in addition to what its plan
+// implies.
 func (r *Rights) Lines() (lines []string) {
 	add := func(kind string, items ...string) {
 		for _, item := range items {

@@ -12,13 +12,14 @@ import (
 	"time"
 )
 
-// Shared stores the entries for all nodes of a cluster. A node computes a change from one version,
-// and the change applies only if that version is still the latest. So an invitation works only once
-// in the whole cluster.
+// Shared stores the registry's entries for all nodes of a cluster. A node computes a change from
+// one version of the entries, and the change applies only if that version is still the latest. So
+// an invitation can be used only once in the whole cluster.
 type Shared interface {
 	// Sync waits until this node has all changes that were made before the call.
 	Sync(context.Context) error
-	// Version returns the version that this node has; 0 before the first change.
+	// Version returns the version of the entries that this node has. It is 0 before the first
+	// change.
 	Version() uint64
 	// Entries returns a new map of the entries that this node has, and their version.
 	Entries() (map[string][]byte, uint64)
@@ -29,14 +30,15 @@ type Shared interface {
 // ErrConflict means that another node has changed the registry meanwhile.
 var ErrConflict = errors.New("another node has changed the invited edges")
 
-// Timeouts of the waits for a majority. Both are shorter than an edge's handshake timeout.
+// These timeouts limit how long the registry waits for a majority of the cluster. Both are shorter
+// than an edge's handshake timeout.
 const (
 	changeTimeout = 8 * time.Second
 	syncTimeout   = 2 * time.Second
 )
 
-// adoptedKey, followed by a digest of a single hub's entries, records that the cluster has adopted
-// those entries.
+// adoptedKey is the key prefix of a marker entry. The marker records that the entries of a former
+// single hub have been copied into the cluster. A hash of those entries follows the prefix.
 const adoptedKey = "adopted/"
 
 // SharedOptions configure the registry of a cluster's node.
@@ -45,8 +47,9 @@ type SharedOptions struct {
 	// Former is the store that the node used as a single hub. Its entries apply on this node at
 	// once, and on all nodes after [Registry.Adopt].
 	Former Store
-	// Changed is called when the key, rights or revocation of devices have changed, once for each of
-	// their previous accounts. It must not block.
+	// Changed is called when the public key, the rights or the revocation of devices have changed.
+	// It is called once for each account that those devices had before the change. It must not
+	// block.
 	Changed func(account string)
 	// Joined is called with the name of each new device. It must not block, and may be nil.
 	Joined func(name string)
@@ -63,7 +66,7 @@ type replica struct {
 	writing chan struct{}
 
 	mu      sync.Mutex
-	entries map[string][]byte // the entries that the state was built from; nil before the first refresh
+	entries map[string][]byte // the registry entries from which the in-memory state was built; nil before the first refresh
 	view    view
 }
 
@@ -71,7 +74,7 @@ type replica struct {
 type view struct {
 	state     *state
 	version   uint64
-	unadopted []Entry // entries from the node's time as a single hub that state includes, but the cluster does not have yet
+	unadopted []Entry // entries from the node's time as a single hub that are included in the field state, but not yet copied into the cluster
 }
 
 // OpenShared returns the registry of a cluster's node. It works without a majority.
@@ -94,7 +97,8 @@ func OpenShared(o SharedOptions) (*Registry, error) {
 	return b, nil
 }
 
-// Refresh applies the changes that have reached this node.
+// Refresh updates the in-memory registry with the changes that have reached this node from the
+// cluster.
 func (b *Registry) Refresh() error {
 	_, err := b.refresh()
 	return err
@@ -154,7 +158,8 @@ func (b *Registry) refresh() (view, error) {
 	return r.view, nil
 }
 
-// addFormer adds the single hub's entries that the cluster has not adopted yet, and returns them.
+// addFormer adds to entries those entries from the node's time as a single hub that are not yet
+// copied into the cluster, and returns the added ones.
 func (r *replica) addFormer(entries map[string][]byte) (added []Entry) {
 	if len(r.former) == 0 || entries[r.former[len(r.former)-1].Key] != nil {
 		return nil
@@ -184,7 +189,8 @@ func difference(from, to map[string][]byte) (changes []Entry) {
 	return changes
 }
 
-// changeShared implements change in a cluster. It calls decide again after a conflict.
+// changeShared is the cluster's variant of the method change. If another node has changed the
+// registry meanwhile, it calls decide again.
 func (b *Registry) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
 	r := b.replica
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

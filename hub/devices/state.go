@@ -17,13 +17,13 @@ type Device struct {
 
 	Invited time.Time `json:"invited"`
 	Joined  time.Time `json:"joined"`
-	Revoked time.Time `json:"revoked,omitzero"` // when it was revoked
-	// Former lists the keys of the devices that this one has replaced, the latest first.
+	Revoked time.Time `json:"revoked,omitzero"` // when the device was revoked; zero if it is not
+	// Former lists the public keys of the devices that this one has replaced, the latest first.
 	Former []string `json:"former,omitempty"`
 }
 
-// maxFormer is how many keys of replaced devices are kept, so that those devices can be told why
-// they are refused.
+// maxFormer is how many public keys of replaced devices are kept for one edge, so that those
+// devices can be told why they are refused.
 const maxFormer = 16
 
 // Invitation is a stored invitation. It is kept for invitationRetention after it expires, so that a
@@ -35,8 +35,8 @@ type Invitation struct {
 	Expires time.Time `json:"expires"`
 
 	Used      time.Time `json:"used,omitzero"`
-	Key       string    `json:"edge_id,omitempty"`  // the key of the device that used it
-	Withdrawn time.Time `json:"withdrawn,omitzero"` // when a later invitation or a revocation withdrew it
+	Key       string    `json:"edge_id,omitempty"`  // the public key of the device that has used the invitation
+	Withdrawn time.Time `json:"withdrawn,omitzero"` // when a later invitation or a revocation withdrew this invitation
 }
 
 // invitationRetention is how long an invitation is kept after it expires.
@@ -60,8 +60,8 @@ const (
 type state struct {
 	devices     map[string]Device     // by name
 	invitations map[string]Invitation // by the hash of their secret
-	names       map[string]string     // device names by key, including former keys
-	unused      map[string][]string   // hashes of invitations neither used nor withdrawn, by name
+	names       map[string]string     // device names by public key, including the keys of replaced devices
+	unused      map[string][]string   // for each edge name, the secret hashes of its invitations that are neither used nor withdrawn
 	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
 }
 
@@ -85,7 +85,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			err = set(next.invitations, hash, c.Value)
 		} else if c.Key == replyKeyKey {
 			next.replyKey = c.Value
-		} // unknown keys are ignored, because later versions may add some
+		} // entries with an unknown key prefix are ignored, because later versions may add new kinds
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", c.Key, err)
 		}
@@ -95,7 +95,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			next.names[key] = name
 		}
 	}
-	for name, d := range next.devices { // a current key overrides a former one
+	for name, d := range next.devices { // if a public key is both one device's current key and another's former key, the current one wins
 		if d.Key != "" {
 			next.names[d.Key] = name
 		}
@@ -121,7 +121,7 @@ func set[T any](m map[string]T, key string, value []byte) error {
 	return nil
 }
 
-// free returns n names that have neither a device nor an open invitation.
+// free returns n edge names with the prefix that belong to neither a device nor an open invitation.
 func (s *state) free(prefix string, n int, now time.Time) []string {
 	names := make([]string, 0, n)
 	open := func(hash string) bool { return now.Before(s.invitations[hash].Expires) }

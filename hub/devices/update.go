@@ -16,19 +16,22 @@ import (
 
 // Update describes a change of the rights of several edges.
 type Update struct {
-	// Pattern is an edge's name. If no edge has that name, "*" in it matches any characters.
+	// Pattern is an edge's name. If no edge has exactly that name, it is a pattern in which "*"
+	// matches any characters.
 	Pattern string
 	// Edit returns an edge's new rights. It is called again if another node has changed the registry.
 	Edit func(Target) (Rights, error)
-	// Renew updates the modification time of plans even if they are unchanged. An edge then accepts
-	// its plan from a hub that was restored from a backup.
+	// Renew updates the modification time of the edges' plans (their configurations) even if the
+	// plans are unchanged. That makes an edge accept its plan from a hub that was restored from a
+	// backup.
 	Renew bool
-	// UniqueToken refuses the change if two edges of an account would have the same value of
-	// {name}, as in [Request].
+	// UniqueToken makes the update fail if the placeholder {name} would expand to the same subject
+	// token for two edges of one account, as in [Request].
 	UniqueToken bool
 }
 
-// Target is an edge that has joined and is not revoked, or an open invitation.
+// Target is what an [Update] can change: an edge that has joined and is not revoked, or an open
+// invitation.
 type Target struct {
 	Name string `json:"name"`
 	Key  string `json:"edge_id,omitempty"` // public device key; empty for an invitation
@@ -39,7 +42,7 @@ type Target struct {
 
 // Updated describes what an [Update] has done to one target.
 type Updated struct {
-	Target         // with the new rights
+	Target         // the edge or invitation, with its new rights
 	Before  Rights // the previous rights
 	Changed bool
 }
@@ -64,7 +67,7 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 			}
 			d := s.devices[t.Name]
 			if u.Renew || !next.Same(&t.Plan) {
-				if t.Key != "" && next.Changed.Before(d.Joined) { // date the change after the join, because Device.Outdated compares the two times
+				if t.Key != "" && next.Changed.Before(d.Joined) { // make the time of the change later than the time of the join, because Device.Outdated compares the two
 					next.Changed = d.Joined.UTC().Truncate(time.Millisecond)
 				}
 				next.Touch(now)
@@ -103,7 +106,8 @@ func (b *Registry) Target(name string) (Target, bool) {
 	return Target{}, false
 }
 
-// targets returns all targets, sorted by name. A device precedes the invitation that replaces it.
+// targets returns all edges and open invitations that can be updated, sorted by name. A device
+// comes before the invitation for its replacement.
 func (s *state) targets(now time.Time) (list []Target) {
 	for name, d := range s.devices {
 		if d.Revoked.IsZero() {
@@ -130,17 +134,17 @@ func matching(all []Target, pattern string) []Target {
 	return slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return err != nil || !re.MatchString(t.Name) })
 }
 
-// equal reports whether both rights are stored as the same bytes.
+// equal reports whether r and other have the same encoding.
 func (r *Rights) equal(other *Rights) bool {
 	return bytes.Equal(entry("", r).Value, entry("", other).Value)
 }
 
-// Outdated reports whether an edge of an older version lacks part of its plan. Such an edge
-// receives only exports, and only when it joins.
+// Outdated reports whether the edge would lack part of its configuration (plan) if it runs an older
+// version. Such an edge receives only exports, and only when it joins.
 func (d *Device) Outdated() bool { return !d.OnlyExports() || d.Changed.After(d.Joined) }
 
-// plansReady returns an error while a node of the cluster would ignore plans, or lose them when it
-// rewrites an entry.
+// plansReady returns an error while some node of the cluster runs an older version that would
+// ignore the edges' plans (configurations), or lose them when it rewrites a registry entry.
 func (b *Registry) plansReady() error {
 	if b.replica == nil || b.replica.PlansReady == nil {
 		return nil
@@ -148,7 +152,8 @@ func (b *Registry) plansReady() error {
 	return b.replica.PlansReady()
 }
 
-// tokens holds the names of edges by account and by their value of {name}.
+// tokens lists the names of edges. The map key is their account, and the subject token that the
+// placeholder {name} expands to for them.
 type tokens map[[2]string][]string
 
 func tokensOf(all []Target) tokens {

@@ -17,17 +17,17 @@ import (
 	"petiole/sync/frame"
 )
 
-// Record is one key of a bucket with its value.
+// Record is one key and its value in the key-value bucket that stores the edges' health.
 type Record struct {
 	Key   string    `json:"key"`
 	Time  time.Time `json:"time"`
 	Value []byte    `json:"value"` // nil deletes the key
 }
 
-// Buckets is the storage of a [Tracker].
+// Buckets gives a [Tracker] access to the key-value buckets in which it stores its data.
 type Buckets interface {
-	// Read returns the records of each account's bucket. After an error it returns the readable
-	// ones.
+	// Read returns the records of each account's bucket. If it returns an error, it still returns
+	// the records that it could read.
 	Read() (map[string][]Record, error)
 	// Write stores records atomically and durably, and creates the bucket if necessary. It returns
 	// [api.ErrStreamNotFound] once if the bucket was deleted since the last call.
@@ -37,7 +37,7 @@ type Buckets interface {
 // localBuckets implements Buckets on the local engine.
 type localBuckets struct {
 	engine  *jetstream.Engine
-	written map[string]*jetstream.Stream // by account
+	written map[string]*jetstream.Stream // the stream of the bucket that was last written to, by account
 }
 
 // Read implements Buckets.
@@ -67,7 +67,8 @@ func (l localBuckets) Write(account string, records []Record) error {
 	return WriteBucket(l.engine, st, records)
 }
 
-// BucketConfig returns the configuration of a bucket's stream.
+// BucketConfig returns the configuration of the stream behind the key-value bucket for the edges'
+// health.
 func BucketConfig() api.StreamConfig {
 	return api.StreamConfig{
 		Name: Stream, Description: "How the edges fare. Written by the hub.",
@@ -76,19 +77,22 @@ func BucketConfig() api.StreamConfig {
 	}
 }
 
-// IsBucket reports whether a stream is the hub's bucket, and not a user's stream of the same name.
+// IsBucket reports whether a stream is the hub's key-value bucket for the edges' health, and not a
+// user's stream of the same name.
 func IsBucket(cfg *api.StreamConfig) bool {
 	return cfg.Name == Stream && cfg.Metadata[markerKey] == "true"
 }
 
-// ErrForged means that a bucket has the hub's marker but holds records of a client. Clients can set
-// the marker, and can add subjects to the hub's bucket.
+// ErrForged means that a bucket is marked as the hub's own in its metadata, but holds records that
+// a client has written. That can happen because clients can set the marker themselves, and can add
+// subjects to the hub's bucket.
 var ErrForged = errors.New("a client has written to it, so the hub ignores and replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream)
 
 // ReadBucket returns the records of all keys that are not deleted, or [ErrForged].
 func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
-	// A concurrent overwrite removes a message that this pass may not have reached, and appends one
-	// that it may miss. So the loop repeats until no new messages have arrived.
+	// While this loop reads, the hub may overwrite a key. That removes a message that the loop may
+	// not have reached yet, and appends one that it may miss. So the loop repeats until no new
+	// messages have arrived.
 	values := map[string]Record{}
 	for read := uint64(0); err == nil; {
 		last := st.State().Last
@@ -106,7 +110,7 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 		read = last
 	}
 	records = slices.SortedFunc(maps.Values(values), func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Key, b.Key)) })
-	if st.Own() { // checked after the read, so that it covers all records
+	if st.Own() { // check for a client's messages only after reading, so that the check covers all records that were read
 		records, err = nil, ErrForged
 	}
 	if err != nil {
@@ -115,13 +119,14 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 	return records, err
 }
 
-// The hub writes to the bucket like an exporting edge. So many keys fit into one log record, and
-// the stream needs no subjects.
+// writer is the edge name under which the hub writes to the bucket. The hub writes in batches, as
+// an exporting edge does. That way many keys fit into one log record, and the stream needs no
+// subjects.
 const writer = "hub"
 
 var writerUID = [16]byte([]byte(Bucket + "\x00\x00\x00"))
 
-// deleted is the header of a deleted key (ADR-8).
+// deleted is the message header that marks a key of a key-value bucket as deleted (NATS ADR-8).
 var deleted = []byte("NATS/1.0\r\nKV-Operation: DEL\r\n\r\n")
 
 // WriteBucket stores records in a stream that this node leads. If calls overlap, one may fail.
@@ -131,9 +136,9 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 		return errors.New("a user's bucket has that name: recreate it under another name")
 	}
 	if st.Own() {
-		return errors.Join(ErrForged, st.Delete()) // the next write recreates it
+		return errors.Join(ErrForged, st.Delete()) // delete the bucket; the next write recreates it
 	}
-	if len(cfg.Subjects) > 0 || cfg.SubjectTransform != nil { // these would let clients write to it, or change its keys
+	if len(cfg.Subjects) > 0 || cfg.SubjectTransform != nil { // subjects would let clients write to the bucket, and a transform would change its keys
 		if err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects, c.SubjectTransform = nil, nil }); err != nil {
 			return err
 		}
@@ -163,5 +168,5 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 		done <- err
 	})
 	e.Kick()
-	return <-done // the engine always calls back
+	return <-done // this cannot block forever, because the engine always calls the callback
 }

@@ -9,7 +9,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// The hub distrusts a bucket that a client has written to, and replaces it.
+// The hub distrusts its key-value bucket of edge health if a client has written to it, and replaces
+// the bucket.
 func TestForgedBucket(t *testing.T) {
 	for name, hubFirst := range map[string]bool{"a client creates it": false, "a client gives it subjects": true} {
 		t.Run(name, func(t *testing.T) {
@@ -46,8 +47,8 @@ func TestForgedBucket(t *testing.T) {
 	}
 }
 
-// A hub keeps its list of edges even if it stops just after a client has written to the bucket or
-// deleted it.
+// A hub keeps its list of edges even if it stops just after a client has written to, or deleted,
+// the key-value bucket that stores the list.
 func TestStopRefillsTheBucket(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		h := startHub(t, t.TempDir(), noon, edge("a", 0))

@@ -14,38 +14,38 @@ type entry struct {
 	curve   fleet.Curve
 	exports []fleet.Export  // the latest description of each export, including exports that the last report omits
 	lost    map[route]*loss // lost messages by export, for an older edge that does not keep lifetime counts (ledgers) itself
-	gone    bool            // replaced or forgotten; to be deleted from the bucket
+	gone    bool            // the edge was replaced or forgotten, and its record is to be deleted from the key-value bucket
 
-	stored fleet.Edge // the value in the bucket
-	key    string     // the key in the bucket
-	wrote  time.Time  // when stored was written; zero if the bucket lacks the edge
+	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
+	key    string     // the key of that record in the key-value bucket
+	wrote  time.Time  // when the record was last written; zero if the bucket has no record of the edge
 	stale  bool       // the backlog history has samples that cannot be derived from the value in the bucket, so a write is due
 }
 
 // route identifies an export.
 type route struct{ stream, to string }
 
-// loss holds the lifetime losses of an export.
+// loss counts the messages that an export has lost over its whole lifetime.
 type loss struct {
 	atEdge, damaged counter // lost messages as the edge reports them, counted from its last start
 	rejected        counter // messages that the hub's stream has rejected, counted by the hub since the export was last opened
 	last            time.Time
 }
 
-// counter accumulates a count that the edge resets at each start.
+// counter keeps the running total of a count that the edge resets to zero whenever it starts.
 type counter struct {
 	total, reported uint64
-	known           bool // the field reported has been received since the hub started
+	known           bool // the edge has reported this count at least once since the hub started
 }
 
-// add records a reported count, and returns the increase.
+// add records the count that the edge has reported, and returns by how much the total has grown.
 func (c *counter) add(reported uint64) (more uint64) {
 	switch {
 	case c.known && reported >= c.reported:
 		more = reported - c.reported
-	case c.known: // the edge has restarted
+	case c.known: // the count has fallen, so the edge has restarted and all of the count is new
 		more = reported
-	case reported > c.total: // the hub has restarted
+	case reported > c.total: // this is the first report since the hub started, so only the part above the saved total is new
 		more = reported - c.total
 	}
 	c.total, c.reported, c.known = c.total+more, reported, true
@@ -79,7 +79,7 @@ func (e *entry) loss(x *fleet.Export) *loss {
 func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	for i := range is.Exports {
 		x := &is.Exports[i]
-		if x.Inferred && x.Waiting > 0 && x.Oldest.IsZero() { // assume that the oldest waiting message is unchanged
+		if x.Inferred && x.Waiting > 0 && x.Oldest.IsZero() { // the age of the oldest waiting message is unknown, so keep the value from the edge's last report
 			if j := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return y.Stream == x.Stream && y.To == x.To }); j >= 0 {
 				x.Oldest = e.edge.Exports[j].Oldest
 			}
@@ -89,7 +89,8 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.edge, e.gone = *is, false
 }
 
-// accumulateLosses replaces an export's losses since the edge's start with its lifetime losses.
+// accumulateLosses changes an export's loss counts, which the edge counts from its last start, into
+// totals over the export's whole lifetime.
 func (e *entry) accumulateLosses(now time.Time, x *fleet.Export) {
 	if x.Lost == 0 && e.lost[route{x.Stream, x.To}] == nil {
 		return
@@ -119,24 +120,25 @@ func waiting(e *fleet.Edge) int64 {
 	return int64(min(n, 1<<62))
 }
 
-// sample adds the current backlog to the history.
+// sample adds the edge's current number of waiting messages to its backlog history.
 func (e *entry) sample(now time.Time, is *fleet.Edge) {
 	if e.curve.Note(now, waiting(is)) && e.curve.Last() != impliedSample(&e.stored) {
 		e.stale = true
 	}
 }
 
-// impliedSample returns the backlog that the history assumes for an edge between two writes of its
-// record to the bucket. An edge that was stored without a backlog is assumed to still have none.
+// impliedSample returns the backlog that an edge's history is assumed to show between two writes of
+// its record to the bucket. If the stored record shows no backlog, the edge is assumed to still
+// have none.
 func impliedSample(kept *fleet.Edge) int64 {
 	if n := waiting(kept); n > 0 {
-		return -2 // matches no sample, so each one has to be stored
+		return -2 // no real backlog has this value, so every new sample differs from it and has to be stored
 	} else {
 		return n
 	}
 }
 
-// The urgency of writing an edge to the bucket.
+// These values say how urgently an edge's record must be written to the key-value bucket.
 const (
 	never = iota
 	sometime
@@ -144,11 +146,12 @@ const (
 )
 
 const (
-	// minWriteInterval is the least time between two writes of a flapping edge. It does not apply
-	// when the hub stops.
+	// minWriteInterval is the least time between two writes of the record of an edge whose state
+	// keeps changing. It does not apply when the hub stops.
 	minWriteInterval = 10 * time.Second
-	// If only an edge's numbers have changed, its record is written at most every countEvery for a
-	// change of the backlog, and every restEvery for its history, free disk space or clock.
+	// If only an edge's numbers have changed, its record is rewritten rarely: at most once per
+	// countEvery if the backlog has changed, and at most once per restEvery if only its history,
+	// free disk space or clock has.
 	countEvery = 5 * time.Minute
 	restEvery  = 30 * time.Minute
 )
@@ -160,7 +163,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	case e.wrote.IsZero():
 		return soon
 	case is.State == fleet.Awaited:
-		return never // the hub has just restarted or lost the edge's node; write nothing until it reconnects or counts as silent
+		return never // the hub has just restarted, or has lost the node that the edge was connected to; write nothing until the edge reconnects or counts as silent
 	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
 		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan):
@@ -177,7 +180,8 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	return never
 }
 
-// alike reports whether two exports differ only in numbers other than losses and refusals.
+// alike reports whether two descriptions of an export are equal except for their counts. The counts
+// of lost and refused messages must be equal too.
 func alike(a, b fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch &&
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && slices.Equal(a.Subjects, b.Subjects)

@@ -2,8 +2,8 @@ package edges
 
 import "petiole/internal/fleet"
 
-// Forget drops the offline edges with this name or device key, and returns their number. An edge
-// that reconnects is tracked again.
+// Forget stops tracking the offline edges with this name or device key, and returns how many there
+// were. An edge that reconnects is tracked again.
 func (b *Tracker) Forget(name string) (n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -7,9 +7,9 @@ import (
 	"petiole/internal/fleet"
 )
 
-// The edge keeps the ledger of each export. The hub adds what only the hub knows
-// (fleet.Export.Carried): the counts of replaced hardware, and losses that are no longer in the
-// edge's ledger.
+// The edge keeps a ledger for each export: lifetime counts of the messages that were stored, are
+// waiting or were lost. The hub adds what only the hub knows (fleet.Export.Carried): the counts of
+// replaced hardware, and losses that are no longer in the edge's ledger.
 
 // sameExport reports whether two descriptions refer to the same export.
 func sameExport(a, b *fleet.Export) bool {
@@ -19,12 +19,13 @@ func sameExport(a, b *fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To
 }
 
-// mergeLedgers adds the hub's counts to the ledgers of a connected edge, and records the result.
+// mergeLedgers adds the message counts that only the hub knows to those that a connected edge
+// reports for its exports, and records the result.
 func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	reported := make([]bool, len(e.exports))
 	for i := range is.Exports {
 		x := &is.Exports[i]
-		if x.Ledger != nil && x.Key == "" { // this ledger has no key of its own, so skip it; its losses are listed with the first export to the same stream
+		if x.Ledger != nil && x.Key == "" { // skip an export whose message counts have no key of their own; its losses are listed with the first export to the same stream
 			continue
 		}
 		j := slices.IndexFunc(e.exports, func(was fleet.Export) bool { return sameExport(&was, x) })
@@ -67,11 +68,12 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	e.exports = kept
 }
 
-// maxExports bounds the former exports that are kept for an edge, in addition to those that it
-// reports.
+// maxExports is the most exports that are remembered for an edge although it no longer reports
+// them.
 const maxExports = 512
 
-// own returns the losses and refusals that the edge itself has reported.
+// own returns the counts of lost and refused messages that the edge itself has reported, without
+// those that the hub has added.
 func own(x *fleet.Export) fleet.Ledger {
 	l := x.Counts()
 	if x.Carried != nil {
@@ -80,7 +82,7 @@ func own(x *fleet.Export) fleet.Ledger {
 	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused}
 }
 
-// without returns the ledger l minus part.
+// without returns the message counts in l minus those in part.
 func without(l fleet.Ledger, part *fleet.Ledger) fleet.Ledger {
 	l.Stored -= min(l.Stored, part.Stored)
 	l.Superseded -= min(l.Superseded, part.Superseded)
@@ -99,7 +101,8 @@ func above(a, b fleet.Count) fleet.Count {
 	return fleet.Count{Msgs: a.Msgs - b.Msgs, Last: a.Last, Heard: a.Heard}
 }
 
-// lateReportAge is the age from which a loss or refusal counts as reported late.
+// lateReportAge is how old a loss or refusal of messages must be when the hub learns of it to count
+// as reported late.
 const lateReportAge = time.Hour
 
 // heard records when the hub learned of a loss or refusal that the edge reported late. A loss is
@@ -110,8 +113,9 @@ func heard(now time.Time, c *fleet.Count, before fleet.Count) {
 	}
 }
 
-// carry preserves counts that the edge reported earlier but no longer does, as after a restore. It
-// adds them to the export's newly reported ledger.
+// carry preserves message counts that the edge reported earlier but no longer reports, for example
+// after it was restored from a backup. It adds them to the counts that the edge now reports for the
+// export.
 func carry(now time.Time, was, x *fleet.Export) {
 	var carried fleet.Ledger
 	if was.Carried != nil {
@@ -119,7 +123,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 	}
 	l, before := *x.Ledger, own(was)
 	forgotten := without(before, &l)
-	if was.Epoch == 0 { // older hubs store a summary, which lists all other causes under Dropped
+	if was.Epoch == 0 { // an older hub has stored this record; it counted every loss as Dropped, except for damaged and rejected messages
 		others := l.Lost.Total()
 		others.Msgs -= l.Lost[fleet.Damaged].Msgs + l.Lost[fleet.Rejected].Msgs
 		forgotten.Lost[fleet.Dropped] = above(before.Lost[fleet.Dropped], others)

@@ -10,7 +10,7 @@ import (
 	"petiole/internal/fleet"
 )
 
-// reporting returns an edge whose export has a ledger with n dropped messages.
+// reporting returns an edge whose export reports the given numbers of dropped and waiting messages.
 func reporting(device string, epoch uint32, dropped, waiting uint64) fleet.Edge {
 	e := edge("shop", 0)
 	l := fleet.Ledger{Stored: 100, Waiting: waiting}
@@ -65,7 +65,8 @@ func TestReplacedBacklog(t *testing.T) {
 	}
 }
 
-// An older hub stores a newer edge's losses as a sum. They count once after that hub is upgraded.
+// An older hub stores the losses of a newer edge as one sum, not by cause. After that hub is
+// upgraded, the losses must not be counted twice.
 func TestUpgradedHub(t *testing.T) {
 	summary, is := edge("shop", 0), reporting("U1", 1, 2, 0)
 	summary.Exports[0].Lost = 7
@@ -77,8 +78,8 @@ func TestUpgradedHub(t *testing.T) {
 	}
 }
 
-// Rejected messages no longer count as lost once the edge has resent them. Restoring the edge does
-// not clear them.
+// Messages that the hub's stream has rejected no longer count as lost once the edge has resent
+// them. Restoring the edge from a backup does not clear their count.
 func TestRejectedAndSentAgain(t *testing.T) {
 	for stored, want := range map[uint64]uint64{103: 0, 100: 3} {
 		before, after := reporting("U1", 1, 0, 0), reporting("U1", 1, 0, 0)
@@ -92,7 +93,8 @@ func TestRejectedAndSentAgain(t *testing.T) {
 	}
 }
 
-// A loss early in a long outage is flagged for a day from when the hub learns of it.
+// An edge loses messages early in a long outage. The hub flags the loss for a day from when it
+// learns of it, not from when it happened.
 func TestLossDuringOutage(t *testing.T) {
 	const day = 24 * time.Hour
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
@@ -108,8 +110,8 @@ func TestLossDuringOutage(t *testing.T) {
 	}
 }
 
-// replace connects replacement hardware for the edge "shop", restarts the hub and returns the
-// edge's ledger.
+// replace connects replacement hardware for the edge "shop", restarts the hub, and returns the
+// message counts of the edge's export.
 func (h *hub) replace(by fleet.Edge, created time.Time, former ...string) fleet.Ledger {
 	h.edges = []fleet.Edge{by}
 	for range 2 {
@@ -121,7 +123,8 @@ func (h *hub) replace(by fleet.Edge, created time.Time, former ...string) fleet.
 	return h.report(h.now).Edges[0].Exports[0].Counts()
 }
 
-// Replaced hardware that reconnects delivers its backlog, and is counted once.
+// Replaced hardware reconnects and sends its backlog to the hub. Those messages are counted only
+// once.
 func TestHardwareComesBack(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 2, 40))
 	h.pass(time.Minute, scanInterval)
@@ -133,7 +136,8 @@ func TestHardwareComesBack(t *testing.T) {
 	}
 }
 
-// When the hub's stream is deleted, the messages of replaced hardware count as lost.
+// When the hub's stream is deleted, the messages that replaced hardware had exported to it count as
+// lost.
 func TestStreamOfReplacedHardware(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
 	h.pass(time.Minute, scanInterval)
@@ -145,7 +149,7 @@ func TestStreamOfReplacedHardware(t *testing.T) {
 	}
 }
 
-// A reader finds every key, although the hub overwrites them meanwhile.
+// ReadBucket finds every key of the key-value bucket, even while the hub overwrites the keys.
 func TestReadBucketWhileWritten(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon)
 	st, err := h.engine.EnsureStream(BucketConfig())

@@ -35,7 +35,8 @@ const (
 // logInterval is the least time between two warnings about the same bucket.
 const logInterval = time.Hour
 
-// bucketAccount returns the account whose bucket stores the edges of an account.
+// bucketAccount returns the account whose key-value bucket holds the records of the edges that
+// write to the given account.
 func (b *Tracker) bucketAccount(account string) string {
 	if account == accounts.Global {
 		return account
@@ -65,7 +66,7 @@ func (b *Tracker) put(account string, now time.Time, list []change) error {
 	}
 	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
 	b.refused = b.refused || !passing
-	if errors.Is(err, api.ErrStreamNotFound) { // a client has deleted the bucket
+	if errors.Is(err, api.ErrStreamNotFound) { // a client has deleted the key-value bucket
 		b.rewriteAll()
 		return err
 	}
@@ -76,7 +77,7 @@ func (b *Tracker) put(account string, now time.Time, list []change) error {
 	return err
 }
 
-// rewriteAll makes the next scan write all edges again.
+// rewriteAll makes the next scan write the records of all edges to the key-value buckets again.
 func (b *Tracker) rewriteAll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -85,7 +86,7 @@ func (b *Tracker) rewriteAll() {
 	}
 }
 
-// load reads all buckets.
+// load reads the records of all edges from the key-value buckets.
 func (b *Tracker) load() {
 	all, err := b.o.Buckets.Read()
 	if err != nil {
@@ -160,7 +161,8 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Guard wraps a sink so that edges cannot export to the bucket's stream.
+// Guard wraps a sink so that edges cannot export to the stream of the key-value bucket that stores
+// the edges' health.
 func Guard(s transfer.Sink) transfer.Sink { return guard{s} }
 
 type guard struct{ transfer.Sink }

@@ -7,12 +7,13 @@ import (
 	"petiole/internal/fleet"
 )
 
-// maxReplaced bounds the replaced devices that an export lists individually. Earlier ones remain in
-// its totals.
+// maxReplaced is the most replaced devices that an export's description lists individually. The
+// counts of earlier devices remain in the export's totals.
 const maxReplaced = 8
 
-// inherit takes over the ledgers of the hardware that the edge has replaced. That hardware's
-// backlog counts as lost. The number of messages that it accepted after its last report is unknown.
+// inherit adds the message counts of the replaced hardware (former) to the edge that has replaced
+// it. The messages that still waited on the old hardware count as lost. How many messages that
+// hardware accepted after its last report is unknown.
 func (e *entry) inherit(now time.Time, former *entry) {
 	for _, old := range former.exports {
 		l := old.Counts()
@@ -26,7 +27,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		var machines []fleet.Replaced
 		for _, m := range old.Replaced {
 			machine.Ledger = without(machine.Ledger, &m.Ledger)
-			if m.ID == e.edge.ID { // that device is back, and reports these counts itself
+			if m.ID == e.edge.ID { // the replaced device has come back, and reports these counts itself
 				l = without(l, &m.Ledger)
 			} else {
 				machines = append(machines, m)
@@ -52,7 +53,8 @@ func (e *entry) inherit(now time.Time, former *entry) {
 	former.exports, e.wrote = nil, time.Time{} // force a write of the new edge, so that the bucket gets it together with the old edge's removal
 }
 
-// show copies an export that the hub has changed into the edge's description.
+// show puts an export whose counts the hub has changed into the edge's list of exports, in place of
+// the previous description.
 func (e *entry) show(x *fleet.Export) {
 	e.edge.Exports = slices.Clone(e.edge.Exports) // copy before changing, because reports that were returned earlier share the slice
 	if i := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return sameExport(&y, x) }); i >= 0 {
@@ -62,8 +64,9 @@ func (e *entry) show(x *fleet.Export) {
 	}
 }
 
-// countDeleted counts the messages of replaced hardware as lost if the hub's stream was created
-// after the hardware last connected. No edge is left to notice that the stream was deleted.
+// countDeleted counts the messages that replaced hardware had exported as lost if the hub's stream
+// was created after that hardware last connected. The stream must then have been deleted in
+// between, and the old hardware is no longer there to notice that.
 func (e *entry) countDeleted(now time.Time, created func(stream string) time.Time) {
 	for j := range e.exports {
 		x := &e.exports[j]
@@ -95,8 +98,8 @@ func (b *Tracker) created(account, stream string) time.Time {
 	return time.Time{}
 }
 
-// inheritReplaced makes each replacement edge that has connected inherit from the hardware that it
-// has replaced.
+// inheritReplaced transfers the message counts of each replaced device to its replacement, once the
+// replacement has connected.
 func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 	for _, r := range replaced {
 		if former, next := b.edges[r.former], b.edges[r.next]; former != nil && next != nil && !former.gone && !next.gone && !former.edge.Online {

@@ -10,23 +10,23 @@ import (
 	"petiole/internal/fleet"
 )
 
-// change is one write to a bucket.
+// change is one write to a key-value bucket of edge health.
 type change struct {
 	key   string
 	value []byte // nil: the key is deleted
-	of    id     // the edge that it describes; zero for the hub's own key
+	of    id     // the edge that the record describes; zero for the hub's own heartbeat record
 	edge  *fleet.Edge
 }
 
-// scan updates the histories and the buckets. pause is the least time between two writes of one
-// edge.
+// scan updates the edges' backlog histories, and writes the changed records to the key-value
+// buckets. pause is the least time between two writes of one edge's record.
 func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	r := b.report(now)
 	for account, list := range b.changes(now, &r, pause) {
 		if err := b.put(account, now, list); err != nil {
-			continue // put has logged it, and the next scan retries
+			continue // put has logged the error, and the next scan tries again
 		}
 		b.mu.Lock()
 		for i := range list {
@@ -46,7 +46,7 @@ func (b *Tracker) markStored(now time.Time, c *change) {
 	case e == nil:
 	case c.edge == nil && e.gone:
 		delete(b.edges, c.of)
-	case c.edge == nil && c.key == e.key: // the key was deleted, but the edge is back: write it again
+	case c.edge == nil && c.key == e.key: // the edge's record was deleted, but the edge has come back meanwhile, so the record must be written again
 		e.key, e.wrote = "", time.Time{}
 	case c.edge != nil:
 		e.stored, e.key, e.wrote, e.stale = *c.edge, c.key, now, false
@@ -82,7 +82,7 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 	}
 	b.curve.Note(now, unhealthy)
 	for id, e := range b.edges {
-		if e.gone && e.key == "" { // the bucket never had it
+		if e.gone && e.key == "" { // the bucket has no record of this edge, so there is nothing to delete
 			delete(b.edges, id)
 		} else if e.gone {
 			list[id.account] = append(list[id.account], change{key: e.key, of: id})
@@ -99,7 +99,7 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 			break
 		}
 		id, at := idOf(&is), key(&is)
-		if c.e.key != "" && c.e.key != at { // the edge was renamed
+		if c.e.key != "" && c.e.key != at { // the edge was renamed, so its record has a new key
 			list[id.account] = append(list[id.account], change{key: c.e.key, of: id})
 		}
 		list[id.account] = append(list[id.account], change{key: at, value: doc, of: id, edge: c.is})
@@ -107,7 +107,7 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 	return list
 }
 
-// trim drops the unknown samples at the start of a history.
+// trim removes the leading samples of a backlog history whose value is unknown.
 func trim(history []*int64) []*int64 {
 	for len(history) > 0 && history[0] == nil {
 		history = history[1:]
@@ -115,16 +115,18 @@ func trim(history []*int64) []*int64 {
 	return history
 }
 
-// hubKey is the key of the hub's own heartbeat, in the bucket of the global account.
+// hubKey is the key under which the hub stores its own heartbeat record, in the key-value bucket of
+// the global account.
 const hubKey = "hub"
 
-// heartbeat is the hub's record of itself.
+// heartbeat is the record that the hub writes periodically to show when it was last running.
 type heartbeat struct {
 	Time time.Time `json:"time"` // when the hub was last known to be running
 	fleet.Hub
 }
 
-// writeHeartbeat records that the hub is running, together with its history.
+// writeHeartbeat records in the bucket that the hub is running. The record also holds the history
+// of the number of silent or lagging edges.
 func (b *Tracker) writeHeartbeat(now time.Time) {
 	hub := heartbeat{Time: now.Round(0), Hub: b.o.Hub()}
 	b.mu.Lock()

@@ -10,8 +10,8 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// Streams describes the streams that the edges write to, sorted by account and name. measure works
-// like [Measure].
+// Streams describes the hub's streams that the edges write to, sorted by account and name. The
+// function measure supplies the streams' sizes, as [Measure] does.
 func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fleet.Stream {
 	rates := map[fleet.Stream]float64{}
 	for i := range of {

@@ -25,8 +25,8 @@ type Options struct {
 	Engine *jetstream.Engine
 	Links  func(now time.Time) []fleet.Edge // describes the edges that are connected
 	Hub    func() fleet.Hub                 // describes the hub itself
-	// Refused returns the reason why the edge with this device key is being refused, or "". It may
-	// be nil.
+	// Refused returns the reason why the edge with this device key is being refused, or "". The
+	// function may be nil.
 	Refused func(device string) string
 	// Orphaned reports whether the cluster node at which an edge was last seen has stopped or
 	// restarted since. It is nil on a single hub.
@@ -48,8 +48,8 @@ const (
 	scanInterval = 2 * time.Second
 	// heartbeatInterval is how often the hub records that it is running.
 	heartbeatInterval = time.Minute
-	// maxEdges bounds the number of tracked edges, because one login admits any number of device
-	// keys. The edges that have been offline longest are evicted first.
+	// maxEdges limits the number of tracked edges. A limit is needed because any number of devices
+	// can connect with the same login. The edges that have been offline longest are evicted first.
 	maxEdges = 20_000
 	// writeRate (bytes per second) and writeBurst (bytes) limit the writes to the buckets. When all
 	// edges change at once, the bucket lags some minutes behind the hub's own report.
@@ -70,9 +70,9 @@ type Tracker struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 
-	writing       sync.Mutex           // held while buckets are written
+	writing       sync.Mutex           // held while the key-value buckets are written
 	failed        map[string]time.Time // when a write error was last logged, by account
-	refused       bool                 // a bucket has refused a write since the last flush
+	refused       bool                 // a key-value bucket has refused a write since the last flush
 	lastHeartbeat time.Time            // when the last heartbeat was written
 
 	mu      sync.Mutex // guards the fields below; never held during I/O
@@ -117,13 +117,14 @@ func newTracker(o Options, now time.Time) *Tracker {
 	if !o.Started.IsZero() {
 		b.started = o.Started
 	}
-	if b.stopped.After(b.started) { // another node ran the tracker meanwhile
+	if b.stopped.After(b.started) { // another node has run the tracker since this one started, so the hub as a whole was not down
 		b.stopped = time.Time{}
 	}
 	return b
 }
 
-// Peek reads the buckets and returns a report, without writing anything.
+// Peek reads the key-value buckets and returns a report on the edges' health, without writing
+// anything.
 func Peek(o Options) fleet.Report { return newTracker(o, time.Now()).Report() }
 
 // Abandon stops the tracker without a final write. Call it when another node has taken over.
@@ -138,8 +139,9 @@ func (b *Tracker) Close() {
 	b.flush(time.Now())
 }
 
-// flush writes all changes. A bucket that a client has written to takes three rounds: the first
-// deletes it, the second finds it gone, and the third fills the new one.
+// flush writes all pending changes to the key-value buckets. A bucket that a client has written to
+// takes three rounds: the first deletes the bucket, the second finds it gone, and the third fills
+// the new one.
 func (b *Tracker) flush(now time.Time) {
 	for range 3 {
 		b.scan(now, 0)
@@ -168,7 +170,7 @@ func (b *Tracker) Report() fleet.Report {
 	return r
 }
 
-// report is Report without histories.
+// report is like Report, but leaves out the backlog histories.
 func (b *Tracker) report(now time.Time) fleet.Report {
 	r := fleet.Report{Time: now, Hub: b.o.Hub()}
 	links := b.o.Links(now)
@@ -248,11 +250,13 @@ func (b *Tracker) devices() (revoked map[id]time.Time, replaced []replacement) {
 	return revoked, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := revoked[r.former]; return current })
 }
 
-// key returns an edge's key in the bucket: its name and its device key. So "store-42.*" matches the
-// edge even after its hardware is replaced.
+// key returns the key of an edge's record in the bucket. It consists of the edge's name and its
+// public device key. So the filter "store-42.*" matches the edge even after its hardware is
+// replaced.
 func key(e *fleet.Edge) string { return strings.TrimPrefix(tokens(e.Name)+"."+e.ID, ".") }
 
-// tokens converts a name into valid tokens of a bucket key.
+// tokens converts an edge's name into dot-separated tokens that are valid in a key of a key-value
+// bucket.
 func tokens(name string) string {
 	name = strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_=/.", r) {

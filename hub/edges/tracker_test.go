@@ -80,7 +80,7 @@ func (h *hub) stop() {
 	}
 }
 
-// pass advances the time by d, and scans after each step.
+// pass advances the simulated time by d in steps, and runs the tracker's scan after each step.
 func (h *hub) pass(d, step time.Duration) {
 	for end := h.now.Add(d); h.now.Before(end); {
 		h.now = h.now.Add(step)
@@ -128,7 +128,8 @@ func (h *hub) find(t testing.TB, name string) fleet.Edge {
 	return fleet.Edge{}
 }
 
-// The bucket survives a restart of the hub, and clients read it like any other.
+// The key-value bucket of edge health survives a restart of the hub, and clients can read it like
+// any other bucket.
 func TestBucket(t *testing.T) {
 	late := edge("late", 70)
 	late.Exports[0].Oldest = noon.Add(-time.Hour)
@@ -199,7 +200,8 @@ func TestClockWasAhead(t *testing.T) {
 	}
 }
 
-// The hub restores the bucket after a client has deleted it or given it subjects.
+// The hub repairs its key-value bucket of edge health after a client has deleted it or added
+// subjects to it.
 func TestBucketIsRecreated(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("a", 0))
 	h.pass(10*time.Second, scanInterval)
@@ -215,7 +217,7 @@ func TestBucketIsRecreated(t *testing.T) {
 	}
 }
 
-// The bucket does not count against an account with stream limits.
+// The hub's key-value bucket of edge health does not count against the stream limits of an account.
 func TestLimitedAccounts(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon)
 	h.engine.SetAccounts(map[string]engine.AccountLimits{"NORTH": {MaxStreams: 1}, "SOUTH": {}})
@@ -240,12 +242,12 @@ func TestLimitedAccounts(t *testing.T) {
 		t.Errorf("after a restart: %+v", r.Edges)
 	}
 	h.pass(5*time.Minute, scanInterval)
-	if keys, err := h.bucket(t).Keys(t.Context()); err != nil || len(keys) != 2 { // including the hub's own key
+	if keys, err := h.bucket(t).Keys(t.Context()); err != nil || len(keys) != 2 { // the count includes the key of the hub's own heartbeat record
 		t.Errorf("%v, %v", keys, err)
 	}
 }
 
-// A replaced device is dropped from the list. A revoked one is not.
+// A replaced device is dropped from the list of edges, but a revoked device stays listed.
 func TestDevices(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("old", 0), edge("out", 0))
 	h.pass(20*time.Second, scanInterval)
@@ -264,7 +266,7 @@ func TestDevices(t *testing.T) {
 			t.Errorf("revoked: %v, want %v", revoked, want)
 		}
 	}
-	expect("UOLD") // its successor has not connected yet
+	expect("UOLD") // the replaced device is still listed, because its replacement has not connected yet
 	h.edges = append(h.edges, edge("new", 0))
 	h.pass(20*time.Second, scanInterval)
 	expect("UNEW")
@@ -297,7 +299,7 @@ func TestForget(t *testing.T) {
 	}
 }
 
-// Losses add up across restarts of the edge.
+// The counts of lost messages add up across restarts of the edge.
 func TestLost(t *testing.T) {
 	var e entry
 	hear := func(now time.Time, lost uint64) fleet.Export {
@@ -317,7 +319,8 @@ func TestLost(t *testing.T) {
 	}
 }
 
-// An edge that has just connected has not yet reported its losses, nor all its exports.
+// An edge that has just connected has not yet reported its losses, nor all its exports. The hub
+// must keep the earlier counts meanwhile.
 func TestLostOverConnections(t *testing.T) {
 	var e entry
 	for i, s := range []struct {
@@ -338,7 +341,8 @@ func TestLostOverConnections(t *testing.T) {
 	}
 }
 
-// Rejected messages add up over connections and restarts of the hub, beside the edge's losses.
+// The counts of messages that the hub's stream has rejected add up across reconnections and
+// restarts of the hub, in addition to the losses that the edge reports.
 func TestRejectedAddUp(t *testing.T) {
 	e := entry{edge: fleet.Edge{Exports: []fleet.Export{{Lost: 5 + 4, Rejected: 4}}}}
 	e.loadLosses()
@@ -376,8 +380,8 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// Measures the hub's cost for 2,000 edges, of which 5% are always connecting, disconnecting or
-// lagging.
+// TestManyEdges measures the hub's cost for 2,000 edges, of which 5% are always connecting,
+// disconnecting or lagging.
 func TestManyEdges(t *testing.T) {
 	const many = 2000
 	var all []fleet.Edge
@@ -396,7 +400,7 @@ func TestManyEdges(t *testing.T) {
 		_ = st.Range(1, func(m storage.Message) bool { n += uint64(len(m.Data)); return true })
 		return n / st.DurableState().Msgs
 	}
-	h.pass(5*time.Minute, 20*time.Second) // all edges are written to the bucket by then
+	h.pass(5*time.Minute, 20*time.Second) // long enough for the records of all edges to be written to the key-value bucket
 	if st, _ := h.engine.Stream(Stream); st.DurableState().Msgs != many+1 {
 		t.Fatalf("the bucket has %d keys", st.DurableState().Msgs)
 	}

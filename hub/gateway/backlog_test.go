@@ -58,9 +58,10 @@ func (n *node) floodEach(count int, subject func(i int) string) {
 	}
 }
 
-// The publisher in the other cluster waits for every kind of slow receiver.
+// A publisher in another cluster is slowed down by every kind of slow receiver, so no message is
+// lost.
 func TestSlowReceiversLoseNothing(t *testing.T) {
-	const count = 2000 // eight times MaxPending
+	const count = 2000 // the messages add up to eight times MaxPending
 	for _, slow := range []string{"line", "stream", "stream behind a route", "route"} {
 		simulate(t, nil, func(t *testing.T, w *world) {
 			w.routeBacklog = 1 << 20
@@ -93,8 +94,8 @@ func TestSlowReceiversLoseNothing(t *testing.T) {
 	}
 }
 
-// A connection survives a partition as long as the write deadline. After a longer one, its queued
-// messages count as dropped.
+// A gateway connection survives a network partition that lasts no longer than the write deadline.
+// After a longer partition, the connection's queued messages count as dropped.
 func TestCutLosesMessagesOnlyAfterTheDeadline(t *testing.T) {
 	const count = 1000
 	for _, cut := range []time.Duration{9 * time.Second, 20 * time.Second} {
@@ -112,8 +113,8 @@ func TestCutLosesMessagesOnlyAfterTheDeadline(t *testing.T) {
 	}
 }
 
-// The route beyond the gateway is so slow that one wait for it lasts longer than the write
-// deadline.
+// Messages cross a gateway and then a route. The route is so slow that a single wait for it lasts
+// longer than the write deadline. No message may be lost.
 func TestSlowSecondHopLosesNothing(t *testing.T) {
 	const count = 700
 	for _, stream := range []bool{false, true} {
@@ -142,7 +143,8 @@ func TestSlowSecondHopLosesNothing(t *testing.T) {
 	}
 }
 
-// The connection is so slow that one buffered write lasts longer than the write deadline.
+// The gateway connection is so slow that a single buffered write lasts longer than the write
+// deadline. No message may be lost.
 func TestThinLineLosesNothing(t *testing.T) {
 	const count = 300
 	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
@@ -204,13 +206,13 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 		rest()
 		go a.flood("from.a1", count)
 		go b.flood("from.b1", count)
-		pass(9 * time.Second) // less than the write deadline
+		pass(9 * time.Second) // this wait is shorter than the write deadline
 		equal(t, got.Load(), 2*count)
 	})
 }
 
-// A burst fills the route to a hung node. The burst's account waits, and its messages are neither
-// reordered nor lost.
+// A burst of one account's messages fills the route to a hung node. Only that account has to wait,
+// and its messages are neither reordered nor lost.
 func TestFullRouteDelaysNoOtherAccount(t *testing.T) {
 	const count = 2000
 	simulate(t, nil, func(t *testing.T, w *world) {

@@ -29,7 +29,8 @@ func (g *Gateway) byName(cluster string) *outbound {
 	return nil
 }
 
-// byToken returns the connection to the cluster of a mapped reply subject, or nil.
+// byToken returns the connection to the cluster that a subject token stands for, or nil. Such
+// tokens appear in reply subjects that were rewritten to cross a gateway.
 func (g *Gateway) byToken(token []byte) broker.Gateway {
 	for _, o := range *g.connected.Load() {
 		if o.token == string(token) && mutant != replyByInterest {
@@ -39,8 +40,8 @@ func (g *Gateway) byToken(token []byte) broker.Gateway {
 	return nil
 }
 
-// Direct sends msg to the handlers of one node of another cluster, as the mesh's Direct does. It
-// never blocks, and reports false if the message was not sent.
+// Direct sends msg to the internal handlers of one node of another cluster, as [mesh.Mesh.Direct]
+// does within a cluster. It never blocks, and reports false if the message was not sent.
 func (g *Gateway) Direct(cluster, account string, msg *broker.Msg) bool {
 	o := g.byName(cluster)
 	return o != nil && msg.Hops < peering.MaxHops && o.Direct(o, account, g.o.StreamOf, msg, func(dst []byte) []byte {
@@ -68,8 +69,8 @@ func (g *Gateway) Call(ctx context.Context, cluster, service string, req []byte)
 	return o.calls.Call(ctx, service, req)
 }
 
-// Settle waits until every node that has dialled this node has received its current catalog and
-// interest, or has disconnected.
+// Settle waits until every node that has dialled this node has received this node's current list of
+// streams and its subscriptions, or has disconnected.
 func (g *Gateway) Settle(ctx context.Context) error {
 	all := g.accepted()
 	errs := make([]error, len(all))

@@ -24,7 +24,7 @@ type Stream struct {
 type RemoteStream struct {
 	Stream
 	Cluster   string
-	Connected bool // false if the cluster is disconnected; the entry is then from its last catalog
+	Connected bool // false if the stream's cluster is disconnected; the entry then comes from the last list of streams that the cluster sent
 }
 
 type streamID struct{ account, name string }
@@ -39,7 +39,8 @@ type catalogChange struct {
 	Delete []Stream `json:"delete,omitempty"`
 }
 
-// diff returns the change from old to now. If old is nil, the change replaces the whole catalog.
+// diff returns the change that turns the list of streams old into the list now. If old is nil, the
+// change replaces the whole list.
 func diff(old, now catalog) catalogChange {
 	change := catalogChange{Reset: old == nil}
 	for id, s := range now {
@@ -55,8 +56,8 @@ func diff(old, now catalog) catalogChange {
 	return change
 }
 
-// SetCatalog announces all streams of this cluster. Only the changes are sent. Before the first
-// call, other clusters keep the catalog that they have.
+// SetCatalog tells the other clusters which streams this cluster has. Only the changes are sent.
+// Before the first call, the other clusters keep the list that they already have.
 func (g *Gateway) SetCatalog(streams []Stream) {
 	now := make(catalog, len(streams))
 	for _, s := range streams {
@@ -90,8 +91,9 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 	g.logDuplicates(change.Put, r)
 }
 
-// logDuplicates logs the changed streams that exist both in this cluster and in r. Two clusters can
-// create the same stream at the same moment. The caller holds g.mu.
+// logDuplicates logs those of the changed streams that exist both in this cluster and in the remote
+// cluster r. That can happen if two clusters create the same stream at the same moment. The caller
+// holds g.mu.
 func (g *Gateway) logDuplicates(changed []Stream, r *remote) {
 	for _, s := range changed {
 		id := streamID{s.Account, s.Name}
@@ -103,7 +105,8 @@ func (g *Gateway) logDuplicates(changed []Stream, r *remote) {
 	}
 }
 
-// Complete reports whether all known clusters are connected, so that their catalogs have arrived.
+// Complete reports whether all known clusters are connected, which means that their lists of
+// streams have arrived.
 func (g *Gateway) Complete() bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

@@ -31,8 +31,8 @@ func (c trickleConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b[:min(len(b), 10)])
 }
 
-// While the initial interest is still arriving, a message reaches either all of a cluster's queue
-// groups or none.
+// While another cluster's initial subscriptions are still arriving, a message reaches either all of
+// that cluster's queue groups or none.
 func TestNothingCrossesBeforeEnd(t *testing.T) {
 	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
 		var groups []func() int
@@ -82,7 +82,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// Hubs without routes connect with TLS and a password.
+// Two single hubs, which have no routes, connect through a gateway with TLS and a password.
 func TestSecuredSingleHubs(t *testing.T) {
 	web := httptest.NewTLSServer(nil) // the server is only used for its certificate
 	web.Close()
@@ -99,8 +99,8 @@ func TestSecuredSingleHubs(t *testing.T) {
 	})
 }
 
-// A node that is cut off from its cluster's other nodes cannot forward messages to them, so
-// diallers leave it.
+// A node that is cut off from the other nodes of its cluster cannot forward messages to them. So
+// the nodes of other clusters that have dialled it switch to another node.
 func TestLeavesIsolatedNode(t *testing.T) {
 	for _, lost := range [][]string{{"a2", "a3"}, {"a3"}} {
 		simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {

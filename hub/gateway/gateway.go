@@ -34,29 +34,32 @@ import (
 // Options configure a node's gateway. Broker, Interest, Cluster, Name, ID and Listen are required.
 type Options struct {
 	Broker   *broker.Server
-	Interest *mesh.Interest // the broker's interest
+	Interest *mesh.Interest // the subscriptions of the broker and of its cluster
 	Mesh     *mesh.Mesh     // not started yet; nil if the node has no routes
 	Cluster  string
-	Name, ID string // of this node; the id is new at each start
-	Software string // version, for display
+	Name, ID string // this node's name and id; the id is new at each start
+	Software string // the program's version, for display only
 
 	Network   mesh.Network // nil: TCP
 	Listen    string       // "host:port"
 	Advertise string       // the address at which other clusters reach this node; empty: derived from Listen
-	Remotes   []Remote     // an entry for this cluster is skipped
+	Remotes   []Remote     // the other clusters to connect to; an entry that names this cluster is skipped
 	// RejectUnknown makes the gateway neither accept nor dial clusters that Remotes does not list.
 	RejectUnknown bool
 
 	// User and Password are the login that connecting nodes must present, unless both are empty.
 	// Password may be a bcrypt hash.
 	User, Password string
-	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
+	// TLS returns the TLS configuration. It is called for each connection, so that certificates can
+	// be renewed. If it is nil, connections use plain TCP.
 	TLS func() *tls.Config
 
-	// Find, if set, loads an account whose clients are in other clusters. It may block.
+	// Find, if set, loads an account that this node does not know yet, but that clients in other
+	// clusters use. It may block.
 	Find func(account string)
 
-	// StreamOf is as in [mesh.Options].
+	// StreamOf, if set, names the stream that a message for internal handlers concerns; see
+	// [mesh.Options].
 	StreamOf func(*broker.Msg) string
 
 	// MaxPending is the size in bytes from which the limits of the send queue for one cluster are
@@ -66,11 +69,12 @@ type Options struct {
 	Timing     mesh.Timing
 }
 
-// Remote describes how to reach another cluster. Its other nodes are discovered.
+// Remote describes how to reach another cluster. It need not list all of that cluster's nodes,
+// because the rest are discovered.
 type Remote struct {
 	Name   string
 	Routes []mesh.Route
-	TLS    func() *tls.Config // nil: as in Options
+	TLS    func() *tls.Config // nil means that Options.TLS is used
 }
 
 // Gateway is this node's connection to all other clusters.
@@ -85,16 +89,16 @@ type Gateway struct {
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup
 	wake        chan struct{} // wakes the gossip goroutine
-	unknown     sync.Map      // time of the last lookup, by name of an unknown account
+	unknown     sync.Map      // for each unknown account name, the time at which the gateway last tried to load the account
 
-	connected atomic.Pointer[[]*outbound] // by cluster name; replaced under mu
+	connected atomic.Pointer[[]*outbound] // the connections to other clusters, sorted by cluster name; the slice is replaced under mu
 
 	mu       sync.RWMutex
 	running  bool
 	remotes  map[string]*remote
 	inbound  map[*inbound]struct{}
 	siblings map[string]string // gateway addresses of this cluster's other nodes, by name
-	catalog  catalog           // nil before SetCatalog
+	catalog  catalog           // this cluster's streams; nil before the first call of SetCatalog
 }
 
 // New returns a gateway that is not connected.

@@ -67,7 +67,7 @@ func TestEveryKindInEveryPlace(t *testing.T) {
 	})
 }
 
-// Neither messages nor interest pass through a third cluster.
+// Neither messages nor subscriptions are passed on through a third cluster.
 func TestNoLoops(t *testing.T) {
 	simulate(t, []string{"a1", "b1", "c1"}, func(t *testing.T, w *world) {
 		a, b, c := w.nodes["a1"], w.nodes["b1"].listen("line", "x", ""), w.nodes["c1"].listen("line", "x", "")
@@ -104,8 +104,8 @@ func TestNearestMember(t *testing.T) {
 	})
 }
 
-// Routes are slower than gateways here, so a reply is ready before the interest in its inbox has
-// arrived.
+// In this test routes are slower than gateways, so a reply is ready before the subscription to its
+// inbox has arrived. The reply must still reach the requester.
 func TestRepliesFindBack(t *testing.T) {
 	simulate(t, all, func(t *testing.T, w *world) {
 		askers := slices.Concat(as, cs)
@@ -136,7 +136,8 @@ func TestRepliesFindBack(t *testing.T) {
 	})
 }
 
-// Permissions apply to the original reply subject, not the mapped one.
+// Permissions apply to the original reply subject, not to the rewritten form in which it crosses
+// the gateway.
 func TestPermissionsOfReplies(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]

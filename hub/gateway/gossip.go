@@ -33,7 +33,8 @@ func (g *Gateway) poke() {
 	}
 }
 
-// gossip sends the directory to all connected nodes, after each change and periodically.
+// gossip sends the known gateway addresses to all connected nodes, after each change and
+// periodically.
 func (g *Gateway) gossip() {
 	for g.ctx.Err() == nil {
 		peers := g.peers()
@@ -45,8 +46,8 @@ func (g *Gateway) gossip() {
 			in.out.Send(peering.TypeNodes, doc)
 		}
 		for _, p := range peers {
-			// A failed call is ignored: the node either has no gateway, or gets the addresses when
-			// it reconnects.
+			// A failed call is ignored: the other node either has no gateway, or gets the addresses
+			// when it reconnects.
 			g.wg.Go(func() { _, _ = g.o.Mesh.Call(g.ctx, p.Name, gossipService, doc) })
 		}
 		peering.Sleep(g.ctx, g.o.Timing.Beat/20) // pause briefly, so that a burst of changes is sent as one update
@@ -80,7 +81,8 @@ func (g *Gateway) directory(peers []mesh.Peer) directory {
 	return d
 }
 
-// onSiblingGossip serves gossipService.
+// onSiblingGossip handles the gateway addresses that another node of this cluster has sent through
+// gossipService.
 func (g *Gateway) onSiblingGossip(_ context.Context, from string, req []byte) ([]byte, error) {
 	var d directory
 	if err := peering.DecodeJSON(req, &d); err != nil {
@@ -98,8 +100,8 @@ func (g *Gateway) onSiblingGossip(_ context.Context, from string, req []byte) ([
 	return nil, nil
 }
 
-// onRemoteGossip handles the directory of a node in another cluster. For that cluster's addresses,
-// the node that this node has dialled is authoritative.
+// onRemoteGossip handles the gateway addresses that a node of another cluster has sent. For the
+// addresses of that cluster itself, the node that this node has dialled there is authoritative.
 func (g *Gateway) onRemoteGossip(l *link, d *directory) {
 	addrs := slices.Sorted(slices.Values(append(d.Siblings, l.hello.Addr)))
 	g.mu.Lock()
@@ -136,9 +138,9 @@ func (g *Gateway) hintLocked(cluster string, addrs []string) {
 	}
 }
 
-// learn adds reported addresses. A report from the dialled node replaces the known addresses,
-// unless it lists fewer nodes than a recent report: the dialled node may be the one that is cut
-// off.
+// learn records the addresses that were reported for a remote cluster. A report from the node that
+// this node has dialled there replaces the known addresses, unless it lists fewer nodes than a
+// recent report did. In that case the dialled node may itself be cut off from its cluster.
 func (r *remote) learn(addrs []string, dialled bool) {
 	if len(addrs) >= r.size || dialled && time.Since(r.sized) > forgetAfter {
 		if r.size, r.sized = len(addrs), time.Now(); dialled {

@@ -10,8 +10,9 @@ import (
 	"petiole/internal/broker"
 )
 
-// interestWindow is how many subscription changes the other cluster may lag behind before clients
-// wait; see [peering.Feed.Window]. It is large, because each window takes a round trip.
+// interestWindow is how many subscription changes the other cluster may lag behind before
+// subscribing clients have to wait; see [peering.Feed.Window]. It is large, because confirming that
+// many changes takes a round trip between clusters.
 const interestWindow = 32 << 10
 
 // inbound is a connection that a node of another cluster has dialled.
@@ -61,7 +62,8 @@ func (in *inbound) serve() {
 	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, OnRead: in.inbox.OnRead, Bulk: true, Silent: in.grace})
 }
 
-// discard counts the messages that are still queued when the connection has ended as dropped.
+// discard runs after the connection has ended. It counts the messages that are still queued as
+// dropped.
 func (in *inbound) discard() {
 	n := in.inbox.Discard()
 	in.discarded("undelivered", n)
@@ -72,8 +74,8 @@ func (in *inbound) discard() {
 	}
 }
 
-// register adds an inbound connection, and sends it the catalog and all later changes. It also
-// starts the connection in the other direction, which replies need.
+// register adds an inbound connection, and sends over it this cluster's list of streams and all
+// later changes. It also starts the connection in the other direction, which is needed for replies.
 func (g *Gateway) register(in *inbound) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -111,8 +113,9 @@ func (in *inbound) onFrame(t peering.Type, content []byte) error {
 	return in.onCommon(t, content)
 }
 
-// deliver publishes a message in this cluster. A reply is published by the node that sent the
-// request, because only that node is sure to know the inbox.
+// deliver publishes a message from another cluster in this cluster. A reply is passed to the node
+// that sent the request and published there, because only that node is sure to know the
+// subscription to the inbox.
 func (in *inbound) deliver(_ peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	if mutateDelivery(p, m) {
 		return
@@ -126,8 +129,8 @@ func (in *inbound) overflow(account, stream string) {
 	in.g.log.Warn("messages from another cluster are dropped because their stream does not keep up; wait for acknowledgements when publishing", "cluster", in.hello.Cluster, "account", account, "stream", stream)
 }
 
-// account returns a configured account, or nil. An unknown account is logged once. Only its first
-// lookup blocks the connection.
+// account returns a configured account, or nil. An unknown account is logged once. Only the first
+// attempt to load an unknown account blocks the connection.
 func (g *Gateway) account(name string) *broker.Account {
 	a, _ := g.o.Broker.Lookup(name)
 	if a != nil {

@@ -22,7 +22,8 @@ type edge struct {
 	long atomic.Pointer[chan struct{}] // set while the edge is congested
 }
 
-// edge adds a leaf with subscriptions of the form "subject" or "subject queue".
+// edge attaches a fake edge to the node. Each of its subscriptions has the form "subject" or
+// "subject queue".
 func (n *node) edge(subs ...string) *edge {
 	e := &edge{t: n.t, got: make(chan *broker.LeafMsg, 1000)}
 	e.Leaf = n.acc.NewLeaf(broker.LeafOptions{
@@ -54,7 +55,7 @@ func (e *edge) send(subject string, m broker.LeafMsg) broker.Verdict {
 
 var leafNodes = []string{"a1", "a2", "b1", "b2"}
 
-// Requests reach an edge from every node, and fail at once when it has withdrawn its interest.
+// Requests reach an edge from every node, and fail at once after the edge has unsubscribed.
 func TestRequestsToAnEdge(t *testing.T) {
 	simulate(t, leafNodes, func(t *testing.T, w *world) {
 		e, other := w.nodes["a2"].edge("shop.cmd", "shop.*", "shop.cmd q", "ask"), w.nodes["a2"].edge("other.cmd")
@@ -83,7 +84,8 @@ func TestRequestsToAnEdge(t *testing.T) {
 	})
 }
 
-// Services at every node answer an edge under the permissions for its original reply subject.
+// Services at every node can answer an edge's request. Their permissions are checked against the
+// request's original reply subject.
 func TestRequestsFromAnEdge(t *testing.T) {
 	simulate(t, leafNodes, func(t *testing.T, w *world) {
 		e := w.nodes["a2"].edge("_PR_.ID.>")
@@ -106,8 +108,8 @@ func TestRequestsFromAnEdge(t *testing.T) {
 	})
 }
 
-// A queue group prefers the cluster's clients, then its edges, then other clusters. Those see an edge
-// as a client.
+// A queue group prefers members that are clients of this cluster, then members at its edges, then
+// members in other clusters. Other clusters treat a member at an edge as an ordinary client.
 func TestQueueOrderWithEdges(t *testing.T) {
 	simulate(t, leafNodes, func(t *testing.T, w *world) {
 		a1, a2, b1 := w.nodes["a1"], w.nodes["a2"], w.nodes["b1"]
@@ -151,7 +153,8 @@ func TestQueueOrderWithEdges(t *testing.T) {
 	})
 }
 
-// Subscribers everywhere hear an exported message, but no stream in any cluster takes it.
+// A message that an edge both exports and forwards live reaches subscribers everywhere, but no
+// stream in any cluster stores the live copy.
 func TestExportedMessageSkipsStreams(t *testing.T) {
 	simulate(t, leafNodes, func(t *testing.T, w *world) {
 		e := w.nodes["a1"].edge("*")
@@ -167,7 +170,8 @@ func TestExportedMessageSkipsStreams(t *testing.T) {
 	})
 }
 
-// The newest connection of an edge gets the requests for its domain, whichever node it is at.
+// The newest connection of an edge gets the requests for the edge's JetStream domain, whichever
+// node it is connected to.
 func TestEdgeAsLeader(t *testing.T) {
 	simulate(t, leafNodes, func(t *testing.T, w *world) {
 		old, current := w.nodes["a1"].edge("$JS.ACK.shop.>"), w.nodes["a2"].edge()
@@ -225,7 +229,7 @@ func TestEdgeWatchesAllClusters(t *testing.T) {
 	})
 }
 
-// A congested edge pauses consumers at other nodes, but no publisher.
+// A congested edge pauses the consumers at other nodes that deliver to it, but never a publisher.
 func TestCongestedEdge(t *testing.T) {
 	simulate(t, []string{"a1", "a2", "b1"}, func(t *testing.T, w *world) {
 		e := w.nodes["a1"].edge("inbox")

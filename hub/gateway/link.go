@@ -11,7 +11,7 @@ import (
 type link struct {
 	g     *Gateway
 	conn  *peering.Conn
-	hello *peering.Hello // the other node's hello
+	hello *peering.Hello // the handshake frame that the other node has sent
 	since time.Time
 	ctx   context.Context
 	end   context.CancelCauseFunc
@@ -29,7 +29,7 @@ func newLink(g *Gateway, c *peering.Conn, h *peering.Hello) link {
 	return l
 }
 
-// run serves the connection until it ends. s has the handlers.
+// run serves the connection until it ends, with the callbacks in s.
 func (l *link) run(s peering.Session) {
 	s.Out, s.Timing, s.Fail = l.out, l.g.o.Timing, l.end
 	l.conn.Serve(l.ctx, s)

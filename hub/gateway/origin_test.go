@@ -9,9 +9,10 @@ import (
 	"petiole/internal/broker"
 )
 
-// TestOnlyPermittedPublishesAreRequests sends a message along every path that ends at a subject
-// chosen by another party. The service and the handlers are on the caller's node, across a route
-// and across a gateway.
+// TestOnlyPermittedPublishesAreRequests checks that internal handlers act only on messages that a
+// client was permitted to publish to their subject. It sends a message along every path on which
+// another party chooses the final subject. It runs with the service and the handlers on the
+// caller's node, across a route, and across a gateway.
 func TestOnlyPermittedPublishesAreRequests(t *testing.T) {
 	answeredBy := func(responder, caller string) func(*node, *node, string) func() error {
 		return func(from, at *node, target string) func() error {
@@ -69,7 +70,8 @@ func TestOnlyPermittedPublishesAreRequests(t *testing.T) {
 				requests.Add(1)
 			}
 		}
-		// Every node serves the first target itself. Only one node serves each of the others.
+		// Every node has a handler for the first target subject. Each of the other subjects has a
+		// handler on only one node.
 		targets := []string{"$JS.API.STREAM.DELETE.S"}
 		for name, n := range w.nodes {
 			targets = append(targets, "$SYS.REQ.SERVER."+name+".KICK")

@@ -18,12 +18,12 @@ type outbound struct {
 	*peering.Sender
 	remote *remote
 	token  string      // the subject token that stands for the other cluster in reply subjects that cross a gateway
-	ready  atomic.Bool // the other cluster's initial interest is installed, so messages may be sent to it
+	ready  atomic.Bool // the other cluster's initial list of subscriptions is installed, so messages may be sent to that cluster
 	reply  []byte      // buffer for mapReply; guarded by the outbox's lock
 
-	// Owned by the reading goroutine.
+	// Only the goroutine that reads the connection uses these fields.
 	subs    peering.Subscriptions
-	initial map[peering.Key]int // the initial interest until it is complete; then nil
+	initial map[peering.Key]int // collects the other cluster's initial subscriptions until all have arrived; nil afterwards
 	finder  *peering.Finder
 }
 
@@ -46,7 +46,7 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 // serve runs the connection, and returns the reason why it ended.
 func (o *outbound) serve() error {
 	if mutant == sendBeforeEnd {
-		_ = o.activate() // cannot fail, because there is no interest yet
+		_ = o.activate() // cannot fail, because there are no subscriptions to install yet
 	}
 	o.run(peering.Session{Frame: o.onFrame, Silent: o.onSilence, Heard: func() { o.SetSilent(false) }})
 	o.g.markGone(o)
@@ -93,9 +93,10 @@ func (o *outbound) onFrame(t peering.Type, content []byte) error {
 	return o.onCommon(t, content)
 }
 
-// activate installs the initial interest. Queue groups are installed before any message can cross,
-// or a message could reach only some of its groups. Plain subscriptions are installed afterwards,
-// because a push consumer starts to deliver as soon as it sees one.
+// activate installs the other cluster's initial subscriptions. Queue groups are installed before
+// any message can cross the gateway, or else a message could reach only some of its queue groups.
+// Plain subscriptions are installed afterwards, because a push consumer starts to deliver as soon
+// as it sees one.
 func (o *outbound) activate() error {
 	if o.initial == nil {
 		return nil

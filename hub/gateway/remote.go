@@ -18,18 +18,19 @@ type remote struct {
 	Remote
 	configured bool
 	sent       peering.Traffic
-	dropped    atomic.Uint64 // dropped messages, including inbound ones that were queued when a connection ended
+	dropped    atomic.Uint64 // counts the messages dropped between the two clusters, including received ones that were still queued when a connection ended
 
 	// Guarded by Gateway.mu.
-	addrs   []string  // the last reported addresses of its nodes
-	size    int       // the highest number of nodes in a recent report
-	sized   time.Time // when a report last confirmed the number of nodes in the field size
-	seen    time.Time // when it was last connected to this or any other node
-	trouble string    // why it is not connected
+	addrs   []string  // the last reported addresses of the cluster's nodes
+	size    int       // the highest number of nodes that a recent report has listed for the cluster
+	sized   time.Time // when a report last listed as many nodes as the field size says
+	seen    time.Time // when the cluster was last connected to this node or to any other node
+	trouble string    // why the cluster is not connected
 	catalog catalog
 }
 
-// forgetAfter is how long a discovered cluster and its catalog are kept after it was last seen.
+// forgetAfter is how long a discovered cluster and its list of streams are remembered after the
+// cluster was last seen.
 const forgetAfter = time.Hour
 
 // keepConnected maintains a connection to one node of a cluster. It tries the known addresses in
@@ -59,9 +60,10 @@ func (g *Gateway) keepConnected(r *remote) {
 	}
 }
 
-// findBetter looks for a node that reaches more of the remote cluster than o's node. It then closes
-// o and returns the new connection. It dials only while o's node misses some nodes. It returns nil
-// if o ends first.
+// findBetter looks for a node of the remote cluster that is connected to more of that cluster's
+// nodes than the node at the other end of o is. If it finds one, it closes o and returns the new
+// connection. It dials only while the current node is missing some of its cluster's nodes. It
+// returns nil if o ends first.
 func (g *Gateway) findBetter(o *outbound) *outbound {
 	for peering.Sleep(o.ctx, g.o.Timing.Silence) {
 		for _, to := range g.targets(o.remote) {
@@ -100,8 +102,8 @@ func (g *Gateway) dialNext(r *remote, turn uint) (*outbound, error) {
 	return g.dial(g.ctx, r, targets[turn%uint(len(targets))], 0)
 }
 
-// dial connects to a node of another cluster. That node accepts only if the number of its cluster's
-// nodes that it is connected to, itself included, exceeds the argument reached.
+// dial connects to a node of another cluster. That node accepts only if the number of nodes that it
+// is connected to in its own cluster, itself included, is greater than the argument reached.
 func (g *Gateway) dial(ctx context.Context, r *remote, to peering.Target, reached int) (*outbound, error) {
 	hello := g.hello()
 	hello.Reached, to.TLS = reached, r.TLS
@@ -131,7 +133,8 @@ func (g *Gateway) targets(r *remote) (list []peering.Target) {
 	return list
 }
 
-// markConnected publishes a connection whose initial interest is complete.
+// markConnected adds a connection to the list of connected clusters, once the other cluster's
+// initial subscriptions have all arrived.
 func (g *Gateway) markConnected(o *outbound) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -10,7 +10,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// As with nats-server, mappings see the requester's own reply subject.
+// As with nats-server, subject mappings apply to the requester's original reply subject, also for a
+// reply that crosses a gateway.
 func TestMappingsApplyToReplies(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a := w.nodes["a1"]
@@ -23,14 +24,14 @@ func TestMappingsApplyToReplies(t *testing.T) {
 	})
 }
 
-// A dispatcher forwards a request with its reply subject, before the interest in that subject has
-// arrived.
+// A subscriber passes a request on to a worker, with the original reply subject, before the
+// subscription to that subject has arrived. The worker's reply must still reach the requester.
 func TestSubscribersSeeTheOriginalReply(t *testing.T) {
 	simulate(t, []string{"a1", "b1", "c1"}, func(t *testing.T, w *world) {
 		asker, dispatcher := w.start("a2", nil), w.nodes["b1"].client("line")
 		w.start("b2", nil)
 		pass(3 * time.Second)
-		w.Slow("a2", "a1", 300*time.Millisecond) // a1 announces the interest to the other clusters
+		w.Slow("a2", "a1", 300*time.Millisecond) // delay a2's subscriptions on their way to a1, which is the node that announces them to the other clusters
 		for _, at := range []string{"b1", "b2", "c1"} {
 			w.nodes[at].answer("responder", "worker."+at)
 			_, err := dispatcher.Subscribe("front."+at, func(m *nats.Msg) {
@@ -45,8 +46,9 @@ func TestSubscribersSeeTheOriginalReply(t *testing.T) {
 	})
 }
 
-// A reply may cross a gateway without interest for a short grace period. If the interest in its
-// inbox arrives after the request, that ends the period, even if no publisher has checked for it.
+// For a short grace period after a request, its reply may cross the gateway without a matching
+// subscription. If the subscription to the inbox arrives after the request, that ends the period,
+// even if no publisher has looked for the subscription.
 func TestGraceEndsWithTheInbox(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]
@@ -65,8 +67,8 @@ func TestGraceEndsWithTheInbox(t *testing.T) {
 	})
 }
 
-// The period in which a reply may cross the gateway without interest begins when the request
-// arrives, not when its stream accepts it.
+// The grace period in which a reply may cross the gateway without a matching subscription begins
+// when the request arrives, not when the stream accepts the request.
 func TestGraceEndsWhileARequestWaits(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]

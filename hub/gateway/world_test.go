@@ -25,7 +25,7 @@ type world struct {
 	*simnet.Network
 	t            *testing.T
 	nodes        map[string]*node
-	routeBacklog int // MaxPending of the nodes that start next
+	routeBacklog int // the mesh's MaxPending for the nodes that are started from now on
 }
 
 type node struct {
@@ -70,10 +70,11 @@ func pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// rest waits until all messages have arrived.
+// rest advances the simulated time far enough for all messages in flight to arrive.
 func rest() { pass(200 * time.Millisecond) }
 
-// start starts a node. Its only configured gateway is a1; all else is discovered.
+// start starts a node. Only the address of a1 is configured as a gateway; the node discovers all
+// other addresses.
 func (w *world) start(name string, edit func(*gateway.Options)) *node {
 	cluster, interest, host := name[:1], mesh.NewInterest(), w.Host(name)
 	srv, err := broker.New(broker.Options{
@@ -140,7 +141,8 @@ func (n *node) client(user string) *nats.Conn {
 	return nc
 }
 
-// listen subscribes. The result returns the number of messages since its last call.
+// listen subscribes to a subject. The returned function reports how many messages have arrived
+// since it was last called.
 func (n *node) listen(user, subject, queue string) func() int {
 	got := make(chan *nats.Msg, 1000)
 	_, err := n.client(user).ChanQueueSubscribe(subject, queue, got)

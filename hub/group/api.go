@@ -22,7 +22,7 @@ const Meta ID = 1
 // IsMeta reports whether the id is Meta, or is in the range of recovered meta groups.
 func (id ID) IsMeta() bool { return id < 1<<32 }
 
-// NodeID is a node's number in the cluster.
+// NodeID is the number that identifies a node within its cluster.
 type NodeID uint16
 
 // ReplicaID identifies one incarnation of a group's replica. It consists of a random number and the
@@ -33,7 +33,7 @@ type ReplicaID uint64
 func NewReplicaID(n NodeID) ReplicaID {
 	var b [8]byte
 	rand.Read(b[:])
-	// Raft reserves 0 and the highest ids.
+	// The random part avoids 0 and the highest values, because Raft reserves those ids.
 	return ReplicaID(1+binary.LittleEndian.Uint64(b[:])%(1<<48-2))<<16 | ReplicaID(n)
 }
 
@@ -42,16 +42,17 @@ func (r ReplicaID) Node() NodeID { return NodeID(r) }
 
 func (r ReplicaID) String() string { return fmt.Sprintf("%x@%d", uint64(r>>16), r.Node()) }
 
-// Lane is one of two connections between nodes.
+// Lane identifies one of the two connections that carry Raft messages between two nodes.
 type Lane uint8
 
-// The lanes.
+// Raft messages travel on these two connections.
 const (
 	Control Lane = iota // heartbeats, votes and acknowledgements
 	Entries             // log entries; [Host.Receive] blocks while too many bytes wait for a sync
 )
 
-// MaxCommand is the size of the largest command, and MaxFrame that of the largest frame.
+// MaxCommand is the maximum size of a command, and MaxFrame is the maximum size of a frame, both in
+// bytes.
 const (
 	MaxCommand = 72 << 20
 	MaxFrame   = 76 << 20
@@ -66,9 +67,9 @@ type Transport interface {
 	Dial(ctx context.Context, to NodeID) (net.Conn, error)
 }
 
-// RestoredFile is a marker file in Options.Dir that means that the files come from a backup. The
-// replicas have lost their later votes and acknowledgements, so Open marks them as lost. It then
-// removes the file.
+// RestoredFile is the name of a marker file in Options.Dir. Its presence means that the files come
+// from a backup. The replicas have then forgotten the votes and acknowledgements that they gave
+// after the backup, so Open marks them as lost, and removes the marker file.
 const RestoredFile = "restored"
 
 // Options configures a host. FS, Dir and Transport are required.
@@ -79,17 +80,19 @@ type Options struct {
 	Log       *slog.Logger
 	// OnFail is called once, on a goroutine of its own, when a write or sync has failed.
 	OnFail func(error)
-	// OnChange is called when a group's leader, members or health have changed. All calls are on
-	// one goroutine, without locks held. It may call [Group.Status], and should not block.
+	// OnChange is called when a group's leader, members or health have changed. All calls are made
+	// on one goroutine, without locks held. The callback may call [Group.Status], and should not
+	// block.
 	OnChange func(ID)
-	// Budget is the size that the log should stay below. The default is 128 MiB.
+	// Budget is the size in bytes that the shared log should stay below. The default is 128 MiB.
 	Budget int64
 	// SegmentSize is the length of the log's files. The default is an eighth of Budget.
 	SegmentSize int64
 	// KeepFree is the number of bytes that the log leaves free on the file system. Only the log's
 	// emergency reserve may use that space.
 	KeepFree int64
-	// Full reports whether the state machines lack disk space. It is optional, and must not block.
+	// Full reports whether the state machines lack disk space. The function may be nil, and must
+	// not block.
 	Full func() bool
 	// OnRollback is called when a leader knows of entries that this node has synced and then lost.
 	// That replica is already marked as lost; call [Host.MarkAllLost] for the others. OnRollback is
@@ -108,7 +111,7 @@ var (
 	ErrNoSuccessor = errors.New("no other replica is ready to lead")
 )
 
-// Known describes a replica of this node.
+// Known describes one of the replicas that this node has.
 type Known struct {
 	Group   ID
 	Replica ReplicaID
@@ -122,7 +125,7 @@ type Status struct {
 	Leader  ReplicaID // 0 if unknown
 	Serving bool      // this replica leads, and its state machine has taken over (Machine.Lead has returned)
 	Last    uint64    // index of the last entry
-	// LastTerm is the term of the last entry. It is 0 if the machine is ahead of the log.
+	// LastTerm is the term of the last log entry. It is 0 if the state machine is ahead of the log.
 	LastTerm uint64
 	Commit   uint64
 	Applied  uint64
@@ -131,7 +134,7 @@ type Status struct {
 	CaughtUp bool
 	// EverCaughtUp means that CaughtUp has been true at some time since the process started.
 	EverCaughtUp bool
-	// Full means that the replica lags because of its [Quota].
+	// Full means that the replica lags because it has reached its storage limit ([Quota]).
 	Full bool
 	// Essential means that every majority includes this replica, so it has all committed entries.
 	Essential bool
@@ -147,7 +150,7 @@ type Status struct {
 	// Damaged means that the state machine has no usable state and waits for a snapshot, as it also
 	// does after Join. The replica votes, but serves no clients.
 	Damaged bool
-	Cause   string // why it is lost or damaged
+	Cause   string // why the replica is lost or damaged
 	// Changing means that the group has learners or a joint configuration, or that this leader has
 	// not yet completed [Group.SetMembers].
 	Changing bool
@@ -158,17 +161,17 @@ type Status struct {
 type Member struct {
 	Replica   ReplicaID
 	Voter     bool
-	Match     uint64    // its log is known to match the leader's through this index
-	LastHeard time.Time // zero if never
-	Current   bool      // it responds, is healthy and keeps up
+	Match     uint64    // the member's log is known to match the leader's up to and including this index
+	LastHeard time.Time // when the leader last heard from the member; zero if never
+	Current   bool      // the member responds, is healthy and keeps up with the leader
 	Lost      bool
 	Diverged  bool
-	Damaged   bool // it waits for a snapshot, which may be an ordinary catch-up
+	Damaged   bool // the member waits for a snapshot, because of damage or as part of an ordinary catch-up
 }
 
 // Health describes the host's disk.
 type Health struct {
-	Full     bool // the log or the machines lack disk space
+	Full     bool // the log or the state machines lack disk space
 	Slow     bool // a recent sync took more than a second
 	LogBytes int64
 	Syncs    uint64

@@ -18,7 +18,7 @@ const (
 	// applyThreshold is the total size ([weight]) of committed entries at which a follower applies
 	// them without waiting for the next heartbeat.
 	applyThreshold = 32 << 10
-	// A busy machine is polled with a delay that doubles from minPause to maxPause.
+	// A busy state machine is polled with a delay that doubles from minPause to maxPause.
 	minPause, maxPause = time.Millisecond, 32 * time.Millisecond
 )
 
@@ -26,27 +26,28 @@ var errJoined = errors.New("the replica is new and has no snapshot yet")
 
 // applier tracks the progress and the role of a replica's state machine.
 type applier struct {
-	machine   replication.Machine // set once
-	appliable uint64              // entries through this index are committed, and synced here
+	machine   replication.Machine // the state machine; set once, and never changed
+	appliable uint64              // the entries up to this index may be applied: they are committed, and synced on this node
 	applied   uint64              // the state machine's applied index; may be above appliable after a restart or a snapshot
-	damage    error               // why the machine needs a snapshot
+	damage    error               // why the state machine is unusable and needs a snapshot, or nil
 	leading   uint64              // the term in which the state machine acts as leader (from Machine.Lead to Machine.Follow), or 0
 	led       uint64              // the term of the last call of Machine.Lead
-	working   bool                // the group is queued for a worker, or has one
-	standby   bool                // the replica must not serve yet
+	working   bool                // a worker goroutine is handling the group, or the group is queued for one
+	standby   bool                // the replica must not serve clients yet
 	released  uint64              // the commit index at the last heartbeat or tick; a follower may delay applying later entries
 	busy      bool                // the last result of Machine.Busy; polled while true
 	paused    bool                // waiting for the next poll of Machine.Busy
-	pause     time.Duration       // the current poll delay; owned by the worker
-	tasks     int                 // goroutines other than the worker that use the machine
+	pause     time.Duration       // the current delay between polls of Machine.Busy; only the worker uses it
+	tasks     int                 // the number of background goroutines, apart from the worker, that are using the state machine
 
 	stall stallWatch
 
 	saving    bool
-	saveAfter int64 // the tick before which a failed Save is not retried
+	saveAfter int64 // a failed Machine.Save is not retried before this tick
 }
 
-// attach determines the index at which a machine resumes, given the results of its Applied method.
+// attach determines the log index at which the state machine m resumes. applied and err are the
+// results of its Applied method.
 func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 	s := &g.store
 	g.machine, g.applied = m, s.base.index
@@ -56,8 +57,8 @@ func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 	case err != nil:
 		g.setDamage(err)
 	case applied > s.last() && s.flags&replicaRecovered != 0:
-		// After a recovery, the state machine may be ahead of what remained of its log. So let the
-		// log continue at the machine's index.
+		// After a recovery, the state machine may have applied more than what remains of its log.
+		// So let the log continue from the state machine's index.
 		s.base, s.floor = entryID{applied, s.hard.term}, applied
 		s.before, s.slots, s.hard.commit = s.base, nil, applied
 		g.applied, g.appliable, g.last, g.commit = applied, applied, applied, applied
@@ -102,8 +103,8 @@ func (g *Group) setDamage(cause error) {
 	g.abandon(replication.Unknown)
 }
 
-// unable reports whether the machine cannot serve as leader. A machine never serves twice in one
-// term.
+// unable reports whether the state machine cannot serve as leader. That includes one that has
+// already stopped serving in the current term, because it never serves twice in one term.
 func (g *Group) unable() bool {
 	if g.role == raft.StateLeader {
 		return g.damage != nil || g.led == g.term && g.serving == 0
@@ -111,7 +112,7 @@ func (g *Group) unable() bool {
 	return g.damage != nil || g.fetching
 }
 
-// endTask takes the mutex, ends a background task and runs the task's final event.
+// endTask ends a background task. It takes the mutex, and calls event to record the task's result.
 func (g *Group) endTask(event func()) {
 	g.do(func() {
 		g.tasks--
@@ -172,8 +173,8 @@ func (g *Group) work() bool {
 	return g.takeJob() != nil
 }
 
-// takeJob takes the mutex and returns the next job. If there is none, it releases the group from
-// the workers.
+// takeJob takes the mutex and returns the group's next job. If there is none, it records that the
+// group no longer has a worker.
 func (g *Group) takeJob() func(*Group) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -183,8 +184,8 @@ func (g *Group) takeJob() func(*Group) {
 	return job
 }
 
-// due returns the committed entries that are not applied yet, or nil if the machine must not get
-// the first of them now.
+// due returns the committed entries that are not applied yet, or nil if the first of them may not
+// be passed to the state machine now.
 func (g *Group) due() []slot {
 	span := g.store.span(g.applied, g.appliable)
 	if applyEarly {
@@ -196,7 +197,8 @@ func (g *Group) due() []slot {
 	return span
 }
 
-// detached reports whether the log no longer holds the machine's next entry.
+// detached reports whether the log no longer holds the next entry that the state machine has to
+// apply.
 func (g *Group) detached() bool { return g.applied < g.store.before.index }
 
 // fromLaterLeader reports whether an entry is from a later term than the one in which the state
@@ -223,8 +225,8 @@ func (g *Group) apply() {
 		g.Damaged(err)
 		return
 	}
-	// Ask the state machine again whether it is busy. A busy leader may block its proposers, and
-	// then no further entry would reveal the stall.
+	// Ask the state machine again whether it is busy. A busy leader may block the goroutines that
+	// propose commands, and then no further entry would arrive to reveal the stall.
 	busy := g.machine.Busy()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -256,8 +258,8 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 	return entries, count, size, nil
 }
 
-// mayLead reports whether Machine.Lead is due: this replica leads, is not handing over, and has
-// applied an entry of the current term.
+// mayLead reports whether it is time to call Machine.Lead: this replica is the Raft leader, is not
+// handing over its leadership, and has applied an entry of the current term.
 func (g *Group) mayLead() bool {
 	return g.role == raft.StateLeader && g.led != g.term && g.leading == 0 && g.damage == nil && g.successor == 0 &&
 		!g.standby && g.store.id(g.applied).term == g.term

@@ -9,8 +9,8 @@ import (
 	"petiole/storage/replication"
 )
 
-// BenchmarkWrite replicates commands of 128 bytes to three hosts on real files. The hosts share the
-// process, and their wires copy each frame once.
+// BenchmarkWrite replicates commands of 128 bytes to three hosts on real files. The hosts run in
+// one process, and the transport between them copies each frame once.
 func BenchmarkWrite(b *testing.B) {
 	for _, window := range []int{1, 5000} {
 		b.Run(fmt.Sprint("window=", window), func(b *testing.B) {

@@ -6,20 +6,22 @@ const (
 	freshTicks = 10 // a replica has caught up when it reaches the commit index that its leader had at most this many ticks ago
 	lagTicks   = 50 // a replica lags when it has not reached the commit index that its leader had this many ticks ago
 	aloneTicks = 30 // a replica also lags when it has had no leader for this many ticks
-	// Leaders of older versions do not put their full commit index into heartbeats. After oldBeats
-	// such heartbeats, the follower assumes that the leader has no entries to send.
+	// Leaders of older versions do not put their full commit index into heartbeats. After it has
+	// received oldBeats heartbeats without that index, the follower assumes that the leader has no
+	// entries to send.
 	oldBeats = 3
 )
 
 // catchUp tracks whether a replica has reached its leader's commit index. Under load that index
-// never stops rising, so the replica compares itself with an earlier value.
+// never stops rising, so the replica compares its progress with an earlier value of the index.
 type catchUp struct {
 	reached bool
 	ever    bool   // the replica has caught up at least once
 	newest  uint64 // the highest commit index that a leader has sent
 	goal    uint64 // the commit index that the replica is trying to reach: an earlier value of newest, or 0
 	beats   int
-	// The ticks at which goal was set, and at which a leader was last heard.
+	// goalSet is the tick at which goal was set. heard is the tick of the last message from a
+	// leader.
 	goalSet, heard int64
 }
 

@@ -2,10 +2,10 @@ package group
 
 import "sync"
 
-// replicaChecksum is a checksum of the set of replicas. Every record carries it, so Open notices
-// when damage has destroyed all records of a replica.
+// replicaChecksum is a checksum over the set of this node's replicas. Every log record carries it,
+// so Open notices when damage has destroyed all records of a replica.
 type replicaChecksum struct {
-	mu     sync.Mutex // keeps the sums in the order of their records
+	mu     sync.Mutex // ensures that records reach the log in the order in which their checksums were computed
 	sum    uint32
 	shares map[ID]uint32
 }
@@ -27,8 +27,9 @@ func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	return former
 }
 
-// count sets r.checksum and calls write. If r is a restart point, its replica is first added to the
-// set of replicas, or removed if r has the flag replicaRemoved. That is undone if write fails.
+// count sets r.checksum and calls write. If r is a restart point, the checksum is updated first:
+// r's replica is added to the set of replicas, or removed from it if r has the flag replicaRemoved.
+// That update is undone if write fails.
 func (c *replicaChecksum) count(r *record, write func() error) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,25 +11,27 @@ import (
 )
 
 const (
-	chunkHeader  = 8 // length and CRC32C
+	chunkHeader  = 8 // the bytes before each chunk's data: its length and its CRC-32C
 	maxChunk     = 256 << 10
-	chunkTimeout = 2 * time.Minute // long, because a machine may checkpoint before it sends a snapshot
+	chunkTimeout = 2 * time.Minute // the timeout for one chunk; it is long, because a state machine may write a checkpoint before it sends a snapshot
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// chunks splits a snapshot's connection into checksummed chunks. Its Read and Write methods carry
-// the machines' bytes. The source ends its data with an empty chunk.
+// chunks splits the data on a snapshot's connection into checksummed chunks. The two state machines
+// exchange their bytes through its Read and Write methods. The sender of the snapshot ends its data
+// with an empty chunk.
 type chunks struct {
 	conn        net.Conn
-	began       time.Time // when the transfer began; set only at the source
+	began       time.Time // when the transfer began; set only on the side that sends the snapshot
 	buf, unread []byte
 	out         []byte
-	err         error // the sticky error of Read
+	err         error // the first error of Read, which all later calls return too
 }
 
-// deadline returns the deadline for one chunk. The source extends it by the duration of the
-// transfer so far, because the receiver may have to remove everything that it has stored.
+// deadline returns the deadline for one chunk. The sender of the snapshot extends it by the
+// duration of the transfer so far, because the receiver may pause to remove everything that it has
+// stored.
 func (c *chunks) deadline() time.Time {
 	if c.began.IsZero() {
 		return time.Now().Add(chunkTimeout)
@@ -45,7 +47,7 @@ func (c *chunks) send(p []byte) error {
 	return err
 }
 
-// next returns a chunk, which is valid until the next call.
+// next reads the next chunk. The result is valid until the next call.
 func (c *chunks) next() ([]byte, error) {
 	c.conn.SetReadDeadline(c.deadline())
 	if err := c.fill(chunkHeader); err != nil {

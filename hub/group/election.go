@@ -6,22 +6,25 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// turnTicks is the delay between the campaigns of successive voters that have lost their leader.
+// turnTicks is the delay, in ticks, between the campaigns of two voters. After they lose their
+// leader, the voters campaign one after another.
 const turnTicks = 3
 
-// election shortens the time without a leader. Raft's own timeouts remain as the fallback.
+// election holds the state that lets a group replace its leader faster than Raft's election timeout
+// would. That timeout remains as the fallback.
 type election struct {
 	leaderHeard                 int64 // the tick at which the leader was last heard; all times in this struct are ticks
 	campaignFrom, campaignUntil int64
-	doubted                     bool // a member has started a pre-vote against this leader
+	doubted                     bool // another member has started a pre-vote, although this replica is the leader
 
-	successor ReplicaID // the target of the hand-over in progress, or 0
-	passed    bool      // raft's TransferLeader has been called
+	successor ReplicaID // the replica that the leadership is being handed over to, or 0
+	passed    bool      // raft's TransferLeader has been called for the hand-over in progress
 	passBegan int64
 	passAfter int64 // a failed hand-over is not retried before this tick
 }
 
-// The degrees of a replica's reluctance to lead. A replica with a lower one is preferred.
+// These values rank how unsuitable (reluctant) a replica is as leader. A replica with a lower value
+// is preferred.
 const (
 	willing = iota
 	strained
@@ -72,8 +75,9 @@ func (g *Group) firstElection() {
 	}
 }
 
-// campaignIn campaigns after a delay, and again at each tick until the term changes. The retries
-// are needed because a member that still trusts the leader ignores the request.
+// campaignIn makes the replica campaign for leadership after a delay, and again at each tick until
+// the term changes. The retries are needed because a member that still trusts the old leader
+// ignores the vote request.
 func (g *Group) campaignIn(ticks int64) {
 	g.campaignFrom = g.h.now.Load() + ticks
 	g.campaignUntil = g.campaignFrom + electionTicks
@@ -139,8 +143,9 @@ func (g *Group) missLeader() {
 	g.campaignIn(turn * turnTicks)
 }
 
-// stepPreVote responds to a pre-vote. If the candidate's log is older, this replica campaigns
-// itself, even if it cannot serve. In that case it replicates its entries and then hands over.
+// stepPreVote responds to a pre-vote request. If the candidate's log is older than this replica's,
+// this replica campaigns itself, even if it cannot serve clients. If it wins and cannot serve, it
+// replicates its entries and then hands the leadership over.
 func (g *Group) stepPreVote(m *message) {
 	_ = g.raft.Step(&m.raft) // never fails
 	g.doubted = g.role == raft.StateLeader

@@ -47,7 +47,7 @@ func (h *Host) Erase(ctx context.Context) error {
 	}
 }
 
-// erase makes one attempt.
+// erase makes one attempt to erase the unneeded records, and reports whether it has finished.
 func (h *Host) erase(ctx context.Context, upTo storage.LSN) (done bool, err error) {
 	if !h.trimming.acquire(ctx) {
 		return false, ctx.Err()
@@ -73,7 +73,8 @@ func (h *Host) erase(ctx context.Context, upTo storage.LSN) (done bool, err erro
 	return err == nil && !h.wal.Holds(upTo), err
 }
 
-// Unapplied returns the commands that this replica has stored and its machine has not applied.
+// Unapplied returns the commands that are in this replica's log, but that its state machine has not
+// applied yet.
 func (g *Group) Unapplied() (list [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

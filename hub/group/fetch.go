@@ -15,24 +15,25 @@ import (
 	"petiole/storage/vfs"
 )
 
-// sourceTicks is how long a snapshot's source may be silent before the receiver gives up.
+// sourceTicks is how many ticks the sender of a snapshot may be silent before the receiver gives
+// up.
 const sourceTicks = 30
 
 // roomTicks is the longest delay before a snapshot that failed for lack of space is fetched again.
 // It is also the least time between two warnings about that.
 const roomTicks = 3000
 
-// snapshots is a replica's state as receiver and source of snapshots.
+// snapshots holds a replica's state for receiving and sending snapshots.
 type snapshots struct {
 	fetching                          bool
 	source                            *peer
 	cancelFetch                       context.CancelFunc
-	unreserve                         func() // releases the quota reserved for the running fetch; may be nil
+	unreserve                         func() // releases the storage that is reserved for the snapshot being downloaded; may be nil
 	failures                          int
 	fetchBegan, fetchAfter, warnAfter int64             // ticks: when the last fetch began, and the earliest times for the next fetch and the next warning
 	received                          *receivedSnapshot // a downloaded snapshot that waits to be installed or is being installed, or nil
-	installed                         uint64            // the machine's applied index in the last installed snapshot
-	generation                        uint64            // changes when the machine's state is damaged or replaced
+	installed                         uint64            // the state machine's applied index in the last installed snapshot
+	generation                        uint64            // a counter that changes whenever the state machine's state is damaged or replaced
 	hold                              hold
 }
 
@@ -40,7 +41,7 @@ type snapshots struct {
 type receivedSnapshot struct {
 	replication.Snapshot
 	id   entryID
-	term uint64 // the source's current term
+	term uint64 // the current term of the replica that sent the snapshot
 	conf *pb.ConfState
 }
 
@@ -54,13 +55,13 @@ func (g *Group) tickSnapshots() {
 	if g.damage != nil {
 		g.fetch(0)
 	} else if g.blocked && g.role != raft.StateLeader {
-		g.fetch(g.applied + 1) // the stream may have shrunk enough for a snapshot to fit
+		g.fetch(g.applied + 1) // this follower has no space for the next entry; try a snapshot, because the stream may have shrunk enough for one to fit
 	}
 }
 
-// fetch downloads a snapshot at or above the index need in the background. Any member can be the
-// source, because a machine holds only committed entries. Each source is tried twice, the leader
-// first.
+// fetch starts to download a snapshot in the background. The snapshot's index must be at least the
+// argument need. Any member can supply it, because a state machine holds only committed entries.
+// Each member is tried twice, the leader first.
 func (g *Group) fetch(need uint64) {
 	if g.fetching || g.h.now.Load() < g.fetchAfter {
 		return
@@ -112,8 +113,9 @@ func (g *Group) endFetch(err error) {
 	}
 }
 
-// awaitRoom postpones the next fetch after a lack of space. The longer the failed transfer took,
-// the longer the delay, so that futile copying takes little disk time.
+// awaitRoom postpones the next download of a snapshot after one has failed for lack of space. The
+// longer the failed transfer took, the longer the delay, so that useless transfers keep the disk
+// busy for only a small part of the time.
 func (g *Group) awaitRoom(err error) {
 	now := g.h.now.Load()
 	g.fetchAfter = now + min(1<<min(g.failures, 7)+4*(now-g.fetchBegan), roomTicks)
@@ -121,7 +123,7 @@ func (g *Group) awaitRoom(err error) {
 	if errors.Is(err, ErrQuota) {
 		text = "a replica has reached this node's storage limit, and stays behind. Raise the limit, or purge or move streams; it then continues by itself"
 		g.fetchAfter = now + 1<<min(g.failures, 5) // retry soon, because the quota refused the snapshot before anything was copied
-		if !g.blocked {                            // the replica counts as full until after the next attempt
+		if !g.blocked {                            // make sure that the replica counts as full until after the next attempt to download a snapshot
 			g.refusedUntil = g.fetchAfter + 2*electionTicks
 		}
 	}
@@ -131,8 +133,8 @@ func (g *Group) awaitRoom(err error) {
 	}
 }
 
-// download fetches a snapshot at or above the index need from the replica source. It runs without
-// the group's mutex.
+// download fetches a snapshot from the replica that source names. The snapshot's index must be at
+// least the argument need. download runs without the group's mutex.
 func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*receivedSnapshot, error) {
 	if !g.id.IsMeta() {
 		if !g.h.fetches.acquire(ctx) {
@@ -188,8 +190,9 @@ func (a *receivedSnapshot) readTrailer(c *chunks, self ReplicaID) error {
 	return readErr(&d)
 }
 
-// install is the worker's job for a received snapshot. The machine installs it before raft is told.
-// A crash in between leaves the machine ahead of its log, which is harmless.
+// install installs a received snapshot. It runs on a worker. The state machine installs the
+// snapshot before raft learns of it. A crash in between leaves the state machine ahead of its log,
+// which is harmless.
 func (g *Group) install() {
 	var a *receivedSnapshot
 	var useful bool
@@ -210,7 +213,7 @@ func (g *Group) install() {
 	index := a.Index()
 	err := a.Install()
 	if err != nil {
-		_ = a.Discard() // may fail, because Install may have consumed the snapshot
+		_ = a.Discard() // the error is ignored, because Install may already have consumed the snapshot
 	}
 	g.do(func() {
 		g.generation++

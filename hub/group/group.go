@@ -20,7 +20,7 @@ const (
 	maxMessage       = 1 << 20
 	maxInflight      = 256
 	maxInflightBytes = 16 << 20
-	repeatRate       = 64 << 10 // bytes per tick of retransmitted appends
+	repeatRate       = 64 << 10 // how many bytes of entries may be retransmitted per tick
 	maxBackoff       = 50       // the longest delay between retransmissions, in ticks
 )
 
@@ -29,9 +29,9 @@ type Group struct {
 	h      *Host
 	id     ID
 	self   ReplicaID
-	number storage.GroupID // the replica's number in the shared log
+	number storage.GroupID // the number that identifies this replica's records in the node's shared log
 	log    *slog.Logger
-	ctx    context.Context // ends when the replica halts
+	ctx    context.Context // is cancelled when the replica stops taking part in its group
 	cancel context.CancelFunc
 	view   atomic.Pointer[view]
 
@@ -42,11 +42,11 @@ type Group struct {
 	raft *raft.RawNode // nil before Start and after halt
 	lost string        // why the replica can no longer take part in Raft (see Status.Lost), or ""
 
-	// Raft's state as of the last Ready.
+	// Raft's state, as the library reported it in its last raft.Ready.
 	role               raft.StateType
 	lead               ReplicaID
 	term, last, commit uint64
-	acknowledged       bool // the event that is being handled is a follower's acknowledgement of entries
+	acknowledged       bool // true while the group is handling a follower's acknowledgement of entries
 
 	store store
 	writer
@@ -92,7 +92,7 @@ func (g *Group) Start(m replication.Machine) {
 		if err != nil {
 			panic(err)
 		}
-		g.advance() // applies the committed membership changes
+		g.advance() // this also applies the membership changes that are already committed
 		g.firstElection()
 		if early := g.h.takeEarly(g.id); early != nil {
 			g.receive(early)
@@ -101,21 +101,23 @@ func (g *Group) Start(m replication.Machine) {
 }
 
 // Standby turns standby mode on or off. A replica in standby votes and stores entries, but serves
-// no clients. If it is elected, it counts as making no progress, so it eventually hands over.
+// no clients. If it is elected leader, it counts as making no progress, so it eventually hands the
+// leadership over.
 func (g *Group) Standby(on bool) { g.do(func() { g.standby = on }) }
 
 // Stop ends the replica's participation in its group until the host is reopened. Its log is kept.
 func (g *Group) Stop() { g.stop() }
 
-// do runs event under the mutex and advances raft. Then it sends the resulting messages and starts
-// the log's sync.
+// do calls the function event under the mutex, and lets raft process the result. Then it sends the
+// resulting messages and starts a sync of the log.
 func (g *Group) do(event func()) {
 	g.drive(event)
 	g.h.flush()
 }
 
-// drive runs an event under the mutex, and then advances raft. The caller flushes the host after
-// its last event. A panic stops only this replica.
+// drive calls the function event under the mutex, and lets raft process the result. It sends
+// nothing: the caller must call Host.flush after its last call of drive. A panic stops only this
+// replica.
 func (g *Group) drive(event func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -197,8 +199,8 @@ func (g *Group) route(m *pb.Message) {
 			return
 		}
 	case pb.MsgSnap:
-		// The message carries only the snapshot's index and term, because the follower fetches the
-		// snapshot itself. Raft repeats this request after each heartbeat.
+		// The message carries only the snapshot's index and term, because the follower downloads
+		// the snapshot's data separately. Raft repeats this message after each heartbeat.
 		m.Index, m.LogTerm = m.Snapshot.Metadata.Index, m.Snapshot.Metadata.Term
 		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
 	case pb.MsgHeartbeat:
@@ -209,11 +211,12 @@ func (g *Group) route(m *pb.Message) {
 	g.send(m)
 }
 
-// redundant reports whether an append need not be sent to a follower.
+// redundant reports whether an append message (MsgApp) need not be sent to a follower.
 func (g *Group) redundant(m *pb.Message) bool {
-	// Skip an empty append: it only carries the commit index, which the next entry or heartbeat
-	// carries too. That halves the messages for a single publisher. The meta group's followers
-	// serve reads, so they get the commit index at once.
+	// Skip an append message without entries: it only carries the commit index, which the next
+	// entry or heartbeat carries too. That halves the number of messages when there is a single
+	// publisher. The meta group is an exception: its followers serve reads, so they get the commit
+	// index at once.
 	if len(m.Entries) == 0 && g.acknowledged {
 		return !g.id.IsMeta() && g.appliable >= g.confPending
 	}
@@ -245,7 +248,7 @@ func (g *Group) respond(responses []*pb.Message) {
 		if ReplicaID(m.GetTo()) != g.self {
 			g.send(m)
 		} else {
-			_ = g.raft.Step(m) // fails only for responses of former members
+			_ = g.raft.Step(m) // the error is ignored: Step fails only for a response from a replica that is no longer a member
 		}
 	}
 }
@@ -281,7 +284,8 @@ func (g *Group) loseDurably(cause string) {
 	g.lose(cause)
 }
 
-// lose takes a replica out of its group until it is replaced or the node restarts.
+// lose marks the replica as lost, which keeps it out of its group until it is replaced or the node
+// restarts.
 func (g *Group) lose(cause string) {
 	if g.diverged() {
 		g.log.Error("a replica has another history than its group, and stops; it keeps its files, and `hub status` says what to do", "cause", cause)
@@ -292,7 +296,7 @@ func (g *Group) lose(cause string) {
 	g.halt()
 }
 
-// halt ends the replica's participation in its group. A worker notifies the machine.
+// halt ends the replica's participation in its group. A worker then notifies the state machine.
 func (g *Group) halt() {
 	g.cancel()
 	g.raft, g.role, g.lead, g.successor = nil, raft.StateFollower, 0, 0
@@ -301,7 +305,7 @@ func (g *Group) halt() {
 	g.abandon(replication.Unknown)
 }
 
-// stop takes the mutex, halts the replica and waits until no call of its machine is running.
+// stop takes the mutex, halts the replica, and waits until no call to its state machine is running.
 func (g *Group) stop() {
 	g.drive(g.halt)
 	_ = g.await(context.Background(), func() bool { return !g.working && g.tasks == 0 })

@@ -148,7 +148,7 @@ func TestReadsShareRoundsAndKeepTheirOrder(t *testing.T) {
 func TestReadsDoNotMultiplyRetries(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		z.machine(stream).busy.Store(true)
-		c.write(stream, 40) // node z refuses the last of these entries
+		c.write(stream, 40) // node z refuses the last of these entries, because its state machine is busy
 		time.Sleep(3 * tickInterval)
 		frames := a.frames.Load()
 		for range 20 {
@@ -178,7 +178,7 @@ func TestSlowMachineHoldsOnlyItsOwnProposers(t *testing.T) {
 					}
 				}
 			})
-			time.Sleep(4 * time.Second) // stay below the stall that would make the leader hand over
+			time.Sleep(4 * time.Second) // stay below the time without progress after which the leader would hand the leadership over
 			c.write(stream+1, 3)
 			_, err := r.propose(replication.Lazy, 6, 8)
 			if n := r.g.Backlog(); err != nil || n != 8+1 {
@@ -195,7 +195,7 @@ func TestSlowMachineHoldsOnlyItsOwnProposers(t *testing.T) {
 
 func TestLazyAndLargeCommands(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
-		tag, err := a.machine(stream).propose(replication.Lazy, 5, 3*maxBatch) // far larger than a segment
+		tag, err := a.machine(stream).propose(replication.Lazy, 5, 3*maxBatch) // the command is far larger than a segment of the log
 		if err != nil || !(<-tag).applied {
 			t.Fatalf("not applied: %v", err)
 		}
@@ -294,10 +294,10 @@ func TestMembersConverge(t *testing.T) {
 		n := c.nodes
 		c.create(stream, n[0])
 		steps := [][][2]*node{
-			{{nil, n[1]}, {nil, n[2]}},   // from one replica to three
-			{{n[0], n[3]}, {n[1], n[4]}}, // a majority moves, with the leader
-			{{n[2], nil}, {n[3], nil}},   // from three replicas to one
-			{{n[4], n[0]}},               // the only replica moves
+			{{nil, n[1]}, {nil, n[2]}},   // grow from one replica to three
+			{{n[0], n[3]}, {n[1], n[4]}}, // move two of the three replicas, including the leader
+			{{n[2], nil}, {n[3], nil}},   // shrink from three replicas to one
+			{{n[4], n[0]}},               // move the only replica to another node
 		}
 		for i, step := range steps {
 			c.write(stream, 1)
@@ -352,7 +352,7 @@ func TestMalformedFramesChangeNothing(t *testing.T) {
 		for n := range frame {
 			h.Receive(b.id, Entries, frame[:n])
 		}
-		h.Receive(2, Entries, frame) // the frame's sender id belongs to another node
+		h.Receive(2, Entries, frame) // the frame names a sender replica that is not on the node that it comes from
 		frame[0]++
 		h.Receive(b.id, Entries, frame)
 		c.inject(b, a, pb.MsgProp, 9)
@@ -446,8 +446,9 @@ func TestSlowLinkIsNotFlooded(t *testing.T) {
 	})
 }
 
-// Consumers record deliveries and acknowledgements with lazy proposals. A planned leader change
-// must not lose them, or messages would be redelivered.
+// Consumers record deliveries and acknowledgements with lazy proposals, which do not start a sync
+// themselves. A planned leader change must not lose those proposals, or messages would be
+// redelivered.
 func TestHandOverKeepsLazyProposals(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
 		c.agree(stream)

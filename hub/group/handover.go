@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	pauseTicks = 10 // how long a hand-over waits for the machine to pause
+	pauseTicks = 10 // how many ticks a hand-over of the leadership waits for the state machine to stop proposing
 	drainTicks = 2  // how many ticks a hand-over waits for uncommitted entries after the state machine has paused
-	retryTicks = 30 // delay between a failed hand-over and the next automatic one
+	retryTicks = 30 // how many ticks after a failed hand-over of the leadership the next automatic one may begin
 )
 
-// Transfer hands the leadership to a voter, or to the best one if to is 0. It returns when another
-// replica leads and the machine has stopped serving.
+// Transfer hands the leadership to the voter that the argument to names, or to the most suitable
+// voter if that is 0. It returns when another replica leads and this replica's state machine has
+// stopped serving.
 func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
 	// Allow some time to find a successor, because a new leader has had no responses from its
 	// followers yet.
@@ -42,9 +43,9 @@ func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
 	return g.awaitSuccessor(ctx, to, g.h.now.Load()+retryTicks)
 }
 
-// HandOver gives up all leaderships that another replica can take. Until [Host.Resume] this node
-// leads only the groups that have no other candidate. It returns ErrNoSuccessor if it still leads a
-// group of several voters.
+// HandOver gives up all leaderships that another replica can take. Until [Host.Resume] is called,
+// this node leads only the groups that have no other candidate. HandOver returns ErrNoSuccessor if
+// the node still leads a group with several voters.
 func (h *Host) HandOver(ctx context.Context) error {
 	h.peers.setCondition(nodeLeaving, true)
 	h.peers.beat()
@@ -85,8 +86,9 @@ func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int
 	return err
 }
 
-// choose returns the best successor among the responding voters whose reluctance (unfitness to
-// lead) is below limit, or nil. If the argument only is not 0, no other replica is considered.
+// choose returns the best successor for this leader, or nil. It considers the voters that respond
+// and whose reluctance (unfitness to lead) is below limit. If the argument named only is not 0,
+// choose considers just that replica.
 func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	g.readProgress()
 	cost := func(m *member) uint64 {
@@ -101,7 +103,8 @@ func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	return best
 }
 
-// beginHandOver begins a hand-over, unless to is nil or one is in progress.
+// beginHandOver begins to hand the leadership to the given member. It does nothing if that member
+// is nil, or if a hand-over is already in progress.
 func (g *Group) beginHandOver(to *member) {
 	if to == nil || g.successor != 0 {
 		return
@@ -110,7 +113,8 @@ func (g *Group) beginHandOver(to *member) {
 	g.owed = len(g.batches)
 }
 
-// mustPause reports whether a hand-over waits for the machine to pause.
+// mustPause reports whether a hand-over of the leadership is waiting for the state machine to stop
+// proposing.
 func (g *Group) mustPause() bool {
 	if g.successor == 0 || g.quiet || g.serving == 0 {
 		return false
@@ -130,7 +134,8 @@ func (g *Group) pauseMachine() {
 	})
 }
 
-// mayResume reports whether the machine is still paused for a hand-over that has failed.
+// mayResume reports whether the state machine is still paused for a hand-over of the leadership
+// that has failed.
 func (g *Group) mayResume() bool { return g.quiet && g.successor == 0 && g.serving != 0 }
 
 // resumeMachine lets the state machine propose again after a failed hand-over. It runs on a worker,
@@ -167,8 +172,8 @@ func (g *Group) transferLeader() bool {
 	return true
 }
 
-// tickHandOver ends a hand-over that raft has aborted, and begins one if another voter is better
-// able to lead.
+// tickHandOver ends a hand-over of the leadership that raft has aborted. It begins a new one if
+// another voter is better able to lead.
 func (g *Group) tickHandOver(now int64) {
 	switch own := g.reluctance(); {
 	case g.successor != 0:
@@ -187,7 +192,8 @@ func (g *Group) tickHandOver(now int64) {
 // beginTerm makes a leader step down and campaign again. A state machine that was repaired during a
 // term can serve again only in a new term.
 func (g *Group) beginTerm() {
-	// Raft has no call to step down, but yields to any message of a higher term.
+	// The raft library has no method for stepping down, but a leader steps down on any message with
+	// a higher term. So feed it such a message.
 	_ = g.raft.Step(&pb.Message{Type: pb.MsgAppResp.Enum(), From: new(uint64(g.self)), Term: new(g.term + 1)}) // never fails
 	g.advance()
 	g.campaignIn(0)

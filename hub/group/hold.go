@@ -4,16 +4,17 @@ package group
 // receiver that makes no progress.
 const holdTicks = 300
 
-// hold keeps the entries that follow a snapshot in memory for the snapshot's receivers, up to twice
-// Options.Budget. If the group writes more than that during a transfer, its proposals are throttled
-// during the next transfer. Otherwise the receiver would never catch up.
+// hold keeps the log entries that follow a snapshot in memory, because the snapshot's receivers
+// need them to catch up. It keeps up to twice Options.Budget. If the group writes more than that
+// during a snapshot transfer, its proposals are throttled during the next transfer. Otherwise the
+// receiver would never catch up.
 type hold struct {
 	transfers    int
 	index        uint64 // the entries above this index are kept in memory
-	shipped      uint64 // the index of the last snapshot
-	began, until int64  // ticks
+	shipped      uint64 // the log index of the last snapshot that was sent
+	began, until int64  // the tick at which the last snapshot transfer began, and the tick until which the entries are kept after it
 	overrun      bool
-	took         int64 // the duration of the last transfer, in ticks
+	took         int64 // the duration of the last snapshot transfer, in ticks
 	pace         int64 // the bytes of entries that may be proposed per tick; 0: unlimited
 }
 
@@ -33,9 +34,9 @@ func (g *Group) beginHold() {
 	h.transfers++
 }
 
-// endHold ends a snapshot transfer. After a refused or aborted transfer, no entries need to be kept
-// for the receiver. But if more was written during it than could be kept, its duration is
-// remembered to throttle proposals during the next one.
+// endHold is called when a snapshot transfer ends. After a refused or aborted transfer, no entries
+// need to be kept for the receiver. But if the group wrote more during the transfer than could be
+// kept, the transfer's duration is remembered, to throttle proposals during the next one.
 func (g *Group) endHold(shipped bool) {
 	h, now := &g.hold, g.h.now.Load()
 	if shipped || h.overrun {
@@ -46,13 +47,13 @@ func (g *Group) endHold(shipped bool) {
 	}
 }
 
-// unheld lowers a compaction index so that the entries that a snapshot's receiver still needs are
-// kept.
+// unheld returns the index up to which entries may be dropped from memory. That is the given index,
+// or a lower one if the receiver of a snapshot still needs some of those entries.
 func (g *Group) unheld(index uint64) uint64 {
 	h := &g.hold
 	if h.transfers == 0 && g.everywhere > h.index {
 		h.index, h.overrun = g.everywhere, false
-		if g.holding() && h.index < index { // a receiver is catching up
+		if g.holding() && h.index < index { // the receiver of a snapshot is still catching up, and needs some of these entries
 			h.until = g.h.now.Load() + holdTicks
 		}
 	}
@@ -61,7 +62,7 @@ func (g *Group) unheld(index uint64) uint64 {
 	}
 	h.overrun = h.overrun || g.held() > 2*g.h.o.Budget
 	if h.overrun && h.shipped > h.index && h.shipped >= g.store.before.index {
-		h.index, h.overrun = h.shipped, false // keep only the entries after the snapshot, which already includes what was written during its transfer
+		h.index, h.overrun = h.shipped, false // too many entries are kept, so keep only those after the sent snapshot; it already includes what was written during its transfer
 	}
 	if h.overrun {
 		return index
@@ -69,7 +70,8 @@ func (g *Group) unheld(index uint64) uint64 {
 	return min(index, h.index)
 }
 
-// outpaces reports whether the proposers have exceeded the throttled rate.
+// outpaces reports whether proposals have exceeded the rate that is allowed during a snapshot
+// transfer.
 func (g *Group) outpaces() bool {
 	h := &g.hold
 	return h.pace > 0 && g.held() > h.pace*(g.h.now.Load()-h.began+1)

@@ -25,7 +25,7 @@ func TestHoldRestartsAtTheSnapshot(t *testing.T) {
 		index := r.state().Index
 		_, err := g.trailer(index, generation)
 		c.must(err)
-		c.write(stream, 150) // more than the log keeps
+		c.write(stream, 150) // more entries than the log normally keeps
 		time.Sleep(3 * time.Second)
 		g.do(func() {
 			if g.store.before.index > index {
@@ -35,8 +35,8 @@ func TestHoldRestartsAtTheSnapshot(t *testing.T) {
 	})
 }
 
-// The source finishes sending a snapshot long before the receiver has stored it, and must keep the
-// later entries until then.
+// The sender of a snapshot finishes long before the receiver has stored it. The sender must keep
+// the entries after the snapshot until then.
 func TestHoldWaitsForTheReceiver(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		g, self := a.machine(stream).g, z.machine(stream).g.self
@@ -74,8 +74,8 @@ func TestHoldLastsWhileTheReceiverCatchesUp(t *testing.T) {
 	}
 }
 
-// The source must not time out while the receiver reads nothing because it is removing or erasing
-// much of what it has stored.
+// The sender of a snapshot must not time out while the receiver reads nothing because it is busy
+// removing or erasing much of what it has stored.
 func TestSourceWaitsLongerInALongTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()

@@ -37,7 +37,7 @@ type Host struct {
 	loops  sync.WaitGroup
 	found  Start
 
-	// mu may be taken under a group's mutex.
+	// A goroutine may lock mu while it holds a group's mutex.
 	mu      sync.RWMutex
 	groups  map[ID]*Group
 	edits   map[ID]*edit
@@ -49,18 +49,18 @@ type Host struct {
 	checksum replicaChecksum
 	peers    peers
 	workers  workers
-	kicks    groupSet // groups with proposals to submit
+	kicks    groupSet // the groups that have proposals to submit to raft
 	stalled  groupSet // groups that wait for space in the log
-	changes  groupSet // groups that wait for OnChange
+	changes  groupSet // the groups for which Options.OnChange has yet to be called
 
 	fetches, saves semaphore
 	trimming       semaphore
-	carried        int64 // the total size of the still needed entries that trimming has copied to the log's end; guarded by the lock trimming
+	carried        int64 // the total size of the entries that trimming has copied to the log's end because they are still needed; guarded by the lock h.trimming
 
 	now      atomic.Int64 // the current time, in ticks
-	stamp    atomic.Int64 // the total size in memory of all entries so far; an entry's age is measured against it
-	proposed atomic.Int64 // bytes proposed here and not applied
-	unsynced atomic.Int64 // bytes appended and not synced
+	stamp    atomic.Int64 // the total size in memory of all entries appended so far; it serves as the clock by which an entry's age is measured
+	proposed atomic.Int64 // bytes of commands that were proposed on this node and are not applied yet
+	unsynced atomic.Int64 // bytes that were appended to the log and are not synced yet
 	appended atomic.Bool  // records have been appended since the log was last asked to sync
 	logFull  atomic.Bool
 }
@@ -120,9 +120,9 @@ func (h *Host) replay() error {
 	return errors.Join(h.o.FS.Remove(marker), h.o.FS.SyncDir(h.o.Dir))
 }
 
-// restore registers the replayed replicas. After damage it records in the log which ones are lost,
-// because the next start may lack the evidence. It reports whether the log had space for all these
-// records.
+// restore registers the replicas that the replay of the log has rebuilt. If the log was damaged, it
+// writes a record for each replica that is lost, because the damage may no longer be visible at the
+// next start. It reports whether the log had space for all these records.
 func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 	h.number, written = p.number, true
 	h.stamp.Store(p.stamp)
@@ -132,9 +132,9 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 			h.wal.SetLast(r.number, uint64(r.count))
 		}
 	}
-	// Handle the meta group first. If the replica checksum does not match, its replica must be
-	// recorded as lost before any other record is written, because a new record would hide the
-	// mismatch.
+	// Handle the meta group first. If the checksum over the set of replicas does not match, the
+	// meta group's replica must be recorded as lost before any other record is written, because a
+	// new record would hide the mismatch.
 	for _, id := range slices.Sorted(maps.Keys(h.checksum.shares)) {
 		r := p.newest[id]
 		s, cause := r.restore()
@@ -159,7 +159,8 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 	return written
 }
 
-// onFail halts all replicas, so that other nodes take over.
+// onFail is called when a write or sync of the log has failed. It halts all replicas, so that other
+// nodes take over.
 func (h *Host) onFail(err error) {
 	h.cancel()
 	for _, g := range h.all() {
@@ -170,7 +171,7 @@ func (h *Host) onFail(err error) {
 	}
 }
 
-// Close stops all replicas and closes the log. No machine is called after it.
+// Close stops all replicas and closes the log. No state machine is called after Close has returned.
 func (h *Host) Close() error {
 	h.mu.Lock()
 	again, edits := h.closing, slices.Collect(maps.Values(h.edits))
@@ -196,7 +197,7 @@ func (h *Host) Close() error {
 		g.stop()
 	}
 	h.loops.Wait()
-	h.trimming.acquire(context.Background()) // waits for Erase
+	h.trimming.acquire(context.Background()) // taking this lock waits for a running call of Erase
 	defer h.trimming.release()
 	h.workers.close()
 	return h.wal.Close()
@@ -233,7 +234,8 @@ func (h *Host) Health() Health {
 	return Health{Full: c&nodeFull != 0, Slow: c&nodeSlow != 0, LogBytes: h.wal.Size(), Syncs: h.wal.Stats().Syncs}
 }
 
-// flush starts the sends and the sync that steps of groups have prepared.
+// flush sends the Raft messages that the groups have queued, and starts a sync of the records that
+// they have appended.
 func (h *Host) flush() {
 	h.peers.flush() // send first: a follower's round trip and sync take longer than the leader's own sync
 	if h.appended.Swap(false) {

@@ -16,17 +16,17 @@ const markTicks = 3
 
 // membership tracks a group's members, and changes them step by step to the wanted ones.
 type membership struct {
-	confs       []confAt // the membership at the index where a restart begins its replay, and all later ones
+	confs       []confAt // the group's members at the log index where a replay after a restart would begin, followed by each later change
 	others      []*member
 	want        []uint64  // the voters that SetMembers has requested, sorted; nil if not set
-	atGoal      bool      // the members are the wanted voters
-	confPending uint64    // the leader proposes no membership change before this entry is committed
+	atGoal      bool      // the group's members are exactly the voters that SetMembers has requested
+	confPending uint64    // the leader proposes no further membership change until the entry with this index is committed
 	marks       [2]uint64 // two samples of the commit index, the older first
-	everywhere  uint64    // all members have the entries through this index
-	revision    uint64    // counts changes of the members and their health
+	everywhere  uint64    // every member's log has all entries up to this index
+	revision    uint64    // a counter that increases whenever the members or their health change
 }
 
-// confAt is the configuration that applies from an index on.
+// confAt is a Raft configuration (the group's members), and the log index from which it applies.
 type confAt struct {
 	index uint64
 	conf  *pb.ConfState
@@ -36,7 +36,7 @@ type confAt struct {
 type member struct {
 	id             ReplicaID
 	peer           *peer
-	heard          int64 // the tick of its last message, or -1
+	heard          int64 // the tick at which the member's last message arrived, or -1 if none has
 	flags          uint64
 	match          uint64 // raft's match index for this replica, as of the last call of readProgress
 	durableCommit  uint64
@@ -46,7 +46,7 @@ type member struct {
 	sentAt, backoff int64 // when the last append was sent, and the delay before it may be repeated; both in ticks
 }
 
-// sent describes the last append to a follower.
+// sent describes the last append message that was sent to a follower.
 type sent struct {
 	term, index uint64
 	empty       bool
@@ -136,7 +136,7 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 		panic(fmt.Errorf("entry %d: %w", e.GetIndex(), err))
 	}
 	g.setConf(e.GetIndex(), g.raft.ApplyConfChange(cc))
-	g.asked = 0 // abandon the running confirmation of reads, which may wait for a member that is gone
+	g.asked = 0 // abandon the heartbeat round that is confirming linearizable reads, because it may wait for a member that is gone
 	g.store.flags &^= replicaRecovered
 	g.saveRestartPoint() // persist the commit index, so that after a restart this replica does not ask former members for votes
 }
@@ -185,7 +185,8 @@ func (g *Group) readProgress() {
 	})
 }
 
-// count returns how many of the ids satisfy ok. This replica counts if own is true.
+// count returns for how many of the members in ids the function ok returns true. If ids includes
+// this replica, it is counted only if own is true.
 func (g *Group) count(ids []uint64, own bool, ok func(*member) bool) (n int) {
 	for _, id := range ids {
 		if m := g.member(ReplicaID(id)); m != nil && ok(m) || own && ReplicaID(id) == g.self {
@@ -209,7 +210,8 @@ func (g *Group) tickMembers(now int64) {
 	g.noRoom = g.lacksRoom()
 }
 
-// lacksRoom reports whether full disks and quotas leave no majority that can store entries.
+// lacksRoom reports whether so many members have a full disk or have reached their storage limit
+// that no majority can store entries.
 func (g *Group) lacksRoom() bool {
 	voters, own := g.conf().Voters, g.h.peers.own.Load()&nodeFull != 0
 	full := func(m *member) bool { return m.peer.condition.Load()&nodeFull != 0 || m.flags&flagFull != 0 }
@@ -217,9 +219,10 @@ func (g *Group) lacksRoom() bool {
 		g.count(voters, !own, func(m *member) bool { return !full(m) && !m.peer.missed() }) <= len(voters)/2
 }
 
-// SetMembers sets the voters that the group should have. The leader adds them as learners, lets
-// them catch up and then makes one joint change. The request is dropped when the leadership ends,
-// because it may be outdated by the next term. A follower ignores it.
+// SetMembers sets the voters that the group should have. The leader adds new ones as learners, lets
+// them catch up, and then switches to the new voters in one joint-consensus change. The request is
+// dropped when the leadership ends, because it may be outdated by the next term. A follower ignores
+// the call.
 func (g *Group) SetMembers(want []ReplicaID) {
 	if len(want) == 0 || slices.Contains(want, 0) {
 		return
@@ -232,13 +235,15 @@ func (g *Group) SetMembers(want []ReplicaID) {
 	})
 }
 
-// converge proposes the next membership change, if one is due.
+// converge proposes the next membership change towards the voters that SetMembers has requested, if
+// one is due.
 func (g *Group) converge() bool {
 	if g.atGoal || g.successor != 0 || g.appliable < g.confPending {
 		return false
 	}
 	if !slices.Contains(g.conf().Voters, uint64(g.self)) {
-		// The successor ends the joint configuration, so the group is never without a leader.
+		// This leader is not among the new voters. It hands the leadership over first, and the new
+		// leader ends the joint configuration. That way the group is never without a leader.
 		if m := g.choose(0, unfit); m != nil && g.current(m) && g.h.now.Load() >= g.passAfter {
 			g.beginHandOver(m)
 		}
@@ -274,7 +279,8 @@ func (g *Group) nextChange() *pb.ConfChangeV2 {
 	}
 }
 
-// changes returns one change for each of the ids that is not in except.
+// changes returns one Raft membership change of the given kind for each id that is in ids but not
+// in the list except.
 func changes(kind pb.ConfChangeType, ids, except []uint64) (list []*pb.ConfChangeSingle) {
 	for _, id := range ids {
 		if !slices.Contains(except, id) {
@@ -303,8 +309,9 @@ func (g *Group) changing() bool {
 		g.count(voters, false, func(m *member) bool { return m.durableCommit < index && g.alive(m) }) > 0
 }
 
-// essential reports whether every majority includes this replica. It then has every committed
-// entry. Only the end of a joint configuration can change that, and the replica would have that entry too.
+// essential reports whether every majority includes this replica, which then has every committed
+// entry. Only the entry that ends a joint configuration can change the answer, and this replica
+// would have that entry too.
 func (g *Group) essential() bool {
 	needs := func(voters []uint64) bool { return len(voters) <= 2 && slices.Contains(voters, uint64(g.self)) }
 	leavesJoint := func(s slot) bool {

@@ -38,15 +38,16 @@ const (
 	flagReject   = 1 << iota
 	flagDamaged  // the sender waits for a snapshot
 	flagLost     // the sender asks to be replaced; raft does not see the message
-	flagStalled  // the sender's machine makes no progress
+	flagStalled  // the sender's state machine makes no progress
 	flagDiverged // the sender is lost because it has committed entries that its leader lacks
 	flagExcluded // the leader has found that the receiver has diverged
-	flagFull     // the sender lags because of its quota
-	flagTight    // the sender is near its quota
+	flagFull     // the sender lags because it has reached its storage limit
+	flagTight    // the sender is near its storage limit
 	flagAmple    // a majority has free space, so the leader does not need a full follower to accept entries
 )
 
-// message is a decoded message together with the values that raft's fields point to.
+// message is a decoded Raft message. The fields of pb.Message are pointers, so the struct also
+// holds the values that they point to.
 type message struct {
 	raft   pb.Message
 	group  ID
@@ -88,7 +89,7 @@ func readMessage(d *varint.Reader) *message {
 	return m
 }
 
-// valid reports whether another node may send the message.
+// valid reports whether the message is one that another node is allowed to send.
 func (m *message) valid() bool {
 	if m.term == 0 || m.from == 0 || m.from == m.to {
 		return false

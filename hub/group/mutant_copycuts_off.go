@@ -2,6 +2,6 @@
 
 package group
 
-// copyCuts enables a deliberate bug for tests: when the log is replayed, a copy of an entry
-// discards the entries after it.
+// copyCuts enables a deliberate bug for tests: when the log is replayed, an entry that trimming has
+// copied to the log's end wrongly discards all entries with higher indexes.
 const copyCuts = false

@@ -15,15 +15,15 @@ const frameTarget = 256 << 10
 type peers struct {
 	transport Transport
 	own       atomic.Uint32 // the flags that describe this node's state, sent in each frame's header
-	mu        sync.Mutex    // serializes the writers of list
+	mu        sync.Mutex    // held while the field list is replaced
 	list      atomic.Pointer[[]*peer]
 }
 
 type peer struct {
 	node      NodeID
 	condition atomic.Uint32
-	silence   atomic.Int64 // ticks since its last frame
-	garbled   atomic.Bool  // a malformed frame has been logged
+	silence   atomic.Int64 // the number of ticks since the last frame from this node arrived
+	garbled   atomic.Bool  // a malformed frame from this node has already been logged
 	lanes     [2]outbox
 }
 
@@ -73,7 +73,7 @@ func (ps *peers) setCondition(flag uint32, on bool) {
 	}
 }
 
-// post adds a message to the next frame for its node.
+// post adds a Raft message to the next frame that is sent to the receiver's node.
 func (ps *peers) post(id ID, flags uint64, m *pb.Message) {
 	p, lane := ps.get(ReplicaID(m.GetTo()).Node()), Control
 	if m.GetType() == pb.MsgApp {
@@ -116,7 +116,8 @@ func (ps *peers) beat() {
 	}
 }
 
-// send empties an outbox, whose mutex keeps the frames in order.
+// send sends the messages that are queued for one node on one connection. The queue's mutex keeps
+// the frames in order.
 func (ps *peers) send(p *peer, lane Lane) {
 	o := &p.lanes[lane]
 	if len(o.frame) == 0 {

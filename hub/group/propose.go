@@ -13,8 +13,9 @@ const (
 	// maxBatch bounds the bytes of commands in one entry. A larger command gets an entry of its
 	// own.
 	maxBatch = 256 << 10
-	// pipeline is the number of uncommitted entries at which a new batch is held back until it is
-	// full. It would have to wait for the running syncs anyway.
+	// pipeline is the number of uncommitted entries from which on a new batch of commands is held
+	// back until it is full. That costs little time, because the batch would have to wait for the
+	// running syncs anyway.
 	pipeline = 2
 	// orphanTicks is how long a former leader waits to learn the outcome of its proposals.
 	orphanTicks = 50
@@ -24,18 +25,18 @@ const (
 // lost.
 type proposer struct {
 	serving   uint64  // the term in which proposals are accepted, or 0
-	batches   []batch // not submitted to raft yet; new commands go into the last one
-	kicked    bool    // the last batch is due for submission
+	batches   []batch // the batches of commands that are not submitted to raft yet; new commands go into the last one
+	kicked    bool    // the last batch should be submitted to raft now, even if it is not full
 	owed      int     // how many batches must still be submitted to raft before the leadership is handed over
-	quiet     bool    // the machine is paused for a hand-over
-	submitted []batch // batches that wait to be applied
+	quiet     bool    // the state machine has stopped proposing, because the leadership is being handed over
+	submitted []batch // the batches that were submitted to raft and are not applied yet
 	dropped   []batch // batches that have failed, and have yet to be reported through Machine.Lose
-	lastCount int     // commands in the previous batch
+	lastCount int     // the number of commands in the previous batch
 	noRoom    bool
-	resigned  int64 // the tick at which serving ended
+	resigned  int64 // the tick at which this replica stopped serving as leader
 
-	// For the current term: the proposals accepted, and the number and size of those not applied
-	// yet.
+	// These fields count the proposals of the current term: how many were accepted, and the number
+	// and size of those that are not applied yet.
 	taken   uint64
 	backlog atomic.Uint64
 	bytes   int64
@@ -101,13 +102,14 @@ func (g *Group) offer(term uint64, class replication.Class, tag any, size int, p
 
 func (g *Group) refuses(class replication.Class) bool { return g.noRoom && class == replication.Normal }
 
-// throttled reports whether proposers must wait. Each group has a small allowance beyond the host's
-// limit, so that a stuck group does not stop the others.
+// throttled reports whether proposers must wait because too many proposed bytes are not applied
+// yet. Each group has a small allowance beyond the node-wide limit, so that a stuck group does not
+// stop the others.
 func (g *Group) throttled() bool {
 	return g.bytes > g.h.o.Budget/2048 && g.h.proposed.Load() > g.h.o.Budget/16 || g.outpaces()
 }
 
-// charge adds to the counts of unapplied proposals.
+// charge adds count and bytes to the number and the size of the proposals that are not applied yet.
 func (g *Group) charge(count int, bytes int64) {
 	g.backlog.Add(uint64(count))
 	g.bytes += bytes
@@ -134,8 +136,8 @@ func (h *Host) Kick() {
 
 func (g *Group) kick() { g.kicked = len(g.batches) > 0 }
 
-// submit proposes the oldest batch to raft if it is due. Batches that were begun during a hand-over
-// are held back, and are submitted if the hand-over fails.
+// submit proposes the oldest batch to raft, if it is time to. Batches that were begun during a
+// hand-over of the leadership are held back, and are submitted only if the hand-over fails.
 func (g *Group) submit() bool {
 	due := len(g.batches) > 1 || g.kicked && g.last-g.commit < pipeline
 	if g.owed == 0 && (!due || g.successor != 0) || g.raft.Propose(*g.batches[0].data) != nil {
@@ -172,7 +174,8 @@ func (g *Group) Commit() error {
 // Backlog implements [replication.Log]. It counts only the current term.
 func (g *Group) Backlog() uint64 { return g.backlog.Load() }
 
-// resign stops serving. Batches that raft already has keep waiting for their outcome.
+// resign makes the replica stop accepting proposals. Batches that were already submitted to raft
+// keep waiting for their outcome.
 func (g *Group) resign() {
 	if g.serving != 0 {
 		g.serving, g.resigned = 0, g.h.now.Load()
@@ -184,8 +187,9 @@ func (g *Group) resign() {
 	g.cond.Broadcast()
 }
 
-// takeBatch returns the batch of a committed entry, if this replica proposed it. All submitted
-// batches have the same term, so an entry of a later term proves that they will never commit.
+// takeBatch removes and returns the batch of a committed entry, if this replica proposed that
+// entry. All submitted batches have the same term, so a committed entry of a later term proves that
+// the remaining ones will never commit.
 func (g *Group) takeBatch(id entryID) (b batch) {
 	switch {
 	case len(g.submitted) == 0:

@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// Quota bounds what a replica's machine stores. The leader checks only its own node's limit when it
-// accepts a command, so each follower needs a quota too.
+// Quota limits how much a replica's state machine stores. The leader checks only its own node's
+// limit when it accepts a command, so each follower needs a quota too.
 type Quota interface {
 	// Room returns the space left. It is called with locks held, and must not block.
 	Room() Room
@@ -17,11 +17,11 @@ type Quota interface {
 	Reserve(ctx context.Context, source NodeID) (release func(), err error)
 }
 
-// Room describes how close a machine is to its quota.
+// Room describes how close a state machine is to its storage limit.
 type Room struct {
 	Bytes    int64 // space left; while it is negative, a follower applies no commands
-	Tight    bool  // as a leader, the replica would soon refuse commands
-	Refusing bool  // the node refuses commands
+	Tight    bool  // the limit is so near that the replica would soon refuse commands if it were the leader
+	Refusing bool  // the node has reached its limit, and refuses new commands
 }
 
 // ErrQuota means that a snapshot would exceed a [Quota].
@@ -33,9 +33,9 @@ var ErrQuota = errors.New("the node's storage limit leaves no room for the strea
 type limiter struct {
 	quota        Quota // nil: no limit
 	room         Room
-	blocked      bool  // the next entry waits for space
+	blocked      bool  // the next committed entry cannot be applied until there is space
 	refusedUntil int64 // the tick until which the replica counts as full after a refused snapshot
-	refusing     int64 // for how many ticks the node has refused commands
+	refusing     int64 // for how many ticks the node has refused commands because of its storage limit
 	elected      int64 // the tick at which this replica became leader
 }
 
@@ -45,8 +45,8 @@ func (g *Group) Limit(q Quota) { g.drive(func() { g.quota = q }) }
 // full reports whether the replica lags for lack of space.
 func (g *Group) full() bool { return g.blocked || g.h.now.Load() < g.refusedUntil }
 
-// refusalTicks is how long a leader refuses commands before it hands over. By then, followers with
-// the same limit have reported that they are near it too.
+// refusalTicks is how many ticks a leader at its storage limit refuses commands before it hands the
+// leadership over. By then, followers with the same limit have reported that they are near it too.
 const refusalTicks = 4
 
 func (g *Group) tickRoom() {
@@ -63,8 +63,8 @@ func (g *Group) checkRoom() int64 {
 		return maxApply
 	}
 	g.room, g.blocked = g.quota.Room(), false
-	// A leader applies entries regardless of its quota if it serves already or finds no successor.
-	// Otherwise no client could free space.
+	// A leader applies entries regardless of its quota if it is already serving clients, or if no
+	// other replica has taken over. Otherwise no client could free space.
 	if g.leading != 0 || g.role == raft.StateLeader && (len(g.others) == 0 || g.h.now.Load()-g.elected > retryTicks) {
 		return maxApply
 	}

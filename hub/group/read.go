@@ -13,11 +13,11 @@ import (
 // when it began.
 type reader struct {
 	reads   []read
-	decided int    // how many reads at the front of the queue have their read index or an error
-	asked   int    // how many reads after the decided ones wait for the running round of heartbeats
+	decided int    // how many reads at the front of the queue already have their read index or an error
+	asked   int    // how many further reads, after those counted in decided, wait for the running round of heartbeats
 	round   uint64 // the number of the running round of heartbeats
-	// answering means that a goroutine is calling done callbacks. Later reads wait for it, to keep
-	// their order.
+	// answering is true while a goroutine is calling the callbacks of finished reads. Later reads
+	// wait for that goroutine, so that the callbacks run in the order of the reads.
 	answering bool
 }
 

@@ -8,7 +8,8 @@ import (
 	"petiole/internal/varint"
 )
 
-// smallFrame is the frame size up to which [Host.Idle] syncs the entries.
+// smallFrame is the largest size of a frame, in bytes, whose entries [Host.Idle] syncs. For a
+// larger frame the sync is started as soon as it is received.
 const smallFrame = 4 << 10
 
 // Receive handles a frame from another node, and does not retain it. On the Entries lane it blocks
@@ -29,8 +30,9 @@ func (h *Host) Receive(from NodeID, lane Lane, frame []byte) {
 	}
 }
 
-// Idle reports that an Entries lane has no more frames buffered. It syncs a single entry on the
-// caller's goroutine, which saves a goroutine switch. So it may block on the disk.
+// Idle tells the host that a connection for log entries has no more frames buffered. If only a
+// single entry waits, Idle syncs it on the caller's goroutine, which saves a goroutine switch. So
+// Idle may block on the disk.
 func (h *Host) Idle() {
 	if h.appended.Swap(false) {
 		h.wal.KickOrCommit()
@@ -87,8 +89,8 @@ func (h *Host) takeEarly(id ID) *message {
 	return m
 }
 
-// receive handles a message. If the message proves a rollback of this node, it returns the
-// evidence.
+// receive handles a Raft message. If the message proves that this node's disk has gone back to an
+// older state, receive returns a description of the evidence.
 func (g *Group) receive(m *message) (rollback string) {
 	switch {
 	case ReplicaID(m.to) != g.self:
@@ -117,8 +119,8 @@ func (g *Group) step(m *message) {
 	case pb.MsgHeartbeat:
 		g.everywhere, g.released = m.index, max(g.commit, m.commit)
 	case pb.MsgApp:
-		// A full replica accepts entries only if the leader needs it for a majority, for example to
-		// commit a purge.
+		// A replica at its storage limit accepts entries only if the leader needs this replica for
+		// a majority, for example to commit a purge.
 		if (g.congested() || m.flags&flagAmple != 0 && g.full()) && slices.ContainsFunc(m.raft.Entries, hasCommands) {
 			return // drop the entries; the leader sends them again after each heartbeat
 		}
@@ -131,19 +133,20 @@ func (g *Group) step(m *message) {
 		}
 		m.raft.Snapshot = raftSnapshot(entryID{m.index, m.logTerm}, nil) // this replica is already past the snapshot, so raft only responds with its commit index
 	case pb.MsgVoteResp:
-		// Queue the response behind the pending writes. The other nodes' votes alone can elect a
-		// candidate. If it led before its term was synced, it could lead in that term again after a
-		// restart, with different entries.
+		// Handle this vote response only after the pending writes are synced. The other nodes'
+		// votes alone can elect a candidate. If the candidate led before its own term was synced,
+		// it could lead in that term again after a restart, with different entries.
 		g.persist(&pb.Message{Responses: []*pb.Message{&m.raft}})
 		return
 	case pb.MsgPreVote:
 		g.stepPreVote(m)
 		return
 	}
-	_ = g.raft.Step(&m.raft) // fails only for responses of former members
+	_ = g.raft.Step(&m.raft) // the error is ignored: Step fails only for a response from a replica that is no longer a member
 }
 
-// congested reports whether the disk or the machine lags too much to accept more entries.
+// congested reports whether the disk or the state machine lags too much for the replica to accept
+// more entries.
 func (g *Group) congested() bool {
 	return len(g.unwritten) > maxInflight || g.store.weight(g.applied, g.appliable) > g.h.o.Budget/4
 }

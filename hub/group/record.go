@@ -18,8 +18,8 @@ import (
 // Entries and restart points both include the replica's term, vote and last entry. So the newest
 // such record shows the replica's hard state, even if earlier records are lost.
 const (
-	kindEntry = 1 + iota // a new last entry
-	kindCopy             // a copy of an entry, so that its old segment can be deleted
+	kindEntry = 1 + iota // an entry that becomes the last one in the replica's log
+	kindCopy             // an entry that was copied to the end of the shared log, so that the segment with the original can be deleted
 	kindRestartPoint
 )
 
@@ -41,8 +41,8 @@ type hardState struct{ term, vote, commit uint64 }
 // entries above base.
 type restartPoint struct {
 	base  entryID       // replay begins after this entry; zero until a replica that joined has installed a snapshot
-	conf  *pb.ConfState // the members at base
-	floor uint64        // the lowest applied index at which the state machine has all commands through base
+	conf  *pb.ConfState // the group's members as of the entry base
+	floor uint64        // the state machine must have applied at least this index to contain all commands up to the entry base
 	flags uint64
 }
 

@@ -12,10 +12,10 @@ import (
 	"petiole/storage/replication"
 )
 
-// state is a register, and a digest of all writes to it.
+// state is the test machine's state: a single value, and a hash of all writes to it.
 type state struct{ Index, Value, Writes, Digest uint64 }
 
-// outcome is the result that a write's tag receives.
+// outcome is the result of a write. It is sent on the channel that serves as the proposal's tag.
 type outcome struct {
 	applied bool
 	fate    replication.Fate
@@ -24,7 +24,8 @@ type outcome struct {
 
 var errBroken = errors.New("the register is broken")
 
-// register is the tests' state machine. It checks that the host keeps its side of the contract.
+// register is the tests' state machine. It also checks that the host calls it only as the interface
+// replication.Machine allows.
 type register struct {
 	c     *cluster
 	group ID
@@ -60,7 +61,8 @@ func (r *register) event(name string) {
 	}
 }
 
-// serial runs one of the calls that must not overlap.
+// serial runs one of the state machine's methods that the host must never call concurrently, and
+// checks that it does not.
 func (r *register) serial(name string, fn func()) {
 	if r.calls.Add(1) != 1 {
 		r.c.t.Errorf("%s overlaps another call", name)

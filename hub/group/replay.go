@@ -16,7 +16,7 @@ type replay struct {
 	number   storage.GroupID  // the highest replica number in use
 	stamp    int64
 	damaged  bool
-	checksum uint32 // the replica checksum of the last record
+	checksum uint32 // the checksum over the set of replicas that the last record carries
 	blind    bool   // the log is damaged after its last readable record, so a newly created replica may have vanished
 }
 
@@ -29,11 +29,11 @@ type replayed struct {
 	restartPoint restartPoint
 	restartLSN   storage.LSN
 	entries      map[entryID]link
-	count        uint32    // the number of its records
-	doubt        *wal.Lost // damage that may have destroyed its newest record
+	count        uint32    // the number of the replica's records
+	doubt        *wal.Lost // damage in the log that may have destroyed the replica's newest record, or nil
 }
 
-// link is an entry and the term of its predecessor.
+// link is a log entry together with the term of the entry before it.
 type link struct {
 	slot
 	prevTerm uint64
@@ -81,8 +81,9 @@ func (p *replay) lost(l wal.Lost) error {
 	return nil
 }
 
-// note uses a segment's summary to clear the suspicion of lost records from replicas that had no
-// record in the segment's damaged part.
+// note handles the summary of a log segment. Damage in a segment makes every replica suspect of
+// having lost records. If the summary shows that a replica had no record in the damaged part, note
+// clears that suspicion.
 func (p *replay) note(n *wal.SegmentSummary) error {
 	for number, r := range p.replicas {
 		if r.doubt == nil || r.doubt.Last >= n.Next {
@@ -121,7 +122,8 @@ func (r *replayed) restore() (s store, cause string) {
 	return s, cause
 }
 
-// chain returns a store with the entry last and all its predecessors up to the first gap.
+// chain returns a store that holds the entry that the argument last identifies, and all entries
+// before it, back to the first missing one.
 func (r *replayed) chain(last entryID) store {
 	s := store{restartPoint: r.restartPoint, hard: r.hard, before: last}
 	var slots []slot
@@ -135,8 +137,8 @@ func (r *replayed) chain(last entryID) store {
 	return s
 }
 
-// reach returns the last entry of the unbroken sequence that begins where the replica's replay
-// starts. Recover can use the entries up to it.
+// reach returns the last entry that can be reached without a gap from where the replica's replay
+// begins. Recover can use the entries up to that one.
 func (r *replayed) reach() entryID {
 	next := map[entryID]entryID{}
 	for id, l := range r.entries {

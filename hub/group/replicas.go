@@ -25,14 +25,14 @@ func firstTerm(id ID, voters int) uint64 {
 	return 1
 }
 
-// edit is a running Create, Join, Remove or Recover.
+// edit represents a call of Create, Join, Remove or Recover that is in progress.
 type edit struct {
-	pin  storage.LSN // the lowest LSN that its records can have; trimming stops there
+	pin  storage.LSN // the lowest LSN that the call's records can have; the log is not trimmed beyond it
 	done chan struct{}
 }
 
-// edit runs fn while no other edit uses any of the groups. Edits of other groups run concurrently
-// and share its sync.
+// edit runs fn, which creates or removes replicas, while no other such call uses any of the given
+// groups. Calls for other groups run concurrently, and share one sync of the log.
 func (h *Host) edit(fn func() error, ids ...ID) error {
 	e := &edit{pin: h.wal.Appended() + 1, done: make(chan struct{})}
 	for {
@@ -72,8 +72,9 @@ func (h *Host) beginEdit(e *edit, ids []ID) (other *edit, err error) {
 	return nil, nil
 }
 
-// Create durably creates a founding replica, unless it exists. The machines of all voters must be
-// identical at index; pass 1 for new machines. The first voter campaigns when it starts.
+// Create durably creates one of the first replicas of a new group, unless it exists. The state
+// machines of all voters must be identical at the given log index; pass 1 for empty state machines.
+// The first voter campaigns when it starts.
 func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) error {
 	conf := newConf(voters...)
 	if !slices.Contains(voters, self) || slices.Contains(voters, 0) || len(members(conf)) != len(voters) {
@@ -95,9 +96,9 @@ func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) e
 	}, id)
 }
 
-// Join durably creates an empty replica, unless it exists. It replaces any other replica of the
-// group on this node. The machine gets a snapshot once the leader has learned the id through
-// [Group.SetMembers].
+// Join durably creates an empty replica, unless it exists. The new replica replaces any other
+// replica of the group on this node. Its state machine gets a snapshot once the leader has learned
+// the replica's id through [Group.SetMembers].
 func (h *Host) Join(id ID, self ReplicaID) error {
 	return h.edit(func() error {
 		old := h.Group(id)
@@ -108,14 +109,15 @@ func (h *Host) Join(id ID, self ReplicaID) error {
 	}, id)
 }
 
-// Remove durably removes a group's replica, if there is one. Its machine is not called afterwards.
+// Remove durably removes this node's replica of a group, if there is one. The replica's state
+// machine is not called afterwards.
 func (h *Host) Remove(id ID) error {
 	return h.edit(func() error { return h.remove(h.Group(id)) }, id)
 }
 
-// Recover turns the replica of group from, which may be lost, into the only voter of group to.
-// All its entries count as committed. The groups may be the same, but self must be a new id.
-// After a crash the same call finishes the work.
+// Recover turns this node's replica of one group (from) into the only voter of another group (to).
+// The replica may be marked as lost. All its entries count as committed. The two groups may be the
+// same, but self must be a new id. After a crash, repeating the call finishes the work.
 func (h *Host) Recover(from, to ID, self ReplicaID) error {
 	return h.edit(func() error {
 		old, g := h.Group(from), h.Group(to)
@@ -140,8 +142,8 @@ func (h *Host) Recover(from, to ID, self ReplicaID) error {
 	}, from, to)
 }
 
-// survivor returns a copy of the replica's store for a sole voter. Membership changes become empty
-// entries.
+// survivor returns a copy of the replica's log for a recovered group in which self is the only
+// voter. Entries that change the membership become empty entries in the copy.
 func (g *Group) survivor(self ReplicaID) store {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -28,7 +28,7 @@ const (
 	latency  = time.Millisecond // the network delay of a frame
 	syncTime = 5 * time.Millisecond
 	stream   = ID(1 << 40)
-	maxJam   = 8 // the number of frames that are queued for a jammed node
+	maxJam   = 8 // the most frames that are queued for a node while its flag jammed is set
 )
 
 // cluster is a set of hosts on simulated disks and connections. It checks Raft's invariants as they
@@ -43,8 +43,8 @@ type cluster struct {
 	forked atomic.Bool // a disk was rolled back, so replicas may differ
 
 	mu      sync.Mutex
-	states  map[[2]uint64]state  // by group and index
-	votes   map[[2]uint64]uint64 // by voter and term
+	states  map[[2]uint64]state  // the state that the replicas had, by group and log index
+	votes   map[[2]uint64]uint64 // the candidate that each replica has voted for, by voter and term
 	members map[ID][]ReplicaID
 	made    []*register
 }
@@ -54,14 +54,14 @@ type node struct {
 	id       NodeID
 	disk     *simfs.FS
 	host     atomic.Pointer[Host]
-	machines sync.Map // *register by ID
+	machines sync.Map // maps each group's ID to its *register
 	wires    [][2]chan packet
-	cut      []atomic.Bool // by node: frames to that node are dropped
+	cut      []atomic.Bool // indexed by node; if set, this node's frames to that node are dropped
 	syncTime atomic.Int64
-	paused   atomic.Bool // its frames and syncs wait
+	paused   atomic.Bool // while set, the node's frames and disk syncs are held back
 	frames   atomic.Int64
-	jammed   atomic.Bool  // entries sent to it are queued, and dropped beyond maxJam
-	offered  atomic.Int64 // bytes of entries sent to it
+	jammed   atomic.Bool  // while set, frames with entries for this node are queued instead of delivered, and dropped beyond maxJam
+	offered  atomic.Int64 // the bytes of entries that were sent to this node
 }
 
 type packet struct {
@@ -69,7 +69,7 @@ type packet struct {
 	frame []byte
 }
 
-// simulate runs a test in a bubble with n nodes.
+// simulate runs a test with n nodes in a synctest bubble.
 func simulate(t *testing.T, n int, seed uint64, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, n, seed, false)
@@ -195,7 +195,7 @@ func (c *cluster) countVotes(frame []byte) {
 	}
 }
 
-// witness checks that all machines have the same state at an index.
+// witness checks that all state machines of a group have the same state at the same log index.
 func (c *cluster) witness(id ID, index uint64, s state) {
 	if c.real || c.forked.Load() {
 		return
@@ -209,7 +209,8 @@ func (c *cluster) witness(id ID, index uint64, s state) {
 	c.states[key] = s
 }
 
-// logSink fails the test on a panic in raft, which the host would survive.
+// logSink receives the host's log, and fails the test if raft has panicked. Otherwise the panic
+// would go unnoticed, because the host survives it.
 type logSink struct{ t testing.TB }
 
 func (s logSink) Write(line []byte) (int, error) {
@@ -272,7 +273,7 @@ func (n *node) close() {
 	}
 }
 
-// powerOff cuts the node's power, and returns the dead host for Close.
+// powerOff cuts the node's power. It returns the dead host, which the caller must close.
 func (n *node) powerOff() *Host {
 	h := n.host.Swap(nil)
 	for _, v := range n.machines.Range {
@@ -345,7 +346,8 @@ func (c *cluster) create(id ID, nodes ...*node) {
 	}
 }
 
-// replace creates a replica on node to, in place of the replica on node from. Either may be nil.
+// replace creates a replica on one node (to) in place of the replica on another node (from). Either
+// node may be nil, to only add or only remove a replica.
 func (c *cluster) replace(id ID, from, to *node) {
 	want := slices.DeleteFunc(slices.Clone(c.members[id]), func(r ReplicaID) bool { return from != nil && r.Node() == from.id })
 	if to != nil {
@@ -407,7 +409,7 @@ func (c *cluster) write(id ID, n int) {
 	}
 }
 
-// settled reports whether the wanted members vote, and are healthy and current.
+// settled reports whether all wanted members of a group are voters, are healthy and have caught up.
 func (c *cluster) settled(id ID) bool {
 	r := c.serving(id)
 	if r == nil {

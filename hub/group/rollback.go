@@ -20,7 +20,7 @@ func (h *Host) Synced() uint64 { return uint64(h.wal.Durable()) }
 
 // Start describes the log as Open found it.
 type Start struct {
-	Synced uint64 // see [Host.Synced]
+	Synced uint64 // the LSN of the last synced record; see [Host.Synced]
 	// Blank means that earlier votes and acknowledgements do not count: the log had no replica, or
 	// came from a backup.
 	Blank bool

@@ -10,8 +10,8 @@ import (
 	"petiole/storage/vfs/simfs"
 )
 
-// z is rolled back, loses what it has acknowledged to a, and elects b. Then a returns with the
-// other history.
+// Node z's disk goes back to an older state, so z loses entries that it has acknowledged to a, and
+// helps to elect b. Then a returns with a log that conflicts with b's. Node a's replica must stop.
 func TestDivergedReplicaStops(t *testing.T) {
 	for name, later := range map[string]int{"the new log is shorter": 1, "the new log is longer": 30} {
 		t.Run(name, func(t *testing.T) {
@@ -46,8 +46,9 @@ func TestDivergedReplicaStops(t *testing.T) {
 	}
 }
 
-// A follower of an older version does not detect its divergence. Within one term, only the length
-// of its log reveals it.
+// A follower of an older version does not detect that its log has diverged from the leader's. If
+// both logs end in the same term, the leader can tell only because the follower's log is longer
+// than its own.
 func TestAnswerBeyondTheLogProvesDivergence(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
 		c.agree(stream)

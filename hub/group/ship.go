@@ -86,8 +86,9 @@ func (g *Group) ship(c *chunks, applied, generation uint64) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// The snapshot is valid at the higher of the two indexes, because the entries between the state
-	// machine's index and applied have no commands.
+	// Label the snapshot with the higher of two indexes: the one that the state machine has
+	// reported, and the replica's applied index. That is valid, because the entries between the two
+	// have no commands.
 	trailer, err := g.trailer(max(index, applied), generation)
 	if err != nil {
 		return true, err
@@ -95,7 +96,8 @@ func (g *Group) ship(c *chunks, applied, generation uint64) (bool, error) {
 	return true, errors.Join(c.send(nil), c.send(trailer))
 }
 
-// trailer takes the mutex and describes a snapshot for raft.
+// trailer takes the mutex and returns the last chunk of a snapshot transfer, which holds the
+// snapshot's Raft metadata.
 func (g *Group) trailer(index, generation uint64) ([]byte, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

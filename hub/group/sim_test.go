@@ -22,8 +22,9 @@ var (
 	firstSeed = flag.Uint64("seed", 1, "the first of them")
 )
 
-// TestSimulation runs clients against three groups while a seed picks faults. Raft's timeouts and
-// the scheduler are not seeded, so a failure may need -count to repeat.
+// TestSimulation runs clients against three groups while faults are injected at random, from a
+// seed. Raft's timeouts and the scheduler are not seeded, so reproducing a failure may take several
+// runs with -count.
 func TestSimulation(t *testing.T) {
 	count := uint64(8)
 	if testing.Short() {
@@ -52,7 +53,7 @@ type simulation struct {
 	over  atomic.Bool
 
 	historyMu sync.Mutex
-	history   map[ID][]porcupine.Operation // the input is the value written, 0 for a read
+	history   map[ID][]porcupine.Operation // the clients' operations by group; an operation's input is the value written, or 0 for a read
 }
 
 func (s *simulation) run(c *cluster) {
@@ -78,7 +79,7 @@ func (s *simulation) run(c *cluster) {
 	for range 3 {
 		for range 8 {
 			for _, id := range simGroups {
-				s.settled(id) // also passes the wanted members to a new leader
+				s.settled(id) // the result is ignored; the call also tells a new leader which members the group should have
 			}
 			s.fault()
 			time.Sleep(time.Duration(s.rand.ExpFloat64() * float64(600*time.Millisecond)))
@@ -133,8 +134,9 @@ func (*simulation) check(t *testing.T, history []porcupine.Operation) (writes in
 			writes += int(min(op.Input.(uint64), 1))
 		}
 	}
-	// An unanswered write that no client observed can be ordered last. A write that was not
-	// accepted must not be observed.
+	// Remove the writes with no visible effect from the history. An unanswered write that no client
+	// has observed could have happened last, so it proves nothing. A write that was never accepted
+	// must not be observed; removing it makes the check fail if it was.
 	history = slices.DeleteFunc(history, func(op porcupine.Operation) bool {
 		o := op.Output.(outcome)
 		return !o.applied && (o.fate == replication.NotTaken || !seen[op.Input])
@@ -152,7 +154,7 @@ func (*simulation) check(t *testing.T, history []porcupine.Operation) (writes in
 	return writes
 }
 
-// pick returns a group and a node, in half of the cases its leader.
+// pick returns a random group and a node. In half of the cases the node is that group's leader.
 func (s *simulation) pick() (ID, *node) {
 	id, n, leader := simGroups[s.rand.IntN(len(simGroups))], s.nodes[s.rand.IntN(len(s.nodes))], s.rand.IntN(2) == 0
 	if r := s.serving(id); r != nil && leader {
@@ -210,8 +212,8 @@ func (s *simulation) fault() {
 	}
 }
 
-// settle ends all faults, waits for healthy groups and removes former members. The faults must not
-// have caused a lost replica.
+// settle ends all faults, waits until the groups are healthy, and removes former members. It fails
+// the test if the faults have caused a replica to be lost.
 func (s *simulation) settle() {
 	s.heal()
 	s.bootAll()
@@ -229,7 +231,8 @@ func (s *simulation) has(id ID, n *node) bool {
 	return slices.ContainsFunc(s.members[id], func(r ReplicaID) bool { return r.Node() == n.id })
 }
 
-// harm damages one node or moves a replica. The next faults overlap with the repair.
+// harm damages one node's data or moves a replica. It does not wait for the repair, so the next
+// faults overlap with it.
 func (s *simulation) harm() {
 	id, n := s.pick()
 	kind := s.rand.IntN(5)
@@ -244,7 +247,7 @@ func (s *simulation) harm() {
 		r.with(func() { r.broken = true })
 		r.g.Damaged(errBroken)
 	default:
-		n.close() // after a power cut, damage to the last batch would look like a torn write
+		n.close() // close the node cleanly, because after a power cut, damage to the last batch would look like a torn write
 		files := n.segments()
 		if kind == 2 {
 			n.disk.Lose(files[s.rand.IntN(len(files))])

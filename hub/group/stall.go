@@ -1,17 +1,17 @@
 package group
 
-// A follower reports that its state machine makes no progress after stallTicks. A leader in that
-// state hands over only after the longer hangTicks. So long work that all replicas do at once
-// causes no leader change.
+// A follower reports that its state machine makes no progress after stallTicks. A leader whose
+// state machine makes no progress hands the leadership over only after the longer hangTicks. So a
+// long operation that all replicas perform at once causes no leader change.
 const (
 	stallTicks = 10
 	hangTicks  = 50
 )
 
-// stallWatch counts the ticks without progress of a replica's machine.
+// stallWatch counts the ticks during which a replica's state machine makes no progress.
 type stallWatch struct {
 	inJob   int64 // ticks since a worker's last job began or ended
-	behind  int64 // ticks since the last applied entry, while the machine is busy or lacks committed entries
+	behind  int64 // ticks since an entry was last applied, counted while the state machine is busy or has committed entries left to apply
 	applied uint64
 }
 

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// view is the part of a status whose changes OnChange reports.
+// view holds those parts of a replica's status whose change causes a call of Options.OnChange.
 type view struct {
 	leader                           ReplicaID
 	term, revision                   uint64
@@ -19,7 +19,8 @@ func (g *Group) currentView() view {
 		leader: g.lead, term: g.term, revision: g.revision,
 		serving: g.serving != 0 && g.leading == g.serving, lost: g.lost != "", damaged: g.damage != nil, changing: g.changing(),
 	}
-	// A leader that cannot serve only replicates its entries, so it is not reported as the leader.
+	// A Raft leader that cannot serve clients only replicates its entries, so it is not reported as
+	// the leader.
 	if m := g.member(g.lead); m != nil && m.flags != 0 || g.lead == g.self && g.unable() {
 		v.leader = 0
 	}

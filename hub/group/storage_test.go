@@ -174,7 +174,7 @@ func TestSlowSnapshotKeepsItsEntries(t *testing.T) {
 			}
 		})
 		c.replace(stream, z, z)
-		c.write(stream, 150) // more than the log's budget
+		c.write(stream, 150) // write more than Options.Budget
 		if took := c.until("the replica", func() bool { return c.settled(stream) }); took > 11*time.Second {
 			t.Errorf("the replica took %v, more than one snapshot", took)
 		}
@@ -466,7 +466,8 @@ func TestFullDisks(t *testing.T) {
 		if tag, err := c.leader(stream).propose(replication.Urgent, 5, 8); err != nil || !(<-tag).applied {
 			t.Fatalf("an urgent command was not applied: %v", err)
 		}
-		// Once the machines can save, the log keeps recycling its reserve.
+		// Once the state machines can save again, the log is trimmed and reuses its emergency
+		// reserve, so urgent commands keep succeeding on a full disk.
 		a.machine(stream).unsaving.Store(false)
 		b.machine(stream).unsaving.Store(false)
 		for range 100 {

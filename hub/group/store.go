@@ -17,9 +17,9 @@ func weight(e *pb.Entry) int64 { return int64(len(e.Data)) + entryOverhead }
 
 type slot struct {
 	entry *pb.Entry
-	lsn   storage.LSN // the LSN of its newest record
-	stamp int64       // the total size in memory of the entries of all groups, up to this one
-	sum   int64       // the total size in memory of this replica's entries, up to this one
+	lsn   storage.LSN // the LSN of the newest record that holds this entry
+	stamp int64       // a running total of the size in memory of all groups' entries, up to this entry; it shows the entry's age
+	sum   int64       // a running total of the size in memory of this replica's entries, up to this entry
 }
 
 // store mirrors in memory what a replica has appended to the shared log. It implements
@@ -54,7 +54,8 @@ func (s *store) weight(from, to uint64) int64 {
 	return span[len(span)-1].sum - span[0].sum + weight(span[0].entry)
 }
 
-// id returns the id of an entry. Its term is 0 if the store does not know it.
+// id returns the index and term of the entry at an index. The term is 0 if the store does not know
+// the entry.
 func (s *store) id(index uint64) entryID {
 	term, _ := s.Term(index)
 	return entryID{index, term}
@@ -70,7 +71,8 @@ func (s *store) put(e slot) {
 	s.slots = append(s.slots[:n], e)
 }
 
-// compact drops the entries through index that are older than stamp.
+// compact drops the entries up to index from memory, but only those whose slot.stamp is below the
+// argument stamp.
 func (s *store) compact(index uint64, stamp int64) {
 	span, n := s.span(0, index), 0
 	for n < len(span) && span[n].stamp < stamp {

@@ -8,25 +8,28 @@ import (
 )
 
 const (
-	// trimTicks is the interval between trimming rounds while the log is short.
+	// trimTicks is the number of ticks between two passes that trim the shared log, while the log
+	// is short.
 	trimTicks = 20
-	// saveTicks is the delay before a failed Save is retried.
+	// saveTicks is the number of ticks before a failed Machine.Save is retried.
 	saveTicks = 10
 )
 
-// round is one trimming pass over all replicas. It frees the log below the LSN cut.
+// round is one pass over all replicas that trims the shared log. It tries to free the part of the
+// log below the LSN in its field cut.
 type round struct {
-	cut     storage.LSN // machines are asked to save the entries below this LSN
-	force   storage.LSN // needed entries below this LSN are copied to the log's end, without waiting for their machine to save
+	cut     storage.LSN // state machines are asked to save their state if they still depend on entries below this LSN
+	force   storage.LSN // entries below this LSN that are still needed are copied to the log's end, without waiting for their state machine to save
 	pin     storage.LSN // the oldest record that is still needed
 	carried int64       // the total size of the still needed entries that were copied to the log's end
-	refused int         // the size of the largest copy that found no space
+	refused int         // the size of the largest entry that could not be copied to the log's end for lack of space
 }
 
 func (h *Host) trimLoop() {
 	for n := 1; wait.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
-		// The log may exceed its budget by twice the size of the still needed entries that earlier
-		// rounds have copied. Otherwise each round would copy them again.
+		// The log may exceed Options.Budget by twice the size of the entries that earlier passes
+		// have copied to its end because they are still needed. Otherwise each pass would copy
+		// those entries again.
 		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
 		if h.full() {
 			r.cut = h.wal.Horizon(2 * h.carried)
@@ -40,7 +43,8 @@ func (h *Host) trimLoop() {
 	}
 }
 
-// trim runs a round. The caller holds h.trimming.
+// trim makes one pass over all replicas to trim the shared log. The caller holds the lock
+// h.trimming.
 func (h *Host) trim(r round) error {
 	r.pin = r.cut
 	h.mu.RLock()
@@ -55,12 +59,12 @@ func (h *Host) trim(r round) error {
 	h.carried = r.carried
 	h.flush()
 	if r.refused > 0 {
-		_ = h.wal.Grow(r.refused) // make space for the refused copy in the next round; on a full disk the entry keeps its old segment in use
+		_ = h.wal.Grow(r.refused) // make space so that the next pass can copy the entry that did not fit; the error is ignored, because on a full disk the entry just stays in its old segment
 	}
 	if r.pin <= h.wal.Oldest() {
 		return nil
 	}
-	if err := h.wal.Commit(); err != nil { // syncs the new restart points and copies
+	if err := h.wal.Commit(); err != nil { // sync the new restart points and the copied entries before old segments are freed
 		return err
 	}
 	defer h.forgetEnded()
@@ -118,8 +122,9 @@ func (g *Group) advanceRestartPoint() {
 
 func (g *Group) healthy() bool { return g.raft != nil && g.damage == nil && g.received == nil }
 
-// release copies the records that the replica still needs out of the part of the log that this
-// trimming round frees. If it cannot, it keeps that part from being freed.
+// release copies the records that the replica still needs to the log's end, if they lie in the part
+// of the log that this trimming pass frees. If it cannot copy them, it keeps that part from being
+// freed.
 func (g *Group) release(r *round) {
 	s := &g.store
 	g.forget()
@@ -163,7 +168,8 @@ func (g *Group) forget() {
 	g.store.compact(min(index, g.everywhere), math.MaxInt64)
 }
 
-// copyEntries appends a copy of each entry above the restart point whose LSN is less than below.
+// copyEntries copies entries to the end of the shared log: each entry that a restart would replay
+// and whose record has an LSN less than the argument below.
 func (g *Group) copyEntries(below storage.LSN) error {
 	span := g.store.span(g.store.base.index, g.store.last())
 	for i, e := range span {
@@ -178,7 +184,7 @@ func (g *Group) copyEntries(below storage.LSN) error {
 	return nil
 }
 
-// save makes the machine save its state in the background.
+// save makes the state machine save its state in the background.
 func (g *Group) save() {
 	if g.saving || g.h.now.Load() < g.saveAfter {
 		return

@@ -6,17 +6,17 @@ import (
 	"sync/atomic"
 )
 
-// Machines may block on their disks, so there can be more workers than processors.
+// State machines may block on their disks, so there can be more worker goroutines than processors.
 const (
 	maxWorkers  = 64
 	idleWorkers = 8
-	// maxOverdue bounds the extra workers that replace those stuck in hung machines. Each stuck
-	// worker may block a thread.
+	// maxOverdue limits the extra workers that are started in place of workers that are stuck in a
+	// hung state machine. A limit is needed because each stuck worker may block a thread.
 	maxOverdue = 2048
 )
 
-// workers is the pool of goroutines that call the machines. Groups take turns, and each group has
-// at most one worker at a time.
+// workers is the pool of goroutines that call the state machines. Groups take turns, and each group
+// has at most one worker at a time.
 type workers struct {
 	mu            sync.Mutex
 	wake          sync.Cond
@@ -45,7 +45,7 @@ func (w *workers) add(g *Group) {
 
 func (w *workers) limit() int { return maxWorkers + min(w.overdue, maxOverdue) }
 
-// tick starts new workers in place of the overdue ones.
+// tick starts new workers in place of those whose job has been running since before the last tick.
 func (w *workers) tick() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +60,7 @@ func (w *workers) tick() {
 // turn is one job of a worker for one group.
 type turn struct {
 	group *Group
-	began uint64 // the tick at which it began
+	began uint64 // the tick at which the job began
 }
 
 func (w *workers) run() {
@@ -69,8 +69,8 @@ func (w *workers) run() {
 	}
 }
 
-// next ends a turn, requeues the group if it is unfinished, and waits for the next turn. It returns
-// the zero turn if the worker should exit.
+// next ends a worker's job (last), requeues its group if that has more work, and waits for the next
+// job. It returns the zero value if the worker should exit.
 func (w *workers) next(last turn, unfinished bool) turn {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,7 +96,8 @@ func (w *workers) next(last turn, unfinished bool) turn {
 	return t
 }
 
-// close ends the idle workers. A Read after close still gets a worker, which reports the refusal.
+// close ends the idle workers. A call of Group.Read after close still gets a worker, which passes
+// the error to the read's callback.
 func (w *workers) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,7 +114,7 @@ func drop[T any](queue []T, n int) []T {
 	return queue[n:]
 }
 
-// groupSet collects groups that need attention.
+// groupSet is a set of groups that wait for some work to be done on them.
 type groupSet struct {
 	mu     sync.Mutex
 	groups map[*Group]struct{}

@@ -14,16 +14,16 @@ const restartPointReserve = 512 << 10
 
 // writer holds a replica's state for writing to the shared log.
 type writer struct {
-	unwritten []*pb.Message // raft's appends that wait for space in the log
+	unwritten []*pb.Message // raft's requests to append to the log that wait for space in the log
 	unsynced  []heldResponses
-	refused   int // the size of the last record that found no space
+	refused   int // the size of the last record that the log refused for lack of space
 	head      []byte
 
 	lastLSN, syncedLSN, restartLSN storage.LSN
 
 	restartCommit   uint64 // the commit index in the newest restart point
 	durableCommit   uint64 // the commit index that is sure to survive a restart
-	copied          uint64 // the index of the highest entry that trimming has copied to the log's end
+	copied          uint64 // the highest index of any entry that trimming has copied to the log's end
 	restartPointDue bool   // a restart point still has to be written
 	retired         bool
 }
@@ -34,7 +34,8 @@ type heldResponses struct {
 	responses []*pb.Message
 }
 
-// persist writes one of raft's appends, after all earlier ones.
+// persist writes the entries and the hard state in one of raft's append requests to the log, after
+// those of all earlier requests.
 func (g *Group) persist(m *pb.Message) {
 	if g.unwritten = append(g.unwritten, m); len(g.unwritten) == 1 {
 		g.writeQueued()
@@ -57,8 +58,9 @@ func (g *Group) writeQueued() {
 	}
 }
 
-// write appends the records of m to the log and removes them from m, so that a retry continues
-// after an error. A change of only the commit index is not written.
+// write appends the records for raft's request m to the log. It removes what it has written from m,
+// so that a retry after an error continues with the rest. If only the commit index has changed,
+// nothing is written.
 func (g *Group) write(m *pb.Message) error {
 	s := &g.store
 	hard := s.hard
@@ -98,7 +100,8 @@ func (g *Group) writeEntry(kind uint64, hard hardState, e *pb.Entry) error {
 	return g.append(&r, min(restartPointReserve, g.h.o.SegmentSize/2))
 }
 
-// writeStore writes the restart point of next, which then becomes the replica's store.
+// writeStore writes the restart point of the store in the argument next to the log, and makes that
+// store the replica's current one.
 func (g *Group) writeStore(next store) error {
 	r := record{kind: kindRestartPoint, hard: next.hard, id: next.id(next.last()), restartPoint: next.restartPoint}
 	if err := g.append(&r, 0); err != nil {
@@ -115,7 +118,8 @@ func (g *Group) writeRestartPoint(p restartPoint) error {
 	return g.writeStore(next)
 }
 
-// saveRestartPoint writes the current restart point, now or when there is space.
+// saveRestartPoint writes the replica's current restart point to the log. If the log has no space,
+// the write is repeated later.
 func (g *Group) saveRestartPoint() {
 	if !g.retired && g.writeRestartPoint(g.store.restartPoint) != nil {
 		g.restartPointDue = true
@@ -164,7 +168,8 @@ func (g *Group) synced(lsn storage.LSN) {
 	g.unsynced = drop(g.unsynced, n)
 }
 
-// growLoop grows the log for the records that it has refused, and retries them.
+// growLoop enlarges the log when it has refused records for lack of space, and then writes those
+// records again.
 func (h *Host) growLoop() {
 	for h.stalled.await(h.ctx) {
 		size := 0

@@ -93,8 +93,8 @@ func fill(t *testing.T, n *node, account string, more int) {
 	testwait.Until(t, "published", func() bool { return s.DurableState().Last == before+uint64(more) })
 }
 
-// checkFilled verifies that the hub's stream holds the messages 1 to n that fill published in the
-// edge's account from.
+// checkFilled verifies that the hub's stream holds the messages 1 to n that the helper fill has
+// published at the edge. The argument from names the edge's account.
 func checkFilled(t *testing.T, h *hub, account, name, from string, n int) {
 	t.Helper()
 	testwait.Until(t, account+"/"+name+" to have all", func() bool {
@@ -136,8 +136,8 @@ func TestStreamsOfOneName(t *testing.T) {
 	})
 }
 
-// A login that moves to another account exports from the start there. When it moves back, it
-// resumes at its old position.
+// An edge's login is moved to another account at the hub, and the edge exports there from the
+// beginning. When the login moves back, the export resumes at its old position.
 func TestLoginMovesToAnotherAccount(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -160,8 +160,8 @@ func TestLoginMovesToAnotherAccount(t *testing.T) {
 	})
 }
 
-// Removing an account during a replay ends the link. The edge reports why, keeps its messages, and
-// resumes when the account is back.
+// Removing the hub's account while an edge is sending its backlog disconnects the edge. The edge
+// reports why, keeps its messages, and resumes when the account is back.
 func TestAccountRemovedMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -186,8 +186,8 @@ func TestAccountRemovedMeanwhile(t *testing.T) {
 	})
 }
 
-// A full account accepts the messages that fit. The edge reports the limit, and sends the rest when
-// there is space.
+// An account at the hub that is nearly at its storage limit accepts the exported messages that fit.
+// The edge reports the limit, and sends the rest when there is space.
 func TestAccountIsFull(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -216,7 +216,8 @@ func TestAccountIsFull(t *testing.T) {
 	})
 }
 
-// A stream whose limit equals its account's limit discards old messages for new ones.
+// A stream at the hub whose size limit equals its account's limit discards old messages for newly
+// exported ones.
 func TestStreamAsLargeAsItsAccount(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -39,8 +39,8 @@ func headerValue(s string) string {
 	return strings.TrimSpace(s[:min(len(s), frame.MaxName)])
 }
 
-// edgeWithSameName returns the key of another edge that has the same name as t's edge and writes to
-// the same stream, or "". The caller holds s.mu.
+// edgeWithSameName returns the public device key of another edge that has the same name as t's edge
+// and writes to the same stream, or "". The caller holds s.mu.
 func (s *Sink) edgeWithSameName(t *target) string {
 	for edge, targets := range s.open {
 		for x := range targets {

@@ -8,14 +8,14 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// adoptBuckets converts buckets that older versions stored as ordinary streams, so that clients can
-// read them. They keep all revisions. A bucket that was exported under another name has its keys
-// under the old name, where clients would not find them. It stays unchanged until it is deleted and
-// recreated from the edge.
+// adoptBuckets converts exported key-value buckets that older versions stored as ordinary streams,
+// so that clients can read them as buckets. The converted buckets keep all revisions. One kind is
+// left unchanged: a bucket that was exported under another name has its keys under the old name,
+// where clients would not find them. It stays so until it is deleted and recreated from the edge.
 func (s *Sink) adoptBuckets() {
 	for _, st := range s.o.Engine.Streams() {
 		cfg := st.Config()
-		if st.Account() != accounts.Global || !st.Leading() { // skip it: older versions had neither accounts nor replicas, so they cannot have stored this stream
+		if st.Account() != accounts.Global || !st.Leading() { // skip this stream: older versions had neither accounts nor replicas, so they cannot have stored it
 			continue
 		}
 		if cfg.Metadata[jetstream.MetaIngest] != "true" || len(cfg.Subjects) > 0 || cfg.Bucket() != "" {

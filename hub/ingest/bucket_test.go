@@ -20,8 +20,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// An exported bucket is a bucket at the hub, under its own name or another, and works with the
-// clients' key-value API.
+// A key-value bucket that an edge exports is a bucket at the hub too, under its own name or
+// another, and works with the clients' key-value API.
 func TestBucketArrivesAsBucket(t *testing.T) {
 	for _, name := range []string{"cfg", "plant7"} {
 		subtest(t, name, func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			content := bytes.Repeat([]byte("recipe "), 50_000) // in several chunks
+			content := bytes.Repeat([]byte("recipe "), 50_000) // large enough to be stored in several chunks
 			if _, err := store.Put(ctx, jetstream.ObjectMeta{Name: "bread"}, bubble.Object("old")); err != nil {
 				t.Fatal(err)
 			}
@@ -107,8 +107,8 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 	}
 }
 
-// The hub converts a bucket that an older version stored as an ordinary stream, and loses nothing.
-// A bucket whose keys have another bucket's name stays unchanged.
+// The hub converts a key-value bucket that an older version stored as an ordinary stream, and loses
+// nothing. A bucket whose subjects contain another bucket's name stays unchanged.
 func TestBucketOfBeforeIsAdopted(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := startNode(t, t.TempDir())
@@ -124,7 +124,8 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// Undo the conversion that the sink made while the stream was empty.
+			// The sink has already converted the empty stream into a key-value bucket. Undo that,
+			// so that the stream looks as an older version left it.
 			st, _ := n.engine.Stream(name)
 			if err := st.Reconfigure(func(c *api.StreamConfig) { c.MaxMsgsPer, c.AllowRollup, c.AllowDirect = -1, false, false }); err != nil {
 				t.Fatal(err)
@@ -154,7 +155,8 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 	})
 }
 
-// Two edges put an object of one name. Their prefixes keep both, also with links and deletions.
+// Two edges put objects of the same name into an exported object store. The edges' prefixes keep
+// the two objects apart at the hub, also with links and deletions.
 func TestObjectsGetThePrefix(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		ctx := t.Context()

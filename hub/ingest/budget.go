@@ -17,8 +17,8 @@ func newBudget(n int64) *budget {
 	return &budget{free: n, whole: n, freed: make(chan struct{})}
 }
 
-// take waits until n bytes are free, and acquires them. A request above the capacity acquires the
-// whole budget.
+// take waits until n bytes of the budget are free, and acquires them. If n is above the budget's
+// capacity, it acquires the whole budget.
 func (b *budget) take(ctx context.Context, n int64) error {
 	n = min(n, b.whole)
 	for {

@@ -12,14 +12,14 @@ import (
 	"petiole/sync/frame"
 )
 
-// Cluster is the interface that a Sink needs on a hub with several nodes.
+// Cluster is what a Sink needs from the cluster on a hub with several nodes.
 type Cluster interface {
 	// Name returns this node's name.
 	Name() string
 	// Leader returns the node that leads a stream as far as this node knows, or "". It does not wait.
 	Leader(account, stream string) string
-	// Locate waits for a stream's leader. It returns [api.ErrStreamNotFound] only if a majority
-	// confirms that.
+	// Locate waits until a stream has a leader, and returns that node. It returns
+	// [api.ErrStreamNotFound] only if a majority confirms that the stream does not exist.
 	Locate(ctx context.Context, account, stream string) (node string, err error)
 	// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "".
 	Elsewhere(ctx context.Context, account, stream string) (cluster string, err error)
@@ -27,7 +27,8 @@ type Cluster interface {
 	Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error)
 	// Isolated reports whether this node reaches no majority.
 	Isolated() bool
-	// Dial returns a connection that the other node hands to [Sink.Serve]. It closes when that node goes down.
+	// Dial connects to another node, which passes its end of the connection to [Sink.Serve]. The
+	// connection closes when that node goes down.
 	Dial(ctx context.Context, node string) (net.Conn, error)
 }
 
@@ -40,13 +41,13 @@ const (
 	leaderRetry = 100 * time.Millisecond
 )
 
-// errMoved ends an export after a leader change. The edge must open (offer) the export again, and
-// the response shows which batches were stored.
+// errMoved ends an export after the hub's stream has changed its leader. The edge must open the
+// export again, and the response shows which batches were stored.
 var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has another leader; the export goes on"}
 
-// errTakenOver ends the export of an edge's previous connection. If that connection is still alive,
-// it belongs to a clone of the edge. The error code makes the clone wait, or the two would displace
-// each other in a tight loop.
+// errTakenOver ends an export on an edge's previous connection when a new connection opens the same
+// export. If the previous connection is still alive, it belongs to a clone of the edge. The error
+// code makes the clone wait, or the two would displace each other in a tight loop.
 var errTakenOver = &frame.Error{
 	Code: frame.CodeBusy,
 	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, give each clone a device key of its own",
@@ -59,7 +60,8 @@ func transient(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || failure("", err).Code == frame.CodeMoved
 }
 
-// route opens an export at its stream's leader. from is the edge's stream.
+// route opens an export on the node that leads the hub's stream. The argument from is the name of
+// the edge's stream.
 func (s *Sink) route(ctx context.Context, r *request, from string) (writer, error) {
 	search, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
@@ -125,10 +127,10 @@ func (s *Sink) openLed(ctx context.Context, r *request) (*target, error) {
 	return s.openTarget(ctx, st, r)
 }
 
-// fence waits until no earlier batch can change the export's position any more. An edge that has
-// switched nodes may still have batches in flight through the previous node. If they were stored
-// after the position was reported, the edge would send the same messages again, and they would be
-// stored twice.
+// fence waits until no earlier batch can change the export's stored position any more. An edge that
+// has switched nodes may still have batches in flight through the previous node. If those were
+// stored after the position was reported to the edge, the edge would send the same messages again,
+// and they would be stored twice.
 func (t *target) fence(others []*target) error {
 	for _, older := range others {
 		if older == t || older.req.exportKey != t.req.exportKey {
@@ -144,8 +146,9 @@ func (t *target) fence(others []*target) error {
 	return Confirm(t.ctx, t.stream)
 }
 
-// untilEnd wraps done so that it is called with an error if the export ends first. A deposed leader
-// learns the outcome of its proposals only when it reaches a majority again.
+// untilEnd wraps the callback done so that it is called with an error if the export ends before the
+// proposal's outcome is known. That is needed because a deposed leader learns the outcome of its
+// proposals only when it reaches a majority again.
 func (t *target) untilEnd(done func(frame.Position, error)) func(frame.Position, error) {
 	stop := context.AfterFunc(t.ctx, func() { done(frame.Position{}, context.Cause(t.ctx)) })
 	return func(pos frame.Position, err error) {
@@ -159,7 +162,7 @@ func (t *target) untilEnd(done func(frame.Position, error)) func(frame.Position,
 // that this node leads it.
 func Confirm(ctx context.Context, st *jetstream.Stream) error {
 	read := make(chan error, 1)
-	go func() { // this goroutine cannot leak: it returns when the leadership ends, at the latest
+	go func() { // this goroutine cannot leak: it returns when this node stops leading the stream, at the latest
 		if err := st.Sync(); err != nil {
 			read <- err
 			return

@@ -41,7 +41,8 @@ func send(t *testing.T, js jetstream.JetStream, subjects string) {
 	}
 }
 
-// arrive waits until the hub's stream has as many messages as wanted, and compares their subjects.
+// arrive waits until the hub's stream has as many messages as the argument want lists subjects, and
+// checks that the subjects match.
 func arrive(t *testing.T, h *hub, to, want string) {
 	t.Helper()
 	testwait.Until(t, fmt.Sprintf("%s to have %q", to, want), func() bool { return len(subjectsOf(h.node, to)) >= len(want) })
@@ -50,7 +51,8 @@ func arrive(t *testing.T, h *hub, to, want string) {
 	}
 }
 
-// counted waits until the exports' ledgers have that many messages stored, and compares the rest.
+// counted waits until the edge's exports report the given number of messages as stored at the hub.
+// Then it checks the numbers of waiting and lost messages.
 func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
 	t.Helper()
 	var sum fleet.Ledger
@@ -66,10 +68,11 @@ func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
 	}
 }
 
-// After a change of to, the new stream gets the backlog and nothing that the old one has.
+// An export is changed to write to another stream at the hub. The new stream gets only the messages
+// that were still waiting, and none that the old stream has.
 func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	lazy := timing
-	lazy.RetryMin = time.Hour // makes the edge pass the hub's acknowledgements on to its streams late
+	lazy.RetryMin = time.Hour // delays the moment at which the edge tells its own streams what the hub has acknowledged
 	for name, c := range map[string]struct {
 		export transfer.Export
 		own    *jetstream.StreamConfig
@@ -105,8 +108,8 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	}
 }
 
-// An edge stores (captures) messages for its exports in a stream of its own. Those that no export
-// matches any more are kept until an export does.
+// An edge stores the messages for its exports in a stream that it creates itself. If no export
+// matches some of those messages any more, they are kept until one does again.
 func TestStrandedBacklogWaits(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -132,8 +135,9 @@ func TestStrandedBacklogWaits(t *testing.T) {
 	})
 }
 
-// A client creates or widens its stream while others publish to the captured subject. The hub gets
-// each message once, and each publisher's in order.
+// An edge has created a stream for an export's subjects. A client then creates its own stream for
+// those subjects, or adds them to one, while others keep publishing. The hub gets each message
+// once, and each publisher's messages in order.
 func TestClientTakesCapturedSubjects(t *testing.T) {
 	for name, before := range map[string][]string{"create": nil, "update": {"other"}} {
 		subtest(t, name, func(t *testing.T) {
@@ -151,7 +155,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 			for i := range sent {
 				nc := connect(t, edge).Conn()
 				publishers.Go(func() {
-					for after := 0; after < 20 && sent[i] < 100_000; sent[i]++ { // core publishes, which are never retried
+					for after := 0; after < 20 && sent[i] < 100_000; sent[i]++ { // these are core NATS publishes, which are never retried
 						if err := errors.Join(nc.Publish(fmt.Sprint("pos.", i), []byte(strconv.Itoa(sent[i]))), nc.FlushTimeout(testwait.Patience)); err != nil {
 							t.Error(err)
 							return
@@ -228,8 +232,9 @@ func TestRefusedStreamLeavesCapture(t *testing.T) {
 	})
 }
 
-// An export cannot rewind in a client's stream. If it takes over subjects whose backlog lies before
-// its position, those messages count as lost.
+// Two exports of a client's stream are merged into one. An export cannot go back in such a stream,
+// so the other export's waiting messages that lie before the merged export's position count as
+// lost.
 func TestMergeBehindThePositionIsCounted(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -245,8 +250,9 @@ func TestMergeBehindThePositionIsCounted(t *testing.T) {
 	})
 }
 
-// A client's stream has replaced the stream that the edge had created for an export. A hub that
-// then loses its stream gets the messages of that former stream again too.
+// A client's stream has replaced the stream that the edge had created for an export. If the hub
+// then loses its stream, the edge resends the messages of both its former stream and the client's
+// stream.
 func TestFormerCaptureRefillsTheHub(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -272,7 +278,7 @@ func TestFormerCaptureRefillsTheHub(t *testing.T) {
 func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		lazy := timing
-		lazy.RetryMin = time.Hour // makes the edge pass the hub's acknowledgements on to its stream late
+		lazy.RetryMin = time.Hour // delays the moment at which the edge tells its own stream what the hub has acknowledged
 		edge, h, js, _ := pair(t, nil)
 		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*", "b.*"}})
 		must(t, err)
@@ -290,8 +296,9 @@ func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 	})
 }
 
-// An older edge keeps no message counts (ledger), and removes acknowledged messages from an
-// export's stream late. Messages that are removed only after the upgrade do not count as lost.
+// An edge of an older version keeps no message counts, and is slow to remove the messages that the
+// hub has acknowledged from an export's stream. If they are removed only after the edge is
+// upgraded, they must not count as lost.
 func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -312,7 +319,7 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 		must(t, edge.engine.Meta().Put("export", metadb.KV{Key: "ledgers"}, metadb.KV{Key: "ledger/>PLANT"}))
 		l = configured(t, edge, h, timing, x)
 		testwait.Until(t, "the export's state", through(l, 3))
-		must(t, l.Close()) // passes the acknowledgements to the stream
+		must(t, l.Close()) // closing the link tells the edge's stream what the hub has acknowledged
 		if n := capture.State().Msgs; n != 1 {
 			t.Fatalf("the capture stream has %d messages, want 1", n)
 		}
@@ -322,7 +329,8 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	})
 }
 
-// A subject that moves between two exports of an interest stream keeps its backlog.
+// A subject moves from one export of an interest stream to another. Its waiting messages still
+// reach the hub.
 func TestMovedSubjectKeepsItsBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -340,7 +348,7 @@ func TestMovedSubjectKeepsItsBacklog(t *testing.T) {
 }
 
 // An export with few messages has a position far behind the end of a busy stream. Merging it with
-// another export under a new name resends nothing.
+// another export, into a stream with a new name at the hub, resends no message.
 func TestMergeWithAQuietExport(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)

@@ -44,10 +44,12 @@ func newRequest(id *auth.Identity, o *frame.Offer) *request {
 	return r
 }
 
-// label returns the stream's name with its account, for messages.
+// label returns the name of the hub's stream together with its account, for use in errors and log
+// lines.
 func (r *request) label() string { return accounts.Label(r.Account, r.To) }
 
-// writer stores an export's commands, either on this node (target) or through a relay (relayed).
+// writer stores an export's batches in the hub's stream. The type target does that on this node,
+// and the type relayed forwards them to the node that leads the stream.
 type writer interface {
 	transfer.CloseNotifier
 	Position() (frame.Position, bool)
@@ -55,13 +57,13 @@ type writer interface {
 	write(in *command.Ingest, done func(frame.Position, error)) error
 }
 
-// opened holds the state of an open export that is the same whether this node or another one leads
-// the stream.
+// opened holds the part of an open export's state that is the same whether this node or another one
+// leads the hub's stream.
 type opened struct {
 	req   *request
-	ctx   context.Context // ends with the export
+	ctx   context.Context // is cancelled when the export ends
 	end   context.CancelCauseFunc
-	pos   frame.Position // the position when the export was opened
+	pos   frame.Position // the export's stored position at the time when it was opened
 	known bool
 }
 
@@ -90,10 +92,11 @@ type export struct {
 	annotation command.Annotation
 	objects    naming
 	log        *slog.Logger
-	ahead      bool // the warning about the edge's clock has been logged
+	ahead      bool // the warning that the edge's clock is ahead has already been logged
 }
 
-// Ingest implements transfer.Target. It uses the context of Open instead of its own.
+// Ingest implements transfer.Target. It ignores its context argument, and uses the context that was
+// passed to Sink.Open.
 func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Position, error)) error {
 	in := commands.Get().(*command.Ingest)
 	defer release(in)
@@ -117,8 +120,9 @@ func sizeOf(in *command.Ingest) int64 {
 	return size
 }
 
-// commands pools the commands that are passed to the engine, which copies them. A pooled command
-// must not reference its batch: there may be thousands of exports, and large messages.
+// commands pools the commands that are passed to the engine, which copies them. A command in the
+// pool must not keep its batch's memory alive, because there may be thousands of exports, and
+// messages may be large.
 var commands = sync.Pool{New: func() any { return new(command.Ingest) }}
 
 // maxCommand is the largest capacity, in messages or gaps, that a pooled command keeps.

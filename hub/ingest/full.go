@@ -14,10 +14,11 @@ import (
 )
 
 // A nearly full stream with the discard policy "new" stores the part of a batch that fits, and the
-// rest when there is space. Batches are not pipelined then: each waits for the previous one, and
-// the edge's later data waits in the connection.
+// rest when there is space. In that state batches are not pipelined: each waits for the previous
+// one, and the edge's later data waits in the connection.
 
-// DefaultPatience is how long a batch waits for space before the edge gets an error.
+// DefaultPatience is how long a batch waits for space in a full stream before the edge gets an
+// error.
 const DefaultPatience = 5 * time.Second
 
 // hasRoom reports whether the stream and its account have space for all batches in flight.
@@ -57,7 +58,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		case err == nil && pos.Through >= in.Through:
 			done(position(pos), nil)
 			return nil
-		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // fail unless waiting for space can help; it cannot for a batch without messages, which a sealed stream refuses as full too
+		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // fail unless waiting for space can help; waiting cannot help a batch without messages, which is refused as full only by a sealed stream
 			done(position(pos), t.failure(err))
 			return nil
 		}
@@ -102,7 +103,8 @@ func (t *target) put(ctx context.Context, in *command.Ingest) (command.Position,
 	}
 }
 
-// applied returns a channel that signals changes of the stream, until cancel is called.
+// applied returns a channel that receives a signal whenever the stream changes, until cancel is
+// called.
 func (t *target) applied() (changed <-chan struct{}, cancel func()) {
 	ch := make(chan struct{}, 1)
 	return ch, t.stream.WatchApplied(func() {
@@ -113,8 +115,9 @@ func (t *target) applied() (changed <-chan struct{}, cancel func()) {
 	})
 }
 
-// part returns the prefix of a batch that seems to fit, with at least one message. If new messages
-// can replace or release old ones, that cannot be predicted, so it returns the whole batch.
+// part returns the leading messages of a batch that seem to fit into the stream, and at least one
+// message. If new messages can replace old ones or cause their removal, the free space cannot be
+// predicted, so part returns the whole batch.
 func (t *target) part(in *command.Ingest) *command.Ingest {
 	cfg, st := t.stream.Config(), t.stream.State()
 	if cfg.MaxMsgsPer > 0 || cfg.Retention == api.InterestPolicy {
@@ -139,7 +142,8 @@ func (t *target) part(in *command.Ingest) *command.Ingest {
 	return &part
 }
 
-// cut removes the part of a batch that the stream has stored.
+// cut removes from a batch the messages and gaps that the stream has already stored, according to
+// the position pos.
 func cut(in *command.Ingest, pos *command.Position) {
 	in.First, in.PrevChain = pos.Through+1, pos.Chain
 	n := 0
@@ -150,7 +154,8 @@ func cut(in *command.Ingest, pos *command.Position) {
 	in.Msgs = slices.Delete(in.Msgs, 0, n)
 }
 
-// gapsThrough returns how many of a batch's gaps end at or before a sequence.
+// gapsThrough returns how many of a batch's gaps (ranges of missing sequences) end at or before the
+// given sequence.
 func gapsThrough(in *command.Ingest, through uint64) (n int) {
 	for n < len(in.Gaps) && in.Gaps[n].Last <= through {
 		n++
@@ -189,7 +194,7 @@ func (t *target) await(ctx context.Context, need stream.Need) error {
 // shortage describes the space that an export needed and did not get.
 type shortage struct {
 	need    stream.Need // the space needed in the stream
-	account int64       // the bytes needed within the account's limits; 0 if the stream is the limit
+	account int64       // the bytes needed within the account's limits; 0 if it is the stream's own limit that leaves no space
 }
 
 // refusedRoom returns the error for an export whose account has no storage left for the stream.
@@ -200,8 +205,8 @@ func (t *target) refusedRoom() error {
 	return api.ErrAccountResourcesExceeded
 }
 
-// stillFull returns an error if an export that found no space earlier would still find none. The
-// edge then learns that when it opens the export, without sending a batch.
+// stillFull returns an error if the hub's stream had no space for this export earlier and still has
+// none. The edge then learns that when it opens the export, without having to send a batch.
 func (t *target) stillFull() error {
 	found, ok := t.sink.stuck.Load(t.req.exportKey)
 	if !ok {

@@ -36,7 +36,7 @@ func withoutReserved(header []byte) (kept []byte) {
 	for line := range bytes.Lines(header) {
 		if !reserved(line) {
 			kept = append(kept, line...)
-		} else if kept == nil { // the first line
+		} else if kept == nil { // the first line itself is reserved, so begin the new header with the standard version line
 			kept = []byte(version)
 		}
 	}

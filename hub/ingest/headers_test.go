@@ -13,8 +13,9 @@ import (
 	"petiole/sync/frame"
 )
 
-// The hub drops the Petiole-* headers of an edge's clients. The running hash in the hub's position
-// still matches the edge's, wherever a full stream splits the batch.
+// The hub removes the Petiole-* headers that an edge's clients have set. The hash over the exported
+// messages that the hub reports in its position still matches the edge's, wherever a full stream
+// splits the batch.
 func TestReservedHeaders(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const unit = "NATS/1.0\r\nUnit: Petiole-bar\r\n\r\n"
@@ -44,7 +45,7 @@ func TestReservedHeaders(t *testing.T) {
 			var links frame.Chainer
 			var want []string
 			chains := map[uint64]frame.Chain{}
-			for i, h := range headers { // a gap before each message
+			for i, h := range headers { // leave a gap in the sequence numbers before each message
 				gap := frame.Gap{First: b.Through + 1, Last: b.Through + 1, Reason: frame.GapRemoved}
 				m := frame.Msg{Seq: b.Through + 2, Subject: "s", Header: []byte(h.sent)}
 				chains[gap.Last] = links.Gap(b.Chain, gap)

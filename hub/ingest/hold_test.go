@@ -18,8 +18,9 @@ import (
 	"petiole/sync/transfer"
 )
 
-// In interest and work-queue streams, a message is removed once the consumers and the hub have it.
-// That holds across a hub outage and an edge restart, and no message is delivered twice.
+// In an edge's interest and work-queue streams, a message is removed once the consumers have
+// acknowledged it and the hub has stored it. That holds across a hub outage and an edge restart,
+// and no message is delivered twice.
 func TestHubIsOneMoreConsumer(t *testing.T) {
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
 		subtest(t, retention.String(), func(t *testing.T) {
@@ -69,7 +70,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 			testwait.Until(t, "what is consumed goes when the hub has it", func() bool { return of(edge).State().Msgs == 20 })
 
 			js = connect(t, edge)
-			if retention == jetstream.WorkQueuePolicy { // another consumer takes over
+			if retention == jetstream.WorkQueuePolicy { // only for a work queue: test that a second consumer can take over from the first
 				h.stop()
 				publish(t, js, 51, 10)
 				if c, err = js.Consumer(ctx, "READINGS", "C"); err != nil {
@@ -104,7 +105,8 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 	}
 }
 
-// Revisions that a bucket overwrites during a hub outage do not count as lost.
+// Revisions of a key that an exported key-value bucket overwrites during a hub outage do not count
+// as lost.
 func TestReplacedIsNotDropped(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -136,7 +138,8 @@ func TestReplacedIsNotDropped(t *testing.T) {
 	})
 }
 
-// The export's configuration decides what a limit does to messages that the hub lacks.
+// When an edge's stream reaches its limit, the export's on_full option decides whether new messages
+// are rejected, or old ones are dropped although the hub lacks them.
 func TestFullEdge(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -198,7 +201,8 @@ func TestFullEdge(t *testing.T) {
 	})
 }
 
-// A stream in memory loses its backlog with a restart of the edge.
+// If the edge's stream is stored in memory, a restart of the edge loses the messages that the hub
+// does not have yet.
 func TestBacklogInMemoryIsLost(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)

@@ -28,7 +28,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// Defaults of Options, in bytes.
+// These are the defaults of Options.PerExport and Options.Total, in bytes.
 const (
 	DefaultPerExport = 16 << 20
 	DefaultTotal     = 256 << 20
@@ -39,9 +39,9 @@ type Options struct {
 	Engine *jetstream.Engine
 	// Cluster is nil on a single hub.
 	Cluster Cluster
-	// Revoked reports whether an invited device key was revoked or replaced. The stream's leader
-	// calls it, because the edge's node may have an outdated registry. It must not block, and may
-	// be nil.
+	// Revoked reports whether an invited edge's device key was revoked or replaced. The node that
+	// leads the stream calls it too, because the node that the edge is connected to may have an
+	// outdated registry. The function must not block, and may be nil.
 	Revoked func(edge string) bool
 	// Template is the configuration of streams that are created for exports;
 	// Name and Subjects are set for each. The zero value is a file stream
@@ -49,11 +49,11 @@ type Options struct {
 	Template api.StreamConfig
 	// NoCreate makes exports to streams that do not exist fail.
 	NoCreate bool
-	// PerExport and Total bound the bytes that are proposed but not applied yet, for one export and
-	// for all exports (0: the defaults).
+	// PerExport and Total limit the bytes that are proposed but not applied yet, for one export and
+	// for all exports together. Zero selects the default.
 	PerExport, Total int64
 	// Patience is how long a batch waits for space in a full stream with the discard policy "new".
-	// The edge then gets an error (0: DefaultPatience).
+	// The edge then gets an error. Zero selects DefaultPatience.
 	Patience time.Duration
 	Log      *slog.Logger
 }
@@ -63,20 +63,20 @@ type Sink struct {
 	o     Options
 	log   *slog.Logger
 	total *budget
-	msgs  atomic.Int64 // the number of messages in flight, whose bytes the semaphore total counts
+	msgs  atomic.Int64 // the number of messages that are proposed but not applied yet; the field total counts their bytes
 
-	accounts sync.Map // account name → *atomic.Int64: the account's bytes in flight
+	accounts sync.Map // maps an account's name to an *atomic.Int64 that counts the account's bytes in flight
 
 	waiting sync.Map // for each account and edge, the one export (*target) that is waiting for space in a full stream
-	stuck   sync.Map // exportKey → shortage: exports that have found no space
+	stuck   sync.Map // maps an exportKey to a shortage, for each export that has found no space in its stream
 
-	ctx     context.Context // ends the connections between nodes
+	ctx     context.Context // cancelling it closes the connections that relay exports between nodes
 	cancel  context.CancelFunc
 	running sync.WaitGroup // the goroutines of the connections that relay exports to other nodes
 
 	mu     sync.Mutex
-	relays map[string]*relay               // by node
-	open   map[string]map[*target]struct{} // exports in use, by edge
+	relays map[string]*relay               // the connections that relay exports to other nodes, by node name
+	open   map[string]map[*target]struct{} // the open exports, by the edge's device key
 }
 
 var _ transfer.Sink = (*Sink)(nil)
@@ -130,7 +130,8 @@ func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (tra
 	return &export{writer: w, req: r, annotation: mark, objects: namingOf(o), log: s.log}, nil
 }
 
-// openSingle opens an export on a hub without a cluster. from is the edge's stream.
+// openSingle opens an export on a hub without a cluster. The argument from is the name of the
+// edge's stream.
 func (s *Sink) openSingle(ctx context.Context, r *request, from string) (*target, error) {
 	st, ok := s.o.Engine.StreamOf(r.Account, r.To)
 	if !ok {
@@ -150,7 +151,8 @@ func (s *Sink) logCreated(r *request) {
 	s.log.Info("stream created for an export", "stream", r.label(), "edge", r.Edge, "name", r.Name)
 }
 
-// template returns the configuration of a new stream that receives the edge's stream named from.
+// template returns the configuration for a new stream on the hub. That stream receives the messages
+// of an edge's stream, whose name is in the argument from.
 func (s *Sink) template(name, from string) (api.StreamConfig, error) {
 	cfg := s.o.Template
 	if s.o.NoCreate {
@@ -166,7 +168,7 @@ func (s *Sink) template(name, from string) (api.StreamConfig, error) {
 
 // Close ends the connections to and from other nodes. A single hub need not call it.
 func (s *Sink) Close() {
-	s.mu.Lock() // passing through the lock ensures that no new relay connection starts after this
+	s.mu.Lock() // taking and releasing the lock ensures that no new relay connection starts after this point
 	s.cancel()
 	s.mu.Unlock()
 	s.running.Wait()

@@ -35,10 +35,11 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
-// network carries the links of the running test. Outside simulate it is nil, which means QUIC.
+// network is the transport for the links between edge and hub in the running test. Outside of
+// simulate it is nil, which selects QUIC.
 var network carrier.Carrier
 
-// simulate runs a test on a simulated clock and carrier. The test must not be parallel.
+// simulate runs a test on a simulated clock and network. The test must not be parallel.
 func simulate(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
@@ -57,13 +58,13 @@ func subtest(t *testing.T, name string, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { simulate(t, test) })
 }
 
-// timing makes links reconnect soon.
+// timing has short delays, so that edges reconnect quickly.
 var timing = link.Timing{
 	Reconnect: 100 * time.Millisecond, Attempt: 2 * time.Second, Ping: 100 * time.Millisecond,
 	Idle: 6 * time.Second, RetryMin: 200 * time.Millisecond, RetryMax: time.Second,
 }
 
-// node is a broker with an engine, as in both programs.
+// node is a broker with a JetStream engine, as both the edge and the hub program have.
 type node struct {
 	dir    string
 	broker *broker.Server
@@ -193,8 +194,8 @@ func check(t *testing.T, h *hub, name string, n int) {
 	}
 }
 
-// readable returns a stream once Range and DurableState show all that it has applied. State is a
-// moment ahead of them.
+// readable waits until the stream's methods Range and DurableState show all messages that it has
+// applied, and returns the stream. The method State shows them a moment earlier.
 func readable(t *testing.T, s *engine.Stream) *engine.Stream {
 	t.Helper()
 	applied := s.State().Last
@@ -235,7 +236,7 @@ func TestEdgeToHub(t *testing.T) {
 		publish(t, js, 1, 3000)
 		testwait.Until(t, "replayed", func() bool { return last(h, "PLANT") == 3000 })
 
-		// The hub's clients read it like any stream.
+		// The hub's clients read the exported stream like any other.
 		hjs := connect(t, h.node)
 		cons, err := hjs.OrderedConsumer(ctx, "PLANT", jetstream.OrderedConsumerConfig{})
 		if err != nil {
@@ -246,7 +247,7 @@ func TestEdgeToHub(t *testing.T) {
 			t.Fatalf("first message at the hub: %v, %v", m, err)
 		}
 
-		// Two outages of the hub while publishing continues.
+		// Stop and restart the hub twice while publishing continues.
 		for round := range 2 {
 			h.stop()
 			publish(t, js, 3001+1000*round, 1000)
@@ -288,7 +289,7 @@ func TestGapsReachTheHub(t *testing.T) {
 		l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 		testwait.Until(t, "replayed", through(l, 50))
 		l.Close()
-		publish(t, js, 51, 150) // 200 in all; the stream keeps the last hundred
+		publish(t, js, 51, 150) // that makes 200 messages in all, of which the edge's stream keeps the last hundred
 		if err := s.DeleteMsg(ctx, 150); err != nil {
 			t.Fatal(err)
 		}
@@ -405,7 +406,8 @@ func TestStreamDeletedAtTheHub(t *testing.T) {
 	})
 }
 
-// The budget keeps a fast edge from filling the hub's memory, and never deadlocks.
+// The limit on bytes in flight keeps a fast edge from filling the hub's memory, and never causes a
+// deadlock.
 func TestBudget(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -474,8 +476,8 @@ func take(t *testing.T, target transfer.Target, b *frame.Builder) weak.Pointer[b
 	return weak.Make(&content[0])
 }
 
-// An idle export retains no batch. With thousands of exports and large messages, that would exhaust
-// the memory.
+// An idle export must not keep its last batch in memory. With thousands of exports and large
+// messages, that would exhaust the hub's memory.
 func TestIdleExportKeepsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
@@ -565,8 +567,8 @@ func TestPositionIsDurable(t *testing.T) {
 			t.Fatal(err)
 		}
 		st, _ := e.Stream("PLANT")
-		// The log may be synced meanwhile to save the list of streams. So compare with what is
-		// durable at the time.
+		// Saving the list of streams may sync the log at any moment. So compare the reported
+		// position with what is durable when it is reported.
 		testwait.Until(t, "applied", func() bool { return st.State().Last == 1 })
 		if target, err = sink.Open(t.Context(), id, offer); err != nil {
 			t.Fatal(err)

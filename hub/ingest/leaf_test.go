@@ -13,8 +13,9 @@ import (
 	"petiole/sync/transfer"
 )
 
-// A message that is both exported and live is heard at once and stored once. A message from the hub
-// enters no exported stream.
+// A message that is both exported and forwarded live reaches the hub's subscribers at once, and is
+// stored at the hub only once. A live message from the hub is not stored in any stream that the
+// edge exports.
 func TestStoredAndLive(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -79,8 +79,8 @@ func subjectsOf(n *node, name string) string {
 	return strings.Join(got, " ")
 }
 
-// Messages captured for an export reach the hub, however its subjects change or move. Subjects that
-// no export wants any more are no longer captured.
+// Messages that the edge has stored for an export reach the hub, however the export's subjects
+// change or move to other exports. The edge stops storing subjects that no export wants any more.
 func TestExportMoves(t *testing.T) {
 	by := func(to string, subjects ...string) transfer.Export {
 		return transfer.Export{Subjects: subjects, To: to}
@@ -90,7 +90,7 @@ func TestExportMoves(t *testing.T) {
 		own           []string // subjects of a user's stream that is created between the two configurations
 		publish       [2]string
 		want          map[string]string // the expected subjects, by the hub's stream
-		ends          string            // a subject that no stream captures afterwards
+		ends          string            // a subject that no stream at the edge stores afterwards
 	}{
 		"to a stream of one's own": {
 			before: []transfer.Export{by("PLANT_A", "a.>")}, after: []transfer.Export{by("PLANT_A", "b.>")}, own: []string{"b.>"},
@@ -159,8 +159,8 @@ func TestExportMoves(t *testing.T) {
 	}
 }
 
-// An interest stream keeps an export's messages from the call of Settle on. No link runs here until
-// the end, so Settle alone must make the stream keep them.
+// An interest stream keeps an export's messages from the moment that Settle is called. The edge's
+// link is started only at the end of this test, so Settle alone must make the stream keep them.
 func TestSettleHolds(t *testing.T) {
 	type start struct{ subjects, publish string }
 	for name, c := range map[string]struct {
@@ -199,8 +199,8 @@ func TestSettleHolds(t *testing.T) {
 	}
 }
 
-// A stream that loses an export's subjects during a hub outage keeps their messages until the hub
-// has them, and no longer.
+// During a hub outage, an export's subjects are removed from the edge's stream. The stream keeps
+// their messages until the hub has them, and no longer.
 func TestStreamLosesSubjects(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -280,12 +280,13 @@ func TestHeldFromTheStart(t *testing.T) {
 	})
 }
 
-// A full work queue accepts messages again as soon as the hub has acknowledged its contents.
+// A full work queue at the edge accepts messages again as soon as the hub has acknowledged the
+// messages in it.
 func TestQueueHasRoomAtOnce(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
 		ctx, slow := context.Background(), timing
-		slow.RetryMin, slow.RetryMax = time.Hour, time.Hour // other streams may get their acknowledgements this late
+		slow.RetryMin, slow.RetryMax = time.Hour, time.Hour // with this setting, a stream that is not full may learn of the hub's acknowledgements an hour late
 		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{
 			Name: "WORK", Subjects: []string{"w"}, MaxMsgs: 2, Discard: jetstream.DiscardNew, Retention: jetstream.InterestPolicy,
 		}); err != nil {
@@ -300,8 +301,8 @@ func TestQueueHasRoomAtOnce(t *testing.T) {
 	})
 }
 
-// If an export names its stream, the messages that the stream keeps for the hub follow the export's
-// configuration, from the moment that the link has started.
+// An export names an existing stream of the edge. The stream keeps messages for the hub from the
+// moment that the link starts, and follows a change of the export's on_full option.
 func TestNamedHoldFollowsExport(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -324,7 +325,8 @@ func TestNamedHoldFollowsExport(t *testing.T) {
 	})
 }
 
-// An export that drops subjects of a user's stream reports how many messages the hub will not get.
+// When subjects of a user's stream are removed from an export, Settle reports how many waiting
+// messages the hub will not get.
 func TestSettleReportsAbandoned(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		for subjects, want := range map[string]string{"a.b": "messages=1", "elsewhere": "messages=2"} {

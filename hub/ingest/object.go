@@ -9,9 +9,9 @@ import (
 	"petiole/sync/frame"
 )
 
-// An object store describes each object in a message on $O.BUCKET.M.NAME. The name is base64 in the
-// subject, and plain text in the JSON. An object's chunks are on a subject with a random id, so
-// they never collide.
+// An object store describes each object in a message on $O.BUCKET.M.NAME. The object's name is
+// base64 in that subject, and plain text in the message's JSON. An object's chunks are on a subject
+// with a random id, so the chunks of different objects never collide.
 
 // isObjectInfo reports whether messages on a subject describe an object.
 func isObjectInfo(subject string) bool {
@@ -25,8 +25,8 @@ func isObjectInfo(subject string) bool {
 
 // naming describes how the objects of an export are renamed at the hub.
 type naming struct {
-	prefix string // prepended to each name, with a dot; empty: none
-	bucket string // the hub's bucket, if its name differs from the edge's
+	prefix string // is put before each object's name, followed by a dot; empty if names get no prefix
+	bucket string // the name of the object store at the hub, if it differs from the name at the edge
 }
 
 func namingOf(o *frame.Offer) naming {
@@ -37,7 +37,8 @@ func namingOf(o *frame.Offer) naming {
 	return n
 }
 
-// changes reports whether the hub changes the messages on a subject.
+// changes reports whether the hub has to rewrite the messages on a subject in order to rename
+// objects.
 func (n naming) changes(subject string) bool { return n != naming{} && isObjectInfo(subject) }
 
 func (n naming) of(object string) string {
@@ -47,11 +48,12 @@ func (n naming) of(object string) string {
 	return n.prefix + "." + object
 }
 
-// apply renames an object in its description, and also the target of a link within the same bucket.
-// The subject changes even if the description is malformed, so that no edge can replace another
-// edge's object. The stream itself changes the bucket in the subject.
+// apply renames an object in the message that describes it. If the object is a link within the same
+// object store, apply renames the link's target too. The subject changes even if the description is
+// malformed, so that no edge can replace another edge's object. The object store's name in the
+// subject is changed later, by the stream.
 func (n naming) apply(subject string, data []byte) (string, []byte) {
-	tokens := strings.SplitN(subject, ".", 4) // $O, bucket, M, name
+	tokens := strings.SplitN(subject, ".", 4) // the four tokens are $O, the object store's name, M and the object's name
 	name, home := tokens[3], cmp.Or(n.bucket, tokens[1])
 	if decoded, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(name, "=")); err == nil {
 		name = string(decoded)

@@ -16,8 +16,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// A wildcard permission covers new streams and streams that only edges write. A stream with
-// messages of the hub's own clients must be named explicitly.
+// A wildcard in an edge's permissions lets it write to new streams, and to streams that only edges
+// write to. A stream that has messages of the hub's own clients must be named explicitly.
 func TestWildcardSparesTheHubsOwn(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := startNode(t, t.TempDir())
@@ -73,7 +73,8 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 			}
 		}
 
-		// One edge's writes open a stream to other edges only if edges wrote all its messages.
+		// That one edge writes to a stream does not let other edges write to it by wildcard, unless
+		// edges have written all of the stream's messages.
 		for _, stream := range []string{"KV_own", "FRESH"} {
 			if target, err = open(stream, stream); err != nil {
 				t.Fatal(err)
@@ -91,7 +92,8 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 	})
 }
 
-// Both sides report why the export is refused, and the hub's stream stays unchanged.
+// Both the edge and the hub report why an export to a stream of the hub's own clients is refused,
+// and that stream stays unchanged.
 func TestWildcardRefusalIsSaid(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -13,7 +13,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// relay carries this node's exports to the streams that another node leads.
+// relay is a connection to another node. It carries the exports of this node's edges to the streams
+// that the other node leads.
 type relay struct {
 	sink  *Sink
 	node  string
@@ -40,8 +41,8 @@ func (s *Sink) relayTo(node string) *relay {
 	return r
 }
 
-// Reroute ends the relayed exports whose streams have changed or lost their leader. A leader that
-// is paused or cut off cannot end them itself.
+// Reroute ends the exports that this node relays to another node, if that node no longer leads
+// their stream. The former leader cannot end them itself if it is paused or cut off.
 func (s *Sink) Reroute() {
 	s.mu.Lock()
 	relays := slices.Collect(maps.Values(s.relays))
@@ -104,7 +105,8 @@ func (r *relay) find(id uint32) *relayed {
 	return r.exports[id]
 }
 
-// relayed forwards an export's batches to the other node that leads its stream.
+// relayed is an export whose stream another node leads. It forwards the export's batches to that
+// node.
 type relayed struct {
 	opened
 	relay    *relay
@@ -112,7 +114,7 @@ type relayed struct {
 	own      *budget
 	accepted chan frame.Accept
 
-	mu      sync.Mutex // also serializes the calls of done
+	mu      sync.Mutex // guards the fields below, and serializes the calls of the batches' done callbacks
 	pending []pendingBatch
 }
 
@@ -173,9 +175,9 @@ func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) er
 	return nil
 }
 
-// settle reports the outcome of the oldest pending batch, and returns false if there is none. After
-// the export has ended it ignores positions, because they may belong to a batch that has already
-// failed.
+// settle reports the outcome of the oldest pending batch to its callback, and returns false if no
+// batch is pending. After the export has ended, settle ignores positions from the leader, because
+// they may belong to a batch that has already been reported as failed.
 func (x *relayed) settle(pos frame.Position, err error) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -197,7 +199,7 @@ func (x *relayed) failPending() {
 	}
 }
 
-// close runs when the export has ended.
+// close cleans up after the export has ended.
 func (x *relayed) close() {
 	r := x.relay
 	r.mu.Lock()

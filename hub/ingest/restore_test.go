@@ -60,7 +60,8 @@ func TestRestoredEdge(t *testing.T) {
 		l.Close()
 		edge.stop()
 
-		// The store is lost with its 700 messages; the copy has 500.
+		// The edge loses its store with 700 messages, and is restored from the backup, which has
+		// 500.
 		again := filepath.Join(dir, "restored")
 		restore(t, file, again)
 		edge = startNode(t, again)

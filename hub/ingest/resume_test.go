@@ -19,7 +19,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// put publishes messages of which every fourth replaces the one before.
+// put publishes n messages. Every fourth goes to the same subject, so in a key-value bucket it
+// replaces the previous message on that subject.
 func put(t *testing.T, js jetstream.JetStream, who string, n int) {
 	t.Helper()
 	for i := range n {
@@ -77,8 +78,9 @@ func inStep(t *testing.T, l *link.Edge, n *node) {
 
 var kvToPlant = transfer.Export{Stream: "KV", To: "PLANT"}
 
-// An edge is restored. Before it reconnects, its sequence grows past the hub's position. All
-// messages that it still holds arrive exactly once, whichever limit removes messages meanwhile.
+// An edge is restored from a backup. Before it reconnects, its stream's sequence grows past the
+// position that the hub has stored. All messages that the edge still holds arrive exactly once,
+// whichever limit removes messages meanwhile.
 func TestRestoredAndGrownPast(t *testing.T) {
 	for name, cfg := range map[string]jetstream.StreamConfig{
 		"one of each subject": {MaxMsgsPerSubject: 1},
@@ -172,8 +174,8 @@ func (w warnings) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A store is cloned, and both copies run with one device key. The copy that is superseded keeps its
-// messages and stops exporting. The hub gets no duplicates.
+// An edge's store is cloned, and both edges run with the same device key. The edge that the other
+// one supersedes keeps its messages and stops exporting. The hub gets no duplicates.
 func TestCopiesThatBothRun(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -18,7 +18,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// smallDisk reports the free space of a disk that holds only a store.
+// smallDisk simulates a small disk that holds nothing but the store directory, and reports its free
+// space accordingly.
 type smallDisk struct {
 	vfs.FS
 	dir  string
@@ -38,7 +39,8 @@ func (d smallDisk) Free(string) (int64, error) {
 	return max(free, 0), nil
 }
 
-// limited lists edges with one limit each, and how much to publish to far exceed that limit.
+// limited lists test edges that each have one storage limit, with the amount to publish in order to
+// far exceed that limit.
 var limited = map[string]struct {
 	start      func(t *testing.T) *node
 	size, msgs int
@@ -56,11 +58,11 @@ var limited = map[string]struct {
 	}, 500_000, 80},
 }
 
-// An edge may keep messages that the hub already has. They are evicted to make space for the
-// export's new messages, and for those of another stream.
+// An edge may keep messages that the hub already has. When space runs out, those messages are
+// evicted in favor of the export's new messages, and of another stream's.
 func TestKeptCopiesGiveWay(t *testing.T) {
 	lazy := timing
-	lazy.RetryMin = time.Hour // makes the edge pass the hub's acknowledgements on to its streams late
+	lazy.RetryMin = time.Hour // delays the moment at which the edge tells its own streams what the hub has acknowledged
 	for name, c := range limited {
 		subtest(t, name, func(t *testing.T) {
 			edge, h := c.start(t), startHub(t, t.TempDir(), "127.0.0.1:0", nil)
@@ -86,8 +88,8 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 	}
 }
 
-// With drop_oldest, the stream that the edge has created for an export accepts each new message and
-// counts the evicted ones as lost. With reject it loses none.
+// With on_full set to drop_oldest, the stream that the edge has created for an export accepts each
+// new message, and counts the evicted ones as lost. With reject, it loses none.
 func TestOnFullAtEachLimit(t *testing.T) {
 	for name, c := range limited {
 		for _, onFull := range []export.OnFull{export.DropOldest, export.Reject} {
@@ -116,8 +118,8 @@ func TestOnFullAtEachLimit(t *testing.T) {
 	}
 }
 
-// The keep option also retains delivered messages in a client's stream, and releases them
-// afterwards.
+// An export's keep option makes a client's stream retain messages for the given time after the hub
+// has stored them. Afterwards the stream removes them.
 func TestKeepOnClientsStream(t *testing.T) {
 	for name, cfg := range map[string]jetstream.StreamConfig{
 		"maximum age": {MaxAge: 100 * time.Millisecond}, "interest": {Retention: jetstream.InterestPolicy}, "outbox": {Retention: jetstream.WorkQueuePolicy},
@@ -140,8 +142,8 @@ func TestKeepOnClientsStream(t *testing.T) {
 	}
 }
 
-// A work queue keeps delivered messages for a future consumer, and reports that. An outbox keeps
-// them only for an existing consumer.
+// An exported work queue keeps the messages that the hub has stored for a future consumer, and the
+// export's status says so. With the outbox option, it keeps them only for consumers that exist.
 func TestOutbox(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -170,7 +172,7 @@ func TestOutbox(t *testing.T) {
 	})
 }
 
-// A nearly full disk causes no loss in a small backlog.
+// An edge with a nearly full disk loses no messages as long as its backlog is small.
 func TestShortDiskSparesSmallBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })

@@ -8,12 +8,13 @@ import (
 	"petiole/sync/frame"
 )
 
-// rewrites reports whether the hub changes a message before it proposes it.
+// rewrites reports whether the hub has to change a message before storing it.
 func (x *export) rewrites(m command.IngestMsg) bool {
 	return hasReserved(m) || x.objects.changes(m.Subject)
 }
 
-// rewrite removes a message's reserved headers, and gives an object its name at the hub.
+// rewrite removes a message's reserved headers. If the message describes an object of an object
+// store, it also gives the object the name that it has at the hub.
 func (x *export) rewrite(m *command.IngestMsg) {
 	if hasReserved(*m) {
 		m.Header = withoutReserved(m.Header)
@@ -29,7 +30,7 @@ func (x *export) rewrite(m *command.IngestMsg) {
 // If a stream stores only the first part of a command, it computes that hash itself from the stored
 // messages. So each changed message must be the last of its command.
 func (x *export) writeRewritten(rest command.Ingest, done func(frame.Position, error)) error {
-	var failed atomic.Pointer[error] // the first failure, which makes the later commands fail too
+	var failed atomic.Pointer[error] // the first error of any of the batch's commands; the later commands fail with it too
 	note := func(_ frame.Position, err error) {
 		if err != nil {
 			failed.CompareAndSwap(nil, &err)
@@ -52,8 +53,9 @@ func (x *export) writeRewritten(rest command.Ingest, done func(frame.Position, e
 	return *failed.Load()
 }
 
-// cutRewritten rewrites the first message that needs it, and moves all messages up to and including
-// it into a new command. It returns nil if rest needs no further split.
+// cutRewritten finds the first message in rest that the hub has to change, and changes it. It moves
+// all messages up to and including that one from rest into a new command, which it returns. It
+// returns nil if rest need not be split further.
 func (x *export) cutRewritten(rest *command.Ingest) *command.Ingest {
 	i := slices.IndexFunc(rest.Msgs, x.rewrites)
 	if i < 0 {

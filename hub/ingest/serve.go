@@ -21,8 +21,8 @@ type server struct {
 	workers sync.WaitGroup
 }
 
-// served is the leader's state for one relayed export. Its own goroutine passes its batches to the
-// stream.
+// served is the leader's state for one export that another node relays. Each has its own goroutine,
+// which passes the export's batches to the stream.
 type served struct {
 	id   uint32
 	ctx  context.Context
@@ -88,7 +88,8 @@ func (v *server) open(content []byte) error {
 	return nil
 }
 
-// store runs an export and returns why it ended.
+// store opens a relayed export and stores its batches until the export ends. It returns the reason
+// why it ended.
 func (v *server) store(x *served, req *request) error {
 	t, err := v.sink.openLed(x.ctx, req)
 	if err != nil {

@@ -82,8 +82,8 @@ func TestSmallQueue(t *testing.T) {
 	}
 }
 
-// Several exports of one edge hit full streams. Each gets an error and resumes when there is space,
-// whichever of them is allowed to wait at the hub.
+// Several exports of one edge find their streams at the hub full. Only one of them may wait at the
+// hub. Whichever that is, each gets an error and resumes when there is space.
 func TestFullStreamsBesideEachOther(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 50 * time.Millisecond })
@@ -133,7 +133,8 @@ func TestFullStreamsBesideEachOther(t *testing.T) {
 	})
 }
 
-// The fleet report counts messages that the hub's stream rejects as lost, but not deleted ones.
+// The hub's report on its edges counts the messages that the hub's stream rejects as lost. It does
+// not count messages that were deleted.
 func TestRejectedAreLost(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, nil)
@@ -160,7 +161,8 @@ func TestRejectedAreLost(t *testing.T) {
 	})
 }
 
-// Exported messages are republished like messages of the hub's own clients.
+// A hub's stream with a republish setting republishes exported messages like those of the hub's own
+// clients.
 func TestRepublished(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, hjs := pair(t, nil)
@@ -187,7 +189,7 @@ func TestRepublished(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			before := fmt.Sprint(max(0, i+1-3)) // the previous sequence on the same one of the three subjects
+			before := fmt.Sprint(max(0, i+1-3)) // the sequence of the previous message on the same subject; the test rotates through three subjects
 			if m.Subject != fmt.Sprint("live.line", i%3) || m.Header.Get("Nats-Sequence") != fmt.Sprint(i+1) || m.Header.Get("Nats-Last-Sequence") != before || m.Header.Get("Unit") != "bar" {
 				t.Errorf("message %d: %s %v", i+1, m.Subject, m.Header)
 			}
@@ -219,7 +221,8 @@ func TestDeletedAtTheHubWhileIdle(t *testing.T) {
 	})
 }
 
-// An idle export keeps its position, however often another stream of the edge is recreated.
+// The hub keeps the position of an idle export, however often another exported stream of the same
+// edge is recreated.
 func TestQuietExportBesideManyLives(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
@@ -263,7 +266,7 @@ func TestQuietExportBesideManyLives(t *testing.T) {
 	})
 }
 
-// A full stream that is then sealed refuses later batches, even those without messages.
+// A full stream at the hub that is then sealed refuses later batches, even those without messages.
 func TestSealedWhileFull(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := startNode(t, t.TempDir())

@@ -21,8 +21,8 @@ type target struct {
 	stream       *jetstream.Stream
 	own          *budget
 	accountBytes *atomic.Int64 // bytes in flight to the stream's account
-	writing      chan struct{} // a lock, held during write, and permanently once the export has ended
-	stopped      chan struct{} // closed when the target proposes nothing more
+	writing      chan struct{} // a channel used as a lock; it is held during the method write, and forever once the export has ended
+	stopped      chan struct{} // closed once the export has ended and will propose no more commands
 }
 
 // openTarget opens an export. The export ends when ctx ends, the stream is deleted, or this node
@@ -90,7 +90,7 @@ func (t *target) check() error {
 	return t.stillFull()
 }
 
-// intrudes reports whether the edge would be a new writer of a stream to which the hub's own
+// intrudes reports whether the edge would become a new writer of a stream to which the hub's own
 // clients have published. An edge that already writes to the stream may continue, so that one
 // client's publish does not stop all edges.
 func (t *target) intrudes(cfg *api.StreamConfig) bool {
@@ -101,7 +101,8 @@ func (t *target) revoked() bool {
 	return t.req.Invited && t.sink.o.Revoked != nil && t.sink.o.Revoked(t.req.Edge)
 }
 
-// register lists the target until it has stopped, and returns all targets of its edge.
+// register adds the target to the sink's open exports until it has stopped, and returns all open
+// exports of the same edge.
 func (t *target) register() []*target {
 	s, edge := t.sink, t.req.Edge
 	s.mu.Lock()
@@ -128,8 +129,9 @@ func (t *target) register() []*target {
 	return used
 }
 
-// renew marks the stored positions of the open exports as recently used, because a stream evicts an
-// edge's least recently used positions.
+// renew marks the stored positions of an edge's open exports as recently used. That protects them,
+// because a stream keeps only a limited number of positions for each edge, and evicts the least
+// recently used.
 func (t *target) renew(used []*target) {
 	if t.stream.Lives(t.req.Edge) < stream.MaxPositions/2 {
 		return
@@ -138,14 +140,14 @@ func (t *target) renew(used []*target) {
 		if x.stream != t.stream {
 			continue
 		}
-		if err := x.stream.Keep(x.req.Edge, x.req.UID); err != nil { // on a full disk, for example; the position is then not refreshed
+		if err := x.stream.Keep(x.req.Edge, x.req.UID); err != nil { // this can fail on a full disk, for example; the position is then not marked as recently used
 			t.sink.log.Debug("the position of an export in use is not renewed", "edge", x.req.Edge, "stream", x.req.label(), "err", err)
 		}
 	}
 }
 
-// position converts an export's stored position into the form for an acknowledgement, which omits
-// the history of hash values.
+// position converts an export's stored position into the form that is sent to the edge as an
+// acknowledgement. That form omits the history of hash values.
 func position(p command.Position) frame.Position {
 	return frame.Position{Incarnation: p.Incarnation, Through: p.Through, Chain: p.Chain, Gaps: p.Gaps, Msgs: p.Msgs}
 }
@@ -191,9 +193,9 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	return nil
 }
 
-// failure converts an error into the one that is sent to the edge. If this node no longer leads,
-// the error concerns only its own replica, which may be removed, damaged or closed. The edge then
-// gets errMoved.
+// failure converts an error into the one that is sent to the edge. If this node no longer leads the
+// stream, the error concerns only this node's replica, which may be removed, damaged or closed. The
+// edge then gets errMoved instead.
 func (t *target) failure(err error) *frame.Error {
 	fe := failure(t.req.label(), err)
 	if t.sink.o.Cluster != nil && (fe.Code == frame.CodeShutdown || !t.stream.Leading()) {

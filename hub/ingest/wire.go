@@ -24,8 +24,8 @@ import (
 const relayVersion = "export/1"
 
 const (
-	// maxRelayed bounds a command's size. It covers the largest message, and a full batch with
-	// uncompressed subjects.
+	// maxRelayed is the maximum size in bytes of a command that is relayed between nodes. It is
+	// large enough for the largest message, and for a full batch with uncompressed subjects.
 	maxRelayed = 1 << 30
 	// stallTimeout is how long the other node may take to accept a connection, or to read
 	// writeChunk bytes.
@@ -33,7 +33,7 @@ const (
 	writeChunk   = 1 << 20
 )
 
-// wire is one end of a relay connection.
+// wire is one end of a connection that relays exports between two nodes.
 type wire struct {
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
@@ -64,7 +64,8 @@ func signal(ch chan<- struct{}) {
 	}
 }
 
-// run writes the queue and reads frames until the connection ends. handle may retain the content.
+// run writes the queued frames and passes incoming frames to handle, until the connection ends.
+// handle may retain a frame's content.
 func (w *wire) run(conn net.Conn, handle func(frame.Type, []byte) error) error {
 	context.AfterFunc(w.ctx, func() { conn.Close() })
 	var writer sync.WaitGroup

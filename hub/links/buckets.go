@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// bucketWrite asks a bucket's leader to store records.
+// bucketWrite asks the node that leads a key-value bucket of edge health to store records in it.
 type bucketWrite struct {
 	Account string         `json:"account"`
 	Records []edges.Record `json:"records"`
@@ -30,7 +30,7 @@ func (m *Member) serveBuckets() {
 			return nil, err
 		}
 		records, err := edges.ReadBucket(st)
-		if errors.Is(err, edges.ErrForged) { // a client has written to the bucket; do not fail the read, because a retry would fail in the same way
+		if errors.Is(err, edges.ErrForged) { // a client has written to the key-value bucket; do not fail the read, because a retry would fail in the same way
 			m.o.Log.Warn("cannot read the saved state of some edges", "error", err)
 			return nil, nil
 		}
@@ -41,24 +41,24 @@ func (m *Member) serveBuckets() {
 		if err == nil {
 			err = edges.WriteBucket(m.o.Engine, st, w.Records)
 		}
-		if errors.Is(err, edges.ErrForged) { // log the reason here, because the caller sees only a failed call, as after a leader change
+		if errors.Is(err, edges.ErrForged) { // log the reason here, because the calling node sees only a failed call, which looks like a leader change
 			m.o.Log.Warn("the fleet bucket is deleted", "account", w.Account, "reason", err)
 		}
 		return struct{}{}, err
 	})
 }
 
-// buckets implements [edges.Buckets] by calling the buckets' leaders. The tracker makes one call at
-// a time.
+// buckets implements [edges.Buckets] in a cluster, by calling the nodes that lead the key-value
+// buckets. It needs no lock, because the tracker makes one call at a time.
 type buckets struct {
 	leaders
 	life    context.Context
 	fetched map[string][]edges.Record
-	exists  map[string]bool // by account
+	exists  map[string]bool // whether each account's key-value bucket is known to exist
 }
 
-// fetchBuckets reads all buckets of edge health from their leaders, or fails. A tracker that
-// started without one of them would overwrite the histories in it.
+// fetchBuckets reads all key-value buckets of edge health from their leaders. It fails if any one
+// cannot be read, because a tracker that started without it would overwrite the histories in it.
 func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
 	o := m.o
 	b := &buckets{leaders{Options: o}, m.work.ctx, map[string][]edges.Record{}, map[string]bool{}}
@@ -87,14 +87,15 @@ func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
 	return b, nil
 }
 
-// Read returns the fetched records, once.
+// Read returns the records that fetchBuckets has read. Later calls return nothing.
 func (b *buckets) Read() (map[string][]edges.Record, error) {
 	all := b.fetched
 	b.fetched = nil
 	return all, nil
 }
 
-// Write reports a missing leader as [api.ErrClusterNotAvail], and does not wait for one.
+// Write stores records through the bucket's leader. If the bucket has no leader, Write does not
+// wait for one, and returns [api.ErrClusterNotAvail].
 func (b *buckets) Write(account string, records []edges.Record) error {
 	ctx, cancel := context.WithTimeout(b.life, commitTimeout)
 	defer cancel()

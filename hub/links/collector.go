@@ -10,20 +10,20 @@ import (
 	"petiole/internal/fleet"
 )
 
-// connected is a node's response about its own edges.
+// connected is a node's response to the question which edges are connected to it.
 type connected struct {
 	Edges   []connection      `json:"edges"`
-	Refused map[string]string `json:"refused"`   // the reasons, by device key
-	Uptime  time.Duration     `json:"uptime_ns"` // the listener's uptime
+	Refused map[string]string `json:"refused"`   // why the node refuses edges, by device key
+	Uptime  time.Duration     `json:"uptime_ns"` // how long the node has been listening for edges
 
 	at time.Time // when the response arrived
 }
 
-// connection is an edge at one node.
+// connection describes an edge that is connected to one node.
 type connection struct {
 	Edge     fleet.Edge    `json:"edge"`
 	Age      time.Duration `json:"age_ns"`
-	Inferred []int         `json:"inferred,omitempty"` // indexes of the exports with Inferred set, which their JSON omits
+	Inferred []int         `json:"inferred,omitempty"` // the indexes of the edge's exports that have the field Inferred set; they are listed here because an export's JSON omits that field
 }
 
 type edgeID struct{ account, device string }
@@ -47,7 +47,8 @@ func (l *Listener) connected() connected {
 	return c
 }
 
-// responseTTL is how long a node's last response is used when the next one is late.
+// responseTTL is how long a node's last list of connected edges is still used when its next
+// response is late.
 const responseTTL = 6 * time.Second
 
 // collector collects the connected edges of all nodes.
@@ -58,8 +59,8 @@ type collector struct {
 	nodes map[string]connected
 }
 
-// take returns the connected edges. A node may not have noticed yet that an edge has moved, so the
-// newest connection counts.
+// take returns the edges that are connected to any node. A node may not have noticed yet that an
+// edge has moved to another node, so only an edge's newest connection counts.
 func (c *collector) take(now time.Time) []fleet.Edge {
 	newest := map[edgeID]connection{}
 	for _, node := range c.ask(now) {
@@ -111,8 +112,8 @@ func (c *collector) orphaned(e *fleet.Edge) bool {
 	return e.Node != "" && (!up || node.Uptime < node.at.Sub(e.Seen))
 }
 
-// refused returns the reason why any node refuses an edge. If there are several reasons, the choice
-// is deterministic.
+// refused returns the reason why some node refuses an edge, or "". If nodes give different reasons,
+// it always picks the same one.
 func (c *collector) refused(device string) (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

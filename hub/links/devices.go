@@ -11,8 +11,9 @@ import (
 	"petiole/hub/meta"
 )
 
-// devicesKey is the key prefix of the registry's entries. Each change also writes devicesKey
-// itself, whose revision is the registry's version.
+// devicesKey is the prefix of the keys under which the meta state stores the registry of invited
+// edges. Each change of the registry also writes the key devicesKey itself, so that key's revision
+// serves as the registry's version.
 const devicesKey = "edges/devices/"
 
 // plansVersion is the first version of the cluster protocol in which all nodes can store plans, the

@@ -64,7 +64,7 @@ func TestInvitationWorksOnce(t *testing.T) {
 	})
 }
 
-// Nodes that need the key for replies at the same moment agree on one.
+// If several nodes need the secret for reply subjects at the same moment, they agree on one.
 func TestOneReplyKey(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		keys := make([]string, len(r.Nodes))
@@ -101,8 +101,8 @@ func TestReplaceAndRevoke(t *testing.T) {
 	})
 }
 
-// A former single hub is the last node to form the cluster, and brings its certificate, edges,
-// invitations and export positions into it.
+// A former single hub is the last of the founders to join a new cluster. It brings its certificate,
+// invited edges, invitations and export positions into the cluster.
 func TestSingleHubIsAdopted(t *testing.T) {
 	var (
 		pinned string
@@ -146,8 +146,9 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		r.check(r.tracker(0).Revoke("later"))
 		time.Sleep(time.Second)
 
-		// A node that restarts alone is ready at once, and has the certificate, edges and
-		// invitations. Without a majority it acknowledges and changes nothing.
+		// A node that restarts while the others are down is ready at once, and has the certificate,
+		// the invited edges and the invitations. Without a majority it acknowledges no messages and
+		// changes nothing.
 		for i := range r.Nodes {
 			r.kill(i)
 		}
@@ -166,8 +167,8 @@ func TestSingleHubIsAdopted(t *testing.T) {
 	})
 }
 
-// A node that is cut off has missed the join. Its refusal must not keep the edge from trying the
-// other nodes.
+// A node that is cut off has not learned that an edge has joined, and refuses the edge. That
+// refusal must not keep the edge from trying the other nodes.
 func TestStaleRefusal(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		device := must(nkeys.CreateUser())
@@ -193,8 +194,8 @@ func TestStaleRefusal(t *testing.T) {
 	})
 }
 
-// The edge's node reaches the stream's leader, but not the meta leader, so it misses the
-// revocation.
+// The node that an edge is connected to reaches the stream's leader but not the meta leader, so it
+// does not learn that the edge was revoked. The stream's leader must refuse the edge's export.
 func TestRevokedBehindStaleNode(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		c := r.Nodes[0].Node.Cluster
@@ -204,7 +205,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 		e.add(1)
 		r.verify(e)
 		r.Await("the third node leads the stream", func() bool {
-			_ = c.StepDown(t.Context(), accounts.Global, "SALES", &api.Placement{Preferred: r.Nodes[leader].Name}) // fails if that node leads already
+			_ = c.StepDown(t.Context(), accounts.Global, "SALES", &api.Placement{Preferred: r.Nodes[leader].Name}) // the error is ignored: the call fails if that node is the leader already
 			return r.Leader("SALES") == leader
 		})
 		time.Sleep(time.Second)
@@ -218,7 +219,8 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 	})
 }
 
-// Clones at different nodes take the export from each other. They must report that, and back off.
+// Two clones of an edge are connected to different nodes, and take the export away from each other.
+// They must report that, and wait before they retry.
 func TestClonesAtTwoNodes(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		device := join(r.tracker(0), must(r.tracker(0).Invite(invitation("shop")))[0])

@@ -27,7 +27,7 @@ import (
 
 var fleetSize = flag.Int("edges", 0, "run TestFleetLosesNode with so many edges, on the real clock and loopback")
 
-// Each edge sends a message a second, and the stream's leader is killed.
+// Each edge sends one message per second while the node that leads the hub's stream is killed.
 func TestFleetLosesNode(t *testing.T) {
 	if *fleetSize > 0 {
 		loseNode(t, start(t, nodetest.Options{}), *fleetSize, 10*time.Second)
@@ -90,7 +90,8 @@ func TestBacklogSurvivesLeaders(t *testing.T) {
 	})
 }
 
-// A hand-over is quick, and no edge reports it as trouble. A deleted stream is filled again.
+// A planned change of the stream's leader is quick, and no edge reports it as a problem. If the
+// hub's stream is deleted, the edges fill it again.
 func TestStepDownAndDelete(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		all := []*edge{r.edge("a", 0), r.edge("b", 1), r.edge("c", 2)}
@@ -117,7 +118,8 @@ func TestStepDownAndDelete(t *testing.T) {
 	})
 }
 
-// An edge still reaches a leader that is cut off from the other nodes.
+// The stream's leader is cut off from the other nodes, but edges still reach it. All edges must
+// soon get their messages to the new leader.
 func TestIsolatedNode(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		first := r.edge("first", 0)
@@ -146,8 +148,8 @@ func firstBatch() *frame.Batch {
 	return &frame.Batch{Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: frame.Seed(frame.UID{}, 1, 1), Msgs: []frame.Msg{{Seq: 1, Subject: "s"}}}
 }
 
-// A batch that is delayed at the edge's previous node must not move a position that was already
-// reported.
+// An edge has moved to another node, and one of its batches is still delayed at the previous node.
+// That batch must not change the export's position after the new node has reported it to the edge.
 func TestFormerConnectionIsFenced(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		open := func(node int) transfer.Target {
@@ -172,7 +174,8 @@ func TestFormerConnectionIsFenced(t *testing.T) {
 	})
 }
 
-// A full stream blocks only its own export, and its refusal reaches the edge through the relay.
+// A full stream blocks only its own export, and the error reaches the edge even though another node
+// relays the export.
 func TestRelayToFullStream(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		js := r.js(0)
@@ -181,10 +184,10 @@ func TestRelayToFullStream(t *testing.T) {
 		must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Replicas: 3}))
 		i := r.Leader("SALES")
 		r.Await("one node leads both", func() bool {
-			_ = r.Nodes[0].Node.Cluster.StepDown(t.Context(), accounts.Global, "OTHER", &api.Placement{Preferred: r.Nodes[i].Name}) // fails if that node leads already
+			_ = r.Nodes[0].Node.Cluster.StepDown(t.Context(), accounts.Global, "OTHER", &api.Placement{Preferred: r.Nodes[i].Name}) // the error is ignored: the call fails if that node is the leader already
 			return r.Leader("OTHER") == i
 		})
-		r.unlisten(i) // a leader need not listen for edges
+		r.unlisten(i) // this shows that the streams' leader need not listen for edges itself
 		full, other := r.edge("full", (i+1)%3), r.edge("other", (i+1)%3, func(o *link.EdgeOptions) { o.Config.Exports[0].To = "OTHER" })
 		full.add(2000)
 		time.Sleep(time.Second)
@@ -199,7 +202,8 @@ func TestRelayToFullStream(t *testing.T) {
 	})
 }
 
-// Without a majority, edge and hub always report that cause, whether the edge is connected or not.
+// If the cluster has no majority, both edge and hub report that as the cause of the problem,
+// whether the edge is connected or not.
 func TestNoMajorityIsNamed(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		e := r.edge("shop", 0)
@@ -258,7 +262,7 @@ func TestElectionIsNoIsolation(t *testing.T) {
 	})
 }
 
-// deletable is an edge's stream until deleted is set.
+// deletable is an edge's stream that disappears when its flag deleted is set.
 type deletable struct {
 	export.Sources
 	deleted atomic.Bool
@@ -271,7 +275,9 @@ func (d *deletable) Stream(account, name string) (export.Source, bool) {
 	return d.Sources.Stream(account, name)
 }
 
-// No node accepts an export whose stream is deleted. The export's error must clear anyway.
+// An export has an error because the cluster has lost its majority. Then the edge's stream is
+// deleted, so the export is never opened again. The error must clear anyway once the majority is
+// back.
 func TestIsolationEndsForADeletedStream(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		var stream deletable
@@ -288,7 +294,8 @@ func TestIsolationEndsForADeletedStream(t *testing.T) {
 	})
 }
 
-// Edges create no stream that another cluster has, and the fleet buckets of two clusters do not conflict.
+// An edge's export does not create a stream that another cluster already has. The two clusters'
+// key-value buckets of edge health do not count as a name conflict.
 func TestEdgesOfTwoClusters(t *testing.T) {
 	simulateAs(t, nodetest.Options{Name: "north", Gateways: []string{"south"}}, func(t *testing.T, north *rig) {
 		south := start(t, nodetest.Options{Name: "south", Gateways: []string{"north"}, Net: north.net})

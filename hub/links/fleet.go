@@ -13,19 +13,21 @@ import (
 )
 
 // One node runs the tracker of edge health: the node that has listened for edges longest. The other
-// nodes call it. That needs no election, because two trackers would only write the same facts
-// twice.
+// nodes call that node. Choosing it needs no election, because two trackers at once would only
+// write the same facts twice.
 
-// ownerCheckInterval is how often a node checks whether it owns the tracker.
+// ownerCheckInterval is how often a node checks whether it is the one that should run the tracker
+// of edge health.
 const ownerCheckInterval = 2 * time.Second
 
 var errNoListener = errors.New("this node does not listen for edges")
 
-// trackerOwner records which node owns the tracker, and holds the tracker if that is this node.
+// trackerOwner records which node runs the tracker of edge health. If that is this node, it also
+// holds the tracker.
 type trackerOwner struct {
 	lock    chan struct{}
 	tracker *edges.Tracker
-	name    atomic.Pointer[string] // the owner's name at the last check
+	name    atomic.Pointer[string] // the name of the node that ran the tracker when this node last checked
 	hung    atomic.Pointer[timeout]
 }
 
@@ -66,7 +68,8 @@ func serveListener[Q, A any](m *Member, service string, fn func(context.Context,
 	})
 }
 
-// ownerName returns the responding node that has listened longest.
+// ownerName returns the name of the node that should run the tracker of edge health: among the
+// nodes that respond, the one that has listened for edges longest.
 func (l *Listener) ownerName() string {
 	name, since := l.m.o.Mesh.Name(), l.since
 	for node, t := range callAll[time.Time](l, serviceSince, nil) {
@@ -78,8 +81,8 @@ func (l *Listener) ownerName() string {
 	return name
 }
 
-// callOwner calls a service on the tracker's owner. Its timeout is short, because `hub status`
-// waits for it.
+// callOwner calls a service on the node that runs the tracker of edge health. The call's timeout is
+// short, because `hub status` waits for it.
 func callOwner[A any](l *Listener, service string, req any) (A, error) {
 	ctx, cancel := context.WithTimeout(l.work.ctx, 2*callTimeout)
 	defer cancel()
@@ -95,7 +98,8 @@ func callOwner[A any](l *Listener, service string, req any) (A, error) {
 	return call[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
 }
 
-// runTracker keeps the tracker open while this node is its owner.
+// runTracker keeps the tracker of edge health open for as long as this node is the one that should
+// run it.
 func (l *Listener) runTracker() {
 	tick := time.NewTicker(ownerCheckInterval)
 	defer tick.Stop()
@@ -106,8 +110,8 @@ func (l *Listener) runTracker() {
 			return
 		case <-tick.C:
 		}
-		// Close the tracker if another node should run it. A node without a majority closes it too,
-		// because the other nodes choose an owner among themselves.
+		// Close the tracker if another node should run it. Close it also if this node is cut off
+		// from the majority, because the other nodes then choose one among themselves to run it.
 		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{Options: l.m.o}).Isolated() {
 			l.closeTracker((*edges.Tracker).Abandon)
 		} else if _, err := l.openTracker(l.work.ctx); err != nil {
@@ -116,7 +120,8 @@ func (l *Listener) runTracker() {
 	}
 }
 
-// openTracker returns the tracker. If it is not open yet, it reads the buckets from their leaders.
+// openTracker returns the tracker of edge health. If the tracker is not open yet, openTracker first
+// reads its key-value buckets from their leaders.
 func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
 	k := &l.owner
 	select {
@@ -164,8 +169,9 @@ func (l *Listener) created(account, stream string) time.Time {
 	return time.Time{}
 }
 
-// Report returns the health of the edges of all nodes. If the owner does not respond, it combines
-// this node's replicas of the buckets with the responses of the reachable nodes.
+// Report returns the health of the edges of all nodes. If the node that runs the tracker does not
+// respond, Report combines this node's replicas of the tracker's key-value buckets with the
+// responses of the reachable nodes.
 func (l *Listener) Report() fleet.Report {
 	r, err := callOwner[fleet.Report](l, serviceReport, nil)
 	if err != nil {
@@ -180,8 +186,9 @@ func (l *Listener) Report() fleet.Report {
 	return r
 }
 
-// blameIsolation marks all edges in the report as affected by this node's lack of a majority. Such
-// a node disconnects its edges, so they would otherwise alternate between silent and catching up.
+// blameIsolation marks all edges in the report as affected by this node being cut off from the
+// majority. Such a node disconnects its edges, so without the mark they would alternate between
+// silent and catching up.
 func blameIsolation(r *fleet.Report) {
 	cause := frame.ErrIsolated.Error()
 	for i := range r.Edges {

@@ -43,7 +43,7 @@ func TestFleetOnEveryNode(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		bucket := must(r.js(1).Stream(t.Context(), edges.Stream)).CachedInfo()
-		if bucket.Config.Replicas != 3 || bucket.State.Msgs != 5 { // including the hub's own key
+		if bucket.Config.Replicas != 3 || bucket.State.Msgs != 5 { // the count includes the key of the hub's own heartbeat record
 			t.Errorf("bucket %+v", bucket)
 		}
 		all[1].Close()
@@ -60,16 +60,17 @@ func TestFleetOnEveryNode(t *testing.T) {
 		r.expectFleet("a:true b:false c:true")
 		time.Sleep(5 * time.Second)
 		all[0].Close()
-		r.kill(1) // now the majority is gone too
+		r.kill(1) // with a second node gone, the cluster has no majority either
 		r.expectFleet("a:false b:false c:true")
 	})
 }
 
-// `hub status` includes the report, and gives up after five seconds.
+// The report on the edges must arrive in time even while a node hangs, because `hub status`
+// includes it and gives up after five seconds.
 func TestReportWhileNodeHangs(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		r.edge("a", 2)
-		for _, hung := range [][]string{{"n1", "n0", "n2"}, {"n0", "n1", "n2"}} { // n0 owns the tracker
+		for _, hung := range [][]string{{"n1", "n0", "n2"}, {"n0", "n1", "n2"}} { // n0 is the node that runs the tracker of edge health
 			time.Sleep(5 * time.Second)
 			r.net.Partition(hung[:1], hung[1:])
 			begin, report := time.Now(), r.hubs[2].Report()

@@ -31,8 +31,8 @@ func (r *rig) importer(node int) (*feed.Edge, *engine.Engine) {
 	return imports, e
 }
 
-// Edges at the leader and at the other nodes follow a replicated stream. When the leader is killed,
-// they continue from their positions.
+// Edges import a replicated stream, some through its leader and some through other nodes. When the
+// leader is killed, they continue from their positions.
 func TestImportsFollowTheLeader(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		must(r.js(0).CreateStream(t.Context(), jetstream.StreamConfig{Name: "JOBS", Replicas: 3}))

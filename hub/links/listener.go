@@ -18,12 +18,13 @@ import (
 // Keys of the values in the meta state.
 const (
 	keyringKey = "edges/keyring"
-	urlsKey    = "edges/urls/" // followed by a node's name; the value is its URLs, separated by spaces
+	urlsKey    = "edges/urls/" // followed by a node's name; the value holds the URLs at which edges reach that node, separated by spaces
 )
 
 // ListenerOptions describe a node's listener for edges.
 type ListenerOptions struct {
-	// Hub must already be started, with HubConfig.Clustered and the member's Sink and Devices.
+	// Hub must already be started. It must be configured with HubConfig.Clustered, and with the
+	// Sink and the Devices of the [Member].
 	Hub *link.Hub
 	// Advertise are the URLs at which edges reach this node.
 	Advertise []string
@@ -31,11 +32,13 @@ type ListenerOptions struct {
 	Describe func() fleet.Hub
 	// FindAccount loads an account that this node has not needed yet. It may be nil.
 	FindAccount func(account string)
-	// Explain describes what the links of this node do with a message. It may be nil.
+	// Explain describes what this node's connections to edges would do with a message. It may be
+	// nil.
 	Explain func(admin.WhyRequest) []admin.Path
 }
 
-// Listener connects a node's listener for edges with the cluster.
+// Listener shares one node's connected edges, certificates and URLs with the rest of the cluster. A
+// node has one if it listens for edges.
 type Listener struct {
 	ListenerOptions
 	m     *Member
@@ -43,8 +46,8 @@ type Listener struct {
 	work  *workers
 	owner trackerOwner
 
-	merging chan struct{} // a lock for merged and Hub.MergeKeyring
-	merged  uint64        // revision of the keyring in use
+	merging chan struct{} // a channel used as a lock; it guards the field merged and calls of Hub.MergeKeyring
+	merged  uint64        // the meta state's revision of the set of certificates (keyring) that this node uses
 }
 
 // Listen shares a hub's certificates, URLs and edges with the cluster until Close. It does not
@@ -61,8 +64,9 @@ func (m *Member) Listen(o ListenerOptions) *Listener {
 	return l
 }
 
-// Close must be called before the hub's Close, so that the edges are recorded as connected. It
-// waits only briefly for that write, because the other nodes may be stopping too.
+// Close must be called before the hub's Close, so that the edges' last state is stored while they
+// are still connected. It waits only briefly for that write, because the other nodes may be
+// stopping too.
 func (l *Listener) Close() {
 	stopped := make(chan struct{})
 	l.m.work.wg.Go(func() {
@@ -104,7 +108,7 @@ func (l *Listener) shareKeyring(ctx context.Context) error {
 		return nil
 	}
 	for ctx.Err() == nil {
-		if err := c.Sync(ctx); err != nil { // catch up first, because this node's meta state may be older than its keyring
+		if err := c.Sync(ctx); err != nil { // catch up first, because the certificates in this node's meta state may be older than those that the node already uses
 			return err
 		}
 		shared, rev := c.Value(keyringKey)

@@ -29,7 +29,7 @@ import (
 	"petiole/sync/feed"
 )
 
-// Services of the mesh.
+// These are the names of the services that nodes call on each other through the mesh.
 const (
 	serviceExports     = "edges.exports"
 	serviceFeed        = "edges.feed"
@@ -46,9 +46,10 @@ const (
 )
 
 const (
-	// callTimeout bounds a call that another node serves from memory.
+	// callTimeout is the timeout of a call that the other node can answer from memory.
 	callTimeout = time.Second
-	// commitTimeout bounds work that needs a majority, or further calls.
+	// commitTimeout is the timeout of work that needs a majority of the nodes, or that makes
+	// further calls.
 	commitTimeout = 3 * time.Second
 	// retryDelay is the pause after background work has failed.
 	retryDelay = 500 * time.Millisecond
@@ -64,7 +65,8 @@ type Options struct {
 	Log  *slog.Logger
 }
 
-// Member is a node's part in serving edges. It survives reloads of the configuration.
+// Member is the part of a cluster node that stores and serves data for edges. It survives reloads
+// of the configuration.
 type Member struct {
 	Sink    *ingest.Sink
 	Feeds   *feed.Hub
@@ -122,7 +124,8 @@ func (m *Member) revoked(edge string) bool {
 	return err != nil
 }
 
-// review applies the changes that another node has made to the invited edges of an account.
+// review rechecks the connected edges of an account after another node has changed the registry of
+// invited edges.
 func (m *Member) review(account string) {
 	if l := m.listener.Load(); l != nil {
 		go l.Hub.Review(account)
@@ -135,7 +138,8 @@ func (m *Member) reviewNamesakes(name string) {
 	}
 }
 
-// Close ends the relayed exports. Call it after the listener's Close, and before the mesh's.
+// Close ends the exports that are relayed between nodes. Call it after the listener's Close, and
+// before the mesh's Close.
 func (m *Member) Close() {
 	m.work.stop()
 	m.Sink.Close()
@@ -159,7 +163,8 @@ func (w *workers) stop() {
 	w.wg.Wait()
 }
 
-// follow runs fn now, after each change of the cluster, and again while it fails.
+// follow runs fn now and after each change in the cluster. If fn returns an error, follow retries
+// it.
 func (w *workers) follow(fn func(context.Context) error) {
 	changed := make(chan struct{}, 1)
 	unwatch := w.o.Cluster.Watch(func() {

@@ -22,12 +22,12 @@ const surveyPause = time.Second
 type nodeState struct {
 	Node    fleet.Node   `json:"node"`
 	Edges   int          `json:"edges"`             // the number of connected edges
-	URLs    []string     `json:"urls,omitempty"`    // empty if it accepts no edges from other nodes
+	URLs    []string     `json:"urls,omitempty"`    // the URLs at which edges reach the node; empty if other nodes must not move edges to it
 	Refused []fleet.Edge `json:"refused,omitempty"` // see [link.Hub.RefusedEdges]
 }
 
-// survey holds the nodes' responses by name. Older versions and nodes without JetStream are
-// missing.
+// survey holds each node's description of itself, by node name. Nodes of older versions and nodes
+// without JetStream are missing.
 type survey map[string]nodeState
 
 // SetDescribe sets how this node describes itself to the others.
@@ -79,7 +79,7 @@ func (m *Member) survey(ctx context.Context) survey {
 	return all
 }
 
-// keepSurvey polls all nodes again whenever the last result has been read.
+// keepSurvey polls all nodes again each time that lastSurvey has returned the previous result.
 func (m *Member) keepSurvey() {
 	for ctx := m.work.ctx; ctx.Err() == nil; {
 		select {
@@ -113,7 +113,7 @@ func (m *Member) Peers(routes *admin.Cluster) (list []fleet.Node) {
 		all = m.lastSurvey()
 	}
 	for _, p := range routes.Nodes {
-		n := fleet.Node{Free: -1, Well: true} // the default for a connected node without a response
+		n := fleet.Node{Free: -1, Well: true} // the values to show for a node that is connected but has not responded to the poll
 		if s, ok := all[p.Name]; ok {
 			n = s.Node
 		}
@@ -158,7 +158,7 @@ func (m *Member) CountOlder(s link.Seniority) (n int) {
 	return n
 }
 
-// loads returns the number of edges at each node that takes part in balancing.
+// loads returns the number of connected edges at each node that takes part in balancing the edges.
 func (m *Member) loads(all survey) map[string]int {
 	loads, members := map[string]int{}, m.o.Cluster.State().Nodes
 	for node, s := range all {

@@ -40,7 +40,7 @@ func TestEdgesSpread(t *testing.T) {
 	})
 }
 
-// A small imbalance stays until the operator runs a rebalance.
+// A small imbalance in the nodes' numbers of edges stays until the operator runs a rebalance.
 func TestRebalanceEdges(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		all := r.crowd(3)

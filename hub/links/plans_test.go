@@ -16,7 +16,8 @@ import (
 
 var plannedEdges = flag.Int("planned-edges", 3, "number of edges in TestPlanReachesAllNodes")
 
-// follower is an edge's end of the plan service. It responds to every plan with one state.
+// follower plays the edge's part when the hub sends it a plan (its configuration). It responds to
+// every plan with the same state.
 type follower struct {
 	plans.Edge
 	state  plan.State
@@ -32,13 +33,14 @@ func (f *follower) option(o *link.EdgeOptions) {
 	})
 }
 
-// addLive adds a live entry to the plans of all edges, at one node.
+// addLive adds a live (forwarded) subject to the plans of all edges, through the given node.
 func (r *rig) addLive(node int, subject string) {
 	edit := devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: subject}}}}}
 	must(r.tracker(node).Update(devices.Update{Pattern: "*", Edit: func(t devices.Target) (devices.Rights, error) { return edit.Apply(t.Name, t.Rights) }}))
 }
 
-// responses counts the linked edges whose response to their current plan has the state.
+// responses returns how many connected edges have responded to their current plan with the given
+// state.
 func (r *rig) responses(state plan.State) (n int) {
 	for _, h := range r.hubs {
 		for _, e := range h.Hub.Fleet(time.Now()) {
@@ -74,8 +76,9 @@ func TestPlanReachesAllNodes(t *testing.T) {
 	})
 }
 
-// The hub sends a plan once, even if the edge refuses it. An edge that returns gets a plan only if it
-// has missed a change. An edge without plans stays linked.
+// The hub sends a plan (an edge's configuration) once, even if the edge refuses it. An edge that
+// reconnects gets its plan only if it has missed a change. An edge that does not support plans
+// stays connected.
 func TestPlanIsSentOnce(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		made := must(r.tracker(0).Invite(invitation("new"), invitation("old")))

@@ -36,7 +36,7 @@ import (
 type rig struct {
 	*nodetest.Cluster
 	t       *testing.T
-	net     *simnet.Network // between the nodes; nil: loopback and the real clock
+	net     *simnet.Network // the simulated network between the nodes; if nil, the test uses loopback and the real clock
 	packets udp.PerfectRouter
 	ports   atomic.Int32
 	hubs    [3]*hub // nil for a node that does not listen
@@ -70,7 +70,7 @@ func start(t *testing.T, o nodetest.Options) *rig {
 		r.listen(i)
 		t.Cleanup(func() { r.unlisten(i) })
 	}
-	for _, h := range slices.Concat(r.hubs[:], r.hubs[:]) { // two passes: all add their certificates, then all receive them
+	for _, h := range slices.Concat(r.hubs[:], r.hubs[:]) { // go over the nodes twice: in the first pass each adds its certificate, and in the second each receives all certificates
 		r.Await("the nodes agree", func() bool { return h.Sync(t.Context()) == nil && len(h.URLs()) == len(r.hubs) })
 	}
 	return r
@@ -149,7 +149,8 @@ func (r *rig) js(i int) jetstream.JetStream {
 	return must(jetstream.New(r.Connect(i), jetstream.WithDefaultTimeout(testwait.Patience)))
 }
 
-// edge is a link with one stream. The subject of its messages is its name, their data the sequence.
+// edge is a simulated edge with one exported stream. Each message has the edge's name as its
+// subject, and its own sequence as its data.
 type edge struct {
 	*link.Edge
 	name     string
@@ -232,7 +233,7 @@ func (s states) Put(key string, value []byte) error {
 	return nil
 }
 
-// drain waits until the hub has acknowledged what the edges have now.
+// drain waits until the hub has acknowledged all messages that the edges have now.
 func (r *rig) drain(all ...*edge) {
 	r.t.Helper()
 	want := make([]uint64, len(all))

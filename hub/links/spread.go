@@ -9,18 +9,19 @@ import (
 )
 
 const (
-	// shedEvery is how often a node checks its share of the edges. The moves of the previous check
-	// have finished by then.
+	// shedEvery is how often a node checks whether it has more than its share of the edges. The
+	// interval is long enough for the edges that the previous check moved to have arrived.
 	shedEvery = 15 * time.Second
-	// maxShed bounds the edges that a node moves to one other node in one check.
+	// maxShed is the most edges that a node moves to any one other node each time that it checks
+	// its share.
 	maxShed = 200
-	// Rebalance needs several rounds, because some edges cannot reach their new node, and edges of
-	// older versions choose a node at random.
+	// rebalanceRounds is the most rounds of moves that Rebalance makes. It needs several, because
+	// some edges cannot reach their new node, and edges of older versions choose a node at random.
 	rebalanceRounds = 6
 	moveTimeout     = 2 * time.Second
 )
 
-// move is a number of edges that should change nodes.
+// move is a number of edges that should reconnect from one node to another.
 type move struct {
 	from, to string
 	edges    int
@@ -39,12 +40,13 @@ func total(loads map[string]int) (n int) {
 	return n
 }
 
-// plan returns the fewest moves after which the loads differ by at most one.
+// plan returns the fewest moves of edges after which the nodes' numbers of edges differ by at most
+// one.
 func plan(loads map[string]int) (moves []move) {
 	nodes := slices.SortedFunc(maps.Keys(loads), func(a, b string) int { return cmp.Or(cmp.Compare(loads[b], loads[a]), cmp.Compare(a, b)) })
 	sum, surplus := total(loads), map[string]int{}
 	for i, node := range nodes {
-		if surplus[node] = loads[node] - sum/len(nodes); i < sum%len(nodes) { // the nodes with the most edges keep the remainder
+		if surplus[node] = loads[node] - sum/len(nodes); i < sum%len(nodes) { // if the edges cannot be divided evenly, the nodes that have the most keep one more
 			surplus[node]--
 		}
 	}

@@ -17,7 +17,8 @@ func (m *Member) serveWhy() {
 	})
 }
 
-// Why returns the result of [ListenerOptions.Explain] on each node that responds. None is empty.
+// Why returns the results of [ListenerOptions.Explain] from all nodes that respond. It leaves out
+// empty results.
 func (l *Listener) Why(q admin.WhyRequest) (byNode [][]admin.Path) {
 	for _, paths := range callAll[[]admin.Path](l, serviceWhy, q) {
 		if len(paths) > 0 {

@@ -46,7 +46,8 @@ func (n *simNode) count(account, subject string) *atomic.Uint64 {
 	return &got
 }
 
-// inOrder returns a handler that calls wait, then counts a message if its number has risen.
+// inOrder returns a handler that calls wait, and then counts the message if its number is higher
+// than that of the previous one.
 func inOrder(got *atomic.Uint64, wait func()) broker.Handler {
 	last := -1
 	return func(m *broker.Msg) {
@@ -59,7 +60,7 @@ func inOrder(got *atomic.Uint64, wait func()) broker.Handler {
 }
 
 func TestSlowStreamsLoseNothing(t *testing.T) {
-	const count = 2000 // eight times MaxPending
+	const count = 2000 // the messages add up to eight times MaxPending
 	for _, c := range []struct{ streams, run int }{{1, 1}, {20, 1}, {20, 100}, {500, 1}} {
 		simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 			var got atomic.Uint64
@@ -69,15 +70,15 @@ func TestSlowStreamsLoseNothing(t *testing.T) {
 			}
 			is(t, b.Settle(t.Context()), nil)
 			a.flood(count, func(i int) string { return strconv.Itoa(i / c.run % c.streams) })
-			equal(t, got.Load() > count/2, true) // the publisher was held back
+			equal(t, got.Load() > count/2, true) // most messages have already arrived when flood returns, which shows that the publisher was slowed down
 			pass(10 * time.Second)
 			equal(t, got.Load(), count)
 		})
 	}
 }
 
-// The server's own messages get no backpressure. They queue for their stream, and delay nothing
-// else.
+// The server's own messages are not subject to backpressure. If their stream is blocked, they wait
+// in its queue, and delay no other messages.
 func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		blocked, release := context.WithCancel(t.Context())
@@ -108,8 +109,8 @@ func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 	})
 }
 
-// A receiver that reads nothing blocks its publishers until the write deadline. Then the excess is
-// dropped and counted.
+// A receiver that reads nothing blocks its publishers until the write deadline. After that, the
+// messages that do not fit its queue are dropped and counted.
 func TestStuckReceiverLosesItsExcess(t *testing.T) {
 	for _, kind := range []string{"stream", "node"} {
 		simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
@@ -138,9 +139,9 @@ func TestStuckReceiverLosesItsExcess(t *testing.T) {
 
 func TestBurstLosesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, b, _ *simNode) {
-		const publishers, each = 40, 100 // sixteen times MaxPending
+		const publishers, each = 40, 100 // the messages add up to sixteen times MaxPending
 		big, small := b.count("LINE", "big"), b.count("OFFICE", "small")
-		network.Slow("a", "b", 200*time.Millisecond) // the burst outlasts the write deadline
+		network.Slow("a", "b", 200*time.Millisecond) // slow the route so much that the burst lasts longer than the write deadline
 		var wg sync.WaitGroup
 		for range publishers {
 			wg.Go(func() { a.flood(each, only("big")) })
@@ -161,7 +162,8 @@ func TestBurstLosesNothing(t *testing.T) {
 	})
 }
 
-// A handler cannot block, so backpressure applies to the client whose requests cause its messages.
+// An internal handler must not block. So when its messages pile up, backpressure applies to the
+// client whose requests cause them.
 func TestHandlersSlowTheirClients(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, b, _ *simNode) {
 		const count = 10_000
@@ -178,8 +180,8 @@ func TestHandlersSlowTheirClients(t *testing.T) {
 	})
 }
 
-// A long response is paced by its client at another node, and not by a slower wildcard subscriber
-// at a third.
+// A response of many messages is sent at the speed of the requesting client at another node. A
+// slower wildcard subscriber at a third node does not slow it down.
 func TestSlowReaderPacesItsAnswer(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, c *simNode) {
 		const count, size = 100, 100_000
@@ -205,7 +207,8 @@ func TestSlowReaderPacesItsAnswer(t *testing.T) {
 	})
 }
 
-// Clients that change their subscriptions without pause wait for the other nodes.
+// Clients that change their subscriptions without pause are slowed down until the other nodes have
+// applied the changes.
 func TestInterestStaysWithinItsWindow(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, b, _ *simNode) {
 		const pairs = 10_000
@@ -281,12 +284,13 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 		pass(time.Second)
 		go a.flood(count, only("from.a"))
 		go b.flood(count, only("from.b"))
-		pass(9 * time.Second) // less than the write deadline
+		pass(9 * time.Second) // this wait is shorter than the write deadline
 		equal(t, got.Load(), 2*count)
 	})
 }
 
-// A stream's leader moves away and back, so that its queues on two nodes pass messages to each other.
+// A stream's leadership moves to another node and back, so the stream's queues on the two nodes
+// pass messages to each other. No message may be lost.
 func TestReturningLeaderLosesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		const count = 40
@@ -309,7 +313,7 @@ func TestReturningLeaderLosesNothing(t *testing.T) {
 		lead(b, 2, 600*time.Millisecond)
 		burst(a)
 		lead(a, 3, 0)
-		pass(5 * time.Second) // less than the write deadline
+		pass(5 * time.Second) // this wait is shorter than the write deadline
 		equal(t, got.Load(), 2*count)
 	})
 }

@@ -10,9 +10,9 @@ import (
 )
 
 var (
-	// ErrNotSent marks a call that no service has seen. It is safe to retry.
+	// ErrNotSent means that a call has not reached the service. It is safe to retry the call.
 	ErrNotSent = peering.ErrNotSent
-	// ErrUnknown marks a call without a response. The service may have acted on it.
+	// ErrUnknown means that a call got no response. The service may or may not have acted on it.
 	ErrUnknown = peering.ErrUnknown
 )
 
@@ -30,12 +30,12 @@ func (m *Mesh) Send(node string, lane Lane, frame []byte) bool {
 	return n != nil && len(frame) <= peering.MaxContent && n.out[lane].Push(maxPendingFrames, peering.TypeOpaque, frame)
 }
 
-// OnFrame registers the handler for the frames that other nodes Send. frame is valid only during
-// the call. While fn blocks, only that lane of that node waits.
+// OnFrame registers the handler for the frames that other nodes pass to [Mesh.Send]. frame is valid
+// only during the call. While fn blocks, only the one connection that the frame came on waits.
 func (m *Mesh) OnFrame(fn func(from string, lane Lane, frame []byte)) { m.onFrame = fn }
 
-// OnIdle registers a function that an Entries lane calls before it waits for input. It may block,
-// like the handler of OnFrame.
+// OnIdle registers a function that is called when a connection for log entries (an Entries lane) is
+// about to wait for input. The function may block, like the handler of OnFrame.
 func (m *Mesh) OnIdle(fn func()) { m.onIdle = fn }
 
 // Serve registers a service. Calls run concurrently, in no order, and may retain req. ctx has the
@@ -68,7 +68,8 @@ func (m *Mesh) reach(name string) (*node, context.Context) {
 	return n, n.whileUp()
 }
 
-// barrier waits until both nodes have each other's current interest, or the other node is down.
+// barrier waits until this node and the other one know each other's current subscriptions, or until
+// the other node is down.
 func (n *node) barrier(ctx context.Context) error {
 	up := n.whileUp()
 	if up == nil {
@@ -81,8 +82,8 @@ func notConnected(node string) error {
 	return fmt.Errorf("%w: node %q is not connected", ErrNotSent, node)
 }
 
-// Settle waits until every connected node has this node's current interest, or is gone. A silent
-// node delays it by up to Timing.Silence.
+// Settle waits until every connected node knows this node's current subscriptions, or is gone. A
+// node that does not respond delays Settle by up to Timing.Silence.
 func (m *Mesh) Settle(ctx context.Context) error {
 	all := m.connected()
 	errs := make([]error, len(all))

@@ -13,9 +13,9 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// RouteNames lists the other nodes that the configured routes have reached so far. all reports
-// whether every route has reached a node, which may be this one. A host name that resolves to
-// several nodes never counts as reached.
+// RouteNames lists the other nodes that the configured routes have reached so far. The result all
+// reports whether every route has reached a node, which may be this one. A host name that resolves
+// to several nodes never counts as reached.
 func (m *Mesh) RouteNames() (names []string, all bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -32,7 +32,7 @@ func (m *Mesh) RouteNames() (names []string, all bool) {
 }
 
 // SetRoutes replaces the configured routes of a started mesh. The node of a removed route stays
-// connected as long as other routes or the meta group tie it to the cluster.
+// connected as long as another route leads to it, or it is a member of the meta group.
 func (m *Mesh) SetRoutes(routes []Route) {
 	before, _ := m.RouteNames()
 	m.mu.Lock()
@@ -50,8 +50,8 @@ func (m *Mesh) SetRoutes(routes []Route) {
 // SetLogin replaces [Options.User] and [Options.Password]. Connected nodes stay.
 func (m *Mesh) SetLogin(user, password string) { m.endpoint.SetLogin(user, password) }
 
-// connect starts the goroutine that dials an address. If it is running, connect signals that the
-// address is still in use.
+// connect starts the goroutine that dials an address. If that goroutine is already running, connect
+// signals to it that the address is still in use.
 func (m *Mesh) connect(addr string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,7 +80,8 @@ func (m *Mesh) target(addr string) (to peering.Target, configured bool) {
 	return peering.Discovered(addr, m.routes), false
 }
 
-// maxAbsence bounds how long a discovered address is tried while a configured route fails.
+// maxAbsence is the longest time for which an unreachable discovered address is still dialled while
+// some configured route fails too.
 const maxAbsence = 7 * 24 * time.Hour
 
 // routeFails reports whether a configured route reaches no node.
@@ -90,8 +91,8 @@ func (m *Mesh) routeFails() bool {
 	return slices.ContainsFunc(m.routes, func(r Route) bool { return m.trouble[r.Addr] != "" })
 }
 
-// release records that an address's goroutine has ended. It reports false if connect has just been
-// called for the address again; the goroutine must then continue.
+// release records that the goroutine that dials an address is about to end. It reports false if
+// connect has just been called for the address again; the goroutine must then continue.
 func (m *Mesh) release(addr string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,8 +181,9 @@ func (m *Mesh) note(addr, name string, err error) {
 // identity identifies the node at an address.
 type identity struct{ id, name string }
 
-// dial connects to all hosts of a target, and returns one of their nodes, if possible not this
-// node. The name is empty if there are several hosts.
+// dial connects to all hosts that a target's address resolves to, and returns the identity of one
+// of the nodes there, preferably not this node. The returned name is empty if there are several
+// hosts.
 func (m *Mesh) dial(to peering.Target) (found identity, err error) {
 	addrs, err := m.resolve(to.Addr)
 	for _, to.At = range addrs {
@@ -205,7 +207,8 @@ func (m *Mesh) dial(to peering.Target) (found identity, err error) {
 	return identity{id: m.o.ID}, err
 }
 
-// oneHost reports whether there is at most one address of each IP version.
+// oneHost reports whether the addresses can all belong to one host, because there is at most one
+// for each IP version.
 func oneHost(addrs []string) bool {
 	return len(addrs) < 2 || len(addrs) == 2 && strings.HasPrefix(addrs[0], "[") != strings.HasPrefix(addrs[1], "[")
 }

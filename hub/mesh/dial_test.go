@@ -12,7 +12,8 @@ import (
 	"petiole/internal/simnet"
 )
 
-// behind returns the options of a node whose only route is a name that resolves to the hosts.
+// behind returns the options of a node whose only route is a DNS name that resolves to the given
+// hosts.
 func behind(network *simnet.Network, name string, hosts ...string) func(*Options) {
 	return func(o *Options) {
 		o.Routes = []Route{{Addr: name + ":6222"}}
@@ -25,7 +26,7 @@ func behind(network *simnet.Network, name string, hosts ...string) func(*Options
 	}
 }
 
-// One name may resolve to all nodes. Reaching one of them must not end the search for the rest.
+// One DNS name may resolve to all nodes. Reaching one of them must not end the search for the rest.
 func TestNameOfSeveral(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, names := simnet.New(), []string{"a", "b", "c", "d"}
@@ -63,7 +64,8 @@ func TestMajorityMeetsWithoutSeed(t *testing.T) {
 	})
 }
 
-// Nodes are discovered by IP address, but their certificate may have only the route's name.
+// Nodes are discovered by IP address, but their certificate may name only the host in the
+// configured route. They must still connect.
 func TestDiscoveryWithTLS(t *testing.T) {
 	web := httptest.NewTLSServer(nil) // the server is only used for its certificate, which names example.com
 	web.Close()
@@ -83,7 +85,7 @@ func TestDiscoveryWithTLS(t *testing.T) {
 	})
 }
 
-// A node that is up is not reported as missing, even if only it can dial.
+// A connected node is not reported as missing, even if dialling works only from that node's side.
 func TestConnectedIsNotMissing(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, _, _ *simNode) {
 		boot(t, network, "d", func(o *Options) { o.Routes, o.Advertise = o.Routes[1:2], "d:1" })
@@ -93,14 +95,15 @@ func TestConnectedIsNotMissing(t *testing.T) {
 	})
 }
 
-// Nodes that have given up on each other reconnect as soon as their seed node announces them.
+// Nodes that have stopped dialling each other reconnect as soon as their seed node announces their
+// addresses again.
 func TestSeedReintroducesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := simnet.New()
 		seed := func(o *Options) { o.Routes = o.Routes[:1] }
 		_, b, _ := boot(t, network, "a", seed), boot(t, network, "b", seed), boot(t, network, "c", seed)
 		pass(time.Second)
-		for i := range 5 { // covers each phase of the retry loop
+		for i := range 5 { // repeat with different timing, to hit each phase of the retry loop
 			network.Host("a").Kill()
 			network.Partition([]string{"b"}, []string{"c"})
 			pass(time.Duration(80+2*i) * time.Second)

@@ -64,7 +64,7 @@ func TestImportsAtOtherNodes(t *testing.T) {
 	}
 	flush(t, line)
 	eventually(t, "all messages", func() bool { return group.Load() >= messages && plain.Load() >= messages*3 })
-	for _, m := range all[1:] { // no message is in flight any more
+	for _, m := range all[1:] { // make a request from each node, so that any late or duplicate message has arrived afterwards
 		if _, err := m.client(nats.UserInfo("line", "p")).Request("nobody", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 			t.Error(err)
 		}
@@ -150,7 +150,8 @@ func (r *cutter) serve() {
 	}
 }
 
-// The messages lane may be cut off while the other lanes still carry heartbeats.
+// The connection that carries messages between two nodes may be cut off while their other
+// connections still carry heartbeats.
 func TestMessagesCutOff(t *testing.T) {
 	short := func(o *Options) { o.Timing.Silence = 500 * time.Millisecond }
 	a := startWith(t, broker.Options{ServerName: "a", WriteDeadline: 600 * time.Millisecond}, short)

@@ -8,10 +8,10 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// Codes of refusals.
+// These codes in a refusal tell the dialling node why its connection was refused.
 const (
 	codeConnected = "connected" // the nodes already have a session, or are the same node
-	codeGone      = "gone"      // the session has ended, or the node stops
+	codeGone      = "gone"      // the session has ended, or the refusing node is shutting down
 )
 
 var (
@@ -87,12 +87,13 @@ func (m *Mesh) join(n *node) error {
 	return m.register(n)
 }
 
-// isAlive reports whether the node still echoes a heartbeat. It distinguishes a restart from a
-// second node with the same name: only then is the earlier connection still alive. A rebooted
-// machine resets that connection at once.
+// isAlive reports whether the node still echoes a heartbeat on its existing connection. When a
+// second connection arrives under the same name, this tells a duplicate name from a restart: the
+// existing connection is alive only if the name is a duplicate. A rebooted machine resets that
+// connection at once.
 func (n *node) isAlive() bool {
 	const step = 5 * time.Millisecond
-	if !peering.Sleep(n.ctx, step) { // the connection's close may still be in flight
+	if !peering.Sleep(n.ctx, step) { // wait briefly first, because the other end may have closed the connection without this end knowing yet
 		return false
 	}
 	echoed := n.control.Beat(n.out[Control])
@@ -104,9 +105,10 @@ func (n *node) isAlive() bool {
 	return false
 }
 
-// register decides which session stays when two nodes dial each other: the one that has all its
-// connections, and otherwise the one dialled by the node with the lower id. If that node's
-// connection was accepted, it knows that the other end has no complete session.
+// register adds a new session. If two nodes dial each other at once, it decides which session
+// stays: the one that already has all its connections, and otherwise the one that the node with the
+// lower id has dialled. If the node with the lower id finds its own dial accepted, that session
+// always stays, because acceptance proves that the other end has no complete session.
 func (m *Mesh) register(n *node) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

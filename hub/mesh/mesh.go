@@ -42,15 +42,15 @@ type (
 // Options configure a node. Broker, Interest, Name and ID are required.
 type Options struct {
 	Broker   *broker.Server
-	Interest *Interest // the broker's interest
-	Cluster  string    // nodes of clusters with other names are refused; empty matches any
-	Name, ID string    // of this node; the id is new at each start
-	Software string    // version, for display
+	Interest *Interest // counts the broker's subscriptions
+	Cluster  string    // the cluster's name; nodes with another cluster name are refused; an empty name matches any
+	Name, ID string    // this node's name and id; the id is new at each start
+	Software string    // the program's version, for display only
 	// Hello, if set, returns the bytes that a connecting node sees as [Peer.Hello].
 	Hello func() []byte
 
 	Network   Network  // nil: TCP
-	Listen    string   // "host:port"; empty: a cluster of one, which neither listens nor dials
+	Listen    string   // "host:port"; if empty, the node is a cluster by itself, and neither listens nor dials
 	Advertise string   // the address at which other nodes reach this one; empty: derived from Listen
 	Routes    []Route  // nodes to connect to; the others are learned from them
 	ClientURL []string // "host:port" of this node's client listener, which other nodes advertise to their clients
@@ -58,16 +58,18 @@ type Options struct {
 	// User and Password are the login that connecting nodes must present, unless both are empty.
 	// Password may be a bcrypt hash.
 	User, Password string
-	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
+	// TLS returns the TLS configuration. It is called for each connection, so that certificates can
+	// be renewed. If it is nil, connections use plain TCP.
 	TLS func() *tls.Config
 
 	// Members, if set, names nodes that stay connected when their routes are removed.
 	Members func() []string
 
-	// Find, if set, loads an account whose clients are at other nodes. It may block.
+	// Find, if set, loads an account that this node does not know yet, but that clients at other
+	// nodes use. It may block.
 	Find func(account string)
-	// Lookup returns the addresses of a host. If it is nil, the system resolver is used, or Network
-	// resolves names if it is set.
+	// Lookup returns the IP addresses of a host name. If Lookup is nil, Network resolves the names
+	// if it is set, and otherwise the system resolver does.
 	Lookup func(ctx context.Context, host string) ([]string, error)
 
 	// StreamOf, if set, names the stream that a message sent with [Mesh.Direct] concerns. The
@@ -98,8 +100,8 @@ type Mesh struct {
 	acceptors map[string]func(from string, c net.Conn)
 	watchers  []func(p Peer, up bool)
 
-	up   atomic.Pointer[map[string]*node] // by name; replaced under mu
-	wake chan struct{}                    // wakes notify
+	up   atomic.Pointer[map[string]*node] // the nodes that are up, by name; the map is replaced under mu
+	wake chan struct{}                    // wakes the goroutine that runs the method notify
 
 	mu      sync.Mutex
 	closed  bool
@@ -107,12 +109,12 @@ type Mesh struct {
 	nodes   map[string]*node // the nodes whose control lane is connected, by id
 	events  []event
 	dialled map[string]chan struct{} // addresses that have a dialling goroutine; the channel signals another call of connect
-	reached map[string]string        // node names by address
+	reached map[string]string        // the name of the node that was reached at each address
 	trouble map[string]string        // the last dial error, by address
 
-	unrouted map[string]time.Time // when each node was disconnected because no configured route ties it to the cluster any more, by name; guarded by mu
+	unrouted map[string]time.Time // for each node that was disconnected because its route was removed from the configuration, the time when that happened, by name; guarded by mu
 
-	dropped sync.Map // *atomic.Uint64 by node name: dropped messages, over all sessions
+	dropped sync.Map // maps a node's name to an *atomic.Uint64 that counts the messages dropped in all sessions with that node
 }
 
 // New returns a node that is not connected. Register all handlers before Start.

@@ -105,7 +105,7 @@ func whole(t *testing.T, all ...*member) {
 	})
 }
 
-// three starts three nodes. The second and third have a route only to the first.
+// three starts three nodes. The second and the third node each have a route only to the first.
 func three(t *testing.T) []*member {
 	t.Helper()
 	a := start(t, "a", nil)
@@ -162,7 +162,8 @@ func TestClientsOfAllNodes(t *testing.T) {
 	for i := range got {
 		eventually(t, "300 messages", func() bool { return got[i].Load() >= 300 })
 	}
-	// A final request checks that no message arrives late or twice.
+	// Make one more request, so that any late or duplicate message has arrived before the messages
+	// are counted.
 	if _, err := all[0].client().Request("nobody", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("request that nobody serves: %v", err)
 	}
@@ -214,8 +215,8 @@ func TestRequestsAndQueueGroups(t *testing.T) {
 	}
 }
 
-// A node's interest is removed when it leaves. Clients learn of nodes that join and leave, and a
-// returning node is reconnected.
+// A node's subscriptions are removed from the other nodes when it leaves. Clients learn of nodes
+// that join and leave, and a returning node is reconnected.
 func TestNodesComeAndGo(t *testing.T) {
 	all := three(t)
 	heard := make(chan struct{}, 100)
@@ -255,7 +256,7 @@ func urls(m *member) *[]string {
 	return &list
 }
 
-// Nodes that have routes to each other form one session.
+// Two nodes that each have a route to the other form only one session.
 func TestBothConnect(t *testing.T) {
 	for range 10 {
 		a, b := start(t, "a", nil), start(t, "b", nil)
@@ -351,7 +352,7 @@ func TestBadInput(t *testing.T) {
 
 // A slow subscriber at another node slows its publishers down, and loses no messages.
 func TestFastPublisher(t *testing.T) {
-	// The limit is large, so that a publisher under backpressure needs seconds to reach it.
+	// MaxPending is large here, so that a publisher under backpressure needs seconds to reach it.
 	a := start(t, "a", func(o *Options) { o.MaxPending = 40 << 20 })
 	b := start(t, "b", nil, a.Addr().String())
 	whole(t, a, b)

@@ -5,11 +5,11 @@ import (
 	"petiole/internal/broker"
 )
 
-// Direct sends msg to the internal handlers of one node, see [broker.Publisher.Direct]. They get it
-// in order with this node's other messages for the same stream, with its client's description and
-// an incremented hop count. msg must be a handler's argument or a clone. Direct reports false if
-// the message was not sent. It blocks only if node is this node, because it then calls the handlers
-// itself.
+// Direct sends msg to the internal handlers of one node; see [broker.Publisher.Direct]. The
+// handlers get it in order with this node's other messages for the same stream. It carries the
+// description of its client and an incremented hop count. msg must be a handler's argument or a
+// clone of one. Direct reports false if the message was not sent. It blocks only if the target is
+// this node, because it then calls the handlers itself.
 func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
 	if msg.Hops >= peering.MaxHops {
 		return false
@@ -26,9 +26,9 @@ func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
 	})
 }
 
-// Enter forwards a reply from a gateway to the node that msg.Node names, which publishes it in the
-// cluster. It applies that route's backpressure to p. It reports false if the named node is this
-// one, or is not up.
+// Enter forwards a reply that has arrived through a gateway to the node that msg.Node names, which
+// publishes it in the cluster. If the route to that node is congested, the publisher p has to wait.
+// Enter reports false if the named node is this one, or is not up.
 func (m *Mesh) Enter(p *broker.Publisher, msg *broker.Forwarded) bool {
 	for _, n := range *m.up.Load() {
 		if n.token == string(msg.Node) {
@@ -48,8 +48,9 @@ func (n *node) forward(t peering.Type, m *broker.Forwarded) bool {
 	return n.Queue(m.Header, m.Data, m.Expendable, func(dst []byte) []byte { return peering.AppendMessage(n.fence(dst), t, m) })
 }
 
-// fence appends a TypeFence frame if this node's subscriptions have changed since the last one. The
-// receiver delivers no later message until it has applied those changes.
+// fence appends a TypeFence frame if this node's subscriptions have changed since it sent the last
+// such frame. The receiver delivers no later message until it has applied those subscription
+// changes.
 func (n *node) fence(dst []byte) []byte {
 	if sent := n.feed.Sent.Load(); sent != n.fenced {
 		n.fenced, dst = sent, peering.AppendNumber(dst, peering.TypeFence, sent)
@@ -57,7 +58,8 @@ func (n *node) fence(dst []byte) []byte {
 	return dst
 }
 
-// dropping logs the first dropped message. The session stays open, because Raft depends on it.
+// dropping logs the first message that is dropped on the way to the node. The session is not
+// closed, because Raft depends on it.
 func (n *node) dropping(account, stream string) {
 	if stream == "" {
 		n.m.log.Warn("messages for a node are dropped because it does not take them; check its load and the network", "name", n.hello.Name)
@@ -66,7 +68,8 @@ func (n *node) dropping(account, stream string) {
 	}
 }
 
-// discard counts the messages that are still queued when the session has ended as dropped.
+// discard runs after the session has ended. It counts the messages that are still queued as
+// dropped.
 func (n *node) discard() {
 	unsent, undelivered := n.Discard(), n.inbox.Discard()
 	if unsent+undelivered > 0 {
@@ -76,7 +79,7 @@ func (n *node) discard() {
 	n.dropped.Add(uint64(undelivered))
 }
 
-// deliver publishes a message of another node.
+// deliver publishes a message that has arrived from another node.
 func deliver(t peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	if t == peering.TypeEntering {
 		p.RelayGateway(m)

@@ -18,10 +18,10 @@ const (
 	Control Lane = iota
 	Entries
 	messages
-	calls // dialled last, so that all connections exist when the initial subscriptions have arrived on it
+	calls // this connection is dialled last, so all connections exist by the time the initial subscriptions have arrived on it
 	lanes
 
-	streamLane Lane = -1 // marks the hello of a byte stream, see [Mesh.Dial]
+	streamLane Lane = -1 // in a handshake, marks the connection as a separate byte stream; see [Mesh.Dial]
 )
 
 // interestWindow is how many subscription changes another node may lag behind; see
@@ -36,30 +36,30 @@ type node struct {
 	m       *Mesh
 	hello   peering.Hello
 	token   string          // the subject token that stands for the node in reply subjects that cross a gateway
-	target  *peering.Target // nil: the other node has dialled
+	target  *peering.Target // how this node has dialled the other one; nil if the other node has dialled
 	since   time.Time
 	ctx     context.Context // ends with the session
 	cancel  context.CancelCauseFunc
 	leaving atomic.Bool
 
-	presence atomic.Pointer[presence] // the period for which the node is up; while it is down, the next such period
-	opaque   atomic.Pointer[[]byte]   // the node's latest Options.Hello
+	presence atomic.Pointer[presence] // the current period in which the node counts as up; while it is down, the next such period
+	opaque   atomic.Pointer[[]byte]   // the bytes that the other node's Options.Hello last returned
 	greeted  bool                     // this end has sent TypeResume, and waits for the other end's
 
 	control  *peering.Conn
 	attached [lanes]atomic.Bool
 	out      [lanes]*peering.Outbox
 	calls    *peering.Calls
-	tickets  sync.Map // *ticket by name: the byte-stream connections that the other node was asked to dial
+	tickets  sync.Map // maps a ticket's name to its *ticket, for each byte-stream connection that the other node was asked to dial
 
-	feed    peering.Feed // sends this node's interest
+	feed    peering.Feed // sends this node's subscription changes to the other node
 	fenced  uint64       // the value of feed.Sent when the last TypeFence frame was queued; guarded by the lock of out[messages]
 	sent    peering.Traffic
 	dropped *atomic.Uint64 // dropped messages; shared by all sessions with the node
 
-	subs    peering.Subscriptions // the other node's interest
-	applied atomic.Uint64         // the number of interest frames applied
-	advance chan struct{}         // signals that applied has grown
+	subs    peering.Subscriptions // the other node's subscriptions
+	applied atomic.Uint64         // the number of subscription changes from the other node that this node has applied
+	advance chan struct{}         // signals that the field applied has increased
 	inbox   *peering.Inbox
 }
 
@@ -97,7 +97,7 @@ func (n *node) describe() Peer {
 	return Peer{Name: n.hello.Name, ID: n.hello.ID, Addr: n.hello.Addr, Hello: *n.opaque.Load(), Leaving: n.leaving.Load()}
 }
 
-// dialler returns the id of the node that has dialled.
+// dialler returns the id of the node that has dialled this session, which may be this node.
 func (n *node) dialler() string {
 	if n.target != nil {
 		return n.m.o.ID
@@ -126,7 +126,7 @@ func (n *node) await(ch <-chan struct{}) bool {
 	return !n.Gone()
 }
 
-// serve runs a lane until the session ends.
+// serve reads and writes one of the session's connections until the session ends.
 func (n *node) serve(lane Lane, c *peering.Conn) {
 	s := peering.Session{Out: n.out[lane], Timing: n.m.o.Timing, Fail: n.end, Silent: n.grace}
 	switch lane {

@@ -9,8 +9,9 @@ import (
 // origins implements [peering.Origins] for the messages that come from one node.
 type origins struct{ *node }
 
-// Listens implements [peering.Origins]. A request from the sending node's own client never
-// overtakes the subscription for its reply, because a TypeFence frame makes it wait.
+// Listens implements [peering.Origins]. A request from a client of the sending node itself never
+// arrives before the subscription to its reply subject, because a TypeFence frame makes the request
+// wait.
 func (o origins) Listens(origin string, p *broker.Publisher, reply []byte) bool {
 	switch origin {
 	case o.hello.Name:
@@ -22,8 +23,9 @@ func (o origins) Listens(origin string, p *broker.Publisher, reply []byte) bool 
 	return n == nil || p.Reaches(n, reply)
 }
 
-// Sync implements [peering.Origins]. It waits at most one heartbeat interval. A slower node may
-// lose its reply, but does not delay the requests of other nodes any longer.
+// Sync implements [peering.Origins]. It waits at most one heartbeat interval. If the node's
+// subscriptions take longer to arrive, the reply to its request may be lost, but the requests of
+// other nodes are not delayed any further.
 func (o origins) Sync(origin string) {
 	ctx, cancel := context.WithTimeout(o.ctx, o.m.o.Timing.Beat)
 	defer cancel()

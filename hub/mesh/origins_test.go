@@ -8,7 +8,8 @@ import (
 	"petiole/internal/simnet"
 )
 
-// The path from a through b to c is faster than the route that carries a's interest to c.
+// A request travels from a through b to c faster than a's subscription to the reply subject reaches
+// c. The reply must still arrive.
 func TestAnswersFindBackOverTwoHops(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, b, c *simNode) {
 		a.acc.Handle("$JS.API.>", func(m *broker.Msg) { a.Direct("b", "LINE", m) })
@@ -19,13 +20,13 @@ func TestAnswersFindBackOverTwoHops(t *testing.T) {
 		network.Slow("a", "c", 100*time.Millisecond)
 		equal(t, a.ask("line", "$JS.API.X")+a.ask("office", "line.API.X"), "cc")
 
-		// Node a learns late of the stream's next leader.
+		// Delay the route, so that node a learns late that c is the stream's new leader.
 		network.Slow("c", "a", 100*time.Millisecond)
 		c.acc.SubscribeLeader("stream", "S", 2, c.sayName)
 		pass(10 * time.Millisecond)
 		equal(t, a.ask("line", "stream"), "c")
 
-		b.count("LINE", "_INBOX.>") // a wildcard subscriber must not count as the inbox
+		b.count("LINE", "_INBOX.>") // this wildcard subscriber must not be mistaken for the requester's subscription to its inbox
 		equal(t, a.ask("line", "$JS.API.X"), "c")
 	})
 }

@@ -10,13 +10,14 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// Peer is another node that is up: all its lanes are connected, and its interest is known.
+// Peer describes another node that is up: all connections to it are established, and its
+// subscriptions are known.
 type Peer struct {
 	Name    string
-	ID      string // new at each start
+	ID      string // the node's id, which is new at each start
 	Addr    string // the address of its listener
-	Hello   []byte // its Options.Hello when it came up; read only
-	Leaving bool   // it accepts no more clients
+	Hello   []byte // the bytes that the node's Options.Hello returned when the node came up; must not be modified
+	Leaving bool   // the node is about to stop, and accepts no more clients
 }
 
 // Peers lists the other nodes that are up, sorted by name.
@@ -28,9 +29,9 @@ func (m *Mesh) Peers() []Peer {
 	return list
 }
 
-// Watch registers fn to be called when a node comes up or goes down. Calls are made in order on one
-// goroutine, and stop at Close. A node's frames, calls and streams wait until fn has been told that
-// the node is up, so fn must not wait for other nodes.
+// Watch registers fn to be called when a node comes up or goes down. fn is called in the order of
+// the events, on one goroutine, until Close. A node's frames, calls and byte streams wait until fn
+// has been told that the node is up, so fn must not wait for other nodes.
 func (m *Mesh) Watch(fn func(p Peer, up bool)) { m.watchers = append(m.watchers, fn) }
 
 // peer returns the node of that name if it is up, or nil.
@@ -62,7 +63,7 @@ type event struct {
 	up     bool
 }
 
-// markUp publishes a node whose session is complete.
+// markUp adds a node to the nodes that are up, once its session is complete.
 func (m *Mesh) markUp(n *node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -109,7 +110,8 @@ func (m *Mesh) poke() {
 
 // notify reports changes to watchers, other nodes and clients until the mesh closes.
 func (m *Mesh) notify() {
-	// Periodic gossip reconnects nodes that have given up on each other.
+	// Send the nodes' addresses periodically too, so that nodes that have stopped dialling each
+	// other reconnect.
 	again := time.NewTicker(m.o.Timing.Forget / 2)
 	defer again.Stop()
 	for {
@@ -192,8 +194,9 @@ func (m *Mesh) gossip() {
 	}
 }
 
-// discover connects to the nodes that another node has announced. That includes nodes that have
-// dialled this one, because they forget its address when they restart.
+// discover connects to the nodes whose addresses another node has announced. It does so even for
+// nodes that have already dialled this one, because those forget this node's address when they
+// restart.
 func (m *Mesh) discover(doc nodes) {
 	for _, a := range doc.Nodes {
 		if a.ID != m.o.ID {

@@ -26,7 +26,7 @@ type presence struct {
 
 var errMissed = errors.New("it has not heard this node for a while")
 
-// nextPresence prepares the period that begins when the node comes up.
+// nextPresence prepares the context and the channel for the next period in which the node is up.
 func (n *node) nextPresence() {
 	p := &presence{reported: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancelCause(n.ctx)
@@ -44,7 +44,7 @@ func (n *node) whileUp() context.Context {
 	return nil
 }
 
-// grace returns how long a silent lane is kept.
+// grace returns how long a connection is kept open after it has fallen silent.
 func (n *node) grace() time.Duration {
 	if n.hello.Caps&peering.CapResume == 0 {
 		return 0

@@ -69,7 +69,7 @@ func TestEndOfASessionCountsItsQueues(t *testing.T) {
 		equal(t, a.seen(), []string{"b!false"})
 		equal(t, len(a.Status().Missing), 1)
 		pass(6 * time.Second)
-		dropped := a.Status().Dropped // all messages except those in the socket's buffer
+		dropped := a.Status().Dropped // all messages count as dropped, except those that were already in the socket's buffer
 		equal(t, dropped >= count-simnet.Window/size && dropped < count, true)
 
 		network.Host("b").Resume()

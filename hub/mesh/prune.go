@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// A cluster consists of the nodes that configured routes or membership in the meta group tie
-// together, directly or through other nodes. When a reload removes a route, the reloaded node asks
-// all nodes for their ties. If that graph is no longer connected, each node disconnects from the
-// nodes outside its own component.
+// A cluster consists of the nodes that are tied together, directly or through other nodes. A tie is
+// a configured route, or membership in the meta group. When a reload removes a route, the reloaded
+// node asks all nodes for their ties. If the graph of ties is no longer connected, each node
+// disconnects from the nodes outside its own component.
 
 const (
 	tiesService  = "mesh.ties"
@@ -22,7 +22,8 @@ const (
 
 var errUnrouted = errors.New("no configured route leads to it any more")
 
-// ties lists the nodes that one node wants in its cluster.
+// ties lists the nodes that one node wants in its cluster, because it has a configured route to
+// them or they are members of the meta group.
 type ties struct {
 	Names []string `json:"names"`
 	All   bool     `json:"all"` // false if a route has reached no node yet, so Names may be incomplete
@@ -36,8 +37,9 @@ func (m *Mesh) serveTies(context.Context, string, []byte) ([]byte, error) {
 	return json.Marshal(t)
 }
 
-// prune splits the cluster if no route or meta group membership ties the nodes of removed routes to
-// it any more. It does nothing unless every node responds, and nodes of older versions never do.
+// prune splits the cluster after routes were removed, if no other route and no membership in the
+// meta group connects the nodes of those routes to the cluster. It does nothing unless every node
+// responds, and nodes of older versions never respond.
 func (m *Mesh) prune(removed []string) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
 	defer cancel()
@@ -57,12 +59,13 @@ func (m *Mesh) prune(removed []string) {
 	doc, _ := json.Marshal(parts) // cannot fail: only strings
 	var wg sync.WaitGroup
 	for _, name := range names {
-		wg.Go(func() { _, _ = m.Call(ctx, name, splitService, doc) }) // a node that misses the call keeps its sessions
+		wg.Go(func() { _, _ = m.Call(ctx, name, splitService, doc) }) // the error is ignored: a node that misses the call just keeps its sessions
 	}
 	wg.Wait()
 }
 
-// components maps each node of an undirected graph to one node of its component.
+// components finds the connected components of an undirected graph. It maps each node to one node
+// that represents its component.
 func components(graph map[string][]string) map[string]string {
 	parent := map[string]string{}
 	root := func(name string) string {
@@ -84,8 +87,8 @@ func components(graph map[string][]string) map[string]string {
 	return parent
 }
 
-// split closes the sessions to the nodes of other components. It first waits one heartbeat
-// interval, so that those nodes learn of the split and do not redial.
+// split closes the sessions with the nodes that no longer belong to the same cluster as this one.
+// It first waits one heartbeat interval, so that those nodes learn of the split and do not redial.
 func (m *Mesh) split(_ context.Context, _ string, doc []byte) ([]byte, error) {
 	var parts map[string]string
 	if err := json.Unmarshal(doc, &parts); err != nil {

@@ -26,7 +26,7 @@ type simNode struct {
 	t       *testing.T
 	acc     *broker.Account
 	events  chan string
-	frames  [2]chan string // by lane; unbuffered
+	frames  [2]chan string // the received Raft frames, by connection (lane); the channels are unbuffered
 	waiting atomic.Int32   // running calls of the service "wait"
 }
 
@@ -98,7 +98,7 @@ func pass(d time.Duration) {
 
 func (n *simNode) sayName(m *broker.Msg) { m.Respond(nil, []byte(n.Name())) }
 
-// seen returns the events since its last call.
+// seen returns the nodes that have come up or gone down since seen was last called.
 func (n *simNode) seen() (list []string) {
 	for len(n.events) > 0 {
 		list = append(list, <-n.events)
@@ -226,7 +226,7 @@ func TestStreams(t *testing.T) {
 			equal(t, err != nil, true)
 			c, err = way[0].Dial(t.Context(), way[1].Name(), "echo")
 			is(t, err, nil)
-			pass(10 * time.Second) // the handshake's deadline must not apply any more
+			pass(10 * time.Second) // wait until the handshake's deadline has passed, to check that it no longer applies
 			go io.WriteString(c, "x")
 			got, _ := io.ReadAll(io.LimitReader(c, 2))
 			equal(t, string(got), way[0].Name()+"x")
@@ -237,7 +237,8 @@ func TestStreams(t *testing.T) {
 	})
 }
 
-// Blocked handlers of messages and entries stop neither the session nor its other lanes.
+// If the handlers of messages and of log entries block, the session stays up, and its other
+// connections keep working.
 func TestBackpressure(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		blocked, release := context.WithCancel(t.Context())
@@ -270,7 +271,8 @@ func TestBackpressure(t *testing.T) {
 	})
 }
 
-// A request waits for the interest in its inbox, however much other interest is queued before that.
+// A request is delivered only after the subscription to its inbox has arrived, however many other
+// subscription changes are queued before that one.
 func TestMessagesStayBehindInterest(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		b.acc.Handle("ask", b.sayName)
@@ -289,7 +291,8 @@ func TestHighestClaimWins(t *testing.T) {
 		is(t, b.Settle(t.Context()), nil)
 		equal(t, a.ask("line", "x.y")+b.ask("line", "x.y")+c.ask("line", "x.y"), "bbb")
 
-		// Node c learns late of the next leader, so b forwards the message.
+		// Delay the route, so that node c learns late of the stream's new leader. Its message then
+		// goes to the former leader b, which forwards it.
 		network.Slow("a", "c", 300*time.Millisecond)
 		subs, _ := a.acc.ResubscribeLeader([]*broker.Subscription{old}, []string{"x.*"}, "S", 3, a.sayName)
 		pass(10 * time.Millisecond)
@@ -318,7 +321,8 @@ func TestDirect(t *testing.T) {
 		}
 		equal(t, a.ask("line", "$JS.API.OTHER")+b.ask("line", "$JS.API.OTHER")+a.ask("office", "line.API.OTHER"), "503503503")
 
-		// A wildcard subscriber draws copies to c, whose node-local handlers must not act on them.
+		// This wildcard subscriber makes copies of the requests travel to c. The handlers that
+		// serve only c's own clients must not act on those copies.
 		c.acc.Handle(">", func(*broker.Msg) {})
 		is(t, c.Settle(t.Context()), nil)
 		equal(t, a.ask("line", "$JS.API.INFO"), "LINE@atrue")
@@ -352,8 +356,8 @@ func TestEveryNodeReportsConnections(t *testing.T) {
 	})
 }
 
-// A reply through an import is the only way for another node's client to reach a node-local
-// handler.
+// A client at another node can reach a handler that serves only local clients in just one way: by
+// replying through an import to a request whose reply subject is the handler's subject.
 func TestUserInfoOfRemoteResponder(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		responder := b.client("line")
@@ -366,8 +370,8 @@ func TestUserInfoOfRemoteResponder(t *testing.T) {
 	})
 }
 
-// A request of the server itself gets "no responders" at once if the other node has no handler for
-// it.
+// A request that the server itself makes gets "no responders" at once if the other node has no
+// handler for it.
 func TestAskOfAnotherNode(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		_, err := b.o.Broker.Account().Named("LINE").Handle("q", (*broker.Msg).Decline)

@@ -20,12 +20,12 @@ type ticket struct {
 	done chan struct{} // closed when Dial has returned
 }
 
-// Accept registers the handler for a service's streams. fn runs on its own goroutine and must close
-// c.
+// Accept registers the handler for the byte-stream connections that [Mesh.Dial] opens to a service.
+// fn runs on its own goroutine and must close c.
 func (m *Mesh) Accept(service string, fn func(from string, c net.Conn)) { m.acceptors[service] = fn }
 
-// Dial opens a stream: a separate, authenticated connection to a service on a node, which may be
-// this one. ctx bounds only the dialling. The connection is closed when the node goes down.
+// Dial opens a byte stream: a separate, authenticated connection to a service on a node, which may
+// be this one. ctx limits only the dialling. The connection is closed when the node goes down.
 func (m *Mesh) Dial(ctx context.Context, node, service string) (net.Conn, error) {
 	if node == m.o.Name {
 		return m.dialSelf(service)
@@ -89,7 +89,7 @@ func (n *node) dialStream(ctx, up context.Context, service, ticket string) (net.
 	return c.Stream(up), nil
 }
 
-// dialBack serves dialService.
+// dialBack dials the byte-stream connection that the other node has requested through dialService.
 func (m *Mesh) dialBack(ctx context.Context, from string, req []byte) ([]byte, error) {
 	ticket, service, _ := strings.Cut(string(req), " ")
 	n, up := m.reach(from)

@@ -5,9 +5,10 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Version is the highest version of the cluster protocol that this program knows. A new command of
-// the meta group or of streams needs a new version. So does a new rule for an old command, such as
-// another placement. See "Versions" in the README of package cluster.
+// Version is the highest version of the cluster protocol that this program knows. It must be raised
+// for each new command of the meta group or of streams. It must also be raised when an existing
+// command gets a new rule, such as a different way to place replicas. See "Versions" in the README
+// of package cluster.
 const Version = 2
 
 // Command is one change of the state. It is logged as JSON.
@@ -15,8 +16,9 @@ type Command struct {
 	// Version selects the rules by which the command is applied. The leader sets it to at most
 	// [State.CommonVersion].
 	Version int
-	// ID is a random string. A command that is retried soon with the same ID has no further effect,
-	// and gets the first result. ID also seeds new replica ids.
+	// ID is a random string. If a command is retried soon with the same ID, the retry has no
+	// further effect and gets the first result. ID also seeds the random numbers for new replica
+	// ids.
 	ID string
 	View
 
@@ -36,19 +38,20 @@ type Command struct {
 	Condemn    *Tombstone  `json:",omitempty"` // orders a node to remove a deleted stream that a restored backup has brought back
 	Bury       *Tombstone  `json:",omitempty"` // reports that a node has removed its copy of a stream, which deletes the tombstone
 	Put        []Change    `json:",omitempty"`
-	Repair     bool        `json:",omitempty"` // see [State.NeedsRepair]
+	Repair     bool        `json:",omitempty"` // moves or adds replicas where needed; see [State.NeedsRepair]
 	Rebalance  bool        `json:",omitempty"` // evens out the nodes' numbers of replicas
 }
 
-// View holds the inputs that only the meta leader knows.
+// View holds the inputs of a command that only the meta leader knows.
 type View struct {
-	Online []string // the members that are ready for replicas
-	// UniqueTag is a prefix. The nodes of a stream need different tags that begin with it.
+	Online []string // the names of the member nodes that are ready to take replicas
+	// UniqueTag is a prefix of server tags, such as "az:". The nodes that hold replicas of one
+	// stream must each have a different tag with this prefix.
 	UniqueTag string `json:",omitempty"`
 }
 
-// Admit adds a node or updates its entry. A new identity replaces the earlier identity with the
-// same name.
+// Admit adds a node to the cluster, or updates its entry. If a node with the same name but another
+// identity is listed, the new node replaces it.
 type Admit struct {
 	Profile
 	Group group.ID
@@ -63,29 +66,30 @@ type Drain struct {
 	On   bool
 }
 
-// Remove removes a node. An online node first hands over its replicas.
+// Remove removes a node from the cluster. If the node is online, its replicas are first moved to
+// other nodes.
 type Remove struct{ Peer string }
 
 // Create creates a stream, unless it exists with the same configuration.
 type Create struct {
 	Spec
 	Limits Limits
-	Near   string // the node that is preferred in a tie
+	Near   string // the node to prefer when several are equally suitable for a replica
 }
 
-// Adopt adds a local stream that a node already has to the state.
+// Adopt adds an unreplicated stream that already exists on a node to the meta state.
 type Adopt struct {
 	Spec
 	Node string
 }
 
-// Update changes a stream's configuration, and its replicas accordingly. If Config.Replicas is 0,
-// their number stays.
+// Update changes a stream's configuration, and adjusts its replicas to match. If Config.Replicas is
+// 0, the number of replicas stays the same.
 type Update struct {
 	Account string
 	Config  api.StreamConfig
 	Limits  Limits
-	Leader  string // this node keeps its replica when the stream is scaled down
+	Leader  string // the node that leads the stream; it keeps its replica when the stream is scaled down
 }
 
 // Configured reports a stream's actual configuration after its leader has processed revision Rev.
@@ -108,8 +112,8 @@ type RemovePeer struct {
 	Peer string
 }
 
-// Replace gives a lost replica a new id on the same node. If Old is 0, it reports a copy that the
-// state does not list.
+// Replace gives a lost replica a new id on the same node. If Old is 0, the command instead reports
+// that the node has a copy of the stream that the state does not list.
 type Replace struct {
 	Key
 	Old, New group.ReplicaID
@@ -127,7 +131,7 @@ type Settle struct {
 type Recover struct {
 	Spec
 	Node  string
-	Group group.ID // the group that the copy belongs to, if any
+	Group group.ID // the Raft group that the node's copy of the stream belongs to, if any
 }
 
 // Result is the outcome of a command.
@@ -136,10 +140,11 @@ type Result struct {
 	// Skipped means that a member does not support the command's version. The command must be
 	// proposed again.
 	Skipped bool `json:"-"`
-	// Stale means that the command was made for an earlier state, and had no effect.
+	// Stale means that the command had no effect, because the state had changed since the command
+	// was made.
 	Stale   bool            `json:",omitempty"`
 	Created bool            `json:",omitempty"`
-	Replica group.ReplicaID `json:",omitempty"` // the meta replica of an admitted node
+	Replica group.ReplicaID `json:",omitempty"` // after Admit, the id of the admitted node's replica of the meta group
 	Moved   int             `json:",omitempty"` // the number of replicas that Rebalance has moved
 	Rev     uint64
 }

@@ -16,7 +16,7 @@ import (
 // Machine applies commands. It is not safe for concurrent use, but the states that it returns are.
 type Machine struct {
 	state    *State
-	known    int // the highest version that this program supports
+	known    int // the highest version of the cluster protocol that this program supports
 	subjects subject.Index[Key]
 }
 
@@ -32,14 +32,15 @@ func NewMachine(s *State, known int) *Machine {
 // State returns the current state.
 func (m *Machine) State() *State { return m.state }
 
-// Apply applies an encoded command, and returns the streams whose entries or tombstones changed.
-// After an error the state is unchanged, and no later command may be applied.
+// Apply applies an encoded command. It returns the streams whose entries have changed, or whose
+// removal orders (tombstones) have. After an error the state is unchanged, and no later command may
+// be applied.
 func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key, err error) {
 	var c Command
 	switch err := json.Unmarshal(command, &c); {
 	case c.Version > m.state.CommonVersion(c.Version):
-		// A node that does not support the command's version was admitted after the proposal. All
-		// nodes skip the command, and the proposer retries it.
+		// A node that does not support the command's version has joined the cluster since the
+		// command was proposed. So all nodes skip the command, and the proposer retries it.
 		m.state = new(*m.state)
 		m.state.Index = index
 		return Result{Skipped: true}, nil, nil
@@ -62,8 +63,8 @@ func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key
 	return res, t.changed, nil
 }
 
-// step applies one command to a state that is not published yet. Each command checks all its
-// conditions before it changes anything.
+// step applies one command to a new state that other goroutines cannot see yet. Each command checks
+// all its conditions before it changes anything.
 type step struct {
 	*State
 	machine *Machine
@@ -150,8 +151,8 @@ func (t *step) drop(s *Stream) {
 	t.changed = append(t.changed, s.Key())
 }
 
-// indexed returns the form that a subject has in the index. The account name is hex-encoded, so
-// that it is one token.
+// indexed returns the key of an account's subject in the index of all streams' subjects. The
+// account name is hex-encoded, so that it forms one subject token.
 func indexed(account, subj string) string {
 	return "a" + hex.EncodeToString([]byte(account)) + "." + subj
 }
@@ -168,7 +169,7 @@ func (m *Machine) release(s *Stream) {
 	}
 }
 
-// overlaps reports whether a stream of another name has one of the subjects.
+// overlaps reports whether the subjects in cfg overlap those of another stream in the account.
 func (t *step) overlaps(account string, cfg *api.StreamConfig) bool {
 	if own := t.Stream(account, cfg.Name); own != nil {
 		t.machine.release(own)

@@ -15,7 +15,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// driver feeds a machine as a leader does.
+// driver applies commands to a meta state machine as the meta leader would.
 type driver struct {
 	*Machine
 	t       interface{ Fatalf(string, ...any) }
@@ -25,7 +25,8 @@ type driver struct {
 	changed []Key
 }
 
-// newDriver admits the nodes, each given as its name and tags.
+// newDriver returns a driver whose cluster has the given nodes. Each string holds a node's name and
+// its tags.
 func newDriver(t interface{ Fatalf(string, ...any) }, nodes ...string) *driver {
 	d := &driver{Machine: NewMachine(new(State), Version), t: t}
 	for _, n := range nodes {

@@ -65,7 +65,7 @@ func TestAnyCommands(t *testing.T) {
 		var image []byte
 		for i := range rapid.IntRange(20, 60).Draw(t, "commands") {
 			before := d.State()
-			if i%16 == 0 { // a second machine, which must reach the same state, restarts from a snapshot now and then
+			if i%16 == 0 { // now and then, restart the second machine from a snapshot; it must still reach the same state as the first
 				frozen, image = before, encoded(t, before)
 				s, err := Decode(encoded(t, twin.State()), Version)
 				if err != nil {

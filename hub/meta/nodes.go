@@ -32,7 +32,7 @@ func (t *step) admit(c *Admit) Result {
 		if old != nil { // the node has returned with a new disk, so ban its previous identity
 			t.Removed = append(slices.Clip(t.Removed), old.Identity)
 		}
-	} else if replica.Node() != n.Number() { // the node has missed the response that assigned its number
+	} else if replica.Node() != n.Number() { // the node has asked with another number than its own, because it missed the response that assigned that number
 		replica = t.newID(n.Number())
 	}
 	if n.Replica != replica || n.Group != c.Group {
@@ -43,9 +43,10 @@ func (t *step) admit(c *Admit) Result {
 	return Result{Replica: replica}
 }
 
-// revoke runs at the start of a recovered meta group. It drops pending orders to remove moved
-// replicas, and pending stream configurations. Both can remove messages, and commands that the
-// recovery has lost may have reversed them. Nodes report unwanted copies again.
+// revoke runs when a recovered meta group starts. It drops the pending orders to remove moved
+// replicas, and the pending stream configurations. Both can remove messages, and may have been
+// cancelled by commands that were lost in the recovery. If a copy of a stream is really unwanted,
+// its node reports it again.
 func (t *step) revoke() {
 	t.Recovered = t.Rev
 	for stone := range t.tombstones.values("") {
@@ -111,8 +112,8 @@ func (s *State) dispensable(v View, n *Node) bool {
 	return v.majority(rest) || !v.online(n.Name) && slices.ContainsFunc(rest, v.online)
 }
 
-// mayRemove reports whether a leaving node has handed over everything. A node that is only
-// restarting must still hand over its replicas.
+// mayRemove reports whether a leaving node can be removed, because it has handed over all its
+// replicas. A node that is only restarting must still hand them over.
 func (s *State) mayRemove(v View, n *Node) bool {
 	if !n.Leaving || !s.dispensable(v, n) {
 		return false

@@ -11,7 +11,7 @@ import (
 
 func (v View) online(node string) bool { return slices.Contains(v.Online, node) }
 
-// majority reports whether more than half of the nodes are online.
+// majority reports whether more than half of the given nodes are online.
 func (v View) majority(nodes []string) bool {
 	up := 0
 	for _, name := range nodes {
@@ -25,8 +25,8 @@ func (v View) majority(nodes []string) bool {
 // excludeTag is the server tag that keeps all new replicas off a node.
 const excludeTag = "!jetstream"
 
-// Mismatch returns the reason why a node does not satisfy the tags, or "". A tag that begins with
-// "!" must be missing. Case does not matter.
+// Mismatch returns the reason why a node does not satisfy the placement tags, or "". A tag that
+// begins with "!" means that the node must not have that tag. Case does not matter.
 func (n *Node) Mismatch(tags []string) string {
 	for _, tag := range tags {
 		switch name, negated := strings.CutPrefix(tag, "!"); {
@@ -58,14 +58,16 @@ type placement struct {
 	*State
 	View
 	config *api.StreamConfig
-	// old is nil for a new stream. Only a new stream may get replicas on offline nodes, because an
-	// existing group would wait for them to catch up.
+	// old is the stream's current entry, or nil for a new stream. Only a new stream may get
+	// replicas on offline nodes, because an existing Raft group would have to wait for them to
+	// catch up.
 	old   *Stream
-	near  string // the node that is preferred in a tie
+	near  string // the node to prefer when several are equally suitable for a replica
 	avoid string
 }
 
-// mover returns the placement for a stream whose configuration is unchanged.
+// mover returns a placement for choosing other nodes for an existing stream whose configuration
+// stays the same.
 func (s *State) mover(v View, st *Stream) *placement {
 	return &placement{State: s, View: v, config: &st.Config, old: st}
 }
@@ -74,8 +76,9 @@ func (p *placement) rule() api.Placement { return *cmp.Or(p.config.Placement, &a
 
 func (p *placement) accepts(node string) bool { return p.Node(node).Accepts() }
 
-// objection returns the reason why a node cannot be added to the chosen ones, or "". A draining
-// node is the last resort for the followers of a new stream.
+// objection returns the reason why a node cannot be added to the nodes already chosen for the
+// stream, or "". A draining node is accepted only as a last resort, for the followers of a new
+// stream.
 func (p *placement) objection(n *Node, chosen []string) string {
 	switch why := n.Mismatch(p.rule().Tags); {
 	case why != "":
@@ -96,8 +99,9 @@ func (p *placement) objection(n *Node, chosen []string) string {
 	return ""
 }
 
-// unique reports whether a node's tag with the prefix View.UniqueTag differs from those of the
-// chosen nodes. The rule is off if the stream's placement names such a tag.
+// unique reports whether a node's tag with the prefix View.UniqueTag differs from the corresponding
+// tags of the nodes already chosen. It always returns true if the stream's placement itself asks
+// for a tag with that prefix.
 func (p *placement) unique(n *Node, chosen []string) bool {
 	if p.UniqueTag == "" || withPrefix(p.rule().Tags, p.UniqueTag) != "" {
 		return true
@@ -109,7 +113,8 @@ func (p *placement) unique(n *Node, chosen []string) bool {
 	})
 }
 
-// favor is a comparison function that sorts the names that satisfy holds first.
+// favor compares two node names for sorting. A name for which the function holds returns true sorts
+// first.
 func favor(a, b string, holds func(string) bool) int {
 	switch x, y := holds(a), holds(b); {
 	case x == y:
@@ -122,7 +127,8 @@ func favor(a, b string, holds func(string) bool) int {
 
 func is(name string) func(string) bool { return func(n string) bool { return n == name } }
 
-// fill adds suitable nodes to chosen, the best first, until it has n or none is left.
+// fill appends suitable nodes to the list chosen, the best first, until the list has n nodes or no
+// suitable node is left.
 func (p *placement) fill(chosen []string, n int) []string {
 	if len(chosen) >= n {
 		return chosen
@@ -141,8 +147,8 @@ func (p *placement) fill(chosen []string, n int) []string {
 	return chosen
 }
 
-// complete fills chosen up to the configured number of replicas, or returns the reasons why it
-// cannot.
+// complete appends nodes to the list chosen until it has as many as the stream has replicas. If
+// that is impossible, it returns an error with the reasons.
 func (p *placement) complete(chosen []string) ([]string, *api.Error) {
 	if name := p.rule().Preferred; name != "" && p.Node(name) == nil {
 		return nil, NoPeers(fmt.Sprintf("preferred server %q is not a member", name))
@@ -169,7 +175,8 @@ func NoPeers(reasons ...string) *api.Error {
 	return api.ErrClusterNoPeers.With("err", strings.Join(append([]string{"no suitable peers for placement"}, reasons...), ", "))
 }
 
-// retain returns the preferred node, and the current nodes that still suit the configuration.
+// retain returns the nodes to start from when a stream is placed again: its preferred node, and
+// those of its present nodes that still suit its configuration.
 func (p *placement) retain(present []string) (kept []string) {
 	rule := p.rule()
 	if n := p.Node(rule.Preferred); n != nil && p.objection(n, nil) == "" {
@@ -186,7 +193,8 @@ func (p *placement) retain(present []string) (kept []string) {
 	return kept
 }
 
-// leaderFirst orders a new stream's nodes so that leaderships are spread.
+// leaderFirst sorts a new stream's nodes so that the intended leader comes first. It favors nodes
+// that lead few streams, which spreads the leaderships.
 func (p *placement) leaderFirst(nodes []string) []string {
 	return slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int {
 		return cmp.Or(favor(a, b, p.online), favor(a, b, p.accepts), favor(a, b, is(p.rule().Preferred)),

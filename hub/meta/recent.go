@@ -7,11 +7,11 @@ import (
 
 const remembered = 2048
 
-// recent is an immutable map that keeps only its most recent entries: at least as many as the
-// constant remembered, and at most twice that. Its values must not be zero.
+// recent is an immutable map that forgets its oldest entries. It keeps at least as many entries as
+// the constant named remembered says, and at most twice as many. Its values must not be zero.
 type recent[V comparable] struct {
 	newer, older *tree[V]
-	count        int // the number of entries in newer
+	count        int // the number of entries in the tree newer
 }
 
 func (r recent[V]) get(key string) V { return cmp.Or(r.newer.get(key), r.older.get(key)) }

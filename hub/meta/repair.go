@@ -34,11 +34,11 @@ func (t *step) repair() {
 	}
 }
 
-// repaired returns the nodes that a stream should have now.
+// repaired returns the nodes on which a stream should have replicas after a repair.
 func (s *State) repaired(v View, st *Stream) []string {
 	present := st.Nodes()
 	if !slices.ContainsFunc(st.Replicas, func(r Replica) bool { return v.online(r.Node) }) {
-		return present // no replica is online to copy from
+		return present // change nothing, because no replica is online that a new one could be copied from
 	}
 	p := s.mover(v, st)
 	nodes := slices.DeleteFunc(st.Nodes(), func(name string) bool { return !s.Node(name).Accepts() })
@@ -58,9 +58,9 @@ func (s *State) repaired(v View, st *Stream) []string {
 	return nodes
 }
 
-// rebalance moves replicas to nodes that have at least two fewer, and returns the number of moves.
-// It skips streams that are changing or have a node offline. Local streams move last, because a
-// move turns them into Raft groups.
+// rebalance moves replicas from one node to another that has at least two fewer, and returns the
+// number of moves. It skips streams whose replicas are changing or that have a node offline.
+// Unreplicated streams move last, because a move turns them into Raft groups.
 func (t *step) rebalance() (moved int) {
 	for _, local := range []bool{false, true} {
 		for s := range t.All() {
@@ -76,8 +76,8 @@ func (t *step) rebalance() (moved int) {
 	return moved
 }
 
-// moveToIdlest moves one replica of a stream to a node with fewer replicas. It picks the pair of
-// nodes with the largest difference.
+// moveToIdlest moves one replica of a stream to a node with fewer replicas. It picks the two nodes
+// whose numbers of replicas differ most.
 func (t *step) moveToIdlest(s *Stream) bool {
 	p := t.mover(t.view, s)
 	count := func(name string) int { return t.loads.get(name).streams }
@@ -97,9 +97,9 @@ func (t *step) moveToIdlest(s *Stream) bool {
 	return best != nil
 }
 
-// SpreadLeaders returns the leader changes that even out the leaderships, given the current
-// leaders. Afterwards no leader has two more leaderships than one of its followers. The exception
-// is a stream's preferred node, which always leads if it can.
+// SpreadLeaders returns the leader changes that even out the leaderships across the nodes, given
+// the current leaders. Afterwards no stream's leader leads two more streams than any of that
+// stream's followers. The exception is a stream's preferred node, which always leads if it can.
 func (s *State) SpreadLeaders(v View, leaders map[Key]string) map[Key]string {
 	count := map[string]int{}
 	for _, name := range leaders {

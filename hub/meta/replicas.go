@@ -8,15 +8,15 @@ import (
 )
 
 func (t *step) newReplica(node string) Replica {
-	var number group.NodeID // 0 for a node that was removed
+	var number group.NodeID // stays 0 if the node was removed from the cluster
 	if n := t.Node(node); n != nil {
 		number = n.Number()
 	}
 	return Replica{Node: node, ID: t.newID(number), Born: t.Rev}
 }
 
-// assign sets the nodes that a stream should have replicas on. Its other replicas stay until the
-// stream's leader reports that the membership change is complete.
+// assign sets the nodes that a stream should have replicas on. The stream's replicas on other nodes
+// stay until its leader reports that the membership change is complete.
 func (t *step) assign(s *Stream, nodes []string) {
 	if sameSet(s.Nodes(), nodes) {
 		return
@@ -78,7 +78,7 @@ func (t *step) replace(c *Replace) bool {
 	s := old.clone()
 	r := s.On(n.Name)
 	switch {
-	case r == nil && c.Old == 0: // the node has a copy that is not listed; it is removed once the leader confirms that the group does not include it
+	case r == nil && c.Old == 0: // the node has a copy of the stream that the state does not list; the copy is removed once the stream's leader confirms that the Raft group does not include it
 		s.Replicas = append(s.Replicas, Replica{Node: n.Name, ID: c.New, Leaving: true})
 	case r == nil || r.ID != c.Old:
 		return false
@@ -123,7 +123,7 @@ func (t *step) recover(c *Recover) *api.Error {
 		old = &Stream{Spec: c.Spec}
 	}
 	s := old.clone()
-	if old.ConfigRev > t.Recovered { // the copy may have an older configuration, but cannot have a newer one
+	if old.ConfigRev > t.Recovered { // apply the listed configuration to the recovered copy, which may have an older configuration but cannot have a newer one
 		t.setConfig(s, &old.Config)
 	}
 	generation := max(old.Group&generationMask, c.Group&generationMask)

@@ -24,18 +24,19 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// State is the cluster's state after some command. Nothing reachable from it may be changed. The
-// zero value is the state before the first command.
+// State is the cluster's state after some command. It is immutable: nothing reachable from it may
+// be changed. The zero value is the state before the first command.
 type State struct {
 	// Index is the log index of the last command.
 	Index uint64
-	// Rev counts the commands. All revisions in the state are earlier values of it.
+	// Rev is the state's revision, which is the number of commands applied so far. All other
+	// revisions in the state are earlier values of Rev.
 	Rev uint64
-	// Version is the cluster's protocol version: the highest version of any command so far. No
-	// member is older.
+	// Version is the cluster's protocol version: the highest version of any command so far. Every
+	// member supports at least this version.
 	Version int
 	Nodes   []*Node  // sorted by name
-	Removed []string // identities that are banned permanently
+	Removed []string // the identities of removed nodes, which may never join again
 	// Recovered is the first revision after the last recovery of the meta group, or 0. That
 	// recovery may have lost commands, so entries from earlier revisions may be outdated.
 	Recovered uint64 `json:",omitempty"`
@@ -46,9 +47,9 @@ type State struct {
 	results    recent[*Result] // the results of recent commands, by command ID
 	deleted    recent[bool]    // the UIDs of deleted streams, in hex
 
-	// These totals are derived from the field streams.
+	// These usage totals are computed from the field streams.
 	accounts *tree[load]
-	loads    *tree[load] // by node
+	loads    *tree[load] // the usage totals of each node
 }
 
 // Profile is a node's description of itself.
@@ -59,7 +60,7 @@ type Profile struct {
 	Tags     []string `json:",omitempty"`
 	// MaxMemory and MaxStore are the server's limits. 0 is no limit.
 	MaxMemory, MaxStore int64
-	// MaxHAAssets bounds the node's replicated streams. 0 is no limit.
+	// MaxHAAssets is the most replicated streams that the node may have. 0 means no limit.
 	MaxHAAssets int `json:",omitempty"`
 }
 
@@ -72,11 +73,13 @@ func (p *Profile) Equal(o *Profile) bool {
 // Node is a member of the cluster.
 type Node struct {
 	Profile
-	// Replica is the node's replica in the meta group Group. The id includes the node's number.
+	// Replica is the id of the node's replica of the meta group, and Group is the ID of that group.
+	// The replica's id includes the node's number.
 	Replica group.ReplicaID
 	Group   group.ID
-	// Since is the revision that assigned Replica. As long as the node has that meta replica, it
-	// has not silently lost any stream's replica since that revision.
+	// Since is the revision at which the node got its current replica of the meta group. As long as
+	// the node still has that replica, it cannot have lost a stream's replica unnoticed since that
+	// revision.
 	Since uint64
 	// A draining node gives up replicas and leaderships if other nodes can take them. A leaving
 	// node gives them up in any case, and is then removed.
@@ -121,21 +124,22 @@ type Stream struct {
 	// Initial is the configuration with which the stream's Raft log begins, if Config has changed
 	// since.
 	Initial *api.StreamConfig `json:",omitempty"`
-	// ConfigRev is the revision of Config. Pending means that the leader has not applied it yet.
-	// Refusal is set if the leader has refused it.
+	// ConfigRev is the revision at which Config was set. Pending means that the stream's leader has
+	// not applied Config yet. Refusal is set if the leader has refused to apply it.
 	ConfigRev uint64
 	Pending   bool       `json:",omitempty"`
 	Refusal   *api.Error `json:",omitempty"`
 	// Grows means that the stream is scaled to three replicas once there are enough nodes.
 	Grows bool `json:",omitempty"`
 
-	// Group is 0 for a local stream, which has one replica and no Raft group.
+	// Group is the ID of the stream's Raft group. It is 0 for an unreplicated (local) stream, which
+	// has one replica and no Raft group.
 	Group group.ID
 	// Founders are the Raft group's first voters. Each starts from its node's copy of the stream.
 	// That copy may be missing only if Blank is set, which means that the stream starts empty.
 	Founders []group.ReplicaID `json:",omitempty"`
 	Blank    bool              `json:",omitempty"`
-	// Replicas has at most one entry for each node. The first one is the intended leader.
+	// Replicas has at most one entry for each node. The first entry is the intended leader.
 	Replicas []Replica
 	// MembersRev is the revision at which Replicas last changed. Settled means that those replicas
 	// have become the Raft group's voters, or that an unreplicated stream has been created.
@@ -147,7 +151,7 @@ type Stream struct {
 type Replica struct {
 	Node string
 	ID   group.ReplicaID
-	Born uint64 // the revision that assigned ID
+	Born uint64 // the revision of the state at which the replica got its ID
 	// Leaving means that the replica is to be removed, but may still vote.
 	Leaving bool `json:",omitempty"`
 }
@@ -188,21 +192,22 @@ func (s *Stream) clone() *Stream {
 	return &c
 }
 
-// A stream's group ID consists of a marker bit, 46 bits of its UID, and a generation that each
-// recovery increments. So a node can match its logs to its streams without any meta state.
+// A stream's Raft group ID consists of a marker bit, 46 bits of the stream's UID, and a generation
+// number that each recovery increments. So a node can match its Raft logs to its streams without
+// any meta state.
 const (
 	streamBit      group.ID = 1 << 62
 	generationMask group.ID = 1<<16 - 1
 )
 
-// FamilyOf returns a stream's family: its group ID without the generation. All groups of the stream
-// share it.
+// FamilyOf returns the "family" of the stream with this UID. That is its Raft group ID without the
+// generation number, so it stays the same when a recovery gives the stream a new group.
 func FamilyOf(uid [16]byte) group.ID {
 	return streamBit | group.ID(binary.BigEndian.Uint64(uid[:])>>2)&^generationMask
 }
 
-// Family returns the family of a group ID, see [FamilyOf]. For all meta groups it returns
-// [group.Meta].
+// Family returns a Raft group ID without its generation number; see [FamilyOf]. For every meta
+// group, recovered or not, it returns [group.Meta].
 func Family(id group.ID) group.ID {
 	if id.IsMeta() {
 		return group.Meta
@@ -210,8 +215,8 @@ func Family(id group.ID) group.ID {
 	return id &^ generationMask
 }
 
-// NextMetaGroup returns the ID under which node n recovers the meta group id. If a cluster has two
-// meta groups, the one with the higher ID wins.
+// NextMetaGroup returns the ID of the new meta group that node n creates when it recovers the meta
+// group with the given id. If a cluster has two meta groups, the one with the higher ID wins.
 func NextMetaGroup(id group.ID, n group.NodeID) group.ID {
 	return (id | generationMask) + 1 + group.ID(n)
 }
@@ -260,7 +265,7 @@ func (s *State) Numbered(number group.NodeID) *Node {
 	return nil
 }
 
-// Voters returns the replicas that a meta group should have.
+// Voters returns the ids of the replicas that the meta group with this ID should have as voters.
 func (s *State) Voters(id group.ID) (ids []group.ReplicaID) {
 	for _, n := range s.Nodes {
 		if n.Group == id {
@@ -284,12 +289,12 @@ func (s *State) All() iter.Seq[*Stream] { return s.streams.values("") }
 // Deleted reports whether a stream was deleted recently.
 func (s *State) Deleted(uid [16]byte) bool { return s.deleted.get(hex.EncodeToString(uid[:])) }
 
-// Tombstones yields a node's tombstones.
+// Tombstones yields the pending orders for a node to remove its copies of streams.
 func (s *State) Tombstones(node string) iter.Seq[*Tombstone] {
 	return s.tombstones.values(node + "\x00")
 }
 
-// TombstonesOf yields a node's tombstones for streams of one name.
+// TombstonesOf yields the pending orders for a node to remove its copies of streams with one name.
 func (s *State) TombstonesOf(node string, k Key) iter.Seq[*Tombstone] {
 	return s.tombstones.values(node + "\x00" + k.path() + "\x00")
 }

@@ -11,8 +11,9 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// KeyGrow is the metadata key that, with the value "true", makes a stream grow to three replicas.
-// [api.MetaIngest] does the same. Growth ends when the owner sets the number of replicas.
+// KeyGrow is a key in a stream's metadata. With the value "true", it makes the stream grow to three
+// replicas as nodes become available. [api.MetaIngest] does the same. The growth ends when a client
+// sets the number of replicas explicitly.
 const KeyGrow = "petiole.grow"
 
 const grownReplicas = 3
@@ -29,7 +30,7 @@ func PlannedReplicas(cfg *api.StreamConfig) int {
 	return cfg.Replicas
 }
 
-// Configs returns a lookup of the configurations of an account's streams.
+// Configs returns a function that looks up the configuration of an account's stream.
 func (s *State) Configs(account string) requests.Lookup {
 	return func(name string) *api.StreamConfig {
 		if other := s.Stream(account, name); other != nil {
@@ -78,9 +79,9 @@ func (t *step) create(c *Create) Result {
 	return Result{Created: true}
 }
 
-// postdate makes a new stream's creation time later than that of deleted streams with the same name
-// that a node may still have, regardless of clock skew. If two streams have one name, messages go
-// to the one that was created in a later second.
+// postdate makes a new stream's creation time later than that of any deleted stream with the same
+// name that a node may still have, whatever the nodes' clocks say. That matters because, if two
+// streams have the same name, messages go to the one that was created in a later second.
 func (t *step) postdate(s *Stream) {
 	for stone := range t.tombstones.values("") {
 		if stone.Key == s.Key() && stone.Created.Unix() >= s.Created.Unix() {

@@ -15,8 +15,8 @@ type tree[V any] struct {
 	left, right *tree[V]
 }
 
-// priorities seeds the shape of the trees. It may differ between nodes, because the shape is not
-// observable.
+// priorities seeds the hash that determines the shape of the trees. It may differ between nodes,
+// because callers cannot observe the shape.
 var priorities = maphash.MakeSeed()
 
 func treeOf[V any](m map[string]V) (t *tree[V]) {

@@ -19,17 +19,19 @@ func (s *State) Usage(account string) Usage { return s.accounts.get(account).usa
 // Load returns the usage of the replicas that are assigned to a node.
 func (s *State) Load(node string) Usage { return s.loads.get(node).usage() }
 
-// load is the running total of an account or a node.
+// load is the running total of the streams, and of the bytes that they reserve, for an account or a
+// node.
 type load struct {
 	streams       int
-	firsts        int // streams for which the node is the intended leader
-	replicated    int // streams that have several replicas, or will get them
+	firsts        int // the number of streams whose intended leader is this node
+	replicated    int // the number of streams that have several replicas, or will get them
 	memory, store total
 }
 
 func (l load) usage() Usage { return Usage{l.streams, l.memory.value(), l.store.value()} }
 
-// plus adds a stream with the given number of copies, or subtracts it if sign is -1.
+// plus returns l with one more stream, whose max_bytes is counted as often as the argument copies
+// says. If sign is -1, it subtracts the stream instead.
 func (l load) plus(sign int, cfg *api.StreamConfig, copies int) load {
 	l.streams += sign
 	if PlannedReplicas(cfg) > 1 {
@@ -48,7 +50,8 @@ func (l *load) reserved(cfg *api.StreamConfig) *total {
 	return &l.store
 }
 
-// total is a 128-bit sum, because clients may choose any max_bytes.
+// total is a sum of reserved bytes. It has 128 bits, because clients may choose a max_bytes so
+// large that 64 bits would overflow.
 type total struct{ hi, lo uint64 }
 
 func (t *total) add(n int64) {
@@ -83,13 +86,13 @@ func withLoad(t *tree[load], key string, l load) *tree[load] {
 	return t.with(key, l)
 }
 
-// Limits holds the account limits whose check depends on the account's other streams. 0 is no
-// limit.
+// Limits holds those limits of an account that can only be checked together with the account's
+// other streams. 0 means no limit.
 type Limits struct {
 	MaxStreams          int
 	MaxMemory, MaxStore int64
-	// Tiered means that the limits apply to each number of replicas separately. Each stream then
-	// counts once, not once per replica.
+	// Tiered means that the limits apply separately to the streams of each replica count (R1, R3
+	// and so on). Each stream then counts once, not once per replica.
 	Tiered bool `json:",omitempty"`
 }
 
@@ -109,8 +112,8 @@ func (s *State) tierLoad(account string, replicas int) (l load) {
 	return l
 }
 
-// checkLimits refuses a configuration that exceeds the account's limits. old is the stream that it
-// changes, or nil. A change that reserves no more than before always passes.
+// checkLimits refuses a stream configuration that exceeds the account's limits. old is the stream's
+// current entry, or nil for a new stream. A change that reserves no more than before always passes.
 func (s *State) checkLimits(account string, cfg *api.StreamConfig, old *Stream, limits Limits) *api.Error {
 	before := s.accounts.get(account)
 	if limits.Tiered {
@@ -143,7 +146,8 @@ func (s *State) exceedsAssets(n *Node, cfg *api.StreamConfig, old *Stream) bool 
 	return n.MaxHAAssets > 0 && after.replicated > max(n.MaxHAAssets, before.replicated)
 }
 
-// loadWith returns a node's load before and after it gets a replica.
+// loadWith returns a node's usage totals before and after it gets a replica of the stream that cfg
+// configures.
 func (s *State) loadWith(n *Node, cfg *api.StreamConfig, old *Stream) (before, after load) {
 	before = s.loads.get(n.Name)
 	after = before.plus(1, cfg, 1)

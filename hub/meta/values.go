@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// Value is a small replicated value with its revision.
+// Value is a value in the meta state's key-value store, with the revision at which it was set.
 type Value struct {
 	Data []byte
 	Rev  uint64 // 0 if the key does not exist
@@ -16,7 +16,8 @@ type Value struct {
 type Change struct {
 	Key   string // valid UTF-8
 	Value []byte
-	// IfRev is the revision that the value must have, [Absent], or 0 for any.
+	// IfRev makes the change conditional. It is the revision that the current value must have, or
+	// [Absent] if the key must not exist, or 0 for no condition.
 	IfRev uint64 `json:",omitempty"`
 }
 

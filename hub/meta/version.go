@@ -10,8 +10,8 @@ import (
 // ErrVersion means that a newer version has written a command or a snapshot.
 var ErrVersion = fmt.Errorf("the cluster's metadata is %w", storage.ErrFormat)
 
-// CommonVersion returns the highest version up to limit that all members support, including offline
-// ones.
+// CommonVersion returns the highest protocol version, up to limit, that all members support,
+// including offline ones.
 func (s *State) CommonVersion(limit int) int {
 	for _, n := range s.Nodes {
 		limit = min(limit, n.Version)

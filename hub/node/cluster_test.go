@@ -83,7 +83,7 @@ func TestConnectionLimitCountsEverywhere(t *testing.T) {
 
 func TestQueueSharesAreEqual(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		const each, share = 5, 1000 // a deviation of 20 % is six standard deviations
+		const each, share = 5, 1000 // with these numbers, a deviation of 20 % from an equal share is six standard deviations, so chance does not fail the test
 		c := nodetest.Start(t, nodetest.Options{Net: simnet.New()})
 		var members []*nats.Subscription
 		for node := range c.Nodes {

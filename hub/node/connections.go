@@ -15,14 +15,16 @@ import (
 
 const (
 	connsService = "connections"
-	// connsPause is the least time between two reports of a node's client counts.
+	// connsPause is the least time between two reports in which a node tells the others how many
+	// clients it has.
 	connsPause = 50 * time.Millisecond
 	// connsRenewal is how often a node repeats the report of its client counts. Other nodes forget
 	// a report after connsLease.
 	connsRenewal = 2 * time.Second
 	connsLease   = 3 * connsRenewal
-	// connsSettle is how long an account may stay above its limit before clients are disconnected.
-	// A client that has moved counts twice until its old node has reported.
+	// connsSettle is how long an account may stay above its connection limit before clients are
+	// disconnected. The delay is needed because a client that has moved to another node counts
+	// twice until its old node has reported.
 	connsSettle = time.Second
 )
 
@@ -99,7 +101,7 @@ func (c *connCounter) report(ctx context.Context) {
 		now := connReport{Node: c.id, Seq: last.Seq + 1, Counts: c.broker.LimitedConns()}
 		if renew = nil; len(now.Counts) > 0 {
 			renew = time.After(connsRenewal)
-			c.heard.Wake() // check the limits again, because one may have been lowered
+			c.heard.Wake() // check the connection limits again, because one may have been lowered
 		} else if len(last.Counts) == 0 {
 			continue
 		}
@@ -154,8 +156,8 @@ func (c *connCounter) forget(id string) {
 	delete(c.reports, id)
 }
 
-// sum returns the number of an account's clients on other nodes. If below is not empty, it counts
-// only the nodes with a lower id.
+// sum returns the number of an account's clients on other nodes. If the argument below is not
+// empty, it counts only the nodes whose id is less than that.
 func (c *connCounter) sum(account, below string) (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -167,8 +169,8 @@ func (c *connCounter) sum(account, below string) (n int) {
 	return n
 }
 
-// enforce disconnects the clients above a limit. Nodes with lower ids keep their clients first, so
-// all nodes together disconnect no more than the surplus.
+// enforce disconnects the clients that exceed an account's connection limit. The clients of nodes
+// with lower ids have priority, so all nodes together disconnect no more clients than necessary.
 func (c *connCounter) enforce(ctx context.Context) {
 	for {
 		select {

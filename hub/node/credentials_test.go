@@ -38,8 +38,8 @@ func TestGrant(t *testing.T) {
 	}
 }
 
-// The edge receives only the reasons that it can act on. The error for the hub's log keeps all
-// details.
+// When an edge's login is refused, the edge receives only the reasons that it can act on. The error
+// for the hub's log keeps all details.
 func TestRefusalOfCredentials(t *testing.T) {
 	for err, want := range map[error]string{
 		broker.ErrRevoked:        "has revoked these credentials",

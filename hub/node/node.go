@@ -23,17 +23,19 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// Options configure a node. [New] fills in what the parts share: broker, engine, interest, names,
-// network and log.
+// Options configure a node. [New] copies the settings that the node's components share into their
+// options: broker, engine, subscription table, names, network and log.
 type Options struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine // nil: the node has no JetStream
 	Log    *slog.Logger
 
-	// Mesh needs the broker's Interest. Without Listen, the node is a cluster by itself.
+	// Mesh configures the routes to the other nodes. Its field Interest must be the one that the
+	// broker reports its subscriptions to. If its field Listen is empty, the node is a cluster by
+	// itself.
 	Mesh    mesh.Options
 	Cluster cluster.Options
-	Gateway *gateway.Options // nil: no other clusters
+	Gateway *gateway.Options // nil if there are no other clusters to connect to
 }
 
 // Node is one node of a cluster. Its fields do not change.
@@ -65,7 +67,7 @@ func New(o Options) (*Node, error) {
 		return names
 	}
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c}
-	if o.Engine != nil { // create the links.Member before the router, because it may still reconfigure the streams of a former single hub
+	if o.Engine != nil { // create the links.Member before the router, because the member may still have to reconfigure the streams of a former single hub
 		home := func(ctx context.Context, account, stream string) (string, error) {
 			return n.router.Elsewhere(ctx, account, stream)
 		}
@@ -145,14 +147,15 @@ func (n *Node) Leave(ctx context.Context) error {
 	return n.Cluster.Leave(ctx)
 }
 
-// Close stops the node. It hands nothing over, and needs neither disk nor network.
+// Close stops the node. It does not hand leaderships to other nodes, and works even if the disk or
+// the network has failed.
 func (n *Node) Close() error {
 	n.conns.close()
 	n.router.Stop()
 	if n.Edges != nil {
 		n.Edges.Close()
 	}
-	errs := []error{n.Cluster.Close()} // releases the goroutines that wait for a group
+	errs := []error{n.Cluster.Close()} // this also unblocks the router's goroutines that wait for a Raft group
 	n.router.Wait()
 	if n.Gateway != nil {
 		errs = append(errs, n.Gateway.Close())

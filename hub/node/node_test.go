@@ -8,8 +8,8 @@ import (
 	"petiole/hub/node/nodetest"
 )
 
-// The other tests of whole nodes use a simulated network. Real time may cause an election at any
-// moment, so each step is repeated until it succeeds.
+// This test uses real sockets and real time, unlike the other tests of whole nodes. An election may
+// then happen at any moment, so each step is repeated until it succeeds.
 func TestNode_ReplicatesOverLoopback(t *testing.T) {
 	c := nodetest.Start(t, nodetest.Options{})
 	js, _ := c.Connect(0).JetStream()

@@ -9,14 +9,14 @@ import (
 	"petiole/sync/auth"
 )
 
-// EdgeRights returns the function that finds the rights of an edge that was not invited. conf
-// returns the current configuration. invited reports whether an invited edge of the account has
-// the token as its {name}.
+// EdgeRights returns the function that finds the rights of an edge that has logged in without an
+// invitation. conf returns the current configuration. The function invited reports whether the
+// placeholder {name} expands to the given subject token for some invited edge of the account.
 func EdgeRights(conf func() *config.Config, invited func(account, token string) bool) func(*auth.Identity) *plan.Rights {
 	return func(id *auth.Identity) *plan.Rights {
 		r := loginRights(conf().Edges, id)
 		// An edge that was not invited chooses its own name. It gets no rights if an invited edge
-		// has that name, or it could receive the commands meant for that edge.
+		// has the same name, because otherwise it could receive the commands meant for that edge.
 		if r == nil || r.IsZero() || invited(id.Account, plan.Token(id.Name)) {
 			return nil
 		}
@@ -29,7 +29,7 @@ func loginRights(e *config.Edges, id *auth.Identity) *plan.Rights {
 		return nil
 	}
 	if g := id.Grant(); g != nil {
-		if !e.JWTRights { // a JWT's permissions count only if configured so, because JWTs that were issued for exports often permit everything
+		if !e.JWTRights { // a JWT's permissions apply only if the configuration enables that, because JWTs that were issued for exports often permit everything
 			return nil
 		}
 		return g.Rights
@@ -42,7 +42,8 @@ func loginRights(e *config.Edges, id *auth.Identity) *plan.Rights {
 	return nil
 }
 
-// jwtRights converts a user's permissions, in which an empty list permits everything.
+// jwtRights converts the permissions in a user's JWT into an edge's rights. In a JWT, an empty list
+// permits everything.
 func jwtRights(p *broker.Permissions) *plan.Rights {
 	if p == nil {
 		p = &broker.Permissions{}
@@ -52,7 +53,7 @@ func jwtRights(p *broker.Permissions) *plan.Rights {
 		Subscribe:     plan.Permission{Allow: p.Subscribe.Allow, Deny: p.Subscribe.Deny},
 		ReadByPublish: true,
 	}
-	if len(r.Publish.Allow) == 0 && p.Responses == nil { // an empty list permits everything, except that a user with Responses may only respond
+	if len(r.Publish.Allow) == 0 && p.Responses == nil { // an empty allow list permits publishing to everything, unless the user has response permissions; such a user may only send replies
 		r.Publish.Allow = []string{">"}
 	}
 	if len(r.Subscribe.Allow) == 0 {

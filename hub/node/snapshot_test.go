@@ -25,7 +25,7 @@ type tightDisk struct {
 
 func (d *tightDisk) Free(string) (int64, error) { return d.free.Load(), nil }
 
-// lineCounter counts the log lines with a text.
+// lineCounter counts the log lines that contain a given text.
 type lineCounter struct {
 	text string
 	n    atomic.Int64
@@ -36,8 +36,8 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// A node misses more entries than the log keeps. It waits for disk space, then fetches only the new
-// messages.
+// A node misses more entries than the Raft log keeps, so it needs a snapshot. It waits for disk
+// space, and then fetches only the messages that it lacks.
 func TestNode_CatchesUpWithWhatItLacks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const size, had, missed = 32 << 10, 200, 30
@@ -61,7 +61,7 @@ func TestNode_CatchesUpWithWhatItLacks(t *testing.T) {
 		publish := func(n int) {
 			for i := range n {
 				check(js.Publish(fmt.Sprint("s.", i%50), make([]byte, size)))
-				time.Sleep(20 * time.Millisecond) // the log is trimmed on a timer
+				time.Sleep(20 * time.Millisecond) // give the Raft log time to be trimmed, which happens on a timer
 			}
 		}
 		equal := func() bool {

@@ -23,7 +23,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// traceOf publishes a traced message. It returns a line for each server's document, by hop.
+// traceOf publishes a message with tracing enabled. It returns one line for each server's trace
+// report, in the order of the hops.
 func traceOf(nc *nats.Conn, subj string, only bool) (lines []string) {
 	docs := must(nc.SubscribeSync(nats.NewInbox()))
 	rest(time.Second)

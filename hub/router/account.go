@@ -12,19 +12,21 @@ import (
 )
 
 const (
-	// admitted is a flag in a message's hop count. It marks a queued request that is passed to the
-	// broker's handler again, after a majority has confirmed the leadership. That second pass is
-	// needed because only a handler may call the engine. A hop count from another node never has
-	// this bit.
+	// admitted is a flag that is stored in a message's hop count. It marks a queued request that is
+	// passed to the account's handler a second time, after a majority has confirmed that this node
+	// leads the stream. The second pass is needed because only a broker handler may call the
+	// engine. A hop count that comes from another node never has this bit.
 	admitted = 0x80
-	// offered is a flag like admitted, but for a queued pull, acknowledgement or flow-control
-	// reply. Those need no confirmed leadership.
+	// offered is a flag like admitted, but marks a queued pull request, acknowledgement or
+	// flow-control reply. Those are passed to the handler again without a majority confirming the
+	// leadership.
 	offered = 0x40
-	// freeHops is how many times a message is forwarded without delay. That suffices for a gateway
-	// with a node without JetStream on each side. More hops mean that nodes disagree about the
-	// leader.
+	// freeHops is how many times a message may be forwarded before further forwarding is delayed.
+	// That many hops suffice to cross a gateway that has a node without JetStream on each side.
+	// More hops mean that the nodes disagree about the stream's leader.
 	freeHops = 4
-	// maxReroutes bounds the hops of a message that engines return because they no longer lead.
+	// maxReroutes is the highest hop count at which a message is still routed again after an engine
+	// has returned it because that node no longer leads the stream.
 	maxReroutes = freeHops + 6
 )
 
@@ -34,12 +36,12 @@ type account struct {
 	r          *Router
 	tenant     *tenant.Account // nil on a node without JetStream
 	publishers sync.Pool       // of *broker.Publisher
-	lists      chan struct{}   // a semaphore for the running stream list requests
-	loading    atomic.Bool     // a lookup of the account is running
+	lists      chan struct{}   // a semaphore that limits the concurrent STREAM.LIST requests
+	loading    atomic.Bool     // true while the account is being loaded in the background
 
 	mu     sync.Mutex          // guards the fields below, and those of the queues
 	queues map[queueKey]*queue // a queue exists only while messages wait in it
-	bytes  int                 // bytes held by queues and running operations
+	bytes  int                 // the bytes of the messages that wait in queues, or whose operations are running
 }
 
 // registerAccount registers the handlers of an account.
@@ -68,7 +70,7 @@ func (r *Router) registerAccount(b *broker.Account) {
 	}
 }
 
-// handle is the handler on a node with JetStream.
+// handle is the broker handler for the account's JetStream messages on a node with JetStream.
 func (a *account) handle(m *broker.Msg) {
 	t := jetstream.TargetOf(m)
 	op, own := operations[t.Op]
@@ -78,7 +80,7 @@ func (a *account) handle(m *broker.Msg) {
 	case (m.Hops == 0 || !a.unloaded()) && !a.tenant.Enabled():
 		jetstream.RefuseDisabled(a.tenant, m)
 	case t.Kind == jetstream.Malformed:
-		a.r.o.Engine.Serve(a.tenant, m) // the engine responds with the error
+		a.r.o.Engine.Serve(a.tenant, m) // let the engine send the error response
 	case op.scope == system:
 		a.refuse(m, errSystemOnly)
 	case own && (op.scope == anyNode || m.Hops&admitted != 0):
@@ -107,7 +109,7 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	}
 	if t.Kind != jetstream.Request && a.shared(m) {
 		if !exists && a.r.home(a.Name(), t.Stream, m) == "" && (t.Kind == jetstream.Ack || m.Client.Account == a.Name()) {
-			m.Decline() // an import delivers the message to another account too, and the stream must be there, so leave the response to that account
+			m.Decline() // this account lacks the stream, but an import delivers the message to another account too; leave the response to that account
 			return
 		}
 		if t.Kind == jetstream.Ack {
@@ -117,8 +119,8 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	waiting, waitingFlow := a.waiting(a.keyOf(t, m))
 	switch {
 	case leader == a.r.self:
-		// A pull, acknowledgement or flow-control reply may overtake queued requests, which wait
-		// for a majority.
+		// A pull request, acknowledgement or flow-control reply may overtake the queued API
+		// requests, because only those have to wait until a majority confirms the leadership.
 		if isFlow(t.Kind) && !waitingFlow && a.serves(t.Stream) {
 			a.offer(t, m)
 			return
@@ -139,12 +141,12 @@ func (a *account) serves(stream string) bool {
 	return a.tenant.Enabled() && a.r.leading(a.Name(), stream) != nil
 }
 
-// offer passes a pull, acknowledgement or flow-control reply to its consumer. Only a leader
-// confirmed by a majority may report that the consumer does not exist, so in that case the message
-// is queued like a request.
+// offer passes a pull request, acknowledgement or flow-control reply to its consumer. If the
+// consumer does not exist here, the message is queued like an API request, because only a leader
+// confirmed by a majority may report that.
 func (a *account) offer(t *jetstream.Target, m *broker.Msg) {
 	if t.Kind == jetstream.Pull {
-		a.r.pulls.add(hop{node: a.r.self}, a.Account, m) // record that the pull is now served here, so that it is not aborted when the previous leader dies
+		a.r.pulls.add(hop{node: a.r.self}, a.Account, m) // record that the pull request is now served on this node, so that it is not aborted when the previous leader dies
 	}
 	if a.r.o.Engine.Offer(a.tenant, t.Kind, m) {
 		return
@@ -154,15 +156,17 @@ func (a *account) offer(t *jetstream.Target, m *broker.Msg) {
 	}
 }
 
-// reroute requeues a message whose stream has just lost its leader.
+// reroute queues a message again that the engine has returned because this node has just stopped
+// leading its stream.
 func (a *account) reroute(m *broker.Msg) bool {
 	t, again := jetstream.TargetOf(m), *m
 	again.Hops = m.Hops&^admitted + 1
 	return again.Hops <= maxReroutes && a.enqueue(&t, &again, isFlow(t.Kind)) == nil
 }
 
-// isFlow reports whether messages of a kind are flows: pulls, acknowledgements and flow-control
-// replies, which drive a consumer. They need no confirmed leader.
+// isFlow reports whether a kind of message drives a consumer: pull requests, acknowledgements and
+// flow-control replies. This package calls them flows. They are served without a majority
+// confirming the leadership.
 func isFlow(k jetstream.Kind) bool {
 	return k == jetstream.Pull || k == jetstream.Ack || k == jetstream.FlowReply
 }
@@ -172,8 +176,8 @@ func (a *account) shared(m *broker.Msg) bool {
 	return m.Hops == 0 && len(m.Reply) > 0 && (m.Client.Account != a.Name() || a.Asks(string(m.Subject)))
 }
 
-// withoutStatus returns a view of m that triggers no "no responders" status, which could overtake
-// another account's reply.
+// withoutStatus returns a version of m that never triggers a "no responders" status. Such a status
+// could reach the client before the real reply from another account.
 func withoutStatus(m *broker.Msg) *broker.Msg {
 	view, client := *m, *m.Client
 	view.Client, client.NoResponders = &client, false
@@ -188,9 +192,9 @@ func (r *Router) leading(account, name string) *jetstream.Stream {
 	return nil
 }
 
-// toNode forwards a message to another node, and reports whether the message is handled. It drops a
-// pull whose client has gone, because the other node would assume for a while that the client still
-// listens.
+// toNode forwards a message to another node, and reports whether the message has been dealt with.
+// It drops a pull request whose client has gone, because the other node would assume for a while
+// that the client still listens.
 func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
 	if kind == jetstream.Pull && a.Abandoned(m.Reply) {
 		return true
@@ -215,8 +219,8 @@ func (a *account) toCluster(name string, m *broker.Msg) bool {
 	return true
 }
 
-// relay is the handler on a node without JetStream. It forwards each message to a node with
-// JetStream, always the same one, to keep the order.
+// relay is the broker handler on a node without JetStream. It forwards each message to a node with
+// JetStream. It always picks the same node, so that the messages stay in order.
 func (a *account) relay(m *broker.Msg) {
 	t, next := jetstream.TargetOf(m), m
 	if t.Kind == jetstream.Ack && a.shared(m) || a.Asks(string(m.Subject)) {

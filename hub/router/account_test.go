@@ -16,8 +16,8 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// withAccounts gives JetStream to A, with limits, and to B, which also imports A's. The fourth
-// node has no JetStream.
+// withAccounts enables JetStream for two accounts: for A with limits, and for B, which also imports
+// A's JetStream API. The fourth node has no JetStream.
 var withAccounts = nodetest.Options{Configure: func(i int, c *nodetest.Config) {
 	c.Broker.SystemAccount = "SYS"
 	for _, a := range []accounts.Account{

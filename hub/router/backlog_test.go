@@ -9,8 +9,8 @@ import (
 	"petiole/hub/node/nodetest"
 )
 
-// The responses for another cluster are many times larger than a gateway's queue. They delay no
-// other client.
+// The responses for a client in another cluster are many times larger than a gateway's send queue.
+// Waiting for the gateway must delay no other client.
 func TestLargeAnswersWaitForTheirGateway(t *testing.T) {
 	smallBacklog := func(_ int, c *nodetest.Config) { c.Node.Gateway.MaxPending = 1 << 20 }
 	twoClusters(t, nodetest.Options{Configure: smallBacklog}, func(t *testing.T, a, b *rig) {

@@ -12,7 +12,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// hangingDisk blocks syncs from the time that hung is set until that context ends.
+// hangingDisk blocks all syncs once a context is stored in its field hung, until that context ends.
 type hangingDisk struct {
 	vfs.FS
 	hung atomic.Pointer[context.Context]

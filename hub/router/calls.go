@@ -9,19 +9,21 @@ import (
 
 // The services that routers offer each other. Requests and responses are JSON.
 const (
-	serviceLed      = "router.led"      // describes streams that the node leads
-	serviceDescribe = "router.describe" // describes streams of the node's cluster
+	serviceLed      = "router.led"      // returns the info of streams that the called node leads
+	serviceDescribe = "router.describe" // returns the info of streams anywhere in the called node's cluster
 	serviceUsage    = "router.usage"
 	serviceCatalog  = "router.catalog"
 	serviceSettle   = "router.settle"
 )
 
-// caller reaches the services of nodes (the mesh) or of clusters (the gateway).
+// caller calls services on other nodes (through the mesh) or in other clusters (through the
+// gateway).
 type caller interface {
 	Call(ctx context.Context, to, service string, req []byte) ([]byte, error)
 }
 
-// service adapts a function to the mesh and the gateway.
+// service wraps a typed function as a service with JSON requests and responses, for the mesh or the
+// gateway.
 func service[Req, Res any](fn func(context.Context, *Req) (Res, error)) func(context.Context, string, []byte) ([]byte, error) {
 	return func(ctx context.Context, from string, body []byte) ([]byte, error) {
 		var req Req
@@ -48,7 +50,8 @@ func call[Res any](ctx context.Context, via caller, to, service string, req any)
 	return res, err
 }
 
-// survey calls ask for all names concurrently, and returns the successful results.
+// survey calls the function ask concurrently for each of the names, and returns the results of the
+// calls that succeed.
 func survey[Res any](names []string, ask func(name string) (Res, error)) []Res {
 	var (
 		wg      sync.WaitGroup

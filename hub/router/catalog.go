@@ -21,18 +21,19 @@ const (
 	catalogWait = 3 * time.Second
 )
 
-// catalog keeps the gateway's list of this cluster's streams current.
+// catalog keeps the list of this cluster's streams up to date that the gateway announces to other
+// clusters.
 type catalog struct {
-	ready chan struct{} // closed by waitForClusters
+	ready chan struct{} // closed once all other clusters are connected, or the node has stopped waiting for them
 
 	mu    sync.Mutex
-	index uint64 // the index of the meta state that the gateway's list is from
+	index uint64 // the log index of the meta state from which the gateway's list of streams was made
 }
 
 // catalogQuery asks for the list of streams.
 type catalogQuery struct {
-	Have uint64 `json:"have"` // the caller already has the list at this index
-	Want uint64 `json:"want"` // the list must be at least this new
+	Have uint64 `json:"have"` // the caller already has the list as of this log index of the meta state
+	Want uint64 `json:"want"` // the list must be from at least this log index of the meta state
 }
 
 // listing is the response to a catalogQuery.
@@ -57,7 +58,7 @@ func (r *Router) startCatalog() {
 			poll = time.Tick(catalogPoll)
 		}
 		for {
-			_ = r.refreshCatalog(ctx, 0) // only a node without JetStream, which polls another node for the list, can fail here
+			_ = r.refreshCatalog(ctx, 0) // the error is ignored; only a node without JetStream can fail here, and it keeps polling another node for the list
 			select {
 			case <-changed:
 			case <-poll:
@@ -82,7 +83,8 @@ func (r *Router) waitForClusters() {
 
 // awaitCatalogs waits for the other clusters' lists of streams. Without them, a node that has just
 // started could report another cluster's stream as missing, or create it a second time. It does not
-// wait if this cluster has the stream. The stream "" means all streams.
+// wait if this cluster has the named stream. An empty stream name means that the request concerns
+// all streams.
 func (r *Router) awaitCatalogs(ctx context.Context, account, stream string) error {
 	if r.catalog == nil || r.o.Cluster.State().Stream(account, stream) != nil {
 		return nil
@@ -95,7 +97,8 @@ func (r *Router) awaitCatalogs(ctx context.Context, account, stream string) erro
 	}
 }
 
-// refreshCatalog gives the gateway a list of streams that is at least as new as a meta index.
+// refreshCatalog gives the gateway a list of this cluster's streams that is at least as new as the
+// meta state at the log index want.
 func (r *Router) refreshCatalog(ctx context.Context, want uint64) (err error) {
 	var list listing
 	if q := (&catalogQuery{Have: r.catalog.have(), Want: want}); r.o.Engine != nil {
@@ -142,8 +145,8 @@ func (r *Router) listCatalog(ctx context.Context, q *catalogQuery) (listing, err
 	return list, nil
 }
 
-// settle waits briefly until the connected clusters know this one's streams and their subjects.
-// Every node takes part, because each has gateway connections of its own.
+// settle waits briefly until the connected clusters know this cluster's streams and their subjects.
+// It involves every node of this cluster, because each has gateway connections of its own.
 func (r *Router) settle(ctx context.Context) {
 	if r.o.Gateway == nil {
 		return

@@ -63,7 +63,7 @@ func TestConsumers_PullAgainWhenTheLeaderDies(t *testing.T) {
 		first := receive(got, timeout)
 		time.Sleep(time.Second)
 		r.kill(leader)
-		check(first.DoubleAck(ctx)) // waits for the election
+		check(first.DoubleAck(ctx)) // this call blocks until the stream has elected a new leader
 		publish(js, "S", 1)
 		equal(t, "next message", seq(receive(got, time.Second)), 2)
 	})
@@ -85,7 +85,7 @@ func TestBuckets_AcrossStepDowns(t *testing.T) {
 		}
 		r.net.SetDelay(0) // nats.go holds a mutex while a large write blocks, which would stop the clock
 
-		blob := bytes.Repeat([]byte("0123456789"), 500_000) // enough for flow control
+		blob := bytes.Repeat([]byte("0123456789"), 500_000) // large enough to trigger flow control
 		must(must(js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "O", Replicas: 3})).Put(ctx, jetstream.ObjectMeta{Name: "blob"}, bubble.Object(blob)))
 		expect(t, js, "STREAM.LEADER.STEPDOWN.OBJ_O", "", 0)
 		store := must(r.js(r.Leader("OBJ_O")+1).ObjectStore(ctx, "O"))

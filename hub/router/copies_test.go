@@ -13,7 +13,7 @@ import (
 	engine "petiole/internal/jetstream"
 )
 
-// messages returns the number of a stream's messages after one more second.
+// messages waits one second, and then returns the number of messages in a stream.
 func messages(js jetstream.JetStream, stream string) uint64 {
 	time.Sleep(time.Second)
 	return must(js.Stream(ctx, stream)).CachedInfo().State.Msgs
@@ -58,7 +58,8 @@ func TestCopies_ThroughChangesOfLeader(t *testing.T) {
 	}
 }
 
-// guestImportsOrigins lets the account GUEST copy the streams of HOST, without STREAM.INFO.
+// guestImportsOrigins lets the account GUEST mirror or source the streams of the account HOST, but
+// not call STREAM.INFO for them.
 func guestImportsOrigins(i int, c *nodetest.Config) {
 	guestImportsAPI(i, c)
 	c.Broker.Accounts = []broker.AccountOptions{

@@ -10,8 +10,8 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// engineCluster implements [jetstream.Cluster]. The node that requests a deletion publishes its
-// advisory.
+// engineCluster implements [jetstream.Cluster]. When a stream is deleted through it, this node
+// publishes the advisory about the deletion.
 type engineCluster struct {
 	*cluster.Node
 	r *Router

@@ -11,7 +11,8 @@ import (
 	"petiole/hub/node/nodetest"
 )
 
-// The stream is deleted before its followers have applied the erasure.
+// A message is erased, and its stream is deleted before the followers have applied the erasure. The
+// message must still be erased on all nodes.
 func TestErase_OutlastsItsStream(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		js, text := r.js(0), []byte("what must not remain")

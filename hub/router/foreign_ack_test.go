@@ -10,8 +10,8 @@ import (
 	"petiole/hub/node/nodetest"
 )
 
-// No node applies or forwards an acknowledgement for another domain. The test fails with the build
-// tag mutant_domain.
+// No node applies or forwards an acknowledgement that is meant for another JetStream domain. The
+// build tag mutant_domain enables a deliberate bug that makes this test fail.
 func TestForeignAcknowledgement(t *testing.T) {
 	o := nodetest.Options{Configure: func(_ int, c *nodetest.Config) { c.Broker.Domain, c.Engine.Server.Domain = "hq", "hq" }}
 	run(t, o, func(t *testing.T, r *rig) {

@@ -21,8 +21,8 @@ func (r *Router) home(account, stream string, m *broker.Msg) string {
 	return r.elsewhere(account, stream)
 }
 
-// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "". A node
-// that has just started waits for the catalogs first.
+// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "". On a
+// node that has just started, it first waits for the other clusters' lists of streams.
 func (r *Router) Elsewhere(ctx context.Context, account, stream string) (string, error) {
 	if err := r.awaitCatalogs(ctx, account, stream); err != nil {
 		return "", err
@@ -30,7 +30,7 @@ func (r *Router) Elsewhere(ctx context.Context, account, stream string) (string,
 	return r.elsewhere(account, stream), nil
 }
 
-// elsewhere is Elsewhere without the wait.
+// elsewhere is like Elsewhere, but does not wait for the other clusters' lists of streams.
 func (r *Router) elsewhere(account, stream string) string {
 	if r.o.Gateway == nil || r.o.Cluster.State().Stream(account, stream) != nil {
 		return ""
@@ -62,8 +62,8 @@ func (r *Router) remoteStreams(account string) []gateway.RemoteStream {
 }
 
 // place returns nil if this cluster should create the stream. Otherwise it forwards the request to
-// the cluster that already has the name, or that the placement names. If it cannot, it refuses the
-// request.
+// the cluster that already has a stream of that name, or to the one that the stream's placement
+// names. If forwarding fails, it refuses the request.
 func (r *request) place(cfg *api.StreamConfig) error {
 	if r.o.Gateway == nil || r.o.Cluster.State().Stream(r.acc.Name(), cfg.Name) != nil {
 		return nil
@@ -84,8 +84,9 @@ func (r *request) place(cfg *api.StreamConfig) error {
 	return api.ErrClusterNoPeers.With("err", fmt.Sprintf("no suitable peers for placement, cluster %q is not connected", p.Cluster))
 }
 
-// checkRemoteSubjects refuses new subjects that overlap a stream of another cluster. An existing
-// conflict from a network partition does not prevent other changes.
+// checkRemoteSubjects refuses new subjects that overlap those of a stream in another cluster. An
+// overlap that already exists, because of a network partition, does not prevent other changes to
+// the stream.
 func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
 	added := slices.Clone(cfg.Subjects)
 	if old := r.o.Cluster.State().Stream(r.acc.Name(), cfg.Name); old != nil {
@@ -99,7 +100,7 @@ func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
 	return nil
 }
 
-// describeForGateway serves another cluster's query.
+// describeForGateway returns the info of this cluster's streams that another cluster has asked for.
 func (r *Router) describeForGateway(ctx context.Context, q *query) (descriptions, error) {
 	if r.o.Engine == nil {
 		return call[descriptions](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceDescribe, q)

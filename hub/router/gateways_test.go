@@ -11,7 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// twoClusters runs a test on the connected clusters "a" and "b". o configures b.
+// twoClusters runs a test on two clusters, "a" and "b", that a gateway connects. The options o
+// apply to cluster b.
 func twoClusters(t *testing.T, o nodetest.Options, test func(t *testing.T, a, b *rig)) {
 	run(t, nodetest.Options{Name: "a", Gateways: []string{"b"}}, func(t *testing.T, a *rig) {
 		o.Name, o.Gateways, o.Net = "b", []string{"a"}, a.net
@@ -129,7 +130,7 @@ func TestGateways_NodeWithoutJetStream(t *testing.T) {
 		}
 		create(js, "OWN", 1)
 		b.kill(0)
-		time.Sleep(timeout) // the gateways move to the remaining node
+		time.Sleep(timeout) // wait until the gateway connections have moved to the remaining node
 		awaitGateways(1, a)
 		expect(t, js, "STREAM.INFO.OWN", "", 10118)
 		expect(t, js, "STREAM.DELETE.OWN", "", 10118)

@@ -12,8 +12,8 @@ import (
 	"petiole/hub/node/nodetest"
 )
 
-// Workers on all nodes take jobs while the leader moves. Each job arrives once, and its
-// acknowledgement counts.
+// Workers on all nodes fetch jobs from a consumer while the stream's leader changes. Each job is
+// delivered once, and no acknowledgement is lost.
 func TestHandOver_RepeatsNothing(t *testing.T) {
 	const jobs = 300
 	for _, maxDeliver := range []int{1, -1} {
@@ -63,7 +63,8 @@ func TestHandOver_RepeatsNothing(t *testing.T) {
 	}
 }
 
-// Acknowledgements that reach a stopping leader wait there for its successor.
+// Acknowledgements that reach a leader while it is stopping wait there, and are then forwarded to
+// the new leader.
 func TestHandOver_StopLosesNoAcknowledgement(t *testing.T) {
 	const jobs = 200
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
@@ -112,7 +113,8 @@ func TestHandOver_KeepsDurableConsumerInMemory(t *testing.T) {
 	}
 }
 
-// A balancer requests a step-down for each consumer in turn, and names the cluster and a server.
+// A balancing tool requests a step-down for each consumer in turn, and names the cluster and a
+// server. That must not move the stream's leader.
 func TestHandOver_BalancingConsumersMovesNothing(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		js := r.js(0)

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// page returns one page of the names of the account's streams in all clusters. homes maps each
-// name to its cluster, or to "" for this one.
+// page returns one page of the names of the account's streams in all clusters. The result homes
+// maps each name to the cluster that has the stream, or to "" for this cluster.
 func (r *request) page(ctx context.Context, limit int) (names []string, homes map[string]string, paged api.Paged, err error) {
 	var req api.StreamNamesRequest
 	if err := requests.DecodeOptions(r.msg.Data, &req); err != nil {
@@ -41,7 +41,8 @@ func (r *request) streamNames(ctx context.Context) (any, error) {
 	return &api.StreamNamesResponse{Paged: paged, Streams: append([]string{}, names...)}, err
 }
 
-// maxLists bounds an account's concurrent stream lists. Each holds a page of infos on several nodes.
+// maxLists limits an account's concurrent STREAM.LIST requests, because each holds a page of stream
+// infos in memory on several nodes.
 const maxLists = 16
 
 func (r *request) streamList(ctx context.Context) (any, error) {
@@ -95,7 +96,8 @@ type description struct {
 // respond.
 type descriptions map[string]description
 
-// gather groups streams by their owner, queries all owners concurrently, and merges the responses.
+// gather groups streams by the node or cluster that has them (their owner), queries all owners
+// concurrently, and merges the responses.
 func gather(names []string, owner func(name string) string, ask func(owner string, names []string) (descriptions, error)) descriptions {
 	groups := map[string][]string{}
 	for _, name := range names {
@@ -109,7 +111,8 @@ func gather(names []string, owner func(name string) string, ask func(owner strin
 	return found
 }
 
-// describe queries the leaders of this cluster's streams. It waits for elections.
+// describe gets the info of this cluster's streams from their leaders. If a stream has no leader,
+// it waits for the election.
 func (r *Router) describe(ctx context.Context, q *query) descriptions {
 	ctx, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
@@ -136,7 +139,7 @@ func (r *Router) describe(ctx context.Context, q *query) descriptions {
 	}
 }
 
-// describeLed describes the requested streams that this node leads.
+// describeLed returns the info of those requested streams that this node leads.
 func (r *Router) describeLed(ctx context.Context, q *query) (descriptions, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
@@ -162,7 +165,8 @@ func (r *Router) describeLed(ctx context.Context, q *query) (descriptions, error
 	return found, nil
 }
 
-// offline returns why streams of an account are out of service on this node, by name.
+// offline returns the reason why each of an account's offline streams is out of service on this
+// node, by stream name.
 func (r *Router) offline(account string) map[string]string {
 	reasons := map[string]string{}
 	for _, s := range r.o.Engine.OfflineStreams() {

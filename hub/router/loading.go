@@ -9,14 +9,16 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 )
 
-// In operator mode a node loads an account when a client logs in. It also needs the account for the
-// streams that it stores, and for the requests of other nodes' clients.
+// In operator mode a node loads an account from the resolver when a client logs in. But the node
+// also needs an account if it stores the account's streams, or serves requests from the account's
+// clients at other nodes. This file loads accounts for those cases.
 
 const (
-	// The delay after a failed lookup doubles between these bounds.
+	// The delay after a failed attempt to load an account doubles between these bounds.
 	minLookupPause = time.Second
 	maxLookupPause = time.Minute
-	// scanPause is the least time between two scans of all streams.
+	// scanPause is the least time between two scans of all streams for accounts that must be
+	// loaded.
 	scanPause = 250 * time.Millisecond
 )
 
@@ -26,7 +28,8 @@ func (r *Router) account(name string) *account {
 	return a.(*account)
 }
 
-// unloaded reports whether this node has not loaded the account, but a lookup may still find it.
+// unloaded reports whether this node has not loaded the account yet, although the account resolver
+// may know it.
 func (a *account) unloaded() bool {
 	if a.r.o.Find == nil || a.tenant.Enabled() {
 		return false
@@ -35,7 +38,8 @@ func (a *account) unloaded() bool {
 	return known == nil
 }
 
-// load looks up an unloaded account in the background. It retries while the account has streams.
+// load loads the account from the resolver in the background. After a failure it retries for as
+// long as the account has streams.
 func (a *account) load() {
 	if !a.unloaded() || a.loading.Swap(true) {
 		return

@@ -13,7 +13,8 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// withResolver gives account A to node 0 only. The others load it slowly, and fail while down is set.
+// withResolver configures account A on node 0 only. The other nodes load the account slowly, as
+// from a resolver, and fail to while down is set. If bare is true, node 0 has no JetStream.
 func withResolver(down *atomic.Bool, bare bool) nodetest.Options {
 	account, limits := broker.AccountOptions{Account: accounts.Account{Name: "A"}}, tenant.Limits{MaxConsumers: 1}
 	return nodetest.Options{Configure: func(i int, c *nodetest.Config) {

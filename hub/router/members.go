@@ -21,7 +21,8 @@ func (r *request) streamStepDown(ctx context.Context) (any, error) {
 	return success(err)
 }
 
-// consumerStepDown moves the stream's leader, which leads its consumers too.
+// consumerStepDown moves the leadership of the consumer's stream, because a stream's leader leads
+// all its consumers too.
 func (r *request) consumerStepDown(ctx context.Context) (any, error) {
 	s, err := r.led()
 	if err != nil {
@@ -37,9 +38,10 @@ func (r *request) consumerStepDown(ctx context.Context) (any, error) {
 	return r.streamStepDown(ctx)
 }
 
-// spreads reports whether a step-down names both the stream's cluster and one of its replicas.
-// Balancing tools send such a request for each consumer in turn. Each one would move all consumers,
-// and interrupt the stream for nothing.
+// spreads reports whether a consumer's step-down request comes from a balancing tool: its placement
+// names both the stream's cluster and a node that has a replica. Such tools send this request for
+// each consumer in turn. Obeying it would move all consumers every time, and interrupt the stream
+// for nothing.
 func (r *request) spreads() bool {
 	var req api.StepDownRequest
 	if requests.DecodeOptions(r.msg.Data, &req) != nil || req.Placement == nil {

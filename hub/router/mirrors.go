@@ -45,14 +45,15 @@ func (c engineCluster) Alternates(account, stream string) (names []string) {
 	return slices.Insert(names, 0, stream)
 }
 
-// toMirror gives a direct get for a stream without a leader in this cluster to one of its mirrors,
-// and reports whether it did. Only a mirror's leader knows whether it has caught up. If it has not,
-// that node routes the request to the stream itself.
+// toMirror handles a direct get for a stream that has no leader in this cluster. It passes the
+// request to one of the stream's mirrors, and reports whether it did. Only the mirror's leader
+// knows whether the mirror has caught up. If it has not, that node routes the request on to the
+// original stream.
 func (a *account) toMirror(t *jetstream.Target, m *broker.Msg) bool {
 	if a.r.o.Engine.ServeFromMirror(a.tenant, t, m) {
 		return true
 	}
-	if m.Hops > 1 { // a request that was already forwarded between nodes is not sent to a mirror; one hop is allowed for a node without JetStream
+	if m.Hops > 1 { // do not send a request to a mirror once it has been forwarded between nodes; one hop is allowed, because a node without JetStream always forwards
 		return false
 	}
 	for _, s := range a.r.mirrors.of(a.r.o.Cluster.State(), a.Name(), t.Stream) {

@@ -14,7 +14,8 @@ import (
 	"petiole/internal/jetstream/origin"
 )
 
-// counterOrigin is an origin whose messages have no data, so their number describes it.
+// counterOrigin is a stream to be mirrored whose messages have no data, so it needs to store only
+// their number.
 type counterOrigin struct{ last atomic.Uint64 }
 
 type counterFeed struct {

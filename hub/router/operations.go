@@ -13,12 +13,13 @@ import (
 type scope uint8
 
 const (
-	atLeader scope = iota // on the stream's leader
+	atLeader scope = iota // the operation runs on the stream's leader
 	anyNode
-	system // on any node, for the system account only
+	system // the operation runs on any node, and only the system account may request it
 )
 
-// operation is a request that the router serves itself. The engine serves all others.
+// operation describes a kind of JetStream API request that the router serves itself. The engine
+// serves all other kinds.
 type operation struct {
 	scope scope
 	serve func(*request, context.Context) (any, error)
@@ -46,7 +47,7 @@ var (
 	errForwarded = errors.New("the request went to another node")
 )
 
-// request is a running operation.
+// request holds the state of one API request that the router is serving itself.
 type request struct {
 	*Router
 	jetstream.Target
@@ -72,7 +73,8 @@ func (a *account) start(op operation, m *broker.Msg) {
 	}
 }
 
-// reserve takes size bytes from the account's budget, unless the budget is used up.
+// reserve counts size bytes against the account's limit for queued and running requests. It reports
+// false if that limit is already reached.
 func (a *account) reserve(size int) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -115,16 +117,18 @@ func (r *request) serve(ctx context.Context, op operation) (any, error) {
 	return op.serve(r, ctx)
 }
 
-// sync catches up with the meta group. Requests that change something call it first too. Without a
-// majority they then fail while the client still waits, instead of taking effect much later.
+// sync waits until this node has caught up with the meta group. Requests that change something also
+// call it first. If there is no majority, they then fail while the client still waits, instead of
+// taking effect much later.
 func (r *Router) sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	return r.o.Cluster.Sync(ctx)
 }
 
-// here catches up with the meta group for a request that names a stream. It forwards the request if
-// the stream belongs to another cluster.
+// here returns nil if this cluster should serve a request that names a stream, after catching up
+// with the meta group. If the stream belongs to another cluster, it forwards the request there
+// instead.
 func (r *request) here(ctx context.Context) error {
 	switch home := r.elsewhere(r.acc.Name(), r.Stream); {
 	case home == "":
@@ -147,5 +151,5 @@ func (r *request) led() (*jetstream.Stream, error) {
 	return nil, api.ErrClusterNotAvail
 }
 
-// success is the result of an operation that has nothing to report.
+// success returns the response of an operation that reports only whether it has succeeded.
 func success(err error) (any, error) { return &api.SuccessResponse{Success: true}, err }

@@ -8,21 +8,23 @@ import (
 )
 
 const (
-	// maxReplies is how many reply subjects are remembered for one client and consumer.
+	// maxReplies is how many reply subjects of pull requests are remembered for each pair of client
+	// and consumer.
 	maxReplies = 8
-	// pullsBudget is the size in bytes at which the map pulls.newer is full. Up to twice as much
-	// is remembered.
+	// pullsBudget is the size in bytes at which the map pulls.newer counts as full. Together with
+	// pulls.older, up to twice as many bytes of pull requests are remembered.
 	pullsBudget = 8 << 20
 )
 
-// pulls records the recent pull requests that were forwarded to other nodes or clusters. A leader
-// that dies cannot end them, so their clients would wait until the requests expire.
+// pulls records the recent pull requests that were forwarded to other nodes or clusters, so that
+// this node can end them if the receiver dies. Otherwise their clients would wait until the
+// requests expire.
 type pulls struct {
 	mu sync.Mutex
 	// The pull requests are kept in two maps. When newer is full, older is dropped and newer takes
 	// its place.
 	newer, older map[puller][]pull
-	bytes        int // bytes added to newer
+	bytes        int // the bytes that have been added to the map newer
 }
 
 // puller is a client that pulls from one consumer.
@@ -36,7 +38,8 @@ type puller struct {
 // hop is the node or the cluster that a pull request went to.
 type hop struct{ node, cluster string }
 
-// pull is a reply subject, and where its latest request went.
+// pull holds the reply subject of a pull request, and the node or cluster that the latest request
+// with that reply subject went to.
 type pull struct {
 	reply string
 	to    hop

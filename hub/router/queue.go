@@ -13,7 +13,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Limits on queued messages, and their fixed costs, in bytes.
+// These are the limits on queued messages, and the fixed overheads that count against those limits,
+// in bytes.
 const (
 	streamBudget  = 16 << 20
 	accountBudget = 64 << 20
@@ -21,19 +22,20 @@ const (
 	goroutineCost = 8 << 10
 )
 
-// minAttempt is the least time allowed for one attempt to dispatch a queue, even if its oldest
-// message has already timed out.
+// minAttempt is the least time allowed for one attempt to serve or forward a queue's messages, even
+// if the oldest message has already timed out.
 const minAttempt = 250 * time.Millisecond
 
-// errNoLeader is the ErrClusterNotAvail of a message that has waited the full leaderTimeout. Only
-// this error tells a client to pull again, so that the client cannot retry in a tight loop.
+// errNoLeader is the variant of ErrClusterNotAvail for a message that has waited the whole
+// leaderTimeout. A pull request is told to retry only after this error, so that its client cannot
+// retry in a tight loop.
 var errNoLeader = api.ErrClusterNotAvail.With()
 
-// entry is a waiting message.
+// entry is a message that waits in a queue.
 type entry struct {
 	msg  *broker.Msg
 	kind jetstream.Kind
-	flow bool // it is a pull, acknowledgement or flow-control reply; those stay in order among themselves, but may overtake requests
+	flow bool // the message is a pull request, acknowledgement or flow-control reply; those stay in order among themselves, but may overtake API requests
 	came time.Time
 }
 
@@ -41,14 +43,16 @@ func cost(m *broker.Msg) int {
 	return messageCost + len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data)
 }
 
-// due reports whether the message may be forwarded. The delay doubles with each hop, so that the
-// nodes agree on the leader before the hops run out.
+// due reports whether the message has waited long enough to be forwarded. After freeHops hops, the
+// delay doubles with each further hop. That gives the nodes time to agree on the leader before the
+// message reaches the hop limit.
 func (e *entry) due() bool {
 	return e.msg.Hops < freeHops || time.Since(e.came) >= retryPause<<(e.msg.Hops-freeHops)
 }
 
-// queueKey identifies a stream, and the node of the clients. Each node has its own queue, so a slow
-// route back to one node does not delay the clients of other nodes.
+// queueKey identifies a queue by its stream and by the node that the sending clients are connected
+// to. Each such node has its own queue, so a slow route back to one node does not delay the clients
+// of other nodes.
 type queueKey struct{ stream, origin string }
 
 func (a *account) keyOf(t *jetstream.Target, m *broker.Msg) queueKey {
@@ -60,7 +64,8 @@ type queue struct {
 	queueKey
 	a *account
 
-	// Guarded by a.mu. The entries include those being dispatched.
+	// These fields are guarded by a.mu. The entries include the messages that are being served or
+	// forwarded right now.
 	entries []entry
 	flows   int // the number of queued pulls, acknowledgements and flow-control replies
 	bytes   int
@@ -120,9 +125,10 @@ func (q *queue) advance(n int) []entry {
 	return q.entries
 }
 
-// promoteFlows moves the pulls, acknowledgements and flow-control replies to the front and returns
-// them, if this node can serve them. If they waited behind requests for a majority, new ones would
-// keep queueing behind them, and the queue would never drain.
+// promoteFlows moves the pull requests, acknowledgements and flow-control replies to the front of
+// the queue and returns them, if this node can serve them. Otherwise they would wait behind API
+// requests that need a majority's confirmation. New ones would keep queueing behind them, and the
+// queue would never drain.
 func (q *queue) promoteFlows() []entry {
 	a := q.a
 	if leader, _ := a.r.o.Cluster.Leader(a.Name(), q.stream); leader != a.r.self || !a.serves(q.stream) {
@@ -165,7 +171,7 @@ func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 	case absent && q.a.r.elsewhere(q.a.Name(), q.stream) == "":
 		return api.ErrStreamNotFound
 	case broker.CrossedGateway(e.msg.Reply) && q.a.r.elsewhere(q.a.Name(), q.stream) != "":
-		return api.ErrStreamOffline // the request may not cross a second gateway
+		return api.ErrStreamOffline // the stream is in yet another cluster, and a request may not cross a second gateway
 	case errors.Is(err, api.ErrNotEnabledForAccount):
 		return api.ErrNotEnabledForAccount
 	case ctx.Err() != nil:
@@ -178,8 +184,9 @@ func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 	return errNoLeader
 }
 
-// dispatch makes one attempt, and returns how many entries it has served or forwarded. It looks up
-// the leader after the whole batch has arrived, so the result is current for every entry.
+// dispatch makes one attempt to serve or forward a batch of queued messages, and returns how many
+// it has handled. It looks up the leader only after the whole batch has arrived, so the answer is
+// up to date for every message.
 func (q *queue) dispatch(ctx context.Context, batch []entry) (int, error) {
 	a, r := q.a, q.a.r
 	ctx, cancel := context.WithTimeout(ctx, max(leaderTimeout-time.Since(batch[0].came), minAttempt))
@@ -205,15 +212,16 @@ func (q *queue) dispatch(ctx context.Context, batch []entry) (int, error) {
 	return forward(batch, func(e *entry) bool { return a.toNode(leader, e.kind, e.msg) }), nil
 }
 
-// stranded reports whether an unreplicated stream's node is unavailable, so that no election can
-// help.
+// stranded reports whether a stream is unreplicated and its node is unavailable. Waiting for an
+// election would then be useless.
 func (r *Router) stranded(account, name string) bool {
 	s := r.o.Cluster.State().Stream(account, name)
 	leader, _ := r.o.Cluster.Leader(account, name)
 	return s != nil && s.Group == 0 && leader == ""
 }
 
-// forward sends entries until one has to wait, and returns their number.
+// forward sends queued messages in order until it reaches one that has to wait, and returns how
+// many it has sent.
 func forward(batch []entry, send func(*entry) bool) (n int) {
 	for n < len(batch) && batch[n].due() && send(&batch[n]) {
 		n++
@@ -221,7 +229,8 @@ func forward(batch []entry, send func(*entry) bool) (n int) {
 	return n
 }
 
-// serve confirms the leadership once for the batch, and hands the entries to the engine.
+// serve has a majority confirm once, for the whole batch, that this node leads the stream. Then it
+// passes the messages to the engine.
 func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
 	a := q.a
 	s := a.r.leading(a.Name(), q.stream)
@@ -237,9 +246,9 @@ func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
 	return q.handBack(batch, admitted, s.Leading), nil
 }
 
-// handBack passes queued messages to the account's handler again, with mark set in their hop count,
-// as long as leading returns true. It returns their number. It blocks while the route for the
-// responses has a backlog.
+// handBack passes queued messages to the account's handler again, with the flag in the argument
+// mark set in their hop count. It stops when the function leading returns false, and returns how
+// many messages it has passed. It blocks while the route that the responses take has a backlog.
 func (q *queue) handBack(batch []entry, mark uint8, leading func() bool) (n int) {
 	pub := q.a.publishers.Get().(*broker.Publisher)
 	defer q.a.publishers.Put(pub)

@@ -129,8 +129,8 @@ func TestQueue_HidesPlannedChanges(t *testing.T) {
 	})
 }
 
-// Pulls and acknowledgements stay in order, so a steady supply of them could keep the queue from
-// ever draining.
+// A pull request or acknowledgement must be queued as long as an earlier one is, to stay in order.
+// A steady supply of them must not keep the queue from ever draining.
 func TestQueue_FlowsDoNotStayQueued(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		must(create(r.js(0), "S", 3).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
@@ -157,7 +157,8 @@ func TestQueue_FlowsDoNotStayQueued(t *testing.T) {
 	})
 }
 
-// The leader is cut off at each step of a deletion. A second execution would respond with an error.
+// The leader is cut off at each step of deleting a message. The request must not be executed a
+// second time, which would respond with an error although the message was deleted.
 func TestQueue_NeverRepeatsAChange(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		const steps = 6
@@ -170,7 +171,7 @@ func TestQueue_NeverRepeatsAChange(t *testing.T) {
 			time.AfterFunc(2500*time.Millisecond, r.net.Heal)
 			m, err := js.Conn().Request("$JS.API.STREAM.MSG.DELETE.S", fmt.Appendf(nil, `{"seq":%d}`, step+1), timeout)
 			time.Sleep(timeout)
-			if err == nil { // no response means that the outcome is unknown
+			if err == nil { // check the outcome only if there was a response; without one, either outcome is allowed
 				_, err = s.GetMsg(ctx, uint64(step+1))
 				equal(t, "deleted after "+string(m.Data), errors.Is(err, jetstream.ErrMsgNotFound), strings.Contains(string(m.Data), `"success":true`))
 			}

@@ -10,8 +10,9 @@ import (
 	"petiole/internal/broker"
 )
 
-// An engine gets a request just after it has lost the leadership, and returns it. The request then
-// reaches the new leader before the interest in its inbox does.
+// An engine gets a request just after its node has lost the leadership, and returns the request to
+// the router. The request then reaches the new leader before the subscription to its inbox does.
+// The response must still arrive.
 func TestReroute_LosesNoAnswer(t *testing.T) {
 	const admitted = 0x80 // the flag with which a queue passes a request to the engine
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {

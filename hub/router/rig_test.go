@@ -26,7 +26,7 @@ const (
 	delay   = time.Millisecond // the one-way network delay
 )
 
-// rig is a cluster in a bubble.
+// rig is a test cluster that runs in a synctest bubble.
 type rig struct {
 	*nodetest.Cluster
 	net *simnet.Network
@@ -46,12 +46,14 @@ func run(t *testing.T, o nodetest.Options, test func(*testing.T, *rig)) {
 	})
 }
 
-// js connects a client. Indexes wrap around, so leader+1 is another node.
+// js connects a client to node i. The index wraps around, so leader+1 is always a valid node other
+// than the leader.
 func (r *rig) js(i int, opts ...nats.Option) jetstream.JetStream {
 	return must(jetstream.New(r.Connect(i%len(r.Nodes), opts...)))
 }
 
-// kill kills a node and waits until the others have noticed. A message sent to it before is lost.
+// kill kills a node and waits until the others have noticed. A message that is sent to the node
+// before they notice is lost.
 func (r *rig) kill(i int) {
 	r.Kill(i)
 	time.Sleep(delay)
@@ -78,7 +80,7 @@ func check(err error) {
 	}
 }
 
-// equal compares the printed forms.
+// equal fails the test unless got and want print the same.
 func equal(t *testing.T, what string, got, want any) {
 	t.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {

@@ -32,9 +32,11 @@ const (
 	leaderTimeout = 4 * time.Second
 	// surveyWait is how long a response waits for the data that it needs from other nodes.
 	surveyWait = 2 * time.Second
-	// changeWait is the timeout of a change to streams or nodes, once the cluster has begun it.
+	// changeWait is the timeout of a request that changes streams or nodes, counted from when the
+	// cluster has begun the change.
 	changeWait = 30 * time.Second
-	// drainWait is how long a node that stops waits for its queues.
+	// drainWait is how long a stopping node waits for its queued messages to be served or
+	// forwarded.
 	drainWait = time.Second
 	// retryPause is the delay between attempts to reach a leader.
 	retryPause = 20 * time.Millisecond
@@ -58,7 +60,7 @@ type Router struct {
 	o        Options
 	self     string // this node's name
 	life     *lifecycle.Group
-	accounts sync.Map // *account by *broker.Account
+	accounts sync.Map // maps each *broker.Account to its *account
 	pulls    pulls
 	catalog  *catalog // nil without gateways
 }
@@ -98,13 +100,14 @@ func (r *Router) Start() {
 	}
 }
 
-// Drain lets the messages that arrived during a hand-over reach the new leaders. It returns once no
-// more arrive from other nodes, or after drainWait.
+// Drain is called after this node has handed over its leaderships. It gives the messages that
+// arrived meanwhile time to reach the new leaders. It returns once no more messages arrive from
+// other nodes, or after drainWait.
 func (r *Router) Drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainWait)
 	defer cancel()
-	// Wait for two quiet round trips: during the first, other nodes may only just learn that this
-	// node no longer leads.
+	// Wait for two round trips to the other nodes in which no message arrives. One is not enough,
+	// because during the first, other nodes may only just learn that this node no longer leads.
 	for quiet := 0; quiet < 2 && r.o.Mesh.Settle(ctx) == nil; {
 		if quiet++; r.queued() {
 			quiet = 0

@@ -8,8 +8,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// accountInfo adds up the usage on all nodes that respond. As in nats-server, the usage counts
-// every replica, and the reservation counts each stream once.
+// accountInfo adds up an account's usage on all nodes that respond. As in nats-server, the used
+// bytes count every replica, and the reserved bytes count each stream once.
 func (r *request) accountInfo(ctx context.Context) (any, error) {
 	if err := r.sync(ctx); err != nil {
 		return nil, err
@@ -47,7 +47,8 @@ func addLimits(a, b int64) int64 {
 	return a + min(b, math.MaxInt64-a)
 }
 
-// usage returns an account's usage on this node. Consumers count on their stream's leader.
+// usage returns an account's usage on this node. A consumer is counted only on the node that leads
+// its stream.
 func (r *Router) usage(account string) *api.AccountInfo {
 	info := r.o.Engine.Tenant(account).Info()
 	for _, s := range r.o.Engine.StreamsOf(account) {

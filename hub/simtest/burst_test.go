@@ -15,7 +15,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// Other faults may overlap this one, so TestSeeds checks only that the streams survive it.
+// Register the fault "burst". Other faults may overlap it and drop its messages, so TestSeeds
+// checks only that the streams survive it.
 func init() {
 	faults["burst"] = func(w *world) {
 		m := w.shuffled()
@@ -50,7 +51,7 @@ func (w *world) burst(from, to *machine, publishers, each int, delay time.Durati
 			}
 		}
 	})
-	time.Sleep(100 * time.Millisecond) // let the interest propagate
+	time.Sleep(100 * time.Millisecond) // let the subscription reach the other nodes
 	w.net.Slow(from.name, to.name, delay)
 	msg := fmt.Appendf(nil, "PUB %s %d\r\n%s\r\n", subject, burstSize, make([]byte, burstSize))
 	for range publishers {
@@ -84,7 +85,7 @@ func (w *world) dialPlain(m *machine) net.Conn {
 	return c
 }
 
-// More is published at once than a route would queue.
+// A burst of messages is larger than a route's send queue. No message may be lost.
 func TestBurstLosesNothing(t *testing.T) {
 	scenario(t, func(w *world, leader, second, _ *machine) {
 		const publishers = 80

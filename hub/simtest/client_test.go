@@ -28,7 +28,7 @@ type client struct {
 	conn net.Conn
 	in   *bufio.Reader
 	at   string // the node that it is connected to
-	sid  string // the subscription of the current exchange; late replies to earlier ones are dropped
+	sid  string // the subscription id for the replies to the current requests; late replies to earlier requests are dropped
 }
 
 type message struct {
@@ -68,7 +68,7 @@ func (w *world) newClient() *client {
 	return &client{w: w, Rand: rand.New(rand.NewPCG(w.Uint64(), 0))}
 }
 
-// rest sleeps for d on average.
+// rest sleeps for a random time whose average is d.
 func (c *client) rest(d time.Duration) { time.Sleep(time.Duration(c.Int64N(2 * int64(d)))) }
 
 func (c *client) close() {
@@ -86,7 +86,8 @@ func (c *client) failed(err error) error {
 	return fmt.Errorf("at %s: %w", c.at, err)
 }
 
-// send begins an exchange. The replies to msgs[i] go to a subject that ends in i.
+// send publishes a group of requests, whose replies the method receive then returns. The replies to
+// msgs[i] go to a subject that ends in i.
 func (c *client) send(msgs ...message) (err error) {
 	if c.IntN(40) == 0 {
 		c.close()
@@ -116,7 +117,7 @@ func (c *client) send(msgs ...message) (err error) {
 	return c.failed(err)
 }
 
-// receive returns the next message of the exchange.
+// receive returns the next reply to the requests of the last call of send.
 func (c *client) receive() (message, error) {
 	for {
 		line, err := c.in.ReadString('\n')

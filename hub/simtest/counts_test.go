@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// counts holds the statistics of runs. Every acknowledged message is either found, or was removed
-// by a request or a limit.
+// counts holds the statistics of simulation runs. Every acknowledged message is counted either as
+// found, or as removed by a request or a limit.
 type counts struct {
 	Runs, Faults, Snapshots       int
 	Acked, Found, Removed, KeyOps int
@@ -30,7 +30,8 @@ func (c counts) String() string {
 		c.Runs, c.Simulated.Round(time.Second), c.Faults, c.Snapshots, c.Acked, c.Found, c.Removed, c.KeyOps)
 }
 
-// tally holds the counts of each test's passed runs. It is saved in the file that -tally names.
+// tally holds the statistics of the passed simulation runs, by test name. It is saved in the file
+// that the flag -tally names.
 type tally map[string]counts
 
 func readTally(t *testing.T) tally {

@@ -18,13 +18,14 @@ import (
 	"petiole/storage/vfs/simfs"
 )
 
-// disk is a node's file system during one boot. The logs are in memory. bbolt needs real files.
+// disk is a node's file system during one boot. The write-ahead and Raft logs are simulated in
+// memory. The databases are real files, because bbolt needs those.
 type disk struct {
 	dir  string
 	mem  *simfs.FS
 	bolt *simbolt.Disk
 
-	mu    sync.Mutex // makes a change of real directories atomic with the end of the boot
+	mu    sync.Mutex // ensures that a boot does not end in the middle of a change to the real directories
 	next  *simfs.FS  // the file system of the next boot; nil until this boot ends
 	power bool       // this boot ended with a power cut, not just with the end of the process
 	dirs  []string   // the directories on the real file system when this boot ended
@@ -42,8 +43,8 @@ func (d *disk) rel(name string) string {
 	return strings.TrimPrefix(filepath.ToSlash(strings.TrimPrefix(name, d.dir)), "/")
 }
 
-// change runs op on the file system that has name. If that is the real one, it calls tell to inform
-// simbolt.
+// change runs op on the file system, simulated or real, that holds the named file. If that is the
+// real one, it also calls the function tell, which informs simbolt of the change.
 func (d *disk) change(name string, op func(vfs.FS) error, tell func()) error {
 	if d.of(name) != vfs.OS {
 		return op(d.mem)
@@ -105,7 +106,8 @@ func (d *disk) makeRoom() {
 	d.bolt.SetFull(nil)
 }
 
-// end ends the boot. Later writes do not reach the next boot.
+// end ends the current boot of the machine. Writes after this call are not visible in the next
+// boot.
 func (d *disk) end(power bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -159,7 +161,7 @@ func (d *disk) files(prefix string) []string {
 	})
 }
 
-// image is a copy of a disk. A directory has nil contents.
+// image is a copy of a disk: the contents of each file by path. A directory has nil contents.
 type image map[string][]byte
 
 // image copies the disk of a machine that is down.
@@ -201,8 +203,9 @@ func (d *disk) restore(im image, seed uint64) (*disk, error) {
 	return next, errors.Join(errs...)
 }
 
-// damage replaces a file's contents after a power cut. harm also gets the length without trailing
-// zeros, and returns nil to lose the file.
+// damage replaces a file's contents after a power cut with the result of the function harm. That
+// function gets the contents, and their length without trailing zeros. If it returns nil, the file
+// is lost.
 func (d *disk) damage(name string, harm func(contents []byte, used int) []byte) error {
 	apply := func(b []byte) []byte { return harm(b, len(bytes.TrimRight(b, "\x00"))) }
 	if b := d.mem.Contents(name); b != nil {

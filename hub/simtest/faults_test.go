@@ -28,7 +28,8 @@ var faults = map[string]func(*world){
 
 var damageFaults = []string{"flip", "truncate", "lose", "rollback"}
 
-// trouble applies a few faults of the given kinds. Some overlap, and some hit a recovery.
+// trouble applies a few faults of the given kinds. Some overlap, and some strike while the cluster
+// recovers from an earlier one.
 func (w *world) trouble(kinds []string) {
 	for range 2 + w.IntN(6) {
 		faults[kinds[w.IntN(len(kinds))]](w)
@@ -49,7 +50,7 @@ func (w *world) disturbFounding() {
 	}
 }
 
-// heal ends all faults but wrong clocks.
+// heal ends all faults, except that wrong clocks stay wrong.
 func (w *world) heal() {
 	w.logf("FAULTS END")
 	w.net.Heal()
@@ -58,7 +59,7 @@ func (w *world) heal() {
 	}
 }
 
-// upTo returns a random duration. Short ones are likelier.
+// upTo returns a random duration of at most d. Short durations are more likely.
 func (w *world) upTo(d time.Duration) time.Duration {
 	return time.Duration(w.Int64N(int64(d))) >> []int{0, 0, 2, 5}[w.IntN(4)]
 }
@@ -86,8 +87,8 @@ func (w *world) byRole(stream string) []*machine {
 	return all
 }
 
-// cutWhileWriting cuts the power of all the machines at once. If the first machine writes soon, the
-// cut happens during that write.
+// cutWhileWriting cuts the power of all the given machines at once. If the first machine writes to
+// its disk soon, the power fails in the middle of that write.
 func (w *world) cutWhileWriting(machines ...*machine) {
 	var running []*process
 	for _, m := range machines {
@@ -111,7 +112,8 @@ func (w *world) cutWhileWriting(machines ...*machine) {
 	}
 }
 
-// ambush cuts the power a few times in the middle of a repair, a move or a change of members.
+// ambush cuts the power a few times in the middle of a repair, a move of a replica or a change of a
+// Raft group's members.
 func (w *world) ambush() {
 	for range 1 + w.IntN(3) {
 		w.heal()
@@ -122,7 +124,8 @@ func (w *world) ambush() {
 	}
 }
 
-// awaitSteps waits briefly for n steps, and returns the node that took the last one.
+// awaitSteps waits briefly until nodes have made n changes to their replicas or Raft group members,
+// and returns the node that made the last one.
 func (w *world) awaitSteps(n int) (node string) {
 	for timeout := time.After(3 * time.Second); n > 0; n-- {
 		select {
@@ -147,7 +150,7 @@ func (w *world) partition() {
 	n := 1 + w.IntN(len(all)/2)
 	few, rest := all[:n], all[n:]
 	if w.IntN(3) == 0 {
-		rest = rest[1:] // one node reaches both sides
+		rest = rest[1:] // leave one node out of the partition, so that it reaches both sides
 	}
 	how := []string{"cut", "cut", "mute", "deaf", "slow", "reset"}[w.IntN(6)]
 	w.logf("FAULT %v to %v: %s", few, rest, how)
@@ -177,8 +180,8 @@ func (w *world) unlucky() *machine {
 	return w.damaged
 }
 
-// rollback puts an older image of a node's disk back. The node may have been needed for a majority
-// since, and the others may be down when it returns.
+// rollback replaces a node's disk with an older copy of it. The node may have been part of a
+// majority since the copy was made, and the other nodes may be down when it returns.
 func (w *world) rollback() {
 	m := w.unlucky()
 	rollBack := m.takeImage()
@@ -205,7 +208,7 @@ func (w *world) damageSome(harm func([]byte, int) []byte) {
 func (w *world) flip(b []byte, used int) []byte {
 	for range min(used, 1<<w.IntN(5)) {
 		at := w.IntN(used)
-		for b[at] == 0 && w.IntN(2000) > 0 { // most zeros are padding
+		for b[at] == 0 && w.IntN(2000) > 0 { // prefer to flip a byte that is not zero, because most zeros are only padding
 			at++
 		}
 		b[at] ^= 1 << w.IntN(8)

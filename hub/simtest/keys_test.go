@@ -14,8 +14,8 @@ import (
 
 const bucket = "KEYS"
 
-// keys records gets, puts and compare-and-sets on a bucket. The bucket keeps all revisions, so it
-// shows afterwards which unanswered writes took effect.
+// keys records gets, puts and compare-and-sets on a key-value bucket. The bucket keeps all
+// revisions, so it shows afterwards which unanswered writes took effect.
 type keys struct {
 	w *world
 
@@ -36,7 +36,7 @@ type keyOp struct {
 // unanswered is the reply time of an operation with an unknown outcome.
 const unanswered = math.MaxInt64
 
-// register models one key by its revision.
+// register is the linearizability model of one key. Its state is the key's current revision.
 var register = porcupine.Model{
 	Init: func() any { return uint64(0) },
 	Step: func(state, input, _ any) (bool, any) {
@@ -113,7 +113,8 @@ func (op *keyOp) getDirect(c *client, subject string) error {
 	return nil
 }
 
-// audit checks the histories against the bucket's messages, and for linearizability.
+// audit checks the recorded operations against the messages in the key-value bucket's stream, and
+// checks that they are linearizable.
 func (k *keys) audit(stored map[uint64][]byte, sum *counts) {
 	revisions := map[string]uint64{}
 	for seq, value := range stored {

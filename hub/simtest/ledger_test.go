@@ -21,9 +21,9 @@ type ledger struct {
 	w       *world
 	name    string
 	config  object
-	durable bool   // the stream has the consumer C
-	expires bool   // any message may expire
-	maxMsgs uint64 // the stream's limit
+	durable bool   // the stream has a durable consumer named C
+	expires bool   // the stream has a max_age, so any message may expire
+	maxMsgs uint64 // the stream's limit on the number of messages
 
 	mu        sync.Mutex
 	seqs      map[uint64]uint64 // sequences by message id, from acknowledgements and reads
@@ -32,7 +32,7 @@ type ledger struct {
 	highest   uint64            // the highest sequence observed
 	delivered map[uint64]bool
 	confirmed map[uint64]bool // the sequences whose consumer acknowledgement was confirmed
-	removed   map[uint64]bool // true: a removal was confirmed; false: only requested
+	removed   map[uint64]bool // the sequences whose removal was requested; the value is true if the removal was also confirmed
 }
 
 func (w *world) newLedger(name string, config object) *ledger {
@@ -66,7 +66,7 @@ func (l *ledger) sawLocked(seq uint64, data []byte) {
 	if other, ok := l.ids[seq]; ok && other != id {
 		l.w.violate("%s: sequence %d was given to id %d, and now to id %d", l.name, seq, other, id)
 	}
-	if other, ok := l.seqs[id]; ok && other != seq && !l.expires { // max_age shortens the duplicate window
+	if other, ok := l.seqs[id]; ok && other != seq && !l.expires { // a duplicate is allowed in a stream with max_age, which shortens the duplicate window
 		l.w.violate("%s: id %d is stored twice, at %d and %d", l.name, id, other, seq)
 	}
 	l.ids[seq], l.seqs[id], l.highest = id, seq, max(l.highest, seq)
@@ -110,7 +110,8 @@ func (l *ledger) publish(c *client) error {
 	}
 }
 
-// consume fetches messages and acknowledges them. During the traffic it skips some.
+// consume fetches messages and acknowledges them. While the test's traffic runs, it leaves some
+// unacknowledged.
 func (l *ledger) consume(c *client) error {
 	var acks []message
 	var seqs []uint64
@@ -153,7 +154,7 @@ func (l *ledger) drain(c *client) error {
 	return nil
 }
 
-// remove deletes or erases a recent message, or purges through it.
+// remove deletes or erases a recent message, or purges the stream up to that message.
 func (l *ledger) remove(c *client) error {
 	last := l.last()
 	if last < l.maxMsgs {
@@ -184,7 +185,7 @@ func (l *ledger) inspect(c *client) error {
 	return err
 }
 
-// audit compares the stream's messages with the ledger.
+// audit compares the stream's messages with what clients have observed.
 func (l *ledger) audit(stored map[uint64][]byte, sum *counts) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,8 +16,8 @@ type machine struct {
 	name   string
 	disk   *disk
 	proc   *process      // nil while it is down
-	clock  time.Duration // how far its wall clock is ahead
-	harmed bool          // its disk has lost synced data
+	clock  time.Duration // how far the machine's wall clock is ahead
+	harmed bool          // the machine's disk has lost data that was synced
 }
 
 func (w *world) newMachine(name, dir string) *machine {
@@ -28,7 +28,8 @@ func (w *world) newMachine(name, dir string) *machine {
 	return &machine{w: w, name: name, disk: d}
 }
 
-// suffers logs a fault and returns true if the machine is up.
+// suffers reports whether the machine is up, so that a fault can be applied to it. If so, it also
+// logs the fault.
 func (m *machine) suffers(fault string) bool {
 	if m.proc != nil {
 		m.w.logf("FAULT %s: %s", m.name, fault)
@@ -36,7 +37,7 @@ func (m *machine) suffers(fault string) bool {
 	return m.proc != nil
 }
 
-// heal starts the machine, or ends its faults.
+// heal starts the machine if it is down, and otherwise ends its faults.
 func (m *machine) heal() {
 	if m.proc == nil {
 		m.w.logf("START %s", m.name)
@@ -60,7 +61,7 @@ func (m *machine) kill() {
 	}
 }
 
-// stop hands over and closes the node. Then it cuts the power.
+// stop makes the node hand over its leaderships, and closes it. Then it cuts the machine's power.
 func (m *machine) stop() {
 	if m.suffers("clean stop") {
 		m.proc.slowness.Store(0)
@@ -78,8 +79,8 @@ func (m *machine) down(power bool) {
 	m.w.must("restore the disk of "+m.name, err)
 }
 
-// cutWhenIdle turns the machine off after its logs have written their end markers. Damage to them
-// then cannot look like a torn write.
+// cutWhenIdle turns the machine off after its logs have written their end markers. Later damage to
+// the logs then cannot look like a torn write.
 func (m *machine) cutWhenIdle() {
 	m.heal()
 	if m.w.IntN(3) == 0 {
@@ -100,8 +101,9 @@ func (m *machine) damage(files []string, harm func([]byte, int) []byte) {
 	}
 }
 
-// takeImage copies the disk, and then runs the cluster until all nodes have reconnected to the
-// machine. rollBack puts the image back while the machine is down.
+// takeImage copies the machine's disk, and then runs the cluster until all nodes have reconnected
+// to the machine. The returned function puts that copy back, and must be called while the machine
+// is down.
 func (m *machine) takeImage() (rollBack func()) {
 	w := m.w
 	if m.heal(); w.IntN(2) == 0 {
@@ -145,7 +147,8 @@ func (m *machine) fill() {
 	}
 }
 
-// fail makes one write or sync fail. The process must then exit by itself.
+// fail makes one write or sync of the machine's disk fail. The node's process must then exit by
+// itself.
 func (m *machine) fail() {
 	if !m.suffers("I/O error") {
 		return
@@ -160,8 +163,9 @@ func (m *machine) fail() {
 	m.kill()
 }
 
-// setClock restarts the node with another wall clock. Times in a bubble have no separate monotonic
-// reading, so a jump within a process would move the monotonic clock too.
+// setClock restarts the node with another wall clock. The clock cannot jump while the node runs:
+// times in a synctest bubble have no separate monotonic reading, so a jump would move the monotonic
+// clock too.
 func (m *machine) setClock(ahead time.Duration) {
 	m.w.logf("FAULT %s: the clock is ahead by %v", m.name, ahead)
 	m.clock = ahead

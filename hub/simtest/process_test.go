@@ -29,11 +29,11 @@ const (
 	clientPort = ":4222"
 	meshPort   = ":6222"
 
-	snapshotLine = "installed a snapshot" // a line in a node's log
+	snapshotLine = "installed a snapshot" // the text that a node logs when it has installed a snapshot
 	metaState    = "cluster/state"        // the prefix of the meta group's files
 )
 
-// process is one run of a node.
+// process is one lifetime of a node's program, from its start until it exits or is killed.
 type process struct {
 	w      *world
 	name   string
@@ -49,8 +49,8 @@ type process struct {
 	closed   bool
 
 	dead      atomic.Bool  // the process has ended, and its further actions have no effect
-	failing   atomic.Bool  // its disk returns an error, so it is allowed to exit
-	slowness  atomic.Int64 // the extra duration of each sync
+	failing   atomic.Bool  // the process's disk returns an error, so the process is allowed to exit
+	slowness  atomic.Int64 // the extra time that each disk sync takes
 	countdown atomic.Int64 // how many disk operations remain until the function trap is called
 	trap      atomic.Pointer[func()]
 }
@@ -163,7 +163,7 @@ func (p *process) serveClients() {
 	}
 }
 
-// hook runs before each change of the logs' disk.
+// hook runs before each change to the simulated file system that holds the logs.
 func (p *process) hook(op simfs.Op, name string) error {
 	if p.countdown.Add(-1) == 0 {
 		(*p.trap.Load())()
@@ -178,8 +178,9 @@ func (p *process) hook(op simfs.Op, name string) error {
 	return nil
 }
 
-// interrupt calls cut during the nth database commit if database is true, and otherwise during the
-// nth change of the logs' disk. After two seconds it calls cut anyway.
+// interrupt calls the function cut in the middle of a disk operation: during the nth database
+// commit if database is true, and otherwise during the nth change to the logs' files. If that does
+// not happen within two seconds, it calls cut anyway.
 func (p *process) interrupt(database bool, n int, cut func()) {
 	done := make(chan struct{})
 	trap := sync.OnceFunc(func() {
@@ -198,8 +199,8 @@ func (p *process) interrupt(database bool, n int, cut func()) {
 	}
 }
 
-// end cuts the network before the disk, so that no other node learns of writes that the disk no
-// longer stores.
+// end ends the process. It disconnects the network before it stops the disk, so that no other node
+// learns of writes that the disk no longer stores.
 func (p *process) end(power bool) {
 	if p.dead.Store(true); power {
 		p.host.PowerOff()
@@ -263,7 +264,7 @@ func (m *machine) operate() {
 	case "drain":
 		n.Drain(ctx, m.name, true)
 	default:
-		if len(m.w.machines) > 3 && stream != "LOG" && stream != "SCALED" { // another node can take its place
+		if len(m.w.machines) > 3 && stream != "LOG" && stream != "SCALED" { // remove a replica only if there is a spare node that can take its place
 			n.RemovePeer(ctx, broker.GlobalAccount, stream, m.name)
 		}
 	}

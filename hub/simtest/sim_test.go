@@ -23,7 +23,8 @@ var (
 	flagStuck  = flag.Duration("stuck", 5*time.Minute, "the real time after which a run counts as deadlocked")
 )
 
-// eachSeed runs the seeds that the flags select, and logs the sum.
+// eachSeed runs a simulation for each seed that the flags select, and logs the sum of their
+// statistics.
 func eachSeed(t *testing.T, few uint64, run func(seed uint64) counts) {
 	if *flagSeeds > 0 {
 		few = *flagSeeds
@@ -46,8 +47,8 @@ func eachSeed(t *testing.T, few uint64, run func(seed uint64) counts) {
 
 func isDamage(kind string) bool { return slices.Contains(damageFaults, kind) }
 
-// faultsOf returns the kinds of faults for a seed. By default even seeds do no damage, so that they
-// can scale a stream down to one replica.
+// faultsOf returns the kinds of faults for a seed. By default, runs with an even seed damage no
+// disk, so that they can safely scale a stream down to one replica.
 func faultsOf(t *testing.T, seed uint64) []string {
 	all := slices.Sorted(maps.Keys(faults))
 	if *flagFaults == "" {
@@ -94,7 +95,7 @@ func scenario(t *testing.T, trouble func(w *world, leader, second, third *machin
 	})
 }
 
-// progress returns right after the stream LOG has acknowledged new messages.
+// progress waits until the stream LOG acknowledges new messages, and returns right after that.
 func (w *world) progress() {
 	log := w.ledgers[0]
 	for began, last := time.Now(), log.last(); log.last() < last+20; time.Sleep(time.Millisecond) {
@@ -129,8 +130,9 @@ func TestCoordinatedPowerFailure(t *testing.T) {
 	})
 }
 
-// Two nodes acknowledge while the third is paused. Then the follower's operating system crashes and
-// the leader pauses. In the new majority, only the crashed node's disk has those messages.
+// Two nodes acknowledge messages while the third is paused. Then the follower's operating system
+// crashes, and the leader pauses. In the new majority, only the crashed node's disk has those
+// messages. They must not be lost.
 func TestCrashWithPausesElsewhere(t *testing.T) {
 	scenario(t, func(w *world, leader, crashed, behind *machine) {
 		behind.pause()
@@ -145,12 +147,12 @@ func TestCrashWithPausesElsewhere(t *testing.T) {
 	})
 }
 
-// A node's saved states, of the streams and of the meta group, are damaged. Its log is newer than
-// that of the only other running node, so it would win every election. Its damaged state must not
-// become the cluster's state.
+// A node's saved copies of the streams and of the meta state are damaged. Its Raft log is newer
+// than that of the only other running node, so it would win every election. Its damaged state must
+// not become the cluster's state.
 func TestDamagedSnapshotsDoNotLead(t *testing.T) {
 	scenario(t, func(w *world, leader, damaged, behind *machine) {
-		damaged.stop() // saves all states
+		damaged.stop() // a clean stop saves the state of all streams and of the meta group
 		damaged.heal()
 		behind.kill()
 		w.progress()
@@ -199,8 +201,8 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	})
 }
 
-// Full disks interrupt the removal of a replica. The stream is scaled back onto that node before
-// there is space.
+// Full disks interrupt the removal of a replica from a node. The stream is then scaled up onto that
+// same node again before there is space.
 func TestScaleUpDuringFailedRemoval(t *testing.T) {
 	simulate(t, plan{nodes: 3, fewestReplicas: 3}, func(w *world) {
 		scale := func(n int) {

@@ -12,13 +12,13 @@ import (
 	"petiole/internal/wire"
 )
 
-// job is an action that one client repeats. Its errors are normal during faults.
+// job is an action that one client repeats. It is normal for the action to fail during faults.
 type job struct {
 	every time.Duration
 	do    func(*client) error
 }
 
-// createStreams creates the streams and plans the traffic.
+// createStreams creates the streams, and defines the jobs that clients run on them.
 func (w *world) createStreams() {
 	const ms = time.Millisecond
 	log := w.newLedger("LOG", object{"num_replicas": len(w.machines)})
@@ -92,7 +92,8 @@ func (l *ledger) scale(c *client) error {
 	return err
 }
 
-// meddle changes the stream MIXED and its consumers in many ways. Only digests check the outcome.
+// meddle changes the stream MIXED and its consumers in many ways. The only check of the outcome is
+// that all replicas have the same hash.
 func meddle(c *client) error {
 	name, short := fmt.Sprint("M", c.IntN(3)), time.Duration(1+c.IntN(3))*time.Second
 	subject := fmt.Sprint("MIXED.", c.IntN(5))
@@ -138,7 +139,8 @@ func (w *world) streams() []string {
 	return names
 }
 
-// churn deletes a temporary stream, or creates one. No request is sent twice, so none arrives late.
+// churn deletes a temporary stream, or creates one. It never repeats a request, so that no
+// duplicate can arrive late and undo a later one.
 func (w *world) churn(c *client) error {
 	name, verb := fmt.Sprint("TEMP", w.tick()), "CREATE"
 	body := streamConfig(name, nil)
@@ -183,7 +185,7 @@ func (w *world) check() {
 		w.await("equal replicas of "+name, func(c *client) error {
 			var info api.StreamInfo
 			if err := c.call("STREAM.INFO."+name, nil, &info); errors.Is(err, api.ErrStreamNotFound) && !want[name] {
-				return nil // an unanswered deletion has taken effect
+				return nil // the stream is rightly gone: a deletion that got no response has taken effect
 			} else if err != nil {
 				return err
 			}

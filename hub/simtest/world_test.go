@@ -23,7 +23,7 @@ import (
 type plan struct {
 	seed           uint64
 	nodes          int
-	fewestReplicas int // the minimum for the scaled stream; 3 if disks get damaged
+	fewestReplicas int // the fewest replicas that the stream SCALED is scaled down to; 3 if the run damages disks
 }
 
 // world is the state of one simulation. Only the goroutine that runs the test's script may use its
@@ -40,8 +40,8 @@ type world struct {
 	jobs      []job
 	ledgers   []*ledger
 	keys      keys
-	temporary map[string]bool // whether a stream exists; no entry: unknown
-	busy      atomic.Bool     // the traffic is running
+	temporary map[string]bool // whether each temporary stream exists; a stream has no entry if that is unknown
+	busy      atomic.Bool     // true while the clients are running their jobs
 	ticks     atomic.Int64
 
 	faults  int
@@ -54,21 +54,22 @@ type world struct {
 
 // simulate starts a cluster with its streams, and runs script.
 func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
-	dir, err := os.MkdirTemp("/dev/shm", "petiole-sim-") // bbolt's syncs cost nothing there
+	dir, err := os.MkdirTemp("/dev/shm", "petiole-sim-") // use a file system in memory, where bbolt's syncs take no time
 	if err != nil {
 		dir = t.TempDir()
 	}
 	defer os.RemoveAll(dir)
 	w := &world{plan: p, Rand: rand.New(rand.NewPCG(p.seed, 1)), t: t, temporary: map[string]bool{}}
 	w.keys.w = w
-	// synctest does not detect a deadlock of mutexes. This timer runs in real time.
+	// synctest does not detect a deadlock on mutexes, so a timer that runs in real time ends a
+	// stuck test.
 	defer time.AfterFunc(*flagStuck, func() { w.hang("the run") }).Stop()
 	synctest.Test(t, func(*testing.T) {
 		began := time.Now()
 		w.net, w.steps = simnet.New(), make(chan string)
 		w.net.SetDelay(100 * time.Microsecond << w.IntN(6))
 		var wg sync.WaitGroup
-		wg.Go(func() { // a violation ends this goroutine
+		wg.Go(func() { // run the script on its own goroutine, because a violated invariant ends that goroutine
 			for _, name := range []string{"a", "b", "c", "d", "e"}[:p.nodes] {
 				w.machines = append(w.machines, w.newMachine(name, filepath.Join(dir, name)))
 			}
@@ -103,7 +104,8 @@ func (w *world) close() {
 	}
 }
 
-// life runs one round: traffic during trouble, then healing, then the checks.
+// life runs one round of the simulation: clients send traffic while the function trouble applies
+// faults, then the faults end, and then the results are checked.
 func (w *world) life(trouble func()) {
 	w.logf("A LIFE BEGINS")
 	w.damaged = nil
@@ -145,7 +147,8 @@ func (w *world) await(what string, try func(*client) error) {
 	}
 }
 
-// tick returns a strictly increasing number. It orders events of the same simulated instant.
+// tick returns a strictly increasing number, which orders events that happen at the same simulated
+// instant.
 func (w *world) tick() int64 { return w.ticks.Add(1) }
 
 func (w *world) logf(format string, args ...any) {
@@ -169,7 +172,8 @@ func (w *world) logged(text string) (n int) {
 	return n
 }
 
-// violate fails the run, and ends its log. Any goroutine may call it.
+// violate records a violated invariant, which fails the simulation run and ends its log. Any
+// goroutine may call it.
 func (w *world) violate(format string, args ...any) {
 	w.logf("VIOLATION "+format, args...)
 	w.mu.Lock()
@@ -187,7 +191,7 @@ func (w *world) stopIfViolated() {
 	}
 }
 
-// must ends the script after an error.
+// must ends the test's script if err is not nil.
 func (w *world) must(what string, err error) {
 	if err != nil {
 		w.violate("%s: %v", what, err)
@@ -202,7 +206,7 @@ func (w *world) hang(what string) {
 	panic(w.report())
 }
 
-// report describes the violation, if there is one.
+// report describes the invariant that was violated, if any.
 func (w *world) report() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -14,9 +14,9 @@ import (
 )
 
 var (
-	// ErrNotSent marks a call that no service has seen. It is safe to retry.
+	// ErrNotSent means that a call has not reached the service. It is safe to retry the call.
 	ErrNotSent = errors.New("the request was not delivered")
-	// ErrUnknown marks a call without a response. The service may have acted on it.
+	// ErrUnknown means that a call got no response. The service may or may not have acted on it.
 	ErrUnknown = errors.New("the request was not answered")
 )
 
@@ -41,8 +41,8 @@ type response struct {
 // Statuses of a response.
 const (
 	answered  = iota
-	failed    // the body is the error's text
-	noService // the body is the service's name
+	failed    // the service returned an error; the response's body is the error's text
+	noService // the node has no such service; the response's body is the service's name
 	abandoned // the service failed after its context had ended
 )
 
@@ -78,7 +78,8 @@ func (a response) result() ([]byte, error) {
 	return nil, fmt.Errorf("%w: %s", ErrUnknown, a.body)
 }
 
-// Call calls a service of this node, with the errors of a remote call.
+// Call calls one of this node's own services. It returns the same kinds of errors as a call to
+// another node.
 func (s Services) Call(ctx context.Context, from, name string, req []byte) ([]byte, error) {
 	a := s.run(ctx, from, name, bytes.Clone(req))
 	if a.status == abandoned && ctx.Err() != nil {
@@ -90,7 +91,7 @@ func (s Services) Call(ctx context.Context, from, name string, req []byte) ([]by
 // maxPendingCalls is the backlog, in bytes, at which a connection refuses new calls.
 const maxPendingCalls = 64 << 20
 
-// Calls makes and serves the calls of one connection.
+// Calls makes and serves the remote procedure calls on one connection.
 type Calls struct {
 	life     context.Context
 	out      *Outbox
@@ -105,8 +106,9 @@ type Calls struct {
 	serving map[uint64]context.CancelFunc
 }
 
-// NewCalls returns the Calls of a connection. The context life ends with the connection. If open is
-// not nil, incoming calls wait until the channel that it returns is closed.
+// NewCalls returns the Calls of a connection. The context in the argument life must end when the
+// connection does. If the function open is not nil, incoming calls wait until the channel that it
+// returns is closed.
 func NewCalls(life context.Context, out *Outbox, peer string, services Services, open func() <-chan struct{}) *Calls {
 	return &Calls{
 		life: life, out: out, peer: peer, services: services, open: open,
@@ -119,8 +121,8 @@ func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, e
 	return c.CallWhile(ctx, c.life, service, req)
 }
 
-// CallWhile is like Call, but treats the peer as gone when the context up ends. That context must
-// end no later than the connection.
+// CallWhile is like Call, but treats the peer as gone once the second context (up) ends. That
+// context must end no later than the connection.
 func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
@@ -160,11 +162,12 @@ func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) (
 // [Calls.Barrier].
 const barrierService = "barrier"
 
-// Barrier waits until the peer has processed all frames that are queued now, or is gone. By then
-// this node has processed those that the peer had queued before.
+// Barrier waits until the peer has processed all frames that are queued for it now, or until the
+// peer is gone. When it returns, this node has also processed the frames that the peer had queued
+// before it responded.
 func (c *Calls) Barrier(ctx context.Context) error { return c.BarrierWhile(ctx, c.life) }
 
-// BarrierWhile is like Barrier, but treats the peer as gone when the context up ends.
+// BarrierWhile is like Barrier, but treats the peer as gone once the second context (up) ends.
 func (c *Calls) BarrierWhile(ctx, up context.Context) error {
 	if _, err := c.CallWhile(ctx, up, barrierService, nil); err != nil && up.Err() == nil {
 		return fmt.Errorf("wait for %s: %w", c.peer, err)
@@ -217,7 +220,7 @@ func (c *Calls) serve(id uint64, timeout time.Duration, service string, req []by
 	})
 }
 
-// begin returns the context of an incoming call.
+// begin registers an incoming call, and returns the context in which its service runs.
 func (c *Calls) begin(id uint64, timeout time.Duration) (ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -22,7 +22,7 @@ type Conn struct {
 	session *Session // nil outside Serve
 
 	rtt, minRTT atomic.Int64
-	echoed      atomic.Int64 // when the last heartbeat that the peer has echoed was sent, as an offset from the field since
+	echoed      atomic.Int64 // when this end sent the last heartbeat that the peer has echoed, measured from the time in the field since
 }
 
 func newConn(raw, conn net.Conn) *Conn {
@@ -31,8 +31,9 @@ func newConn(raw, conn net.Conn) *Conn {
 	return c
 }
 
-// timedReader measures silence only during a read, so that backpressure is not mistaken for a
-// silent peer.
+// timedReader reads from the connection and detects a silent peer. It measures the silence only
+// while a read is waiting, so that time in which this end applies backpressure and does not read is
+// not mistaken for silence.
 type timedReader struct{ *Conn }
 
 func (r timedReader) Read(b []byte) (n int, err error) {
@@ -78,7 +79,8 @@ func (c *Conn) Remote() string { return c.raw.RemoteAddr().String() }
 // RTT returns the last round-trip time.
 func (c *Conn) RTT() time.Duration { return time.Duration(c.rtt.Load()) }
 
-// MinRTT returns the shortest round-trip time, which queues do not inflate.
+// MinRTT returns the shortest round-trip time measured. Unlike RTT, it does not grow when queues
+// are long.
 func (c *Conn) MinRTT() time.Duration { return time.Duration(c.minRTT.Load()) }
 
 func (c *Conn) measured(rtt time.Duration) {
@@ -103,22 +105,24 @@ type Session struct {
 	Frame func(t Type, content []byte) error
 	// Idle, if set, is called before the connection waits for input, and at its end.
 	Idle func()
-	// OnRead, if set, is called with the size of each read.
+	// OnRead, if set, is called with the number of bytes of each read from the connection.
 	OnRead func(n int)
 	// Bulk asks for a large read buffer.
 	Bulk bool
-	// Silent, if set, is called after Timing.Silence without input. It returns how much longer to wait.
+	// Silent, if set, is called when no input has arrived for Timing.Silence. It returns how much
+	// longer to wait before the connection fails.
 	Silent func() time.Duration
 	// Heard, if set, is called when input arrives within the time that Silent returned.
 	Heard func()
-	// Fail is called at once for each error, even while Frame blocks. It must cancel the context.
+	// Fail is called at once for each error, even while Frame blocks. It must cancel the context
+	// that was passed to Serve.
 	Fail func(error)
 }
 
 // Serve reads, writes and sends heartbeats until ctx ends. It closes the connection and the outbox.
 func (c *Conn) Serve(ctx context.Context, s Session) {
 	c.session, c.in.limit = &s, maxFrame
-	if s.Bulk { // put a large buffer on top of the small one; that is cheap, because the small one passes large reads through once it is empty
+	if s.Bulk { // read through a large buffer on top of the small one; that adds little copying, because an empty small buffer passes large reads straight through
 		c.in.r = bufio.NewReaderSize(c.in.r, maxWrite)
 	}
 	var wg sync.WaitGroup
@@ -173,7 +177,8 @@ func (c *Conn) dispatch(s *Session) error {
 	return nil
 }
 
-// Stream returns the connection for use without frames. It is closed when ctx ends.
+// Stream returns the connection as a plain byte stream, without frames. The connection is closed
+// when ctx ends.
 func (c *Conn) Stream(ctx context.Context) net.Conn {
 	early, _ := c.in.r.Peek(c.in.r.Buffered()) // cannot fail
 	raw := c.raw
@@ -184,7 +189,7 @@ func (c *Conn) Stream(ctx context.Context) net.Conn {
 type stream struct {
 	net.Conn
 	raw   net.Conn
-	early []byte // bytes that were read together with the hello
+	early []byte // bytes that were already buffered when the handshake ended; they are read first
 	stop  func() bool
 }
 

@@ -6,7 +6,7 @@ import "petiole/internal/broker"
 // for concurrent use. A message is valid until the next one is decoded.
 type decoder struct {
 	account   func(name string) *broker.Account
-	pace      func(*broker.Publisher) // prepares a new publisher; may be nil
+	pace      func(*broker.Publisher) // configures each publisher that the decoder creates; may be nil
 	relays    map[string]*relay
 	touched   []*relay
 	groups    map[string]string
@@ -15,7 +15,7 @@ type decoder struct {
 	msg       broker.Msg
 }
 
-// relay publishes a peer's messages in one account.
+// relay publishes the messages that a peer sends for one account to this node's broker.
 type relay struct {
 	*broker.Publisher
 	acc     *broker.Account
@@ -29,7 +29,8 @@ func newDecoder(account func(name string) *broker.Account, pace func(*broker.Pub
 	return &decoder{account: account, pace: pace, relays: map[string]*relay{}, groups: map[string]string{}, clients: map[string]*broker.ClientInfo{}}
 }
 
-// message decodes a message for subscribers. The relay is nil for an unknown account.
+// message decodes a message for subscribers, and returns the publisher for its account. That
+// publisher (the relay) is nil if the account is unknown.
 func (d *decoder) message(content []byte) (*broker.Forwarded, *relay, error) {
 	m := &d.forwarded
 	account, err := decodeMessage(content, m, d.groups)
@@ -44,7 +45,8 @@ func (d *decoder) message(content []byte) (*broker.Forwarded, *relay, error) {
 	return m, r, nil
 }
 
-// directed decodes a message for handlers. The relay is nil for an unknown account.
+// directed decodes a message for internal handlers, and returns the publisher for its account. That
+// publisher (the relay) is nil if the account is unknown.
 func (d *decoder) directed(content []byte) (*broker.Msg, *relay, error) {
 	account, err := decodeDirected(content, &d.msg, d.clients)
 	if err != nil {
@@ -73,8 +75,8 @@ func (d *decoder) relay(account []byte) *relay {
 	return r
 }
 
-// flush ends a batch of messages. A publisher that is subject to backpressure then waits for the
-// congested receivers of that batch.
+// flush is called after a batch of messages has been published. If the publishers are subject to
+// backpressure, it waits for those receivers of the batch that are congested.
 func (d *decoder) flush() {
 	for _, r := range d.touched {
 		r.FlushRead()

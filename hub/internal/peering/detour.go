@@ -2,16 +2,17 @@ package peering
 
 import "petiole/internal/broker"
 
-// detour is the state of an account whose messages from a gateway have run into a full route. Its
-// messages then go through a queue, which waits for the route and pauses the account at the sender.
-// So other accounts are not delayed. If the sender accepts no feedback, the reading goroutine waits
-// instead.
+// detour is the state of an account whose messages arrive from a gateway and must go on over a
+// route whose send queue is full. The account's messages then take a detour through a queue of
+// their own, so that other accounts are not delayed. That queue waits for the route, and asks the
+// sender to pause the account. If the sender does not support such requests, the goroutine that
+// reads the connection waits instead.
 type detour uint8
 
 const (
 	noDetour    detour = iota
-	detourDue          // the account has hit a full route, so its next message starts the queue
-	detourTaken        // messages use the queue until it is empty
+	detourDue          // the account's messages have hit a full route, so its next message starts a queue
+	detourTaken        // the account's messages go through their queue until it is empty
 )
 
 // beginDetours runs at the end of a batch. For each account whose messages hit a full route, it

@@ -9,7 +9,7 @@ import (
 	"petiole/internal/varint"
 )
 
-// Flags of an encoded client.
+// These flags are part of the encoded description of a client.
 const (
 	clientHeaders = 1 << iota
 	clientNoResponders
@@ -19,8 +19,9 @@ const (
 // message) is forwarded, whatever the handlers do.
 const MaxHops = 16
 
-// AppendDirected appends a directed message, which goes to the receiver's internal handlers only.
-// It increments the hop count. server is this node's name.
+// AppendDirected appends a frame with a directed message, which is one that goes only to the
+// receiving node's internal handlers. It increments the message's hop count. server is this node's
+// name.
 func AppendDirected(dst []byte, server, account string, m *broker.Msg) []byte {
 	at := len(dst)
 	dst = binary.AppendUvarint(beginFrame(dst, TypeDirected), uint64(m.Hops)+1)
@@ -31,8 +32,8 @@ func AppendDirected(dst []byte, server, account string, m *broker.Msg) []byte {
 	return endFrame(append(dst, m.Data...), at)
 }
 
-// decodeDirected decodes a message into m, whose fields alias content. clients caches the decoded
-// clients by their encoding.
+// decodeDirected decodes a message for internal handlers into m, whose fields then share memory
+// with content. The map clients caches decoded client descriptions by their encoding.
 func decodeDirected(content []byte, m *broker.Msg, clients map[string]*broker.ClientInfo) (account []byte, err error) {
 	in := varint.NewReader(content)
 	hops, account, client := in.Uint(), in.Bytes(), in.Bytes()
@@ -52,7 +53,8 @@ func decodeDirected(content []byte, m *broker.Msg, clients map[string]*broker.Cl
 	return account, nil
 }
 
-// appendClient encodes a client. It appends nothing for nil, which stands for the server itself.
+// appendClient appends the encoded description of a client. It appends nothing if c is nil, which
+// means that the server itself has sent the message.
 func appendClient(dst []byte, server string, c *broker.ClientInfo) []byte {
 	if c == nil {
 		return dst

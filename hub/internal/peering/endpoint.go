@@ -36,16 +36,16 @@ func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // Route is the address and login of another node.
 type Route struct {
 	Addr           string // "host:port"
-	User, Password string // empty: use the login that this node requires of others
+	User, Password string // if empty, this node presents the login that it requires of other nodes
 }
 
 // Timing holds intervals and timeouts. Zero fields take their defaults.
 type Timing struct {
-	Beat      time.Duration // heartbeat interval: 1 s
-	Silence   time.Duration // silence after which a node is down: 5 s; see Grace
-	Handshake time.Duration // timeout for connecting: 5 s
-	Retry     time.Duration // delay after a refusal: 1 s; a quarter of it after other failures
-	Forget    time.Duration // how long a discovered address is tried: 1 min
+	Beat      time.Duration // the heartbeat interval; default 1 s
+	Silence   time.Duration // how long a node may be silent before it counts as down; default 5 s; see also Grace
+	Handshake time.Duration // the timeout for connecting; default 5 s
+	Retry     time.Duration // the delay before redialling after a refusal; default 1 s; after other failures it is a quarter of this
+	Forget    time.Duration // how long a discovered address is dialled without success before it is forgotten; default 1 min
 }
 
 // Pause returns how long to wait after an attempt to connect has ended with err.
@@ -56,12 +56,13 @@ func (t Timing) Pause(err error) time.Duration {
 	return t.Retry / 4
 }
 
-// maxPause caps the write deadline in Grace, so that the connection to a dead node is closed
-// eventually.
+// maxPause is the longest write deadline that Grace takes into account, so that the connection to a
+// dead node is closed eventually.
 const maxPause = time.Minute
 
-// Grace returns how long a connection is kept beyond Silence, so that it survives a pause as long
-// as the write deadline. The last heartbeat may have come one Beat before the pause.
+// Grace returns how much longer than Silence a silent connection is kept, so that it survives if
+// the peer pauses for as long as the write deadline. The result allows for the last heartbeat
+// having come one Beat before the pause.
 func (t Timing) Grace(deadline time.Duration) time.Duration {
 	return min(deadline, maxPause) + t.Beat - t.Silence
 }
@@ -78,7 +79,7 @@ type Endpoint struct {
 	Log            *slog.Logger
 
 	ln    net.Listener
-	login *atomic.Pointer[Route] // the current login; Addr is unused
+	login *atomic.Pointer[Route] // the login that other nodes must currently present; its field Addr is unused
 }
 
 // WithDefaults returns e with its empty fields filled in.
@@ -130,7 +131,8 @@ func (e *Endpoint) Advertised() string {
 	return net.JoinHostPort(e.Advertise, port)
 }
 
-// Authenticate checks the credentials of a hello, and erases its password.
+// Authenticate checks the credentials in another node's handshake frame, and then erases the
+// password in h.
 func (e *Endpoint) Authenticate(h *Hello) error {
 	given, want := h.Password, e.login.Load()
 	if h.Password = ""; want.User == "" && want.Password == "" {
@@ -143,11 +145,13 @@ func (e *Endpoint) Authenticate(h *Hello) error {
 	return nil
 }
 
-// Admit decides whether to accept an incoming connection. It returns this node's hello and the
-// function that then owns the connection, or a refusal.
+// Admit decides whether to accept an incoming connection. To accept, it returns this node's
+// handshake frame and a function that then serves and closes the connection. To refuse, it returns
+// an error.
 type Admit func(c *Conn, h *Hello) (answer Hello, serve func(), err error)
 
-// maxHandshakes bounds the incoming handshakes in progress. A new one evicts the oldest.
+// maxHandshakes limits the incoming handshakes in progress. When it is reached, a new connection
+// closes the oldest one.
 const maxHandshakes = 256
 
 // Accept accepts connections until ctx ends. Then it closes the listener and waits for their
@@ -199,13 +203,13 @@ func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve 
 		if r.Code == "" {
 			e.Log.Warn("a node is refused", "listener", e.Block, "addr", c.Remote(), "reason", r.Text)
 		}
-		_, _ = conn.Write(AppendJSON(nil, typeRefusal, r)) // the connection ends either way
+		_, _ = conn.Write(AppendJSON(nil, typeRefusal, r)) // a write error is ignored, because the connection is closed anyway
 	}
 	if err != nil {
 		return c.Close
 	}
 	if e.writeHello(c, answer) != nil {
-		c.Close() // serve is still returned: it sees the closed connection, and cleans up
+		c.Close() // the function serve is still returned: it finds the connection closed, and cleans up
 	}
 	return serve
 }
@@ -220,11 +224,11 @@ func (e *Endpoint) writeHello(c *Conn, h Hello) error {
 type Target struct {
 	Route                    // the host in Route.Addr is the name that the node's certificate must have
 	At    string             // the address to dial, if it is not the route's
-	TLS   func() *tls.Config // nil: the endpoint's
+	TLS   func() *tls.Config // nil means that Endpoint.TLS is used
 	alias string             // another address whose host name is also accepted in the certificate
 }
 
-// Discovered returns the target for an address that was learned from another node. It uses the
+// Discovered returns how to dial an address that was learned from another node. The result has the
 // credentials of the first configured route, because this node may know its own password only as a
 // hash. If addr is an IP address, a certificate for that route's host name is accepted too.
 func Discovered(addr string, configured []Route) (to Target) {
@@ -298,7 +302,7 @@ func (e *Endpoint) secure(raw net.Conn, to Target) net.Conn {
 	}
 	config := to.TLS().Clone()
 	if config.ServerName == "" {
-		config.ServerName, _, _ = net.SplitHostPort(to.Addr) // a malformed address fails in the handshake
+		config.ServerName, _, _ = net.SplitHostPort(to.Addr) // the error is ignored here, because a malformed address makes the TLS handshake fail
 	}
 	return tls.Client(raw, config)
 }

@@ -7,31 +7,33 @@ import (
 	"time"
 )
 
-// maxPendingInterest is a threshold for the unsent bytes of the connection that carries
-// subscription changes. Below it, changes are not merged and a subscribing client waits only
-// briefly.
+// maxPendingInterest is a threshold, in bytes, for the unsent data on the connection that carries
+// subscription changes. Below the threshold, changes are sent one by one instead of being merged,
+// and a subscribing client waits only briefly.
 const maxPendingInterest = 1 << 20
 
 // Feed sends the subscription changes of a [Table] over one connection.
 type Feed struct {
-	Calls *Calls // the connection's calls
-	// Window is the number of changes that the peer may lag behind before clients wait. The
-	// connection's buffers hold far more, and all later frames would wait behind them.
+	Calls *Calls // makes the remote calls on the same connection
+	// Window is the number of subscription changes that the peer may lag behind before subscribing
+	// clients have to wait. Without this limit the connection's buffers would take far more
+	// changes, and all later frames would wait behind them.
 	Window uint64
-	// Merge coalesces changes of the same key while the connection is slow. Set it if the
-	// goroutines that read routes change the table too, because they cannot wait for the peer. Sent
-	// then counts more changes than there are frames.
+	// Merge combines changes of the same subscription while the connection is slow. Set it if the
+	// goroutines that read routes also change the table, because they cannot wait for the peer. The
+	// field Sent then counts more changes than there are frames.
 	Merge bool
 	Sent  atomic.Uint64 // the number of subscription changes passed to the feed so far
 
-	merged map[Key]change // coalesced changes that are not queued yet; guarded by the outbox's lock
+	merged map[Key]change // combined subscription changes that are not queued for sending yet; guarded by the outbox's lock
 
 	mu         sync.Mutex
-	applied    uint64        // the number of changes that the peer has confirmed
+	applied    uint64        // the number of subscription changes that the peer has confirmed as applied
 	confirming chan struct{} // closed when the peer has answered the pending request to confirm its progress; nil if there is none
 }
 
-// change is a change of a key's weight: 0 or 1, or for a queue group the announced number of members.
+// change holds the old and the new weight of a subscription. The weight is 0 without subscribers
+// and otherwise 1, except that for a queue group it is the announced number of members.
 type change struct{ from, to int }
 
 func (f *Feed) send(k Key, c change) {
@@ -54,7 +56,8 @@ func (f *Feed) merge(k Key, c change) {
 	}
 }
 
-// appendMerged appends the removals last, so that a subscription that replaces another leaves no gap.
+// appendMerged appends the frames for the combined subscription changes. Removals come last, so
+// that no message is missed when one subscription replaces another.
 func (f *Feed) appendMerged(dst []byte) []byte {
 	for _, removals := range [...]bool{false, true} {
 		for k, c := range f.merged {
@@ -83,9 +86,9 @@ func (f *Feed) await(done <-chan struct{}) {
 	}
 }
 
-// confirm asks the peer to confirm all subscription changes so far, once more than half of Window
-// is unconfirmed. It returns nil if the peer is within Window of change number n. Otherwise it
-// returns a channel that is closed when the peer responds.
+// confirm returns nil if the peer lags by at most Window changes behind subscription change number
+// n. Otherwise it returns a channel that is closed at the peer's next confirmation. Whenever more
+// than half of Window is unconfirmed, it asks the peer to confirm all changes so far.
 func (f *Feed) confirm(n uint64) <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// The connection accepts no data, so most changes are merged. The next frame follows all of them.
+// The connection accepts no data, so most subscription changes are merged instead of queued. A
+// frame that is sent later still comes after all of those changes.
 func TestMergedInterestStaysSmall(t *testing.T) {
 	out, table := NewOutbox(), NewTable(1)
 	defer table.Follow(&Feed{Calls: NewCalls(t.Context(), out, "", nil, nil), Merge: true})()

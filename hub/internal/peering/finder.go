@@ -6,15 +6,16 @@ import (
 	"time"
 )
 
-// maxFinds bounds the concurrent lookups of one connection.
+// maxFinds limits how many accounts are being loaded at the same time for one connection.
 const maxFinds = 4
 
-// FindAgain is the least time between two lookups of one account. Lookups repeat because a resolver
-// may have failed.
+// FindAgain is the least time between two attempts to load the same account. Attempts are repeated
+// because the account resolver may have failed.
 const FindAgain = 10 * time.Second
 
-// Finder loads the accounts that a peer has interest in, in the background. Those accounts may
-// import subjects that this node's clients publish. A Finder belongs to the reading goroutine.
+// Finder loads, in the background, the accounts in which a peer has subscriptions. This node needs
+// those accounts because they may import subjects that its own clients publish. Only the goroutine
+// that reads the connection may use a Finder.
 type Finder struct {
 	find  func(account string)
 	last  map[string]time.Time // the time of the last lookup, by account
@@ -27,7 +28,8 @@ func NewFinder(find func(account string)) *Finder {
 	return &Finder{find: find, last: map[string]time.Time{}, slots: make(chan struct{}, maxFinds)}
 }
 
-// Lookup starts the lookup of an account, unless there was one within FindAgain.
+// Lookup starts to load an account in the background, unless that was already tried within
+// FindAgain.
 func (f *Finder) Lookup(ctx context.Context, account string) {
 	if f.find == nil || time.Since(f.last[account]) < FindAgain {
 		return

@@ -29,32 +29,32 @@ type Type uint8
 // The frame types. Their values are never reused, and a node skips types that it does not know.
 const (
 	typeHello      Type = iota + 1 // JSON: the first frame of both ends
-	typeRefusal                    // JSON, instead of a hello
+	typeRefusal                    // JSON: sent instead of the handshake frame, to refuse the connection
 	typeBeat                       // a heartbeat: the sender's clock, to be echoed
-	typeEcho                       // the content of a heartbeat
+	typeEcho                       // the response to a heartbeat, which repeats its content
 	TypeNodes                      // JSON: addresses of further nodes
 	TypeUpdate                     // JSON: a change of the sender's state
 	TypeInterest                   // a change of the sender's subscriptions
-	TypeEnd                        // the initial interest is complete
+	TypeEnd                        // the sender has sent all the subscriptions that it had when the connection began
 	TypeMessage                    // a message for subscribers
 	TypeDirected                   // a message for internal handlers
-	TypeEntering                   // a message from a gateway, for the receiver to publish
+	TypeEntering                   // a message that came in through a gateway, for the receiving node to publish in the cluster
 	TypeFence                      // the number of subscription changes that the receiver must apply before the messages that follow
-	TypeOpaque                     // a frame of the replication protocol
+	TypeOpaque                     // a Raft frame, whose content this package does not interpret
 	typeCall                       // a request to a service
 	typeResponse                   // the result of a call
 	typeCancel                     // the caller has cancelled a call
 	TypeCatalog                    // JSON: changes of a cluster's streams
-	TypeBye                        // the sender stops, and has sent all its messages
+	TypeBye                        // the sender is shutting down, and has sent all its messages
 	TypePause                      // asks to pause a stream's publishers; holds the stream, and the bytes queued for it at the frame's sender
 	TypeSlowReader                 // a subject, and whether its subscribers at the sender lag; needs CapFlow
-	TypeResume                     // resumes a route after a silence; holds the sender's current Hello.Opaque; needs CapResume
+	TypeResume                     // resumes a route after the node was silent; holds the sender's current Hello.Opaque; needs CapResume
 	TypeProgress                   // empty: the frame's sender is still reading messages; needs CapFlow
 )
 
 const (
 	frameHeader = 9
-	// maxHello bounds a frame before the handshake has ended, in bytes.
+	// maxHello is the maximum size of a frame during the handshake, in bytes.
 	maxHello = 1 << 20
 	// MaxContent bounds the content of a Raft frame (TypeOpaque), a request and a response, in
 	// bytes.
@@ -72,7 +72,7 @@ func beginFrame(dst []byte, t Type) []byte {
 	return append(dst, 0, 0, 0, 0, byte(t), 0, 0, 0, 0)
 }
 
-// endFrame completes the frame that began at dst[at:].
+// endFrame fills in the length and the checksum of the frame that begins at dst[at:].
 func endFrame(dst []byte, at int) []byte {
 	head, content := dst[at:at+frameHeader], dst[at+frameHeader:]
 	binary.BigEndian.PutUint32(head, uint32(len(content)))
@@ -84,7 +84,7 @@ func endFrame(dst []byte, at int) []byte {
 func AppendJSON(dst []byte, t Type, doc any) []byte {
 	b, err := json.Marshal(doc)
 	if err != nil {
-		panic(err) // documents are plain structs
+		panic(err) // cannot happen, because callers pass only plain structs
 	}
 	return Append(dst, t, b)
 }
@@ -149,7 +149,8 @@ func (r *frameReader) next() (Type, []byte, error) {
 	return t, content, nil
 }
 
-// content reads n bytes. It copies them only if n is large compared with the read buffer.
+// content reads the n bytes of a frame's content. It returns a slice of the read buffer, and copies
+// the bytes only if n is large compared with that buffer.
 func (r *frameReader) content(n int) ([]byte, error) {
 	if n <= max(r.r.Buffered(), r.r.Size()/4) {
 		b, err := r.r.Peek(n)
@@ -186,7 +187,8 @@ func appendText[T string | []byte](dst []byte, s T) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
-// readErr returns ErrMalformed, with the name of the frame's content, if in has failed.
+// readErr returns an error that wraps ErrMalformed if the reader in has failed, and otherwise nil.
+// The argument what names the thing that was being decoded.
 func readErr(in *varint.Reader, what string) error {
 	if in.Failed() {
 		return fmt.Errorf("%s: %w", what, ErrMalformed)

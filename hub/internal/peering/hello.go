@@ -18,8 +18,8 @@ const (
 type Caps uint64
 
 const (
-	// CapFlow means that the node obeys TypeSlowReader and TypeProgress, and also TypePause on a
-	// gateway.
+	// CapFlow means that the node supports flow control: it obeys frames of TypeSlowReader and
+	// TypeProgress, and on a gateway also frames of TypePause.
 	CapFlow Caps = 1 << iota
 	// CapResume means that the node resumes a route after a silence, with TypeResume.
 	CapResume
@@ -29,37 +29,37 @@ const (
 	allCaps = CapFlow | CapResume | CapNotes
 )
 
-// Hello is the first frame of both ends.
+// Hello is the handshake frame, which is the first frame that each end of a connection sends.
 type Hello struct {
-	// The endpoint fills these in.
+	// The [Endpoint] sets the following fields, so callers need not.
 	Version  int    `json:"version"`
 	Oldest   int    `json:"oldest"`
 	Caps     Caps   `json:"caps,omitempty"`
-	Block    string `json:"block"` // see Endpoint
+	Block    string `json:"block"` // "cluster" or "gateway"; see Endpoint.Block
 	Addr     string `json:"addr,omitempty"`
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
 
 	Cluster  string `json:"cluster,omitempty"`
 	Name     string `json:"name"`
-	ID       string `json:"id"` // new at each start
+	ID       string `json:"id"` // the node's id, which is new at each start
 	Software string `json:"software,omitempty"`
 
 	// Reached is for gateways only. The dialled node accepts only if it is connected to more than
 	// this many nodes of its own cluster, itself included.
 	Reached int `json:"reached,omitempty"`
 
-	// For routes only.
+	// The following fields are used only on routes, not on gateways.
 	Lane      int      `json:"lane,omitempty"`
-	Session   string   `json:"session,omitempty"` // the dialler's secret, which admits further connections
-	Service   string   `json:"service,omitempty"` // the service that a stream connection is for
-	Ticket    string   `json:"ticket,omitempty"`  // identifies a stream connection that the other end has requested
+	Session   string   `json:"session,omitempty"` // a secret chosen by the dialling node, with which further connections of the same session authenticate
+	Service   string   `json:"service,omitempty"` // the service that a byte-stream connection is for
+	Ticket    string   `json:"ticket,omitempty"`  // identifies a byte-stream connection that the other end has asked this end to dial
 	ClientURL []string `json:"client_urls,omitempty"`
 	Leaving   bool     `json:"leaving,omitempty"`
 	Opaque    []byte   `json:"opaque,omitempty"`
 }
 
-// Refusal is the response to a hello that is not accepted.
+// Refusal is the response to a handshake frame that is not accepted.
 type Refusal struct { //nolint:errname // it is a frame first
 	// Code is set for refusals that are expected in normal operation. They are not logged.
 	Code string `json:"code,omitempty"`
@@ -105,8 +105,8 @@ func (c *Conn) readHello(block string) (*Hello, error) {
 	return h, nil
 }
 
-// Reachable returns a dialable form of a listen address. If that has no specific host, it uses the
-// host of seen.
+// Reachable turns a listen address into one that can be dialled. If the listen address names no
+// specific host, the host is taken from the address in the argument seen.
 func Reachable(listen, seen string) string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -118,7 +118,8 @@ func Reachable(listen, seen string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// Token returns the subject token that stands for a cluster or node, whose name may have dots.
+// Token returns a single subject token that stands for a cluster or node. The name itself cannot be
+// used, because it may contain dots.
 func Token(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return base64.RawURLEncoding.EncodeToString(sum[:6])

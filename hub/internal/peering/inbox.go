@@ -9,7 +9,7 @@ import (
 	"petiole/internal/broker"
 )
 
-// Traffic counts the messages that one direction has carried.
+// Traffic counts the messages and bytes that a connection has carried in one direction.
 type Traffic struct{ Msgs, Bytes atomic.Uint64 }
 
 func (t *Traffic) add(header, data []byte) {
@@ -21,7 +21,7 @@ func (t *Traffic) add(header, data []byte) {
 // result may share memory with the message.
 type StreamOf func(*broker.Msg) string
 
-// Name calls f. A nil function knows no streams.
+// Name returns f(m), or "" if f is nil.
 func (f StreamOf) Name(m *broker.Msg) string {
 	if f == nil {
 		return ""
@@ -31,18 +31,20 @@ func (f StreamOf) Name(m *broker.Msg) string {
 
 // InboxOptions configure an Inbox.
 type InboxOptions struct {
-	// Account finds an account. Its messages are dropped if it returns nil.
+	// Account returns the account with that name. If it returns nil, the messages for that account
+	// are dropped.
 	Account func(name string) *broker.Account
-	// Deliver publishes a message. Calls run concurrently.
+	// Deliver publishes a received message to the local broker. It may be called concurrently.
 	Deliver  func(Type, *broker.Publisher, *broker.Forwarded)
 	StreamOf StreamOf
-	// MaxPending is the sender's [SenderOptions.MaxPending]. The inbox's queues together hold twice
-	// as many bytes.
+	// MaxPending is the sender's [SenderOptions.MaxPending]. The inbox's queues together hold up to
+	// twice that many bytes.
 	MaxPending int
 	// Deadline returns the write deadline.
 	Deadline func() time.Duration
-	// Gateway means that the sender is in another cluster. Its messages then wait for full routes,
-	// see [detour]. A route's reading goroutine never waits for a peer, so the waits form no cycle.
+	// Gateway means that the sender is in another cluster. Its messages then wait if they must go
+	// on over a full route; see [detour]. That cannot deadlock, because the goroutine that reads a
+	// route never waits for a peer.
 	Gateway bool
 	// Caps are the sender's capabilities.
 	Caps Caps
@@ -51,24 +53,27 @@ type InboxOptions struct {
 	Feedback *Outbox
 	// Overflow is called when the inbox first drops a message that a stream cannot keep up with.
 	Overflow func(account, stream string)
-	// Origins lets a request wait until the subscription for its reply has arrived. It is nil for a
-	// gateway, because replies cross a gateway without a subscription.
+	// Origins lets a request wait until the subscription for its reply subject has reached this
+	// node. It is nil for a gateway, because replies cross a gateway without a subscription.
 	Origins Origins
 }
 
-// Origins gives access to the nodes that requests come from. A request that comes through a third
-// node can overtake the interest in its reply subject. The origin "" stands for any node.
+// Origins gives access to the nodes on which requests were published (their origins). That is
+// needed because a request that travels through a third node can arrive before the subscription to
+// its reply subject. The origin "" stands for any node.
 type Origins interface {
-	// Listens reports whether a reply would reach the origin now. It also returns true if waiting
-	// would not help.
+	// Listens reports whether a reply that is published now would reach the node that the request
+	// came from. It also returns true if waiting would not help.
 	Listens(origin string, p *broker.Publisher, reply []byte) bool
-	// Sync waits until the interest that the origin has announced so far has arrived.
+	// Sync waits until this node has received all subscriptions that the given node has announced
+	// so far.
 	Sync(origin string)
 }
 
-// Inbox passes the messages of one connection to the broker. Subscribers get them at once. Streams
-// may block, so each stream has a queue that keeps its publishes and directed messages in order. An
-// Inbox belongs to the reading goroutine.
+// Inbox passes the messages that arrive on one connection to the broker. Subscribers get them at
+// once. A stream may block, so each stream has a queue, which keeps the publishes and the messages
+// for its internal handlers in order. Only the goroutine that reads the connection may use an
+// Inbox.
 type Inbox struct {
 	Traffic
 	Dropped atomic.Uint64
@@ -82,8 +87,8 @@ type Inbox struct {
 	progress progress
 }
 
-// NewInbox returns an inbox. It discards its queues when ctx ends, because they could be delivered
-// out of order with the next connection's messages.
+// NewInbox returns an inbox. When ctx ends, the inbox discards its queued messages, because
+// otherwise they could be delivered out of order with the next connection's messages.
 func NewInbox(ctx context.Context, o InboxOptions) *Inbox {
 	in := &Inbox{o: o, dec: newDecoder(o.Account, nil), queues: newQueues(ctx, o), readers: readers{ctx: ctx, o: o, slow: map[streamID]bool{}}}
 	if o.Caps&CapFlow != 0 {
@@ -123,8 +128,9 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 	return in.publish(t, r, m)
 }
 
-// split delivers a message to its subscribers, and queues a copy for each stream. A copy is routed
-// only when it leaves the queue, so it reaches a leader that has moved meanwhile.
+// split delivers a message to its ordinary subscribers at once, and queues a copy of it for each
+// stream that wants it. A copy is routed only when it leaves the queue, so it reaches the stream's
+// leader even if that has moved meanwhile.
 func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carried bool) {
 	in.claims = r.AppendLeaderGroups(in.claims[:0], m)
 	queued := *m
@@ -164,7 +170,8 @@ func (in *Inbox) Directed(content []byte) error {
 	return nil
 }
 
-// count counts a message as delivered or as dropped.
+// count adds a message to the statistics, as delivered if carried is true, and otherwise as
+// dropped.
 func (in *Inbox) count(header, data []byte, carried bool) {
 	if carried {
 		in.Traffic.add(header, data)
@@ -183,7 +190,8 @@ func (in *Inbox) add(e entry, content func(dst []byte) []byte) bool {
 	return added
 }
 
-// Flush ends a batch of messages.
+// Flush must be called after each batch of received messages. It starts to deliver the newly queued
+// messages, and applies backpressure from congested receivers.
 func (in *Inbox) Flush() {
 	in.queues.start()
 	in.beginDetours()
@@ -193,7 +201,7 @@ func (in *Inbox) Flush() {
 // OnRead implements [Session.OnRead].
 func (in *Inbox) OnRead(n int) { in.progress.read(n) }
 
-// Drain waits until the queued messages are delivered or discarded.
+// Drain waits until the queued messages are passed to the broker or discarded.
 func (in *Inbox) Drain() {
 	in.Flush()
 	in.queues.workers.Wait()

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/varint"
 )
 
-// Key identifies an interest: a subject in an account, with an optional queue group.
+// Key identifies what a subscription is for: a subject in an account, with an optional queue group.
 type Key struct {
 	Account, Subject, Queue string
 	Term                    uint64 // the Raft term, if the subscription is that of a stream's leader
@@ -21,7 +21,7 @@ type Key struct {
 // MaxWeight is the most members of a queue group that one node announces.
 const MaxWeight = 1000
 
-// Table counts subscriptions and announces their changes.
+// Table counts subscriptions, and announces changes in them to other nodes.
 type Table struct {
 	maxWeight int
 
@@ -33,7 +33,8 @@ type Table struct {
 // NewTable returns an empty table that announces up to maxWeight members of a queue group.
 func NewTable(maxWeight int) *Table { return &Table{maxWeight: maxWeight, count: make(map[Key]int)} }
 
-// Add changes the number of subscriptions to k. The announcements are queued when it returns.
+// Add changes the number of subscriptions to k by delta. When it returns, the announcements to
+// other nodes are queued for sending.
 func (t *Table) Add(k Key, delta int) {
 	// Copy the strings: the map keeps the key, and the caller's strings may be parts of much larger
 	// ones.
@@ -61,7 +62,8 @@ func (t *Table) weight(k Key, n int) int {
 	return min(n, t.maxWeight)
 }
 
-// Await blocks a client that has changed many subscriptions, while a peer lags behind the table.
+// Await blocks a client that has changed many subscriptions for as long as some peer lags too far
+// behind in applying the table's changes.
 func (t *Table) Await(done <-chan struct{}) {
 	t.mu.Lock()
 	feeds := slices.Clone(t.feeds)
@@ -71,7 +73,8 @@ func (t *Table) Await(done <-chan struct{}) {
 	}
 }
 
-// Follow sends f the whole table, then TypeEnd, then every change until stop is called.
+// Follow sends all of the table's subscriptions through f, then a TypeEnd frame, and then every
+// change, until stop is called.
 func (t *Table) Follow(f *Feed) (stop func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +109,8 @@ func DecodeInterest(content []byte) (k Key, weight int, err error) {
 	return k, int(n), nil
 }
 
-// Subscriptions mirrors a peer's interest in the broker. Only Len is safe for concurrent use.
+// Subscriptions keeps a copy of a peer's subscriptions in the local broker. Only the method Len is
+// safe for concurrent use.
 type Subscriptions struct {
 	Subscribe func(Key) (*broker.PeerSubscription, error)
 	Changed   func(k Key, delta int) // may be nil
@@ -118,7 +122,7 @@ type Subscriptions struct {
 // Len returns the number of subscriptions.
 func (s *Subscriptions) Len() int64 { return s.n.Load() }
 
-// Set adds or removes subscriptions to k until there are weight of them.
+// Set adds or removes subscriptions to k until their number equals the argument weight.
 func (s *Subscriptions) Set(k Key, weight int) error {
 	if s.byKey == nil {
 		s.byKey = make(map[Key][]*broker.PeerSubscription)

@@ -10,16 +10,18 @@ import (
 
 // Flags of a message.
 const (
-	fromClient = 1 << iota // a client published it, and had permission to
-	redirected             // it is delivered to the subscribers of another subject
+	fromClient = 1 << iota // a client has published the message, and had permission to
+	redirected             // the message is delivered to the subscribers of a subject other than its own
 	sole                   // the flag for broker.Forwarded.Sole
-	mapped                 // it is a reply to a subject that was rewritten to cross a gateway, see broker.ReplyPrefix
+	mapped                 // the message is a reply to a subject that was rewritten to cross a gateway; see broker.ReplyPrefix
 )
 
-// movesShift places [broker.Forwarded.Moves] in the upper half of the flags.
+// movesShift is the bit position at which [broker.Forwarded.Moves] is stored in a message's flags
+// byte.
 const movesShift = 4
 
-// maxInterned bounds the queue groups, and the clients, that a connection caches.
+// maxInterned limits how many queue group names, and how many client descriptions, a connection
+// caches.
 const maxInterned = 10_000
 
 // AppendMessage appends a message as a frame.
@@ -44,7 +46,7 @@ func appendForwarded(dst []byte, m *broker.Forwarded) []byte {
 	dst = append(dst, flags)
 	dst = appendText(dst, m.Account)
 	dst = appendText(dst, m.Subject)
-	if len(m.Note) > 0 { // no flag bit is left for the optional Note field, so an empty redirection subject announces it
+	if len(m.Note) > 0 { // no flag bit is left for the optional Note field, so its presence is signalled as a redirection to an empty subject
 		dst = appendText(appendText(dst, ""), m.Note)
 	}
 	if flags&redirected != 0 {
@@ -62,8 +64,8 @@ func appendForwarded(dst []byte, m *broker.Forwarded) []byte {
 	return append(dst, m.Data...)
 }
 
-// decodeMessage decodes a message into m without allocating. The account and the fields of m
-// alias content; groups interns the names of queue groups.
+// decodeMessage decodes a message into m without allocating. The returned account and the fields of
+// m share memory with content. The map groups caches the names of queue groups.
 func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string) (account []byte, err error) {
 	if len(content) == 0 {
 		return nil, fmt.Errorf("message: %w", ErrMalformed)

@@ -11,25 +11,25 @@ import (
 
 // Outbox queues frames for a connection. Adding never blocks.
 type Outbox struct {
-	pending atomic.Int64 // bytes queued or being written; changes under mu
+	pending atomic.Int64 // the bytes that are queued or being written; changed only while mu is held
 
 	mu      sync.Mutex
-	added   sync.Cond // uses mu
+	added   sync.Cond // signalled when frames are added; its lock is mu
 	chunks  []*[]byte // each chunk holds whole frames
-	current *[]byte   // the chunk that the writer has taken
-	offset  int       // bytes of current that are written
+	current *[]byte   // the chunk that the writing goroutine is sending
+	offset  int       // how many bytes of the current chunk are already written
 	written int64     // total bytes written
 	writing time.Time // when the current write began; zero if there is none
-	taken   time.Time // when the peer last reported that it is reading, see the method progressed
+	taken   time.Time // when the peer last reported that it is reading; see Outbox.progressed
 	moved   chan struct{}
 	closed  bool
-	prelude func(dst []byte) []byte // appends postponed frames before the next frame, see the method postpone
+	prelude func(dst []byte) []byte // appends postponed frames just before the next frame is added; see Outbox.postpone
 
 	tryWrite func([]byte) int // writes to the socket without blocking (see tryWriter); used under mu while nothing is pending
 }
 
-// Bounds of one write, in bytes. A slow connection gets small writes, so that its progress is
-// visible.
+// These are the smallest and the largest size of one write, in bytes. A slow connection gets small
+// writes, so that the sender can see that it makes progress.
 const (
 	minWrite = 16 << 10
 	maxWrite = 256 << 10
@@ -46,8 +46,8 @@ func NewOutbox() *Outbox {
 	return o
 }
 
-// Add queues the bytes that the callback frames appends, and reports false if the outbox is closed.
-// The callback runs under the outbox's lock.
+// Add queues frames for sending, and reports false if the outbox is closed. The callback must
+// append the encoded frames to dst. It runs under the outbox's lock.
 func (o *Outbox) Add(frames func(dst []byte) []byte) bool { return o.add(0, frames) }
 
 // add is Add for frames with a payload of size bytes.
@@ -77,8 +77,9 @@ func (o *Outbox) add(size int, frames func(dst []byte) []byte) bool {
 	return true
 }
 
-// postpone calls change under the outbox's lock. The callback frames appends its frames later, just
-// before the next frame is added. That happens with the next heartbeat at the latest.
+// postpone calls the first callback (change) now, under the outbox's lock. It calls the second
+// callback (frames) later, just before the next frame is added, to append the postponed frames.
+// That happens with the next heartbeat at the latest.
 func (o *Outbox) postpone(change func(), frames func(dst []byte) []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -86,13 +87,13 @@ func (o *Outbox) postpone(change func(), frames func(dst []byte) []byte) {
 	o.prelude = frames
 }
 
-// Offer is like Add, but refuses if more than limit bytes are already pending. So a frame of any
-// size fits an empty outbox.
+// Offer is like Add, but refuses if more than limit bytes are already pending. The new frames do
+// not count towards the limit, so an empty outbox accepts a frame of any size.
 func (o *Outbox) Offer(limit int, frames func(dst []byte) []byte) bool {
 	return o.Pending() <= limit && o.Add(frames)
 }
 
-// maxPush is the largest content that Push writes itself.
+// maxPush is the largest frame content, in bytes, that Push writes directly to the socket.
 const maxPush = 4 << 10
 
 // Push is like Offer, but for an urgent frame. It writes a small frame directly to an idle socket,
@@ -121,14 +122,16 @@ func (o *Outbox) SendJSON(t Type, doc any) {
 // Pending returns the bytes that are not written yet.
 func (o *Outbox) Pending() int { return int(o.pending.Load()) }
 
-// end returns the position after the last queued byte.
+// end returns the offset, in the connection's outgoing byte stream, just after the last queued
+// byte.
 func (o *Outbox) end() int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.written + o.pending.Load()
 }
 
-// ahead returns the pending bytes before a position, and a channel that closes when they change.
+// ahead returns how many bytes are still unwritten before an offset that the method end has
+// returned, and a channel that is closed when that number changes.
 func (o *Outbox) ahead(position int64) (int, <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -176,8 +179,8 @@ func (o *Outbox) movedLocked() {
 	}
 }
 
-// discard empties an outbox whose writer has ended, and returns the number of messages that were
-// not written in full. It does not work after Push.
+// discard empties an outbox whose writing goroutine has ended, and returns the number of messages
+// that were not written in full. It must not be used on an outbox on which Push has been called.
 func (o *Outbox) discard() (messages int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -191,7 +194,8 @@ func (o *Outbox) discard() (messages int) {
 	return messages
 }
 
-// countMessages counts the messages among frames that end after an offset.
+// countMessages returns how many of the encoded frames hold a message and end after the given
+// offset.
 func countMessages(frames []byte, offset int) (n int) {
 	for at := 0; at < len(frames); {
 		t := Type(frames[at+4])

@@ -11,7 +11,8 @@ import (
 	"petiole/internal/varint"
 )
 
-// sendPause queues a frame of TypePause or TypeSlowReader. A backlog of 0 ends the pause.
+// sendPause queues a frame of TypePause or TypeSlowReader, which asks the peer to pause the
+// publishers of a stream or subject. A backlog of 0 tells the peer to resume them.
 func sendPause(out *Outbox, t Type, id streamID, backlog int) {
 	out.Add(func(dst []byte) []byte {
 		frame := appendText(appendText(beginFrame(dst, t), id.account), id.name)
@@ -30,12 +31,13 @@ type pauses struct {
 	excess int // the bytes that were sent despite a pause and are still queued at the peer, summed over all pauses
 }
 
-// pause implements [broker.Pause].
+// pause is a peer's request to pause the publishers of one stream or subject. It implements
+// [broker.Pause].
 type pause struct {
 	of       *pauses
 	id       streamID
 	resumed  chan struct{}
-	reported time.Time // the time of the peer's last report; it reports whenever the stream makes progress
+	reported time.Time // when the peer last reported on this pause; the peer reports whenever the stream makes progress
 	excess   int       // bytes that were sent despite the pause, and are still queued at the peer
 }
 
@@ -43,7 +45,7 @@ func newPauses(ctx context.Context, s *Sender) *pauses {
 	return &pauses{ctx: ctx, sender: s, byID: map[streamID]*pause{}}
 }
 
-// frame applies a frame that sendPause has encoded.
+// frame applies a request to pause or resume publishers, as encoded by sendPause.
 func (s *pauses) frame(content []byte) error {
 	in := varint.NewReader(content)
 	id, backlog := streamID{in.Text(), in.Text()}, in.Uint()
@@ -67,7 +69,7 @@ func (s *pauses) frame(content []byte) error {
 	return nil
 }
 
-// find returns a pause, or nil.
+// find returns the pause that the peer has requested for a stream or subject, or nil.
 func (s *pauses) find(account, name string) broker.Pause {
 	if !s.some.Load() {
 		return nil
@@ -115,8 +117,8 @@ func (p *pause) Admit(size int, expendable bool) bool {
 	return !refused
 }
 
-// Await implements [broker.Backlog]. Unless the stream is full, the publisher continues after one
-// heartbeat interval, so that its pings are answered.
+// Await implements [broker.Backlog]. Unless too many bytes are already queued for the stream, the
+// publisher continues after one heartbeat interval, so that the server still answers its pings.
 func (p *pause) Await(w broker.Wait) {
 	o := &p.of.sender.o
 	limit := o.Deadline()

@@ -6,17 +6,18 @@ import (
 )
 
 const (
-	// progressEvery is the time between two reports of progress.
+	// progressEvery is the least time between two reports that tell the sender that its messages
+	// are being read.
 	progressEvery = pauseThreshold / 2
-	// minProgress is the least input that is reported, in bytes. Heartbeats alone rarely cause a
-	// report.
+	// minProgress is how many bytes must have been read before progress is reported to the sender.
+	// So heartbeats alone rarely cause a report.
 	minProgress = 1 << 10
 )
 
-// The write deadline is divided by these numbers to get two intervals. A blocked queue reports to
-// its sender three times per deadline, so that the sender drops nothing. A queue stops waiting for
-// another queue that has not reported for a tenth of the deadline. That is the shorter interval, so
-// queues that wait for each other do not deadlock.
+// The write deadline is divided by these numbers to get two intervals. First, a blocked queue
+// reports to its sender three times per deadline, so that the sender drops nothing. Second, a queue
+// stops waiting for another queue that has not reported for a tenth of the deadline. The second
+// interval is the shorter one, so queues that wait for each other do not deadlock.
 const (
 	heldDivisor  = 3
 	yieldDivisor = 10
@@ -25,12 +26,13 @@ const (
 // progress reports to a [Sender] that its messages are being read. The sender cannot see that from
 // its writes: a socket accepts more data only when much of its buffer is free.
 type progress struct {
-	to       *Outbox // nil if the sender does not support reports
+	to       *Outbox // where the reports are sent; nil if the sender does not support them
 	bytes    int     // bytes read since the last report
 	reported time.Time
 }
 
-// read counts input, and reports progress at most every progressEvery.
+// read counts n bytes that were read from the connection. It reports progress to the sender, at
+// most once per progressEvery.
 func (p *progress) read(n int) {
 	if p.bytes += n; p.to != nil && p.bytes >= minProgress && time.Since(p.reported) >= progressEvery {
 		p.bytes, p.reported = 0, time.Now()

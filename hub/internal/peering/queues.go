@@ -12,11 +12,11 @@ import (
 	"petiole/internal/broker"
 )
 
-// Sizes in bytes.
+// These sizes are in bytes.
 const (
-	chunkSize   = 64 << 10 // a chunk accepts messages until it is this long
+	chunkSize   = 64 << 10 // a queue adds messages to a chunk of memory until the chunk is this long
 	entryHeader = 5        // the header of a message in a chunk: length and type
-	queueCost   = 16 << 10 // the memory of a queue's goroutine and decoder
+	queueCost   = 16 << 10 // the approximate memory that a queue's goroutine and decoder use
 )
 
 // earlyBit is set in the type byte of a queued request that has arrived before the subscription for
@@ -26,20 +26,21 @@ const earlyBit = 0x80
 // streamID names a stream.
 type streamID struct{ account, name string }
 
-// queue holds one stream's messages. It has its own goroutine, and is removed when it is empty.
+// queue holds the received messages that wait for one stream. It has its own goroutine, and is
+// removed when it is empty.
 type queue struct {
 	id      streamID
 	chunks  []*[]byte
-	bytes   int // including the chunk being delivered
+	bytes   int // the size of the queued messages, including the chunk that is being passed to the broker
 	paused  bool
-	aliases []string // other names by which the sender knows the stream, and under which it was asked to pause
+	aliases []string // other names by which the sender knows the stream; the sender was asked to pause the stream under these names too
 }
 
 // chunks recycles the memory of queues.
 var chunks = sync.Pool{New: func() any { return new([]byte) }}
 
-// newChunk returns a chunk for a message of about that size. Small messages never get a large
-// chunk, because the limits count only the messages' own bytes.
+// newChunk returns a buffer for queueing a message of about the given size. Small messages never
+// get a large buffer, because the memory limits count only the messages' own bytes.
 func newChunk(size int) *[]byte {
 	if c := chunks.Get().(*[]byte); cap(*c) <= 3*max(size, chunkSize) {
 		return c
@@ -51,16 +52,17 @@ func newChunk(size int) *[]byte {
 type entry struct {
 	stream  streamID
 	typ     Type
-	size    int    // approximate
-	paced   bool   // a consumer's delivery: the consumer slows down with the connection, so the message is never dropped
-	early   bool   // the interest in its reply subject has not arrived yet, see Origins
-	subject string // the subject that the stream's leader subscribes to, by which a sender in another cluster knows the stream
+	size    int    // the approximate size of the message, in bytes
+	paced   bool   // a consumer delivers this message; consumers slow down to the connection's speed, so the message is never dropped
+	early   bool   // the subscription to the message's reply subject has not reached this node yet; see Origins
+	subject string // the subject that the stream's leader subscribes to; a sender in another cluster knows the stream only by this subject
 }
 
-// queues holds the per-stream queues of one inbox. Together they may use twice MaxPending, and the
-// whole connection blocks only at that limit. The sender is asked to pause a stream long before. A
-// long queue counts only partly towards the limit, so that a blocked stream cannot stop the
-// connection. The sender limits the length of such a queue.
+// queues holds the per-stream queues of one inbox. Together they may use twice MaxPending, and only
+// at that limit does the inbox stop reading the connection. Long before that, the sender is asked
+// to pause the stream whose queue grows. A long queue counts only partly towards the limit, so that
+// one blocked stream cannot stop the whole connection. It is the sender that limits the length of
+// such a queue.
 type queues struct {
 	ctx       context.Context
 	o         InboxOptions
@@ -69,7 +71,7 @@ type queues struct {
 	shrunk    chan struct{}
 	discarded atomic.Int64 // the number of discarded messages
 
-	// Owned by the reading goroutine.
+	// Only the goroutine that reads the connection uses these fields.
 	fresh      []*queue // queues that have no goroutine yet
 	overflowed bool
 
@@ -87,7 +89,7 @@ func newQueues(ctx context.Context, o InboxOptions) *queues {
 
 func (s *queues) roomLocked() int { return 2*s.o.MaxPending - s.bytes + s.beyond }
 
-// growLocked adds n bytes to a queue's count; n may be negative.
+// growLocked adds n bytes to a queue's recorded size; n may be negative.
 func (s *queues) growLocked(q *queue, n int) {
 	if share := s.o.MaxPending / 8; s.o.Feedback != nil {
 		s.beyond += max(q.bytes+n, share) - max(q.bytes, share)
@@ -96,7 +98,8 @@ func (s *queues) growLocked(q *queue, n int) {
 	s.bytes += n
 }
 
-// early reports whether a request has overtaken the interest in its reply subject.
+// early reports whether a request has arrived at this node before the subscription to its reply
+// subject.
 func (s *queues) early(origin string, r *relay, reply []byte) bool {
 	return s.o.Origins != nil && len(reply) > 0 && !broker.CrossedGateway(reply) && !s.o.Origins.Listens(origin, r.Publisher, reply)
 }
@@ -108,8 +111,8 @@ func (s *queues) windowLocked() int {
 }
 
 // add appends a message to its stream's queue. If the sender cannot be asked to pause, add drops
-// the message once the queue is over twice as long as the remaining space. That leaves space for
-// the other queues.
+// the message once the queue is more than twice as long as the space that remains for all queues.
+// That leaves space for the other queues.
 func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,7 +158,8 @@ func (q *queue) push(e entry, content func(dst []byte) []byte) int {
 	return size
 }
 
-// reportLocked sends a queue's pause state to the sender, under each of the names.
+// reportLocked tells the sender whether to pause the queue's stream. It sends one frame for each of
+// the given names of the stream.
 func (s *queues) reportLocked(q *queue, names ...string) {
 	if s.o.Feedback == nil {
 		return
@@ -169,8 +173,8 @@ func (s *queues) reportLocked(q *queue, names ...string) {
 	}
 }
 
-// flush ends the batch of messages from one chunk. While it waits for congested receivers, it
-// reports to the sender that the queue is not stuck.
+// flush is called after the messages of one chunk have been published, and waits for their
+// congested receivers. Meanwhile it keeps reporting to the sender that the queue is not stuck.
 func (s *queues) flush(d *decoder, q *queue) {
 	if slices.ContainsFunc(d.touched, (*relay).HeldBack) {
 		defer repeat(max(s.o.Deadline()/heldDivisor, time.Millisecond), func() {
@@ -185,7 +189,7 @@ func (s *queues) flush(d *decoder, q *queue) {
 	d.flush()
 }
 
-// has reports whether messages are queued or being delivered.
+// has reports whether any messages for a stream are queued, or are being passed to the broker.
 func (s *queues) has(id streamID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -206,8 +210,8 @@ func (s *queues) awaitRoom() {
 	}
 }
 
-// start gives the new queues their goroutines. It runs at the end of a batch, so that each
-// goroutine gets the whole batch at once.
+// start starts a goroutine for each new queue. It is called after a batch of received messages, so
+// that each goroutine gets the whole batch at once.
 func (s *queues) start() {
 	for _, q := range s.fresh {
 		s.workers.Go(func() { s.run(q) })
@@ -230,8 +234,8 @@ func (s *queues) run(q *queue) {
 	}
 }
 
-// next releases the bytes of a delivered chunk, and returns the next chunk. If there is none, it
-// removes the queue and returns nil.
+// next subtracts the size of the chunk just passed to the broker (done) from the queue, and returns
+// the next chunk. If there is none, it removes the queue and returns nil.
 func (s *queues) next(q *queue, done int) *[]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -259,7 +263,7 @@ func (s *queues) next(q *queue, done int) *[]byte {
 
 // deliver passes a chunk to the broker. The inbox has already validated its messages.
 func (s *queues) deliver(d *decoder, chunk []byte) {
-	var synced []string // the nodes whose subscriptions have been awaited; once per node is enough, because the whole chunk has already arrived
+	var synced []string // the nodes whose subscriptions this call has already waited for; once per node is enough, because all messages of the chunk arrived before that wait
 	awaitInbox := func(origin string, r *relay, reply []byte) {
 		if !slices.Contains(synced, origin) && s.early(origin, r, reply) {
 			synced = append(synced, origin)

@@ -9,10 +9,11 @@ import (
 )
 
 const (
-	// probeEvery is the mean number of bytes between two checks for slow subscribers. The distances
-	// are random, so that no periodic pattern of messages evades the checks.
+	// probeEvery is the mean number of received bytes between two checks for slow subscribers. The
+	// actual intervals are random, so that no periodic pattern of messages evades the checks.
 	probeEvery = 64 << 10
-	// maxSlowReaders bounds the subjects that one connection reports at a time.
+	// maxSlowReaders limits how many subjects one connection reports as having slow subscribers at
+	// a time.
 	maxSlowReaders = 1024
 )
 
@@ -26,11 +27,11 @@ type readers struct {
 	watchers sync.WaitGroup
 
 	mu   sync.Mutex
-	slow map[streamID]bool // by account and subject
+	slow map[streamID]bool // the subjects that are currently reported as having slow subscribers, by account and subject
 }
 
-// sample counts a message that is about to be delivered. When a probe is due, it checks the
-// message's subscribers for congestion.
+// sample counts the bytes of a message that is about to be delivered. About once per probeEvery
+// bytes, it checks whether the message's subscribers are congested.
 func (s *readers) sample(r *relay, m *broker.Forwarded) {
 	if s.due -= len(m.Subject) + len(m.Header) + len(m.Data); s.due > 0 {
 		return

@@ -8,7 +8,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// pauseThreshold is the time without progress after which a peer counts as paused, not as slow.
+// pauseThreshold is how long a peer must have read nothing to count as paused rather than merely
+// slow.
 const pauseThreshold = 500 * time.Millisecond
 
 // SenderOptions configure a Sender.
@@ -22,8 +23,9 @@ type SenderOptions struct {
 	Beat       time.Duration
 	// Deadline returns the write deadline.
 	Deadline func() time.Duration
-	// Dropping is called for the first message that is dropped for the connection (with an empty
-	// stream), and for the first one that is dropped for a stream.
+	// Dropping is called when messages begin to be dropped: once for the first drop that the
+	// connection's backlog causes (stream is then empty), and once for the first drop that a paused
+	// stream causes.
 	Dropping func(account, stream string)
 }
 
@@ -42,7 +44,7 @@ type Sender struct {
 	streams *pauses
 	readers *pauses
 	silent  atomic.Bool
-	warned  [2]atomic.Bool // whether a drop was reported: for the connection, for a stream
+	warned  [2]atomic.Bool // whether Dropping has been called: first for the connection, second for a stream
 }
 
 // NewSender returns the sender of a connection that ends with ctx.
@@ -52,7 +54,8 @@ func NewSender(ctx context.Context, o SenderOptions) *Sender {
 	return s
 }
 
-// Queue adds the message that frame appends, or counts it as dropped. It never blocks.
+// Queue queues a message for the peer, or counts it as dropped. The callback frame appends the
+// encoded message. Queue never blocks.
 func (s *Sender) Queue(header, data []byte, expendable bool, frame func(dst []byte) []byte) bool {
 	refused := s.Full() && (expendable && s.o.Out.Pending() > s.o.MaxPending || s.o.Out.stalled() >= s.o.Deadline())
 	if refused && !s.warned[0].Swap(true) {
@@ -94,22 +97,23 @@ func (s *Sender) Frame(t Type, content []byte) error {
 	return nil
 }
 
-// Discard counts the messages that are still queued after the connection has ended as dropped, and
-// returns their number.
+// Discard is called after the connection has ended. It counts the messages that are still queued as
+// dropped, and returns their number.
 func (s *Sender) Discard() int {
 	n := s.o.Out.discard()
 	s.o.Dropped.Add(uint64(n))
 	return n
 }
 
-// SetSilent records whether the peer has stopped sending heartbeats. While it has, Behind reports
-// true.
+// SetSilent records whether the peer has stopped sending heartbeats. While the peer is silent,
+// Behind reports true.
 func (s *Sender) SetSilent(silent bool) { s.silent.Store(silent) }
 
 // Silent returns what SetSilent has recorded.
 func (s *Sender) Silent() bool { return s.silent.Load() }
 
-// Crowded reports whether publishers should wait after their batch.
+// Crowded reports whether the backlog is large enough that publishers should wait briefly after
+// each batch of messages.
 func (s *Sender) Crowded() bool { return s.o.Out.Pending() > s.o.MaxPending/64 }
 
 // Behind implements [broker.Peer].
@@ -118,8 +122,8 @@ func (s *Sender) Behind() bool { return s.o.Out.Pending() > s.o.MaxPending/4 || 
 // Full implements [broker.Backlog].
 func (s *Sender) Full() bool { return s.o.Out.Pending() > s.o.MaxPending/2 }
 
-// Await implements [broker.Backlog]. It counts only the bytes that are queued now, so publishers
-// resume in arrival order.
+// Await implements [broker.Backlog]. It counts only the bytes that were queued before the call, so
+// publishers resume in the order in which they began to wait.
 func (s *Sender) Await(w broker.Wait) {
 	end := s.o.Out.end()
 	timer := time.NewTimer(w.Patience)
@@ -140,9 +144,9 @@ func (s *Sender) Await(w broker.Wait) {
 	}
 }
 
-// allowance returns the backlog at which a publisher may resume after its brief wait. It is larger
-// for a peer that has stopped reading, so that a short pause does not delay the publisher's other
-// subscribers.
+// allowance returns the backlog, in bytes, at which a publisher may resume after its brief wait.
+// The result is larger for a peer that has stopped reading, so that a short pause of that peer does
+// not delay the publisher's other subscribers.
 func (s *Sender) allowance() int {
 	switch stalled := s.o.Out.stalled(); {
 	case stalled >= s.o.Deadline():

@@ -12,8 +12,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// host is a node's network from one start until the node stops. Kill closes its listeners and
-// connections.
+// host is a node's access to the network, from one start of the node until it stops. Its method
+// Kill closes all listeners and connections.
 type host interface {
 	mesh.Network
 	Kill()
@@ -76,7 +76,7 @@ func (l *listener) Close() error {
 	return l.Listener.Close()
 }
 
-// conn fails all writes from the moment its host is killed.
+// conn is a connection on which all writes fail from the moment its host is killed.
 type conn struct {
 	net.Conn
 	h *loopback
@@ -101,7 +101,7 @@ func (d dialer) Dial(_, addr string) (net.Conn, error) {
 // serveClients connects a listener's clients to the broker, until the listener is closed.
 func serveClients(l net.Listener, b *broker.Server, wg *sync.WaitGroup) {
 	pipe := func(to, from net.Conn) {
-		_, _ = io.Copy(to, from) // either end may close
+		_, _ = io.Copy(to, from) // the error is ignored, because either end may close the connection
 		to.Close()
 		from.Close()
 	}

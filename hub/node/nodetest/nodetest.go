@@ -31,9 +31,9 @@ const clientPort, meshPort, gatewayPort = ":4222", ":6222", ":7222"
 
 // Options configure a cluster.
 type Options struct {
-	Name     string          // the cluster's name; default "n". Its nodes and their hosts are n0, n1, …
-	Nodes    int             // the number of founders; default 3
-	Net      *simnet.Network // nil: loopback
+	Name     string          // the cluster's name; the default is "n", and the nodes and their hosts are then named n0, n1, …
+	Nodes    int             // the number of nodes that found the cluster; default 3
+	Net      *simnet.Network // the simulated network; if nil, the nodes use real loopback sockets
 	Gateways []string        // the names of other clusters on Net
 	// Configure, if set, changes a node's configuration before each of its starts.
 	Configure func(i int, c *Config)
@@ -42,7 +42,7 @@ type Options struct {
 // Config is the configuration of one node.
 type Config struct {
 	Broker broker.Options
-	Engine *jetstream.Options // set it to nil for a node without JetStream; its FS is the cluster's too
+	Engine *jetstream.Options // set it to nil for a node without JetStream; the cluster's own files use the same FS as the engine
 	Node   node.Options
 }
 
@@ -176,16 +176,16 @@ func (m *Member) start(cfg *Config) (err error) {
 	return m.Node.Start()
 }
 
-// Kill takes a node off the network without a hand-over, then closes it. Its files are closed
-// cleanly, unless the test has cut their power before.
+// Kill takes a node off the network without handing over its leaderships, and then closes it. The
+// node's files are closed cleanly, unless the test has simulated a power cut before.
 func (c *Cluster) Kill(i int) {
 	if m := c.Nodes[i]; m.Broker != nil {
 		m.host.Kill()
-		_ = m.close() // errors are expected: its network is gone, and maybe its disk
+		_ = m.close() // errors are expected, because the node's network is gone, and maybe its disk too
 	}
 }
 
-// Stop stops a node as the hub program does: it hands over first.
+// Stop stops a node as the hub program does: the node first hands its leaderships to other nodes.
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
 	m := c.Nodes[i]
