@@ -10,11 +10,12 @@ import (
 	"petiole/storage"
 )
 
-// upstream is the name of the export that holds messages.
+// upstream is the name of the simulated export, for which streams keep messages until the hub has
+// them.
 const upstream = "UP"
 
-// hold starts, advances or ends the retention of messages for an export, as a hub's
-// acknowledgements would.
+// hold simulates an export on a random stream. It makes the stream start keeping messages for the
+// export, reports further messages as stored at the hub, or ends the export.
 func (s *sim) hold() {
 	st := s.pick(func(st *mstream) bool { return slices.Contains([]string{"KEEP", "WORK", "WANT"}, st.cfg.Name) })
 	if st == nil {
@@ -75,7 +76,7 @@ func (w *world) hold(name string, h *command.Hold) result {
 	return result{}
 }
 
-// lacks reports whether the hub lacks a message that the stream keeps for it.
+// lacks reports whether the stream has an export whose hub has not received the message seq yet.
 func (s *mstream) lacks(seq uint64) bool { return s.hold != nil && seq > s.hold.Through }
 
 // release removes the work-queue messages that are consumed and stored at the hub.
@@ -83,7 +84,8 @@ func (s *mstream) release() {
 	s.remove(func(m *storage.Message) bool { return s.consumed[m.Seq] && !s.lacks(m.Seq) })
 }
 
-// heldAs describes how the engine's retention holds for exports differ from the model's.
+// heldAs compares the export state that the engine reports for the stream with the model's, and
+// describes any difference.
 func (s *mstream) heldAs(got []command.Hold) string {
 	var want []command.Hold
 	if s.hold != nil {

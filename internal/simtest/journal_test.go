@@ -18,15 +18,15 @@ import (
 	"petiole/storage/wal"
 )
 
-// journal holds the records that a node has committed, and copies of its streams' checkpoints
-// (images) at some of these records.
+// journal holds the records that a node has committed, for a second node to replay. For comparison,
+// it also holds the contents of the streams' checkpoints (images) as of some of these records.
 type journal struct {
 	t       *testing.T
 	rng     *rand.Rand
 	records []wal.Record
 	images  []*image
 	slice   int                    // Options.SweepSlice, which must be the same on the node and on the twin that replays its records
-	newest  map[string]storage.LSN // LSN of the newest image, by stream directory
+	newest  map[string]storage.LSN // LSN of the newest saved checkpoint of each stream, by directory name
 	mixer   mixer
 }
 
@@ -46,7 +46,8 @@ type image struct {
 // segmentSuffix is the file name suffix of the log's live segments.
 const segmentSuffix = ".wal"
 
-// archiver is a file system that copies each segment before the log recycles or removes it.
+// archiver is a file system that saves a copy of each log segment before the log recycles or
+// removes it.
 type archiver struct {
 	vfs.FS
 	t *testing.T
@@ -63,7 +64,8 @@ func (a archiver) Rename(oldname, newname string) error {
 	return a.FS.Rename(oldname, newname)
 }
 
-// archive copies a segment out of the store. It ignores other files.
+// archive copies the log segment with the given name to a place outside the store. It does nothing
+// if the file is not a segment.
 func (m *machine) archive(t *testing.T, name string) {
 	if !strings.HasSuffix(name, segmentSuffix) {
 		return
@@ -73,7 +75,7 @@ func (m *machine) archive(t *testing.T, name string) {
 	}
 }
 
-// read collects the log records from all runs of the node.
+// read collects the log records that the node has written, across all its restarts.
 func (j *journal) read(m *machine) error {
 	for _, name := range m.wal.Names(segmentSuffix) {
 		m.archive(j.t, name)

@@ -24,7 +24,7 @@ import (
 type machine struct {
 	dir      string
 	rng      *rand.Rand
-	spaceRNG *rand.Rand // separate, so that a full disk does not change other random choices
+	spaceRNG *rand.Rand // decides when the disk is full; a separate generator, so that this does not change other random choices
 	wal      *simfs.FS
 	bolt     *simbolt.Disk
 
@@ -34,24 +34,26 @@ type machine struct {
 
 	mu     sync.Mutex
 	ops    int // operations on the log's disk since the node last started
-	cutAt  int // operation at which the power is cut; 0: none
-	failAt int // operation that fails
+	cutAt  int // the number of the disk operation at which the power is cut; 0: none
+	failAt int // the number of the disk operation that fails
 	failOp func(simfs.Op) bool
-	err    error // error of that operation
+	err    error // the error that the failing operation returns
 	fault  bool  // an operation has failed or is going to fail
-	lazy   int   // number of times that an operation yields the processor
+	lazy   int   // how many times each disk operation yields the processor, to simulate a slow disk
 	callAt int   // the number of the disk operation at which the function in call runs
 	call   func()
 	what   string // description of the last injected fault
 
-	// The disk is full from workload operation fullAt until roomAt; 0 means that it does not fill
-	// up in this run of the node. wasFull stays set until the next start.
+	// The disk is full from the workload operation number fullAt until the one numbered roomAt. 0
+	// means that it does not fill up before the node next stops. wasFull stays set until the next
+	// start.
 	fullAt, roomAt int
 	full, wasFull  atomic.Bool
 	roomSince      time.Time
 }
 
-// fillUp decides whether, and when, the disk is full during this run of the node.
+// fillUp decides whether, and when, the disk is full between this start of the node and its next
+// stop.
 func (m *machine) fillUp() {
 	m.full.Store(false)
 	m.wasFull.Store(false)
@@ -74,7 +76,7 @@ func (m *machine) space(n int) {
 	}
 }
 
-// fill fills the disk until only free bytes remain.
+// fill fills the disk until only the given number of bytes is free.
 func (m *machine) fill(free int64) {
 	m.full.Store(true)
 	m.wasFull.Store(true)
@@ -91,7 +93,7 @@ func (m *machine) makeRoom() {
 
 // newMachine returns a machine for a seed. number distinguishes several machines of one seed.
 func newMachine(t *testing.T, seed, number uint64) *machine {
-	base := "/dev/shm" // bbolt's syncs cost nothing there
+	base := "/dev/shm" // this directory is a tmpfs, where bbolt's syncs cost nothing
 	if _, err := os.Stat(base); err != nil {
 		base = ""
 	}
@@ -116,14 +118,14 @@ func (m *machine) close() {
 	_ = os.RemoveAll(filepath.Dir(m.dir))
 }
 
-// outside returns a path beside the store, which no fault reaches.
+// outside returns a path outside the store directory. Injected faults do not affect files there.
 func (m *machine) outside(name string) string { return filepath.Join(filepath.Dir(m.dir), name) }
 
 func (m *machine) fs() vfs.FS {
 	return &router{dir: m.dir, mem: m.wal, real: vfs.OS, bolt: m.bolt, broken: m.broken}
 }
 
-// boot prepares the machine for a new run of the node.
+// boot prepares the simulated computer for the node's next start.
 func (m *machine) boot() {
 	m.off.Store(false)
 	m.mu.Lock()
@@ -163,7 +165,7 @@ func (m *machine) hook(op simfs.Op, name string) error {
 		call()
 	}
 	if slow && op == simfs.OpWrite { // sleep only in writes: during other operations the log holds locks that other goroutines wait for
-		time.Sleep(time.Millisecond) // let the called function run until it needs this disk
+		time.Sleep(time.Millisecond) // let the work that call has started proceed until it needs this disk
 	}
 	if cut {
 		m.powerOff()
@@ -188,7 +190,7 @@ func (m *machine) powerOff() {
 	m.bolt.Off()
 }
 
-// plan schedules the fault that ends this run of the node.
+// plan schedules the fault, such as a power cut, that will stop the node.
 func (m *machine) plan(kind string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -214,16 +216,16 @@ func (m *machine) plan(kind string) {
 	}
 }
 
-// cutWithin cuts the power at one of the next n operations.
+// cutWithin cuts the power at one of the next n disk operations.
 func (m *machine) cutWithin(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.cutAt = m.ops + 1 + m.rng.IntN(n)
 }
 
-// callWithin calls f at one of the next n operations. From then until stop is called, each write
-// first lets the other goroutines run until they block. Do not use it with a sync interval, because
-// the log then holds a lock while it writes.
+// callWithin calls f at one of the next n disk operations. From then until stop is called, each
+// write first lets the other goroutines run until they block. Do not use callWithin with a sync
+// interval, because the log then holds a lock while it writes.
 func (m *machine) callWithin(n int, f func()) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -235,8 +237,8 @@ func (m *machine) callWithin(n int, f func()) (stop func()) {
 	}
 }
 
-// next puts the disk into the state that the node finds at its next start. The previous run must no
-// longer use the disk.
+// next puts the disk into the state that the node finds at its next start. The stopped engine must
+// no longer use the disk.
 func (m *machine) next(power bool) error {
 	m.powerOff()
 	m.wal.SetHook(nil)
@@ -248,8 +250,8 @@ func (m *machine) next(power bool) error {
 	return m.bolt.Kill()
 }
 
-// watchdog ends the test if a seed runs so long that it must be a mutex deadlock, which synctest
-// does not detect. It runs outside the bubble.
+// watchdog ends the test if a seed runs so long that it must be stuck in a mutex deadlock, which
+// synctest does not detect. The watchdog runs outside the synctest bubble, so it uses real time.
 func watchdog(seed uint64, limit time.Duration) (stop func() bool) {
 	return time.AfterFunc(limit, func() {
 		debug.SetTraceback("all")

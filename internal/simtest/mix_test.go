@@ -27,7 +27,7 @@ var mixedConsumers = []string{"M1", "M2", "M3", "M4"}
 // mixer is the client of the stream named by mixed.
 type mixer struct {
 	inbox   *broker.Subscription
-	pushed  map[string]*broker.Subscription // by deliver subject
+	pushed  map[string]*broker.Subscription // subscriptions for push consumers, by deliver subject
 	replies []string                        // reply subjects of unacknowledged deliveries
 }
 
@@ -135,7 +135,7 @@ func (x *mixer) reply(s *sim) string {
 	}
 	i := s.journal.rng.IntN(len(x.replies))
 	to := x.replies[i]
-	if s.journal.rng.IntN(4) > 0 { // otherwise keep it, so that it may be acknowledged again
+	if s.journal.rng.IntN(4) > 0 { // usually drop the reply subject from the list; otherwise it stays and may be acknowledged again
 		x.replies = slices.Delete(x.replies, i, i+1)
 	}
 	return to
@@ -161,8 +161,9 @@ func (s *sim) mixedStream() *api.StreamConfig {
 	return cfg
 }
 
-// farOrigin is the fake origin that the stream MIX mirrors or sources. In the batches sent on the
-// channel, a message's Seq is its distance from the previous message.
+// farOrigin is a fake stream that the stream MIX mirrors or sources. In the batches sent on the
+// channel, a message's Seq is not absolute: it is the distance from the previous message's
+// sequence.
 type farOrigin chan []command.CopyMsg
 
 type farFeed struct {
@@ -205,7 +206,7 @@ func (s *sim) mixOrigin() {
 	s.logf("mix: the origin has %d messages", len(msgs))
 	select {
 	case s.far <- msgs:
-	default: // the stream copies nothing now, or is full
+	default: // drop the batch: the stream has no mirror or source at the moment, or is full
 	}
 }
 
@@ -218,7 +219,7 @@ func (s *sim) mixedConsumer(name string) api.ConsumerConfig {
 		MaxDeliver:    []int{-1, 1, 3}[rng.IntN(3)],
 		MemoryStorage: name == "M4",
 	}
-	if name == "M1" || name == "M2" { // settings that an update cannot change
+	if name == "M1" || name == "M2" { // the name determines the ack policy, because an update cannot change that setting
 		cfg.AckPolicy = api.AckExplicit
 	}
 	if rng.IntN(2) == 0 {

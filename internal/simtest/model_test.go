@@ -27,25 +27,25 @@ type mstream struct {
 	lastTime  int64
 	stored    map[uint64]int64 // store time of each published message, on the age clock
 	ids       map[string]idEntry
-	window    clocks                      // time of the last message ID lookup
+	window    clocks                      // when a message ID was last looked up in the duplicate window
 	began     clocks                      // the clocks when the node last started
-	positions map[string]command.Position // by edge
+	positions map[string]command.Position // how far each edge's export is stored, by edge
 	consumers map[string]map[uint64]bool  // acknowledged sequences, by consumer name
-	hold      *command.Hold               // nil: none
-	consumed  map[uint64]bool             // work queue: consumed sequences, including those held for a hub
+	hold      *command.Hold               // the state of the stream's export; nil if it has none
+	consumed  map[uint64]bool             // in a work queue, the consumed sequences, including those that stay until the hub has them
 }
 
 type idEntry struct {
 	seq  uint64
-	time int64 // by the steady clock
+	time int64 // when the message was stored, on the steady clock
 }
 
 // clocks is one instant on the steady clock, which the duplicate window uses, and on the wall
 // clock.
 type clocks struct{ steady, wall int64 }
 
-// begin sets the steady clocks at a start of the node. Each advances by the wall clock time that
-// has passed since its last use.
+// begin sets each stream's steady clock when the node starts. The clock advances by the wall clock
+// time that has passed since the stream last looked up a message ID.
 func (w *world) begin(wall int64) {
 	for _, s := range w.streams {
 		s.began = clocks{wall, wall}
@@ -96,14 +96,14 @@ func (w *world) create(cfg api.StreamConfig, life int) result {
 	return result{}
 }
 
-// pub is a publish.
+// pub describes a message to publish.
 type pub struct {
 	stream, subject string
 	id              string
 	expLast         int64 // Nats-Expected-Last-Sequence; -1: none
 	expSubj         int64 // Nats-Expected-Last-Subject-Sequence; -1: none
 	rollup          bool
-	time, aged      int64 // by the wall clock and the age clock
+	time, aged      int64 // the time of the publish on the wall clock, and on the clock by which messages age
 	header, data    []byte
 }
 
@@ -315,7 +315,7 @@ func (w *world) ingest(name string, in *command.Ingest) result {
 		return result{pos: pos, posErr: command.ErrOutOfOrder}
 	case ok && in.Incarnation == pos.Incarnation && in.PrevChain != pos.Chain:
 		return result{pos: pos, posErr: command.ErrDiverged}
-	case !ok && in.First != in.Base: // the previous batch was refused
+	case !ok && in.First != in.Base: // the export's first batch was refused, so this one has no position to continue from
 		return result{pos: pos, posErr: command.ErrOutOfOrder}
 	}
 	for _, m := range in.Msgs {
@@ -386,8 +386,8 @@ func (s *mstream) unwanted() {
 	}
 }
 
-// wants reports whether a consumer's filter selects a subject. Only C2 of WANT has a filter, so
-// many messages there are needed by C1 alone.
+// wants reports whether a consumer's filter selects a subject. Only consumer C2 of the stream WANT
+// has a filter, so many of that stream's messages are needed by consumer C1 alone.
 func (s *mstream) wants(consumer, subject string) bool {
 	return s.cfg.Name != "WANT" || consumer != "C2" || subject == "want.a" || subject == "want.b"
 }
@@ -401,7 +401,7 @@ type ostream struct {
 	cfg       api.StreamConfig
 	state     storage.State
 	msgs      []storage.Message
-	positions map[string]command.Position // by edge
+	positions map[string]command.Position // how far each edge's export is stored, by edge
 	consumers map[string]uint64           // number of messages still to acknowledge, by consumer name
 	holds     []command.Hold
 }
@@ -409,16 +409,17 @@ type ostream struct {
 // anybody is a consumer name that stands for any consumer that a stream has ever had.
 const anybody = ""
 
-// slack describes the permitted differences from the model.
+// slack describes the ways in which the engine's state may differ from the model without being
+// wrong.
 type slack struct {
-	// maybe reports whether an acknowledgement was sent but not confirmed. A checkpoint may contain
-	// it even though the log has lost it.
+	// maybe reports whether an acknowledgement was sent but not confirmed, so that it may or may
+	// not have taken effect. A checkpoint may contain it even though the log has lost it.
 	maybe func(stream string, life int, consumer string, seq uint64) bool
-	now   int64 // upper bound of the age clock, which decides what may have expired
+	now   int64 // upper bound of the time on the clock by which messages age; it decides what may have expired
 }
 
-// differs describes how o differs from w, or returns "". If adopt is set, it copies the permitted
-// differences into w.
+// differs describes how the engine's state o differs from the model w, or returns "" if all
+// differences are permitted. If adopt is set, it copies the permitted differences into w.
 func (w *world) differs(o *observed, sl *slack, adopt bool) string {
 	for name := range o.streams {
 		if w.streams[name] == nil {
@@ -523,8 +524,9 @@ func (s *mstream) differs(o *ostream, sl *slack, adopt bool) string {
 	return ""
 }
 
-// mayBeGone reports whether a message may be missing. That is permitted if it is the oldest and has
-// expired, or if it was acknowledged in a work queue, or by all consumers of an interest stream.
+// mayBeGone reports whether the engine may lack a message that the model has. That is permitted if
+// the message is the oldest and has expired, if it was acknowledged in a work queue, or if all
+// consumers of an interest stream have acknowledged it.
 func (s *mstream) mayBeGone(m *storage.Message, oldest bool, sl *slack) bool {
 	if s.cfg.MaxAge > 0 && oldest && s.stored[m.Seq]+int64(s.cfg.MaxAge) <= sl.now {
 		return true

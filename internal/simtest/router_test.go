@@ -10,8 +10,8 @@ import (
 	"petiole/storage/vfs/simfs"
 )
 
-// router is the file system that the engine uses. It puts the log and the lock on the in-memory
-// disk. All other files are real, because bbolt maps them into memory.
+// router is the file system that the engine uses. It puts the log and the store's lock file on the
+// in-memory disk. All other files are real, because bbolt maps them into memory.
 type router struct {
 	dir  string
 	mem  *simfs.FS
@@ -53,7 +53,7 @@ func (r *router) SyncDir(dir string) error {
 func (r *router) Lock(name string) (io.Closer, error) { return r.of(name).Lock(name) }
 
 // Free reports less than the true free space. Otherwise the engine would spend most of the test's
-// time creating a large file on the real disk to reserve space.
+// time creating its disk reserve, a large file on the real disk.
 func (r *router) Free(string) (int64, error) {
 	n, err := r.mem.Free(r.dir)
 	return min(n, 64<<20), err

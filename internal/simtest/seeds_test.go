@@ -14,11 +14,13 @@ var (
 	flagTries = flag.Int("tries", 1, "how often to simulate each seed")
 )
 
-// enoughSeeds is the number of seeds from which the average counts are reliable.
+// enoughSeeds is the minimum number of seeds for which the average statistics per seed are reliable
+// enough to check.
 const enoughSeeds = 25
 
-// runSeeds simulates the seeds that the flags select, few by default, and stops at the
-// first failure. It returns how many seeds ran and what they did.
+// runSeeds simulates the seeds that the flags select, and stops at the first failure. The parameter
+// few is the number of seeds to run if no flag is set. runSeeds returns the number of seeds that
+// ran and their statistics.
 func runSeeds(t *testing.T, few uint64, simulate func(seed uint64) (counts, []string, error)) (int, counts) {
 	t.Helper()
 	first, n := *flagFirst, few

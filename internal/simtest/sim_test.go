@@ -31,8 +31,8 @@ func TestSimulation(t *testing.T) {
 	runSeeds(t, 50, func(seed uint64) (counts, []string, error) { return simulate(t, seed, *flagBroken) })
 }
 
-// TestBroken tests the simulation itself. It must detect a missing or wrong disk call within a few
-// seeds.
+// TestBroken tests the simulation itself. With a file system that deliberately skips or mishandles
+// a sync, the simulation must report a failure within a few seeds.
 func TestBroken(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a while")
@@ -55,11 +55,11 @@ type counts struct {
 	Lives, Cuts, Kills, Clean, Errors int
 	Ops, Acked, Refused               int
 	Lost                              int // unacknowledged operations that were lost
-	Read                              int // messages compared after a start
+	Read                              int // messages compared with the model after the node started
 	Delivered, Acks                   int
-	Full                              int // runs of the node in which the disk was full for a while
+	Full                              int // starts of the node after which the disk was full for a while
 	Sweeps                            int // consumer deletions that left many messages to remove
-	InSweep                           int // runs of the node that ended while a deleted consumer's messages were being removed
+	InSweep                           int // times that the node stopped while a deleted consumer's messages were being removed
 	Compared                          int // stream states compared with a second node that replayed the same records
 }
 
@@ -88,32 +88,32 @@ type sim struct {
 	rng     *rand.Rand
 	m       *machine
 	journal *journal  // the records for a second node to replay; nil if there is none
-	far     farOrigin // the origin that the stream MIX copies during this run of the node
+	far     farOrigin // the fake stream that the stream MIX mirrors or sources; replaced when the node restarts
 	counts  counts
 	trace   []string
 	relaxed time.Duration // Options.SyncInterval of the engine
 	err     error
 
-	// base is the model of the durable state, and tail is the model of the acknowledged state. They
-	// differ only with a sync interval. ops lists the operations since base, and done is the number
-	// of them that tail includes.
+	// The simulation keeps two models: base is the state that is durable, and tail is the state
+	// that is acknowledged. They differ only with a sync interval. ops lists the operations that
+	// base does not include, and tail includes the first done of them.
 	base, tail *world
 	ops        []*op
 	done       int
-	sure       int // number of ops known to be on disk, after a kill or a clean stop
+	sure       int // how many of the operations in ops are known to be on disk, after a kill or a clean stop
 
 	count   int // source of unique numbers
 	life    int // counter of stream creations
 	now     int64
-	spans   []span          // the earlier runs of the node in which its saved clock reading may have been taken
-	lead    int64           // upper bound of the age clock's lead over the wall clock
-	oldIDs  int             // message IDs up to this one may or may not be in the duplicate window
+	spans   []span          // the earlier periods of uptime during which the node may have last saved its clock
+	lead    int64           // upper bound of how far the clock by which messages age is ahead of the wall clock
+	oldIDs  int             // message IDs numbered up to this value may or may not be in the duplicate window
 	started int64           // when the node last started, Unix ns
 	sent    map[string]bool // acknowledgements sent; the keys come from ackKey
 	durable map[string]durable
 	edges   map[string]*edge
 
-	// State of the node's current run.
+	// The following state belongs to the node as it has been running since its last start.
 	slice    int  // Options.SweepSlice of the engine
 	midSweep bool // cut the power while a deleted consumer's messages are being removed
 	srv      *broker.Server
@@ -122,16 +122,17 @@ type sim struct {
 	failed   chan error
 	broken   bool // the engine has reported a storage failure
 	mu       sync.Mutex
-	waiting  map[int]*op // by id
+	waiting  map[int]*op // operations that await their response, by ID
 	replies  []reply
 	arrived  []delivery
 	deliver  []delivery // deliveries that are not acknowledged yet
 	inboxes  map[string]*broker.Subscription
-	checkErr error // error of a requested checkpoint
+	checkErr error // the error from a checkpoint that the simulation requested
 	running  sync.WaitGroup
 }
 
-// durable is the last sequence that a stream reported as durable to exporters.
+// durable holds the last sequence that a stream has reported as durable, and so as ready for
+// export.
 type durable struct {
 	life int
 	last uint64
@@ -144,8 +145,8 @@ type op struct {
 	apply   func(*world) result
 	check   func(op *op, got *answer) string // returns a description of a wrong response
 	refused func()                           // called if the operation is refused; may be nil
-	void    bool                             // known not to have reached the log
-	meta    bool                             // creates or deletes a stream
+	void    bool                             // the operation is known not to have reached the log
+	meta    bool                             // the operation creates or deletes a stream
 	ran     bool                             // the operation has been applied to the model in sim.tail
 	replied bool
 	want    result
@@ -177,7 +178,7 @@ type delivery struct {
 	msg                     storage.Message
 }
 
-// edge is the source of batches.
+// edge is the state of a simulated edge that exports batches of messages to a stream.
 type edge struct {
 	uid     [16]byte
 	inc     uint64
@@ -202,7 +203,8 @@ func simulateFor(t *testing.T, seed uint64, broken string, j *journal) (c counts
 	s.base = newWorld()
 	s.tail = s.base
 	if s.rng.IntN(4) == 0 {
-		// With an interval of a second or more, records share pages of the log.
+		// Use a short or a long sync interval. With an interval of a second or more, records share
+		// pages of the log.
 		s.relaxed = []time.Duration{20 * time.Millisecond, 2 * time.Second}[seed%2]
 	}
 	defer watchdog(seed, time.Minute)()
@@ -238,17 +240,19 @@ func (s *sim) fail(format string, args ...any) {
 	}
 }
 
-// over reports whether the node's current run has to end.
+// over reports whether the workload must end, because the test has failed, the engine has failed or
+// the node is off.
 func (s *sim) over() bool { return s.err != nil || s.broken || s.m.off.Load() }
 
-// runLife runs the node once, from start to end. Each run has its own synctest bubble, which resets
-// the clock.
+// runLife starts the node, runs a workload and ends the node again. Each call has its own synctest
+// bubble, which resets the clock.
 func (s *sim) runLife(last bool) {
 	s.counts.Lives++
 	end := []string{"", "", "cut", "cut", "cut", "cut", "bolt", "bolt", "bolt", "eio", "sync", "bolteio", "sweep", "sweep", "sweep"}[s.rng.IntN(15)]
-	power := s.rng.IntN(4) > 0 // otherwise the process is killed
-	// Force this run to end with a failed sync. That is otherwise rare, and the next checkpoint
-	// usually hides the loss, so only one seed in several hundred would detect the bug.
+	power := s.rng.IntN(4) > 0 // whether the node ends with a power cut; otherwise its process is killed
+	// Make the node stop with a failed sync. Such an ending is otherwise rare, and the next
+	// checkpoint usually hides the loss, so only one seed in several hundred would detect the
+	// planted bug.
 	if s.m.broken == "retryfsync" {
 		end, power = "sync", true
 	}
@@ -260,7 +264,7 @@ func (s *sim) runLife(last bool) {
 	synctest.Test(s.t, func(*testing.T) {
 		s.m.boot()
 		if s.rng.IntN(4) == 0 {
-			time.Sleep(time.Duration(s.rng.Int64N(int64(200 * time.Hour)))) // start at a random time, which may be earlier than in the previous run
+			time.Sleep(time.Duration(s.rng.Int64N(int64(200 * time.Hour)))) // start at a random time, which may be earlier than when the node last stopped
 		} else {
 			time.Sleep(time.Until(time.Unix(0, s.now)) + time.Duration(s.rng.Int64N(int64(time.Hour))))
 		}
@@ -291,7 +295,7 @@ func (s *sim) runLife(last bool) {
 		s.now = max(s.now, ended)
 		current := &s.spans[len(s.spans)-1]
 		current.end = ended
-		if clean { // the node has saved its clock
+		if clean { // a clean stop saves the node's clock
 			s.spans = []span{{ended, ended, current.aged + ended - current.begin}}
 		}
 	})
@@ -341,7 +345,7 @@ func (s *sim) takeAll() {
 	s.takeAcked()
 }
 
-// run applies an operation to the model of the acknowledged state (tail).
+// run applies an operation to s.tail, the model of the acknowledged state.
 func (s *sim) run(o *op) {
 	if !o.ran {
 		o.ran = true
@@ -412,7 +416,8 @@ func (s *sim) onReply(m *broker.Msg) {
 
 // recovered compares what the store holds after a start with the model.
 func (s *sim) recovered(last bool) bool {
-	// Give the engine time to log again the acknowledgements that survived only in a checkpoint.
+	// Some acknowledgements may have survived only in a checkpoint. Give the engine time to write
+	// them to the log again.
 	time.Sleep(time.Second)
 	if s.settle(); s.over() {
 		return false
@@ -496,8 +501,9 @@ func (s *sim) match(o *observed) bool {
 	}
 }
 
-// ahead returns w with as many of the stream creations and deletions in ops as are needed to match
-// o, or nil if none match. With a sync interval, the catalog can reach the disk before the log
+// ahead looks for a model that matches the engine's state o. It applies the stream creations and
+// deletions in ops to a copy of w, one at a time, and returns the first result that matches, or
+// nil. That is needed because with a sync interval the catalog can reach the disk before the log
 // does.
 func (s *sim) ahead(w *world, o *observed, ops []*op) *world {
 	w = w.clone()
@@ -512,13 +518,13 @@ func (s *sim) ahead(w *world, o *observed, ops []*op) *world {
 	return nil
 }
 
-// span is the wall clock interval of one run of the node, with an upper bound of the age clock at
-// its start.
+// span is one period of the node's uptime, from begin to end on the wall clock. aged is an upper
+// bound of the time at begin on the clock by which messages age.
 type span struct{ begin, end, aged int64 }
 
-// turn updates the upper bound of the age clock after a restart. The node may continue from any
-// moment since its last clean stop, because a power cut can lose later clock values. Downtime
-// counts only if it is at most a day.
+// turn runs after a restart, and updates the upper bound of the clock by which messages age. The
+// node may continue that clock from any moment since its last clean stop, because a power cut can
+// lose the values saved later. The downtime is added only if it is at most a day.
 func (s *sim) turn(wall int64) {
 	const day = int64(24 * time.Hour)
 	aged := int64(0)
@@ -556,7 +562,7 @@ func (s *sim) observe() *observed {
 	o := &observed{streams: map[string]*ostream{}}
 	for _, st := range s.e.Streams() {
 		if st.Name() == mixed {
-			continue // any state is acceptable
+			continue // the model does not cover this stream, so any state is acceptable
 		}
 		os := &ostream{cfg: st.Config(), state: st.State(), positions: map[string]command.Position{}, consumers: map[string]uint64{}}
 		err := st.Range(0, func(m storage.Message) bool {
@@ -597,7 +603,7 @@ func (s *sim) settle() {
 	s.checkErr = nil
 	s.mu.Unlock()
 	if err != nil && !s.broken {
-		s.broken = true // the engine also fails if its own checkpoint does
+		s.broken = true // treat the engine as failed, as it would be if a checkpoint that it started itself had failed
 		s.logf("checkpoint: %v", err)
 		if !s.m.off.Load() && !s.m.faulty() {
 			s.fail("checkpoint: %w", err)
@@ -684,7 +690,8 @@ func (s *sim) answered(r *reply) {
 		return
 	}
 	if i >= 0 {
-		// The operation is in the log, and so are all earlier ones.
+		// The response shows that this operation is in the log, and so are all earlier ones. Apply
+		// them to the model.
 		for _, before := range s.ops[s.done:max(i+1, s.done)] {
 			if !before.void {
 				s.run(before)
@@ -747,8 +754,8 @@ func (m *machine) faulty() bool {
 // resumeWithin is the time within which the engine must recover once a full disk has space.
 const resumeWithin = 5 * time.Second
 
-// resumes frees a full disk and waits until the engine must accept messages again. Any later
-// refusal is a failure.
+// resumes frees space on a full disk, and waits until the engine must accept messages again. Any
+// later refusal fails the test.
 func (s *sim) resumes() {
 	if s.m.full.Load() {
 		s.settle()
@@ -765,8 +772,8 @@ func (s *sim) resumes() {
 	s.settle()
 }
 
-// stop ends the node's current run, with a clean shutdown if clean is set. It reports whether the
-// shutdown was clean.
+// stop ends the node, with a clean shutdown if clean is set. It reports whether the shutdown was
+// clean.
 func (s *sim) stop(clean bool) bool {
 	if clean {
 		s.quiesce()

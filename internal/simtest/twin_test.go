@@ -27,9 +27,9 @@ import (
 )
 
 // Apply must depend only on the records, or the replicas of a stream would diverge. TestTwin
-// simulates a node and then gives only its committed records to a twin, which has its own disk,
-// clock and free space. At each record where the node checkpointed a stream, the twin must have the
-// same messages, sequences, consumers and other keyed state.
+// simulates a node and then gives only its committed records to a second node, the twin, which has
+// its own disk, clock and free space. At each record where the first node checkpointed a stream,
+// the twin must have the same messages, sequences, consumers and other saved state.
 
 func TestTwin(t *testing.T) {
 	n, total := runSeeds(t, 10, func(seed uint64) (counts, []string, error) {
@@ -55,7 +55,8 @@ func TestMissedRecord(t *testing.T) {
 	t.Error("not found")
 }
 
-// simulateTwin simulates a node, and then its twin, which may miss a record.
+// simulateTwin simulates a node, and then a second node (the twin) that replays its records. If
+// misses is set, one record is withheld from the twin.
 func simulateTwin(t *testing.T, seed uint64, misses bool) *twin {
 	w := &twin{t: t, j: newJournal(t, seed), rng: rand.New(rand.NewPCG(seed, 7)), damaged: map[string]bool{}}
 	var err error
@@ -136,9 +137,9 @@ func (w *twin) open() {
 	}
 }
 
-// together returns how many of the node's next stream checkpoints (images) can be compared after a
-// single checkpoint of the twin. Up to the last of them, no record may change the stream of an
-// earlier one.
+// together returns how many of the first node's next checkpoints (images) can all be compared with
+// one checkpoint of the twin. The twin makes its checkpoint at the last of these images. So an
+// earlier image qualifies only if no record changes its stream in between.
 func (w *twin) together(images []*image) int {
 	n := 0
 	for _, r := range w.left {
@@ -166,7 +167,7 @@ func (w *twin) advance(last storage.LSN) {
 	synctest.Wait()
 }
 
-// apply submits some of the records up to last.
+// apply submits some of the remaining records to the twin, none with an LSN above last.
 func (w *twin) apply(last storage.LSN) {
 	many := 1 + w.rng.IntN(2<<w.rng.IntN(6))
 	for many > len(w.left) || w.left[many-1].LSN > last {
@@ -190,8 +191,8 @@ func (w *twin) apply(last storage.LSN) {
 			err = nil
 		}
 	}
-	// On a full disk the log accepts only what fits into its reserved space, and frees more
-	// meanwhile. So retry with the rest.
+	// On a full disk, the log accepts only the records that fit into its reserved space, but it
+	// frees more space meanwhile. So retry with the remaining records.
 	for tries, more := 0, 0; errors.Is(err, wal.ErrNoSpace) && tries < 50; tries++ {
 		time.Sleep(resumeWithin)
 		more, err = w.r.Apply(list[n:])
@@ -254,7 +255,8 @@ func (w *twin) damage(f simbolt.File) {
 	w.logf("bits %d of stream %s are flipped", bits, group)
 }
 
-// stopped reports whether a stream has stopped at damage.
+// stopped reports whether one of the twin's streams has stopped applying records because it found
+// damage in its file.
 func (w *twin) stopped(group string) bool {
 	return slices.ContainsFunc(w.r.OfflineStreams(), func(d jetstream.OfflineStream) bool { return catalog.GroupDir(d.Group) == group })
 }
@@ -270,7 +272,7 @@ func (w *twin) compare(want *image) {
 	}
 	got, err := w.m.image(want.group)
 	if err != nil && damaged {
-		return // the twin has not detected the damage yet
+		return // the test has damaged this stream, so it cannot be compared, and the twin has not noticed the damage yet
 	}
 	if err != nil {
 		w.fail("%w", err)
@@ -297,7 +299,7 @@ func (w *twin) compare(want *image) {
 	}
 	keys := maps.Clone(got.kvs)
 	maps.Copy(keys, want.kvs)
-	delete(keys, "erase") // erasure progress is local to a node
+	delete(keys, "erase") // ignore this key: the progress of erasing deleted messages differs between nodes
 	// Ignore the TTL index, whose layout depends on when a node started.
 	maps.DeleteFunc(keys, func(key string, _ []byte) bool {
 		return key == stream.KeyTTLs || strings.HasPrefix(key, stream.PrefixTTLs)

@@ -17,8 +17,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// streamNames lists the possible streams. The name determines a stream's kind, and the seed
-// determines its details.
+// streamNames lists the streams that the workload may create. The name determines what kind of
+// stream it is, such as a work queue, and the seed determines the details of its configuration.
 var streamNames = []string{"KEEP", "RING", "KV", "BYTES", "NEW", "WORK", "AGED", "HUB", "WANT"}
 
 func (s *sim) config(name string) api.StreamConfig {
@@ -179,7 +179,8 @@ func (s *sim) role() {
 	s.settle()
 }
 
-// issue registers an operation. Operations must be registered in log order.
+// issue adds an operation to the list of operations that the model must account for. Call it in the
+// order in which the operations reach the log.
 func (s *sim) issue(o *op, format string, args ...any) string {
 	s.count++
 	o.id, o.text = s.count, fmt.Sprintf(format, args...)
@@ -195,7 +196,7 @@ func (s *sim) issue(o *op, format string, args ...any) string {
 func (s *sim) send(subject, reply string, header, data []byte) {
 	s.pub.Publish(subject, reply, header, data)
 	s.pub.Flush()
-	s.e.Kick() // as the broker does after the last message of a read
+	s.e.Kick() // start the commit, as the broker does after the last message in a read from a client's socket
 }
 
 // request sends an API request and waits for the response.
@@ -216,7 +217,7 @@ func (s *sim) request(o *op, subject string, body any, format string, args ...an
 			return ""
 		}
 	}
-	synctest.Wait() // let earlier operations go first
+	synctest.Wait() // let earlier operations reach the log first
 	reply := s.issue(o, format, args...)
 	s.send("$JS.API."+subject, reply, nil, b)
 	for range 600 {
@@ -275,7 +276,7 @@ func (s *sim) purge() {
 		}
 	}
 	o := &op{apply: func(w *world) result { return w.purge(name, req) }}
-	if name != "AGED" && name != "WORK" && name != "WANT" { // these streams also remove messages on their own
+	if name != "AGED" && name != "WORK" && name != "WANT" { // do not check the purge count for these streams, which also remove messages on their own
 		o.check = func(o *op, a *answer) string {
 			if a.Error != nil || a.Purged != o.want.removed {
 				return fmt.Sprintf("want %d purged", o.want.removed)
@@ -346,11 +347,11 @@ func (s *sim) publishTo(st *mstream) {
 		s.count++
 		p.id = fmt.Sprint("id-", s.count)
 	case 3, 4:
-		p.id = fmt.Sprint("id-", max(s.count-s.rng.IntN(30), s.oldIDs+1)) // perhaps used before
+		p.id = fmt.Sprint("id-", max(s.count-s.rng.IntN(30), s.oldIDs+1)) // a recent message ID, so that the message may be a duplicate
 	case 5:
 		p.expLast = int64(st.last) + int64(s.rng.IntN(3))
 	case 6:
-		if st.cfg.MaxAge == 0 && st.cfg.MaxBytes <= 0 { // otherwise the message may have expired, or a removal may be in progress
+		if st.cfg.MaxAge == 0 && st.cfg.MaxBytes <= 0 { // only without these limits is the subject's last sequence predictable: with them, its message may have expired or be about to be removed
 			p.expSubj = int64(st.lastOf(p.subject))
 		}
 	case 7:
@@ -395,7 +396,7 @@ func (s *sim) ingest() {
 		}
 		s.edges[name] = e
 	}
-	synctest.Wait() // let earlier publishes go first
+	synctest.Wait() // let earlier publishes reach the log first
 	in := &command.Ingest{Edge: name, UID: e.uid, Incarnation: e.inc, Base: 1, First: e.through + 1, PrevChain: e.chain}
 	if s.rng.IntN(8) == 0 && e.through > 0 {
 		in.First = e.through // a repeated or out-of-order batch
@@ -426,7 +427,7 @@ func (s *sim) ingest() {
 		}
 		return ""
 	}
-	o.refused = func() { delete(s.edges, name) } // the next batch continues from the stored position
+	o.refused = func() { delete(s.edges, name) } // forget the simulated edge's progress, so that its next batch continues from the position that the stream has stored
 	s.issue(o, "ingest %s %d to %d, %d messages", name, in.First, in.Through, len(in.Msgs))
 	es.Ingest(in, func(pos command.Position, err error) {
 		if s.m.off.Load() {
@@ -485,8 +486,8 @@ func (s *sim) deleteConsumer(st *mstream, name string) {
 		"CONSUMER.DELETE."+stream+"."+name, nil, "delete consumer %s of %s", name, stream)
 }
 
-// sweep deletes a consumer that retains many messages, which must then all be removed. A
-// checkpoint, a crash or a stop may interrupt the removal.
+// sweep deletes a consumer of an interest stream that alone needs many messages, which must then
+// all be removed. A checkpoint, a crash or a stop may interrupt the removal.
 func (s *sim) sweep() {
 	want := func() *mstream { return s.tail.streams["WANT"] }
 	if want() == nil {
@@ -498,7 +499,7 @@ func (s *sim) sweep() {
 		}
 	}
 	if s.over() || want() == nil || len(want().consumers) < 2 {
-		return // the disk is full
+		return // the consumers could not be set up, for example because the disk is full
 	}
 	for range 5 + s.rng.IntN(15) {
 		s.publishTo(want())
@@ -591,7 +592,7 @@ func (s *sim) sleep() {
 	s.settle()
 }
 
-// pass sleeps for d, but briefly while the disk is full.
+// pass sleeps for d. While the disk is full, it sleeps only briefly.
 func (s *sim) pass(d time.Duration) {
 	if s.m.full.Load() { // sleep only briefly, because the engine retries every second while the disk is full
 		d = min(d, 3*time.Second)

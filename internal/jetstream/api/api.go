@@ -41,7 +41,7 @@ const (
 	MaxDescriptionLen = 4 * 1024   // descriptions, in bytes
 	MaxMetadataLen    = 128 * 1024 // sum of metadata keys and values, in bytes
 	NamesLimit        = 1024       // names per page
-	ListLimit         = 256        // infos per page
+	ListLimit         = 256        // stream or consumer descriptions per page of a LIST response
 	SubjectsLimit     = 100_000    // subjects per page of STREAM.INFO
 )
 
@@ -104,14 +104,16 @@ type AccountInfo struct {
 	AccountTier
 	Domain string   `json:"domain,omitempty"`
 	API    APIStats `json:"api"`
-	// Tiers are set if the limits depend on the number of replicas.
+	// Tiers holds the usage and limits for each replica count, by names such as "R3". It is set
+	// only if the account's limits depend on the number of replicas.
 	Tiers map[string]AccountTier `json:"tiers,omitempty"`
 }
 
 // TierName returns the name of the account tier for a replica count, such as "R3".
 func TierName(replicas int) string { return "R" + strconv.Itoa(max(replicas, 1)) }
 
-// Count adds usage to the total, and to its tier if the account has tiers.
+// Count adds the usage u to the account's total. If the account has tiers, it also adds u to the
+// tier for that number of replicas.
 func (i *AccountInfo) Count(replicas int, u AccountTier) {
 	i.AccountTier = i.Plus(u)
 	if i.Tiers != nil && u != (AccountTier{}) {
@@ -153,7 +155,7 @@ func (t AccountTier) Plus(u AccountTier) AccountTier {
 	return t
 }
 
-// AccountLimits are an account's limits; -1 means "none".
+// AccountLimits are an account's limits; -1 means unlimited.
 type AccountLimits struct {
 	MaxMemory            int64 `json:"max_memory"`
 	MaxStore             int64 `json:"max_storage"`

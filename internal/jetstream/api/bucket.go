@@ -9,7 +9,7 @@ const (
 	prefixObjects = "OBJ_"
 	spaceKV       = "$KV."
 	spaceObjects  = "$O."
-	// MaxHistory is the maximum number of revisions that a bucket keeps per key.
+	// MaxHistory is the maximum number of revisions that a key-value bucket keeps per key.
 	MaxHistory = 64
 )
 
@@ -25,7 +25,8 @@ func (c *StreamConfig) Bucket() string {
 	return ""
 }
 
-// RebaseSubject maps a subject of another bucket into this bucket: "$KV.A.k" becomes "$KV.B.k".
+// RebaseSubject maps a subject of another key-value bucket or object store into this stream's:
+// "$KV.A.k" becomes "$KV.B.k".
 func (c *StreamConfig) RebaseSubject(subject string) string {
 	if !strings.HasPrefix(subject, "$") {
 		return subject
@@ -43,8 +44,9 @@ func (c *StreamConfig) RebaseSubject(subject string) string {
 	return subject
 }
 
-// BucketFrom adds the settings that clients require of a bucket. It does so only if the names of
-// this stream and of its source both denote key-value buckets, or both denote object stores.
+// BucketFrom adds the settings that clients require of a key-value bucket or an object store, such
+// as rollups and direct gets. It does so only if this stream and the stream named source are, by
+// their names, both key-value buckets or both object stores.
 func (c *StreamConfig) BucketFrom(source string) {
 	switch {
 	case strings.HasPrefix(c.Name, prefixKV) && strings.HasPrefix(source, prefixKV):

@@ -43,7 +43,7 @@ type PeerInfo struct {
 type MetaClusterInfo struct {
 	Name         string      `json:"name,omitempty"`
 	Leader       string      `json:"leader,omitempty"`
-	Peer         string      `json:"peer,omitempty"` // the leader's identity
+	Peer         string      `json:"peer,omitempty"` // the identity of the node that leads the meta group
 	Replicas     []*PeerInfo `json:"replicas,omitempty"`
 	Size         int         `json:"cluster_size"`
 	QuorumNeeded int         `json:"quorum_needed"`
@@ -63,11 +63,11 @@ type PeerRemoveRequest struct {
 // ServerRequest is the body of SERVER.REMOVE and SERVER.EVACUATE.
 type ServerRequest struct {
 	Name string `json:"peer"`
-	ID   string `json:"peer_id,omitempty"` // takes precedence over Name
+	ID   string `json:"peer_id,omitempty"` // the node's identity; takes precedence over Name
 }
 
-// Types and subjects of a cluster's advisories. The subjects of streams are followed by
-// ".<stream>", those of consumers by ".<stream>.<consumer>".
+// Types and subjects of a cluster's advisories. ".<stream>" is appended to the subject of an
+// advisory about a stream, and ".<stream>.<consumer>" to that of an advisory about a consumer.
 const (
 	StreamLeaderElectedType      = "io.nats.jetstream.advisory.v1.stream_leader_elected"
 	StreamLeaderElectedSubject   = "$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED"
@@ -87,12 +87,12 @@ const (
 // quorum.
 type LeaderEvent struct {
 	Event
-	Account  string      `json:"account,omitempty"` // only in the system account's copy
+	Account  string      `json:"account,omitempty"` // set only in the event that is published in the system account
 	Stream   string      `json:"stream,omitempty"`
 	Consumer string      `json:"consumer,omitempty"`
 	Leader   string      `json:"leader,omitempty"`
 	Replicas []*PeerInfo `json:"replicas"`
-	Cluster  string      `json:"cluster,omitempty"` // only for the meta group
+	Cluster  string      `json:"cluster,omitempty"` // set only in events about the meta group
 }
 
 // ServerRemovedEvent reports that a node was removed from its cluster.

@@ -49,9 +49,9 @@ type PriorityPolicy uint8
 // Priority policies; the zero value is PriorityNone.
 const (
 	PriorityNone         PriorityPolicy = iota // round-robin
-	PriorityOverflow                           // only if thresholds are exceeded
-	PriorityPinnedClient                       // one client, until it goes away
-	PriorityPrioritized                        // lowest number first
+	PriorityOverflow                           // a request is served only if the consumer's backlog reaches the request's threshold
+	PriorityPinnedClient                       // one client gets all messages, until it goes away
+	PriorityPrioritized                        // requests with the lowest priority number are served first
 )
 
 // ConsumerAction says whether a create request may create, update or both.
@@ -181,7 +181,7 @@ type ConsumerConfig struct {
 	InactiveThreshold time.Duration `json:"inactive_threshold,omitempty"` // idle time until deletion; default 5 s unless durable
 
 	Replicas      int  `json:"num_replicas"`
-	MemoryStorage bool `json:"mem_storage,omitempty"` // state does not survive a restart
+	MemoryStorage bool `json:"mem_storage,omitempty"` // the consumer's state does not survive a restart
 	Direct        bool `json:"direct,omitempty"`      // the consumer feeds a mirror or a source; it is not listed, and its state is in memory only
 	Sourcing      bool `json:"sourcing,omitempty"`    // the consumer feeds a mirror or a source; each create request resets it
 
@@ -343,8 +343,8 @@ type ConsumerPauseResponse struct {
 	PauseRemaining time.Duration `json:"pause_remaining,omitempty"`
 }
 
-// ConsumerResetRequest is the optional body of CONSUMER.RESET; sequence 0
-// means "back to the acknowledgement floor".
+// ConsumerResetRequest is the optional body of CONSUMER.RESET. Sequence 0 moves the consumer back
+// to its acknowledgement floor.
 type ConsumerResetRequest struct {
 	Seq uint64 `json:"seq,omitempty"`
 }

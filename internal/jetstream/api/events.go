@@ -2,8 +2,8 @@ package api
 
 import "time"
 
-// Types and subjects of advisory events. Stream subjects are followed by ".<stream>", and consumer
-// subjects by ".<stream>.<consumer>".
+// Types and subjects of advisory events. ".<stream>" is appended to the subject of an event about a
+// stream, and ".<stream>.<consumer>" to that of an event about a consumer.
 const (
 	AuditType             = "io.nats.jetstream.advisory.v1.api_audit"
 	AuditSubject          = "$JS.EVENT.ADVISORY.API"
@@ -43,7 +43,7 @@ type Event struct {
 	Time time.Time `json:"timestamp"`
 }
 
-// EventHead returns e, for documents that embed it.
+// EventHead returns e. It lets callers reach the shared fields of any event that embeds an Event.
 func (e *Event) EventHead() *Event { return e }
 
 // StreamEvent reports that a stream was created, updated or deleted.

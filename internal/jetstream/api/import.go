@@ -9,11 +9,13 @@ import (
 // HubAPIPrefix is the prefix under which an edge reaches its hub's JetStream API.
 const HubAPIPrefix = "$JS.hub.API"
 
-// MetaImport is a metadata key. STREAM.INFO shows it with the value "true" for an import.
+// MetaImport is a metadata key. STREAM.INFO shows it with the value "true" for an import, which is
+// an edge's read-only mirror of a hub's stream.
 const MetaImport = "petiole.import"
 
-// Import marks a mirror as an edge's import, and holds the settings of its origin that clients see
-// but the import does not apply. The hub applies them, and the import follows its removals.
+// Import marks a mirror as an import: an edge's read-only copy of a hub's stream. It holds the
+// limits and other settings of the hub's stream, which the edge only shows to clients. The hub
+// enforces them, and the import removes the messages that the hub has removed.
 type Import struct {
 	Subjects      []string      `json:"subjects,omitempty"`
 	MaxMsgs       int64         `json:"max_msgs"`
@@ -32,11 +34,12 @@ type Import struct {
 	MarkerTTL     time.Duration `json:"subject_delete_marker_ttl,omitempty"`
 }
 
-// ImportConfig returns the stored configuration of an import of the hub's stream name. filter may be
-// empty. o is the hub's configuration of the stream.
+// ImportConfig returns the configuration that an edge stores for its import of a hub's stream. name
+// and o are that stream's name and its configuration at the hub. filter selects the subjects to
+// import, and may be empty.
 func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
 	metadata := WithoutVersions(o.Metadata)
-	maps.DeleteFunc(metadata, func(key, _ string) bool { return strings.HasPrefix(key, "petiole.") }) // these keys change how a stream works
+	maps.DeleteFunc(metadata, func(key, _ string) bool { return strings.HasPrefix(key, "petiole.") }) // these metadata keys change how a stream works, so the import must not inherit them
 	return &StreamConfig{
 		Name: name, Description: o.Description, Metadata: metadata,
 		Mirror:       &StreamSource{Name: name, FilterSubject: filter, External: &ExternalStream{APIPrefix: HubAPIPrefix}},
@@ -51,7 +54,8 @@ func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
 	}
 }
 
-// Shown returns the configuration as clients see it. An import shows the limits of its origin.
+// Shown returns the configuration as clients see it. An import shows the limits of the hub's stream
+// that it copies.
 func (c *StreamConfig) Shown() StreamConfig {
 	s, o := *c, c.Import
 	if o == nil {
@@ -77,5 +81,5 @@ func (c *StreamConfig) ImportedSubjects() []string {
 	return c.Import.Subjects
 }
 
-// ErrImport refuses a client's change of an import.
+// ErrImport is the error for a client that tries to change an imported stream at the edge.
 var ErrImport = ErrStreamOfflineReason.With("err", "it is an import, which only follows the hub: change the stream at the hub, or the edge's imports")

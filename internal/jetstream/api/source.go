@@ -10,11 +10,13 @@ import (
 
 // Headers that a mirror or a source exchanges with the stream that it copies, its origin.
 const (
-	// HeaderStreamIdentity is the expected identity of the origin in a request for a consumer, and
-	// the actual one in the response.
+	// HeaderStreamIdentity identifies the stream being copied. A request to create a consumer
+	// carries the identity that the mirror or source expects, and the response carries the actual
+	// one.
 	HeaderStreamIdentity = "Nats-Stream-Identity"
-	// HeaderLastConsumer and HeaderLastStream are a consumer's position in a heartbeat, and the
-	// position of a mirror or source in a flow control response.
+	// HeaderLastConsumer and HeaderLastStream carry a consumer sequence and a stream sequence. In a
+	// heartbeat, they say how far the consumer has delivered. In a flow control response, they say
+	// how far the mirror or source has got.
 	HeaderLastConsumer = "Nats-Last-Consumer"
 	HeaderLastStream   = "Nats-Last-Stream"
 )
@@ -49,7 +51,7 @@ type StreamSourceInfo struct {
 	External *ExternalStream `json:"external,omitempty"`
 	Lag      uint64          `json:"lag"`
 	Seq      uint64          `json:"seq,omitempty"`
-	// Active is the time since the origin was last heard, or -1 if it never was.
+	// Active is the time since the origin stream last sent anything, or -1 if it never has.
 	Active            time.Duration      `json:"active"`
 	Error             *Error             `json:"error,omitempty"`
 	FilterSubject     string             `json:"filter_subject,omitempty"`
@@ -89,8 +91,9 @@ func (s *StreamSource) Filters() []string {
 	return list
 }
 
-// Identity returns the parts that distinguish a stream's sources, as the header Nats-Stream-Source
-// has them: the origin, the filters and the destinations of the transforms.
+// Identity returns the three values that distinguish this source from a stream's other sources: the
+// name of the stream that it copies, its filters, and the destinations of its transforms. They have
+// the form used in the header Nats-Stream-Source.
 func (s *StreamSource) Identity() (name, filters, destinations string) {
 	name = s.Name
 	if s.External != nil {
@@ -109,8 +112,8 @@ func (s *StreamSource) Identity() (name, filters, destinations string) {
 	return name, strings.Join(from, "\f"), strings.Join(to, "\f")
 }
 
-// Key returns a hash of the Identity. A stream stores its position in the origin under this key, so
-// the key of a configuration must never change.
+// Key returns a hash of the source's Identity. A stream saves under this key how far it has copied
+// the source, so the same configuration must yield the same key in every version.
 func (s *StreamSource) Key() string {
 	name, filters, destinations := s.Identity()
 	sum := sha256.Sum256([]byte(name + " " + filters + " " + destinations))

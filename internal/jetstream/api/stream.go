@@ -184,7 +184,8 @@ type StreamConfig struct {
 	AllowBatchPublish      bool              `json:"allow_batched,omitempty"`
 	Metadata               map[string]string `json:"metadata,omitempty"`
 
-	// Import is set for an edge's import. Clients neither set nor see it; see [StreamConfig.Shown].
+	// Import is set if the stream is an edge's import of a hub's stream. Clients neither set nor
+	// see this field; see [StreamConfig.Shown].
 	Import *Import `json:"petiole_import,omitempty"`
 }
 
@@ -237,7 +238,8 @@ type StreamInfo struct {
 	Cluster *ClusterInfo        `json:"cluster,omitempty"`
 	Mirror  *StreamSourceInfo   `json:"mirror,omitempty"`
 	Sources []*StreamSourceInfo `json:"sources,omitempty"`
-	// Alternates lists the stream and its mirrors, in a cluster and if it has any.
+	// Alternates lists the stream and its mirrors. It is set only in a cluster, and only if the
+	// stream has mirrors.
 	Alternates []StreamAlternate `json:"alternates,omitempty"`
 	TimeStamp  time.Time         `json:"ts"`
 }
@@ -364,6 +366,6 @@ type StreamDamagedAdvisory struct {
 	Quarantined bool      `json:"quarantined,omitempty"` // the repair failed and the stream is offline
 	LostMsgs    uint64    `json:"lost_msgs"`
 	Lost        []SeqSpan `json:"lost,omitempty"`
-	LostKeys    []string  `json:"lost_keys,omitempty"` // keys lost from the state stored beside the messages, such as consumers
+	LostKeys    []string  `json:"lost_keys,omitempty"` // keys lost from the stream's key-value state, which holds its consumers, for example
 	Parked      []string  `json:"parked,omitempty"`    // paths of the quarantined files on the server
 }

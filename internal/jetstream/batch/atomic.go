@@ -47,8 +47,8 @@ type atomicBatch struct {
 	bytes  int64
 	stored int // size that the messages would have in the stream
 	last   time.Time
-	// refused is the error that ended the batch. It is kept because the client may set a reply
-	// subject only on the commit message.
+	// refused is the error that ended the batch. It is kept until the commit message arrives,
+	// because that may be the only message with a reply subject to which the error can be sent.
 	refused *api.Error
 }
 
@@ -184,13 +184,14 @@ func (a *Atomic) add(id string, b *atomicBatch, c *command.Publish) {
 	b.stored += int((&storage.Message{Subject: c.Subject, Header: c.Header, Data: c.Data}).Size())
 }
 
-// refuse frees a batch's messages. All its further messages get the same error.
+// refuse frees a batch's messages and saves the error no, which all further messages of the batch
+// then get.
 func (a *Atomic) refuse(b *atomicBatch, no *api.Error) {
 	a.total.bytes.Add(-b.bytes)
 	b.msgs, b.bytes, b.refused = nil, 0, no
 }
 
-// closeLast adds the commit header to the last message.
+// closeLast adds the commit header to the last message that the batch holds.
 func (b *atomicBatch) closeLast() {
 	last := &b.msgs[len(b.msgs)-1]
 	c := command.Unbatched(*last)

@@ -19,7 +19,7 @@ type batchClient struct {
 	abandoned []string
 }
 
-// gaveUp returns the abandoned batches.
+// gaveUp returns the batches that have been reported as abandoned.
 func (c *batchClient) gaveUp() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 // periodically. The client puts the batch parameters at the end of each reply subject:
 // "ID.FLOW.GAPS.SEQUENCE.OPERATION.$FI".
 
-// Operations of a message.
+// The operations that a message of a fast batch can request in its reply subject.
 const (
 	Start    = iota // first message
 	Append          // further message
@@ -31,8 +31,8 @@ const (
 const (
 	maxFastBatches = 1000   // open batches per stream
 	maxFastTotal   = 50_000 // open batches across all streams
-	// fastPace is the number of messages between acknowledgements. It is divided among the open
-	// batches of a stream.
+	// fastPace is the largest number of messages between two acknowledgements of a fast batch. If a
+	// stream has several open batches, each gets an equal share of this number.
 	fastPace    = 500
 	defaultFlow = 10
 )
@@ -42,8 +42,8 @@ var fastSuffix = []byte(".$FI")
 // IsFast reports whether a message with that reply subject belongs to a fast batch.
 func IsFast(reply []byte) bool { return bytes.HasSuffix(reply, fastSuffix) }
 
-// Message is a message of a fast batch. It is also attached to its log proposal, so that the result
-// can be matched to it.
+// Message is a message of a fast batch. It is also attached to the proposal of its log record, so
+// that the result of applying the record can be matched to the message.
 type Message struct {
 	Reply       []byte    // reply subject
 	Head        []byte    // head of the log record; the buffer is reused
@@ -53,7 +53,7 @@ type Message struct {
 
 	ID   []byte // batch ID; aliases Reply
 	flow uint64 // acknowledgement interval that the client requests, in messages
-	gaps bool   // the client accepts gaps
+	gaps bool   // the client lets the batch continue after a lost or refused message
 	seq  uint64 // sequence within the batch
 	op   int
 
@@ -80,7 +80,7 @@ func NewMessage(reply []byte) *Message {
 	return m
 }
 
-// Owner returns the set of batches that took the message.
+// Owner returns the stream's set of fast batches to which the message was passed with [Fast.Take].
 func (m *Message) Owner() *Fast { return m.owner }
 
 // Result stores the result of applying the message's record.
@@ -137,15 +137,15 @@ func (m *Message) Parse() bool {
 }
 
 // fastBatch is the state of one batch ID. New messages arrive before the results of earlier ones
-// are known, and the responses depend on those results. So the input side and the output side have
-// separate states.
+// are known, and the responses depend on those results. So the state of incoming messages (in) is
+// separate from the state of responses (out).
 type fastBatch struct {
 	id      string
 	slot    int // index in Fast.slots
 	last    time.Time
-	waiting []*Message    // messages that await their response, oldest first
+	waiting []*Message    // messages that have not been responded to yet, oldest first
 	marked  bool          // the batch is listed in Fast.touched
-	idle    chan struct{} // closed when waiting becomes empty; nil if no caller waits
+	idle    chan struct{} // closed when the list in waiting becomes empty; nil if no caller waits for that
 
 	in struct { // state of the incoming messages
 		open   bool
@@ -179,14 +179,15 @@ type Fast struct {
 }
 
 // NewFast returns an empty set of fast batches for a stream. total counts the batches of all
-// streams. send publishes a response.
+// streams. say publishes a response.
 func NewFast(stream string, total *atomic.Int64, say func(reply, doc []byte)) *Fast {
 	return &Fast{stream: stream, total: total, send: say}
 }
 
-// Undecided returns a channel if m starts a batch with the ID of an open batch whose records are
-// not applied yet. The caller must wait on it: if one of those records is refused, m starts a new
-// batch, and otherwise m is a client error. In all other cases Undecided returns nil.
+// Undecided returns a channel if m starts a batch whose ID belongs to an open batch with records
+// that are not applied yet. The caller must wait for the channel to close, because the meaning of m
+// depends on those records. If one of them is refused, the old batch has ended and m starts a new
+// one. Otherwise m is a client error. In all other cases Undecided returns nil.
 func (f *Fast) Undecided(m *Message) <-chan struct{} {
 	if m.seq != 1 || m.op == fastPing {
 		return nil
@@ -251,7 +252,8 @@ func (f *Fast) open(m *Message) (*fastBatch, *api.Error) {
 	return b, nil
 }
 
-// classify decides whether a message is stored, and advances the input state.
+// classify decides whether a message is stored, and updates b.in, the state of the batch's incoming
+// messages.
 func (b *fastBatch) classify(m *Message) {
 	in := &b.in
 	if !in.open {
@@ -276,8 +278,8 @@ func (b *fastBatch) classify(m *Message) {
 	}
 }
 
-// Fail responds to a message that the log did not accept. Unless the client accepts gaps, the later
-// messages of the batch are not stored either.
+// Fail responds to a message that the log did not accept. The later messages of the batch are not
+// stored either, unless the client has allowed gaps in the batch.
 func (f *Fast) Fail(m *Message, refused *api.Error) {
 	f.mu.Lock()
 	if in := &m.batch.in; in.number == m.number && !in.gaps {
@@ -447,8 +449,9 @@ func (f *Fast) finish(b *fastBatch, m *Message) {
 	f.pace(b, m)
 }
 
-// pace sends an acknowledgement if one is due, and reports whether it did. The fewer batches the
-// stream has, the longer the interval becomes.
+// pace sends an acknowledgement if one is due, and reports whether it did. It also adjusts the
+// number of messages between acknowledgements: the fewer open batches the stream has, the larger
+// that number becomes.
 func (f *Fast) pace(b *fastBatch, m *Message) bool {
 	out := &b.out
 	if out.seq < out.acked+out.every {

@@ -2,7 +2,8 @@ package batch
 
 import "time"
 
-// reaper runs a timeout check periodically while batches exist. The lock of the batches guards it.
+// reaper periodically runs the function that drops timed-out batches, as long as any batch is open.
+// The mutex of the Atomic or Fast that owns the reaper guards it.
 type reaper struct{ running bool }
 
 // begin schedules reap after batchTimeout, unless a call is already scheduled.

@@ -8,7 +8,8 @@ import (
 	"petiole/internal/wire"
 )
 
-// Headers that record a message's origin. An export can request them.
+// Headers that record which edge and stream a message came from. The hub adds them if the export
+// asks for them.
 const (
 	HeaderEdge     = "Petiole-Edge"     // name of the edge
 	HeaderStream   = "Petiole-Stream"   // name of the edge's stream
@@ -16,9 +17,9 @@ const (
 	HeaderTime     = "Petiole-Time"     // when the edge stored the message, RFC 3339
 )
 
-// Annotation is the subject prefix and origin headers that a hub adds to an export's messages. The
-// hash by which edge and hub compare their histories does not cover it, so changing it does not
-// make the edge resend anything.
+// Annotation is the subject prefix and the headers (see [HeaderEdge]) that a hub adds to an
+// export's messages. Edge and hub compare their histories by a hash of the original messages. So
+// changing the annotation does not make the edge resend anything.
 type Annotation struct {
 	Prefix string // prepended to each subject with a dot; empty: none
 	Edge   string // name of the edge; empty: no headers
@@ -34,7 +35,7 @@ func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
 	}
 	header := m.Header
 	for _, key := range []string{HeaderEdge, HeaderStream, HeaderSequence, HeaderTime} {
-		header = wire.WithoutHeader(nil, header, key) // publishers must not forge these headers
+		header = wire.WithoutHeader(nil, header, key) // remove such a header if the publisher has set it, so that it cannot be forged
 	}
 	out.Header = wire.WithHeader(nil, header,
 		HeaderEdge, k.Edge, HeaderStream, k.Stream, HeaderSequence, strconv.FormatUint(m.Seq, 10),
@@ -43,8 +44,8 @@ func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
 }
 
 // subject adds the prefix to a subject. In a key-value bucket, the prefix becomes part of the key.
-// Object store subjects are unchanged, because the hub's ingest renames objects before they are
-// logged.
+// Object store subjects are unchanged, because the hub has already renamed the objects before it
+// wrote them to the log.
 func (k *Annotation) subject(subj string) string {
 	switch rest, kv := strings.CutPrefix(subj, "$KV."); {
 	case k.Prefix == "", strings.HasPrefix(subj, "$O."):

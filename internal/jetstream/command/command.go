@@ -30,20 +30,20 @@ const (
 	KindAcked     Kind = 7  // stream: no consumer needs this message
 	KindBatch     Kind = 8  // stream: store several messages, or none
 	KindLost      Kind = 9  // stream: drop a damaged message
-	KindSkip      Kind = 10 // stream: skip sequences that lost records may have used
+	KindSkip      Kind = 10 // stream: skip sequences that lost log records may have used
 	KindSweep     Kind = 11 // stream: do the next part of a long removal of messages
 	KindFast      Kind = 12 // stream: store a message of a fast batch
 	KindHold      Kind = 13 // stream: update or end the retention of messages for an export
 	KindAnnotated Kind = 14 // stream: like KindIngest, with an Annotation
 	KindRules     Kind = 15 // stream: apply later records by a newer version of the replay rules
-	KindCopy      Kind = 16 // stream: append messages of the stream that it copies
-	KindEpoch     Kind = 17 // stream: a new run of the service begins
+	KindCopy      Kind = 16 // stream: append messages that a mirror, source or import has read from another stream
+	KindEpoch     Kind = 17 // stream: a node has started to serve the stream; see Epoch
 	kindStreamEnd Kind = 18
 
 	KindStreamCreate Kind = 32 // meta: create a stream
 	KindStreamDelete Kind = 33 // meta: delete a stream
 	KindStreamOf     Kind = 34 // meta: create a stream in a named account
-	KindStreamSwap   Kind = 35 // meta: replace an import with its rebuilt copy
+	KindStreamSwap   Kind = 35 // meta: replace an imported stream with one that was rebuilt in the background
 	kindMetaEnd      Kind = 36
 
 	// ConsumerKinds is the first kind of the consumers' commands.
@@ -53,7 +53,7 @@ const (
 // ErrMalformed reports that a record cannot be decoded.
 var ErrMalformed = errors.New("malformed command")
 
-// KindOf returns the kind of an encoded command, KindInvalid for an empty one.
+// KindOf returns the kind of an encoded command, or KindInvalid if b is empty.
 func KindOf(b []byte) Kind {
 	if len(b) == 0 {
 		return KindInvalid
@@ -96,9 +96,10 @@ func Time(b []byte) (int64, bool) {
 	return t, !r.Failed()
 }
 
-// Unknown returns the error for a command that the given state machine cannot apply. The record has
-// passed its checksum. So a kind that this version does not define must come from a newer version,
-// and the error then wraps storage.ErrFormat.
+// Unknown returns the error for a command of kind k that a state machine cannot apply. group
+// describes the expected kinds in the error text. If this version does not define k at all, the
+// error wraps storage.ErrFormat: the record has passed its checksum, so a newer version must have
+// written it.
 func Unknown(k Kind, group string) error {
 	if k >= kindStreamEnd && k < KindStreamCreate || k >= kindMetaEnd && k < ConsumerKinds || k >= kindConsumerEnd {
 		return fmt.Errorf("a command in the log is of kind %d, which is none of %s: %w", k, group, storage.ErrFormat)
@@ -108,7 +109,8 @@ func Unknown(k Kind, group string) error {
 
 func malformed(k Kind) error { return fmt.Errorf("%w of kind %d", ErrMalformed, k) }
 
-// newReader returns a reader of the fields of command b. It has failed already if b is not of kind k.
+// newReader returns a reader for the fields of command b. If b is not of kind k, the reader starts
+// in its error state.
 func newReader(b []byte, k Kind) varint.Reader {
 	r := varint.NewReader(b)
 	if Kind(r.Byte()) != k {
@@ -133,8 +135,8 @@ type Publish struct {
 	Data   []byte // aliases the record
 }
 
-// AppendPublishHead appends a Publish record up to the header block. The caller appends the raw
-// header block and the data.
+// AppendPublishHead appends the part of a Publish record that precedes the message's header block.
+// The caller then appends the raw header block and the data.
 func AppendPublishHead[S string | []byte](dst []byte, time, steady int64, subject S, headerLen int) []byte {
 	return appendHead(append(dst, byte(KindPublish)), time, steady, subject, headerLen)
 }
@@ -190,7 +192,8 @@ func (c *Publish) read(r *varint.Reader) {
 const FastSlots = 1 << 10
 
 // Fast stores a message of a fast batch, unless an earlier message of the batch was refused. Apply
-// must check this, because the record may have been proposed before the refusal.
+// must check for such a refusal, because this record may have been proposed before the earlier one
+// was applied.
 type Fast struct {
 	Batch uint64 // batch number; 0: store the message regardless of earlier ones
 	Publish
@@ -213,7 +216,7 @@ func (c *Fast) Decode(b []byte) error {
 	return nil
 }
 
-// Batch stores several messages, or none of them.
+// Batch stores the messages of an atomic batch: either all of them or none.
 type Batch struct {
 	Msgs []Publish
 }
@@ -371,8 +374,9 @@ func (c *Lost) Decode(b []byte) error {
 	return nil
 }
 
-// Skip skips the sequences that lost log records may have used. It makes that decision permanent:
-// later replays follow this record and do not estimate the loss again.
+// Skip makes a stream skip the sequences that lost log records may have used. Recovery can only
+// estimate these sequences, and this record makes its estimate permanent: later replays follow the
+// record and do not estimate again.
 type Skip struct {
 	To   uint64 // last sequence that is used or skipped
 	More uint64 // number of further sequences to skip after To or the stream's last sequence
@@ -397,12 +401,12 @@ func (c *Skip) Decode(b []byte) error {
 	return nil
 }
 
-// Expire removes expired messages and logs the current time. An Expire that removes nothing is also
-// used to log the clocks for the records that follow.
+// Expire removes expired messages and records the current time in the log. An Expire that removes
+// nothing is also used just to record the time, which the following records then use.
 type Expire struct {
-	// Now is the only field that older versions read and write. These versions remove the messages
-	// whose timestamps have expired by Now. It is 0 if the timestamps do not reflect the messages'
-	// ages.
+	// Now is the only field that older versions read and write. They remove each message that has
+	// expired at the time Now, judging by its timestamp. Now is 0 if the timestamps do not reflect
+	// the messages' ages.
 	Now  int64
 	Time int64 // wall clock, Unix nanoseconds
 	Aged int64 // time on the clock by which messages age; 0: the record has only Now
@@ -449,7 +453,7 @@ func (c *Expire) Decode(b []byte) error {
 }
 
 // Acked removes a message that no consumer needs from an interest or work-queue stream. It is used
-// when the acknowledgement itself is not logged.
+// for consumers whose acknowledgements are not written to the log.
 type Acked struct {
 	Seq uint64
 }
@@ -469,9 +473,9 @@ func (c *Acked) Decode(b []byte) error {
 	return nil
 }
 
-// Sweep is one step of a long operation that an earlier record started. With Max, it examines the
-// next messages of a stream and removes the ones that no consumer needs. With Removal, it continues
-// a purge or another large removal.
+// Sweep is one step of a long operation that an earlier record started. If Max is set, the step
+// examines the next messages of a stream and removes the ones that no consumer needs. If Removal is
+// set, the step continues a purge or another large removal.
 type Sweep struct {
 	Max uint64 // number of messages to examine
 
@@ -525,7 +529,7 @@ func (c *Sweep) Decode(b []byte) error {
 
 // StreamCreate creates a stream.
 type StreamCreate struct {
-	Group   uint64 // the stream's group ID, never used before
+	Group   uint64 // the ID by which log records refer to the stream; never used before
 	UID     [16]byte
 	Created int64  // Unix nanoseconds
 	Account string // owning account; empty for the global account

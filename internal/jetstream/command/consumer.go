@@ -40,14 +40,15 @@ type ConsumerDelete struct {
 	Created int64
 }
 
-// ConsumerState carries the full state of a consumer that was not logged before.
+// ConsumerState carries the full state of a consumer whose state was not written to the log until
+// now.
 type ConsumerState struct {
 	Name  string
 	State []byte // a snapshot, see package consumer
 }
 
-// Range is a run of deliveries: Count consecutive stream sequences starting at First. Attempt is
-// the delivery attempt of each, starting at 1.
+// Range describes the deliveries of Count consecutive stream sequences, starting at First. Attempt
+// is the delivery attempt that they share; the first attempt is 1.
 type Range struct {
 	First   uint64
 	Count   uint64
@@ -58,7 +59,7 @@ type Range struct {
 // next DSeq+1, and so on.
 type ConsumerDelivered struct {
 	Name   string
-	Rev    uint64 // the consumer's record counter; see package consumer
+	Rev    uint64 // the number of this record among the consumer's records; see package consumer
 	Time   int64  // Unix ns
 	DSeq   uint64
 	Ranges []Range
@@ -106,8 +107,8 @@ func (c *ConsumerDelivered) Append(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(c.Ranges)))
 	prev := uint64(0)
 	for _, r := range c.Ranges {
-		// The next range usually starts shortly after the previous one. Unsigned wrap-around keeps
-		// the difference exact for any pair.
+		// Encode the distance from the previous range, which is usually small and so takes few
+		// bytes. Unsigned wrap-around keeps the difference exact for any two sequences.
 		b = binary.AppendVarint(b, int64(r.First-prev))
 		b = binary.AppendUvarint(b, r.Count)
 		b = binary.AppendUvarint(b, r.Attempt)

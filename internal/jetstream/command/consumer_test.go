@@ -64,10 +64,10 @@ func TestConsumerCommands(t *testing.T) {
 		}
 		for i := range b {
 			if _, ok := c.(*ConsumerCreate); ok && i > 8 {
-				break // the configuration extends to the end, so a truncated one still decodes
+				break // the configuration has no length prefix, so a record that is cut off within it still decodes
 			}
 			if _, ok := c.(*ConsumerState); ok && i > 2 {
-				break // the same holds for the state
+				break // the snapshot has no length prefix either, so a record that is cut off within it still decodes
 			}
 			if err := emptyConsumerCommand(KindOf(b)).Decode(b[:i]); !errors.Is(err, ErrMalformed) {
 				t.Errorf("%+v cut to %d of %d bytes: %v", c, i, len(b), err)

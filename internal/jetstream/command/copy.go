@@ -14,26 +14,29 @@ const MaxCopyMsgs = 1 << 16
 // origin. It also updates the position in the origin, atomically.
 type Copy struct {
 	Key      string       // the origin's key in the stream's configuration; see api.StreamSource.Key
-	From, To CopyPosition // the position before and after
+	From, To CopyPosition // how far the origin is copied before and after this record
 	// Time is the proposer's wall clock, and Steady its steady clock; see [Publish].
 	Time, Steady int64
 	Msgs         []CopyMsg
 
-	// First and Drop are only for imports. One record removes a limited number of messages, so the
-	// driver repeats them until none is left.
+	// First and Drop repeat the hub's removals in an import. One record removes a limited number of
+	// messages, so the proposer repeats both fields in further records until all of these messages
+	// are gone.
 	First uint64         // remove all messages below this sequence; 0: none
 	Drop  []storage.Span // remove these sequences; ascending
 
-	// Epochs, unless empty, replaces the copy's list of the origin's epochs.
+	// Epochs, unless empty, replaces the list of the origin's epochs (see [Epoch]) that the copying
+	// stream has saved.
 	Epochs []Epoch
 }
 
-// CopyMsg is a message of the origin.
+// CopyMsg is a message that a mirror, a source or an import has read from its origin stream.
 type CopyMsg struct {
 	Seq  uint64 // sequence in the origin
 	Time int64  // when the origin stored the message, Unix nanoseconds
-	// Floor is the lowest sequence that the origin still has on this subject. It is at most Seq,
-	// and is 0 except for imports.
+	// Floor is the lowest sequence that the origin stream still has on this message's subject, and
+	// is at most Seq. An import removes the subject's messages below it. It is 0 for mirrors and
+	// sources.
 	Floor   uint64
 	Subject string
 	Header  []byte // aliases the record after Decode
@@ -49,27 +52,27 @@ const (
 	StopRestored  CopyStop = 2 // the origin was restored to an older state
 )
 
-// CopyPosition records how far a stream has copied an origin.
+// CopyPosition records how far a mirror, a source or an import has copied its origin stream.
 type CopyPosition struct {
 	Origin  string // the origin's identity; empty if the origin does not reveal one
 	Through uint64 // the last sequence of the origin that has been copied or skipped
-	// Epoch and Version describe the origin's state. They are set only if the origin is read over
-	// the link between edge and hub.
+	// Epoch is the ID of the origin stream's [Epoch], and Version is its [Version]. They are set
+	// only if the origin is read over the link between edge and hub.
 	Epoch, Version uint64
 
 	// The following fields are maintained by the copying stream. The origin.Feed that reads the
 	// origin does not set them.
 
 	Stop    CopyStop
-	Step    uint64 // number of records applied
+	Step    uint64 // number of Copy records applied for this origin
 	Skipped uint64 // number of messages that the copying stream's settings rejected
 }
 
 // Started reports whether any record has set the position.
 func (p *CopyPosition) Started() bool { return p.Step > 0 }
 
-// copyPositionVersion is the first byte of a stored CopyPosition. It differs from that of a
-// [Position], because the meta database keeps both in one bucket.
+// copyPositionVersion is the first byte of a stored CopyPosition. It differs from the first byte of
+// a [Position], because the meta database stores both types together and they must be told apart.
 const copyPositionVersion = 2
 
 // AppendTo appends the position's binary form to dst.

@@ -7,14 +7,16 @@ import (
 	"petiole/storage"
 )
 
-// MaxEpochs is the number of epochs that a stream or a copy remembers.
+// MaxEpochs is the length limit of a saved list of epochs, whether the list is a stream's own or
+// that of a stream that it copies.
 const MaxEpochs = 1024
 
-// Epoch is one run of a stream's service. As a command, it starts that run. A copy that has read a
-// stream in one epoch can later tell whether the stream still has that history.
+// Epoch is one period in which a node serves a stream without interruption. As a command, it marks
+// the start of that period. A mirror, source or import remembers the epoch in which it read a
+// stream, and can later tell from it whether the stream still has the history that was read.
 type Epoch struct {
 	ID            uint64 // random, not 0
-	Version, Last uint64 // the stream's [Version] and last sequence at the start
+	Version, Last uint64 // the stream's [Version] and last sequence when the epoch began
 }
 
 // Version returns a number that rises with every stored, skipped or removed message. It may wrap
@@ -40,7 +42,8 @@ func (e *Epoch) Decode(b []byte) error {
 	return nil
 }
 
-// AppendEpochs appends a list without a length, so it must be the last field.
+// AppendEpochs appends the encoded list to dst. The encoding does not include the list's length, so
+// the list must be the last field of a record.
 func AppendEpochs(dst []byte, list []Epoch) []byte {
 	for _, e := range list {
 		dst = appendUints(dst, e.ID, e.Version, e.Last)
@@ -58,9 +61,10 @@ func ReadEpochs(r *varint.Reader) (list []Epoch) {
 	return list
 }
 
-// StreamSwap gives a hidden import its name, and deletes the import that had the name.
+// StreamSwap replaces an imported stream with one that was built in the background, hidden from
+// clients. It gives the new stream its public name, and deletes the old stream that had the name.
 type StreamSwap struct {
-	Old, New uint64 // group IDs; Old is 0 if no stream has the name
+	Old, New uint64 // the group IDs of the two streams; Old is 0 if no stream has the name yet
 }
 
 // AppendTo appends the record to dst.

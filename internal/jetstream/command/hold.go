@@ -7,8 +7,8 @@ import (
 	"petiole/internal/varint"
 )
 
-// Hold updates or ends an export's hold, which makes a stream keep messages until the hub has
-// stored them. It records how far the hub has got, which decides the messages that may be removed.
+// Hold makes a stream keep an export's messages until the hub has stored them, or ends that. It
+// records how far the hub has got, which decides the messages that may be removed.
 type Hold struct {
 	To       string // identifies the export: the name of its stream at the hub
 	Through  uint64 // the hub has durably stored all messages up to this sequence
@@ -20,22 +20,23 @@ type Hold struct {
 type HoldRules uint64
 
 const (
-	// HoldLimits keeps limits and max_age from removing messages that the hub lacks. A full stream
-	// then refuses new messages.
+	// HoldLimits prevents the stream's limits and max_age from removing messages that the hub does
+	// not have yet. A full stream then refuses new messages.
 	HoldLimits HoldRules = 1 << 0
 	// HoldFrees removes a message as soon as no export of the stream needs it any more.
 	HoldFrees HoldRules = 1 << 1
-	// HoldEnds ends the hold, because the export no longer exists.
+	// HoldEnds makes the stream stop keeping messages for the export, because the export no longer
+	// exists.
 	HoldEnds HoldRules = 1 << 2
 	// HoldOutbox makes a work queue treat a message as consumed once the hub has it, unless a
 	// consumer still needs it.
 	HoldOutbox HoldRules = 1 << 3
 
-	holdEvicts       HoldRules = 1 << 4 // see Evict
+	holdEvicts       HoldRules = 1 << 4 // the record is an encoded Evict command; see Evict.AppendTo
 	holdEvictsUnsent HoldRules = 1 << 5
 
-	// keepShift is the bit offset of the keep duration, in seconds. Older versions ignore these
-	// bits.
+	// keepShift is the bit offset in HoldRules at which the keep duration (see [HoldKeep]) is
+	// stored, in seconds. Older versions ignore these bits.
 	keepShift = 16
 )
 
@@ -62,8 +63,8 @@ type Evict struct {
 	Unsent bool   // also drop unsent messages of a drop_oldest export, not only messages that the hub already has
 }
 
-// AppendTo appends the record to dst. It is encoded as a Hold record that ends a hold without a
-// name, so an older version replays it as a no-op.
+// AppendTo appends the record to dst. It is encoded as a Hold record with HoldEnds and an empty
+// export name, so an older version replays it as a no-op.
 func (c Evict) AppendTo(dst []byte) []byte {
 	h := Hold{Through: c.Bytes, Rules: HoldEnds | holdEvicts}
 	if c.Unsent {

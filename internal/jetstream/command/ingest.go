@@ -10,16 +10,18 @@ import (
 
 // Errors that the hub's stream returns for an [Ingest]. The stream is unchanged after each of them.
 var (
-	// ErrStaleIncarnation reports that the batch belongs to a superseded incarnation of the edge's
-	// stream.
+	// ErrStaleIncarnation reports that the batch carries an older incarnation number than the one
+	// that the hub already has for the edge's stream.
 	ErrStaleIncarnation = errors.New("stale incarnation of the exported stream")
 	// ErrOutOfOrder reports that the batch does not start right after the hub's position.
 	ErrOutOfOrder = errors.New("batch does not follow the position")
-	// ErrDiverged reports that the chain hash before the batch differs from the hub's.
+	// ErrDiverged reports that edge and hub have different hashes of the export's history before
+	// the batch.
 	ErrDiverged = errors.New("history of the exported stream differs")
 )
 
-// HistorySize is the number of recent batch ends (see [ChainPoint]) that a [Position] keeps.
+// HistorySize is the number of recent batches for which a [Position] remembers the last sequence
+// and history hash (see [ChainPoint]).
 const HistorySize = 32
 
 // Reasons of a [Gap].
@@ -36,17 +38,17 @@ type Ingest struct {
 	Edge        string   // the edge's identity
 	UID         [16]byte // UID of the edge's stream
 	Incarnation uint64   // increases when the edge's history may have been truncated
-	Base        uint64   // first sequence of the incarnation
+	Base        uint64   // first sequence that the edge exports under this incarnation number
 	First       uint64   // first sequence covered by the batch
 	Through     uint64   // last sequence covered
 	PrevChain   [16]byte // running hash of the export's history before First
 	Chain       [16]byte // running hash of the export's history through Through
-	Gaps        []Gap    // covered sequences that have no message, ascending
+	Gaps        []Gap    // ranges between First and Through that have no messages, ascending
 	Msgs        []IngestMsg
 	Annotation  Annotation // subject prefix and headers that the hub adds to the messages
 }
 
-// Gap is a run of sequences without messages.
+// Gap is a range of sequences without messages.
 type Gap struct {
 	First, Last uint64
 	Reason      uint8
@@ -66,11 +68,12 @@ type Position struct {
 	Incarnation uint64
 	Through     uint64
 	Chain       [16]byte
-	History     []ChainPoint // the ends of the last HistorySize batches, oldest first
+	History     []ChainPoint // last sequence and history hash of each of the last HistorySize batches, oldest first
 	Gaps        uint64       // sequences reported as gaps so far
 	Msgs        uint64       // messages appended so far
 	Updated     int64        // the stream's last message time when the export was last active, Unix nanoseconds
-	// Past lists the ends of earlier incarnations, oldest first. AppendTo does not encode it.
+	// Past lists the last sequence received under each earlier incarnation number, oldest first.
+	// AppendTo does not encode it.
 	Past []IncarnationEnd
 }
 
@@ -108,14 +111,15 @@ func DecodeIncarnationEnds(b []byte) (list []IncarnationEnd, err error) {
 	return list, nil
 }
 
-// ChainPoint is the last sequence of a batch and the chain hash after it.
+// ChainPoint is the last sequence of a batch, with the running hash of the export's history through
+// that sequence.
 type ChainPoint struct {
 	Through uint64
 	Chain   [16]byte
 }
 
-// ChainAt returns the chain hash after a sequence of the batch. The sequence must be a message or
-// the end of a gap.
+// ChainAt returns the running hash of the export's history up to and including the sequence
+// through. That sequence must belong to a message of the batch, or be the last of one of its gaps.
 func (c *Ingest) ChainAt(through uint64) [16]byte {
 	var links frame.Chainer
 	chain, gaps := frame.Chain(c.PrevChain), c.Gaps
@@ -248,8 +252,8 @@ func (c *Ingest) Decode(b []byte) error {
 	return nil
 }
 
-// AppendTo appends the position's binary form, as kept in a store's keyed
-// state, to dst.
+// AppendTo appends the position's binary form to dst. A stream saves this form in its store's
+// key-value state.
 func (p *Position) AppendTo(dst []byte) []byte {
 	dst = append(dst, 1)
 	dst = binary.AppendUvarint(dst, p.Incarnation)

@@ -1,7 +1,7 @@
 package command
 
-// Rules switches a replicated stream to a newer version of the apply rules. All replicas apply the
-// following entries by that version.
+// Rules switches a replicated stream to a newer version of the replay rules, which define the
+// effect of each record. All replicas apply the following entries by that version.
 type Rules struct {
 	Number uint8
 }

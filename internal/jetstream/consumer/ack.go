@@ -68,7 +68,7 @@ func (m *Machine) confirm(seq uint64, t int64, replyTo string) {
 // ack acknowledges a message, and with AckAll also all earlier ones.
 func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 	if seq >= m.sseq && !m.delivered(seq) {
-		return // never delivered
+		return // the message was never delivered, so it cannot be acknowledged
 	}
 	if m.acksAll() {
 		if seq <= m.floorS {
@@ -100,8 +100,9 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 	m.ackOne(kind, t, seq, replyTo)
 }
 
-// delivered reports whether a message at or after m.sseq, where the search for new messages starts,
-// has already been delivered. That is possible for a last-per-subject consumer.
+// delivered reports whether the message seq, which must be m.sseq or later, has already been
+// delivered. Usually m.sseq is the first undelivered sequence, but a last-per-subject consumer can
+// have delivered later ones.
 func (m *Machine) delivered(seq uint64) bool { _, ok := m.pend[seq]; return ok }
 
 func (m *Machine) ackOne(kind command.Kind, t int64, seq uint64, replyTo string) {

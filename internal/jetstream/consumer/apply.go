@@ -11,8 +11,8 @@ import (
 // that serves clients makes each change immediately and emits a record. The replica's machine calls
 // the same functions when it applies that record.
 
-// record sends an event to the log. A consumer whose state is not logged responds to ackReply
-// immediately instead.
+// record writes an event to the log. If the consumer's state is not kept in the log, record only
+// responds to ackReply, and does so immediately.
 func (m *Machine) record(kind command.Kind, seq, dseq uint64, t int64, ackReply string) {
 	m.dirty = true
 	if !m.durable {
@@ -29,8 +29,8 @@ func (m *Machine) record(kind command.Kind, seq, dseq uint64, t int64, ackReply 
 
 // Apply applies a Delivered, Ack, Nak, Progress, Term, Exhausted or Reset command, both on commit
 // and in replay. For Create and Delete, the owner calls [New], [Machine.Update] or
-// [Machine.Deleted] instead. A live machine gets only Reset commands, because it has emitted the
-// others itself. Apply does not retain cmd, and fails only if cmd is malformed.
+// [Machine.Deleted] instead. The machine that serves clients gets only Reset commands, because it
+// has emitted the others itself. Apply does not retain cmd, and fails only if cmd is malformed.
 func (m *Machine) Apply(cmd []byte) error {
 	if command.KindOf(cmd) == command.KindConsumerDelivered {
 		c := &m.run
@@ -38,7 +38,7 @@ func (m *Machine) Apply(cmd []byte) error {
 			return fmt.Errorf("consumer %q: %w", m.name, err)
 		}
 		m.applyDelivered(c)
-		c.Ranges = c.Ranges[:0] // c is m.run, which must hold only deliveries that have no record yet
+		c.Ranges = c.Ranges[:0] // empty c again: it is the buffer m.run, which must hold only deliveries that have no log record yet
 		return nil
 	}
 	e := &m.event
@@ -102,8 +102,9 @@ func (m *Machine) applyDelivered(c *command.ConsumerDelivered) {
 	}
 }
 
-// dropGone forgets a message that the stream removed before its delivery record was applied. The
-// stream will not report that removal again.
+// dropGone forgets a delivered message if the stream removed it before the record of its delivery
+// was applied. The stream will not report that removal again, so the message would otherwise stay
+// unacknowledged.
 func (m *Machine) dropGone(seq uint64) {
 	if m.cfg.AckPolicy == api.AckNone {
 		return
@@ -163,8 +164,8 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	m.rearm(seq, p)
 }
 
-// forget removes a message from the unacknowledged ones, and advances the ack floor if it was the
-// lowest.
+// forget removes a message from the set of unacknowledged messages. If it had the lowest sequence
+// in the set, forget also advances the ack floor.
 func (m *Machine) forget(seq uint64) bool {
 	m.rdq.remove(seq)
 	if _, ok := m.pend[seq]; !ok {
@@ -260,8 +261,9 @@ func (m *Machine) setProgress(seq uint64, ts int64) {
 	}
 }
 
-// setExhausted stops redelivering a message. The message stays in redeliv, so the stream keeps it
-// (see NeedsAck). The ack floor does not move until the next acknowledgement.
+// setExhausted stops redelivering a message that has reached max_deliver. The message stays in
+// m.redeliv, so the stream keeps it (see NeedsAck). The ack floor does not move until the next
+// acknowledgement.
 func (m *Machine) setExhausted(seq uint64) {
 	m.redeliv[seq]++
 	delete(m.pend, seq)

@@ -12,9 +12,10 @@ import (
 // maxCutRead is the longest range of removed messages that a Backlog reads to learn their subjects.
 const maxCutRead = 4096
 
-// Backlog counts a new consumer's pending messages before the consumer exists. Search visits the
-// filter's subjects without the stream's lock. Meanwhile the stream reports each subject that
-// changes, and [Machine.StartFrom] counts only those again under the lock.
+// Backlog counts the messages that a new consumer will have to deliver, before the consumer exists.
+// [Backlog.Search] counts them subject by subject, without the stream's lock. Meanwhile the stream
+// reports each subject that changes, and [Machine.StartFrom] counts only the changed subjects again
+// under the lock.
 type Backlog struct {
 	filter storage.Filter
 	from   uint64
@@ -25,10 +26,10 @@ type Backlog struct {
 	counts map[uint64]uint64
 	total  uint64
 
-	// The stream's lock guards these.
+	// The stream's lock guards the following fields.
 	complete bool // Search has returned
 	changed  map[string]struct{}
-	invalid  bool // messages of unknown subjects were removed
+	invalid  bool // messages of unknown subjects were removed, so the counts cannot be used
 }
 
 // NewBacklog returns a counter for the pending messages of a consumer that is about to be created.
@@ -57,8 +58,8 @@ func NewBacklog(msgs Messages, cfg *api.ConsumerConfig, stream *api.StreamConfig
 }
 
 // selectsStream reports whether pattern consists of a literal prefix that all the stream's subjects
-// share, followed by ">". The filter for a whole key-value bucket is an example. The store counts
-// the messages of such a filter without a search.
+// share, followed by ">". The filter for a whole key-value bucket is an example. The store can
+// count the messages that such a filter selects without searching the subjects.
 func selectsStream(pattern string, stream *api.StreamConfig) bool {
 	prefix, ok := strings.CutSuffix(pattern, ">")
 	return ok && !storage.HasWildcard(prefix) &&
@@ -111,7 +112,8 @@ func (b *Backlog) RangeRemoving(msgs Messages, name string, span storage.Span) {
 	}
 }
 
-// Invalidate records that messages of unknown subjects were removed.
+// Invalidate records that messages of unknown subjects were removed, which makes the counts
+// unusable.
 func (b *Backlog) Invalidate() { b.invalid = true }
 
 // count returns the number of messages that f selects, starting at the sequence from. It reports

@@ -57,9 +57,10 @@ type Sink interface {
 	// only carries the position. reply and m are valid only during the call. m.Header and m.Data
 	// are immutable and may be retained, unless headers_only is set.
 	Deliver(subject string, reply []byte, m *storage.Message)
-	// Withhold announces that the next delivery is the last one that max_deliver permits. The sink
-	// should delay it, and all later deliveries and statuses, until the next record is applied.
-	// Otherwise a new leader could repeat it.
+	// Withhold announces that the next delivery is the last attempt that max_deliver permits for
+	// its message. The sink should delay that delivery, and all later deliveries and statuses,
+	// until the next record is applied. Otherwise a new leader could repeat the attempt and so
+	// exceed max_deliver.
 	Withhold()
 	// Status sends an empty message with the header block to subject. reply is set only for flow
 	// control. A nil header produces a plain empty message, which confirms an acknowledgement.
@@ -80,9 +81,10 @@ type Sink interface {
 	// Advisory fills in the ID and time of an event and publishes it on subject. It may retain a.
 	Advisory(subject string, a *api.ConsumerAdvisory)
 	// Acked reports that this consumer no longer needs a message. If logged is true, the call comes
-	// from Apply, and the stream can remove the message without a further record. For an unlogged
-	// consumer it is false, and the removal must be proposed. Acked is called only for interest and
-	// work-queue streams, and never while the machine reads the store.
+	// from Apply, and the stream can remove the message without a further record. logged is false
+	// for a consumer whose state is not written to the log, and the removal must then be proposed.
+	// Acked is called only for interest and work-queue streams, and never while the machine reads
+	// the store.
 	Acked(seq uint64, logged bool)
 }
 
@@ -107,10 +109,11 @@ type Env struct {
 	// Stream is the configuration of the consumer's stream. The machine reads
 	// Name, Subjects, Retention, Storage, MaxMsgsPer and MaxMsgSize.
 	Stream *api.StreamConfig
-	// Replicated is set if the stream is replicated. It then has a log even with memory storage.
+	// Replicated is set if the stream is replicated. Such a stream has a log even if it uses memory
+	// storage.
 	Replicated bool
-	// MaxPayload is the maximum message size if the stream sets none. It is the burst size of a
-	// rate limit. 0 means 1 MiB.
+	// MaxPayload is the maximum message size if the stream sets none. A consumer with a rate limit
+	// uses the maximum message size as its burst size. 0 means 1 MiB.
 	MaxPayload int
 	// Skew returns how far the wall clock is ahead of the times passed to the machine's methods.
 	// Pauses and Info use the wall clock. nil means no skew.

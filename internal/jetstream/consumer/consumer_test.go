@@ -67,7 +67,8 @@ func TestPullExplicit(t *testing.T) {
 	r.want("in:5 in:6")
 }
 
-// A clock that was days ahead before a restart does not delay redelivery.
+// Messages are delivered while the clock is days ahead, and the clock is corrected during a
+// restart. Their redelivery must not wait until the clock reaches the wrong time again.
 func TestClockSetBack(t *testing.T) {
 	cfg := explicit
 	cfg.AckWait = 30 * time.Second
@@ -95,7 +96,9 @@ func TestClockSetBack(t *testing.T) {
 	}
 }
 
-// The same holds after a second restart, when later deliveries were logged with the correct time.
+// The clock is set back during a restart, another message is delivered, and the server restarts
+// again. All messages must still be redelivered after one ack wait, although the log now has both
+// wrong and correct times.
 func TestClockSetBackLongAgo(t *testing.T) {
 	cfg := explicit
 	cfg.AckWait = 30 * time.Second
@@ -128,7 +131,7 @@ func TestRedelivery(t *testing.T) {
 		t.Fatalf("second delivery: %+v", d)
 	}
 	r.wantInfo("delivered 4/2 floor 0/0 ack 2 redelivered 2 waiting 1 pending 0")
-	r.ack(1, "", "") // using the reply subject of the first delivery
+	r.ack(1, "", "") // acknowledge by the reply subject of the first delivery, not of the redelivery
 	r.wantInfo("delivered 4/2 floor 0/0 ack 1 redelivered 1 waiting 1 pending 0")
 	r.pass(time.Second)
 	r.want("in:1x3")
@@ -193,7 +196,7 @@ func TestNakTermProgress(t *testing.T) {
 	r.ack(4, "-NAK 500ms", "")
 	r.pass(500 * time.Millisecond)
 	r.want("in:1x3")
-	r.ack(2, "+WPI", "") // the time is now 3.5 s
+	r.ack(2, "+WPI", "") // report progress at 3.5 s on the test's clock, which restarts the ack wait
 	r.pass(9 * time.Second)
 	r.want("in:2x3")
 	r.pass(time.Second)
@@ -357,7 +360,7 @@ func TestMaxAckPending(t *testing.T) {
 	r := newRig(t, "a", "b", "c", "d").start(cfg)
 	r.next("in", `{"batch":10,"no_wait":true}`)
 	r.want("in:1 in:2")
-	r.wantSaid("") // no_wait does not wait for messages, but it does wait at max_ack_pending
+	r.wantSaid("") // a no_wait request ends when no messages are left, but keeps waiting while max_ack_pending blocks delivery
 	r.ack(0, "", "")
 	r.want("in:3")
 	r.ack(1, "-NAK", "")
@@ -372,7 +375,7 @@ func TestDeliverPolicies(t *testing.T) {
 		name string
 		cfg  api.ConsumerConfig
 		want string
-		last string // deliveries after one more publish
+		last string // the further deliveries expected after the test publishes again
 	}{
 		{"all", api.ConsumerConfig{}, "in:1 in:2 in:3 in:4 in:5", "in:6 in:7"},
 		{"filter", api.ConsumerConfig{FilterSubject: "a.*"}, "in:1 in:2 in:4", "in:7"},
@@ -502,7 +505,8 @@ func TestReplayOriginal(t *testing.T) {
 	r.want("d:4 d:5")
 }
 
-// A late timer does not delay the next message, unless it is very late.
+// With replay policy "original", a timer that fires late for one message does not also delay the
+// next message, unless the timer is very late.
 func TestReplayOriginalMakesUpForLateTimers(t *testing.T) {
 	for late, gap := range map[time.Duration]time.Duration{3 * time.Millisecond: 997 * time.Millisecond, 300 * time.Millisecond: time.Second} {
 		r := newRig(t, "a", "b", "c") // the messages are stored a second apart
@@ -518,7 +522,7 @@ func TestReplayOriginalMakesUpForLateTimers(t *testing.T) {
 	}
 }
 
-// The original pace applies only to first deliveries.
+// Replay policy "original" paces only first deliveries, not redeliveries.
 func TestReplayOriginalRedelivers(t *testing.T) {
 	cfg := explicit
 	cfg.ReplayPolicy, cfg.AckWait = api.ReplayOriginal, 400*time.Millisecond
@@ -600,7 +604,7 @@ func TestRemovedMessages(t *testing.T) {
 	r.remove(4)
 	r.wantInfo("delivered 2/3 floor 1/2 ack 1 redelivered 0 waiting 0 pending 1")
 	r.pass(time.Second)
-	r.remove(3) // while it waits to be redelivered
+	r.remove(3) // remove message 3 while it waits to be redelivered
 	r.next("in", "5")
 	r.want("in:5")
 	r.wantInfo("delivered 3/5 floor 2/3 ack 1 redelivered 0 waiting 1 pending 0")
@@ -609,7 +613,7 @@ func TestRemovedMessages(t *testing.T) {
 	r.wantInfo("delivered 3/5 floor 3/5 ack 0 redelivered 0 waiting 1 pending 0")
 }
 
-// applyAll applies records to a logged machine.
+// applyAll applies log records to m, a machine that does not serve clients.
 func applyAll(t *testing.T, m *Machine, records [][]byte) {
 	t.Helper()
 	for _, rec := range records {
@@ -670,9 +674,10 @@ func TestMemoryConsumer(t *testing.T) {
 	}
 }
 
-// Retention follows the log. A message is needed until its ack record is applied, even if the
-// machine that serves clients has already seen the acknowledgement. Snapshots from older versions
-// may be ahead of the log.
+// A consumer needs a message until the log record of its acknowledgement is applied, even if the
+// machine that serves clients has already seen the acknowledgement. That also holds after restoring
+// a snapshot from an older version, which may contain acknowledgements that the log does not have
+// yet.
 func TestNeededUntilLogged(t *testing.T) {
 	for _, tc := range []struct {
 		policy api.AckPolicy
@@ -699,7 +704,8 @@ func TestNeededUntilLogged(t *testing.T) {
 			applyAll(t, logged, records)
 			needed(logged, "records are back", false)
 
-			// The checkpoint is ahead of the log, and the log still has the records.
+			// First case: the snapshot already contains the acknowledgements, and their records are
+			// replayed from the log after it.
 			r.m.unsettled = map[uint64]struct{}{1: {}, 2: {}}
 			snap := r.m.Snapshot()
 			m, err := Restore(snap, r.env())
@@ -710,7 +716,8 @@ func TestNeededUntilLogged(t *testing.T) {
 			applyAll(t, m, records)
 			needed(m, "replayed", false)
 
-			// The log has lost the records.
+			// Second case: the snapshot contains the acknowledgements, but the log has lost their
+			// records.
 			if m, err = Restore(snap, r.env()); err != nil {
 				t.Fatal(err)
 			}
@@ -783,8 +790,8 @@ func TestUpdate(t *testing.T) {
 	r.want("in:1x2 in:2x2 in:4x2")
 }
 
-// A new filter delivers the messages that the old filter skipped, whether or not the machine had
-// scanned them.
+// After its filter is changed, a consumer delivers the messages that the old filter skipped,
+// whether or not it had already scanned past them.
 func TestUpdateOfFilter(t *testing.T) {
 	for _, looked := range []bool{false, true} {
 		cfg := explicit
@@ -792,7 +799,7 @@ func TestUpdateOfFilter(t *testing.T) {
 		r := newRig(t, "a.1", "b.1", "b.2").start(cfg)
 		r.next("in", "1")
 		if looked {
-			r.next("in", "1") // the request waits for a match
+			r.next("in", "1") // no message matches the filter yet, so the request waits
 		}
 		n := *r.m.Config().Clone()
 		n.FilterSubject = "b.*"
@@ -900,8 +907,8 @@ func TestParseAck(t *testing.T) {
 	}
 }
 
-// Read-ahead of large messages stays within one Pump's budget. Anything more would waste memory and
-// be read again.
+// With large messages, the consumer reads no more from the store than one Pump call may deliver.
+// Any further messages would waste memory and have to be read again.
 func TestLargeMessagesReadAhead(t *testing.T) {
 	r := newRig(t)
 	large := string(make([]byte, pumpBytes/4))

@@ -145,9 +145,9 @@ type delivery struct {
 // fakeSink records a machine's effects.
 type fakeSink struct {
 	out        []delivery
-	status     []string // "subject: header" with line ends as |
+	status     []string // status messages sent, each as "subject: header", with "|" in place of line ends
 	records    [][]byte
-	replies    []string // acknowledgement replies that wait for a record
+	replies    []string // reply subjects of acknowledgements that are confirmed once their record is durable
 	advisories []api.ConsumerAdvisory
 	acked      []string
 	deaf       map[string]bool
@@ -202,7 +202,7 @@ func (s *fakeSink) Acked(seq uint64, logged bool) {
 	s.acked = append(s.acked, fmt.Sprintf("%d/%v", seq, logged))
 }
 
-// rig is a consumer "C" of stream "S" with a clock.
+// rig is the test fixture: a consumer "C" of a stream "S", with a simulated clock.
 type rig struct {
 	skew  func() time.Duration // offset of the wall clock from the rig's clock; nil: none
 	t     testing.TB
@@ -306,7 +306,8 @@ func (r *rig) pass(d time.Duration) (dead bool) {
 	return false
 }
 
-// got returns the deliveries since the last call, each as "to:seq", with "x2" for a second attempt.
+// got returns the deliveries since the last call. Each has the form "inbox:sequence", followed by
+// "x2" for a second attempt, and so on.
 func (r *rig) got() string {
 	var out []string
 	for _, d := range r.sink.out[r.seenD:] {
@@ -343,7 +344,8 @@ func (r *rig) wantSaid(status string) {
 	}
 }
 
-// wantInfo compares delivered, floor, ack pending, redelivered, waiting, pending.
+// wantInfo fails the test unless the consumer's positions and counters, formatted as one line of
+// text, equal want.
 func (r *rig) wantInfo(want string) {
 	r.t.Helper()
 	in := r.m.Info(r.now)
@@ -356,7 +358,7 @@ func (r *rig) wantInfo(want string) {
 }
 
 // restart restores a machine from snap, or creates a new one if snap is nil. It replays the log
-// into that machine and makes it live.
+// into that machine, and then starts it so that it serves clients.
 func (r *rig) restart(snap []byte, cfg api.ConsumerConfig) {
 	r.t.Helper()
 	var m *Machine

@@ -2,21 +2,25 @@ package consumer
 
 import "petiole/internal/jetstream/command"
 
-// The ack floor depends on the order of events, as in nats-server. It moves past removed and
-// filtered messages only when the lowest pending message leaves. A removal can overtake records
-// that are not in the log yet:
+// A consumer has two machines: the live one serves clients, and the logged one applies the live
+// one's records later. Their ack floors can differ, because the floor depends on the order of
+// events, as in nats-server. It moves past removed and filtered messages only when the lowest
+// unacknowledged message is acknowledged or removed. The logged machine may see a removal before a
+// delivery that is not in the log yet:
 //
 //	live:   deliver 1, deliver 3, remove 1   floor 2
 //	logged: deliver 1, remove 1, deliver 3   floor 1
 //
-// Clients have seen the live machine's floor, so the live machine records it.
+// Clients have seen the live machine's floor, so the live machine writes its floor to the log.
 
-// floorTime is the special Time value of a Progress record that sets the ack floor to its Seq and
-// DSeq. Older versions ignore the record, because the message at the floor is not pending.
+// floorTime is a special value for the Time field of a Progress record. Such a record sets the ack
+// floor to the record's Seq and DSeq. Older versions ignore it, because the message at the floor
+// does not await an acknowledgement.
 const floorTime = 0
 
-// SyncFloor writes m's ack floor to the log if logged, the machine that applies m's records, has
-// caught up but has a different floor. Call it after logged has applied a record or a purge.
+// SyncFloor keeps the ack floors of a consumer's two machines equal. m serves clients, and logged
+// applies m's records. If logged has applied all of them but has a different floor, SyncFloor
+// writes m's floor to the log. Call it after logged has applied a record or a purge.
 func (m *Machine) SyncFloor(logged *Machine) {
 	// Also compare the pending counts: during a long removal of messages, m may drop a pending
 	// message before logged does.

@@ -7,7 +7,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// follower is a machine that only applies a rig's log records, and does so with a delay.
+// follower is a consumer machine that serves no clients. It only applies the log records of a rig's
+// consumer, and does so with a delay.
 type follower struct {
 	r       *rig
 	m       *Machine
@@ -44,7 +45,7 @@ func (f *follower) remove(seq uint64) {
 	}
 }
 
-// purge is remove for all messages.
+// purge removes all messages from the stream before the outstanding records are applied.
 func (f *follower) purge() {
 	f.r.st.msgs = nil
 	f.m.MsgsPurged()

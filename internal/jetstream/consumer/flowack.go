@@ -11,7 +11,8 @@ import (
 // deliveries up to the stream sequence that it names. Mirrors and sources read work queues and
 // interest streams this way.
 
-// flowAckDelay is the longest time that a delivery waits for a flow control request.
+// flowAckDelay is the longest time between a delivery and the flow control request that asks the
+// client to acknowledge it.
 const flowAckDelay = int64(100 * time.Millisecond)
 
 // acksAll reports whether an acknowledgement also covers all earlier messages.
@@ -19,14 +20,16 @@ func (m *Machine) acksAll() bool {
 	return m.cfg.AckPolicy == api.AckAll || m.cfg.AckPolicy == api.AckFlowControl
 }
 
-// needsFlowAck reports whether deliveries are unacknowledged and no request asks for them.
+// needsFlowAck reports whether a consumer with ack policy "flow_control" has to send a flow control
+// request. That is the case if it has a subscriber and unacknowledged deliveries, and no request is
+// outstanding.
 func (m *Machine) needsFlowAck() bool {
 	return m.cfg.AckPolicy == api.AckFlowControl && m.active && m.fcID == "" && len(m.pend) > 0
 }
 
 // flowDelivered is called after each delivery, and decides when to send a flow control request. It
-// sends one at half of max_ack_pending, so that deliveries continue while the client stores the
-// first half.
+// sends one when the unacknowledged messages reach half of max_ack_pending, so that deliveries
+// continue while the client stores that half.
 func (m *Machine) flowDelivered(now int64) {
 	switch {
 	case !m.needsFlowAck():

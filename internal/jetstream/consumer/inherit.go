@@ -7,16 +7,16 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// A leader delivers messages before their record commits. If it fails in between, clients
-// acknowledge deliveries that the next leader does not know. The next leader then records these
-// deliveries itself.
+// A leader delivers messages before the record of these deliveries commits. If the leader fails in
+// between, clients acknowledge deliveries that the next leader does not know about. The next leader
+// then records these deliveries itself.
 
-// maxInherited limits the number of unrecorded deliveries that a machine accepts from the previous
-// leader.
+// maxInherited limits how many deliveries a new leader adds to the log on behalf of the previous
+// leader, which made them but did not record them.
 const maxInherited = 16 * pumpMsgs
 
-// inheritance describes the deliveries that the previous leader may have made without a record. The
-// zero value covers none.
+// inheritance describes the deliveries that the previous leader may have made without recording
+// them in the log. The zero value means that there are none.
 type inheritance struct {
 	dseq  uint64 // the first consumer sequence that the log did not have
 	last  uint64 // the stream's last sequence at the leader change
@@ -36,9 +36,9 @@ func (m *Machine) Inherit(now time.Time) {
 	}
 }
 
-// adopt handles an acknowledgement of a delivery that the previous leader made but never logged. It
-// logs that delivery and those that must have preceded it. They then become ordinary pending
-// messages.
+// adopt handles an acknowledgement of a delivery that the previous leader made but never wrote to
+// the log. It records that delivery and the ones that must have preceded it. Their messages then
+// await acknowledgement like any others.
 func (m *Machine) adopt(now int64, ref AckRef) {
 	if ref.Seq < m.sseq || !m.inherited.covers(now, ref) {
 		return

@@ -16,14 +16,16 @@ type Lasts struct {
 // Len returns the number of messages in the list.
 func (l *Lasts) Len() int { return len(l.seqs) }
 
-// NeedsLasts reports whether a new consumer needs a Lasts list. It needs none if the stream keeps
-// one message per subject, because every stored message is then the last of its subject.
+// NeedsLasts reports whether a new consumer needs the list of each subject's last message (see
+// [Lasts]). It needs none if the stream keeps one message per subject, because every stored message
+// is then the last of its subject.
 func NeedsLasts(cfg *api.ConsumerConfig, stream *api.StreamConfig) bool {
 	return cfg.DeliverPolicy == api.DeliverLastPerSubject && stream.MaxMsgsPer != 1
 }
 
-// FindLasts scans all subjects that match the patterns. The stream may change during the scan. A
-// subject that gets a new message may be omitted, because that message is delivered after the list.
+// FindLasts returns the last message of each subject that matches the patterns. The stream may
+// change during the scan. A subject that gets a new message meanwhile may be omitted, because the
+// consumer delivers that message anyway, after those in the list.
 func FindLasts(msgs Messages, patterns []string) *Lasts {
 	if len(patterns) == 0 {
 		patterns = []string{""}

@@ -17,14 +17,16 @@ const (
 	fcLimit = 32 << 20
 	fcStart = fcLimit / 16
 
-	// Limits for one Pump call, after which the caller releases the lock.
+	// pumpMsgs and pumpBytes limit how much one Pump call delivers, so that the caller can release
+	// the stream's lock in between.
 	pumpMsgs  = 1024
 	pumpBytes = 4 << 20
-	// readAhead is the maximum number of messages read from the store at once. The remaining byte
-	// budget of the Pump also limits a read.
+	// readAhead is the maximum number of messages read from the store at once. A read is also
+	// limited to the bytes that the current Pump call may still deliver.
 	readAhead = 128
-	// congestedEvery is the number of delivered bytes between congestion checks. congestedWait is
-	// the pause for a congested client.
+	// After every congestedEvery bytes delivered, the machine checks whether the client is
+	// congested, which means that much data is still queued for it. Delivery to such a client
+	// pauses for congestedWait.
 	congestedEvery = 128 << 10
 	congestedWait  = int64(5 * time.Millisecond)
 	// errorWait is the retry delay after a store read error.
@@ -49,30 +51,30 @@ type pending struct {
 //
 // [New] creates a machine when the create command is applied, and [Restore] loads one from a
 // checkpoint. [Machine.Apply], [Machine.Update] and the Msg* methods then apply the log to it. The
-// live machine is a [Machine.Clone] on which [Machine.Start] was called. Before Start, a machine's
-// only effect is Sink.Acked.
+// machine that serves clients, called the live machine, is a [Machine.Clone] on which
+// [Machine.Start] was called. Before Start, a machine's only effect is to call Sink.Acked.
 type Machine struct {
 	name    string
 	cfg     *api.ConsumerConfig
 	created time.Time
 	env     Env
 
-	// Derived from the configuration.
+	// The following fields are derived from the configuration.
 	filter    storage.Filter // zero if everything is selected
 	likely    bool           // the filter equals the stream's subjects, so most messages match
 	durable   bool           // the machine emits log records
 	retain    bool           // the stream has interest or work-queue retention, so Sink.Acked must be called
 	ackPrefix []byte         // "$JS.ACK.<stream>.<consumer>."
-	inactive  int64          // inactive threshold with jitter, ns; 0: none
+	inactive  int64          // idle time after which the consumer is deleted, including jitter, ns; 0: never
 
-	// The following state is logged and checkpointed.
+	// The following state is written to the log and to checkpoints.
 	rev     uint64             // number of records emitted or applied
 	sseq    uint64             // stream sequence at which the search for the next message starts
 	dseq    uint64             // consumer sequence of the next delivery
-	lastS   uint64             // highest stream sequence delivered (or start-1)
+	lastS   uint64             // highest stream sequence delivered; before the first delivery, the start sequence minus 1
 	floorD  uint64             // acknowledgement floor, consumer sequence
 	floorS  uint64             // acknowledgement floor, stream sequence
-	pend    map[uint64]pending // by stream sequence
+	pend    map[uint64]pending // unacknowledged messages, by stream sequence
 	redeliv map[uint64]uint64  // number of redeliveries by stream sequence; an entry stays after max_deliver is reached
 	rdq     rdqueue            // unacknowledged messages that are due for redelivery
 	skip    seqList            // last-per-subject: the sequences to deliver first, ascending
@@ -92,22 +94,22 @@ type Machine struct {
 	npc      int64  // number of messages that await their first delivery
 	npf      uint64 // last stream sequence that the count in npc includes
 	active   bool   // push: the deliver subject has a subscriber
-	idle     int64  // push: when the last subscriber left; pull: last activity
+	idle     int64  // push consumer: when the last subscriber left; pull consumer: time of the last activity
 	paused   bool
 	wait     waitQueue
-	hbAt     int64 // push: next heartbeat
+	hbAt     int64 // push consumer: when the next heartbeat is due
 	hold     int64 // no delivery before this time, for example because of a rate limit
-	maxOut   int   // flow control window; 0: none
+	maxOut   int   // flow control window, in bytes; 0: no flow control
 	out      int   // bytes sent that flow control has not confirmed
 	fcSize   int   // bytes that the response to the outstanding flow control request will confirm
 	fcID     string
 	fcCount  uint64
-	fcAt     int64 // when to ask for acknowledgements; see needsFlowAck
+	fcAt     int64 // when to send the flow control request that asks for acknowledgements; see needsFlowAck
 	rate     limiter
 	pace     bool // replaying at the original pace
 	paceEnd  uint64
 	paceLast int64 // store time of the last message delivered for the first time
-	paceAt   int64 // when that message was due or delivered; see paced
+	paceAt   int64 // when the message of paceLast was due or delivered; see paced
 	pinID    string
 	pinGroup string
 	pinSince time.Time
@@ -116,7 +118,8 @@ type Machine struct {
 	pinUntil     int64
 	inherited    inheritance
 
-	// Buffers and counters that are reused. A "run" here is one call of deliver.
+	// Buffers and counters that are reused. In their names, "run" means one call of the method
+	// deliver.
 	run      command.ConsumerDelivered
 	event    command.ConsumerEvent
 	runs     uint64
@@ -124,7 +127,8 @@ type Machine struct {
 	asked    int // push: the value of runBytes when the subscriber was last checked for congestion
 	ahead    []storage.Message
 	aheadAt  int
-	// aheadSize is the size in bytes of the last read-ahead.
+	// aheadSize is the size in bytes of the messages that were last read from the store into the
+	// buffer ahead.
 	aheadSize int
 	want      int
 	collect   func(storage.Message) bool
@@ -162,7 +166,8 @@ func (m *Machine) configure() {
 	// messages from earlier subjects, or store messages under transformed subjects.
 	m.filter = storage.Filter{Patterns: m.cfg.Filters()}
 	m.likely = sameSet(m.filter.Patterns, m.env.Stream.Subjects)
-	// A logged consumer stays logged, because later records depend on its state.
+	// Once a consumer's state is written to the log, that never stops, because later records depend
+	// on the state.
 	m.durable = m.durable || Logged(m.cfg, m.env.Stream, m.env.Replicated)
 	if m.retain = m.env.Stream.Retention != api.LimitsPolicy; !m.retain {
 		clear(m.unsettled)
@@ -214,8 +219,9 @@ func New(name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Mach
 }
 
 // NewFrom is like New, but takes the list of each subject's last message from lasts, unless that is
-// nil. The machine takes ownership of the list. A replay would compute a different list, so the
-// consumer must either not be logged or be logged as a snapshot.
+// nil. The machine takes ownership of the list. A replay of the create command would compute a
+// different list. So the consumer must either stay out of the log, or enter it as a snapshot that
+// includes the list.
 func NewFrom(lasts *Lasts, name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Machine {
 	m := newMachine(name, cfg, created, env)
 	m.sseq = m.start(lasts)
@@ -263,7 +269,8 @@ func (m *Machine) start(lasts *Lasts) uint64 {
 			seq = m.env.Messages.SeqAtTime(api.UnixNano(*m.cfg.OptStartTime))
 		}
 	case api.DeliverByStartSequence:
-		// Keep a start beyond the stream's end: the client does not want earlier messages.
+		// Keep the requested start sequence even if it lies beyond the stream's end: the client
+		// does not want earlier messages.
 		return max(m.cfg.OptStartSeq, first)
 	}
 	return max(min(seq, st.Last+1), first)
@@ -284,8 +291,8 @@ func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.recountFrom(b)
 	m.schedule()
 	m.pause(now)
-	// The checkpoint contains these acknowledgements, but the log has lost their records. Emit the
-	// records again.
+	// The messages in m.unsettled are acknowledged according to the checkpoint, but the log has
+	// lost their ack records. Emit these records again.
 	for _, seq := range slices.Sorted(maps.Keys(m.unsettled)) {
 		m.record(command.KindConsumerAck, seq, 1, now.UnixNano(), "")
 	}
@@ -341,7 +348,8 @@ func (m *Machine) recountFrom(b *Backlog) {
 	}
 }
 
-// backlogFrom returns the sequence from which all selected messages are still to be delivered.
+// backlogFrom returns the sequence from which on no message that the filter selects has been
+// delivered yet.
 func (m *Machine) backlogFrom() uint64 {
 	if m.skip.len() > 0 {
 		return m.resume
@@ -358,24 +366,26 @@ func (m *Machine) Created() time.Time { return m.created }
 // Config returns the current configuration, which must not be changed.
 func (m *Machine) Config() *api.ConsumerConfig { return m.cfg }
 
-// Kept reports whether a consumer's state must be written to the log. That is true if [Logged] is,
-// and also for a replicated stream's durable consumers with memory storage, which must survive a
-// leader change. Logged cannot include those, because replay of old records depends on its result.
-// They enter the log as a snapshot instead.
+// Kept reports whether a consumer's state must be written to the log. That is true whenever
+// [Logged] is true. It is also true for a replicated stream's durable consumers with memory
+// storage, which must survive a leader change. Logged cannot be extended to these consumers,
+// because the replay of old records depends on its result. They enter the log as a snapshot
+// instead.
 func Kept(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
 	return Logged(cfg, stream, replicated) || replicated && cfg.Durable != ""
 }
 
-// Logged reports whether the create command starts logging a consumer's state. A local memory
-// stream has no log. A consumer with memory storage is logged only under interest retention, where
-// it decides which messages stay.
+// Logged reports whether a consumer's state is written to the log from its create command on. That
+// is never true in an unreplicated memory stream, which has no log. For a consumer with memory
+// storage it is true only under interest retention, where the consumer's state decides which
+// messages stay.
 func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
 	return (stream.Storage == api.FileStorage || replicated) && (!cfg.InMemory() || stream.Retention == api.InterestPolicy)
 }
 
-// Durable reports whether the machine's state is logged and checkpointed. If
-// not, Record is never called, Snapshot is of no use, and the consumer is gone
-// after a restart; its creation need not be logged.
+// Durable reports whether the machine's state is written to the log and to checkpoints. If it is
+// not, the machine never calls Sink.Record, and the consumer is gone after a restart. Neither its
+// creation nor a Snapshot then needs to be saved.
 func (m *Machine) Durable() bool { return m.durable }
 
 // Keep makes the machine emit log records from now on. The caller must have logged a Snapshot
@@ -398,9 +408,10 @@ func (m *Machine) Update(now time.Time, cfg *api.ConsumerConfig) {
 		})
 	}
 	if refiltered && m.skip.len() == 0 {
-		// The logged state does not include the sequences that the old filter skipped. So the new
-		// filter starts after the last delivery, both now and after a restart. It also starts after
-		// the range that a last-per-subject list covered.
+		// Start the new filter right after the last delivery. The saved state does not say how far
+		// the old filter had skipped ahead, so only this position is the same now and after a
+		// restart. A last-per-subject consumer also must not go back into the range that its
+		// initial list covered.
 		m.sseq = max(m.lastS+1, m.resume)
 	}
 	if cfg.DeliverSubject != old.DeliverSubject {
@@ -442,7 +453,7 @@ func (m *Machine) pause(now time.Time) {
 	}
 }
 
-// wall converts a machine time to wall clock time.
+// wall converts a time that was passed to the machine's methods to wall clock time; see Env.Skew.
 func (m *Machine) wall(now time.Time) time.Time { return now.Add(m.skew()) }
 
 func (m *Machine) skew() time.Duration {
@@ -485,15 +496,16 @@ func (m *Machine) HandOver() {
 		return
 	}
 	m.dismiss("409 Consumer Deleted") // the consumer ends with this leader; ordered clients recreate it
-	// A sequence gap makes an ordered push client recreate its consumer immediately, instead of
-	// after two missed heartbeats.
+	// Show the client a gap in the consumer sequence. That makes an ordered push client recreate
+	// its consumer immediately, instead of after two missed heartbeats.
 	if c := m.cfg; m.active && c.FlowControl && c.AckPolicy == api.AckNone {
 		m.dseq++
 		m.heartbeat(c.DeliverSubject)
 	}
 }
 
-// Moved tells waiting clients to pull again, because the consumer continues on a rebuilt stream.
+// Moved tells waiting clients to repeat their pull requests. Call it when a rebuilt stream replaces
+// the consumer's stream, and the consumer continues there.
 func (m *Machine) Moved() { m.dismiss("409 Leadership Change") }
 
 func (m *Machine) dismiss(status string) {

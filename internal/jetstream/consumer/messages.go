@@ -24,7 +24,8 @@ func (m *Machine) MsgAppended(seq uint64, subject string) {
 	}
 }
 
-// MsgsAppended is MsgAppended for all messages from first to last, of which the filter selects n.
+// MsgsAppended tells the machine that the messages from first to last were stored, and that n of
+// them match the consumer's filter.
 func (m *Machine) MsgsAppended(first, last uint64, n int64) {
 	switch {
 	case !m.live:
@@ -79,7 +80,7 @@ func (m *Machine) MsgsPurged() {
 
 // RangeRemoving tells the machine that messages in span are about to be removed. If name is not
 // empty, they all have that subject. RangeRemoved must follow. Together the two calls act like
-// MsgsPurged, but recount only the span.
+// MsgsPurged, but count the undelivered messages again only within span.
 func (m *Machine) RangeRemoving(name string, span storage.Span) { m.npc -= m.backlogIn(name, span) }
 
 // RangeRemoved completes the removal that RangeRemoving announced.
@@ -102,18 +103,21 @@ func (m *Machine) backlogIn(name string, span storage.Span) int64 {
 	return int64(m.env.Messages.NumIn(f, []storage.Span{span}))
 }
 
-// purged brings the logged state up to date after removals in span.
+// purged updates the part of the consumer's state that is saved, after messages in span were
+// removed.
 func (m *Machine) purged(span storage.Span) {
 	m.reconcile(span)
 	if st := m.env.Messages.State(); len(m.pend) == 0 && st.First > 0 && m.floorS < st.First-1 {
-		// Nothing below the first message will ever be delivered.
+		// Messages below the stream's first sequence will never be delivered, so count them as
+		// passed.
 		m.lastS = max(m.lastS, st.First-1)
 		m.floorS = max(m.floorS, st.First-1)
 	}
 }
 
-// Recount counts the consumer's undelivered messages again. It keeps the count current during a
-// long removal of messages, of which consumers are notified only at the end.
+// Recount counts the consumer's undelivered messages again. The stream calls it to keep that count
+// current during a long removal of messages, because consumers are notified of the removal only at
+// its end.
 func (m *Machine) Recount() {
 	if m.live {
 		m.recount()

@@ -46,7 +46,7 @@ func (m *model) low() (seq uint64, ok bool) {
 	return seq, ok
 }
 
-// drop removes a message from pend and advances the floor.
+// drop removes a message from the unacknowledged ones and advances the ack floor.
 func (m *model) drop(seq uint64) {
 	if !m.pend[seq] {
 		return

@@ -24,9 +24,9 @@ type request struct {
 	hb       int64 // heartbeat interval, ns; 0: none
 	hbAt     int64 // next heartbeat
 	group    api.PriorityGroup
-	grouped  bool   // the request body was JSON, so its priority group fields are valid
+	grouped  bool   // the request body was JSON, so the field group is valid
 	listened uint64 // identifies the last call of deliver that found a subscriber on the reply subject
-	asked    int    // the value of runBytes when that call last checked the client for congestion
+	asked    int    // the value of Machine.runBytes when the client was last checked for congestion, in the call that listened identifies
 }
 
 func (r *request) priority() int {
@@ -40,8 +40,8 @@ func (r *request) priority() int {
 type waitQueue struct {
 	q      []*request
 	head   int
-	total  int   // sum of request.n
-	noWait int   // requests with noWait
+	total  int   // total number of messages that the requests still want
+	noWait int   // number of requests with noWait set
 	next   int64 // earliest expiry or heartbeat of any request; 0: none
 	free   []*request
 }
@@ -93,7 +93,7 @@ func (w *waitQueue) add(r *request, sorted bool) {
 	}
 }
 
-// sink moves the request at i up to its place by priority.
+// sink moves the request at index i towards the head of the queue, until it is in priority order.
 func (w *waitQueue) sink(i int) {
 	for ; i > w.head && w.q[i-1].priority() > w.q[i].priority(); i-- {
 		w.q[i-1], w.q[i] = w.q[i], w.q[i-1]
@@ -134,7 +134,8 @@ func (w *waitQueue) sort() {
 	}
 }
 
-// requeue moves the first request to the end of the queue, or of its priority if sorted is set.
+// requeue moves the first request to the end of the queue. If sorted is set, it moves the request
+// only behind the others of the same priority.
 func (w *waitQueue) requeue(sorted bool) {
 	if w.len() == 1 {
 		return
@@ -149,8 +150,8 @@ func (w *waitQueue) reset() {
 	*w = waitQueue{}
 }
 
-// status sends a status line. Unless n is noCounts, it adds the request's remaining messages and
-// bytes.
+// status sends a status message to reply. Unless n is noCounts, it adds headers with the number of
+// messages (n) and bytes (size) that the pull request still wanted.
 func (m *Machine) status(reply, line string, n, size int) {
 	m.hdr = append(append(m.hdr[:0], "NATS/1.0 "...), line...)
 	m.hdr = append(m.hdr, "\r\n"...)
@@ -246,8 +247,8 @@ func (m *Machine) Next(now time.Time, reply string, req []byte) {
 		}
 	}
 	if full() {
-		// A client that expects heartbeats notices their absence. An error status would make it
-		// retry immediately, in a loop.
+		// Drop the request silently if the client expects heartbeats, because it will notice their
+		// absence. An error status would make it retry immediately, in a loop.
 		if r.Heartbeat == 0 {
 			refuse("409 Exceeded MaxWaiting")
 		}
@@ -355,8 +356,8 @@ func (m *Machine) pick(now int64, size int) *request {
 		if m.cfg.PriorityPolicy == api.PriorityPinnedClient {
 			switch {
 			case m.pinID != "" && r.group.ID == "":
-				// Only the pinned client gets messages, so move this request to the end of the
-				// queue.
+				// Only the pinned client gets messages, and this request is from another client.
+				// Move it to the end of the queue.
 				m.wait.cycle()
 				if cycled++; cycled >= m.wait.len() {
 					return nil
@@ -439,7 +440,7 @@ func (m *Machine) serve(now int64, r *request, size int) (done bool) {
 	return false
 }
 
-// pin makes the client of r the pinned client.
+// pin pins the client that sent r, so that it alone gets the consumer's messages.
 func (m *Machine) pin(now int64, r *request) {
 	m.pinID = NewName() + NewName()
 	m.pinID = m.pinID[:pinIDLen]

@@ -7,7 +7,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// A client that was congested for a moment is served by its priority again.
+// If a client is congested for a moment, its pull request regains its place in the priority order
+// afterwards.
 func TestPriorityAfterCongestion(t *testing.T) {
 	cfg := explicit
 	cfg.PriorityPolicy, cfg.PriorityGroups = api.PriorityPrioritized, []string{"g"}
@@ -42,13 +43,15 @@ func TestNoWaitWhilePaused(t *testing.T) {
 	r.pass(1001 * time.Millisecond)
 	r.wantSaid("in: NATS/1.0 408 Request Timeout|Nats-Pending-Messages: 1|Nats-Pending-Bytes: 0||")
 	r.want("")
-	// Earlier requests that want more messages than are available take precedence.
+	// If earlier requests already want more messages than are available, a no_wait request is
+	// refused.
 	r.next("other", `{"batch":2,"expires":60000000000}`)
 	r.next("in", `{"batch":1,"no_wait":true}`)
 	r.wantSaid("in: NATS/1.0 408 Requests Pending||")
 }
 
-// A partly served no_wait request that max_ack_pending blocks ends when its first heartbeat is due.
+// A no_wait request gets some of its messages, and max_ack_pending then blocks the rest. The
+// request ends when its first heartbeat is due.
 func TestNoWaitHeldUp(t *testing.T) {
 	cfg := explicit
 	cfg.MaxAckPending = 2

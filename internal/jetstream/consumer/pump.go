@@ -36,7 +36,8 @@ func (m *Machine) Pump(now time.Time) (more bool) {
 		return false
 	}
 	if !m.cfg.Push() {
-		// While max_ack_pending blocks delivery, even no_wait requests keep waiting.
+		// End no_wait requests only if messages or receivers have run out. While max_ack_pending
+		// blocks delivery, even these requests keep waiting.
 		eos := (stop == stopEnd || stop == stopReceiver) && m.wait.noWait > 0
 		if eos || m.wait.next != 0 && t >= m.wait.next {
 			m.prune(t, eos, false)
@@ -63,7 +64,7 @@ const (
 	stopPending         // max_ack_pending is reached
 	stopReceiver        // no client can take another message
 	stopHold            // delivery is paused until the time in Machine.hold
-	stopBudget          // this Pump has reached its limit
+	stopBudget          // this Pump call has delivered its maximum of messages or bytes
 	stopError           // the store failed
 	stopExpired         // the next message has expired and is about to be removed
 )
@@ -165,7 +166,8 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 		return nil, 0, stopError
 	}
 	if len(m.ahead) == 0 {
-		// Do not scan the filtered-out messages again.
+		// Move past the stream's end, so that the messages which the filter rejected are not
+		// scanned again.
 		m.sseq = max(m.sseq, m.env.Messages.State().Last+1)
 		m.npc = 0
 		m.pace = m.pace && m.sseq <= m.paceEnd
@@ -174,8 +176,8 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 	return &m.ahead[0], 1, 0
 }
 
-// skippable reports whether err means that a message is permanently unavailable. That includes a
-// message damaged on disk, for which it publishes an advisory.
+// skippable reports whether err means that a message is permanently unavailable, so that delivery
+// must skip it. If the message is damaged on disk, skippable also publishes an advisory.
 func (m *Machine) skippable(err error) bool {
 	if seq, ok := storage.Damaged(err); ok {
 		m.advise(api.AdvisoryTerminated, api.AdvisoryTerminatedSubject, api.ConsumerAdvisory{
@@ -394,7 +396,8 @@ func appendHeader(dst, hdr []byte, key, value string) []byte {
 	return append(dst, "\r\n\r\n"...)
 }
 
-// heartbeat sends the consumer's position to subject, and any unanswered flow control ID.
+// heartbeat sends a heartbeat to subject. It carries the consumer's position, and the ID of the
+// flow control request that is still unanswered, if there is one.
 func (m *Machine) heartbeat(subject string) {
 	h := append(m.hdr[:0], "NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: "...)
 	h = strconv.AppendUint(h, m.dseq-1, 10)
@@ -451,8 +454,9 @@ func (m *Machine) InterestChanged(now time.Time, interest bool) {
 // maxLate is the largest timer delay that replay at the original pace compensates for.
 const maxLate = int64(20 * time.Millisecond)
 
-// paced updates the replay pace after a first delivery. The next gap counts from the message's due
-// time, so that timer delays do not accumulate. After a delay above maxLate it counts from now.
+// paced keeps the schedule for replay policy "original" after a message's first delivery. The wait
+// for the next message counts from when this one was due, so that timer delays do not accumulate.
+// If this one was more than maxLate late, the wait counts from now.
 func (m *Machine) paced(stored, now int64) {
 	due := m.paceAt + stored - m.paceLast
 	if m.paceLast == 0 || due > now || now-due > maxLate {

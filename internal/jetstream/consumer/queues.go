@@ -172,7 +172,8 @@ func (h *dueHeap) filter(keep func(due) bool) {
 	}
 }
 
-// limiter is a token bucket that counts bytes. One message may overdraw it.
+// limiter is a token bucket that enforces a consumer's rate limit in bytes. One message may take
+// more tokens than are left.
 type limiter struct {
 	rate   float64 // bytes per nanosecond; 0: no limit
 	burst  float64

@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// Rewound returns a snapshot of the consumer for a rebuilt stream, whose messages after seq may be
-// different ones. The consumer forgets those, and delivers them as new. Its consumer sequence
-// continues, so ordered clients see no gap.
+// Rewound returns a snapshot of the consumer for use in a rebuilt stream, in which the messages
+// after seq may differ from the old ones. In the snapshot, the consumer has forgotten its
+// deliveries after seq, so it delivers these sequences as new. Its consumer sequence continues, so
+// ordered clients see no gap.
 func (m *Machine) Rewound(seq uint64) []byte {
 	c := m.Clone()
 	maps.DeleteFunc(c.pend, func(s uint64, _ pending) bool { return s > seq })

@@ -9,7 +9,8 @@ import (
 	"petiole/storage"
 )
 
-// A seqList behaves like a plain slice, and a removal looks only at its span.
+// A seqList behaves like a plain slice, and a removal examines only the sequences in the range that
+// it is given.
 func TestSeqList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var want []uint64

@@ -16,12 +16,13 @@ import (
 // snapshotVersion is the first byte of a snapshot.
 const snapshotVersion = 1
 
-// Snapshot encodes the logged state for a checkpoint and clears Dirty. It omits the live state:
-// pull requests, flow control windows and pins.
+// Snapshot encodes the consumer's state for a checkpoint and clears Dirty. It omits the state that
+// exists only while serving clients: pull requests, flow control windows and the pinned client.
 func (m *Machine) Snapshot() []byte {
 	cfg, err := json.Marshal(m.cfg)
 	if err != nil {
-		// A configuration came from JSON; only a programming error gets here.
+		// The configuration was decoded from JSON, so only a programming error can make its
+		// encoding fail.
 		panic(fmt.Sprintf("consumer %q: encoding the configuration: %v", m.name, err))
 	}
 	b := make([]byte, 0, 128+len(cfg)+12*len(m.pend)+6*len(m.redeliv))
@@ -121,7 +122,7 @@ func Restore(snapshot []byte, env Env) (*Machine, error) {
 		skip = append(skip, prev)
 	}
 	m.skip = newSeqList(skip)
-	if r.Len() > 0 { // older snapshots end here
+	if r.Len() > 0 { // snapshots from older versions end before this list
 		prev = 0
 		for range r.Count(1) {
 			prev += r.Uint()
@@ -135,7 +136,8 @@ func Restore(snapshot []byte, env Env) (*Machine, error) {
 	return m, nil
 }
 
-// Clone returns a machine with the same logged state. The clone is not live until Start.
+// Clone returns a machine with the same saved state (see [Machine.Snapshot]). The clone does not
+// serve clients until Start is called.
 func (m *Machine) Clone() *Machine {
 	c := newMachine(m.name, m.cfg, m.created, m.env)
 	c.durable = m.durable

@@ -118,10 +118,10 @@ func (m *Machine) abandoned(now int64) bool {
 		return false
 	}
 	if now < m.idle+m.inactive {
-		return false // a request expired just now
+		return false // a pull request has only just expired, so the consumer has not been idle long enough
 	}
-	// A client may still be processing messages, so the threshold counts from the end of the last
-	// ack wait.
+	// A client may still be processing messages, so the idle time counts only from the end of the
+	// last ack wait.
 	last := int64(0)
 	for seq, p := range m.pend {
 		last = max(last, p.ts+m.ackWait(seq))
@@ -134,7 +134,7 @@ func (m *Machine) abandoned(now int64) bool {
 	return true
 }
 
-// expire queues the messages whose ack wait has ended for redelivery.
+// expire finds the messages whose ack wait has ended, and queues them for redelivery.
 func (m *Machine) expire(now int64) {
 	m.expired = m.expired[:0]
 	for len(m.dues) > 0 && m.dues[0].at <= now {
@@ -155,7 +155,8 @@ func (m *Machine) expire(now int64) {
 	m.requeue(now)
 }
 
-// requeue queues the messages in m.expired for redelivery, unless they have reached max_deliver.
+// requeue queues each message in m.expired for redelivery, unless the message has reached
+// max_deliver.
 func (m *Machine) requeue(now int64) {
 	slices.Sort(m.expired)
 	for _, seq := range m.expired {
@@ -209,8 +210,8 @@ func (m *Machine) ackWait(seq uint64) int64 {
 	return span(m.cfg.AckWait)
 }
 
-// rearm stores p and schedules its redelivery from p.ts. Only a live machine schedules
-// redeliveries.
+// rearm stores p as the state of the unacknowledged message seq. If the machine serves clients,
+// rearm also schedules the message's redelivery, counting the ack wait from p.ts.
 func (m *Machine) rearm(seq uint64, p pending) {
 	p.due = 0
 	if !m.live {

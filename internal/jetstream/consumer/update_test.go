@@ -6,12 +6,13 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// A last-per-subject consumer gets no older messages when its filter is widened, and no excluded
-// messages when it is narrowed.
+// When the filter of a last-per-subject consumer is widened, the consumer does not deliver the
+// older messages of the added subjects. When the filter is narrowed, it does not deliver messages
+// that the new filter excludes.
 func TestUpdateOfFilterLastPerSubject(t *testing.T) {
 	for _, tc := range []struct {
 		name, from, to string
-		before         string // delivery for one request before the update
+		before         string // the delivery expected for one pull request before the update; empty: no request
 		after          string
 	}{
 		{"widened, the list delivered", "a", "*", "in:4", "in:7 in:8"},

@@ -154,7 +154,7 @@ func ValidateWorkQueue(cfg *api.ConsumerConfig, stream *api.StreamConfig, others
 	return unique(cfg, others)
 }
 
-// unique checks that the filters of cfg overlap with no other consumer's.
+// unique checks that no filter of cfg overlaps a filter of another consumer.
 func unique(cfg *api.ConsumerConfig, others []Other) *api.Error {
 	for _, o := range others {
 		if len(o.Filters) == 0 && len(cfg.Filters()) > 0 {

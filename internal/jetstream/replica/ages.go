@@ -8,8 +8,9 @@ import (
 	"petiole/storage"
 )
 
-// EstimateAges estimates the ages of messages that have no time index entry. They were stored by an
-// older version, or damage destroyed the index.
+// EstimateAges estimates the ages of messages that have no entry in the time index, which records
+// when messages were stored. Either an older version stored these messages, or damage destroyed the
+// index.
 func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Jump) {
 	next, st := m.FirstIndexed(), store.State()
 	if next <= max(st.First, 1) {
@@ -25,9 +26,10 @@ func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged 
 	m.BackfillAges(estimateTimeIndex(last, stored, next, leaps, store.SeqAtTime), next, stored)
 }
 
-// estimateTimeIndex builds time index entries from the timestamps of the messages below next. The
-// newest of them has the timestamp last, and was stored at the age clock time stored. Known jumps
-// of the wall clock are subtracted.
+// estimateTimeIndex builds time index entries from the timestamps of the messages below the
+// sequence next. The parameter last is the timestamp of the newest of these messages, and stored is
+// when it was stored on the age clock. leaps lists the known jumps of the wall clock, which must
+// not count towards a message's age.
 func estimateTimeIndex(last, stored int64, next uint64, leaps []clock.Jump, seqAtTime func(int64) uint64) []stream.TimeIndexEntry {
 	ahead := stored - last
 	marks := []stream.TimeIndexEntry{{Begin: stored, Ahead: ahead}}

@@ -12,8 +12,9 @@ import (
 	"petiole/storage/memstore"
 )
 
-// Messages stored before the age clock existed age by their timestamps, minus known clock jumps. An
-// implausible time since the last message is ignored.
+// If an older version stored messages without recording their ages, the ages are estimated from the
+// timestamps, excluding known jumps of the wall clock. If the time since the last message is
+// implausibly long, it does not count.
 func TestEstimateTimeIndex(t *testing.T) {
 	const hour = int64(time.Hour)
 	times := []int64{hour, 2 * hour, 1000 * hour, 1001 * hour}
@@ -26,7 +27,7 @@ func TestEstimateTimeIndex(t *testing.T) {
 		name  string
 		now   int64
 		leaps []clock.Jump
-		ages  []int64 // hours
+		ages  []int64 // the expected age of each message, in hours
 	}{
 		{"as the times say", 1002 * hour, nil, []int64{1001, 1000, 2, 1}},
 		{"a leap", 1002 * hour, leaps, []int64{5, 4, 2, 1}},

@@ -16,8 +16,8 @@ func (r *Replica) Applied() storage.LSN {
 	return r.applied
 }
 
-// Begin sets the LSN of the record that created the stream. The log keeps that record until the
-// first checkpoint.
+// Begin sets the applied LSN to that of the record that created the stream. The log keeps that
+// record until the stream's first checkpoint.
 func (r *Replica) Begin(lsn storage.LSN) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -30,8 +30,8 @@ func (r *Replica) Begin(lsn storage.LSN) {
 	}
 }
 
-// ApplyLocked applies a committed record. It writes to res because a Result is too large to return
-// for every message. Call MeasureLocked after the last of a batch of records.
+// ApplyLocked applies a committed record. It writes the outcome to res because a Result is too
+// large to return for every message. After applying a batch of records, call MeasureLocked once.
 func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
 	r.applied = rec.LSN
 	if r.dirtyFrom == 0 {
@@ -47,8 +47,8 @@ func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
 	return err
 }
 
-// ExecuteLocked applies a command that is not in the log, so the applied LSN does not change.
-// Memory streams, and consumers whose state is not logged, change this way.
+// ExecuteLocked applies a command that is not in the log, so the applied LSN does not change. It is
+// used for memory streams, and for consumers whose state is not written to the log.
 func (r *Replica) ExecuteLocked(cmd []byte) (res stream.Result, err error) {
 	err = r.execute(cmd, &res)
 	return res, err

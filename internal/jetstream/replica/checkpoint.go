@@ -30,8 +30,8 @@ func (r *Replica) markDirty() {
 	}
 }
 
-// markAllDirty makes the next checkpoint write all of the stream's metadata keys, because a
-// repaired file may lack any of them. The caller holds the lock.
+// markAllDirty makes the next checkpoint write the stream's whole key-value state, because a
+// repaired file may lack any of its keys. The caller holds the lock.
 func (r *Replica) markAllDirty() {
 	r.markDirty()
 	r.Machine.Touch()
@@ -88,8 +88,9 @@ func (r *Replica) Checkpoint() error {
 	return nil
 }
 
-// freeze returns the set of changes to write. It reuses the set of a failed checkpoint, or freezes
-// a new one. If pinned is not nil, the caller must release it.
+// freeze returns the set of changes that a checkpoint has to write. If the previous checkpoint
+// failed, freeze returns that checkpoint's set again. Otherwise it takes the current changes. If
+// pinned is not nil, the caller must release it.
 func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,8 +119,8 @@ func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	return r.frozen, pinned, nil
 }
 
-// changes returns the keyed state for the next checkpoint. The caller holds the lock, and calls
-// undo if the checkpoint does not start.
+// changes returns the entries of the store's key-value state that the next checkpoint must write.
+// The caller holds the lock, and calls undo if the checkpoint does not start.
 func (r *Replica) changes() (_ []storage.KV, undo func()) {
 	kvs := r.erasures.Changes(r.Consumers.sweep.changes(append(r.Machine.Changes(), r.lost.Changes(r.Store.State().First)...)))
 	if r.accountDirty {
@@ -131,8 +132,9 @@ func (r *Replica) changes() (_ []storage.KV, undo func()) {
 	return r.Consumers.changes(kvs)
 }
 
-// endCheckpoint records that the running checkpoint has finished. It returns the spill file that
-// the checkpoint made obsolete, or nil.
+// endCheckpoint records that the running checkpoint has finished. If the checkpoint covers records
+// that were saved in a file while the stream was offline, endCheckpoint returns that file, which is
+// now obsolete. Otherwise it returns nil.
 func (r *Replica) endCheckpoint() (covered *spillFile) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -176,8 +178,9 @@ func (r *Replica) Unsaved() bool {
 // Table returns the size of the changes that await a checkpoint.
 func (r *Replica) Table() *checkpointer.Table { return &r.table }
 
-// Fits returns an error if the next checkpoint would run out of space. A failing attempt would use
-// up the space that another checkpoint needs in order to free some.
+// Fits returns an error if the next checkpoint would run out of space. Such a checkpoint should not
+// be tried: before failing, it would use up the space that another checkpoint needs in order to
+// free more.
 func (r *Replica) Fits() error {
 	f, ok := r.Store.(*filestore.Store)
 	table := r.Store.TableBytes()
@@ -215,7 +218,8 @@ func (r *Replica) Fits() error {
 	return fmt.Errorf("checkpoint of stream %q: %w: it needs about %d bytes, and %d are free", r.ID.Name, syscall.ENOSPC, need, free)
 }
 
-// RecordBounds copies the first and last sequence to the catalog, in case the files get lost.
+// RecordBounds copies the stream's first and last sequence to the catalog, so that they are known
+// even if the stream's files get lost.
 func (r *Replica) RecordBounds() {
 	st := r.Store.State()
 	r.mu.Lock()

@@ -16,14 +16,14 @@ import (
 	"petiole/storage"
 )
 
-// prefixConsumer is the key prefix of consumers in a store's keyed state.
+// prefixConsumer is the key prefix under which consumers are saved in a store's key-value state.
 const prefixConsumer = "c/"
 
-// Consumer is the applied state of one consumer.
+// Consumer is the state of one consumer that results from the commands applied so far.
 type Consumer struct {
 	Machine *consumer.Machine
 	decides *consumer.Machine // the machine that decides retention; equals Machine except in a mutant build
-	logged  bool              // the consumer's state is logged and checkpointed
+	logged  bool              // the consumer's state is written to the log and to checkpoints
 	sink    sink
 }
 
@@ -37,8 +37,8 @@ type Consumers struct {
 	replicated bool
 
 	byName   map[string]*Consumer
-	forCopy  map[string]bool     // the consumers of mirrors and sources; true if direct
-	deleted  map[string]struct{} // logged consumers deleted since the last checkpoint
+	forCopy  map[string]bool     // the consumers that feed mirrors and sources, by name; the value is the setting Direct
+	deleted  map[string]struct{} // names of consumers with saved state that were deleted since the last checkpoint
 	acked    []uint64            // sequences acknowledged by the command being applied
 	sweep    sweep
 	observer Observer          // nil unless this node serves the stream's clients
@@ -46,8 +46,8 @@ type Consumers struct {
 	backlog  *consumer.Backlog // count of pending messages for a consumer about to be created; see Track
 
 	// unseenFrom is the first sequence stored since the last consumer command, or 0. No consumer's
-	// logged state refers to messages from that sequence on, so the consumers need not be notified
-	// when one of them is removed.
+	// saved state refers to messages from that sequence on, so the consumers need not be notified
+	// when such a message is removed.
 	unseenFrom uint64
 }
 
@@ -69,7 +69,8 @@ func (cs *Consumers) All() iter.Seq2[string, *Consumer] { return maps.All(cs.byN
 // Names returns the sorted names.
 func (cs *Consumers) Names() []string { return slices.Sorted(maps.Keys(cs.byName)) }
 
-// Listed returns the sorted names of the consumers that clients see: all but the direct ones.
+// Listed returns the sorted names of the consumers that clients see. That excludes consumers with
+// the setting Direct.
 func (cs *Consumers) Listed() []string {
 	return slices.DeleteFunc(cs.Names(), func(name string) bool { return cs.forCopy[name] })
 }
@@ -123,7 +124,8 @@ func (cs *Consumers) add(c *Consumer) {
 	}
 }
 
-// load gives c the logged state of a snapshot.
+// load restores c's state from a snapshot, and marks c as a consumer whose state is written to the
+// log.
 func (cs *Consumers) load(c *Consumer, snapshot []byte) error {
 	m, err := consumer.Restore(snapshot, cs.envOf(c))
 	if err == nil {
@@ -180,7 +182,7 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 		c = cs.newConsumer()
 		m := consumer.NewFrom(cs.lasts, name, cfg, created, cs.envOf(c))
 		c.Machine, c.decides, c.logged = m, m, m.Durable()
-		if c.logged || !cs.replicated || cs.observer != nil { // a follower does not add an unlogged consumer, because it would never learn of its deletion
+		if c.logged || !cs.replicated || cs.observer != nil { // a follower does not add a consumer whose state is not in the log, because it would never learn of the deletion
 			cs.add(c)
 		}
 		return false
@@ -195,7 +197,7 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 	return refiltered
 }
 
-// recreate creates a logged consumer whose state is lost.
+// recreate creates a consumer again from its configuration, after its saved state was lost.
 func (cs *Consumers) recreate(name string, cfg *api.ConsumerConfig, created time.Time) {
 	c := cs.newConsumer()
 	m := consumer.New(name, cfg, created, cs.envOf(c))
@@ -204,9 +206,9 @@ func (cs *Consumers) recreate(name string, cfg *api.ConsumerConfig, created time
 	cs.add(c)
 }
 
-// WithLasts calls apply, which must apply one command that is not logged. If that command creates a
-// last-per-subject consumer, the consumer uses the list in lasts, unless that is nil, instead of
-// searching for it.
+// WithLasts calls apply, which must apply one command that is not written to the log. If that
+// command creates a last-per-subject consumer and lasts is not nil, the consumer takes each
+// subject's last message from lasts instead of searching the stream.
 func (cs *Consumers) WithLasts(lasts *consumer.Lasts, apply func()) {
 	cs.lasts = lasts
 	defer func() { cs.lasts = nil }()
@@ -221,8 +223,8 @@ func (cs *Consumers) Track(b *consumer.Backlog) {
 }
 
 // Backlog returns the count of pending messages that was passed to Track, or nil. It also returns
-// nil for a work queue that keeps consumed messages for an export, because the count would include
-// them.
+// nil for a work queue that keeps consumed messages for an export, because the count would wrongly
+// include these messages.
 func (cs *Consumers) Backlog() *consumer.Backlog {
 	if cs.backlog == nil || len(cs.m.ConsumedIn(0)) > 0 {
 		return nil
@@ -235,16 +237,16 @@ func (cs *Consumers) Draft(lasts *consumer.Lasts, name string, cfg *api.Consumer
 	return consumer.NewFrom(lasts, name, cfg, created, cs.envOf(cs.newConsumer())).Snapshot()
 }
 
-// applyState applies a ConsumerState command: it creates a consumer from a snapshot, or starts
-// logging the state of an existing one. If the consumer already serves clients, its old machine
-// continues to do so.
+// applyState applies a ConsumerState command. It creates a consumer from a snapshot, or starts
+// writing an existing consumer's state to the log. If the consumer already serves clients, the
+// machine that serves them stays in use.
 func (cs *Consumers) applyState(cmd []byte) error {
 	var state command.ConsumerState
 	if err := state.Decode(cmd); err != nil {
 		return err
 	}
 	c, known := cs.byName[state.Name]
-	if !known { // the consumer is new, or existed without being logged on another node or in an earlier term
+	if !known { // the consumer is new, or it existed only in the memory of another node or of an earlier leadership term
 		c = cs.newConsumer()
 	}
 	if c.logged {
@@ -291,11 +293,11 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 	}
 	c := cs.byName[string(name)]
 	if c == nil {
-		return nil // deleted meanwhile
+		return nil // the consumer was deleted after this record was proposed
 	}
 	reset := command.KindOf(cmd) == command.KindConsumerReset
 	if !reset && !c.Machine.Durable() {
-		return nil // c is unlogged, so the record belongs to a deleted consumer of the same name
+		return nil // c writes no records, so this one belongs to a deleted consumer of the same name
 	}
 	if !reset || cs.drives(c) {
 		err = c.decides.Apply(cmd)
@@ -313,13 +315,14 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 	}
 	cs.acked = cs.acked[:0]
 	cs.advanced(c)
-	if reset { // the reset may have skipped messages, which no consumer may need any more
+	if reset { // the reset may have skipped messages, so remove those that no consumer needs any more
 		return cs.loseInterest()
 	}
 	return nil
 }
 
-// List adds any missing logged consumers to the catalog.
+// List adds the consumers whose state is written to the log to the catalog, if they are missing
+// there.
 func (cs *Consumers) List() {
 	known := cs.env.Catalog.ConsumersOf(uint64(cs.group))
 	for name := range cs.byName {
@@ -329,7 +332,8 @@ func (cs *Consumers) List() {
 	}
 }
 
-// updateCatalog copies a logged consumer's configuration, or its deletion, to the catalog.
+// updateCatalog copies a consumer's configuration, or its deletion, to the catalog. The catalog
+// lists only consumers whose state is written to the log.
 func (cs *Consumers) updateCatalog(name string) {
 	var r *catalog.Consumer
 	if c := cs.byName[name]; c != nil {
@@ -342,7 +346,8 @@ func (cs *Consumers) updateCatalog(name string) {
 	cs.env.CatalogChanged()
 }
 
-// changes appends the consumers that changed since the last checkpoint. undo marks them dirty again.
+// changes appends to kvs the state of each consumer that changed since the last checkpoint. undo
+// marks these consumers as changed again.
 func (cs *Consumers) changes(kvs []storage.KV) (_ []storage.KV, undo func()) {
 	var taken []*consumer.Machine
 	for _, name := range cs.Names() {
@@ -369,7 +374,7 @@ func (cs *Consumers) saved() {
 	cs.sweep.dirty = false
 }
 
-// touch marks everything as changed.
+// touch marks the state of all consumers as changed, so that the next checkpoint writes it.
 func (cs *Consumers) touch() {
 	cs.sweep.dirty = true
 	for _, c := range cs.byName {

@@ -9,7 +9,7 @@ import (
 	"petiole/storage/memstore"
 )
 
-// execute runs a command outside the log.
+// execute applies a command directly, without writing it to the log.
 func execute(t *testing.T, r *Replica, cmd []byte) {
 	t.Helper()
 	r.Lock()
@@ -25,8 +25,9 @@ var (
 	deleteConsumer = (&command.ConsumerDelete{Name: "C"}).Append(nil)
 )
 
-// Only a logged consumer's deletion is remembered until the next checkpoint. A memory stream or a
-// read-only stream never checkpoints, so it would otherwise keep the name of every watcher.
+// The replica remembers a deleted consumer's name until the next checkpoint, but only if the
+// consumer's state was saved. A memory stream or a read-only stream never checkpoints, so it would
+// otherwise keep the name of every short-lived consumer, such as a key-value watcher's.
 func TestUnloggedConsumerLeavesNothing(t *testing.T) {
 	r := open(t, api.LimitsPolicy, memstore.New())
 	for want := range 2 {
@@ -41,7 +42,8 @@ func TestUnloggedConsumerLeavesNothing(t *testing.T) {
 }
 
 // A consumer delivers until its deletion is applied, so its last records follow the deletion in the
-// log. An unlogged consumer of the same name can be created before they are applied.
+// log. Before they are applied, a client may create an in-memory consumer of the same name, which
+// they must not affect.
 func TestLateRecordsOfDeletedConsumer(t *testing.T) {
 	r := open(t, api.WorkQueuePolicy, memstore.New())
 	apply(t, r, publish("q.a"))

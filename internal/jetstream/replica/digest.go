@@ -14,9 +14,9 @@ import (
 	"petiole/storage"
 )
 
-// Digest hashes the messages, configuration, logged consumers and export positions as of one
-// record. The first pass does not block new records. If they remove messages that it has not read
-// yet, a second pass runs under the lock.
+// Digest hashes the stream's messages, its configuration, its consumers' saved state and its export
+// positions, all as of one record. The first attempt does not block new records. If these records
+// remove messages that the attempt has not read yet, a second attempt runs under the lock.
 func Digest(r *Replica) (at storage.LSN, sum [32]byte, err error) {
 	r.mu.Lock()
 	d := newDigest(r)
@@ -35,8 +35,8 @@ func Digest(r *Replica) (at storage.LSN, sum [32]byte, err error) {
 var ErrOvertaken = errors.New("messages were removed before the digest had read them")
 
 const (
-	// headStart is roughly how many bytes of messages BeginDigest hashes immediately. It takes the
-	// oldest messages, because limits and work queues remove these first.
+	// headStart is roughly how many bytes of messages BeginDigest hashes before it returns. It
+	// hashes the oldest messages, because limits and work queues remove these first.
 	headStart = 2 << 20
 	// messageWeight is the fixed overhead in bytes that each message counts against headStart, in
 	// addition to its size.

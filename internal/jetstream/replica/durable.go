@@ -9,8 +9,8 @@ import (
 	"petiole/storage"
 )
 
-// Durable tracks the state of a stream that survives a power cut. It trails the applied state
-// only if the log syncs at intervals.
+// Durable tracks the latest state of a stream that would survive a power cut. That state lags
+// behind the applied state only if the log syncs at intervals.
 type Durable struct {
 	state atomic.Pointer[storage.State]
 
@@ -35,7 +35,7 @@ type waiter struct {
 
 type watcher struct {
 	fn      func()
-	applied bool // also called for changes that are not durable yet
+	applied bool // the callback is also called for changes that are not durable yet
 }
 
 // State returns the durable state.
@@ -58,7 +58,8 @@ func (d *Durable) After(done func()) {
 	d.waiters = append(d.waiters, waiter{d.pending[len(d.pending)-1].lsn, done})
 }
 
-// advance makes the states up to lsn durable, and reports whether others remain.
+// advance is called when the log is synced through lsn. It makes the newest state up to lsn the
+// durable one, and reports whether later states still wait for a sync.
 func (d *Durable) advance(lsn storage.LSN) (more bool) {
 	d.mu.Lock()
 	var grown bool
@@ -93,7 +94,7 @@ func (d *Durable) notify(durable bool) {
 // Watch calls fn after each change of the durable state. fn must not block or call the stream.
 func (d *Durable) Watch(fn func()) (cancel func()) { return d.watchAs(watcher{fn: fn}) }
 
-// WatchApplied is Watch for every applied change.
+// WatchApplied is like Watch, but also calls fn for applied changes that are not durable yet.
 func (d *Durable) WatchApplied(fn func()) (cancel func()) {
 	return d.watchAs(watcher{fn: fn, applied: true})
 }
@@ -139,7 +140,8 @@ func (t *SyncTracker) add(d *Durable) {
 	t.waiting[d] = struct{}{}
 }
 
-// Synced advances all durable states through lsn.
+// Synced reports that the log is synced through lsn, and updates the durable state of each stream
+// accordingly.
 func (t *SyncTracker) Synced(lsn storage.LSN) {
 	for _, d := range t.take() {
 		if d.advance(lsn) {

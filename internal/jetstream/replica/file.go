@@ -16,9 +16,9 @@ func (r *Replica) File() *filestore.Store {
 	return f
 }
 
-// Pin keeps the file open until release is called. Some reads need this, because they cannot return
-// an open error. Pin fails only with a [space.Transient] error. Any other error is left for the
-// reads to report.
+// Pin keeps the stream's file open until release is called. Reads that have no error result need
+// this, because they could not report a failure to reopen the file. Pin fails only with a
+// [space.Transient] error. Any other error is left for the reads to report.
 func (r *Replica) Pin() (release func(), err error) {
 	if f := r.File(); f != nil {
 		if _, err := f.Acquire(); err == nil {

@@ -46,9 +46,10 @@ func (r Erasable) Erased(n int) {
 	r.erasures.Erased(n)
 }
 
-// Repeat durably requests that this node's logs be overwritten again, if the stream has ever erased
-// a message. Call it on a received snapshot, before installing it: the snapshot may skip an erase
-// command while the logs still contain the message.
+// Repeat makes this node overwrite its logs again to remove erased messages, if the stream has ever
+// erased one. The request is saved in a checkpoint. Call Repeat on a received snapshot, before
+// installing it: with the snapshot, the node may skip an erase command while its logs still contain
+// the message.
 func (r Erasable) Repeat() error {
 	r.mu.Lock()
 	changed := r.erasures.Repeat(r.applied)

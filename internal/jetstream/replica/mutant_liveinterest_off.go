@@ -2,6 +2,6 @@
 
 package replica
 
-// byTheLog is false in the mutant build, in which the live machine decides retention instead of the
-// logged machine.
+// byTheLog is false in the mutant build, which plants a fault: the consumer machine that serves
+// clients decides which messages the stream keeps, instead of the machine that applies log records.
 const byTheLog = true

@@ -14,15 +14,17 @@ type Observer interface {
 	stream.Observer
 
 	// ConsumerAdded must call [Consumer.Fork] to get the machine that serves the consumer's
-	// clients. The next three methods repeat an applied command on that machine.
+	// clients. The three methods after it pass an update, a reset or a deletion to that machine,
+	// once the command is applied.
 	ConsumerAdded(c *Consumer)
 	ConsumerUpdated(name string, cfg *api.ConsumerConfig)
 	ConsumerReset(name string, cmd []byte) error
 	ConsumerDeleted(name string)
-	// ConsumerAdvanced is called after a logged machine has applied a record or a purge.
+	// ConsumerAdvanced is called after the consumer machine that follows the log has applied a
+	// record or a purge.
 	ConsumerAdvanced(logged *consumer.Machine)
 
-	// Expired implements [consumer.Env.Expired] for live machines.
+	// Expired implements [consumer.Env.Expired] for the consumer machines that serve clients.
 	Expired() func(*storage.Message) bool
 }
 
@@ -34,7 +36,7 @@ func (cs *Consumers) Attach(o Observer) {
 	}
 }
 
-// Detach removes the observer and drops the unlogged consumers.
+// Detach removes the observer and drops the consumers whose state is not written to the log.
 func (cs *Consumers) Detach() {
 	cs.observer = nil
 	for name, c := range cs.byName {
@@ -57,9 +59,9 @@ func (cs *Consumers) observe() {
 	cs.m.Observe(cs)
 }
 
-// drives reports whether the replica notifies c's machine of stored and removed messages itself. On
-// the leader, a consumer whose state is not logged has only one machine, which the observer
-// notifies instead.
+// drives reports whether the replica itself notifies c.Machine of stored and removed messages. It
+// does not for a consumer on the leader whose state is not written to the log. Such a consumer has
+// only the machine that serves clients, and the observer notifies that one.
 func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer == nil }
 
 // Appended notifies the consumers that the stream has stored a message.
@@ -143,9 +145,9 @@ func (cs *Consumers) advanced(c *Consumer) {
 	}
 }
 
-// Fork returns the machine that serves the consumer's clients. It sends its effects to out until
-// Detach. If the consumer's state is logged, it is a clone, which changes before its records are
-// applied.
+// Fork returns the machine that serves the consumer's clients. That machine sends its effects to
+// out until Detach. If the consumer's state is written to the log, the machine is a clone of
+// c.Machine, and runs ahead of it by the records that are not applied yet.
 func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
 	c.sink.Sink = out
 	if !c.logged {
@@ -159,7 +161,8 @@ func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
 }
 
 // sink is shared by a consumer's two machines: the one that applies log records and the one that
-// serves clients. It collects logged acknowledgements and forwards all other effects.
+// serves clients. It collects the acknowledgements that come from applied records, and forwards all
+// other effects.
 type sink struct {
 	consumer.Sink
 	acked *[]uint64

@@ -10,7 +10,8 @@ import (
 	"petiole/storage/memstore"
 )
 
-// A purge with a wildcard and Keep removes no messages in its first record.
+// A purge with a wildcard and Keep is spread over several records: the first only starts it and
+// removes no messages.
 func TestPurgeWithKeepGoesInPieces(t *testing.T) {
 	for keep, want := range map[uint64]command.Purge{1: {Subject: "s.*", Seq: 99}, 7: {Subject: "s.*", Seq: 87}, 51: {Seq: 1}} {
 		rec := &catalog.Record{Name: "S", UID: make([]byte, 16), Config: api.StreamConfig{Name: "S", MaxMsgSize: -1}}

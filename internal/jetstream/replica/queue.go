@@ -36,7 +36,7 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 	for more := true; more; {
 		more = false
 		err := q.Store.Range(seq, func(m storage.Message) bool {
-			if q.m.Consumed(m.Seq) { // skip the whole span, which may be long
+			if q.m.Consumed(m.Seq) { // skip the whole range of consumed messages, which may be long
 				seq, more = q.m.ConsumedIn(m.Seq)[0].Last+1, true
 				return false
 			}
@@ -50,7 +50,7 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 }
 
 func (q workQueueView) NumPending(f storage.Filter, seq uint64) uint64 {
-	consumed := q.m.ConsumedIn(seq) // the list can be long: up to one span for every two messages
+	consumed := q.m.ConsumedIn(seq) // this list can be long: it has up to one range for every two messages
 	n := q.Store.NumPending(f, seq)
 	if len(consumed) > 0 && consumed[0].First < seq {
 		n += q.Store.NumIn(f, []storage.Span{{First: consumed[0].First, Last: seq - 1}})

@@ -9,7 +9,7 @@ import (
 	"petiole/storage/memstore"
 )
 
-// countingStore counts the store's counting calls.
+// countingStore counts the calls of NumPending and NumIn.
 type countingStore struct {
 	storage.Store
 	counts *int
@@ -25,8 +25,9 @@ func (s countingStore) NumIn(f storage.Filter, spans []storage.Span) uint64 {
 	return s.Store.NumIn(f, spans)
 }
 
-// Computing a work queue's pending count stays cheap even if every second message is consumed and
-// held for a hub. The records of all streams wait for that count.
+// Counting a work queue's undelivered messages stays cheap even if every second message is consumed
+// and stays only until a hub has it. That matters because the records of all streams wait for the
+// count.
 func TestPendingBetweenConsumed(t *testing.T) {
 	r := open(t, api.WorkQueuePolicy, memstore.New())
 	const msgs = 100
@@ -39,7 +40,7 @@ func TestPendingBetweenConsumed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := r.Machine.Acked(50); err != nil { // joins two consumed spans
+	if err := r.Machine.Acked(50); err != nil { // message 50 lies between two consumed ones, so their ranges merge
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {

@@ -39,7 +39,7 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	defer r.mu.Unlock()
 	if err := r.File().With(func(st filestore.Backing) error {
 		if m, ok := st.(*msgstore.Store); ok && m.Stale() != nil {
-			r.applied = max(r.applied, m.Stale().HighWater.Applied) // the file is a stale copy: continue after the last checkpoint that its high-water mark records
+			r.applied = max(r.applied, m.Stale().HighWater.Applied) // an older copy has replaced the file: continue after the last checkpoint that the stream is known to have made
 		}
 		return nil
 	}); err != nil {
@@ -67,7 +67,7 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 
 // CatchUp applies the records committed while the stream was offline, and registers the lost
 // messages. For each record in d.Unanswered it adds the result to results, unless the record was
-// spilled.
+// moved from the log to a spill file.
 func (r *Replica) CatchUp(d *repair.Stream, results map[storage.LSN]stream.Result) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -117,8 +117,8 @@ func (r *Replica) recreateConsumers() {
 	}
 }
 
-// QuarantineUnreadable ends recovery. It moves unreadable keyed state to files, and reconciles the
-// consumers with the catalog.
+// QuarantineUnreadable ends recovery. It moves the entries of the store's key-value state that
+// cannot be decoded into separate files, and reconciles the consumers with the catalog.
 func (r *Replica) QuarantineUnreadable() error {
 	if r.Memory {
 		return nil
@@ -205,8 +205,8 @@ func (r *Replica) TouchPositions() {
 	}
 }
 
-// readSpilled applies the records that were spilled while the stream was offline, and registers any
-// gaps as lost. The caller holds the lock.
+// readSpilled applies the records that were saved in a spill file while the stream was offline. It
+// registers the records in unreadable parts of that file as lost. The caller holds the lock.
 func (r *Replica) readSpilled() error {
 	path := filepath.Join(r.env.Dir.Stream(r.Group), spill.FileName)
 	n, damaged := 0, false
@@ -227,7 +227,7 @@ func (r *Replica) readSpilled() error {
 			l.Last = min(l.Last, g.Before-1)
 		}
 		if g.Before != 0 && g.Before <= r.applied+1 || l.Last < l.First || g.Before == 0 && g.After != 0 && g.After <= r.Store.Applied() {
-			return // the checkpoint covers the gap
+			return // nothing is lost: the checkpoint already contains any records in the unreadable part
 		}
 		damaged = true
 		r.env.Log.Error("some of a stream's spilled records cannot be read", "stream", r.ID.String(), "file", path, "offset", g.Offset, "records_at_most", l.Last-l.First+1)
@@ -252,7 +252,8 @@ type spillFile struct {
 	damaged bool // part of the file was unreadable
 }
 
-// remove removes the file after a checkpoint. A damaged file is renamed instead.
+// remove deletes the spill file once a checkpoint contains its records. A damaged file is renamed
+// instead.
 func (p *spillFile) remove(disk vfs.FS) error {
 	var err error
 	if !p.damaged {

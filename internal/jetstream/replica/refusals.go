@@ -18,14 +18,14 @@ type Refusal struct {
 // maxRefusals limits the number of distinct subjects that Refusals counts.
 const maxRefusals = 1024
 
-// Refusals counts refused publishes until the exports collect the counts for their loss accounting.
-// The zero value is ready for use.
+// Refusals counts refused publishes by stream and subject. The exports collect these counts to
+// report the messages as lost. The zero value is ready for use.
 type Refusals struct {
 	mu     sync.Mutex
 	counts map[Refusal]uint64
 }
 
-// Add counts n publishes.
+// Add counts n refused publishes to a subject of the stream id.
 func (rs *Refusals) Add(id catalog.ID, subject string, n uint64) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -39,7 +39,7 @@ func (rs *Refusals) Add(id catalog.ID, subject string, n uint64) {
 	rs.counts[key] += n
 }
 
-// Take returns the counts since the last call.
+// Take returns the numbers of publishes that were refused since the last call.
 func (rs *Refusals) Take() map[Refusal]uint64 {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -48,15 +48,15 @@ func (rs *Refusals) Take() map[Refusal]uint64 {
 	return counts
 }
 
-// Refused counts a refused publish, if the exports' loss accounting tracks that reason.
+// Refused counts a refused publish, if exports report a refusal for that reason as a lost message.
 func (r *Replica) Refused(subject string, reason *api.Error) {
 	if r.counts(reason) {
 		r.env.Refusals.Add(r.ID, subject, 1)
 	}
 }
 
-// counts reports whether a publish that was refused for this reason counts in the exports' loss
-// accounting. A failed publish condition, such as a wrong expected sequence, does not.
+// counts reports whether exports report a publish that was refused for this reason as a lost
+// message. They do not if a publish condition failed, such as an expected sequence.
 func (r *Replica) counts(reason *api.Error) bool {
 	if r.env.Refusals == nil || r.Replicated {
 		return false

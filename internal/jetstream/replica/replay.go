@@ -12,9 +12,10 @@ import (
 	"petiole/storage/wal"
 )
 
-// Every start finds the same damage in the log, but may estimate its extent differently. So the
-// first start settles the loss: each affected stream logs a [command.Skip] with its next sequence,
-// and refuses messages until then. Later replays follow that record.
+// If the log is damaged, a stream must skip the sequences that the lost records may have used. Each
+// start of the server could estimate these sequences differently. So at the first start, each
+// affected stream writes a [command.Skip] that fixes its next sequence, and refuses messages until
+// then. Later replays follow that record.
 
 // Replay applies a record read back from the log, unless the replica has it already.
 func (r *Replica) Replay(rec *wal.Record) error {
@@ -27,7 +28,8 @@ func (r *Replica) Replay(rec *wal.Record) error {
 	return r.replay(rec)
 }
 
-// replay skips the sequences of lost records, then applies rec. The caller holds the lock.
+// replay applies rec. If log records before it were lost, replay first skips the sequences that
+// they may have used. The caller holds the lock.
 func (r *Replica) replay(rec *wal.Record) error { return r.replayInto(rec, new(stream.Result)) }
 
 func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
@@ -44,10 +46,10 @@ func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
 	return r.ApplyLocked(rec, res)
 }
 
-// keepsSequences reports whether the stream need not skip any sequences for lost log records, given
-// that the next intact record is of kind next. That holds for a mirror: its sequences are its
-// origin's, so it just fetches the lost messages again. But if the next record is a publish, the
-// stream stopped being a mirror in one of the lost records.
+// keepsSequences reports whether the stream can do without skipping sequences for lost log records.
+// next is the kind of the first intact record after the loss. A mirror need not skip any: it uses
+// the sequences of the mirrored stream, and just fetches the lost messages again. But if next is a
+// publish, one of the lost records has turned the mirror into an ordinary stream, which must skip.
 func (r *Replica) keepsSequences(next command.Kind) bool {
 	return r.Machine.Config().Mirror != nil && (next == command.KindCopy || !loss.StoresMessages(next))
 }
@@ -68,13 +70,14 @@ func (r *Replica) LoseRecordsLocked(l *wal.Lost) {
 	}
 }
 
-// ApplySummaryLocked uses a segment summary to determine the sequences of the lost records.
+// ApplySummaryLocked uses the summary of a log segment to determine which of this stream's
+// sequences the lost records used.
 func (r *Replica) ApplySummaryLocked(n *wal.SegmentSummary) {
 	r.missing.Note(n, r.Group, r.Store.State().Last)
 }
 
-// Unsettled reports whether the stream has lost records that no Skip command covers yet. It takes
-// no lock.
+// Unsettled reports whether log records of the stream were lost, and no Skip command has recorded
+// yet which sequences they may have used. It takes no lock.
 func (r *Replica) Unsettled() bool { return r.unsettled.Load() }
 
 // Settlement returns the Skip command that permanently records which sequences lost log records may
@@ -92,7 +95,8 @@ func (r *Replica) Settlement() []byte {
 	return skip.AppendTo(nil)
 }
 
-// Lost returns the known sequences lost to damage, ascending, starting at from.
+// Lost returns the ranges of sequences that are known to be lost to damage, in ascending order. It
+// starts at the sequence from.
 func (r *Replica) Lost(from uint64) []storage.Span {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +109,8 @@ func (r *Replica) addLost(span storage.Span, found time.Time) {
 	r.markDirty()
 }
 
-// noteSkipped records and logs the sequences of lost records. The caller holds the lock.
+// noteSkipped registers the sequences in span as lost with damaged log records, and writes a log
+// message about them. The caller holds the lock.
 func (r *Replica) noteSkipped(span storage.Span, found time.Time) {
 	r.addLost(span, found)
 	r.env.Damage.LostMsgs.Add(span.Len())

@@ -1,6 +1,6 @@
-// Package replica is a node's copy of one stream: its store, its machine, the logged state of its
-// consumers, and its checkpoints. A replica only applies records. It proposes nothing, starts no
-// goroutine or timer, and does not talk to clients.
+// Package replica is a node's copy of one stream: its store, its state machine, the saved state of
+// its consumers, and its checkpoints. A replica only applies records. It proposes nothing, starts
+// no goroutine or timer, and does not talk to clients.
 //
 // On the leader, a service attaches as the replica's [Observer] and shares its lock, so that a
 // delivery takes only one lock. Exported methods take the lock themselves unless their name ends in
@@ -36,7 +36,8 @@ type Env struct {
 	Damage *repair.Counters
 	// Refusals counts the publishes that local streams refused. It may be nil.
 	Refusals *Refusals
-	// Catalog receives copies of configurations. CatalogChanged requests that it be saved.
+	// Catalog receives a copy of each stream and consumer configuration. CatalogChanged requests
+	// that the catalog be saved.
 	Catalog        *catalog.Catalog
 	CatalogChanged func()
 	// SyncLog returns when all applied records are durable.
@@ -49,7 +50,8 @@ type Env struct {
 
 	SweepSlice int   // maximum number of messages that one record examines or removes
 	Capacity   int64 // total file size that can be memory-mapped, in bytes; 0: no limit
-	// Strict stops Apply when it finds damage, because continuing could make this replica diverge.
+	// Strict makes Apply stop when it finds damage in the stream's file, because continuing could
+	// make this replica differ from the others.
 	Strict bool
 }
 
@@ -65,8 +67,8 @@ type Replica struct {
 	// Replicated is set if the LSNs are indexes of a replicated log. The stream then does not use
 	// the local log.
 	Replicated     bool
-	Steady         time.Duration // how far the clock of the duplicate window is ahead of the age clock; from the replica identity
-	CountsAsMemory bool          // counts against memory limits, although a replicated stream has a file
+	Steady         time.Duration // how far the duplicate window's clock is ahead of the clock by which messages age; saved in catalog.ReplicaIdentity
+	CountsAsMemory bool          // the stream counts against memory limits, even if it has a file because it is replicated
 	env            *Env
 
 	// Safe for concurrent use.
@@ -83,7 +85,7 @@ type Replica struct {
 	Consumers    *Consumers
 	erasures     erasure.List
 	lost         loss.Messages  // messages lost to damage
-	missing      loss.Sequences // sequences of records that the log lost
+	missing      loss.Sequences // sequences that lost log records may have used
 	table        checkpointer.Table
 	usage        usage
 	applied      storage.LSN
@@ -94,7 +96,7 @@ type Replica struct {
 	torn         bool                     // a record failed halfway, so this state must never be saved
 	destroyed    bool
 	unreadable   []storage.KV // stored keys whose values pass their checksum but cannot be decoded
-	spilled      *spillFile   // a spill file whose records are applied but not checkpointed yet; nil: none
+	spilled      *spillFile   // the file of records saved while the stream was offline, until a checkpoint contains them; nil: none
 }
 
 // Open restores a replica from its store's last checkpoint. resized is called under the lock
@@ -132,7 +134,8 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 	return r, nil
 }
 
-// restore reads the keyed state that does not belong to the stream's machine.
+// restore reads the entries of the store's key-value state that do not belong to the stream's state
+// machine.
 func (r *Replica) restore() error {
 	for _, part := range []struct {
 		prefix string
@@ -176,7 +179,7 @@ func (r *Replica) restoreAccount() error {
 		if name != accounts.Global {
 			return fmt.Errorf("%w: the files of stream %q belong to account %q, but the catalog lists account %q", storage.ErrCorrupt, r.ID.Name, name, r.ID.Account)
 		}
-		r.accountDirty = true // not checkpointed yet
+		r.accountDirty = true // the store does not name the account yet, so the next checkpoint must write it
 		if r.dirtyFrom == 0 && r.applied > 0 {
 			r.dirtyFrom = r.applied + 1 // the stream was moved to another account while the server was stopped, so force a checkpoint
 		}
@@ -191,7 +194,8 @@ func (r *Replica) Lock() { r.mu.Lock() }
 // Unlock releases the lock.
 func (r *Replica) Unlock() { r.mu.Unlock() }
 
-// Hidden reports whether the replica is an import that is being built, and does not have its name yet.
+// Hidden reports whether the replica is an import of a hub's stream that is still being built in
+// the background. It then has a temporary name, and clients do not see it.
 func (r *Replica) Hidden() bool { return r.ID.Name != r.Config().Name && r.Config().Import != nil }
 
 // String names the stream in logs.
@@ -216,7 +220,8 @@ func (r *Replica) Growth(n int) int {
 	return int(min(int64(n), max(most-int64(r.Store.State().Bytes), 0)))
 }
 
-// Retire removes a deleted or offline replica from the usage and memtable size totals.
+// Retire subtracts a deleted or offline replica from the node's totals of storage usage and
+// memtable size.
 func (r *Replica) Retire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,7 +236,8 @@ type usage struct {
 	report   func(replicas int, delta int64)
 }
 
-// scale moves the stream's usage to the account's limit tier for a new replica count.
+// scale is called when the stream's replica count changes. An account can have separate limits for
+// each replica count, so scale moves the stream's usage to the new count.
 func (u *usage) scale(replicas int) {
 	if bytes := u.bytes; replicas != u.replicas {
 		u.set(0)

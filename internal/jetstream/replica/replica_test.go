@@ -45,7 +45,7 @@ func publish(subject string) []byte {
 	return (&command.Publish{Time: 1, Subject: subject}).AppendTo(nil)
 }
 
-// frozenKeys records the keys of the last checkpoint.
+// frozenKeys is a store that remembers which keys of its key-value state the last checkpoint wrote.
 type frozenKeys struct {
 	storage.Store
 	keys []string
@@ -61,7 +61,7 @@ func (s *frozenKeys) Freeze(_ storage.LSN, kvs []storage.KV) bool {
 	return true
 }
 
-// The checkpoint after a repair writes all keyed state again.
+// The checkpoint after a repair writes the store's whole key-value state again.
 func TestCheckpointAfterRepair(t *testing.T) {
 	store := &frozenKeys{Store: memstore.New()}
 	r := open(t, api.LimitsPolicy, store)
@@ -86,13 +86,13 @@ func TestCheckpointAfterRepair(t *testing.T) {
 	}
 }
 
-// damagedStore refuses to append.
+// damagedStore is a store whose Append always fails with storage.ErrCorrupt.
 type damagedStore struct{ storage.Store }
 
 func (damagedStore) Append(storage.Message) (uint64, error) { return 0, storage.ErrCorrupt }
 
-// A checkpoint may start between a failed record and the stream going offline. It must not cover
-// that record, which the repair has to apply again.
+// When a record fails to apply, a checkpoint may start before the stream goes offline. That
+// checkpoint must not cover the failed record, because the repair has to apply the record again.
 func TestNoCheckpointAfterFailedRecord(t *testing.T) {
 	r := open(t, api.LimitsPolicy, damagedStore{memstore.New()})
 	r.Lock()
@@ -109,7 +109,7 @@ func TestNoCheckpointAfterFailedRecord(t *testing.T) {
 	}
 }
 
-// max_bytes may exceed an int of 32 bits.
+// Growth gives the right result even if max_bytes does not fit in a 32-bit int.
 func TestGrowth(t *testing.T) {
 	r := open(t, api.LimitsPolicy, memstore.New())
 	for most, want := range map[int64]int{-1: 100, 60: 60, 3 << 30: 100, 4 << 30: 100} {

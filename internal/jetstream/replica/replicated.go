@@ -20,8 +20,9 @@ import (
 // replica. Either a stop interrupted its conversion, or the meta database is an older copy.
 var ErrReplicated = errors.New("the stream's files belong to a replicated stream; restart the server")
 
-// restoreIdentity checks that store and catalog agree on replication. A store without keyed state
-// gets its identity with the first checkpoint.
+// restoreIdentity checks that the store and the catalog agree on whether the stream is replicated.
+// A store that has no checkpoint yet has no replica identity either, and gets it with the first
+// checkpoint.
 func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
 	switch r.identity, err = catalog.ReadReplicaIdentity(r.Store); {
 	case err != nil:
@@ -40,7 +41,8 @@ func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
 	return r.Damage()
 }
 
-// SetIdentity makes the next checkpoint write the replica identity. It keeps an existing identity.
+// SetIdentity makes the next checkpoint write m as the replica identity, which marks the store as
+// belonging to a replicated stream. If the replica already has an identity, it keeps that one.
 func (r *Replica) SetIdentity(m *catalog.ReplicaIdentity) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -49,7 +51,8 @@ func (r *Replica) SetIdentity(m *catalog.ReplicaIdentity) {
 	r.markAllDirty()
 }
 
-// savedRules returns the rules version that applies after a replicated stream's checkpoint.
+// savedRules returns the version of the replay rules by which a replicated stream applies the
+// records after its checkpoint.
 func (r *Replica) savedRules() stream.Rules {
 	if r.identity == nil {
 		return stream.RulesSecond
@@ -57,7 +60,8 @@ func (r *Replica) savedRules() stream.Rules {
 	return max(stream.Rules(r.identity.Rules), stream.RulesSecond)
 }
 
-// saveRules copies the machine's rules version to the replica identity.
+// saveRules copies the version of the replay rules from the state machine to the replica identity,
+// in which checkpoints save it.
 func (r *Replica) saveRules() {
 	if r.identity != nil {
 		mark := *r.identity
@@ -66,7 +70,8 @@ func (r *Replica) saveRules() {
 	}
 }
 
-// withIdentity replaces the UID key in kvs with the replica identity.
+// withIdentity changes a checkpoint's entries, kvs, for a replicated stream. If they write the
+// stream's UID, it makes them delete that key and write the replica identity m instead.
 func withIdentity(kvs []storage.KV, m *catalog.ReplicaIdentity) []storage.KV {
 	i := slices.IndexFunc(kvs, func(kv storage.KV) bool { return kv.Key == stream.KeyUID })
 	if i < 0 {
@@ -93,8 +98,9 @@ func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN)
 	return msgstore.ShipFrom(ctx, w, r.Store, index, kvs)
 }
 
-// Keep marks a memory stream's consumers as logged if a replicated stream would log them. They then
-// survive the stream's conversion to a replica.
+// Keep prepares a memory stream's consumers for the stream's conversion to a replicated one. It
+// marks the state of a consumer as written to the log if a replicated stream would write it there.
+// These consumers then survive the conversion.
 func (cs *Consumers) Keep() error {
 	for _, c := range cs.byName {
 		if !c.logged && consumer.Kept(c.Machine.Config(), cs.m.Config(), true) {

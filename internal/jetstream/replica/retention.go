@@ -10,9 +10,9 @@ import (
 )
 
 // An interest stream removes messages that no consumer needs. Deleting a consumer can leave
-// millions of them, and each has to be read. So the deletion only starts a sweep, and each
-// following Sweep record examines one slice of the stream. The progress is checkpointed. A consumer
-// created during the sweep keeps the messages that still exist.
+// millions of such messages, and each has to be read. So the deletion only starts a scan, called a
+// sweep, and each following Sweep record examines the next few messages. Checkpoints save the
+// progress. A consumer created during the sweep keeps the messages that still exist.
 
 // keySweep is the key under which the progress of an unfinished scan for unneeded messages is
 // saved. Its value is two uvarints: next and last.
@@ -101,7 +101,7 @@ func (cs *Consumers) sweepSlice(n uint64) error {
 	if w.last == 0 || n == 0 {
 		return nil
 	}
-	if cs.m.Config().Retention == api.LimitsPolicy { // the retention policy changed during the sweep
+	if cs.m.Config().Retention == api.LimitsPolicy { // the stream was switched to limits retention during the scan, so consumers no longer decide what stays
 		w.set(0, 0)
 		return nil
 	}
@@ -147,8 +147,9 @@ func (cs *Consumers) needed(seq uint64, subject string) bool {
 	return false
 }
 
-// awaited reports whether a consumer needs a message of a work queue that an export empties. Unlike
-// needed, it ignores consumers that a replay would not see.
+// awaited reports whether a consumer needs a message of a work queue whose messages count as
+// consumed once they are exported. Unlike needed, it ignores the in-memory consumers of a file
+// stream, because a replay would not have them and must decide the same way.
 func (cs *Consumers) awaited(seq uint64, subject string) bool {
 	replayed := cs.m.Config().Storage == api.FileStorage
 	for _, c := range cs.byName {
@@ -167,7 +168,8 @@ func (cs *Consumers) done(seq uint64, subject string) bool {
 	return !cs.needed(seq, subject)
 }
 
-// Unwanted reports whether an acknowledged message should be removed.
+// Unwanted reports whether a message that one consumer has acknowledged should now be removed from
+// the stream.
 func (cs *Consumers) Unwanted(seq uint64) bool {
 	if cs.m.Config().Retention == api.WorkQueuePolicy {
 		return true // a work queue has one consumer for each message
@@ -187,7 +189,7 @@ func (cs *Consumers) dropsAfterStore() bool {
 
 // dropUnwanted removes the unwanted messages from first through last.
 func (cs *Consumers) dropUnwanted(first, last uint64) error {
-	for seq := first; first <= seq && seq <= last; seq++ { // the test of first ends the loop if seq wraps around
+	for seq := first; first <= seq && seq <= last; seq++ { // the condition first <= seq ends the loop if seq wraps around
 		if !cs.Unwanted(seq) {
 			continue
 		}

@@ -37,8 +37,8 @@ func DecodeRequired(body []byte, v any) error {
 	return Decode(body, v)
 }
 
-// DecodeOptions is [Decode] for read-only requests. It ignores a body that is not a JSON object or
-// array.
+// DecodeOptions is like [Decode], but is meant for read-only requests. It ignores a body that is
+// not a JSON object or array.
 func DecodeOptions(body []byte, v any) error {
 	if b := bytes.TrimLeft(body, " \t\r\n"); len(b) == 0 || b[0] != '{' && b[0] != '[' {
 		return nil

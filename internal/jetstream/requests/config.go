@@ -159,8 +159,8 @@ func CheckPedantic(cfg *api.StreamConfig, find Lookup) *api.Error {
 }
 
 // republishesMapped reports whether the republish setting r implicitly uses the stream's subject
-// transform. That is the case if r maps ">" to ">" and the transform's source is the stream's only
-// subject.
+// transform. That is the case if r maps ">" to ">", and the stream has a single subject, which is
+// also the source of the transform.
 func republishesMapped(cfg *api.StreamConfig, r *api.RePublish) bool {
 	t := cfg.SubjectTransform
 	return r.Source == ">" && r.Destination == ">" && t != nil && len(cfg.Subjects) == 1 && t.Source == cfg.Subjects[0]
@@ -321,8 +321,9 @@ func CheckUpdate(old, cfg *api.StreamConfig) *api.Error {
 	return nil
 }
 
-// SameConfig reports whether two normalized configurations are equivalent. a is the stored one. Its
-// version metadata is ignored, because older versions stored the keys that clients sent back.
+// SameConfig reports whether two normalized configurations are equivalent. a is the stored one. The
+// "_nats." keys in its metadata are ignored, because older versions stored them when clients sent
+// them back.
 func SameConfig(a, b *api.StreamConfig) bool {
 	stored := *a
 	stored.Metadata = api.WithoutVersions(a.Metadata)

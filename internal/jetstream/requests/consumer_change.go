@@ -23,7 +23,7 @@ type ConsumerChange struct {
 func (c *ConsumerChange) Resolve() (same bool, err error) {
 	cfg, old := &c.Config, c.Old
 	if old != nil {
-		cfg.PauseUntil = old.PauseUntil // only CONSUMER.PAUSE changes it
+		cfg.PauseUntil = old.PauseUntil // keep the pause as it is: only CONSUMER.PAUSE changes it
 		if cfg.Durable == "" {
 			cfg.Durable = old.Durable // an update must not make the consumer ephemeral
 		}

@@ -6,7 +6,8 @@ import (
 	"petiole/internal/wire"
 )
 
-// CheckIdentity refuses a request whose header expects a stream with another identity.
+// CheckIdentity refuses a request if its Nats-Stream-Identity header differs from identity, which
+// is the identity of the addressed stream.
 func CheckIdentity(header []byte, identity string) error {
 	if want, _ := wire.HeaderValue(header, api.HeaderStreamIdentity); len(want) > 0 && string(want) != identity {
 		return api.ErrConsumerStreamIdentityMismatch.With("msg", identity)
@@ -14,12 +15,12 @@ func CheckIdentity(header []byte, identity string) error {
 	return nil
 }
 
-// AdaptToOrigin adapts the consumer that a mirror or a source asks for to the stream that it reads.
-// old is the existing consumer of that name, or nil.
+// AdaptToOrigin adjusts cfg, the consumer that a mirror or a source asks for, to the retention
+// policy of the stream being copied. old is the existing consumer of that name, or nil.
 //
-// A stream with limits retention keeps its messages anyway, so each request gets a new consumer.
-// Other streams must keep them until they are copied, so their consumer is durable and takes
-// acknowledgements.
+// A stream with limits retention keeps its messages regardless of consumers, so each request gets a
+// new consumer. An interest or work-queue stream must keep its messages until they are copied, so
+// its consumer is durable and requires acknowledgements.
 func AdaptToOrigin(cfg, old *api.ConsumerConfig, stream *api.StreamConfig) {
 	resumes := old != nil && old.Sourcing && old.Durable != ""
 	switch {

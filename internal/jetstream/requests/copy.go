@@ -10,7 +10,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// originErrors are the errors that differ between a mirror and a source.
+// originErrors holds the validation errors for the settings of a stream to copy from. Mirrors and
+// sources report the same mistakes with different errors.
 type originErrors struct {
 	consumer, filters, source, destination, overlap *api.Error
 	filter                                          string // text for an invalid filter_subject
@@ -116,8 +117,8 @@ func checkSources(cfg *api.StreamConfig) *api.Error {
 	return nil
 }
 
-// checkConsumer checks an origin that is read through an existing consumer. That consumer has its
-// own start and filter.
+// checkConsumer validates a mirror or source that reads through an existing consumer. That consumer
+// has its own start position and filter, so src must not set them.
 func (e *originErrors) checkConsumer(src *api.StreamSource) *api.Error {
 	c := src.Consumer
 	if c != nil && (!ValidName(c.Name) || !subject.ValidLiteral(c.DeliverSubject) || src.OptStartSeq != 0 || src.OptStartTime != nil || src.FilterSubject != "") {
@@ -126,7 +127,7 @@ func (e *originErrors) checkConsumer(src *api.StreamSource) *api.Error {
 	return nil
 }
 
-// checkSelection checks an origin's filter and transforms.
+// checkSelection validates the subject filter and the subject transforms of a mirror or source.
 func (e *originErrors) checkSelection(src *api.StreamSource) *api.Error {
 	switch {
 	case src.FilterSubject == "":
@@ -146,7 +147,8 @@ func (e *originErrors) checkSelection(src *api.StreamSource) *api.Error {
 	return nil
 }
 
-// overlapping reports whether the filters of any two transforms are in the given relation.
+// overlapping reports whether related returns true for the source filters of any two of src's
+// subject transforms.
 func overlapping(src *api.StreamSource, related func(a, b string) bool) bool {
 	for i, a := range src.SubjectTransforms {
 		for k, b := range src.SubjectTransforms {
@@ -168,7 +170,8 @@ func sameMirror(a, b *api.StreamSource) bool {
 // Lookup returns the configuration of another stream of the account, or nil.
 type Lookup func(name string) *api.StreamConfig
 
-// checkPedanticMirror rejects a mirror whose mirror_direct CheckOrigins would change.
+// checkPedanticMirror rejects a mirror if [CheckOrigins] would silently change its mirror_direct
+// setting.
 func checkPedanticMirror(cfg *api.StreamConfig, find Lookup) *api.Error {
 	if m := cfg.Mirror; m != nil && m.External == nil {
 		if other := find(m.Name); other != nil && other.AllowDirect != cfg.MirrorDirect {
@@ -178,8 +181,9 @@ func checkPedanticMirror(cfg *api.StreamConfig, find Lookup) *api.Error {
 	return nil
 }
 
-// CheckOrigins checks a normalized configuration against the streams that it copies within its
-// account. An origin need not exist. A mirror takes mirror_direct from its origin's allow_direct.
+// CheckOrigins checks a normalized configuration against the streams of the same account that it
+// mirrors or sources. These streams need not exist. For a mirror, it sets mirror_direct to the
+// mirrored stream's allow_direct.
 func CheckOrigins(cfg *api.StreamConfig, find Lookup) *api.Error {
 	var subjects []string
 	for _, src := range cfg.Origins() {
@@ -213,8 +217,9 @@ func CheckOrigins(cfg *api.StreamConfig, find Lookup) *api.Error {
 	return nil
 }
 
-// sourcesTwice reports whether a source is a mirror of an earlier source, so that its messages would
-// arrive twice. Clients expect the error of a cycle for that, in this order only.
+// sourcesTwice reports whether cfg lists a stream as a source, and later in the list a mirror of
+// that stream, so that the same messages would arrive twice. Clients expect the cycle error for
+// that, but only if the mirror is listed after the stream.
 func sourcesTwice(cfg *api.StreamConfig, find Lookup) bool {
 	earlier := map[string]bool{}
 	for _, src := range cfg.Sources {
@@ -229,8 +234,8 @@ func sourcesTwice(cfg *api.StreamConfig, find Lookup) bool {
 	return false
 }
 
-// cycles reports whether a message of the stream could come back to it through its origins. Two
-// streams may source each other if their filters keep their messages apart.
+// cycles reports whether a message of the stream could come back to it through a chain of mirrors
+// and sources. Two streams may source each other if their filters keep their messages apart.
 func cycles(cfg *api.StreamConfig, find Lookup) bool {
 	// A path records that messages of the named stream which match filter can be copied, directly
 	// or indirectly, into the stream being checked.
@@ -261,9 +266,9 @@ func cycles(cfg *api.StreamConfig, find Lookup) bool {
 	return false
 }
 
-// passing returns the filters that select those messages of the origin src which may match wanted
-// after they are copied and transformed. The filters may select too many messages, but never too
-// few.
+// passing translates the filter wanted, which applies after src's subject transforms, into filters
+// on the stream that src copies. They select the messages that may match wanted once they are
+// copied. The filters may select too many messages, but never too few.
 func passing(src *api.StreamSource, wanted string) (filters []string) {
 	selections := src.SubjectTransforms
 	switch {

@@ -83,7 +83,8 @@ func TestCopyConfig(t *testing.T) {
 	}
 }
 
-// A source's key must never change, because existing stores have saved their positions under it.
+// The result of StreamSource.Key must never change, because existing stores have saved under it how
+// far each source is copied.
 func TestSourceKeyIsPermanent(t *testing.T) {
 	src := api.StreamSource{Name: "O", External: &api.ExternalStream{APIPrefix: "$JS.hub.API"}, FilterSubject: "a.>"}
 	if name, _, _ := src.Identity(); name != "O:bTMUkJQk" || src.Key() != "b0e01e333206b828fac390649d0af3d5" {

@@ -5,8 +5,8 @@ import "sync"
 // MaxResponses limits the concurrent multi-message responses per client.
 const MaxResponses = 16
 
-// MaxAdmitted limits the requests per client that wait for a response slot. Large requests count
-// more; see weight.
+// MaxAdmitted limits how many requests of one client may wait because the client already has
+// MaxResponses responses in progress. A large request counts as several; see weight.
 const MaxAdmitted = 1024
 
 // weight returns how much a request of the given size counts against MaxAdmitted.
@@ -21,9 +21,9 @@ type Client struct {
 // ResponseLimiter limits the number of multi-message responses in progress for each client.
 type ResponseLimiter struct {
 	mu       sync.Mutex
-	ended    sync.Cond // L is mu
+	ended    sync.Cond // uses mu as its lock
 	active   map[Client]int
-	admitted map[Client]int // for each client, the total weight of its requests that still wait for a response slot
+	admitted map[Client]int // for each client, the total weight (see weight) of its requests that wait to begin their response
 }
 
 // NewResponseLimiter returns an empty limiter.

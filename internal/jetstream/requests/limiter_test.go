@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 )
 
-// A client blocks when it reaches MaxResponses. Other clients do not.
+// Begin blocks for a client that has MaxResponses responses in progress, but not for other clients.
 func TestResponseLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := NewResponseLimiter()

@@ -22,17 +22,17 @@ func Selects(filter string, cfg *api.StreamConfig) bool {
 	if cfg.Import != nil {
 		subjects = cfg.ImportedSubjects()
 	}
-	if home := cfg.Bucket(); len(subjects) == 0 && home != "" { // a bucket fed by edges has no subjects, but clients find it by subject
+	if home := cfg.Bucket(); len(subjects) == 0 && home != "" { // a key-value bucket or object store that only edges write to has no subjects, but clients look it up by subject
 		subjects = []string{home + ">"}
 	}
 	return subject.Valid(filter) && subject.AnyOverlap(subjects, []string{filter})
 }
 
-// maxDeleted limits the number of deleted sequences in a response. Gaps from an edge can be
-// arbitrarily large.
+// maxDeleted limits the number of deleted sequences in a response. The limit is needed because an
+// edge's export can leave arbitrarily large gaps in a stream.
 const maxDeleted = 4 << 20
 
-// Deleted lists the sequences in a stream's gaps, up to maxDeleted.
+// Deleted lists the individual sequences in a stream's gaps, but no more than maxDeleted of them.
 func Deleted(gaps []storage.Span) []uint64 { return sequences(gaps, maxDeleted) }
 
 // sequences returns the sequences in spans, up to max of them. It may change spans.

@@ -28,7 +28,7 @@ func TestPage(t *testing.T) {
 	for _, tc := range []struct {
 		offset, limit int
 		want          []int
-		from          int // offset in the response
+		from          int // the offset that the response must state
 	}{
 		{0, 3, []int{1, 2, 3}, 0},
 		{3, 3, []int{4, 5}, 3},

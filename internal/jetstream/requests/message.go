@@ -55,8 +55,9 @@ var (
 	statusBad       = &Status{408, "Bad Request"}
 )
 
-// DirectGet parses a DIRECT.GET.<stream>[.<subject>] request. If bySubject is set, the request is
-// for the last message on the subject last, and the body must not select anything else.
+// DirectGet parses a DIRECT.GET.<stream>[.<subject>] request. If bySubject is set, the request has
+// the optional <subject>, which is passed in last. It then asks for that subject's last message,
+// and the body must not select anything else.
 func DirectGet(last string, bySubject bool, header, body []byte) (*api.MsgGetRequest, *Status) {
 	if !SupportsLevel(header) {
 		return nil, statusLevel
@@ -97,8 +98,8 @@ func Describe(stream string, m *storage.Message) []string {
 	}
 }
 
-// Progress returns the headers of a multi-message response that give the number of remaining
-// messages and the previous sequence.
+// Progress returns two headers for a message of a multi-message response: the number of messages
+// that remain, and the sequence of the previous message.
 func Progress(pending, last uint64) []string {
 	return []string{HeaderNumPending, strconv.FormatUint(pending, 10), HeaderLastSeq, strconv.FormatUint(last, 10)}
 }

@@ -11,8 +11,8 @@ import (
 
 func TestDirectGet(t *testing.T) {
 	for _, tc := range []struct {
-		subject, body string // subject is the suffix of the DIRECT.GET subject
-		code          int    // 0: the request is accepted
+		subject, body string // subject is the optional last part of DIRECT.GET.<stream>.<subject>
+		code          int    // the expected error status; 0: the request is accepted
 	}{
 		{"", `{"seq":1}`, 0},
 		{"", ``, 408},

@@ -55,7 +55,7 @@ func TestFind(t *testing.T) {
 func TestBodies(t *testing.T) {
 	for _, tc := range []struct {
 		body                     string
-		strict, options, nothing bool // which decoders accept the body
+		strict, options, nothing bool // whether Decode, DecodeOptions and CheckEmpty accept the body
 		offset                   int
 	}{
 		{``, true, true, true, 0},

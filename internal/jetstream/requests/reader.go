@@ -28,11 +28,12 @@ type Reader struct {
 	Store
 	Expired     func(*storage.Message) bool
 	SkipExpired func(seq uint64) uint64 // returns the sequence at which to continue after an expired message
-	// Pin keeps the store readable until release is called. Reads that cannot return an error need
-	// it.
+	// Pin keeps the store's file open until release is called. Reads that have no error result need
+	// this, because they could not report a failure to reopen the file.
 	Pin func() (release func(), err error)
-	// Damage returns any damage found so far in a replicated stream. The response then fails,
-	// because another replica has the messages. The field may be nil.
+	// Damage returns any damage found so far in this replica of a replicated stream. The request
+	// then fails instead of skipping the damaged messages, because another replica has them. The
+	// field may be nil.
 	Damage func() error
 }
 
@@ -220,11 +221,12 @@ func (r *Reader) LastOfEach(req *api.MsgGetRequest, to ResponseWriter) (end []st
 	return append(Progress(pending, last), HeaderUpToSeq, strconv.FormatUint(upTo, 10)), nil, nil
 }
 
-// lastSeqs returns the ascending sequences of the matching subjects' last messages, from req.Seq
-// on. total also counts the ones below req.Seq; the search stops once it exceeds maxSubjects. It
-// returns only sequences because the messages could need unbounded memory.
+// lastSeqs returns the sequence of each matching subject's last message, in ascending order,
+// omitting those below req.Seq. total includes the omitted ones, and the search stops once total
+// exceeds maxSubjects. lastSeqs returns only sequences because the messages could need unbounded
+// memory.
 func (r *Reader) lastSeqs(req *api.MsgGetRequest, upTo uint64) (seqs []uint64, total int, _ error) {
-	found := map[string]uint64{} // by subject
+	found := map[string]uint64{} // the last sequence of each subject
 	for _, p := range req.MultiLastFor {
 		r.Subjects(p, func(subject string, st storage.SubjectState) bool {
 			if st.First <= upTo {
@@ -239,7 +241,7 @@ func (r *Reader) lastSeqs(req *api.MsgGetRequest, upTo uint64) (seqs []uint64, t
 	for name, seq := range found {
 		if seq > upTo {
 			m, err := r.LoadLast(name, upTo)
-			for err == nil && m.Subject != name && m.Seq > 1 { // a stored subject may contain wildcard tokens
+			for err == nil && m.Subject != name && m.Seq > 1 { // a stored subject may contain wildcards, so LoadLast may return another subject's message: look further back
 				m, err = r.LoadLast(name, m.Seq-1)
 			}
 			if isMissing(err) || err == nil && m.Subject != name {

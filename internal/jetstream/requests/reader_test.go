@@ -13,7 +13,8 @@ import (
 	"petiole/storage/memstore"
 )
 
-// answer records a response: the sequences and their pending counts.
+// answer is a ResponseWriter that collects the sequence of each message sent, and the number of
+// messages that its headers report as remaining.
 type answer struct {
 	seqs []uint64
 	left []string
@@ -117,7 +118,7 @@ func TestLastOfEach(t *testing.T) {
 	}{
 		{`{"multi_last":["*"]}`, []uint64{7, 8, 9}, 0},
 		{`{"multi_last":["a","c"]}`, []uint64{7, 9}, 0},
-		{`{"multi_last":["*"],"up_to_seq":6}`, []uint64{1, 6}, 0}, // 5 has expired
+		{`{"multi_last":["*"],"up_to_seq":6}`, []uint64{1, 6}, 0}, // message 5 has expired, so it is left out
 		{`{"multi_last":["*"],"seq":8}`, []uint64{8, 9}, 0},
 		{`{"multi_last":["*"],"batch":2}`, []uint64{7, 8}, 0},
 		{`{"multi_last":["*"],"up_to_time":"1970-01-01T00:00:00.000000004Z"}`, []uint64{1, 2, 3}, 0},

@@ -14,15 +14,18 @@ import (
 type ages struct {
 	*term
 	steadyBase int64 // value of the duplicate window's clock when the engine started
-	// The last logged clock values: the age clock's lead over the wall clock, and the age clock.
+	// ahead and loggedAt describe the time that was last written to the log. loggedAt is the time
+	// on the age clock, by which messages age. ahead is how far that clock was ahead of the wall
+	// clock.
 	ahead, loggedAt atomic.Int64
 }
 
-// startAges continues the clocks from the replica's state. The caller holds the lock.
+// startAges returns the stream's clocks, which continue from the times saved in the replica's
+// state. The caller holds the lock.
 func startAges(t *term) (*ages, error) {
 	c, m := t.env.Clock, t.r.Machine
 	now := c.Now()
-	if t.r.Replicated { // a replicated stream uses one clock for message ages and the duplicate window; its first record logs it
+	if t.r.Replicated { // a replicated stream uses one clock for both message ages and the duplicate window, and records its time in the stream's first record
 		s := &ages{term: t, steadyBase: c.Aged(now) + int64(t.r.Steady-c.Running(now))}
 		s.ahead.Store(m.Ahead())
 		return s, nil
@@ -49,11 +52,13 @@ func startAges(t *term) (*ages, error) {
 	return s, nil
 }
 
-// steady returns the steady clock's value. The duplicate window uses that clock.
+// steady returns the time on the steady clock, which never jumps and which the duplicate window
+// uses.
 func (a *ages) steady(now time.Time) int64 { return a.steadyBase + int64(a.env.Clock.Running(now)) }
 
-// logClocks logs the wall clock and the age clock before the next record. Unless always is set, it
-// does so only if their offset has changed or the last logged values are old.
+// logClocks proposes a record with the current times of the wall clock and the age clock, so that
+// the following records can use them. Unless always is set, it does so only if the offset between
+// the clocks has changed, or the last such record is older than [clock.LogEvery].
 func (a *ages) logClocks(now time.Time, always bool) {
 	wall, aged := now.UnixNano(), a.env.Clock.Aged(now)
 	if !always && a.ahead.Load() == aged-wall && aged-a.loggedAt.Load() < int64(clock.LogEvery) {

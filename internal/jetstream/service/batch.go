@@ -41,7 +41,7 @@ func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
 	switch {
 	case no != nil:
 		in.refuse(reply, no)
-	case msgs == nil: // added to the batch, which is not committed yet
+	case msgs == nil: // the message was added to its batch, which is not committed yet
 		if len(reply) > 0 {
 			in.acc.PublishBytes(reply, nil, nil, nil)
 		}
@@ -113,7 +113,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		in.refuseFast(m, no)
 		return
 	}
-	if !store { // Take may have released m to the pool
+	if !store { // do not use m any more: Take may have returned it to its pool
 		return
 	}
 	m.Head = command.AppendFastHead(m.Head[:0], number, now.UnixNano(), in.ages.steady(now), subj, len(header))

@@ -33,8 +33,8 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	lasts, done := d.searchAhead(name, cfg)
 	defer done()
 	if logged {
-		// Log the consumer as a snapshot that includes its list of last messages, so that no
-		// replica has to search for them while it applies the record.
+		// Write the consumer to the log as a snapshot that includes the list of each subject's last
+		// message. No replica then has to search for these messages while it applies the record.
 		if lasts != nil && lasts.Len() <= maxLoggedLasts {
 			if state := d.draft(lasts, name, cfg, created); state != nil {
 				cmd = state
@@ -51,7 +51,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	if err := d.change(name, cmd, nil); err != nil {
 		return err
 	}
-	if err := d.LogConsumers(d.r.Config()); err != nil { // after the update the consumer's state may have to be logged
+	if err := d.LogConsumers(d.r.Config()); err != nil { // the updated configuration may require the consumer's state to be written to the log from now on
 		return err
 	}
 	if d.env.Order.Commit() != nil {
@@ -60,7 +60,8 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	return nil
 }
 
-// draft returns the command that creates a logged consumer from a snapshot, or nil if the name exists.
+// draft returns a ConsumerState command that creates the consumer from a snapshot. It returns nil
+// if a consumer of that name exists.
 func (d *Delivery) draft(lasts *consumer.Lasts, name string, cfg *api.ConsumerConfig, created time.Time) []byte {
 	d.r.Lock()
 	defer d.r.Unlock()
@@ -71,15 +72,18 @@ func (d *Delivery) draft(lasts *consumer.Lasts, name string, cfg *api.ConsumerCo
 }
 
 const (
-	// manySubjects is the number of subjects above which a filter is searched without the lock.
+	// manySubjects is the number of subjects in a stream above which the subjects that match a
+	// consumer's filter are searched without holding the lock.
 	manySubjects = 4096
-	// maxLoggedLasts is the longest list of last messages that is sure to fit in one record.
+	// maxLoggedLasts is the largest number of subjects for which a last-per-subject consumer's list
+	// of messages is sure to fit in one log record.
 	maxLoggedLasts = 8 << 20
 )
 
-// searchAhead searches the subjects of a consumer's filter without the lock, so that other streams
-// do not wait for the search. It returns a new consumer's list of last messages, if it needs one.
-// The caller calls done once the consumer exists.
+// searchAhead finds the subjects that match a consumer's filter before the consumer is created or
+// updated. It searches without the lock, so that other streams do not wait. For a new
+// last-per-subject consumer that needs it, it returns the list of each subject's last message. The
+// caller calls done once the consumer exists.
 func (d *Delivery) searchAhead(name string, cfg *api.ConsumerConfig) (lasts *consumer.Lasts, done func()) {
 	store, done := d.r.Store, func() {}
 	if cfg.DeliverPolicy == api.DeliverNew || store.State().Subjects <= manySubjects {
@@ -96,7 +100,7 @@ func (d *Delivery) searchAhead(name string, cfg *api.ConsumerConfig) (lasts *con
 			return nil, func() { d.locked(func() { d.r.Consumers.Track(nil) }) }
 		}
 	}
-	store.NumPending(storage.Filter{Patterns: cfg.Filters()}, 0) // fills the store's cache of matches
+	store.NumPending(storage.Filter{Patterns: cfg.Filters()}, 0) // called only so that the store caches the subjects that match the filter
 	return nil, done
 }
 
@@ -139,7 +143,7 @@ func (d *Delivery) Reset(name string, to uint64) (uint64, error) {
 }
 
 // change carries out a consumer command. The command goes through the log if the consumer's state
-// is logged, and is applied directly otherwise.
+// is kept there, and is applied directly otherwise.
 func (d *Delivery) change(name string, cmd []byte, lasts *consumer.Lasts) error {
 	if done, err := d.changeUnlogged(name, cmd, lasts); done {
 		return err
@@ -147,8 +151,9 @@ func (d *Delivery) change(name string, cmd []byte, lasts *consumer.Lasts) error 
 	return proposal.Err(d.propose(cmd))
 }
 
-// changeUnlogged runs a command immediately unless the consumer is logged. It checks under the
-// lock, because a retention change can make a consumer logged at any time.
+// changeUnlogged applies a command immediately, unless the consumer's state is kept in the log. It
+// tests that under the lock, because a change of the stream's retention policy can move a
+// consumer's state into the log at any time.
 func (d *Delivery) changeUnlogged(name string, cmd []byte, lasts *consumer.Lasts) (done bool, err error) {
 	d.r.Lock()
 	defer d.r.Unlock()
@@ -163,8 +168,9 @@ func (d *Delivery) changeUnlogged(name string, cmd []byte, lasts *consumer.Lasts
 	return true, proposal.Err(res, err)
 }
 
-// LogConsumers starts logging the unlogged consumers that must be logged under the stream's next
-// configuration. The caller must block consumer changes until that configuration is applied.
+// LogConsumers starts writing consumers' state to the log where cfg, the stream's next
+// configuration, requires that and the current one does not. The caller must block consumer changes
+// until cfg is applied.
 func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 	d.r.Lock()
 	defer d.r.Unlock()

@@ -19,10 +19,11 @@ const (
 	// doubles from minPause to maxPause, so copying resumes within a second of the origin's return.
 	minPause = 25 * time.Millisecond
 	maxPause = 800 * time.Millisecond
-	// releaseWait is the timeout for deleting what an origin keeps for a removed mirror or source,
-	// such as a durable consumer.
+	// releaseWait is the timeout for cleaning up after a mirror or source is removed, for example
+	// for deleting its durable consumer on the stream that it copied.
 	releaseWait = 10 * time.Second
-	// directLag is the lag below which a mirror starts to answer direct gets for its origin.
+	// directLag is the lag, in messages, below which a mirror starts to answer direct gets on
+	// behalf of the mirrored stream.
 	directLag = 10
 	// warnEvery is the minimum interval between a driver's warnings about failures.
 	warnEvery = time.Minute
@@ -33,13 +34,13 @@ const (
 type Copier struct {
 	*term
 	intake *Intake
-	// drivers holds the latest driver of each origin, by key, until its goroutine ends. The lock
-	// guards it.
+	// drivers holds the newest driver of each origin stream, by [api.StreamSource.Key], until the
+	// driver's goroutine ends. The replica's lock guards the map.
 	drivers map[string]*driver
 }
 
-// driver copies the messages of one origin stream. It has at most one log record in flight, and its
-// feed collects the next batch meanwhile.
+// driver copies the messages of one origin stream. It has at most one log record in flight.
+// Meanwhile the origin.Feed that reads the origin collects the next batch.
 type driver struct {
 	*Copier
 	key    string
@@ -50,16 +51,16 @@ type driver struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when the goroutine has ended
 
-	// Owned by the goroutine.
+	// Only the driver's goroutine uses the following fields.
 	pos        command.CopyPosition
 	unsynced   bool // applied records may not be durable yet
-	unfinished bool // the last record has left some of its removals undone
+	unfinished bool // the last Copy record did not remove all the messages that it named, so another must follow
 	direct     bool // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
 	heard    time.Time // when the last batch arrived
-	err      error     // why the copy makes no progress; nil if it does
+	err      error     // why copying makes no progress; nil if it does
 	warnedAt time.Time
 	warned   bool // the current failure has been logged
 }
@@ -68,7 +69,8 @@ type driver struct {
 // has that mirror or source.
 var errRemoved = errors.New("the copy has been removed")
 
-// configure starts and stops drivers to match the stream's configuration. The caller holds the lock.
+// configure starts and stops the goroutines that copy messages, so that one runs for the mirror or
+// each source in the stream's configuration. The caller holds the lock.
 func (c *Copier) configure() {
 	cfg := c.r.Config()
 	wanted := map[string]*api.StreamSource{}
@@ -148,7 +150,8 @@ func (d *driver) run() {
 	}
 }
 
-// finish releases what the driver holds.
+// finish cleans up when the driver's goroutine ends. If the mirror or source was removed, it also
+// deletes what the origin stream keeps for it, such as a durable consumer.
 func (d *driver) finish() {
 	d.answerDirect(false)
 	if errors.Is(context.Cause(d.ctx), errRemoved) {
@@ -183,7 +186,8 @@ func (d *driver) request() *origin.Request {
 	}
 }
 
-// follow opens the feed and stores its batches until an error occurs.
+// follow starts reading the origin stream, and stores the batches that arrive until an error
+// occurs.
 func (d *driver) follow() error {
 	ctx, cancel := context.WithCancel(d.ctx)
 	defer cancel()
@@ -218,8 +222,9 @@ func (d *driver) follow() error {
 	}
 }
 
-// diverge handles an origin that no longer has the history that was already copied. A mirror stops,
-// because the origin has reused sequences for other messages. A source continues at resume.
+// diverge handles an origin stream that no longer has the history that was already copied. A mirror
+// stops, because the origin has reused sequences for other messages. A source continues at the
+// position in resume.
 func (d *driver) diverge(resume command.CopyPosition) error {
 	reason := command.StopRecreated
 	if resume.Origin == d.pos.Origin {
@@ -293,7 +298,8 @@ type CopyStatus struct {
 	Position command.CopyPosition
 }
 
-// Label names the origin for people, with its API prefix if it is external.
+// Label returns the origin stream's name for display, with its API prefix if the stream is in
+// another account or domain.
 func (c *CopyStatus) Label() string {
 	if c.External != nil && c.External.APIPrefix != "" {
 		return c.Name + " at " + c.External.APIPrefix
@@ -301,7 +307,7 @@ func (c *CopyStatus) Label() string {
 	return c.Name
 }
 
-// StatusLocked describes the copy of one of the stream's origins.
+// StatusLocked describes the progress of the stream's mirror or of one of its sources.
 func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	key := src.Key()
 	st := IdleStatus(src, c.r.Machine.CopyPosition(key))

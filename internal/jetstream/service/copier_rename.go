@@ -15,10 +15,11 @@ import (
 // It runs before the messages are logged, so a replay does not depend on it.
 type renamer struct {
 	transforms []*stream.Transform
-	// name and selection are the constant parts of Nats-Stream-Source. They are empty for a mirror.
+	// name and selection are the parts of the header Nats-Stream-Source that are the same for all
+	// messages of a source. They are empty for a mirror.
 	name, selection string
 
-	// Reused for each batch.
+	// These buffers are reused for each batch.
 	headers, value []byte
 }
 
@@ -56,8 +57,8 @@ func (r *renamer) apply(msgs []command.CopyMsg, identity string) {
 }
 
 // header returns a message's header block without the publish conditions, such as an expected
-// sequence, which the origin has already checked. For a source it adds Nats-Stream-Source, in place
-// of any that an earlier source has added.
+// sequence, which the origin stream has already checked. For a source it also sets
+// Nats-Stream-Source, replacing any value from an earlier copying of the message.
 func (r *renamer) header(m *command.CopyMsg, identity string) []byte {
 	block := m.Header
 	for key := range wire.Headers(m.Header) {

@@ -17,7 +17,8 @@ import (
 )
 
 // store proposes a batch and waits until all of it is applied. If the stream, its account or the
-// disk is full, store waits for room, so that the feed need not fetch the batch again.
+// disk is full, store waits for room, so that the batch need not be fetched from the origin stream
+// again.
 func (d *driver) store(ctx context.Context, b *command.Copy) error {
 	b.To.Step, b.To.Skipped = d.pos.Step, d.pos.Skipped
 	if b.To == d.pos && len(b.Msgs) == 0 && b.First == 0 && len(b.Drop) == 0 && len(b.Epochs) == 0 {
@@ -50,7 +51,8 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 	}
 }
 
-// fitting returns b, or a first part of it for which the server and the account have space.
+// fitting returns b if the server and the account have space for all its messages. Otherwise it
+// returns a command with as many of the first messages as it finds space for.
 func (d *driver) fitting(b *command.Copy) (*command.Copy, *api.Error) {
 	d.intake.awaitRepublished()
 	for n := min(len(b.Msgs), command.MaxCopyMsgs); ; n /= 2 {
@@ -64,7 +66,7 @@ func (d *driver) fitting(b *command.Copy) (*command.Copy, *api.Error) {
 		case refused != nil:
 		case n == len(b.Msgs):
 			return b, d.intake.admit()
-		default: // leave the removals to the last part, because they describe the state after the whole batch
+		default: // omit First and Drop here: these removals describe the origin after the whole batch, so only the last part has them
 			part := &command.Copy{To: b.To, Msgs: b.Msgs[:n], Epochs: b.Epochs}
 			part.To.Through = b.Msgs[n-1].Seq
 			return part, d.intake.admit()
@@ -91,16 +93,16 @@ func (d *driver) awaitRoom(ctx context.Context, m *command.CopyMsg, full error) 
 		if waited >= fullGrace {
 			d.report(api.ErrStreamStoreFailed.With("err", full))
 		}
-		// Look again even without a signal: a memory stream sends none when a consumer's deletion
-		// removes messages.
+		// Check for room on a timer too, not only when the stream signals a change. A memory stream
+		// sends no signal when a consumer's deletion removes messages.
 		if err := sleep(ctx, min(max(waited, fullGrace), time.Minute), changed); err != nil {
 			return err
 		}
 	}
 }
 
-// proposeCopy proposes one record from the driver's position, waits until it is applied, and moves
-// the position.
+// proposeCopy proposes c as one record that continues at the driver's position in the origin
+// stream. It waits until the record is applied, and then advances that position.
 func (d *driver) proposeCopy(ctx context.Context, c *command.Copy) error {
 	if err := splitCopy(ctx, d, c); err != nil {
 		return err

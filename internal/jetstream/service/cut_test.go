@@ -14,7 +14,8 @@ import (
 	"petiole/storage/memstore"
 )
 
-// recounting is a store that counts how often all of a consumer's pending messages are counted.
+// recounting is a store that records how often a consumer counts all its undelivered messages from
+// scratch.
 type recounting struct {
 	storage.Store
 	recounts int
@@ -25,8 +26,9 @@ func (s *recounting) NumPending(f storage.Filter, seq uint64) uint64 {
 	return s.Store.NumPending(f, seq)
 }
 
-// Expiry, rollups and short purges keep every pending count correct without recounting a backlog.
-// Each consumer ends in the same state as after MsgsPurged.
+// When expiry, a rollup or a short purge removes messages, each consumer's count of undelivered
+// messages stays correct without being computed from scratch. Each consumer ends in the same state
+// as if it had been notified with MsgsPurged.
 func TestCutsCountNoBacklog(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 1))

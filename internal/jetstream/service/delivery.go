@@ -15,7 +15,7 @@ type Delivery struct {
 	*term
 	expiry    *Expiry
 	consumers map[string]*liveConsumer
-	held      map[string]struct{} // new consumers whose create response is not sent yet
+	held      map[string]struct{} // new consumers that must not deliver yet, because their create response has not been sent
 	unlogged  []uint64            // messages acknowledged by consumers whose state is not logged; their removal must be proposed
 	tallies   tallies
 	acks      atomic.Uint32
@@ -41,12 +41,12 @@ type liveConsumer struct {
 	waiting      []waitingRecord // records that wait for space in the log
 	waitingBytes int             // total size of waiting
 	active       bool            // the consumer is listed in Delivery.active
-	outbox       *outbox         // nil until a delivery has to wait for its record
-	withheld     *outboxBatch    // deliveries that wait for the consumer's next record
+	outbox       *outbox         // holds back deliveries until their log record is applied; nil until a delivery has to wait
+	withheld     *outboxBatch    // deliveries that may be sent only after the consumer's next log record is applied
 
 	tally      *tally
-	countedSeq uint64 // last sequence included in m's pending count
-	countedN   int64  // the tally's count when countedSeq was set
+	countedSeq uint64 // last stream sequence included in the consumer's count of undelivered messages
+	countedN   int64  // the value of tally.n, the shared count for the consumer's filter, when countedSeq was set
 }
 
 // listener is the destination of a push consumer.
@@ -69,8 +69,8 @@ func (d *Delivery) close() {
 	close(d.wake)
 }
 
-// inherit tells a replicated stream's consumers that another leader may have served them. The
-// caller holds the lock.
+// inherit tells a replicated stream's consumers that another leader may have served them, so that
+// they accept acknowledgements of its unrecorded deliveries. The caller holds the lock.
 func (d *Delivery) inherit() {
 	if d.r.Replicated {
 		for _, c := range d.consumers {
@@ -124,7 +124,7 @@ func (d *Delivery) withConsumer(c *liveConsumer, input func(now time.Time)) {
 	}
 }
 
-// input is withConsumer for a caller that holds the lock.
+// input is like withConsumer, but the caller already holds the lock.
 func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
 	if d.closed {
 		return

@@ -10,10 +10,11 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// epoch is this service's run in the stream's history. Only a stream that an edge has read logs it.
+// epoch is the period in which this service serves the stream; see [command.Epoch]. It is written
+// to the log only if an edge has read the stream.
 type epoch struct {
 	command.Epoch      // ID is 0 until the epoch is needed
-	due           bool // the record has yet to be proposed
+	due           bool // the epoch's log record still has to be proposed
 }
 
 // newEpoch starts the epoch at the stream's current state. The caller holds the lock.
@@ -24,9 +25,10 @@ func (t *term) newEpoch() {
 	t.epoch.Epoch = command.Epoch{ID: binary.BigEndian.Uint64(id[:]) | 1, Version: command.Version(&st), Last: st.Last}
 }
 
-// beginEpoch logs a new epoch if the stream has any. It runs before the service proposes a change.
-// Otherwise a restored stream's new messages would seem to continue its last epoch. A memory stream
-// cannot be restored. The caller holds the lock.
+// beginEpoch writes a new epoch to the log if the stream has recorded any before. It runs before
+// the service proposes a change. Otherwise, after a restore from a backup, the stream's new
+// messages would seem to continue its last epoch. Memory streams are skipped, because they cannot
+// be restored. The caller holds the lock.
 func (t *term) beginEpoch() {
 	if len(t.r.Machine.Epochs("")) > 0 && !t.r.Memory {
 		t.newEpoch()
@@ -35,7 +37,8 @@ func (t *term) beginEpoch() {
 	}
 }
 
-// proposeEpoch proposes the epoch if that is due. The caller holds the lock.
+// proposeEpoch proposes the record of this service's epoch, if that is still outstanding. The
+// caller holds the lock.
 func (t *term) proposeEpoch() {
 	if !t.epoch.due {
 		return
@@ -45,8 +48,8 @@ func (t *term) proposeEpoch() {
 	}
 }
 
-// Epochs returns the stream's epochs, of which the last is this service's. It waits until that epoch
-// is applied.
+// Epochs returns the periods in which the stream has been served (see [command.Epoch]), ending with
+// this service's own. It waits until the record of that last epoch is applied.
 func (s *Service) Epochs() ([]command.Epoch, error) {
 	s.r.Lock()
 	if s.epoch.ID == 0 {
@@ -67,7 +70,8 @@ func (s *Service) Epochs() ([]command.Epoch, error) {
 	return s.r.Machine.Epochs(""), nil
 }
 
-// MovedLocked tells the clients that wait for a pull consumer to ask again.
+// MovedLocked tells the clients with waiting pull requests to repeat them, because a rebuilt stream
+// replaces this one.
 func (d *Delivery) MovedLocked() {
 	for _, c := range d.consumers {
 		c.m.Moved()

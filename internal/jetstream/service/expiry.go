@@ -7,11 +7,13 @@ import (
 	"petiole/storage"
 )
 
-// expiryGap is the minimum pause between the records of a long expiry. Without it, the timer and
-// the log monopolize the processor, and clients' read loops stall for several records.
+// expiryGap is the minimum pause between Expire records when more messages have expired than one
+// record removes. Without the pause, the timer and the log monopolize the processor, and clients'
+// read loops stall for several records.
 const expiryGap = time.Millisecond
 
-// Expiry proposes the removal of expired messages. Its commands also log the time (readings.go).
+// Expiry proposes the removal of expired messages. Its commands also record the current time in the
+// log; see readings.go.
 type Expiry struct {
 	*term
 	ages *ages
@@ -22,8 +24,9 @@ type Expiry struct {
 	acks     ackReading
 }
 
-// applied is called when an Expire command has been applied, and allows the next one. After many
-// delete markers it runs a checkpoint first. The caller holds the lock.
+// applied is called when an Expire command has been applied, and allows the next one to be
+// proposed. If expiry has created many delete markers, it runs a checkpoint first. The caller holds
+// the lock.
 func (e *Expiry) applied(removed uint64) {
 	e.proposed = false
 	if e.r.Machine.Config().SubjectDeleteMarkerTTL <= 0 || !e.checkpointDue(&e.pace, int(removed)) {
@@ -86,7 +89,8 @@ func (e *Expiry) expire(now time.Time) {
 		return
 	}
 	if err := e.env.Order.ProposeLazy(e.r.Group, nil, rec); err != nil {
-		// The log is full. Retry on the timer, because no publish may follow to arm it.
+		// The log is full. Arm the timer for a retry now, because otherwise only a later publish
+		// would arm it, and there may be none.
 		e.proposed = false
 		e.arm(e.env.Clock.Moment().Add(space.Retry))
 		return
@@ -95,15 +99,15 @@ func (e *Expiry) expire(now time.Time) {
 	e.env.Order.Kick()
 }
 
-// Fresh reports whether m has certainly been stored for less than the duration life. now is a time
-// on the clock by which messages age. Fresh takes no lock.
+// Fresh reports whether m is certainly younger than the duration in life. now is a time on the
+// clock by which messages age. Fresh takes no lock.
 func (e *Expiry) Fresh(m *storage.Message, life time.Duration, now int64) bool {
 	return m.Time+e.ages.ahead.Load() > now-int64(life)
 }
 
-// overdue returns a function that reports whether a message has expired, or nil if none has. When
-// that function finds an expired message, it also arms the timer that removes it. The caller holds
-// the lock.
+// overdue returns a function that reports whether a given message has expired, or nil if no message
+// has. When that function finds an expired message, it also arms the timer for the message's
+// removal. The caller holds the lock.
 func (e *Expiry) overdue() func(*storage.Message) bool {
 	at, ok := e.r.Machine.NextExpiry()
 	if !ok {

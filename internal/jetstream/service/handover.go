@@ -9,17 +9,19 @@ import (
 	"petiole/internal/subject"
 )
 
-// handover lets a capture stream pass subjects to another stream, the heir, while clients publish.
-// The capture stream detaches its subscriptions, and the heir replaces them atomically. The capture
-// stream then forwards any messages that the broker had already routed to it.
+// handover lets a capture stream, which an edge creates to store an export's subjects, pass these
+// subjects to another stream (the heir) while clients publish. The capture stream detaches its
+// subscriptions, and the heir replaces them atomically. The capture stream then forwards any
+// messages that the broker had already routed to it.
 type handover struct {
-	possible atomic.Bool  // set only for capture streams, so that other streams skip mu
+	possible atomic.Bool  // a handover can happen; set only for capture streams, so that other streams need not take mu
 	mu       sync.RWMutex // publishers hold the read lock until their message is proposed
 	heir     *Intake
 }
 
-// Detach returns the subscriptions whose subjects are not in kept. They keep feeding this stream,
-// regardless of its configuration, until [Intake.Inherit] replaces them.
+// Detach gives up and returns the stream's subscriptions whose subjects are not in kept. They keep
+// feeding this stream, regardless of its configuration, until the stream that takes over the
+// subjects replaces them with [Intake.Inherit].
 func (in *Intake) Detach(kept []string) (detached []*broker.Subscription) {
 	in.r.Lock()
 	defer in.r.Unlock()
@@ -33,8 +35,9 @@ func (in *Intake) Detach(kept []string) (detached []*broker.Subscription) {
 	return detached
 }
 
-// Inherit replaces the detached subscriptions with subscriptions to the configured subjects. If it
-// fails, the caller must close the detached ones.
+// Inherit takes over subjects from another stream. It replaces the subscriptions that
+// [Intake.Detach] returned with subscriptions to this stream's configured subjects. If it fails,
+// the caller must close the detached ones.
 func (in *Intake) Inherit(detached []*broker.Subscription) error {
 	in.r.Lock()
 	defer in.r.Unlock()

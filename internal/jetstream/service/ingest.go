@@ -48,7 +48,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	if splitPosition(in, b, finish) {
 		return
 	}
-	in.ages.logClocks(in.env.Clock.Now(), true) // log the time, because the messages age from their arrival here
+	in.ages.logClocks(in.env.Clock.Now(), true) // record the current time first, because the messages age from their arrival at the hub
 	buf := ingestPool.Get().(*[]byte)
 	defer ingestPool.Put(buf)
 	*buf = b.AppendTo((*buf)[:0])
@@ -71,8 +71,8 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 // leftOutEvery is the minimum interval between logLeftOut's warnings for one stream.
 const leftOutEvery = time.Minute
 
-// logLeftOut counts and logs the messages that the stream's settings reject. sender is "edge" or
-// "origin".
+// logLeftOut counts n messages from another server or stream that this stream's settings rejected,
+// and logs a warning about them. sender is "edge" or "origin".
 func (in *Intake) logLeftOut(sender, name string, n uint64) {
 	if n == 0 {
 		return

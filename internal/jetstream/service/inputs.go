@@ -27,15 +27,15 @@ func (d *Delivery) Pull(name string, m *broker.Msg) bool {
 	return c != nil
 }
 
-// request accepts a pull request. The caller holds the lock and must pass serve to
-// [broker.Msg.Later]. Delivery is deferred because the client's next command may be an unsubscribe
-// or a request with a higher priority.
+// request accepts a pull request, and returns the function serve, which delivers its messages. The
+// caller holds the lock and must pass serve to [broker.Msg.Later]. Delivery is deferred because the
+// client's next command may be an unsubscribe or a request with a higher priority.
 func (d *Delivery) request(c *liveConsumer, reply string, data []byte) (serve func()) {
 	if c.m.Config().PriorityPolicy == api.PriorityPrioritized && !d.closed {
 		d.tallies.catchUp(c)
 		c.m.Next(d.env.Clock.Moment(), reply, data)
 		d.pub.Flush()
-		return func() { // leave the delivery to the pump goroutine, because Later does not defer requests from other nodes
+		return func() { // only wake the delivery goroutine, because Msg.Later runs this function at once for a request from another node
 			d.r.Lock()
 			defer d.r.Unlock()
 			d.wakePump(c)
@@ -84,9 +84,9 @@ func (d *Delivery) Ack(name string, ref consumer.AckRef, m *broker.Msg) bool {
 	return c != nil
 }
 
-// ackBacklog is the number of unapplied commands of a replicated stream above which acknowledging
-// clients must wait. Proposing an acknowledgement never blocks, so nothing else slows these clients
-// down.
+// ackBacklog is the number of a replicated stream's unapplied commands above which a client that
+// sends an acknowledgement is made to wait. Proposing an acknowledgement never blocks, so nothing
+// else slows these clients down.
 const ackBacklog = 16 << 10
 
 // tryAck finds the consumer and applies the acknowledgement. If m is also a pull request (+NXT),
@@ -119,9 +119,9 @@ func (d *Delivery) ambiguous(m *broker.Msg) bool {
 	return d.acc.Clustered() && !d.r.Replicated || m.Client != nil && m.Client.Account != d.acc.Name() || d.acc.Asks(unsafe.String(unsafe.SliceData(m.Subject), len(m.Subject)))
 }
 
-// matches reports whether the timestamp in an acknowledgement's subject is that of the stored
-// message. An explicit acknowledgement of a removed message is harmless, so it counts as a match.
-// The caller holds the lock.
+// matches reports whether the timestamp in an acknowledgement's subject equals that of the stored
+// message, which shows that the acknowledgement is for this stream. An explicit acknowledgement of
+// a removed message is harmless, so it counts as a match. The caller holds the lock.
 func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
 	m, err := d.r.Store.Load(ref.Seq)
 	if err != nil {
@@ -141,7 +141,7 @@ func (d *Delivery) FlowReply(name string, m *broker.Msg) {
 	defer d.r.Unlock()
 	c := d.consumers[name]
 	if c == nil || c.m.Config().AckPolicy == api.AckFlowControl && (d.served(name) == nil || c.backlogged()) {
-		return // no acknowledgement can be logged now; the next heartbeat asks again
+		return // no acknowledgement can be written to the log now; the next heartbeat asks the client for it again
 	}
 	d.input(c, func(now time.Time) { c.m.FlowReply(now, string(m.Subject), through) })
 }

@@ -25,8 +25,8 @@ type Intake struct {
 	fast   *batch.Fast
 	atomic *batch.Atomic
 
-	leftOut   atomic.Uint64 // messages from edges and origins that were rejected since leftOutAt
-	leftOutAt atomic.Int64  // time of the last warning about them, Unix nanoseconds
+	leftOut   atomic.Uint64 // number of exported or copied messages that the stream's settings rejected since leftOutAt
+	leftOutAt atomic.Int64  // time of the last warning about such rejected messages, Unix nanoseconds
 
 	handover handover
 
@@ -42,11 +42,11 @@ func newIntake(t *term, ages *ages) *Intake {
 	return s
 }
 
-// subscribe atomically replaces the subscriptions with the configured subjects, so that no publish
-// falls in between. The caller holds the lock.
+// subscribe replaces the stream's subscriptions with ones for its configured subjects. It does so
+// atomically, so that no publish is missed in between. The caller holds the lock.
 func (in *Intake) subscribe() (err error) {
 	in.handover.possible.Store(in.r.Machine.Config().Metadata[api.MetaExport] != "")
-	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // a handover of subjects is in progress, and Inherit will subscribe at its end
+	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // the stream is taking over another stream's subjects, and Inherit will subscribe when that is done
 		return nil
 	}
 	if in.subs, err = in.acc.ResubscribeLeader(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
@@ -55,9 +55,10 @@ func (in *Intake) subscribe() (err error) {
 	return nil
 }
 
-// rank returns the priority of a leader's subscriptions among those for the same stream name in a
-// cluster: the newer stream wins, then the higher term. So a node that has not yet seen a deletion
-// receives no messages meant for the recreated stream.
+// rank returns the priority of a leader's subscriptions. It decides between nodes of a cluster that
+// both subscribe for the same stream name: the more recently created stream wins, and then the
+// higher term. So a node that has not yet seen a stream's deletion receives no messages meant for
+// the recreated stream.
 func rank(created time.Time, term uint64) uint64 { return uint64(created.Unix())<<32 + term }
 
 func (in *Intake) close() {
@@ -166,14 +167,16 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	}
 }
 
-// record holds the head, header and data of a message until the log has copied them. It is separate
-// from the proposal's tag, so that it stays in the publishing CPU's cache.
+// record holds the three parts of a Publish record until the log has copied them: the command's
+// head, the message's header and its data. It is separate from the tag that stays with the
+// proposal, so that its memory stays in the publishing CPU's cache.
 type record [3][]byte
 
 var recordPool = sync.Pool{New: func() any { return new(record) }}
 
 // answerDuplicate acknowledges a message that the stream already has, and reports whether it did.
-// It skips messages of an atomic batch, because the acknowledgement would cover the whole batch.
+// It never acknowledges a message of an atomic batch, because the client would take that as the
+// acknowledgement of the whole batch.
 func (in *Intake) answerDuplicate(reply, header []byte) bool {
 	if len(header) == 0 || len(batchID(header)) > 0 {
 		return false
@@ -187,10 +190,10 @@ func (in *Intake) answerDuplicate(reply, header []byte) bool {
 	return ok
 }
 
-// admit blocks until the memtables and the log are within their budgets. It also opens the stream's
-// file, so that the apply goroutine does not have to. For a local stream, a transient open error
-// refuses the message. Damage and exhausted address space are left to the apply goroutine, which
-// takes the stream offline.
+// admit blocks until the memtables and the log are within their size limits. It also opens the
+// stream's file, so that the apply goroutine does not have to. If that fails with a transient
+// error, an unreplicated stream refuses the message. If the file is damaged or cannot be mapped for
+// lack of address space, admit leaves that to the apply goroutine, which takes the stream offline.
 func (in *Intake) admit() *api.Error {
 	if in.r.Memory {
 		return nil
@@ -222,7 +225,7 @@ func (in *Intake) checkSpace(n int) *api.Error {
 	if in.r.Unsettled() {
 		return api.ErrInsufficientResources
 	}
-	if !in.r.Memory && (in.env.Space.Short.Load() || in.env.Space.Full.Load()) && !in.reclaimDisk(n) { // on a full disk no checkpoint could move the message from the log to the stream's file
+	if !in.r.Memory && (in.env.Space.Short.Load() || in.env.Space.Full.Load()) && !in.reclaimDisk(n) { // refuse the message: on a full disk, no checkpoint could move it from the log to the stream's file
 		return api.ErrInsufficientResources
 	}
 	return nil

@@ -7,8 +7,8 @@ import (
 	"petiole/internal/jetstream/catalog"
 )
 
-// Mirrors lists the mirrors that this node leads and that have caught up with their origins. The
-// zero value is ready for use.
+// Mirrors lists the mirrors that this node leads and that have caught up with the streams that they
+// mirror. The zero value is ready for use.
 type Mirrors struct {
 	mu       sync.RWMutex
 	byOrigin map[catalog.ID][]*driver
@@ -30,7 +30,8 @@ func (m *Mirrors) set(d *driver, listed bool) {
 	}
 }
 
-// Direct returns the name of a mirror that answers direct gets for an origin, or "".
+// Direct returns the name of a mirror that answers direct gets on behalf of the stream origin, or
+// "".
 func (m *Mirrors) Direct(origin catalog.ID) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -8,5 +8,6 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// splitCopy does nothing. In the mutant it moves the position into a record of its own.
+// splitCopy does nothing. In the mutant build it plants a fault: it writes a source's position and
+// its messages as separate records.
 func splitCopy(context.Context, *driver, *command.Copy) error { return nil }

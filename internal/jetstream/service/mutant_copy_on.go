@@ -20,6 +20,6 @@ func splitCopy(ctx context.Context, d *driver, c *command.Copy) error {
 	if err := d.proposeCopy(ctx, &command.Copy{To: c.To}); err != nil {
 		return err
 	}
-	d.pos.Through, d.pos.Step = through, d.pos.Step+1 // makes the machine accept the messages
+	d.pos.Through, d.pos.Step = through, d.pos.Step+1 // adjust the position so that the stream's state machine still accepts the messages
 	return nil
 }

@@ -63,7 +63,7 @@ func (d *Delivery) RangeRemoved(name string, span storage.Span) {
 
 // ConsumerAdded implements [replica.Observer].
 func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
-	d.tallies.flush() // count the latest messages now: the new consumer includes them, so it must be told if they are removed
+	d.tallies.flush() // count the latest messages first: the new consumer's pending count includes them, so it must be notified if they are removed
 	d.crossNotifyEach()
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
@@ -88,8 +88,8 @@ func (d *Delivery) ConsumerUpdated(name string, cfg *api.ConsumerConfig) {
 	d.resume(c)
 }
 
-// joinTally attaches a consumer to the shared count of new messages for its filter. The consumer's
-// own pending count must be current.
+// joinTally attaches a consumer to the counter of new messages that all consumers with the same
+// filter share. The consumer's own count of undelivered messages must be up to date.
 func (d *Delivery) joinTally(c *liveConsumer) {
 	c.tally = d.tallies.acquire(c.m.Filter())
 	c.markCounted(d.r.Store.State().Last)
@@ -124,9 +124,9 @@ func (d *Delivery) ConsumerDeleted(name string) {
 	d.crossNotifyEach()
 }
 
-// crossNotifyEach brings all consumers' pending counts up to date when the number of consumers is
-// about to cross NotifyEach, where the way of counting changes. Otherwise each would have to
-// recount all its undelivered messages.
+// crossNotifyEach brings each consumer's count of undelivered messages up to date when the number
+// of consumers is about to cross NotifyEach, where the way of counting changes. Otherwise each
+// consumer would have to count all its undelivered messages again.
 func (d *Delivery) crossNotifyEach() {
 	if len(d.consumers) != NotifyEach {
 		return
@@ -168,8 +168,9 @@ func (d *Delivery) settle(st storage.State) {
 	}
 }
 
-// recount refreshes the consumers' pending counts while many messages are being removed. It uses at
-// most 2 % of the time, and does nothing above NotifyEach consumers. The caller holds the lock.
+// recount refreshes the consumers' counts of undelivered messages while many messages are being
+// removed. It spaces its work so that counting takes at most 2 % of the elapsed time. It does
+// nothing if the stream has more than NotifyEach consumers. The caller holds the lock.
 func (d *Delivery) recount() {
 	if len(d.consumers) > NotifyEach || time.Since(d.countedAt) < 50*d.countTime {
 		return

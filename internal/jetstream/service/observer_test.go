@@ -19,9 +19,9 @@ import (
 	"petiole/storage/memstore"
 )
 
-// One batch of records stores messages, creates a last-per-subject consumer and deletes one of its
-// messages. Leader and follower agree on that consumer's state, regardless of the number of other
-// consumers.
+// A single batch of records stores messages, creates a last-per-subject consumer, and deletes one
+// of the messages that this consumer would deliver. Leader and follower must agree on the
+// consumer's state, regardless of the number of other consumers.
 func TestRemovalReachesConsumerOfSameRun(t *testing.T) {
 	create := func(name string) []byte {
 		cfg := fmt.Appendf(nil, `{"durable_name":%q,"ack_policy":"explicit","deliver_policy":"last_per_subject"}`, name)
@@ -69,7 +69,7 @@ func TestRemovalReachesConsumerOfSameRun(t *testing.T) {
 	}
 }
 
-// loggedReplica returns a replica whose consumers are logged.
+// loggedReplica returns a replica whose consumers write their state to the log.
 func loggedReplica(t *testing.T) *replica.Replica {
 	t.Helper()
 	return replicaOn(t, memstore.New())

@@ -13,10 +13,10 @@ import (
 // consumer stops delivering.
 const maxOutbox = 8 << 20
 
-// outbox holds back a consumer's deliveries until their record is applied. Everything that the
-// consumer sends later queues after them, so clients see the usual order. The outbox outlives the
-// service, because a former leader may still learn that the record has committed. Its lock is taken
-// after the replica's.
+// outbox holds back a consumer's deliveries until the log record of these deliveries is applied.
+// Everything that the consumer sends later queues after them, so clients see the usual order. The
+// outbox outlives the service, because a former leader may still learn that the record has
+// committed. If both locks are needed, take the replica's before the outbox's.
 type outbox struct {
 	pull bool // the consumer is a pull consumer
 
@@ -26,13 +26,15 @@ type outbox struct {
 	bytes   int
 }
 
-// outboxBatch holds the messages that wait for one record.
+// outboxBatch holds the outgoing messages that may be sent only after one particular log record is
+// applied.
 type outboxBatch struct {
 	msgs             []outboxMsg
 	settled, applied bool
 }
 
-// outboxMsg is a delivery, or a status if msg has no subject.
+// outboxMsg is an outgoing message that is held back. It is a delivery, or a status message if msg
+// has no subject.
 type outboxMsg struct {
 	to    string
 	reply []byte
@@ -41,7 +43,7 @@ type outboxMsg struct {
 
 func (l *outboxMsg) size() int { return len(l.to) + len(l.reply) + int(l.msg.Size()) }
 
-// open starts a new batch.
+// open starts a new group of held-back messages, which wait for the consumer's next log record.
 func (o *outbox) open() *outboxBatch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -55,7 +57,7 @@ func (o *outbox) addDelivery(to string, reply []byte, m *storage.Message) bool {
 	return o.add(outboxMsg{to, reply, *m})
 }
 
-// addStatus is addDelivery for a status.
+// addStatus is like addDelivery, but queues a status message.
 func (o *outbox) addStatus(to, reply string, header []byte) bool {
 	return o.add(outboxMsg{to, []byte(reply), storage.Message{Header: header}})
 }
@@ -83,8 +85,8 @@ func (o *outbox) full() bool {
 	return o.bytes >= maxOutbox
 }
 
-// settle stores whether a batch's record was applied. It then releases all batches at the front of
-// the queue whose outcome is known.
+// settle notes whether the log record for which p waits was applied or lost. It then releases all
+// batches at the front of the queue whose outcome is known.
 func (o *outbox) settle(p *outboxBatch, applied bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

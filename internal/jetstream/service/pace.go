@@ -10,14 +10,16 @@ import (
 // a multiple of Env.SweepSlice.
 const checkpointSlices = 32
 
-// pacer inserts checkpoints into a long removal or expiry. A changed subject stays in memory until
-// the next checkpoint, and delete markers would fill the memtable until publishers block.
+// pacer decides when to run a checkpoint during a long removal or expiry of messages. These
+// checkpoints limit memory use: each changed subject stays in memory until the next checkpoint, and
+// delete markers would fill the memtable until publishers block.
 type pacer struct {
 	since   storage.LSN // the LSN of the checkpoint since which changed subjects are counted
 	changed int
 }
 
-// due counts n changed subjects after the given checkpoint, and reports whether they reach limit.
+// due adds n to the number of subjects changed since the given checkpoint, and reports whether that
+// number has reached limit.
 func (p *pacer) due(checkpoint storage.LSN, n, limit int) bool {
 	if checkpoint != p.since {
 		*p = pacer{since: checkpoint}
@@ -29,14 +31,15 @@ func (p *pacer) due(checkpoint storage.LSN, n, limit int) bool {
 	return true
 }
 
-// checkpointDue counts up to n changed subjects, and reports whether a checkpoint is due.
+// checkpointDue adds n, an upper bound of the subjects that a record changed, to p's count. It
+// reports whether a checkpoint is due.
 func (t *term) checkpointDue(p *pacer, n int) bool {
 	limit := checkpointSlices * t.env.SweepSlice
 	return !t.r.Memory && t.r.Store.State().Subjects > limit && p.due(t.r.Store.Applied(), n, limit)
 }
 
-// checkpoint checkpoints the stream, except on a full disk, where removals have priority. The
-// caller must not hold the lock.
+// checkpoint checkpoints the stream. On a full disk it does nothing, because removing messages is
+// more urgent then. The caller must not hold the lock.
 func (t *term) checkpoint() {
 	if t.r.Repairing() || t.env.Space.Full.Load() || t.env.Life.Stopping() {
 		return

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// wakePump queues a consumer for delivery, or all active ones if c is nil. The caller holds the lock.
+// wakePump queues the consumer c for the delivery goroutine. If c is nil, it queues all consumers
+// that may have a waiting client. The caller holds the lock.
 func (d *Delivery) wakePump(c *liveConsumer) {
 	if len(d.consumers) == 0 || d.closed {
 		return
@@ -74,7 +75,7 @@ type readyConsumers struct {
 	list []*liveConsumer
 }
 
-// add adds a consumer, or all if c is nil.
+// add marks the consumer c as ready, or all consumers if c is nil.
 func (r *readyConsumers) add(c *liveConsumer) {
 	switch {
 	case c == nil:
@@ -100,8 +101,8 @@ func (r *readyConsumers) take(list []*liveConsumer, consumers map[string]*liveCo
 	return list
 }
 
-// pumpTime limits how long the delivery goroutine holds the stream's lock. A commit may have to
-// wait that long for each batch of the stream's records.
+// pumpTime limits how long the delivery goroutine holds the stream's lock at a time. The apply
+// goroutine may have to wait that long for each batch of the stream's records.
 const pumpTime = time.Millisecond
 
 // deliver continues or begins a pass over the consumers that may have messages to deliver. It

@@ -8,20 +8,23 @@ import (
 	"petiole/internal/jetstream/consumer"
 )
 
-// After a restart or a snapshot, a replica continues the stream's clock from the last time in its
-// state. So the leader periodically logs a clock reading while anything depends on that clock: a
-// message expiry, the duplicate window or an ack wait. It logs a final reading after the wait ends.
-// Consumer pauses use the wall clock and need no readings.
+// After a restart or a snapshot, a replica continues the stream's clock from the last time saved in
+// its state. So the leader periodically writes the current time to the log, which is called a
+// reading. It does that while anything waits for the clock: a message expiry, the duplicate window
+// or an ack wait. It writes a final reading after the wait ends. Consumer pauses use the wall clock
+// and need no readings.
 
-// ackReading decides when the leader must next log the time for the sake of running ack waits. The
-// zero value means that no ack wait needs that.
+// ackReading decides when the leader must next write the current time to the log, so that running
+// ack waits can continue correctly after a restart or a leader change. The zero value means that no
+// ack wait needs that.
 type ackReading struct {
-	since int64 // start of the first ack wait since the time was last logged
+	since int64 // start of the first ack wait since the time was last written to the log
 	due   int64 // earliest end of an ack wait
 }
 
-// nextWithReadings returns when a replicated stream needs its next Expire command: at the next
-// expiry, or earlier if the leader has to log the time before then.
+// nextWithReadings returns when a replicated stream needs its next Expire command. That is when the
+// next message expires, or earlier if the leader has to write the current time to the log before
+// then.
 func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 	m, at := e.r.Machine, int64(math.MaxInt64)
 	logged, _ := m.LastClock()
@@ -29,8 +32,8 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 		at = min(expiry, clock.NextReading(logged, expiry))
 	}
 	if steady, _ := m.Window(); steady != 0 {
-		// The time of the newest message ID is part of the stream's state too, so it counts as a
-		// logged time.
+		// The stream's state also holds the time of the newest message ID. A replica can continue
+		// its clock from that time just as from one that an Expire record has saved.
 		newest, window := steady-int64(e.r.Steady), int64(min(m.Config().Duplicates, century))
 		if since := max(logged, newest); since-newest < window {
 			at = min(at, clock.NextReading(since, since+window))
@@ -45,9 +48,9 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 // century caps a duration, so that adding it to a time cannot overflow.
 const century = 100 * 365 * 24 * time.Hour
 
-// awaitAcks makes the leader log the time later if a consumer waits for an acknowledgement, so that
-// a new leader can continue the ack wait. The wait counts from since, or from now if that is 0. The
-// caller holds the lock, and calls schedule afterwards.
+// awaitAcks schedules a log record of the current time if the consumer c waits for an
+// acknowledgement, so that a new leader can continue the ack wait. The parameter since is when the
+// wait began; 0 means now. The caller holds the lock, and calls schedule afterwards.
 func (e *Expiry) awaitAcks(c *consumer.Machine, since int64) {
 	if !e.r.Replicated || !c.Durable() {
 		return
@@ -63,8 +66,8 @@ func (e *Expiry) awaitAcks(c *consumer.Machine, since int64) {
 	}
 }
 
-// planReading decides when the time must next be logged for the consumers' ack waits. It runs when
-// a term begins and after each logged time. The caller holds the lock.
+// planReading decides when the consumers' ack waits next require a log record of the current time.
+// It runs when a leadership term begins and after each such record. The caller holds the lock.
 func (d *Delivery) planReading() {
 	if !d.r.Replicated {
 		return
@@ -75,8 +78,9 @@ func (d *Delivery) planReading() {
 	}
 }
 
-// dropReading cancels a due record of the time if all consumers' messages have been acknowledged
-// meanwhile. So a consumer that keeps up causes no such records. The caller holds the lock.
+// dropReading cancels the log record of the current time that was scheduled for ack waits, if all
+// delivered messages have been acknowledged meanwhile. So a consumer that keeps up causes no such
+// records. The caller holds the lock.
 func (d *Delivery) dropReading() {
 	r := &d.expiry.acks
 	if r.due == 0 || d.env.Clock.Moment().UnixNano() < clock.NextReading(r.since, r.due) {

@@ -10,7 +10,8 @@ import (
 // methods wait for the log, and report whether the new message may be stored.
 type Reclaimer interface {
 	// Quota frees space for n bytes in the streams of one account, or of all accounts if account is
-	// empty. fits reports whether the message fits after freed more bytes are removed.
+	// empty. The callback fits reports whether the message would fit if the given number of bytes
+	// were freed.
 	Quota(account string, memory bool, n int, fits func(freed int64) bool) bool
 	// Disk frees disk space for n more bytes in a stream's file.
 	Disk(r *replica.Replica, n int) bool
@@ -38,7 +39,8 @@ func (in *Intake) reclaimDisk(n int) bool {
 	return in.env.Reclaimer.Disk(in.r, n)
 }
 
-// LogClocks logs the wall clock and the age clock before the next record.
+// LogClocks proposes a record with the current times of the wall clock and the age clock, so that
+// the following records can use them.
 func (e *Expiry) LogClocks() { e.ages.logClocks(e.env.Clock.Now(), true) }
 
 // Spare returns the timestamp of the oldest message that can be evicted. See [command.Evict].

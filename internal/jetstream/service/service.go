@@ -36,20 +36,21 @@ import (
 	"petiole/storage/wal"
 )
 
-// Env is shared by all local services of a node. A replicated stream gets a copy for each term,
-// with its own Order, Term and Clock.
+// Env is shared by the services of all unreplicated streams of a node. A replicated stream gets a
+// copy for each leadership term, with its own Order, Term and Clock.
 type Env struct {
 	Log   *slog.Logger
 	Life  *lifecycle.Group
 	Order ordering.Proposer
-	Term  uint64 // 0 for a local stream
+	Term  uint64 // the leadership term; 0 for an unreplicated stream
 	Clock *clock.Clock
 	Meta  *metadb.DB
 	Space *space.Space
 	Quota *tenant.Quota
 	// Checkpointer blocks publishers while the memtables or the log exceed their budgets.
 	Checkpointer *checkpointer.Checkpointer
-	// Async runs work that may wait for the log. Interest runs work that only takes streams' locks.
+	// Async and Interest are queues of background work. Work on Async may wait for the log. Work on
+	// Interest may only take streams' locks.
 	Async, Interest *lifecycle.Queue
 	WakeEraser      func()
 	// StreamsChanged runs on Async after a configuration change that affects exports.
@@ -68,7 +69,7 @@ type Env struct {
 	Exports func(id catalog.ID, subject []byte) bool
 }
 
-// Batches counts the unfinished batches of a node.
+// Batches counts the open atomic and fast publish batches of all streams of a node.
 type Batches struct {
 	atomic batch.Totals
 	fast   atomic.Int64
@@ -132,7 +133,7 @@ func (s *Service) ResignLocked() {
 
 // CloseLocked closes the service because the stream stops on this node.
 func (s *Service) CloseLocked() {
-	s.Delivery.retryRecords() // last attempt to propose the consumers' waiting records: the log may have room now
+	s.Delivery.retryRecords() // last attempt to propose the consumer records that found the log full: it may have room now
 	s.close(api.ErrStreamNotFound)
 }
 
@@ -163,7 +164,7 @@ func (s *Service) close(refusal *api.Error) {
 func (s *Service) Propose(cmd []byte) (proposal.Result, error) { return s.propose(cmd) }
 
 // ApplyLocked applies a committed record to the replica and carries out its effects. The service
-// must be open. Call SettleLocked after the last of a batch of records.
+// must be open. After applying a batch of records, call SettleLocked once.
 func (s *Service) ApplyLocked(rec *wal.Record, res *stream.Result, out *tenant.Replies) error {
 	began := pieceStart(rec.Data)
 	err := s.r.ApplyLocked(rec, res)
@@ -194,8 +195,8 @@ func (s *Service) applyUnlogged(cmd []byte) (stream.Result, error) {
 	return res, nil
 }
 
-// pieceStart returns the current time if cmd is a Sweep. It avoids reading the clock for other
-// commands.
+// pieceStart returns the current time if cmd is a Sweep, whose duration is measured to size the
+// next one. For other commands it returns the zero time without reading the clock.
 func pieceStart(cmd []byte) time.Time {
 	if command.KindOf(cmd) == command.KindSweep {
 		return time.Now()

@@ -16,8 +16,8 @@ import (
 	"petiole/storage/memstore"
 )
 
-// When a node gives up a stream's leadership, its service drops its subscriptions, the consumers
-// whose state is not logged, and their watches for subscribers.
+// When a node gives up a stream's leadership, the stream's service drops its subscriptions and the
+// consumers that exist only in memory. It also stops watching deliver subjects for subscribers.
 func TestResignLeavesNothing(t *testing.T) {
 	check := func(err error) {
 		t.Helper()

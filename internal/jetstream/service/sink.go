@@ -12,14 +12,16 @@ import (
 	"petiole/storage"
 )
 
-// sink carries out the effects of a live consumer, under the replica's lock.
+// sink is the consumer.Sink of a consumer that serves clients: it sends the deliveries and proposes
+// the log records. Its methods run under the replica's lock.
 type sink struct {
 	d     *Delivery
 	entry *liveConsumer
 }
 
-// stopped reports whether a replicated stream has found damage. The consumer may then have skipped
-// a message that another replica has, so clients must not see later messages.
+// stopped reports whether this replica of a replicated stream has found damage in its file. The
+// consumer may then have skipped a message that another replica has, so clients must not see later
+// messages.
 func (k *sink) stopped() bool { return k.d.r.Replicated && k.d.r.Damage() != nil }
 
 func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
@@ -31,8 +33,8 @@ func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
 	}
 }
 
-// Withhold makes the next deliveries of a replicated stream wait until their record is applied. An
-// unreplicated stream delivers without waiting for its disk.
+// Withhold makes the next deliveries of a replicated stream wait until their log record is applied.
+// For an unreplicated stream it does nothing, so that stream delivers without waiting for its disk.
 func (k *sink) Withhold() {
 	c := k.entry
 	if !k.d.r.Replicated || c.withheld != nil {
@@ -50,11 +52,11 @@ func (k *sink) Status(subject, reply string, header []byte) {
 	}
 }
 
-// Record proposes a record, or queues it while the log is full. Later records and their replies
-// queue after it.
+// Record proposes a consumer's record. If the log is full, it queues the record instead. Later
+// records and their replies then queue after it.
 func (k *sink) Record(cmd []byte, ackReply string) {
 	c := k.entry
-	if p := c.withheld; p != nil { // deliveries wait for this record; it is never queued, because a replicated log always has room
+	if p := c.withheld; p != nil { // held-back deliveries wait for this record; this happens only with a replicated log, which always has room, so the record is never queued
 		c.withheld = nil
 		k.d.recordWithheld(cmd, c.outbox, p)
 		return
@@ -86,17 +88,18 @@ func (k *sink) Advisory(subject string, a *api.ConsumerAdvisory) {
 	k.d.acc.AnnounceBy(k.d.pub, a.Type, subject, a)
 }
 
-// Acked is called only for unlogged consumers: the replica handles the logged ones.
+// Acked is called only for consumers whose state is not written to the log. The replica handles the
+// acknowledgements of all others.
 func (k *sink) Acked(seq uint64, _ bool) { k.d.unlogged = append(k.d.unlogged, seq) }
 
 // waitingRecord is a record of a consumer that waits for room in the log.
 type waitingRecord struct {
 	cmd   []byte
-	reply string // gets a response when the record is durable; may be empty
+	reply string // the subject that gets a response when the record is durable; may be empty
 }
 
-// MaxWaiting limits a consumer's waiting records, in bytes. At the limit, the consumer stops
-// delivering and ignores acknowledgements.
+// MaxWaiting limits the total size in bytes of a consumer's records that wait for room in the log.
+// At the limit, the consumer stops delivering and ignores acknowledgements.
 const MaxWaiting = 1 << 20
 
 func (c *liveConsumer) backlogged() bool { return c.waitingBytes >= MaxWaiting }
@@ -114,8 +117,8 @@ func (d *Delivery) record(cmd []byte, ackReply string) error {
 	return err
 }
 
-// recordWithheld proposes the record for the deliveries that wait in p. They are sent when the
-// record is applied, and dropped if it is lost.
+// recordWithheld proposes the log record of the deliveries that are held back in p. The deliveries
+// are sent when the record is applied, and dropped if the record is lost.
 func (d *Delivery) recordWithheld(cmd []byte, o *outbox, p *outboxBatch) {
 	tag := &proposal.Call{Done: func(res proposal.Result) { o.settle(p, res.Rejected == nil && res.Unknown == nil) }}
 	if d.env.Order.ProposeLazy(d.r.Group, tag, cmd) != nil {
@@ -125,7 +128,8 @@ func (d *Delivery) recordWithheld(cmd []byte, o *outbox, p *outboxBatch) {
 	d.env.Order.Kick()
 }
 
-// retryRecords proposes the records that waited for room. The caller holds the lock.
+// retryRecords proposes the consumer records that were queued because the log was full. The caller
+// holds the lock.
 func (d *Delivery) retryRecords() {
 	for _, c := range d.consumers {
 		n := 0
@@ -169,8 +173,9 @@ func (d *Delivery) settleUnlogged() {
 	}
 }
 
-// Backlog returns the work that waits for space in the log: the size of the consumers' records in
-// bytes, and the number of acknowledged messages to remove.
+// Backlog returns how much work waits for space in the log. size is the total size in bytes of the
+// consumers' queued records. removals is the number of acknowledged messages whose removal is not
+// proposed yet.
 func (d *Delivery) Backlog() (size, removals int) {
 	d.r.Lock()
 	defer d.r.Unlock()

@@ -38,7 +38,8 @@ type Sweeper struct {
 
 func newSweeper(t *term) *Sweeper { return &Sweeper{term: t, step: uint64(t.env.SweepSlice)} }
 
-// WatchLocked returns [proposal.Result.Removals] for the record just applied.
+// WatchLocked returns a channel for each long removal that the record just applied has begun. The
+// channels are the value for [proposal.Result.Removals].
 func (s *Sweeper) WatchLocked(begun []uint64) []<-chan uint64 { return s.removals.add(begun) }
 
 // Removing returns a channel that closes when the running removals end, or nil if none runs.
@@ -84,8 +85,8 @@ func (s *Sweeper) start() {
 	s.removals.abandon()
 }
 
-// work is the sweeper's next job: continuing a large removal or, if that is nil, examining the next
-// n messages for ones that no consumer needs.
+// work is the sweeper's next job. It continues the large removal in the field removal. If that
+// field is nil, it examines the next n messages for ones that no consumer needs.
 type work struct {
 	removal *stream.Removal
 	from, n uint64
@@ -116,7 +117,7 @@ func (s *Sweeper) run(done chan struct{}) {
 			return
 		}
 		switch err := s.do(w); {
-		case errors.Is(err, api.ErrInsufficientResources), errors.Is(err, storage.ErrCorrupt), // wait for room or repair
+		case errors.Is(err, api.ErrInsufficientResources), errors.Is(err, storage.ErrCorrupt), // wait until the disk has room or the stream is repaired
 			space.Transient(err) && !s.env.Life.Stopping():
 			select {
 			case <-time.After(space.Retry):
@@ -219,8 +220,8 @@ func (s *Sweeper) readAhead(subject string) error {
 	return nil
 }
 
-// current reports whether this service should continue a removal. A Sweep record from the previous
-// term may have committed late and ended it.
+// current reports whether this service should still continue a removal. A Sweep record from the
+// previous leadership term may have committed late and finished the removal.
 func (s *Sweeper) current(removal *stream.Removal) bool {
 	s.r.Lock()
 	defer s.r.Unlock()
@@ -235,7 +236,8 @@ func (s *Sweeper) removalStep() uint64 {
 }
 
 // applied is called after a Sweep record. It notifies the requests that wait for removals which
-// have now ended, and sizes the next record by how long this one took. The caller holds the lock.
+// have now ended. It also chooses how many messages the next record removes, based on how long this
+// one took. The caller holds the lock.
 func (s *Sweeper) applied(r *stream.Result, took time.Duration) {
 	for _, e := range r.Ended {
 		s.removals.finish(e.ID, e.Removed)

@@ -11,7 +11,7 @@ type tally struct {
 	patterns []string
 	users    int
 	n        int64
-	lookup   uint64 // last lookup that matched this tally, so overlapping patterns count once
+	lookup   uint64 // identifies the last subject lookup that matched, so that a message which matches several of the patterns counts once
 }
 
 // tallies counts newly stored messages once per distinct consumer filter, so that a commit need not
@@ -21,16 +21,17 @@ type tallies struct {
 	index    subject.Index[*tally]
 	last     uint64 // the last sequence counted
 
-	// Messages from the batch of records that is being applied. They are not in the per-filter
-	// counts yet.
+	// The following fields describe the messages stored by the batch of records that is being
+	// applied. These messages are not in the per-filter counts yet.
 	runFirst, runLast uint64           // first and last sequence; 0: the batch has stored no message
-	run               map[string]int64 // messages by subject
+	run               map[string]int64 // number of messages by subject
 
 	found   subject.Result[*tally]
 	lookups uint64
 }
 
-// acquire returns the tally of a filter.
+// acquire returns the counter of new messages for a filter. All consumers with the same filter
+// share it.
 func (ts *tallies) acquire(patterns []string) *tally {
 	if len(patterns) == 0 {
 		patterns = []string{">"}
@@ -70,8 +71,8 @@ func (ts *tallies) add(seq uint64, subj string) {
 	ts.run[subj]++
 }
 
-// remove forgets a message that flush has not counted yet, and reports whether it was such a
-// message.
+// remove takes back a message that was passed to add and that flush has not counted yet. It reports
+// whether the message was one of these.
 func (ts *tallies) remove(seq uint64, subj string) bool {
 	if ts.runFirst == 0 || seq < ts.runFirst {
 		return false
@@ -99,8 +100,8 @@ func (ts *tallies) flush() {
 	clear(ts.run)
 }
 
-// catchUp adds the newly tallied messages to a consumer's pending count. Call it before every use
-// of that count.
+// catchUp updates a consumer's count of undelivered messages with the new messages that were
+// counted for its filter. Call it before every use of the consumer's count.
 func (ts *tallies) catchUp(c *liveConsumer) {
 	if ts.last > c.countedSeq {
 		c.m.MsgsAppended(c.countedSeq+1, ts.last, c.tally.n-c.countedN)

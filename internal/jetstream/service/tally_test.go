@@ -11,9 +11,9 @@ import (
 	"petiole/storage/memstore"
 )
 
-// The consumers' pending counts match the store under random records, while the number of consumers
-// crosses NotifyEach in both directions. Idle consumers are not woken, and deleted ones leave no
-// per-filter counter behind.
+// Random records are applied while the number of consumers rises above NotifyEach and falls below
+// it again. Each consumer's count of undelivered messages must always match the store. Idle
+// consumers are not woken, and deleted ones leave no per-filter counter behind.
 func TestTalliesMatchTheStore(t *testing.T) {
 	r := loggedReplica(t)
 	d := deliveryOf(t, r)
@@ -82,8 +82,8 @@ func (s *countingStore) NumPending(f storage.Filter, seq uint64) uint64 {
 	return s.Store.NumPending(f, seq)
 }
 
-// Creating and deleting a consumer at the NotifyEach threshold does not make the others recount
-// their backlogs.
+// Creating or deleting a consumer can take the number of consumers across NotifyEach. That must not
+// make the other consumers count their undelivered messages from scratch.
 func TestCrossingNotifyEachCountsNothing(t *testing.T) {
 	store := &countingStore{Store: memstore.New()}
 	r := replicaOn(t, store)

@@ -23,8 +23,8 @@ type term struct {
 
 	// Guarded by the replica's lock.
 	closed      bool
-	refusal     *api.Error        // error returned to requests after closing
-	pub         *broker.Publisher // flushed before the lock is released
+	refusal     *api.Error        // the error that requests get after the service has closed
+	pub         *broker.Publisher // its buffered messages are flushed before the lock is released
 	republisher republisher
 	removals    removalWaiters
 	timer       *time.Timer
@@ -38,7 +38,8 @@ type term struct {
 // the lock.
 func (t *term) resigned() bool { return t.refusal == api.ErrClusterNotAvail }
 
-// arm makes the timer fire no later than at, a [clock.Clock.Moment]. The caller holds the lock.
+// arm makes the timer fire no later than the given time, which is a [clock.Clock.Moment]. The
+// caller holds the lock.
 func (t *term) arm(at time.Time) {
 	if at.IsZero() || t.closed || !t.timerAt.IsZero() && !at.Before(t.timerAt) {
 		return
@@ -55,7 +56,7 @@ func (t *term) arm(at time.Time) {
 // propose proposes a command and waits until it is applied.
 func (t *term) propose(cmd []byte) (proposal.Result, error) {
 	if !t.r.Memory {
-		if !t.r.Replicated { // open the file first, except for a replicated stream, whose Apply can wait for the file itself
+		if !t.r.Replicated { // open the file before proposing; a replicated stream need not, because its Apply can wait for the file
 			release, err := t.r.Pin()
 			if err != nil {
 				return proposal.Result{}, api.ErrInsufficientResources
@@ -77,10 +78,12 @@ func (t *term) propose(cmd []byte) (proposal.Result, error) {
 	return proposal.Result{Result: res, Replica: t.r, Removals: t.removals.add(res.Begun)}, err
 }
 
-// removalWaiters maps a removal's ID to the channel of the request that waits for it.
+// removalWaiters maps the ID of a long removal of messages, such as a purge, to the channel on
+// which the request waits for its end.
 type removalWaiters map[uint64]chan uint64
 
-// add returns [proposal.Result.Removals] for the removals that a record began.
+// add creates a channel for each long removal that a record began. It returns them as the value for
+// [proposal.Result.Removals].
 func (w removalWaiters) add(begun []uint64) (list []<-chan uint64) {
 	for _, id := range begun {
 		w[id] = make(chan uint64, 1)
@@ -89,7 +92,7 @@ func (w removalWaiters) add(begun []uint64) (list []<-chan uint64) {
 	return list
 }
 
-// finish reports the end of a removal.
+// finish tells the waiting request that a long removal has ended, and how many messages it removed.
 func (w removalWaiters) finish(id, removed uint64) {
 	if ch := w[id]; ch != nil {
 		ch <- removed

@@ -18,8 +18,8 @@ import (
 // publishTraced publishes a traced message. It waits for the outcome to complete the trace.
 func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 	if batch.IsFast(m.Reply) || bytes.Contains(m.Header, batchPrefix) {
-		// The outcome is known only when the message's batch ends, so complete the trace without
-		// it.
+		// The outcome is known only when the message's publish batch ends, so complete the trace
+		// now, without an outcome.
 		t.Stream(in.r.ID.Name, "", false, "")
 		if !t.Only {
 			in.Publish(m.Subject, m.Reply, broker.WithoutTrace(broker.WithoutRequester(m.Header)), m.Data)

@@ -19,7 +19,7 @@ type TimeIndexEntry struct {
 	// Begin is when the entry's first message was stored. All messages of the previous entry were
 	// stored by then.
 	Begin int64 `json:"begin"`
-	// Ahead is the age clock's lead over the wall clock.
+	// Ahead is how far the age clock is ahead of the wall clock, in nanoseconds.
 	Ahead int64 `json:"ahead"`
 	// Until is a time by which all of the entry's messages were stored. If it is 0, each message
 	// was stored at its timestamp plus Ahead.
@@ -27,26 +27,28 @@ type TimeIndexEntry struct {
 }
 
 // ages is the time index, which tracks how long messages have been stored. Timestamps cannot do
-// that: messages from an edge carry the edge's time, and the wall clock can jump. The index only
-// selects the messages to propose for expiry, and the record then names them. So the index may be
-// inexact, but it must never make a message expire early.
+// that: messages from an edge carry the edge's time, and the wall clock can jump. The leader uses
+// the index only to choose the messages for an Expire record, and that record names them
+// explicitly. So the index may be inexact, but it must never make a message expire early.
 type ages struct {
-	now     int64            // age clock in the latest record that logged it; 0: none has
-	wall    int64            // wall clock in that record
+	now     int64            // the time on the age clock in the latest record that carried one; 0: none has
+	wall    int64            // the time on the wall clock in the same record
 	entries []TimeIndexEntry // sorted by First; the first entry's First is 0
 	dirty   bool             // changed since the last checkpoint
 	kept    bool             // the index was loaded from a checkpoint
-	from    uint64           // first sequence stored after the clocks were first logged
-	// through is the stream's last sequence at the last checkpoint if the newest entry had an Until
-	// time then, and otherwise 0. After a restart it shows which messages that entry covers.
+	from    uint64           // first sequence stored after a record first carried the times of both clocks
+	// through is the stream's last sequence at the last checkpoint. It is set only if the newest
+	// entry had an Until time at that checkpoint, and is 0 otherwise. After a restart it shows up
+	// to which message that entry applies.
 	through uint64
 }
 
-// LastClock returns the age clock and the wall clock from the latest record that logged them, or zeros
-// if no record has.
+// LastClock returns the times of the age clock and the wall clock from the latest record that
+// carried them, or zeros if no record has.
 func (m *Machine) LastClock() (aged, wall int64) { return m.ages.now, m.ages.wall }
 
-// Ahead returns the age clock's current lead over the wall clock, according to the time index.
+// Ahead returns how far the age clock is currently ahead of the wall clock, according to the time
+// index.
 func (m *Machine) Ahead() int64 { return m.ages.entries[len(m.ages.entries)-1].Ahead }
 
 // FirstIndexed returns the first sequence that the time index covers. Earlier messages have only their
@@ -61,9 +63,9 @@ func (m *Machine) FirstIndexed() uint64 {
 	return m.store.State().Last + 1
 }
 
-// BackfillAges adds the time index entries in old for the messages below the sequence next, which
-// the index does not cover yet. last is the age clock time at which the newest of these messages
-// was stored.
+// BackfillAges extends the time index to the messages below the sequence next, which it does not
+// cover yet. old holds the entries for these messages. last is the age clock time at which the
+// newest of them was stored.
 func (m *Machine) BackfillAges(old []TimeIndexEntry, next uint64, last int64) {
 	a := &m.ages
 	if len(old) == 1 && old[0].Ahead == a.entries[0].Ahead {
@@ -86,8 +88,9 @@ func (a *ages) reach(last uint64) uint64 {
 	return last
 }
 
-// adopt starts a new time index entry if the store has messages after a.through. An older version
-// stored these without indexing them, so their timestamps give their ages.
+// adopt starts a new time index entry if the store has messages after the sequence a.through. An
+// older version has stored such messages without indexing them, so the new entry takes their ages
+// from their timestamps.
 func (a *ages) adopt(last uint64) {
 	if m := a.entries[len(a.entries)-1]; a.through >= max(m.First, 1) && last > a.through {
 		a.push(TimeIndexEntry{First: a.through + 1, Begin: m.Until, Ahead: m.Ahead})
@@ -98,8 +101,9 @@ const (
 	// maxTimeEntries limits the size of the time index. Above it, the two adjacent entries that
 	// span the least time are merged.
 	maxTimeEntries = 128
-	// maxLate is how much younger than its true age a message may appear. The tolerance avoids an
-	// entry per message. It is smaller for streams with a short maximum age.
+	// maxLate is the tolerance of the time index: a message may appear this much younger than it
+	// is, and so expire this much later. Without a tolerance, the index would need an entry per
+	// message. Streams with a short maximum age use a smaller one.
 	maxLate = time.Second
 )
 
@@ -110,15 +114,15 @@ func late(maxAge time.Duration) int64 {
 	return int64(maxLate)
 }
 
-// tick stores new values of both clocks. next is the sequence of the next message, and time is the
-// timestamp of the last one.
+// tick stores new times of the wall clock (wall) and the age clock (now). next is the sequence that
+// the next message will get, and time is the timestamp of the last stored message.
 func (a *ages) tick(wall, now int64, next uint64, time int64) {
 	if a.now == 0 {
 		a.from = next
 	}
 	a.now, a.wall, a.dirty = now, wall, true
 	turned := a.entries[len(a.entries)-1].Ahead != now-wall
-	if turned || a.stored(next-1, time) > now+int64(maxLate) { // the second case means that a power cut has set the age clock back
+	if turned || a.stored(next-1, time) > now+int64(maxLate) { // the offset between the clocks has changed, or a power cut has set the age clock back
 		a.push(TimeIndexEntry{First: next, Begin: now, Ahead: now - wall})
 	}
 }
@@ -126,7 +130,7 @@ func (a *ages) tick(wall, now int64, next uint64, time int64) {
 // add indexes a message. time is its timestamp, and stored is its store time on the age clock.
 func (a *ages) add(seq uint64, time, stored, late int64) {
 	last := &a.entries[len(a.entries)-1]
-	by := time + last.Ahead - stored // how much younger the timestamp makes the message appear
+	by := time + last.Ahead - stored // how much younger than its true age the message would appear if judged by its timestamp
 	even := by >= 0 && by <= late
 	switch {
 	case even && last.Until == 0:
@@ -149,7 +153,7 @@ func (a *ages) push(m TimeIndexEntry) {
 	for i := n - 1; i > 0 && a.entries[i].Begin > m.Begin; i-- {
 		a.entries[i].Begin = m.Begin
 	}
-	if a.entries[n-1].First == m.First { // the last entry covers no message
+	if a.entries[n-1].First == m.First { // the last entry covers no message, so the new one replaces it
 		a.entries[n-1] = m
 		return
 	}
@@ -170,7 +174,8 @@ func (a *ages) push(m TimeIndexEntry) {
 // at converts the wall clock time t to the age clock.
 func (a *ages) at(t int64) int64 { return t + a.entries[len(a.entries)-1].Ahead }
 
-// forget drops the entries for removed messages below first.
+// forget drops the entries that cover only removed messages. first is the stream's first remaining
+// sequence.
 func (a *ages) forget(first uint64) {
 	n := a.of(first)
 	if n > 0 {
@@ -198,7 +203,8 @@ func (a *ages) stored(seq uint64, time int64) int64 {
 	return at
 }
 
-// below returns the first sequence whose message was not stored by t.
+// below returns the first sequence whose message may have been stored after the age clock time t.
+// All earlier messages were stored by then.
 func (a *ages) below(t int64, st storage.State, seqAtTime func(int64) uint64) uint64 {
 	for i := a.of(st.First); i < len(a.entries); i++ {
 		m, end := &a.entries[i], st.Last+1

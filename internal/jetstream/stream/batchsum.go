@@ -9,9 +9,9 @@ import (
 	"petiole/storage"
 )
 
-// Each message of a batch is checked against the stream as it was before the batch. So several
-// messages may count on replacing or pushing out the same old message. admitSum checks the batch as
-// a whole to catch that.
+// Each message of an atomic batch is checked against the stream as it was before the batch. So
+// several messages may each seem to fit by replacing or displacing the same old message. admitSum
+// checks the batch as a whole to catch that.
 
 // maxPushedOut limits how many old messages admitSum reads. A batch that would displace more old
 // messages than this is accepted without a full check.
@@ -24,8 +24,9 @@ func (g *growth) add(sign int64, size uint64) {
 	g.msgs, g.bytes = g.msgs+sign, g.bytes+sign*int64(size)
 }
 
-// admitSum returns the limit that an atomic batch exceeds as a whole. It applies only if the stream
-// may not remove old messages to make space. Replay rules up to RulesSecond lack this check.
+// admitSum returns the limit that an atomic batch exceeds as a whole. The check matters only if the
+// stream may not remove old messages to make space. Records replayed under RulesSecond or earlier
+// skip it.
 func (m *Machine) admitSum(list []prepared) (limit, error) {
 	discardsOld := m.cfg.Discard != api.DiscardNew
 	if m.rules <= RulesSecond || len(list) < 2 || m.cfg.MaxMsgs <= 0 && m.cfg.MaxBytes <= 0 ||
@@ -50,20 +51,21 @@ func (m *Machine) admitSum(list []prepared) (limit, error) {
 		return "", fmt.Errorf("reading the messages that a batch pushes out: %w", err)
 	}
 	// Once no old messages are left, limits would remove the batch's own first messages. That is
-	// not allowed if an export protects them.
+	// not allowed if an export requires the stream to keep them until the hub has them.
 	if blocked || read < maxPushedOut && slices.ContainsFunc(list, func(p prepared) bool { return m.guardsNew(p.msg.Subject) }) {
 		return m.outgrows(g), nil
 	}
 	return "", nil
 }
 
-// guardsNew reports whether limits may not remove a new message on a subject.
+// guardsNew reports whether an export would protect a new message on a subject from removal by the
+// stream's limits.
 func (m *Machine) guardsNew(subject string) bool {
 	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return guards(&h) && h.covers(subject) })
 }
 
-// outgrows returns the limit that the stream would exceed after growing by g. A stream that already
-// exceeds a limit may keep its size.
+// outgrows returns the limit that the stream would exceed after growing by g. If the stream already
+// exceeds a limit, only further growth counts as exceeding it.
 func (m *Machine) outgrows(g growth) limit {
 	switch st := m.store.State(); {
 	case m.cfg.MaxMsgs > 0 && g.msgs > 0 && int64(st.Msgs)+g.msgs > m.cfg.MaxMsgs:
@@ -74,8 +76,9 @@ func (m *Machine) outgrows(g growth) limit {
 	return ""
 }
 
-// growthOf returns a batch's net growth after the per-subject limit, and the stored messages that
-// it replaces.
+// growthOf returns how much a batch would grow the stream once the per-subject limit has removed
+// older messages. It also returns the sequences of the stored messages that this limit would
+// remove.
 func (m *Machine) growthOf(list []prepared) (g growth, replaced map[uint64]bool, err error) {
 	sizes, last := map[string][]uint64{}, m.store.State().Last
 	for i := range list {

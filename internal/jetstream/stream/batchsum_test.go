@@ -9,15 +9,15 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Limits apply to an atomic batch as a whole. Version 2 of the replay rules lacks that check, and
-// accepts each of these batches.
+// Limits apply to an atomic batch as a whole. Version 2 of the replay rules lacks that check, so
+// under that version every batch in this test is accepted.
 func TestBatchSum(t *testing.T) {
 	const overhead = 31 // bytes of overhead for a message on "s"
 	for _, c := range []struct {
 		name          string
 		discard       api.DiscardPolicy
 		perSubject    int64
-		exported      int // messages that the hub has; -1 without an export
+		exported      int // number of messages that the hub already has; -1: the stream has no export
 		stored, batch []int
 		refused       bool
 	}{

@@ -15,11 +15,13 @@ import (
 	"petiole/storage"
 )
 
-// PrefixOrigin, followed by an origin's key, is the key of a [command.CopyPosition] in the keyed
-// state.
+// PrefixOrigin starts the keys under which the store's key-value state holds a
+// [command.CopyPosition] for each mirror or source. The rest of the key is the result of
+// [api.StreamSource.Key].
 const PrefixOrigin = "origin:"
 
-// ErrNoOrigin reports that the stream's configuration does not have the origin of a Copy.
+// ErrNoOrigin reports that a Copy command is for a mirror or source that is no longer in the
+// stream's configuration.
 var ErrNoOrigin = errors.New("the stream no longer copies this origin")
 
 // origins holds how far the stream has copied each of its mirror or source streams. A position is
@@ -28,7 +30,7 @@ var ErrNoOrigin = errors.New("the stream no longer copies this origin")
 type origins struct {
 	positions  map[string]command.CopyPosition
 	dirty      map[string]struct{}
-	configured map[string]bool // keys of the configuration's origins
+	configured map[string]bool // the configured mirror or sources, by api.StreamSource.Key
 }
 
 func (o *origins) configure(cfg *api.StreamConfig) {
@@ -48,7 +50,7 @@ func (o *origins) set(key string, p command.CopyPosition) {
 	o.positions[key], o.dirty[key] = p, struct{}{}
 }
 
-// restore loads one key of the keyed state.
+// restore loads the saved position of one mirror or source from the store's key-value state.
 func (o *origins) restore(key string, value []byte) error {
 	var p command.CopyPosition
 	if err := p.Decode(value); err != nil {
@@ -74,11 +76,12 @@ func (o *origins) touch() {
 	}
 }
 
-// CopyPosition returns how far the stream has copied an origin. It is the zero value before the
-// first record.
+// CopyPosition returns how far the stream has copied the mirror or source with the given
+// [api.StreamSource.Key]. It returns the zero value if no Copy record has been applied for it.
 func (m *Machine) CopyPosition(key string) command.CopyPosition { return m.origins.positions[key] }
 
-// CopyPositions yields the positions in all origins by key, in no particular order.
+// CopyPositions yields how far the stream has copied each mirror or source, by
+// [api.StreamSource.Key], in no particular order.
 func (m *Machine) CopyPositions() iter.Seq2[string, command.CopyPosition] {
 	return maps.All(m.origins.positions)
 }
@@ -93,7 +96,8 @@ func (m *Machine) RestoreCopyPosition(key string, p command.CopyPosition) bool {
 	return true
 }
 
-// copyFrom applies a Copy: it stores the messages and moves the position in one step.
+// copyFrom applies a Copy command. It stores the messages and advances the position in the origin
+// stream, in one step.
 func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	pos := m.CopyPosition(c.Key)
 	if r.Err = m.checkCopy(c, &pos); r.Err != nil {
@@ -128,7 +132,8 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	return m.followRemovals(c, r)
 }
 
-// checkCopy returns why a record cannot be applied at the position pos, or nil.
+// checkCopy returns why a Copy record cannot be applied, or nil if it can. pos is the current
+// position in the origin stream.
 func (m *Machine) checkCopy(c *command.Copy, pos *command.CopyPosition) error {
 	switch {
 	case !m.origins.configured[c.Key]:
@@ -136,9 +141,10 @@ func (m *Machine) checkCopy(c *command.Copy, pos *command.CopyPosition) error {
 	case m.cfg.Sealed:
 		return api.ErrStreamSealed
 	case c.From != *pos && c.From.Step <= pos.Step:
-		// Refuse a record that does not continue the position, unless it starts from a later step.
-		// The leader starts each record from an applied position, so a later step means that damage
-		// has destroyed the records in between. Refusing that record would lose all later ones too.
+		// Refuse a record that does not start at the current position, unless its Step shows that
+		// it starts at a later one. The leader starts each record from an applied position, so a
+		// later Step means that damage has destroyed the records in between. Refusing such a record
+		// would lose all later ones too.
 		return command.ErrOutOfOrder
 	case c.From.Stop != 0, c.To.Through > MaxFirstSeq:
 		return command.ErrOutOfOrder
@@ -206,15 +212,15 @@ func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error
 			return err
 		}
 	}
-	if err := m.put(&p, r); err != nil || m.cfg.Import == nil { // the message's age counts from p.cmd.Time, its arrival
+	if err := m.put(&p, r); err != nil || m.cfg.Import == nil { // the message's age counts from p.cmd.Time, when it arrived in this stream
 		return err
 	}
 	return m.raiseFloor(p.msg.Subject, min(in.Floor, in.Seq))
 }
 
 // takes reports whether a copied message has a valid subject and is within the size limits. The
-// header Nats-Stream-Source does not count, or a source could reject what its origin has accepted
-// under the same limit.
+// header Nats-Stream-Source does not count towards the size. Otherwise a stream could reject a
+// message that the origin stream has accepted under the same limit.
 func (m *Machine) takes(msg *storage.Message) bool {
 	if len(msg.Subject) > storage.MaxSubject || !subject.ValidPublished(msg.Subject) {
 		return false
@@ -224,7 +230,8 @@ func (m *Machine) takes(msg *storage.Message) bool {
 		len(wire.WithoutHeader(nil, msg.Header, HeaderStreamSource))+len(msg.Data) <= most
 }
 
-// copiedHeaders reads the headers of a copied message that the stream's settings honour.
+// copiedHeaders parses the headers of a copied message, and keeps those that the stream's settings
+// allow.
 func (m *Machine) copiedHeaders(p *prepared) {
 	if !bytes.Contains(p.msg.Header, natsPrefix) {
 		return
@@ -237,7 +244,7 @@ func (m *Machine) copiedHeaders(p *prepared) {
 		p.h.rollup = rollup
 	}
 	if m.cfg.AllowMsgTTL && h.ttl != "" {
-		p.ttl, _ = parseTTL(h.ttl) // an invalid value yields 0, which means none
+		p.ttl, _ = parseTTL(h.ttl) // an invalid value yields 0, which means no TTL
 	}
 }
 

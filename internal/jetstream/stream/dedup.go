@@ -13,8 +13,8 @@ import (
 // maxID is the length in bytes of the longest message ID that is stored unhashed.
 const maxID = 256
 
-// dedupID returns the form of a message ID used in the window and in keys. Keys must be short, so a
-// long ID is hashed.
+// dedupID returns the form of a message ID that is used in the duplicate window and in the store's
+// keys. Store keys must be short, so a long ID is hashed.
 func dedupID(id string) string {
 	if len(id) <= maxID {
 		return id
@@ -27,7 +27,7 @@ func dedupID(id string) string {
 type ddEntry struct {
 	id   string
 	seq  uint64
-	time int64 // by the steady clock
+	time int64 // when the message was stored, on the steady clock
 }
 
 // dedup is the duplicate window. It holds a map to look up message IDs, a time-ordered queue to
@@ -42,8 +42,8 @@ type dedup struct {
 	byID  map[string]uint64 // id → sequence
 	queue []ddEntry         // ordered by time; starts at head
 	head  int
-	// fresh is the index in queue of the first entry that is not checkpointed. When an earlier
-	// entry expires, its key must be deleted.
+	// fresh is the index in queue of the first entry that no checkpoint has saved. Earlier entries
+	// have a key in the store, which must be deleted when they expire.
 	fresh   int
 	deleted []string
 }
@@ -84,7 +84,7 @@ func (d *dedup) add(id string, seq uint64, time int64) {
 	d.queue = append(d.queue, ddEntry{id: id, seq: seq, time: time})
 }
 
-// prune forgets ids stored at or before t.
+// prune forgets the message IDs that were stored at or before the steady clock time t.
 func (d *dedup) prune(t int64) {
 	for d.head < len(d.queue) && d.queue[d.head].time <= t {
 		e := &d.queue[d.head]

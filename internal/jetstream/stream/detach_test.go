@@ -7,7 +7,8 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// In a memory stream, a message of a batch does not retain the batch's record.
+// In a memory stream, a message that arrived in a batch does not keep the memory of the batch's
+// whole record allocated.
 func TestMemoryMessagesLeaveTheirBatch(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Storage = api.MemoryStorage })
 	record := (&command.Batch{Msgs: []command.Publish{{Time: 1, Subject: "a", Data: []byte("one")}, {Time: 1, Subject: "b"}}}).AppendTo(nil)

@@ -9,18 +9,20 @@ import (
 	"petiole/storage"
 )
 
-// PrefixEpochs is the key of the stream's own epochs in the keyed state. Followed by an origin's key,
-// it is the key of that origin's epochs.
+// PrefixEpochs is the key under which the store's key-value state holds the stream's own epochs
+// (see [command.Epoch]). The epochs of a stream that it copies are under PrefixEpochs followed by
+// that origin's [api.StreamSource.Key].
 const PrefixEpochs = "epochs:"
 
 // epochs holds lists of epochs, oldest first. The lists are immutable.
 type epochs struct {
-	lists map[string][]command.Epoch // by the origin's key; "" is the stream itself
+	lists map[string][]command.Epoch // by the origin stream's api.StreamSource.Key; "" is for this stream's own epochs
 	dirty map[string]struct{}
 }
 
-// Epochs returns the known epochs of the origin with that key, or with "" the stream's own. The
-// caller must not modify the list.
+// Epochs returns the known epochs (see [command.Epoch]) of the origin stream with the given
+// [api.StreamSource.Key]. If key is empty, it returns this stream's own epochs. The caller must not
+// modify the list.
 func (m *Machine) Epochs(key string) []command.Epoch { return m.epochs.lists[key] }
 
 func (e *epochs) set(key string, list []command.Epoch) {
@@ -30,7 +32,8 @@ func (e *epochs) set(key string, list []command.Epoch) {
 	e.lists[key], e.dirty[key] = list[max(len(list)-command.MaxEpochs, 0):], struct{}{}
 }
 
-// begin adds an epoch of the stream itself. A service may propose its epoch more than once.
+// begin appends an epoch to the stream's own list. It tolerates repetition, because a service may
+// propose its epoch more than once.
 func (e *epochs) begin(next command.Epoch) {
 	if own := e.lists[""]; !slices.Contains(own, next) {
 		e.set("", append(slices.Clip(own), next))

@@ -8,13 +8,18 @@ import (
 	"petiole/storage"
 )
 
-// When space is short, two kinds of messages can be evicted: copies that only an export's keep
-// duration retains, and the unsent messages of a capture stream with drop_oldest. The stream's own
-// limits evict copies while a publish is applied. For account, server and disk limits, the engine
-// proposes an Evict record.
+// When space is short, two kinds of messages can be evicted:
+//
+//   - Messages that the hub already has, and that stay only because their export has a keep
+//     duration. The code calls them copies.
+//   - Messages that the hub does not have yet, in a capture stream whose export is set to
+//     drop_oldest.
+//
+// To stay within the stream's own limits, the machine evicts the first kind while it applies a
+// publish. For account, server and disk limits, the engine proposes an Evict record.
 
-// maxCopySearch limits how many messages of an interest stream are read in search of an evictable
-// one that the hub already has.
+// maxCopySearch limits how many messages of an interest stream are read to find one that can be
+// evicted because the hub already has it.
 const maxCopySearch = 64
 
 // Spare reports whether an Evict record would remove anything, and returns the timestamp of the
@@ -26,9 +31,10 @@ func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 	return m.store.State().FirstTime, ok
 }
 
-// evict removes evictable messages, at most one removal batch.
+// evict applies an Evict record. It removes no more messages than one record is allowed to; see
+// removalBatch.
 func (m *Machine) evict(c command.Evict, r *Result) error {
-	r.Released = storage.Span{First: 1} // an empty span: no messages are released
+	r.Released = storage.Span{First: 1} // an empty range: no messages are left for the caller to remove
 	before := m.store.State().Bytes
 	for r.Removed < m.removalBatch() && before-m.store.State().Bytes < c.Bytes {
 		seq, ok := m.nextCopy(m.ages.wall)
@@ -106,8 +112,9 @@ func (m *Machine) firstUnused(st *storage.State) (seq uint64, ok bool) {
 	return seq, ok
 }
 
-// nextUnsent returns the oldest message of a capture stream, unless an export forbids limits to
-// remove it.
+// nextUnsent returns the oldest message of a capture stream as a candidate for eviction, even if
+// the hub does not have it yet. It reports false if an export protects that message from removal by
+// limits.
 func (m *Machine) nextUnsent() (uint64, bool) {
 	st := m.store.State()
 	return st.First, st.Msgs > 0 && m.captures() && !m.guarded(st.First)

@@ -16,9 +16,10 @@ import (
 type ttls struct {
 	heap  ttlHeap
 	never map[uint64]struct{} // messages that maximum age does not remove
-	// agingFrom is a lower bound for the first sequence that maximum age applies to.
+	// agingFrom speeds up the search for the first message that max_age applies to: no such message
+	// has a lower sequence.
 	agingFrom uint64
-	look      int  // heap index at which pruning continues
+	look      int  // index in heap at which pruneTTLs continues to look for entries of removed messages
 	complete  bool // all stored messages have been checked for a TTL
 }
 
@@ -66,9 +67,9 @@ func after(t int64, d time.Duration) int64 {
 	return t + int64(d)
 }
 
-// pruneTTLs drops the entries of removed messages once they are the majority. Messages with a long
-// TTL are often replaced well before they expire. Each call checks only a few entries, so that no
-// record pays for a full scan.
+// pruneTTLs drops the TTL heap's entries for removed messages, once such entries are the majority.
+// They accumulate because messages with a long TTL are often replaced well before they expire. Each
+// call checks only a few entries, so that no record pays for a full scan.
 func (m *Machine) pruneTTLs() {
 	const few = 4
 	limit := 2*m.store.State().Msgs + 1024
@@ -123,8 +124,8 @@ func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 	return looked, err
 }
 
-// ageExemptFrom returns the sequence from which maximum age removes nothing. It is the first
-// message that an export retains, or that has not been checked for a TTL yet.
+// ageExemptFrom returns the sequence from which on max_age must not remove messages. That is the
+// first message that an export protects, or the first that has not been checked for a TTL yet.
 func (m *Machine) ageExemptFrom() uint64 {
 	for i := range m.removals.list {
 		if rm := &m.removals.list[i]; rm.kind == findTTLs {
@@ -153,8 +154,8 @@ func (m *Machine) NextExpiry() (int64, bool) {
 }
 
 // nextTTL drops the entries of removed messages from the top of the TTL heap. A purge can leave
-// millions of them, so it drops only some. At worst, the remaining ones cause Expire records that
-// remove nothing.
+// millions of such entries, so each call drops only some. At worst, the remaining ones cause Expire
+// records that remove nothing.
 func (m *Machine) nextTTL() {
 	h := &m.ttls.heap
 	for n := 0; n < maxExpire && len(*h) > 0 && !m.store.Has((*h)[0].seq); n++ {
@@ -197,12 +198,12 @@ func (m *Machine) SkipExpired(seq uint64, now int64) uint64 {
 }
 
 const (
-	// maxExpire limits the messages that one record names or examines. Each may cost several file
-	// lookups, during which other streams wait.
+	// maxExpire limits how many messages one Expire record lists or examines individually. Each
+	// message may cost several file lookups, during which other streams wait.
 	maxExpire = 512
-	// maxAged limits the messages that one record removes as a range. It is higher than maxExpire,
-	// because these messages only need to be counted. Removing all of a stream's messages is cheap
-	// and has no limit.
+	// maxAged limits how many messages one Expire record removes as a range of sequences. It is
+	// higher than maxExpire, because these messages only need to be counted. Removing all of a
+	// stream's messages is cheap and has no limit.
 	maxAged = 8 * maxExpire
 )
 
@@ -221,7 +222,8 @@ func (m *Machine) due(now int64, most int) *command.Expire {
 	c := new(command.Expire)
 	if age := int64(m.cfg.MaxAge); age > 0 && now > age {
 		if first, ok := m.firstAging(); ok && first.Seq < m.ageExemptFrom() && m.ages.stored(first.Seq, first.Time) <= now-age {
-			// Always remove the first message, regardless of the others' timestamps.
+			// The first message has expired, so always include it, whatever the timestamps of the
+			// later messages suggest.
 			c.Below = max(m.ages.below(now-age, m.store.State(), m.store.SeqAtTime), first.Seq+1)
 			if most != math.MaxInt {
 				c.Below = m.cutAged(first.Seq, c.Below)
@@ -233,15 +235,15 @@ func (m *Machine) due(now int64, most int) *command.Expire {
 	for len(*h) > 0 && (*h)[0].at <= now && len(due) < most {
 		due = append(due, heap.Pop(h).(ttlEntry))
 	}
-	for _, e := range due { // the entries stay in the heap until the record is applied
+	for _, e := range due { // put the entries back: they must stay in the heap until the Expire record is applied
 		heap.Push(h, e)
 		c.Seqs = append(c.Seqs, e.seq)
 	}
 	return c
 }
 
-// cutAged returns a sequence, at most below, such that one record can remove all messages from
-// first up to it.
+// cutAged shortens the range of expired messages, which starts at first and ends before below,
+// until one record can remove all of it. It returns the new value for below.
 func (m *Machine) cutAged(first, below uint64) uint64 {
 	st, most := m.store.State(), uint64(maxAged)
 	if m.agesUniformly() && below > st.Last {
@@ -257,8 +259,8 @@ func (m *Machine) cutAged(first, below uint64) uint64 {
 }
 
 // agesUniformly reports whether max_age applies to all messages alike, with none exempt. The result
-// must be the same after a restart, although a restart drops removed messages from ttls.never and
-// finds the TTLs that findTTLs has not reached.
+// must be the same on a replica that has restarted. So it must not depend on two things that a
+// restart changes: the entries of removed messages in ttls.never, and how far findTTLs has got.
 func (m *Machine) agesUniformly() bool {
 	if m.cfg.SubjectDeleteMarkerTTL > 0 || m.removing(findTTLs) {
 		return false
@@ -283,7 +285,7 @@ func (m *Machine) firstAging() (storage.Message, bool) {
 		return storage.Message{Seq: st.First, Time: st.FirstTime}, true
 	}
 	for seq := max(st.First, m.ttls.agingFrom); ; seq++ {
-		if _, never := m.ttls.never[seq]; never { // skip without reading; it may already be removed
+		if _, never := m.ttls.never[seq]; never { // this message never expires, so skip it without reading it; it may already have been removed
 			continue
 		}
 		msg, err := m.store.LoadNext(storage.Filter{}, seq)
@@ -303,8 +305,8 @@ func (m *Machine) firstAging() (storage.Message, bool) {
 	}
 }
 
-// expire removes the messages that the record names. It ignores deny_delete and deny_purge, because
-// a message that stayed would remain due forever.
+// expire removes the messages that an Expire record names. It ignores deny_delete and deny_purge,
+// because an expired message that stayed would cause new Expire records forever.
 func (m *Machine) expire(c *command.Expire, r *Result) error {
 	if m.cfg.Sealed && m.firstRules() {
 		return nil
@@ -382,7 +384,7 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 		}
 		return nil
 	}
-	// Maximum age applies to no message below agingFrom.
+	// Start no earlier than agingFrom, because max_age applies to no message below it.
 	for seq := max(st.First, m.ttls.agingFrom); ; {
 		if _, never := m.ttls.never[seq]; never && seq < c.Below {
 			seq++

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Under every configuration, an Expire record removes everything that is due. A message that stayed
-// due would cause Expire records forever.
+// Under every configuration, an Expire record removes all messages that have expired. An expired
+// message that stayed would cause new Expire records forever.
 func TestNothingStaysDue(t *testing.T) {
 	ttls := []string{"", "", "1s", "5s", "never", "1m"}
 	for seed := range uint64(300) {
@@ -69,7 +69,7 @@ func TestNothingStaysDue(t *testing.T) {
 	}
 }
 
-// In a sealed stream, messages still expire by their TTL and leave no marker.
+// In a sealed stream, messages still expire by their TTL, but no delete marker replaces them.
 func TestSealedStreamExpires(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) {
 		c.AllowMsgTTL, c.AllowRollup, c.SubjectDeleteMarkerTTL, c.MaxMsgsPer = true, true, time.Minute, 1

@@ -9,9 +9,9 @@ import (
 )
 
 // ended lists the fast batches that were ended because one of their messages was refused. Later
-// messages of such a batch may already be in the log, and must not be stored after the gap. A batch
-// keeps its slot (see [command.FastSlots]) while any of its messages is in flight, so one entry per
-// slot is enough.
+// messages of such a batch may already be in the log, and must not be stored after the gap. The
+// list needs only one entry per slot (see [command.FastSlots]), because no other batch can use a
+// batch's slot while any of its messages is in flight.
 type ended struct {
 	batches map[uint64]uint64 // batch number by slot
 	dirty   bool              // changed since the last checkpoint

@@ -8,13 +8,13 @@ import (
 	"petiole/storage"
 )
 
-// guards reports whether an export forbids limits and maximum age to remove messages that its hub
-// lacks. For other exports, countDropped counts such removals.
+// guards reports whether an export protects the messages that its hub does not have yet from
+// removal by limits and max_age. For other exports, countDropped counts such removals as losses.
 
 func guards(h *hold) bool { return h.Rules&command.HoldLimits != 0 }
 
-// guarded reports whether an export forbids limits to remove a message, because the hub does not
-// have it yet.
+// guarded reports whether an export protects a message from removal by limits, because the hub does
+// not have it yet.
 func (m *Machine) guarded(seq uint64) bool { return len(m.holds.list) > 0 && m.held(seq, guards) }
 
 // guardedFrom returns the first sequence that an export protects from maximum age, or
@@ -85,8 +85,8 @@ func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
 	return exceeds, nil
 }
 
-// countDropped counts the messages from first through last, which limits are about to remove. For
-// each export, it counts the ones that the hub lacks as lost.
+// countDropped is called before limits remove the messages from first through last. For each
+// export, it counts as lost those messages that the hub does not have yet.
 func (m *Machine) countDropped(first, last uint64) {
 	m.removed.Dropped += last + 1 - first
 	m.removed.DroppedAt = last

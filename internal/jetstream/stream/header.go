@@ -38,15 +38,15 @@ type headers struct {
 	msgID          string
 	expectedStream string
 	expectedLastID string
-	expectedSubj   string // subject for the expected subject sequence
+	expectedSubj   string // the subject whose last sequence subjSeq refers to
 	rollup         string
 	lastSeq        uint64
 	subjSeq        uint64
 	hasLastSeq     bool
 	hasSubjSeq     bool
 	ttl            string
-	scheduler      string     // subject of a schedule that the message ends
-	scheduleNext   string     // "purge" with scheduler
+	scheduler      string     // the subject of a message schedule that the publisher asks to end
+	scheduleNext   string     // "purge" if the message asks to end the schedule named in scheduler
 	batch          bool       // the message has an atomic batch ID
 	refused        *api.Error // error for a header that requests an unsupported feature
 }
@@ -60,7 +60,8 @@ var (
 // Names are case-sensitive, as in nats-server. If a header appears twice, the first one counts.
 func parseHeaders(block []byte) (h headers) {
 	var seen uint16
-	// once reports whether a header counts: it is the first of its name, and has a value.
+	// once reports whether a header takes effect, which requires that it is the first of its name
+	// and has a value.
 	once := func(bit int, value string) bool {
 		again := seen&(1<<bit) != 0
 		seen |= 1 << bit
@@ -191,8 +192,8 @@ func headerTTL(block []byte) time.Duration {
 	return 0
 }
 
-// isMarker reports whether a message is a delete or purge marker. Its expiry must not create
-// another marker.
+// isMarker reports whether a message is a delete or purge marker. When a marker expires, it must
+// not be replaced by another one.
 func isMarker(block []byte) bool {
 	if _, ok := wire.HeaderValue(block, headerMarker); ok {
 		return true

@@ -86,7 +86,8 @@ func TestOlderRecordsIgnoreHolds(t *testing.T) {
 	}
 }
 
-// Messages outside an export still expire at the stream's maximum age.
+// While a stream keeps messages for an export of some subjects, the messages on other subjects
+// still expire at max_age.
 func TestHoldAgesOthers(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge = time.Minute })
 	apply(t, m, holdOf("A", 0, command.HoldLimits, "pos.>"))
@@ -146,8 +147,9 @@ func TestConsumedOutlastsRepair(t *testing.T) {
 	}
 }
 
-// While one hub lags far behind, progress at another hub must not restart the scan for removable
-// messages from the beginning. Otherwise the scan would never finish.
+// A stream has two exports, and one of them lags far behind. When the other advances, only the
+// messages that it has just exported are examined for removal. If that scan restarted from the
+// beginning each time, it would never finish.
 func TestReleaseGoesOn(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Retention = api.WorkQueuePolicy })
 	apply(t, m, holdOf("A", 0, 0))
@@ -162,8 +164,9 @@ func TestReleaseGoesOn(t *testing.T) {
 	}
 }
 
-// If the retention policy changes to one that consumers control, the removal of messages that
-// exports no longer need stops.
+// A stream is removing the messages that its exports no longer need. That removal stops if the
+// stream is switched to interest or work-queue retention, because consumers may then need the
+// messages.
 func TestFreeingEndsWithRetention(t *testing.T) {
 	m := newMachine(t, nil)
 	m.SetRemovalBatch(2)
@@ -189,7 +192,8 @@ func TestFreeingEndsWithRetention(t *testing.T) {
 }
 
 // The subject prefix and headers that the hub adds do not count against max_msg_size. Otherwise the
-// hub would drop a message that the edge then removes.
+// hub would drop a message, and the edge would then remove its own copy, so the message would be
+// lost.
 func TestAnnotationIsExemptFromMaxMsgSize(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgSize = 10 })
 	c := command.Ingest{

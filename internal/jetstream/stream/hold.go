@@ -14,38 +14,40 @@ import (
 	"petiole/storage"
 )
 
-// An export holds messages until its hub has stored them. The effect of a hold depends on the
-// stream:
+// A stream keeps an export's messages until the hub has stored them. This is called a hold, and its
+// effect depends on the stream:
 //
 //   - With interest or work-queue retention, the export acts like one more consumer. A work queue
 //     remembers which held messages are consumed, so that they are not delivered again.
-//   - A capture stream exists only for its exports, and removes each message that they release.
+//   - A capture stream exists only for its exports, and removes each message that none of them
+//     needs any more.
 //   - In other streams, the export's rules decide whether limits may remove held messages.
 //
-//	hub has stored it ── Hold, one record for many ──► removable, once consumers agree
+// A Hold record reports how far the hub has stored the messages, and usually covers many of them.
+// They can be removed from then on, unless a consumer still needs them.
 
-// KeyHolds is the store key under which the exports' holds on messages are saved.
+// KeyHolds is the store key under which the stream saves which messages it keeps for each export.
 const KeyHolds = "holds"
 
 // holds records which messages the stream keeps for each of its exports.
 type holds struct {
 	list     []hold
-	consumed spans // work queue: consumed messages that an export still holds
+	consumed spans // in a work queue, the consumed messages that stay because an export still needs them
 	dirty    bool  // changed since the last checkpoint
 	counted  bool  // an export's count of stored messages (hold.taken) changed since the last checkpoint
 }
 
 type hold struct {
 	command.Hold
-	// lost counts the messages that limits removed before the hub had them. lostAt is the sequence
-	// of the last one.
+	// lost counts the export's messages that limits removed before the hub had them. lostAt is the
+	// sequence of the last such message.
 	lost, lostAt uint64
 	taken        uint64 // the number of the export's messages that the stream has stored; see tally.go
 	// begins and found cache the result of firstHeld. The export needs no message below begins, and
 	// found is set if it needs the message at begins. Neither field is saved.
 	begins uint64
 	found  bool
-	copies copies // tracks delivered messages that stay for the export's keep duration, if it has one
+	copies copies // tracks messages that the hub already has but that stay for the export's keep duration, if it has one
 }
 
 // covers reports whether the export includes a subject.
@@ -56,8 +58,9 @@ func (h *hold) covers(subj string) bool {
 // filter selects the messages of the export.
 func (h *hold) filter() storage.Filter { return storage.Filter{Patterns: h.Subjects} }
 
-// Holds returns the exports' holds on the stream's messages, sorted by the name of their stream at
-// the hub. The caller must not modify them. Under version 1 of the replay rules there are no holds.
+// Holds describes which messages the stream keeps for each export, sorted by the name of the
+// export's stream at the hub. The caller must not modify the result. It is empty under version 1 of
+// the replay rules.
 func (m *Machine) Holds() []command.Hold {
 	if m.firstRules() {
 		return nil
@@ -69,8 +72,8 @@ func (m *Machine) Holds() []command.Hold {
 	return list
 }
 
-// LostBy returns how many of an export's messages limits removed before the hub had them, and the
-// sequence of the last one.
+// LostBy returns the number of an export's messages that the stream's limits removed before the hub
+// had them, and the sequence of the last such message.
 func (m *Machine) LostBy(to string) (n, last uint64) {
 	for i := range m.holds.list {
 		if h := &m.holds.list[i]; h.To == to {
@@ -83,7 +86,8 @@ func (m *Machine) LostBy(to string) (n, last uint64) {
 // Consumed reports whether a work-queue message is consumed and kept only for an export.
 func (m *Machine) Consumed(seq uint64) bool { return m.holds.consumed.has(seq) }
 
-// ConsumedIn returns the ascending spans of consumed messages that end at or after seq.
+// ConsumedIn returns the ranges of a work queue's messages that are consumed and kept only for an
+// export. It returns the ranges that end at or after seq, in ascending order.
 func (m *Machine) ConsumedIn(seq uint64) []storage.Span { return m.holds.consumed.from(seq) }
 
 // Outbox reports whether the stream is a work queue whose messages count as consumed once an export
@@ -92,7 +96,8 @@ func (m *Machine) Outbox() bool {
 	return m.cfg.Retention == api.WorkQueuePolicy && slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules&command.HoldOutbox != 0 })
 }
 
-// Sent reports whether an export that empties the work queue has delivered the message.
+// Sent reports whether the hub has received the message through an export that makes a work queue's
+// messages count as consumed; see [command.HoldOutbox].
 func (m *Machine) Sent(seq uint64, subj string) bool {
 	return slices.ContainsFunc(m.holds.list, func(h hold) bool {
 		return h.Rules&command.HoldOutbox != 0 && seq <= h.Through && h.covers(subj)
@@ -105,14 +110,14 @@ func (m *Machine) holdsNew(subj string) bool {
 }
 
 // held reports whether the stream keeps a message for one of the exports that f selects. It returns
-// false under version 1 of the replay rules, which had no holds: replay must remove and accept the
-// same messages as the older version did.
+// false under version 1 of the replay rules, which kept no messages for exports: replay must remove
+// and accept the same messages as the older version did.
 func (m *Machine) held(seq uint64, f func(*hold) bool) bool {
 	return !m.firstRules() && m.lacks(seq, f)
 }
 
-// lacks reports whether the hub of an export that f selects lacks a message. An unreadable message
-// counts as part of every export, because its subject is unknown.
+// lacks reports whether a message still has to reach the hub for any of the exports that f selects.
+// An unreadable message counts as part of every export, because its subject is unknown.
 func (m *Machine) lacks(seq uint64, f func(*hold) bool) bool {
 	return m.exports(seq, func(h *hold) bool { return seq > h.Through && f(h) })
 }
@@ -256,8 +261,8 @@ func (m *Machine) keeps(seq uint64) bool {
 	return true
 }
 
-// drop forgets that a work-queue message was consumed and kept for an export, because the message
-// is being removed. It reports whether it was such a message.
+// drop is called when a message is removed. If it is a work-queue message that was consumed and
+// kept only for an export, drop clears that mark and reports true.
 func (m *Machine) drop(seq uint64) bool {
 	if len(m.holds.consumed) == 0 || !m.holds.consumed.remove(seq) {
 		return false
@@ -266,9 +271,9 @@ func (m *Machine) drop(seq uint64) bool {
 	return true
 }
 
-// pruneConsumed forgets the consumed messages below the stream's first sequence, whose entries a
-// purge leaves behind. It runs in Apply and not at a checkpoint, because replicas checkpoint at
-// different records and must keep the same state.
+// pruneConsumed updates the set of consumed work-queue messages that stay for an export. It drops
+// the sequences below the stream's first one, which a purge leaves behind. It runs in Apply and not
+// at a checkpoint, because replicas checkpoint at different records and must keep the same state.
 func (m *Machine) pruneConsumed() {
 	if hs := &m.holds; len(hs.consumed) > 0 && hs.consumed.forget(m.store.State().First) {
 		hs.dirty = true

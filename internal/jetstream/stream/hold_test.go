@@ -58,7 +58,7 @@ func TestHolds(t *testing.T) {
 
 	m = newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs = 3 })
 	apply(t, m, holdOf("A", 1, 0, "s.1"))
-	publish(m, 7) // 2, 4 and 6 are exported
+	publish(m, 7) // the export's subject selects messages 2, 4 and 6
 	if n, last := m.LostBy("A"); n != 2 || last != 4 {
 		t.Errorf("%d messages lost, the last is %d; want 2 and 4", n, last)
 	}
@@ -82,8 +82,8 @@ func TestHolds(t *testing.T) {
 	}
 }
 
-// A work queue removes a message once it is consumed and all hubs have it, in either order and
-// across restarts.
+// A work queue removes a message once a consumer has acknowledged it and all hubs have it. It does
+// not matter which of the two happens first, or whether the server restarts in between.
 func TestHeldQueue(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 3))
@@ -109,7 +109,7 @@ func TestHeldQueue(t *testing.T) {
 				to := []string{"A", "B"}[rnd.IntN(2)]
 				through[to] += rnd.Uint64N(last - through[to] + 1)
 				r := apply(t, m, holdOf(to, through[to], 0, subjects[to]...))
-				for seq := r.Released.First; seq <= r.Released.Last; seq++ { // in production the replica does this
+				for seq := r.Released.First; seq <= r.Released.Last; seq++ { // remove the messages that the export has released, which in production is the replica's job
 					if m.Consumed(seq) {
 						if err := m.Acked(seq); err != nil {
 							t.Fatal(err)

@@ -8,16 +8,16 @@ import (
 	"petiole/storage"
 )
 
-// An import is a mirror whose stored configuration has no limits, TTLs or rollups. It removes only
-// the messages that its records name; see sync/feed/README.md.
+// An import is an edge's mirror of a hub's stream. Its stored configuration has no limits, TTLs or
+// rollups, so it removes only the messages that its Copy records name; see sync/feed/README.md.
 
-// raiseFloor removes a subject's messages below floor.
+// raiseFloor removes the messages of the subject name whose sequences are below floor.
 func (m *Machine) raiseFloor(name string, floor uint64) error {
 	s, ok := m.store.Subject(name)
 	if !ok || s.First >= floor {
 		return nil
 	}
-	if err := m.remove(s.First); err != nil { // usually the only one, and cheaper than a range
+	if err := m.remove(s.First); err != nil { // usually only this one message has to go, and removing it alone is cheaper than removing a range
 		return err
 	}
 	if s, _ = m.store.Subject(name); s.First >= floor {
@@ -27,8 +27,8 @@ func (m *Machine) raiseFloor(name string, floor uint64) error {
 	return err
 }
 
-// followRemovals applies a record's First and Drop. It stops after one removal batch, and then sets
-// r.Unfinished.
+// followRemovals removes the messages that the fields First and Drop of a Copy record name. If
+// there are more than one record may remove, it stops early and sets r.Unfinished.
 func (m *Machine) followRemovals(c *command.Copy, r *Result) (err error) {
 	left := m.removalBatch()
 	if st := m.store.State(); st.Msgs > 0 && c.First > st.First {
@@ -62,7 +62,7 @@ func (m *Machine) followRemovals(c *command.Copy, r *Result) (err error) {
 	return nil
 }
 
-// nextStored returns the first sequence from seq on that has a message, or 0.
+// nextStored returns the lowest sequence at or after seq that has a message, or 0 if there is none.
 func (m *Machine) nextStored(seq uint64) (uint64, error) {
 	if m.store.Has(seq) {
 		return seq, nil

@@ -19,7 +19,8 @@ import (
 // much of the batch was stored.
 var ErrFull = errors.New("stream is full")
 
-// posKey returns the key for the position of an edge's exported stream, without PrefixPos.
+// posKey returns the store key, without PrefixPos, under which the hub saves how far it has
+// received an edge's stream.
 func posKey(edge string, uid [16]byte) string { return edge + "/" + hex.EncodeToString(uid[:]) }
 
 // Position returns how far this stream has stored an edge's stream. The position is immutable.
@@ -48,8 +49,9 @@ func (m *Machine) Positions(fn func(edge string, uid [16]byte, p *command.Positi
 	}
 }
 
-// RestorePosition installs a backup copy of a position if the current one is missing or older, and
-// reports whether it did. key excludes PrefixPos. Call it only between New and the first record.
+// RestorePosition installs the backup of an export's position if the current position is missing or
+// older, and reports whether it did. key is the position's store key without PrefixPos. Call it
+// only between New and the first record.
 func (m *Machine) RestorePosition(key string, p *command.Position) bool {
 	had := m.positions[key]
 	if had != nil && (had.Incarnation > p.Incarnation || had.Incarnation == p.Incarnation && had.Through >= p.Through) {
@@ -159,7 +161,8 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 
 // ingestMsg stores one message from an edge, subject to the stream's settings. It returns false if
 // the settings reject the message, and also sets r.Err if the stream is full. sent is the message's
-// size without the hub's annotation, so that the annotation never makes a message too large.
+// size as the edge sent it, so that the subject prefix and headers that the hub adds never make a
+// message too large.
 func (m *Machine) ingestMsg(in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
 	p := prepared{msg: storage.Message{Time: max(in.Time, m.lastTime), Subject: in.Subject, Header: in.Header, Data: in.Data}}
 	if !m.firstRules() {
@@ -188,8 +191,8 @@ func (m *Machine) ingestMsg(in *command.IngestMsg, sent int, r *Result) (stored 
 	if err := m.rollUp(&p); err != nil {
 		return false, err
 	}
-	// The message's age counts from now, not from the edge's timestamp. The previous record logged
-	// the time.
+	// The message's age counts from its arrival at the hub, not from the edge's timestamp.
+	// m.ages.now holds that time, because the record before this one carried it.
 	if err := m.append(&p.msg, m.ages.now, p.ttl); err != nil {
 		return false, err
 	}
@@ -206,7 +209,7 @@ type Need struct {
 	RollsUp bool
 }
 
-// NeedOf returns the Need of message i of a batch.
+// NeedOf describes the space that message i of an edge's batch requires.
 func NeedOf(c *command.Ingest, i int) Need {
 	in := c.Annotation.Apply(&c.Msgs[i])
 	msg := storage.Message{Subject: in.Subject, Header: in.Header, Data: in.Data}
@@ -259,11 +262,13 @@ func covers(c *command.Ingest) bool {
 	return i == len(c.Msgs) && g == len(c.Gaps) && c.First <= c.Through
 }
 
-// MaxPositions limits the positions kept per edge. An edge's stream needs a new position each time
-// it is recreated, which for a memory stream is every restart.
+// MaxPositions limits how many streams of one edge the hub remembers an export position for. An
+// edge's stream needs a new position each time it is recreated, which for a memory stream is at
+// every restart.
 const MaxPositions = 256
 
-// NumPositions returns the number of positions kept for an edge.
+// NumPositions returns the number of an edge's streams for which this stream has saved an export
+// position.
 func (m *Machine) NumPositions(edge string) (n int) {
 	for key := range m.positions {
 		if isPositionOf(key, edge) {
@@ -291,8 +296,8 @@ func isPositionOf(key, edge string) bool {
 	return strings.HasPrefix(key, edge) && len(key) == len(edge)+1+2*16
 }
 
-// touchPosition marks a position as recently used, so that it is pruned last. Its export is active,
-// even if it has sent nothing new for a long time.
+// touchPosition marks an export's position as recently used, so that prunePositions drops it last.
+// An export can be active even if it has sent no new message for a long time.
 func (m *Machine) touchPosition(key string) {
 	if p := m.positions[key]; p.Updated < m.lastTime {
 		again := *p

@@ -8,8 +8,10 @@ import (
 	"petiole/storage"
 )
 
-// An export with a keep duration holds each message for that long after the hub has stored it. A
-// hub that is restored from a backup can then fetch the message again.
+// If an export has a keep duration, the stream keeps each message for that long after the hub has
+// stored it. A hub that is restored from a backup can then fetch the message again. The code calls
+// these messages copies. Two sequences divide the stream: the hub has all messages up to Through,
+// and the keep duration has passed for those up to released.
 //
 //	       released             Through
 //	 ─────────┤────────────────────┤──────────────►  sequences
@@ -22,18 +24,20 @@ import (
 // with a keep duration.
 const KeyCopies = "copies"
 
-// keepSteps is the number of delivery times that an export stores per keep duration. Times are
-// rounded to these steps, so a delivered message stays for up to one step longer than configured.
+// keepSteps is the number of steps into which an export's keep duration is divided. The times at
+// which the hub received messages are rounded to these steps, which limits how many must be saved.
+// So a message stays for up to one step longer than configured.
 const keepSteps = 64
 
-// copies tracks when the hub received the messages that an export keeps.
+// copies tracks when the hub received an export's messages, so that the stream can keep each of
+// them for the export's keep duration from then on.
 type copies struct {
 	released   uint64
-	deliveries []delivery // deliveries whose keep duration has not passed yet, oldest first
+	deliveries []delivery // deliveries to the hub whose keep duration has not passed yet, oldest first
 }
 
-// delivery records that the hub had all messages up to the sequence through at the time at, on the
-// age clock.
+// delivery records when the hub received messages. The field through is the sequence up to which
+// the hub had all messages, and the field at is the time, on the age clock.
 type delivery struct {
 	through uint64
 	at      int64
@@ -48,8 +52,8 @@ func (h *hold) released() uint64 {
 	return h.Through
 }
 
-// deliver records the hub's new position. If the position has moved back, the keep duration of the
-// missing messages restarts with their next delivery.
+// deliver records how far the hub has now received the export. If that position has moved back, the
+// hub has lost messages, and their keep duration restarts when it receives them again.
 func (k *copies) deliver(c *command.Hold, now int64) {
 	keep := c.Rules.Keep()
 	if keep == 0 {
@@ -71,8 +75,8 @@ func (k *copies) deliver(c *command.Hold, now int64) {
 	}
 }
 
-// nextRelease returns the age clock time at which the keep duration of the next delivered messages
-// ends.
+// nextRelease returns the next age clock time at which the keep duration ends for messages that the
+// hub already has.
 func (m *Machine) nextRelease() (next int64, ok bool) {
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
@@ -86,7 +90,8 @@ func (m *Machine) nextRelease() (next int64, ok bool) {
 	return next, ok
 }
 
-// releaseCopies stops keeping the delivered messages whose keep duration has passed.
+// releaseCopies stops keeping the messages that the hub has had for longer than their export's keep
+// duration.
 func (m *Machine) releaseCopies(r *Result) error {
 	var span storage.Span
 	for i := range m.holds.list {
@@ -111,8 +116,8 @@ func (m *Machine) releaseCopies(r *Result) error {
 // copiesVersion is the first byte of the value under KeyCopies.
 const copiesVersion = 1
 
-// appendCopies encodes the delivery times of each export that has a keep duration, as below. It
-// appends nothing if there is no such export.
+// appendCopies encodes, for each export that has a keep duration, when the hub received its
+// messages. It appends nothing if there is no such export. The fields for each export are:
 //
 //	name released count {through at}…
 func (hs *holds) appendCopies(dst []byte) []byte {
@@ -134,8 +139,8 @@ func (hs *holds) appendCopies(dst []byte) []byte {
 	return dst
 }
 
-// decodeCopies decodes the output of appendCopies into the holds, which must already be decoded. It
-// skips holds that an older version has changed.
+// decodeCopies decodes the output of appendCopies into the exports' entries in hs, which must
+// already be decoded. It skips an export whose entry an older version has changed since.
 func (hs *holds) decodeCopies(b []byte) bool {
 	b, ok := b[1:], b[0] == copiesVersion
 	next := func() uint64 {

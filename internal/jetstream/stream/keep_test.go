@@ -23,7 +23,7 @@ func newKeeper(t *testing.T, tweak func(*api.StreamConfig)) *keeper {
 	return k
 }
 
-// pass advances the clock and applies the expiries that are due.
+// pass advances the clock, and applies the Expire records that become due.
 func (k *keeper) pass(d time.Duration) {
 	k.now += int64(d)
 	k.do((&command.Expire{Time: k.now, Aged: k.now}).AppendTo(nil))
@@ -84,7 +84,7 @@ func TestKeepCountsFromDelivery(t *testing.T) {
 			k.want("within the keep", 1, 2, 3, 4)
 			k.pass(3 * time.Minute)
 			k.want("after the first keep", 2, 3, 4)
-			k.do(holdOf("A", 2, rules)) // the hub is restored from a backup
+			k.do(holdOf("A", 2, rules)) // the hub's position moves back, as after a restore from a backup
 			k.pass(2 * time.Hour)
 			k.want("the hub lacks one again", 3, 4)
 			k.do(holdOf("A", 4, rules))
@@ -132,8 +132,8 @@ func TestCopiesGiveWay(t *testing.T) {
 	}
 }
 
-// A delivered message that is past the maximum age, and stays only for the export's keep duration,
-// can be evicted. A younger message cannot.
+// A message that the hub already has can be evicted if it is older than max_age, because it then
+// stays only for the export's keep duration. A younger message cannot be evicted.
 func TestAgedCopiesGiveWay(t *testing.T) {
 	k := newKeeper(t, func(c *api.StreamConfig) { c.MaxAge, c.MaxMsgs, c.Discard = time.Minute, 3, api.DiscardNew })
 	k.publish(1)

@@ -1,6 +1,7 @@
 // Package stream is the state machine of one stream. It applies log records to the messages, the
-// duplicate window and the positions of edges. It is deterministic: the same records applied to the
-// same store give the same state and the same results. It reads no clock and uses no connection.
+// duplicate window and the positions up to which edges' exports are stored. It is deterministic:
+// the same records applied to the same store give the same state and the same results. It reads no
+// clock and uses no connection.
 package stream
 
 import (
@@ -19,14 +20,14 @@ import (
 // The keys under which the machine saves its state in the store, beside the messages.
 const (
 	KeyConfig   = "config"    // JSON of api.StreamConfig
-	KeyUID      = "uid"       // 16 bytes
+	KeyUID      = "uid"       // the stream's identity, 16 bytes
 	KeyLastID   = "lastid"    // message id of the last message
 	KeyWindow   = "window"    // latest time of the duplicate window: varint steady clock, varint wall clock
 	KeyAges     = "ages"      // the index of when messages were stored; see type ages
 	KeyEnded    = "ended"     // uvarints: the fast batches that ended because one of their messages was refused
-	PrefixDedup = "d/"        // + message id: uvarint sequence, varint time by the steady clock
-	PrefixPos   = "i/"        // + edge "/" uid in hex: command.Position
-	PrefixPast  = "p/"        // + edge "/" uid in hex: list of command.IncarnationEnd
+	PrefixDedup = "d/"        // followed by a message ID; value: uvarint sequence, varint time by the steady clock
+	PrefixPos   = "i/"        // followed by edge "/" uid in hex; value: command.Position
+	PrefixPast  = "p/"        // followed by edge "/" uid in hex; value: list of command.IncarnationEnd
 	maxHeader   = 64*1024 - 1 // size limit of a header block, in bytes
 )
 
@@ -36,31 +37,34 @@ type Result struct {
 	Seq       uint64     // Publish: sequence of the stored message, or of a duplicate's original
 	Duplicate bool       // Publish: the message ID is in the duplicate window
 	Refused   *api.Error // the command was refused; nothing changed
-	Before    uint64     // Batch: number of messages stored directly before Seq
+	Before    uint64     // Batch: number of the batch's messages that precede its last one, Seq
 	Removed   uint64     // DeleteMsg, Purge, Expire, Sweep: messages removed
 	Begun     []uint64   // IDs of the long removals that this record started, which Sweep records continue
 	Ended     []Ended    // Sweep: removals that finished
 	Through   int        // Sweep: number of subjects completed, or of messages checked for a TTL
-	// Skipped is the range of sequences that a Skip command skipped, or that a Copy command found
-	// to be lost in a mirror. It is empty if First is 0 or Last is below First.
+	// Skipped is a range of sequences that became a gap. Either a Skip command skipped them, or a
+	// Copy command showed that a mirror has lost their records. The range is empty if First is 0 or
+	// Last is below First.
 	Skipped storage.Span
 
 	// Released is the range of sequences whose messages exports no longer need. The caller must
 	// remove the ones that no consumer needs. It is empty if Last is below First.
 	Released storage.Span
 
-	// Stored lists the stored messages if the stream republishes.
+	// Stored lists the messages that the record stored. It is filled only if the stream republishes
+	// messages.
 	Stored []StoredMsg
 
-	// Position and Err are the outcome of an Ingest: the position now held
-	// (nil if none), and command.ErrStaleIncarnation, ErrOutOfOrder,
-	// ErrDiverged or ErrFull.
+	// Position and Err are the outcome of an Ingest command. Position is how far the export is
+	// stored now, or nil if none of it is. Err is nil, command.ErrStaleIncarnation,
+	// command.ErrOutOfOrder, command.ErrDiverged or ErrFull.
 	Position *command.Position
 	Err      error
 	// Copied is the position in the origin stream after a Copy command, or nil if the whole record
 	// was refused with Err.
 	Copied *command.CopyPosition
-	// Unfinished is set if a Copy has left some of its removals for another record.
+	// Unfinished is set if a Copy command named more messages to remove than one record may remove,
+	// so that another record must repeat the request.
 	Unfinished bool
 	LeftOut    uint64 // Ingest, Copy: number of messages that the stream's settings rejected
 
@@ -102,7 +106,7 @@ type Machine struct {
 	lastID    string // message id of the last message stored
 	subject   string // subject of the last publish, reused by Decode; not part of the state
 	positions map[string]*command.Position
-	past      map[string][]command.IncarnationEnd // same keys as positions; the slices are immutable
+	past      map[string][]command.IncarnationEnd // where each export's earlier incarnations ended, under the same keys as positions; the slices are immutable
 
 	origins  origins
 	epochs   epochs
@@ -121,7 +125,7 @@ type Machine struct {
 	transform *Transform // subject transform for incoming messages; nil if none
 	rules     Rules
 
-	// Changes for the next checkpoint.
+	// The following fields track what has changed since the last checkpoint.
 	dirtyConfig, dirtyLastID bool
 	dirtyPos, dirtyPast      map[string]struct{}
 
@@ -129,9 +133,9 @@ type Machine struct {
 	scanned    bool // New had to read messages to find their TTLs; see Scanned
 }
 
-// New restores a machine from the state in store. It skips keys that it cannot decode; see
-// [Machine.Unreadable]. cfg and uid are used if the store has none, which is the case before its
-// first checkpoint.
+// New restores a machine from the key-value state in store. It skips entries that it cannot decode;
+// see [Machine.Unreadable]. It uses cfg and uid only if the store has not saved a configuration and
+// a UID, which is the case before the first checkpoint.
 func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, error) {
 	m := &Machine{
 		cfg: cfg, uid: uid, store: store,
@@ -316,7 +320,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 			if err = m.remove(c.Seq); err == nil {
 				r.Removed, r.Seq = 1, c.Seq
 			} else if errors.Is(err, storage.ErrNotFound) {
-				err = nil // removed meanwhile
+				err = nil // the damaged message was removed after this record was proposed
 			}
 		}
 	case command.KindSkip:
@@ -396,8 +400,8 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	if err := m.setTransform(); err != nil {
 		return err
 	}
-	// Scan the stored messages for TTLs. The stream has refused published messages with a TTL so
-	// far, but not those from edges, mirrors or sources.
+	// TTLs are being enabled, so scan the stored messages for TTL headers. Until now the stream has
+	// refused such headers from publishers, but has accepted them from edges, mirrors and sources.
 	if cfg.AllowMsgTTL && !old.AllowMsgTTL && (m.HasPositions() || len(m.origins.positions) > 0) {
 		if st := m.store.State(); st.Msgs > m.removalBatch() {
 			m.ttls = ttls{}
@@ -452,7 +456,7 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
-	if m.removals.dirty { // also save an empty list, because the counter for removal IDs must persist
+	if m.removals.dirty { // save the list even if it is empty, because the counter for removal IDs is saved with it
 		kvs = append(kvs, storage.KV{Key: KeyRemovals, Value: m.removals.appendTo(nil)})
 	}
 	if m.holds.dirty {

@@ -349,7 +349,7 @@ func TestFastBatchEnds(t *testing.T) {
 		}
 		return apply(t, m, c.AppendTo(nil)).Refused
 	}
-	const other, next = 8, 7 + command.FastSlots // the batch number in next uses the same slot as batch 7
+	const other, next = 8, 7 + command.FastSlots // the constant next is a batch number that uses the same slot as batch 7; see command.FastSlots
 	for i, c := range []struct {
 		batch  uint64
 		hdr    []string
@@ -433,7 +433,8 @@ func TestDeleteAndPurge(t *testing.T) {
 	}
 }
 
-// Durations that would overflow a time last forever instead of expiring immediately.
+// A duration so long that the expiry time would overflow makes a message stay forever, instead of
+// expiring immediately.
 func TestExpiryFarAway(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge, c.AllowMsgTTL = math.MaxInt64, true })
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano()
@@ -484,7 +485,7 @@ type batch struct {
 	inc, base, first uint64
 	msgs             []uint64
 	gaps             []command.Gap
-	prev, chain      byte // history hashes before and after the batch; 0: the initial hash for inc and base
+	prev, chain      byte // hashes of the export's history before and after the batch; 0: the initial hash, derived from the fields inc and base
 }
 
 func (b batch) command() *command.Ingest {
@@ -511,7 +512,7 @@ func TestIngest(t *testing.T) {
 		batch
 		err     error
 		dup     bool
-		through uint64 // position afterwards; 0: none
+		through uint64 // the sequence up to which the export must be stored after this step; 0: no position
 		held    uint64 // number of stored messages afterwards
 	}
 	first := step{batch{inc: 1, base: 1, first: 1, msgs: []uint64{1, 2, 3}, chain: 3}, nil, false, 3, 3}
@@ -576,8 +577,9 @@ func TestIngestHistoryAndCounts(t *testing.T) {
 	}
 }
 
-// Random records give the same results and state in a machine that runs without interruption and in
-// one that is checkpointed and restored.
+// Two machines apply the same random records. One runs without interruption, and the other is
+// checkpointed and restored along the way. Both must give the same results and reach the same
+// state.
 func TestRestoredMachineGoesOnAlike(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cfg := unlimited()
@@ -713,8 +715,8 @@ func check(t *rapid.T, a, b *Machine) {
 }
 
 // TestExpiryAtTheSameTime expires messages of several subjects at the same time. A machine that
-// stored the messages and one that loaded them from its store must create the markers in the same
-// order.
+// stored the messages and one that loaded them from its store must create the delete markers in the
+// same order.
 func TestExpiryAtTheSameTime(t *testing.T) {
 	a := newMachine(t, func(c *api.StreamConfig) {
 		c.AllowMsgTTL, c.AllowRollup, c.SubjectDeleteMarkerTTL = true, true, time.Minute
@@ -764,8 +766,8 @@ func TestTTLsOfMessagesGone(t *testing.T) {
 	}
 }
 
-// An edge that keeps recreating its stream neither fills the hub's memory nor evicts the positions
-// of other edges.
+// The hub saves an export position for each stream of an edge. An edge that keeps recreating its
+// stream must neither fill the hub's memory with positions nor displace those of other edges.
 func TestIngestPrunesPositions(t *testing.T) {
 	m := newMachine(t, nil)
 	ingest := func(edge string, life int, at int64) {

@@ -9,7 +9,8 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// A delete marker is larger than the key it replaces. A full bucket keeps its other keys.
+// In a full key-value bucket, a key expires and is replaced by a delete marker that is larger than
+// it was. The bucket must not remove other keys to make room for the marker.
 func TestMarkerDiscardsNoKey(t *testing.T) {
 	fill := func(maxBytes int64) *Machine {
 		m := newMachine(t, func(c *api.StreamConfig) {

@@ -18,8 +18,9 @@ func heldSeqs(t *testing.T, m *Machine) (seqs []uint64) {
 	return seqs
 }
 
-// A stored subject with wildcard tokens matches only itself. RulesSecond keeps the old, wrong
-// behaviour.
+// A stored subject that contains "*" or ">" matches only itself. Under RulesSecond it still acts as
+// a wildcard pattern, because older versions had that bug and their records must replay the same
+// way.
 func TestStoredNamesAreNoPatterns(t *testing.T) {
 	for name, c := range map[string]struct {
 		do           func(m *Machine, star string)
@@ -45,7 +46,7 @@ func TestStoredNamesAreNoPatterns(t *testing.T) {
 	} {
 		for _, star := range []string{"a.*", "a.>", ">"} {
 			if star == ">" && name == "a purge in pieces" {
-				continue // the purge does not select it
+				continue // skip this case: the purge's filter does not select the stored subject ">"
 			}
 			for rules, want := range map[Rules][]uint64{RulesCurrent: c.want, RulesSecond: c.second} {
 				m := newMachine(t, func(c *api.StreamConfig) { c.AllowRollup = true })

@@ -18,7 +18,7 @@ type prepared struct {
 	msg storage.Message
 	h   headers
 	ttl time.Duration
-	cmd command.Publish // a copy: a pointer would move every command to the heap
+	cmd command.Publish // held by value, because a pointer would make every command escape to the heap
 	// trial is set if the message is only being checked, so no state may change; see [Machine.Try].
 	trial bool
 	// fast marks a message of a fast batch. Its atomic batch headers are ignored.
@@ -29,7 +29,7 @@ type prepared struct {
 type staged struct {
 	subjects map[string]stagedSubject
 	ids      map[string]struct{}
-	seqs     uint64 // number of messages, including those that no consumer needs
+	seqs     uint64 // number of sequences that the earlier messages use, including messages that no consumer needs
 	msgs     uint64
 	bytes    uint64
 }
@@ -132,7 +132,8 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 }
 
 // mapped applies the subject transform. places is how far the message's sequence will be beyond the
-// stream's last one. It seeds any random tokens, so that every replay produces the same subject.
+// stream's last one. That sequence seeds any random tokens in the transform, so that every replay
+// produces the same subject.
 func (m *Machine) mapped(subject string, at int64, places uint64) string {
 	if m.transform != nil {
 		if to, ok := m.transform.ApplySeeded(subject, uint64(at)^(m.store.State().Last+places)<<40); ok {
@@ -268,7 +269,7 @@ func (m *Machine) outliveMarker(p *prepared) {
 // pattern is the message's own subject and is matched literally.
 func (m *Machine) lastOf(pattern string, own bool, b *staged) (uint64, error) {
 	if own && storage.HasWildcard(pattern) && !m.treatsAsPattern(pattern) {
-		s, _ := m.store.Subject(pattern) // the store's answer is enough: if the batch had written to this subject, it was already refused
+		s, _ := m.store.Subject(pattern) // no need to look at the batch: if it had an earlier message on this subject, it would already be refused
 		return s.Last, nil
 	}
 	var last uint64
@@ -337,8 +338,9 @@ func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (l
 	return "", nil
 }
 
-// replaced reports whether a new message replaces the oldest message of its subject, and returns
-// that message's size. own covers the batch's earlier messages on the subject.
+// replaced reports whether the per-subject limit makes a new message replace the oldest message of
+// its subject, and returns that oldest message's size. own describes the earlier messages of the
+// same batch on that subject.
 func (m *Machine) replaced(subject string, own stagedSubject) (size uint64, full bool, err error) {
 	if m.cfg.MaxMsgsPer <= 0 {
 		return 0, false, nil

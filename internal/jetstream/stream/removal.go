@@ -12,8 +12,8 @@ import (
 
 // A purge or a lowered limit may remove millions of messages. One goroutine applies the records of
 // all streams, and must not block for that long. So one record removes only a limited number of
-// messages (see SetRemovalBatch). For more, it starts a removal, which Sweep records continue. Each
-// of them states how many messages it removes.
+// messages (see SetRemovalBatch). If more have to go, the record starts a [Removal], which Sweep
+// records continue. Each Sweep record states how many messages it removes.
 //
 //	Purge, SetConfig, Publish ── starts ──► removal ◄── continues ── Sweep, Sweep, …
 //
@@ -47,7 +47,7 @@ type Removal struct {
 	kind    removalKind
 	subject string // purge: subject filter, or empty
 	below   uint64 // purge: first sequence to keep; findTTLs: next sequence to scan
-	keep    uint64 // purge: number of matching messages to keep before the sequence in below; findTTLs: last sequence to scan
+	keep    uint64 // purge: how many of the newest selected messages stay; findTTLs: last sequence to scan
 	removed uint64
 }
 
@@ -62,8 +62,8 @@ type removals struct {
 	dirty     bool // changed since the last checkpoint
 }
 
-// SetRemovalBatch sets the limit on the messages that one record removes, for records that state no limit. It
-// must be the same in every replay of a log.
+// SetRemovalBatch sets how many messages one record may remove, unless the record states a limit
+// itself. The value must be the same in every replay of a log.
 func (m *Machine) SetRemovalBatch(slice int) { m.removals.batchSize = uint64(slice) }
 
 // removalBatch returns the limit on the messages that one record removes. Version 1 of the replay
@@ -84,13 +84,15 @@ func (m *Machine) Removal() *Removal {
 	return &r
 }
 
-// Scan reports whether the proposer must list the affected subjects in its Sweep records, and
-// returns the pattern to search. Otherwise the machine finds the messages itself.
+// Scan reports whether this removal works subject by subject. If so, the proposer must find the
+// subjects that match the returned pattern and list them in its Sweep records. Otherwise the
+// machine finds the messages itself.
 func (r *Removal) Scan() (pattern string, ok bool) {
 	return r.subject, r.kind == removeSubjects || r.kind == removePurged && r.subject != "" && storage.HasWildcard(r.subject)
 }
 
-// Takes returns how many messages of a subject the removal would remove at most.
+// Takes returns an upper bound of the number of messages that the removal would remove from a
+// subject whose state is s.
 func (r *Removal) Takes(cfg *api.StreamConfig, s storage.SubjectState) uint64 {
 	switch {
 	case r.kind == removePurged && s.First < r.below:
@@ -193,8 +195,9 @@ func (m *Machine) cutSubjects(rm *Removal, c *command.Sweep, r *Result) error {
 	return nil
 }
 
-// cutPurged removes a subject's messages below a sequence, except the newest keep. An empty subject
-// means all. It removes no more than most messages, and reports whether it is done.
+// cutPurged removes a subject's messages below a sequence. An empty subject means all subjects. The
+// parameter keep is how many of the newest such messages stay, and most is the maximum number to
+// remove in this call. cutPurged reports whether the purge is complete.
 func (m *Machine) cutPurged(subject string, below, keep, most uint64) (n uint64, done bool, err error) {
 	have := m.below(subject, below)
 	if have <= keep {
@@ -203,8 +206,8 @@ func (m *Machine) cutPurged(subject string, below, keep, most uint64) (n uint64,
 	return m.trim(subject, below, have-keep, most)
 }
 
-// below counts a subject's messages below a sequence, like count. Under older replay rules it
-// treats wildcard tokens in a stored subject as wildcards, as older versions did.
+// below counts a subject's messages below the sequence seq, as the method count does. But under
+// older replay rules it treats "*" and ">" in a stored subject as wildcards, as older versions did.
 func (m *Machine) below(name string, seq uint64) uint64 {
 	if !m.treatsAsPattern(name) {
 		return m.count(name, seq)
@@ -216,7 +219,8 @@ func (m *Machine) below(name string, seq uint64) uint64 {
 	return s.Msgs - min(m.store.NumPending(storage.Filter{Patterns: []string{name}}, seq), s.Msgs)
 }
 
-// count returns how many messages a stored subject (all if empty) has below a sequence.
+// count returns the number of messages below a sequence that have exactly the subject name. An
+// empty name counts all subjects.
 func (m *Machine) count(name string, below uint64) uint64 {
 	var f storage.Filter
 	if name != "" {
@@ -225,14 +229,15 @@ func (m *Machine) count(name string, below uint64) uint64 {
 	return m.store.NumIn(f, []storage.Span{{Last: max(below, 1) - 1}})
 }
 
-// trim removes the first n messages of a subject, but no more than most.
+// trim removes the first n messages of a subject. The parameter most limits how many it removes in
+// this call.
 func (m *Machine) trim(subject string, below, n, most uint64) (removed uint64, done bool, err error) {
 	removed, err = m.store.Trim(subject, below, min(n, most))
 	return removed, removed >= n || removed < min(n, most), err // removing fewer than requested means that none are left
 }
 
-// cutTotals removes the oldest messages above the stream's limits, but no more than most. It
-// reports whether it is done.
+// cutTotals removes the oldest messages while the stream exceeds max_msgs or max_bytes. The
+// parameter most limits how many it removes in this call. It reports whether it is done.
 func (m *Machine) cutTotals(most uint64) (n uint64, done bool, err error) {
 	for ; ; n++ {
 		st := m.store.State()

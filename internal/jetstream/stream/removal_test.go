@@ -13,8 +13,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// goOn continues the current removal by the given number of messages, and reports whether work is
-// left.
+// goOn continues the unfinished long removal, such as a purge, by the given number of messages. It
+// reports whether work is left.
 func goOn(t *testing.T, m *Machine, by uint64) bool {
 	t.Helper()
 	rm := m.Removal()
@@ -116,8 +116,8 @@ func configured(t *testing.T, cfg *api.StreamConfig) []byte {
 	return (&command.SetConfig{JSON: b}).AppendTo(nil)
 }
 
-// When a stream enables TTLs, it finds the TTLs of messages that edges sent earlier, in pieces if
-// needed. During that scan, maximum age removes no message with TTL "never".
+// When a stream enables TTLs, it finds the TTLs of messages that edges sent earlier, over several
+// records if needed. During that scan, max_age must not remove a message with TTL "never".
 func TestFindTTLs(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge = 10 * time.Second })
@@ -131,7 +131,7 @@ func TestFindTTLs(t *testing.T) {
 			}
 			in.Msgs = append(in.Msgs, msg)
 		}
-		apply(t, m, (&command.Expire{Time: 100, Aged: 100}).AppendTo(nil)) // logs the time at which the edge's messages arrive
+		apply(t, m, (&command.Expire{Time: 100, Aged: 100}).AppendTo(nil)) // records the time at which the edge's messages arrive
 		if r := apply(t, m, in.AppendTo(nil)); r.Err != nil {
 			t.Fatal(r.Err)
 		}
@@ -140,7 +140,7 @@ func TestFindTTLs(t *testing.T) {
 		apply(t, m, configured(t, &cfg))
 		for left := true; left; {
 			due := m.Due(20*sec, 20*sec)
-			due.Below = 101 // as if the scan were complete
+			due.Below = 101 // ask for all old messages to expire, as if the scan for TTLs were complete
 			apply(t, m, due.AppendTo(nil))
 			left = goOn(t, m, 7)
 			if restart && m.store.Freeze(1, m.Changes()) {
@@ -195,7 +195,7 @@ func TestExpireInPieces(t *testing.T) {
 	}
 }
 
-// Records refer to removals by ID, so an ID is never reused, even after a restart.
+// Sweep records refer to a long removal by its ID, so an ID is never reused, even after a restart.
 func TestRemovalsAfterRestart(t *testing.T) {
 	m := newMachine(t, nil)
 	m.SetRemovalBatch(1)

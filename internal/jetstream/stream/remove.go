@@ -19,7 +19,7 @@ func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 	if most := m.cfg.MaxMsgsPer; most > 0 {
 		left := m.removalBatch()
 		if m.removing(removeSubjects) {
-			left = 2 // an unfinished removal handles the older excess; only keep the subject from growing here
+			left = 2 // a long removal is already reducing this subject to its limit; here, only keep the subject from growing
 		}
 		for ; left > 0; left-- {
 			ss, ok := m.store.Subject(msg.Subject)
@@ -57,8 +57,8 @@ func (m *Machine) enforceSubjects(r *Result) error {
 	return nil
 }
 
-// exceeds reports whether state st exceeds the stream's limits. msgs and bytes raise the limits if
-// they are larger.
+// exceeds reports whether state st exceeds the stream's max_msgs or max_bytes. If the parameter
+// msgs or bytes is larger than the configured limit, it is used as the limit instead.
 func (m *Machine) exceeds(st *storage.State, msgs, bytes uint64) bool {
 	cfg := &m.cfg
 	if cfg.Discard == api.DiscardNew && !m.firstRules() || st.Msgs == 0 {
@@ -76,7 +76,7 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 	}
 	var msgs, bytes uint64
 	under := m.removing(removeTotals)
-	if under && size > 0 { // an unfinished removal handles the older excess; only make room for this message here
+	if under && size > 0 { // a long removal is already reducing the stream to its limits; here, only make room for this message
 		st := m.store.State()
 		msgs, bytes = st.Msgs-1, st.Bytes-size
 	}
@@ -136,7 +136,8 @@ func (m *Machine) doPurge(pattern string, upto, keep uint64) (uint64, error) {
 	return m.purged(purge())
 }
 
-// keepLast removes all but the last keep messages of a stored subject.
+// keepLast removes a subject's messages except the newest ones. The parameter keep is how many
+// stay.
 func (m *Machine) keepLast(name string, keep uint64) error {
 	if m.treatsAsPattern(name) || !storage.HasWildcard(name) {
 		_, err := m.doPurge(name, 0, keep)
@@ -147,8 +148,8 @@ func (m *Machine) keepLast(name string, keep uint64) error {
 	return err
 }
 
-// purged notifies the observer if n is not 0, which means that messages were removed. It returns
-// its arguments unchanged.
+// purged notifies the observer of a purge if n, the number of removed messages, is not 0. It
+// returns its arguments unchanged.
 func (m *Machine) purged(n uint64, err error) (uint64, error) {
 	if n > 0 && m.obs != nil {
 		m.obs.Purged()
@@ -156,13 +157,15 @@ func (m *Machine) purged(n uint64, err error) (uint64, error) {
 	return n, err
 }
 
-// removeRange calls remove, which must remove a subject's messages below upto, except the newest
-// keep. An empty name means all subjects. Expiry and rollups do this many times a second. So
-// removeRange reports the affected range to the observer, and consumers need not recount their
-// whole backlog.
+// removeRange calls the function remove, and reports the affected range of sequences to the
+// observer. remove must remove the messages of the subject name below the sequence upto, except for
+// as many of the newest as keep says. An empty name means all subjects. Expiry and rollups do this
+// many times a second, and the range spares consumers from counting their whole backlog again each
+// time.
 func (m *Machine) removeRange(name string, upto, keep uint64, remove func() (uint64, error)) (uint64, error) {
-	// Fall back to a full recount if the consumers' counts cannot be adjusted by range: they do not
-	// yet reflect an unfinished removal, and they exclude consumed work-queue messages.
+	// Make the consumers count all their undelivered messages again if their counts cannot be
+	// adjusted by range. That is the case during a long removal, which the counts do not reflect
+	// yet, and while the stream keeps consumed work-queue messages, which the counts exclude.
 	if m.obs == nil || len(m.removals.list) > 0 || len(m.holds.consumed) > 0 {
 		return m.purged(remove())
 	}
@@ -191,8 +194,8 @@ func (m *Machine) rangeSpan(name string, upto, keep uint64) (storage.Span, bool)
 		s, _ := m.store.Subject(name)
 		return storage.Span{First: s.First, Last: min(s.Last, upto-1)}, true
 	}
-	// If keep is set and the stream has gaps, this span ends later than necessary. That is
-	// harmless: it only costs some counting.
+	// If keep is not 0 and the stream has gaps, this range ends later than necessary. That is
+	// harmless: consumers only count a few more messages again.
 	return storage.Span{First: st.First, Last: upto - 1 - keep}, have-keep <= maxAged && have-keep < st.Msgs
 }
 
@@ -273,7 +276,7 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	}
 	all := (c.Subject == "" || c.Subject == ">") && c.Keep == 0
 	if !m.firstRules() && all && c.Seq > last+1 && c.Seq <= MaxFirstSeq {
-		if err := m.store.Skip(c.Seq - 1); err != nil { // the stream continues at c.Seq
+		if err := m.store.Skip(c.Seq - 1); err != nil { // the purge reaches beyond the stream's end, so the next message gets the sequence c.Seq
 			return fmt.Errorf("purging: %w", err)
 		}
 		if m.obs != nil {

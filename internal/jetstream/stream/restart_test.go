@@ -34,8 +34,9 @@ func restarted(t *testing.T, m *Machine) *Machine {
 	return again
 }
 
-// Consumers move their ack floor further after a purge than after single removals. So a restarted
-// replica must notify its consumers of an expiry in the same way as one that kept running.
+// A consumer's ack floor moves further if removed messages are reported as a purge than if they are
+// reported one by one. So a restarted replica must report an expiry to its consumers in the same
+// way as one that kept running.
 func TestExpiryIgnoresRestart(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })

@@ -29,21 +29,22 @@ const (
 	RulesCurrent Rules = 3
 )
 
-// SetRules selects the version of the rules by which the following records are applied. After a
-// replay, set [RulesCurrent].
+// SetRules selects the version of the replay rules by which the following records are applied.
+// After a replay, set [RulesCurrent].
 func (m *Machine) SetRules(by Rules) { m.rules = by }
 
 // Rules returns the version of the rules by which the next record is applied.
 func (m *Machine) Rules() Rules { return m.rules }
 
-// raise applies a command that switches the stream to a newer version of the rules.
+// raise applies a command that switches the stream to a newer version of the replay rules.
 func (m *Machine) raise(c *command.Rules) error {
 	if Rules(c.Number) > RulesCurrent {
 		return fmt.Errorf("rules %d are %w", c.Number, storage.ErrFormat)
 	}
 	if Rules(c.Number) > m.rules {
-		// Mark the configuration as changed: the rules version is saved in the replica identity,
-		// which is written together with it.
+		// Mark the configuration as changed, so that the next checkpoint saves the new version. The
+		// version is part of the replica identity, which is written only together with the
+		// configuration.
 		m.rules, m.dirtyConfig = Rules(c.Number), true
 	}
 	return nil

@@ -54,7 +54,7 @@ func TestIngestHeedsTheSettings(t *testing.T) {
 		tweak func(*api.StreamConfig)
 		send  []command.IngestMsg
 		want  string
-		left  uint64 // number of messages left out
+		left  uint64 // the number of messages that the stream's settings must reject
 	}{
 		"the first of a subject": {func(c *api.StreamConfig) {
 			c.MaxMsgsPer, c.Discard, c.DiscardNewPer = 1, api.DiscardNew, true
@@ -124,8 +124,8 @@ func TestIngestTakesWhatFits(t *testing.T) {
 	}
 }
 
-// If only part of an edge's batch is stored, the history hash at that point includes the gaps
-// before it.
+// If only part of an edge's batch is stored, the hash of the export's history at the new position
+// includes the sequence gaps before that position.
 func TestIngestCutAfterAGap(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs, c.Discard = 1, api.DiscardNew })
 	seed := frame.Seed(frame.UID{7}, 1, 1)
@@ -156,7 +156,8 @@ func TestIngestReportsStoredMessages(t *testing.T) {
 	}
 }
 
-// A message that no consumer needs evicts nothing and needs no space.
+// In an interest stream, a message that no consumer needs takes no space, so it does not make
+// limits remove other messages.
 func TestUnwantedMessagesChangeNothing(t *testing.T) {
 	for _, discard := range []api.DiscardPolicy{api.DiscardOld, api.DiscardNew} {
 		for name, send := range map[string]func(m *Machine) Result{

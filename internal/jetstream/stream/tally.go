@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// An export's ledger detects losses by comparing the number of messages that the stream accepted
-// for the export with the number that remain. For an export of a whole stream, the last sequence is
-// that count. For an export of some subjects, the machine keeps a counter.
+// To detect lost messages, an export compares the number of messages that the stream has accepted
+// for it with the number that remain. If the export covers the whole stream, the stream's last
+// sequence gives the number of accepted messages. If it covers only some subjects, the machine
+// keeps a counter for it.
 
 // KeyTaken is the store key under which each export's count of accepted messages is saved. Each
 // entry is a uvarint length, the export's name and a uvarint count.
@@ -16,14 +17,15 @@ const KeyTaken = "taken"
 // Removed holds hints about why messages were removed. It is not saved, so it starts at zero with
 // each new machine.
 type Removed struct {
-	Dropped   uint64 // sequences that limits have removed, whether or not a hub had them
+	Dropped   uint64 // number of sequences that limits have removed, whether or not a hub had their messages
 	DroppedAt uint64 // last sequence that limits removed
 	PurgedAt  uint64 // the stream's last sequence at the latest purge of all subjects
-	Deleted   uint64 // messages that clients have deleted or purged
-	DeletedAt uint64 // upper bound of their sequences
+	Deleted   uint64 // number of messages that clients have deleted or purged
+	DeletedAt uint64 // no message counted in Deleted had a higher sequence
 }
 
-// deleted counts n messages up to a sequence.
+// deleted counts n messages that a client has deleted or purged. None of them had a sequence above
+// last.
 func (r *Removed) deleted(n, last uint64) {
 	if n > 0 {
 		r.Deleted, r.DeletedAt = r.Deleted+n, max(r.DeletedAt, last)
@@ -33,8 +35,8 @@ func (r *Removed) deleted(n, last uint64) {
 // Removed returns the hints about removed messages.
 func (m *Machine) Removed() Removed { return m.removed }
 
-// Taken returns a counter of the messages that the stream has accepted for an export. Its values
-// are comparable only while the export's subjects stay the same.
+// Taken returns a counter of the messages that the stream has accepted for an export. Two values of
+// the counter can be compared only if the export's subjects have not changed in between.
 func (m *Machine) Taken(to string) uint64 {
 	for i := range m.holds.list {
 		if h := &m.holds.list[i]; h.To == to && len(h.Subjects) > 0 {

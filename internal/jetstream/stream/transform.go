@@ -10,9 +10,9 @@ import (
 // Transform maps the subjects of a stream's messages when they are stored or republished.
 type Transform struct{ *transform.Transform }
 
-// NewTransform validates and builds a mapping. An empty source means ">". Existing streams need two
-// extensions to package transform: "*" in the destination stands for the corresponding wildcard of
-// the source, and function names are case-insensitive.
+// NewTransform validates and builds a subject transform. An empty source means ">". It accepts two
+// things that package transform does not, because existing streams use them: "*" in the destination
+// stands for the corresponding wildcard of the source, and function names are case-insensitive.
 func NewTransform(source, destination string) (*Transform, error) {
 	if source == "" && destination == "" {
 		destination = ">" // clients send this to mean no transform

@@ -11,7 +11,7 @@ import (
 
 func TestTransform(t *testing.T) {
 	for _, tc := range []struct {
-		source, destination, subject, want string // want "": no match
+		source, destination, subject, want string // an empty want means that the transform must not match the subject
 	}{
 		{"", "x.>", "a.b", "x.a.b"},
 		{"", "", "a.b", "a.b"},
@@ -133,7 +133,7 @@ func TestMarkers(t *testing.T) {
 			t.Errorf("marker %d: %q", seq, msg.Header)
 		}
 	}
-	if !slices.Equal(subjects, []string{"a"}) { // the marker of b has expired without creating another
+	if !slices.Equal(subjects, []string{"a"}) { // the delete marker of subject b has expired, and no new marker has replaced it
 		t.Errorf("left: %v", subjects)
 	}
 	apply(t, m, (&command.Expire{Now: 17 * sec}).AppendTo(nil))

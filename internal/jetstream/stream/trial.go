@@ -4,7 +4,7 @@ import "petiole/internal/jetstream/command"
 
 // Trial is the predicted result of a publish.
 type Trial struct {
-	Result          // Refused, or Duplicate with Seq
+	Result          // only Refused is set, or Duplicate and Seq
 	Subject  string // subject under which the message would be stored
 	Unwanted bool   // no consumer needs the message, so it would be removed immediately
 }
@@ -19,8 +19,9 @@ func (m *Machine) Try(c command.Publish) (t Trial, err error) {
 	return t, err
 }
 
-// original looks up the stored message with the same ID as p. The lookup advances the duplicate
-// window, except in a trial: only a record may change state.
+// original returns the sequence of the stored message that has the same message ID as p. The lookup
+// also advances the duplicate window to p's time. It does not if p is only being checked (see
+// [Machine.Try]), because only a log record may change state.
 func (m *Machine) original(p *prepared) (seq uint64, known bool) {
 	if p.trial {
 		return m.Known(p.cmd.Header, p.cmd.Steady)

@@ -11,17 +11,19 @@ import (
 	"petiole/storage"
 )
 
-// The TTL index spares the server from reading all messages at a start. It is derived from the
-// messages, so replicas need not agree on it. An older version does not update it. So the index's
-// head records the last sequence covered, and a start reads the messages after that. If head and
-// blocks disagree, or a repair has restored messages, the start reads all messages and rebuilds the
-// index.
+// The TTL index lists the messages that have a TTL, so that the server need not read all messages
+// when it starts. It is saved as a head and a series of blocks, and is derived from the messages,
+// so replicas need not agree on it. An older version does not update the index. So the head records
+// the last sequence covered, and at a start the machine reads the messages after that. If head and
+// blocks disagree, or a repair has restored messages, it reads all messages and rebuilds the index.
 const (
-	// KeyTTLs is the key of the index's head: a version, then uvarints of the store's last
-	// sequence, its number of messages and the sum of the blocks' checksums.
+	// KeyTTLs is the store key of the TTL index's head. The value is a version, followed by three
+	// uvarints: the store's last sequence, its number of messages, and the sum of the blocks'
+	// checksums.
 	KeyTTLs = "ttls"
-	// PrefixTTLs, followed by an 8-byte number, is the key of a block. A block has three varints
-	// per message: the deltas of its sequence, time and TTL from the previous message.
+	// PrefixTTLs, followed by an 8-byte number, is the store key of a block of the TTL index. A
+	// block has three varints per message: the differences of its sequence, time and TTL from those
+	// of the previous message.
 	PrefixTTLs = "t/"
 
 	ttlsVersion = 1
@@ -41,9 +43,9 @@ type ttlBlock struct {
 	data  []byte
 	n     int
 	last  ttlRecord
-	sum   uint32 // checksum of key and data; stale while dirty
+	sum   uint32 // checksum of the block's store key and data; out of date while dirty is set
 	dirty bool
-	saved bool // the key exists in a checkpoint
+	saved bool // a checkpoint has written this block
 }
 
 func (b *ttlBlock) add(r ttlRecord) {
@@ -82,11 +84,12 @@ type ttlIndex struct {
 	blocks  []*ttlBlock
 	next    uint64   // number of the next block
 	look    int      // the block that is checked next for entries of removed messages
-	dropped []string // keys that the next checkpoint deletes
-	head    []byte   // the head as of the last checkpoint
+	dropped []string // store keys of dropped blocks, which the next checkpoint deletes
+	head    []byte   // the value under KeyTTLs as of the last checkpoint
 }
 
-// restore loads one key of the keyed state, and reports whether the key belongs to the index.
+// restore loads one entry of the store's key-value state, and reports whether the entry belongs to
+// the TTL index.
 func (x *ttlIndex) restore(key string, value []byte) bool {
 	if key == KeyTTLs {
 		x.head = slices.Clone(value)
@@ -148,7 +151,8 @@ func (x *ttlIndex) review(n int, exists func(seq uint64) bool) {
 	}
 }
 
-// reviewNext rewrites the next block if half of its messages are gone, and drops it if all are.
+// reviewNext examines the next block of the index. If half of the block's messages have been
+// removed, it rewrites the block without them. If all have, it drops the block.
 func (x *ttlIndex) reviewNext(exists func(seq uint64) bool) {
 	b := x.blocks[x.look]
 	kept := ttlBlock{key: b.key, saved: b.saved}
@@ -178,8 +182,8 @@ func (x *ttlIndex) drop(from, to int) {
 
 func (x *ttlIndex) reset() { x.drop(0, len(x.blocks)) }
 
-// changes appends the keys that the next checkpoint must write. head is nil while the index is
-// incomplete.
+// changes appends the entries of the TTL index that the next checkpoint must write. head is the
+// value for KeyTTLs, and is nil while the index is incomplete.
 func (x *ttlIndex) changes(kvs []storage.KV, head []byte) []storage.KV {
 	for _, key := range x.dropped {
 		kvs = append(kvs, storage.KV{Key: key})
@@ -215,7 +219,7 @@ func (x *ttlIndex) touch() {
 	}
 }
 
-// ttlHead returns the head of the index as it is now, or nil if the index is incomplete.
+// ttlHead returns the current value for KeyTTLs, or nil if the TTL index is incomplete.
 func (m *Machine) ttlHead() []byte {
 	if !m.cfg.AllowMsgTTL || !m.ttls.complete && m.removing(findTTLs) {
 		return nil
@@ -223,7 +227,8 @@ func (m *Machine) ttlHead() []byte {
 	return m.index.encodeHead(m.store.State())
 }
 
-// loadTTLs restores the times to live from the index, and from the messages that it lacks.
+// loadTTLs restores the messages' TTLs from the TTL index, and reads the messages that the index
+// does not cover.
 func (m *Machine) loadTTLs() error {
 	st := m.store.State()
 	through, ok := m.index.through(st)
@@ -239,7 +244,7 @@ func (m *Machine) loadTTLs() error {
 	return m.readTTLs(through + 1)
 }
 
-// scheduleTTLs computes from the index when its messages expire.
+// scheduleTTLs computes the expiry time of each message in the TTL index.
 func (m *Machine) scheduleTTLs() {
 	m.ttls = ttls{complete: true}
 	for _, b := range m.index.blocks {
@@ -251,7 +256,8 @@ func (m *Machine) scheduleTTLs() {
 	}
 }
 
-// readTTLs finds the messages with a time to live from a sequence on.
+// readTTLs reads the stored messages, starting at the given sequence, and registers those that have
+// a TTL.
 func (m *Machine) readTTLs(from uint64) error {
 	return storage.RangeIntact(m.store, from, func(msg storage.Message) bool {
 		if ttl := headerTTL(msg.Header); ttl != 0 {

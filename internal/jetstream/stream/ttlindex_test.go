@@ -12,7 +12,7 @@ import (
 	"petiole/storage"
 )
 
-// reading counts the messages that Range reads.
+// reading is a store that counts the messages that Range reads.
 type reading struct {
 	storage.Store
 	read int
@@ -51,8 +51,8 @@ func save(m *Machine) {
 	m.Saved()
 }
 
-// A start reads no messages, regardless of what was stored and removed, and the index shrinks with
-// the stream.
+// Thanks to the TTL index, restoring a machine reads no messages, regardless of what was stored and
+// removed. The index also shrinks with the stream.
 func TestStartReadsNoMessages(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxMsgsPer = true, 40 })
@@ -81,7 +81,8 @@ func TestStartReadsNoMessages(t *testing.T) {
 	}
 }
 
-// A start reads the messages that the index lacks, and the next one reads none.
+// When a machine is restored, it reads the messages that the TTL index does not cover and adds them
+// to it. The next restore then reads no messages.
 func TestStartCompletesTheIndex(t *testing.T) {
 	const n = 2 * ttlBlockLen
 	lose := func(key string) func(*Machine) {
