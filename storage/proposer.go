@@ -12,8 +12,9 @@ type Proposer interface {
 	// ProposeUrgent is like Propose, but may use the log's reserve when the disk is full. It is for
 	// records that must get through, such as those that free space.
 	ProposeUrgent(g GroupID, tag any, parts ...[]byte) error
-	// ProposeLazy submits a record that is committed with the next commit, or after a bounded
-	// delay. It never blocks, so it may be called under locks that Apply takes. The tag may be nil.
+	// ProposeLazy submits a record that needs no Kick: the next commit includes it, or it is
+	// committed after a bounded delay. ProposeLazy never blocks, so it may be called under locks
+	// that Apply takes. The tag may be nil.
 	ProposeLazy(g GroupID, tag any, parts ...[]byte) error
 	// Kick starts committing the submitted records. Call it once after submitting all available
 	// records. It is cheap if a commit is in progress.

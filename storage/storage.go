@@ -64,8 +64,8 @@ var (
 	ErrFormat = errors.New("of a format that this version of the program does not know; start the version that wrote it")
 	// ErrClosed means that the store or log has been closed.
 	ErrClosed = errors.New("storage closed")
-	// ErrNoAddressSpace means that the process has too little address space left to map a file or
-	// to grow its map. This mostly affects 32-bit programs.
+	// ErrNoAddressSpace means that the process has too little address space left to map a file into
+	// memory, or to enlarge that memory map. This mostly affects 32-bit programs.
 	ErrNoAddressSpace = errors.New("no address space left to map a stream's file: close, purge or delete others, or use the 64-bit program")
 	// ErrLocked means that another process uses the store directory.
 	ErrLocked = vfs.ErrLocked
@@ -93,7 +93,7 @@ func (m *Message) Size() uint64 {
 	return uint64(n)
 }
 
-// State is the summary of a store. In an empty store, First is Last+1.
+// State holds a store's counters and sequence range. In an empty store, First is Last+1.
 type State struct {
 	Msgs      uint64 // messages held
 	Bytes     uint64 // sum of Message.Size over all messages
@@ -112,8 +112,7 @@ type SubjectState struct {
 	Last  uint64
 }
 
-// KV is one entry of the keyed state: the key-value data that a state machine stores with its
-// messages.
+// KV is one entry of the key-value state that a state machine stores with its messages.
 type KV struct {
 	Key   string
 	Value []byte // nil deletes the key
@@ -138,18 +137,19 @@ func (f Filter) Name() (string, bool) {
 	return f.Patterns[0], f.literal || !HasWildcard(f.Patterns[0])
 }
 
-// Store holds the messages of one stream and the small keyed state of its state machine. Message
-// contents passed to Append may alias a WAL batch, so they must not change afterwards.
+// Store holds the messages of one stream and the small key-value state (see KV) of its state
+// machine. Message contents passed to Append may alias a WAL batch, so they must not change
+// afterwards.
 //
 // A Store has a single writer, which calls Append, Skip, Remove, Purge, Trim and Freeze under the
 // stream's lock. Any goroutine may read at any time.
 type Store interface {
-	// State returns the summary, in constant time.
+	// State returns the store's counters and sequence range, in constant time.
 	State() State
-	// Append stores m under State().Last+1 or, if m.Seq is larger, under
-	// m.Seq (sequences between are gaps), and returns the sequence used.
+	// Append stores m under the next sequence, State().Last+1, and returns the sequence used. If
+	// m.Seq is higher, it uses m.Seq instead, and the skipped sequences hold no message.
 	Append(m Message) (uint64, error)
-	// Skip assigns sequences up to and including seq without messages.
+	// Skip uses up the sequences through seq without storing messages under them.
 	Skip(seq uint64) error
 	// Load returns the message at seq, or ErrNotFound.
 	Load(seq uint64) (Message, error)
@@ -160,8 +160,8 @@ type Store interface {
 	// continue after that sequence. When few subjects match, LoadNext does not scan the messages of
 	// other subjects.
 	LoadNext(f Filter, seq uint64) (Message, error)
-	// LoadLast returns the last message at or below max (0: no bound) that
-	// matches the pattern, or ErrNotFound.
+	// LoadLast returns the last message at or below the sequence max that matches the pattern, or
+	// ErrNotFound. A max of 0 means no bound.
 	LoadLast(pattern string, max uint64) (Message, error)
 	// NthLast returns the sequence of the n-th last message that matches the
 	// pattern, or ErrNotFound if there are fewer. It reads no messages.
@@ -181,19 +181,20 @@ type Store interface {
 	// Gaps returns the sequences in [from, to] that lie between the first and the last message and
 	// hold no message, in ascending order. It reads no messages.
 	Gaps(from, to uint64) []Span
-	// SeqAtTime returns the first sequence whose time is at or after t (Unix
-	// ns); State().Last+1 if there is none. Unreadable messages may lower the result and
-	// never raise it, because expiry removes all below it.
+	// SeqAtTime returns the first sequence whose time is at or after t, in Unix nanoseconds, or
+	// State().Last+1 if there is none. Unreadable messages may lower the result but never raise it,
+	// because expiry removes all messages below the result.
 	SeqAtTime(t int64) uint64
 	// Remove deletes the message at seq and returns its size, or ErrNotFound.
 	Remove(seq uint64) (uint64, error)
-	// Purge deletes the messages below upto (0: no bound) that match pattern (all if empty), except
-	// for the last keep of them. It returns the number deleted, even with an error. Sequence
-	// numbering continues unchanged.
+	// Purge deletes the messages below the sequence upto that match pattern, but keeps the newest
+	// keep of them. An upto of 0 means no bound, and an empty pattern matches everything. Purge
+	// returns the number deleted, even with an error. Sequence numbering continues unchanged.
 	Purge(pattern string, upto, keep uint64) (uint64, error)
-	// Trim deletes up to n of the oldest messages of one literal subject (of all subjects if empty)
-	// that lie below upto (0: no bound). It returns the number deleted, even with an error. Its
-	// cost depends on n, not on the number of stored messages.
+	// Trim deletes up to n of the oldest messages of one literal subject that lie below the
+	// sequence upto. An upto of 0 means no bound, and an empty subject means all subjects. Trim
+	// returns the number deleted, even with an error. Its cost depends on n, not on the number of
+	// stored messages.
 	Trim(subject string, upto, n uint64) (uint64, error)
 
 	// Applied returns the LSN of the last record that the durable state reflects. A restart finds
@@ -201,16 +202,17 @@ type Store interface {
 	Applied() LSN
 	// TableBytes returns the bytes of memory used by messages that no checkpoint has written yet.
 	TableBytes() int64
-	// Freeze makes everything applied so far the content of the next checkpoint, in constant time
-	// and without I/O. lsn is the last record applied, and kvs is the keyed state changed since the
-	// last Freeze. At most one frozen set exists: Freeze returns false while one is pending. kvs
-	// must not change until the checkpoint is done.
+	// Freeze sets aside all changes applied so far for the next checkpoint to write, in constant
+	// time and without I/O. These changes are called the frozen set. lsn is the last record
+	// applied, and kvs holds the key-value entries changed since the last Freeze. At most one
+	// frozen set exists: Freeze returns false while one is pending. kvs must not change until the
+	// checkpoint is done.
 	Freeze(lsn LSN, kvs []KV) bool
-	// Checkpoint writes the frozen set to disk atomically: a restart finds all of it or nothing. It
-	// runs concurrently with readers and the writer. After an error the frozen set is still pending
-	// and the durable state is unchanged, unless Applied shows that the set was written. ErrFailed
-	// means that a write or sync failed. Other errors are recoverable: ErrCorrupt by a repair, and
-	// syscall.ENOSPC by freeing space.
+	// Checkpoint writes the changes that Freeze set aside to disk atomically: a restart finds all
+	// of them or none. It runs concurrently with readers and the writer. After an error the changes
+	// are still pending and the durable state is unchanged, unless Applied shows that they were
+	// written. ErrFailed means that a write or sync failed. Other errors are recoverable:
+	// ErrCorrupt by a repair, and syscall.ENOSPC by freeing space.
 	Checkpoint() error
 	// KVs calls fn, in key order, for each checkpointed key-value entry (see KV) whose key has the
 	// prefix.

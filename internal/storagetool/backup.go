@@ -63,12 +63,12 @@ var (
 	// ErrBadBackup says that a backup is not what was written: damaged, cut
 	// short, or changed.
 	ErrBadBackup = errors.New("the backup is damaged")
-	// ErrDamaged says that the store, or the one in a backup, is damaged.
+	// ErrDamaged says that the store to back up, or the store contained in a backup, is damaged.
 	ErrDamaged = errors.New("the store is damaged")
 )
 
 type backupHead struct {
-	Petiole string `json:"petiole"` // "store backup"
+	Petiole string `json:"petiole"` // always "store backup", which identifies the file
 	Format  int    `json:"format"`
 	CRC32C  string `json:"crc32c"` // checksum from the sum method; every backup format has these three fields
 }
@@ -85,16 +85,16 @@ func (h *backupHead) sum() string {
 type Manifest struct {
 	Format   int          `json:"format"`
 	Created  time.Time    `json:"created"`
-	Program  string       `json:"program"`   // version of the program that made it
+	Program  string       `json:"program"`   // version of the program that made the backup
 	Owner    string       `json:"owner"`     // program whose store it is: "edge" or "hub"
-	StoreDir string       `json:"store_dir"` // where the store was
+	StoreDir string       `json:"store_dir"` // directory of the store at the time of the backup
 	Damaged  bool         `json:"damaged"`   // the store was damaged, and was copied anyway
 	Files    []BackupFile `json:"files"`
 }
 
 // BackupFile is one file of a store.
 type BackupFile struct {
-	Name   string `json:"name"` // within the store directory, with slashes
+	Name   string `json:"name"` // path within the store directory, with slashes
 	Size   int64  `json:"size"`
 	Mode   uint32 `json:"mode"` // permission bits
 	SHA256 string `json:"sha256"`
@@ -116,8 +116,8 @@ type BackupOptions struct {
 	Damaged bool
 	// Program is the version of the program, for the manifest.
 	Program string
-	// Owner is the store's program, "edge" or "hub". It is used if the store's files do not show
-	// that.
+	// Owner names the program that the store belongs to, "edge" or "hub". Backup uses this value
+	// only if the store's files do not reveal the program.
 	Owner string
 }
 
@@ -160,7 +160,7 @@ func (s *Store) Backup(ctx context.Context, to string, o BackupOptions) (*Manife
 		StoreDir: abs(s.dir), Damaged: len(r.Damage) > 0, Files: []BackupFile{},
 	}
 	if m.Owner = o.Owner; slices.Contains(files, deviceKey) {
-		m.Owner = "edge" // only an edge creates a device key
+		m.Owner = "edge" // the store has a device key file, which only an edge creates
 	}
 	tmp := to + partialMark + random()
 	var w backupWriter
@@ -235,7 +235,7 @@ func addFile(w backupWriter, name string, f *os.File, damaged bool) (BackupFile,
 		return BackupFile{}, err
 	}
 	h := sha256.New()
-	// The store is locked: its files do not grow.
+	// The store is locked, so the file cannot grow beyond the size that was just read.
 	var r io.Reader = io.LimitReader(f, fi.Size())
 	if damaged {
 		r = &patchedReader{r: f, size: fi.Size()}
@@ -265,7 +265,7 @@ func (p *patchedReader) Read(b []byte) (int, error) {
 	}
 	p.off += int64(n)
 	if n > 0 {
-		err = nil // return the data now; a lasting error comes back at the next read
+		err = nil // return the bytes read so far; if the error persists, the next Read meets it again
 	}
 	return n, err
 }
@@ -298,7 +298,7 @@ func (s *Store) backupFiles() ([]string, error) {
 	return files, err
 }
 
-// leftOut reports whether a backup omits the file.
+// leftOut reports whether the store's file of that name is left out of backups.
 func leftOut(name string) bool {
 	base := path.Base(name)
 	switch path.Ext(base) {
@@ -413,8 +413,9 @@ func (w *dirWriter) close() error {
 
 // RestoreOptions tune Restore.
 type RestoreOptions struct {
-	// Program is the program that will use the store, "edge" or "hub". The other program's backup
-	// is refused with ErrOtherProgram. Empty: accept both.
+	// Program is the program that will use the store, "edge" or "hub". A backup of the other
+	// program's store is refused with ErrOtherProgram. If Program is empty, both kinds are
+	// accepted.
 	Program string
 }
 
@@ -428,7 +429,7 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (*Manifest
 	fail := func(err error) (*Manifest, error) { return nil, fmt.Errorf("restore %s to %s: %w", from, dir, err) }
 	dir = abs(dir)
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = real // keep a symbolic link, and fill its target
+		dir = real // dir may be a symbolic link: keep the link, and restore into its target
 	} else if fi, lerr := os.Lstat(dir); lerr == nil && fi.Mode()&fs.ModeSymlink != 0 {
 		return fail(fmt.Errorf("the link leads nowhere, make the directory first: %w", err))
 	}
@@ -449,7 +450,7 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (*Manifest
 	if own { // dir is a mount point, so unpack inside it
 		tmp = filepath.Join(dir, filepath.Base(tmp))
 	}
-	owner := dir // the store gets the owner of its directory
+	owner := dir // the restored files will belong to the user who owns this directory
 	if !exists {
 		owner = filepath.Dir(dir)
 	}
@@ -478,7 +479,8 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (*Manifest
 }
 
 // moveUp moves the contents of tmp into its parent dir, which is a mount point and cannot be
-// replaced. The files that identify a store move last.
+// replaced. The files by which Open recognizes a store move last, so that a half-moved store is not
+// mistaken for a complete one.
 func moveUp(tmp, dir string) error {
 	entries, err := os.ReadDir(tmp)
 	if err != nil {
@@ -502,7 +504,7 @@ func moveUp(tmp, dir string) error {
 // Open recognizes a store by them.
 func storeOrder(name string) int { return slices.Index([]string{"wal", "meta.db"}, name) }
 
-// makeFor creates dir with the same owner as the directory owner.
+// makeFor creates dir, and gives it to the user who owns the directory at the path owner.
 func makeFor(dir, owner string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
@@ -514,7 +516,8 @@ func makeFor(dir, owner string) error {
 	return errors.Join(vfs.InheritFrom(f, owner), f.Close())
 }
 
-// putInPlace makes tmp the directory dir, which is empty if it exists.
+// putInPlace moves the unpacked store in tmp to its final path, dir. If dir exists, it must be
+// empty.
 func putInPlace(tmp, dir string, exists bool) error {
 	if exists {
 		if fi, err := os.Stat(dir); err == nil {
@@ -540,8 +543,9 @@ func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Read the manifest first, although it is at the end, and write only the files that it lists. A
-	// small archive can unpack to any size.
+	// Read the manifest first, although it is at the end of the backup, and write only the files
+	// that it lists. Otherwise a small compressed archive could unpack to any size and fill the
+	// disk.
 	m, err := readBackup(ctx, from, fi.IsDir(), func(string, int64, io.Reader) (string, error) { return "", nil })
 	if err != nil {
 		return nil, err
@@ -552,7 +556,8 @@ func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
 	w := &dirWriter{root: tmp, dirs: map[string]bool{tmp: true}, inherit: true}
 	m, err = readBackup(ctx, from, fi.IsDir(), func(name string, size int64, data io.Reader) (string, error) {
 		h := sha256.New()
-		// Ignore the backup's modes: as in a new store, only the owner may read.
+		// Ignore the permissions recorded in the backup. As in a new store, only the files' owner
+		// may read them.
 		err := w.add(name, size, 0o600, time.Time{}, io.TeeReader(data, h))
 		return hex.EncodeToString(h.Sum(nil)), err
 	})
@@ -594,8 +599,8 @@ func (e *roomError) Error() string {
 
 func (e *roomError) Unwrap() error { return syscall.ENOSPC }
 
-// readBackup calls put for the files in a backup, and compares them with its manifest:
-// their names, lengths, and the SHA-256 that put returns, unless that is empty.
+// readBackup calls put for each file in a backup, and compares the files' names and lengths with
+// the backup's manifest. If put returns a SHA-256, readBackup compares that too.
 func readBackup(ctx context.Context, from string, isDir bool, put func(name string, size int64, data io.Reader) (sum string, err error)) (*Manifest, error) {
 	var r backupReader
 	var err error
@@ -691,8 +696,8 @@ func unpack(ctx context.Context, r backupReader, put func(name string, size int6
 	}
 }
 
-// isHead returns an error unless the first entry is a valid backup.json. err is the error from
-// reading that entry.
+// isHead returns an error unless the backup's first entry is a valid backup.json. The parameter err
+// is the error from reading that entry.
 func isHead(name string, size int64, data io.Reader, err error) error {
 	if err != nil || name != headName || size > maxDocument {
 		return fmt.Errorf("it does not begin with %s: %w", headName, errOr(err))
@@ -723,7 +728,8 @@ var errEarly = errors.New("the file ends early")
 // early reports whether err says that a compressed file is truncated.
 func early(err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) }
 
-// noting records a reader's error, so that a failed copy can be blamed on the read or the write.
+// noting wraps a reader and records its error. After a failed io.Copy, that shows whether the read
+// or the write failed.
 type noting struct {
 	r   io.Reader
 	err error
@@ -790,7 +796,7 @@ func newTarReader(name string) (*tarReader, error) {
 func (r *tarReader) next() (string, int64, io.Reader, error) {
 	h, err := r.tr.Next()
 	if errors.Is(err, io.EOF) {
-		// Read to the end, which verifies the checksum.
+		// Read the compressed stream to its end, which makes zstd verify the stream's checksum.
 		if n, zerr := io.Copy(io.Discard, r.z); zerr != nil || n > 1<<20 {
 			err = errors.Join(errors.New("behind its end"), zerr)
 		}
@@ -805,7 +811,7 @@ func (r *tarReader) next() (string, int64, io.Reader, error) {
 }
 
 func (r *tarReader) rest() error {
-	_, err := io.Copy(io.Discard, r.z) // its checksum is at the end
+	_, err := io.Copy(io.Discard, r.z) // zstd verifies the stream's checksum only at the end
 	return err
 }
 

@@ -22,7 +22,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// kept returns contents without the files that a backup omits, by relative name.
+// kept returns the files of the store in dir that a backup includes, by relative name.
 func kept(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}
@@ -87,7 +87,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 }
 
-// repack changes the members of a backup file.
+// repack passes each file in the backup archive at from through change, and returns the path of the
+// resulting archive.
 func repack(t *testing.T, from string, change func(h *tar.Header, b []byte) []byte) string {
 	t.Helper()
 	z := must(zstd.NewReader(bytes.NewReader(must(os.ReadFile(from)))))
@@ -172,8 +173,9 @@ func TestBadBackups(t *testing.T) {
 		want       error
 	}
 	var cases []test
-	// Damage to a small backup may make even backup.json unreadable, or make the file look like
-	// another format. The first four bytes are zstd's magic number.
+	// Damage the backup at many offsets. In a small backup that may make even backup.json
+	// unreadable, which must still be reported as damage. Leave the first four bytes alone: they
+	// are zstd's magic number, and without them the file is not recognized as a backup.
 	const magic = 4
 	for i := range 16 {
 		flipped := bytes.Clone(b)
@@ -221,7 +223,7 @@ func TestBadBackups(t *testing.T) {
 		to := filepath.Join(parent, "store")
 		_, err := Restore(t.Context(), c.path, to, RestoreOptions{})
 		if err == nil && strings.HasPrefix(c.name, "a flipped bit") && maps.EqualFunc(kept(t, to), kept(t, s.dir), bytes.Equal) {
-			continue // some bytes do not affect the content
+			continue // this flipped bit did not change the unpacked content, so no error is expected
 		}
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: %v", c.name, err)
@@ -334,7 +336,8 @@ func TestRestoreToDanglingLink(t *testing.T) {
 	}
 }
 
-// TestChangeLocksCopy checks that changing a store without a lock file locks it.
+// TestChangeLocksCopy checks that a command that changes a store locks it, even if the store is a
+// copy without a lock file.
 func TestChangeLocksCopy(t *testing.T) {
 	for name, change := range map[string]func(*Store) error{
 		"compact": func(s *Store) error { _, err := s.Compact(t.Context(), CompactOptions{}); return err },
@@ -370,7 +373,7 @@ func (b badSector) ReadAt(p []byte, off int64) (int, error) {
 	return n, &fs.PathError{Op: "read", Path: "msgs.db", Err: syscall.EIO}
 }
 
-// A copy of a damaged file has all its readable bytes.
+// Copying a file with an unreadable block preserves all of its readable bytes.
 func TestCopyAroundBadSector(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456"), 5000)
 	got, err := io.ReadAll(&patchedReader{r: badSector{bytes.NewReader(want)}, size: int64(len(want))})
@@ -385,8 +388,8 @@ func TestCopyAroundBadSector(t *testing.T) {
 	}
 }
 
-// A restore writes only what the manifest lists and the disk has room for. Its files are as private
-// as a new store's, whatever modes the backup has.
+// A restore writes only the files that the manifest lists, and only if the disk has room for them.
+// Only their owner may read the restored files, whatever permissions the backup records.
 func TestRestoreIsBoundedAndPrivate(t *testing.T) {
 	s := open(t, fill(t, nil))
 	base := t.TempDir()
@@ -412,7 +415,7 @@ func TestRestoreIsBoundedAndPrivate(t *testing.T) {
 		t.Errorf("a file that is longer than its manifest says: %v", err)
 	}
 
-	const most = 1 << 43 // within ext4's file size limit
+	const most = 1 << 43 // more than the disk has free, but within ext4's file size limit
 	name, size := filepath.Join(dir, "store", "meta.db"), must(os.Stat(filepath.Join(s.dir, "meta.db"))).Size()
 	manifest := filepath.Join(dir, manifestName)
 	b := bytes.Replace(must(os.ReadFile(manifest)), fmt.Appendf(nil, `"size": %d`, size), fmt.Appendf(nil, `"size": %d`, int64(most)), 1)

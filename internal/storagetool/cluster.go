@@ -19,18 +19,20 @@ const (
 	restoredMark = clusterDir + "/restored"
 )
 
-// ClusterDir returns the directory of a node's identity and of its replicas' log.
+// ClusterDir returns the directory in which a cluster node keeps its identity and the log of its
+// replicas.
 func ClusterDir(store string) string { return filepath.Join(store, clusterDir) }
 
-// IsNodeStore reports whether a store belongs to a node that has joined a cluster. A hub that only
-// tried to join may still run alone.
+// IsNodeStore reports whether a store belongs to a node that has joined a cluster. It returns false
+// for a hub that tried to join but never did, because that hub may still run alone.
 func IsNodeStore(store string) bool {
 	_, err := os.Stat(filepath.Join(ClusterDir(store), stateFile))
 	return err == nil
 }
 
-// markRestored keeps the replicas of an unpacked backup from voting. They have forgotten the
-// votes and acknowledgements given since, and could help elect a leader that lacks messages.
+// markRestored marks an unpacked backup so that its replicas do not vote in Raft elections. They
+// have forgotten the votes and acknowledgements given since the backup was made, and could help
+// elect a leader that lacks messages.
 func markRestored(w *dirWriter) error {
 	if _, err := os.Stat(ClusterDir(w.root)); errors.Is(err, fs.ErrNotExist) {
 		return nil

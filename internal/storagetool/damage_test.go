@@ -17,7 +17,7 @@ func TestDamagedStructure(t *testing.T) {
 	dir := fill(t, nil)
 	file := filepath.Join(dir, "streams", "0000000000000002", msgstore.FileName)
 	b := must(os.ReadFile(file))
-	for i := 2 * 4096; i < len(b); i++ { // all but the two meta pages
+	for i := 2 * 4096; i < len(b); i++ { // overwrite everything except bbolt's two meta pages
 		b[i] = 0xff
 	}
 	if err := os.WriteFile(file, b, 0o600); err != nil {
@@ -50,7 +50,7 @@ func TestDamagedStructure(t *testing.T) {
 	}
 }
 
-// One bad page leads to many findings about the structure of one file.
+// One bad page causes many errors about a file's structure, but the report lists only one of them.
 func TestStructureIsSaidOnce(t *testing.T) {
 	r := &Report{salvage: "salvage"}
 	for _, file := range []string{"a/msgs.db", "a/msgs.db", "b/msgs.db"} {

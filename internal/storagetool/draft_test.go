@@ -11,8 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Unsynced new stream files (drafts) that a killed process left are no damage. The log has the
-// creation record of group 2, but not that of group 3.
+// A killed process may leave new stream files that were never synced (drafts). They must not count
+// as damage, whether the log has the stream's creation record (group 2) or not (group 3).
 func TestKilledWithDrafts(t *testing.T) {
 	dir := fill(t, nil)
 	for _, g := range []storage.GroupID{2, 3} {

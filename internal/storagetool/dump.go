@@ -11,14 +11,15 @@ import (
 	"petiole/storage/wal"
 )
 
-// Line describes one log record, or a segment's summary (a "note").
+// Line is one line of a dump. It describes a log record, or a log segment's summary, which the dump
+// calls a "note".
 type Line struct {
-	LSN    storage.LSN     // for a note: the LSN after the records that it covers
-	Group  storage.GroupID // 0: a note
+	LSN    storage.LSN     // the record's LSN; for a segment summary, the LSN after the records that it covers
+	Group  storage.GroupID // the record's group; 0 for a segment summary
 	Stream string          // stream name; "(meta)" for the meta group, "" if no longer known
 	Kind   string          // the command's kind; "malformed" or "kind N" if unreadable; or "note"
 	Size   int             // record size in bytes
-	Fields string          // the command's key fields, or the note's contents
+	Fields string          // the command's most important fields as text, or the contents of the segment summary
 }
 
 // DumpOptions select the records to dump.
@@ -30,9 +31,9 @@ type DumpOptions struct {
 
 var errEnough = errors.New("enough records")
 
-// Dump calls fn for the log's records in order. Unless one group is selected, it includes the
-// segments' notes. It stops at fn's first error and returns it. It skips damage, and reports that
-// at the end with an error that wraps storage.ErrCorrupt.
+// Dump calls fn for the log's records in order. Unless one group is selected, it also calls fn for
+// the segment summaries. Dump stops at fn's first error and returns it. It skips damaged records,
+// and reports the damage at the end with an error that wraps storage.ErrCorrupt.
 func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 	known := map[storage.GroupID]string{}
 	if records, err := s.streams(); err == nil {
@@ -42,7 +43,7 @@ func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 	info, err := wal.ScanSummaries(s.path("wal"), func(r wal.Record) error {
 		var c command.StreamCreate
 		if r.Group == storage.MetaGroup && c.Decode(r.Data) == nil {
-			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // take names from creation records too, to cover deleted streams
+			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // learn stream names from creation records too, because the catalog lacks deleted streams
 				known[storage.GroupID(c.Group)] = c.Account + "/" + c.Name
 			}
 		}
@@ -84,7 +85,7 @@ func stamp(ns int64) string { return time.Unix(0, ns).UTC().Format("2006-01-02T1
 
 func publish(c *command.Publish) string {
 	s := fmt.Sprintf("subject %q header %d data %d time %s", c.Subject, len(c.Header), len(c.Data), stamp(c.Time))
-	if len(c.Header) > 0 && time.Duration(c.Steady-c.Time).Abs() > time.Second { // the wall clock has jumped
+	if len(c.Header) > 0 && time.Duration(c.Steady-c.Time).Abs() > time.Second { // the wall clock has jumped away from the engine's steady clock, so show both
 		s += " steady " + stamp(c.Steady)
 	}
 	return s

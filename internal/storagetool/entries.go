@@ -35,7 +35,7 @@ func CheckEntries(dir string) error {
 	}); err != nil {
 		return err
 	}
-	groups, _ := os.ReadDir(streams) // opening the store reports this error
+	groups, _ := os.ReadDir(streams) // ignore the error here: opening the store reports it later
 	for _, g := range groups {
 		if g.Type().IsRegular() || g.Name() == "parked" {
 			continue
@@ -49,8 +49,8 @@ func CheckEntries(dir string) error {
 	return nil
 }
 
-// checkFiles checks all entries of a directory. Those that ours matches must not be directories
-// either.
+// checkFiles checks the file type of every entry in a directory. A subdirectory is accepted, unless
+// ours reports that its name is that of one of the store's files.
 func checkFiles(dir string, ours func(name string) bool) error {
 	if fi, err := os.Stat(dir); err != nil || !fi.IsDir() {
 		return nil

@@ -17,7 +17,7 @@ func markLedgers(store string) error {
 	path := filepath.Join(store, "meta.db")
 	for _, needed := range []string{path, filepath.Join(store, auth.DeviceFile)} {
 		if _, err := os.Stat(needed); errors.Is(err, os.ErrNotExist) {
-			return nil // the store has never exported
+			return nil // the store has never exported a stream, so it has no ledgers to mark
 		}
 	}
 	db, err := metadb.Open(path)

@@ -13,12 +13,12 @@ const (
 	restoringMark = ".restoring-"
 )
 
-// Leftover is the temporary file or directory of a killed backup or restore. It is never mistaken
-// for a backup or a store. It looks the same as that of a running one, so it is never removed
-// automatically.
+// Leftover is the temporary file or directory of a backup or restore that was killed. It is never
+// mistaken for a backup or a store. It is never removed automatically either, because a backup or
+// restore that is still running has a temporary file that looks the same.
 type Leftover struct {
 	Path string
-	Of   string // the intended destination
+	Of   string // the path that the backup or restore was meant to create
 }
 
 func (l Leftover) String() string {
@@ -31,7 +31,7 @@ func Leftovers(path string) (found []Leftover) {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real // Restore follows symbolic links too, so its leftovers are at the target
 	}
-	// Restore unpacks inside path if that is a mount point.
+	// If path is a mount point, Restore unpacks inside it, so look there as well as in its parent.
 	for _, dir := range []string{filepath.Dir(path), path} {
 		entries, _ := os.ReadDir(dir) // best effort: an error only means that no leftovers are listed
 		for _, e := range entries {

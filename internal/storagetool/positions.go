@@ -21,24 +21,25 @@ import (
 type Positions struct {
 	Oldest  storage.LSN `json:"oldest_lsn"`  // first record in the log; 0 if it is empty
 	Written storage.LSN `json:"written_lsn"` // the last record in the log's files
-	// Durable is the last record that the files prove to be synced. Each batch names the last
-	// record synced before it. A footer or a clean-stop mark covers all earlier records. Records up
-	// to Written may be synced too.
+	// Durable is the last record that the log's files prove to be synced. The proof is a batch
+	// header, which names the last record synced before the batch, or a segment footer or
+	// clean-stop mark, which covers all earlier records. Later records, up to Written, may be
+	// synced too.
 	Durable storage.LSN `json:"durable_lsn"`
 	// End says how the log ends: "clean" with a clean-stop mark, "torn" with an incomplete batch
 	// that was never acknowledged, or else "open".
 	End    string          `json:"end"`
 	Groups []GroupPosition `json:"groups"`
-	Damage []string        `json:"damage,omitempty"` // damage found by chance; Verify searches for it
+	Damage []string        `json:"damage,omitempty"` // damage found while reading the positions; only Verify searches the whole store
 }
 
 // GroupPosition holds the log positions of one group. A group is either a stream or the meta group,
 // which keeps the list of streams.
 type GroupPosition struct {
 	Group   storage.GroupID `json:"group"`
-	Stream  string          `json:"stream"`      // "(meta)" for the list; "" if no longer known
-	Written storage.LSN     `json:"written_lsn"` // its last record in the log; 0 without any
-	Durable storage.LSN     `json:"durable_lsn"` // its last record known to be synced
+	Stream  string          `json:"stream"`      // stream name; "(meta)" for the meta group; "" if the name is no longer known
+	Written storage.LSN     `json:"written_lsn"` // the group's last record in the log; 0 if it has none
+	Durable storage.LSN     `json:"durable_lsn"` // the group's last record that is known to be synced
 	// Applied is the LSN of the group's last checkpoint. The next start replays later records.
 	// Floor is the LSN in the stream's high-water mark file, or 0 for the meta group. If Applied is
 	// below Floor, the stream's file has been replaced by an older copy.
@@ -68,7 +69,7 @@ func (s *Store) Positions() (*Positions, error) {
 			return nil, err
 		}
 	}
-	missing := map[storage.GroupID]error{} // streams without a file; no damage if the log still has their creation
+	missing := map[storage.GroupID]error{} // streams without a file; that is not damage if the log still has the record that created the stream
 	for _, r := range records {
 		g := &GroupPosition{Group: r.Group, Stream: r.Name}
 		at[r.Group] = g
@@ -109,7 +110,8 @@ func (s *Store) Positions() (*Positions, error) {
 		if r.LSN > g.Applied {
 			g.Pending++
 		}
-		// Keep only the latest LSNs. Earlier ones are certainly durable.
+		// To bound memory, keep only the group's latest LSNs. Its earlier records are certainly
+		// durable.
 		if l := append(lsns[r.Group], r.LSN); len(l) > maxUnsure {
 			lsns[r.Group] = append(l[:0], l[len(l)-maxUnsure/2:]...)
 		} else {

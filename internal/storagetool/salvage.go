@@ -26,7 +26,7 @@ type directory struct {
 	group storage.GroupID
 	name  string // stream name; empty if the list of streams lacks it
 
-	replica bool // it is or may be a replica
+	replica bool // the stream is, or may be, a replica in a cluster
 }
 
 // directories returns the directories of all file streams, or of the named one. It scans the disk,
@@ -66,7 +66,7 @@ func (s *Store) directories(stream string) ([]directory, error) {
 
 // SalvageOptions tune Salvage.
 type SalvageOptions struct {
-	Stream string // only this stream
+	Stream string // if not empty, salvage only the stream of this name
 	All    bool   // include undamaged streams
 	Log    *slog.Logger
 }
@@ -75,9 +75,9 @@ type SalvageOptions struct {
 type Salvaged struct {
 	Stream string                 `json:"stream,omitempty"`
 	Group  uint64                 `json:"group"`
-	Found  int                    `json:"found"` // number of Verify's findings
+	Found  int                    `json:"found"` // number of damaged places that verifying the file found
 	Report *msgstore.RepairReport `json:"report,omitempty"`
-	// Problem says why the file could not be salvaged. It is unchanged then.
+	// Problem says why the file could not be salvaged. If Problem is set, the file is unchanged.
 	Problem string `json:"problem,omitempty"`
 	Remedy  string `json:"remedy,omitempty"`
 }
@@ -113,7 +113,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 				continue // the next start rebuilds the missing file from the log
 			}
 			if d.name == "" && layout.OnlyDraft(d.path) {
-				continue // an interrupted creation; the next start removes it
+				continue // the stream's creation was interrupted; the next start removes the directory
 			}
 			v.Found++
 		case errors.Is(err, storage.ErrCorrupt):
@@ -124,7 +124,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 		if v.Found == 0 && (!o.All || d.replica) {
 			continue
 		}
-		if d.replica { // a salvaged replica would have gaps, but look complete
+		if d.replica { // never salvage a replica: it would lack messages, but look complete to the cluster
 			v.Problem, v.Remedy = "a repaired replica would differ from the others", remedyReplica
 			out = append(out, v)
 			continue
@@ -143,8 +143,8 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 	return out, nil
 }
 
-// logReach returns the LSN of the oldest record in the log, and the groups whose
-// creation it holds.
+// logReach returns the LSN of the oldest record in the log, and the groups whose creation record is
+// still in the log.
 func (s *Store) logReach() (oldest storage.LSN, created map[storage.GroupID]bool, err error) {
 	created = map[storage.GroupID]bool{}
 	info, err := wal.Scan(s.path("wal"), func(r wal.Record) error {
@@ -168,15 +168,15 @@ func (s *Store) logReach() (oldest storage.LSN, created map[storage.GroupID]bool
 
 // CompactOptions tune Compact.
 type CompactOptions struct {
-	Stream string // only this stream
-	All    bool   // include files that would gain little
+	Stream string // if not empty, compact only the stream of this name
+	All    bool   // also compact files that would shrink only a little
 }
 
 // Compacted is the result of compacting one stream's file.
 type Compacted struct {
 	Stream  string                  `json:"stream,omitempty"`
 	Group   uint64                  `json:"group"`
-	Waste   msgstore.Waste          `json:"waste"` // before compaction
+	Waste   msgstore.Waste          `json:"waste"` // the file's unused space before compaction
 	Report  *msgstore.CompactReport `json:"report,omitempty"`
 	Problem string                  `json:"problem,omitempty"` // why the file was not compacted
 	Remedy  string                  `json:"remedy,omitempty"`

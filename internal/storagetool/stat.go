@@ -21,25 +21,26 @@ type Stat struct {
 	Streams   []StreamStat `json:"streams"`
 	Log       LogStat      `json:"log"`
 	MetaBytes int64        `json:"meta_bytes"` // size of meta.db
-	// BallastBytes is the disk reserve, which is released when the disk is full. ParkedBytes is the
-	// size of the ParkedFiles damaged files that repairs have quarantined.
+	// BallastBytes is the size of the disk reserve, which is released when the disk is full.
+	// ParkedFiles is the number of damaged files that repairs have quarantined, and ParkedBytes is
+	// their total size.
 	BallastBytes int64    `json:"ballast_bytes"`
 	ParkedBytes  int64    `json:"parked_bytes"`
 	ParkedFiles  int      `json:"parked_files"`
 	Total        Total    `json:"total"`
-	Damage       []string `json:"damage,omitempty"` // damage found by chance; Verify searches for it
+	Damage       []string `json:"damage,omitempty"` // damage found while reading the sizes; only Verify searches the whole store
 	// Written is the store's lifetime write volume, as last saved. Amplification is the bytes
 	// written per byte of messages.
 	Written       jetstream.Written `json:"written"`
 	Amplification float64           `json:"write_amplification"`
 }
 
-// StreamStat describes a stream's file. Messages that are only in the log, as after a stop without
-// a checkpoint, count only in LogRecords.
+// StreamStat describes a stream's file. After a stop without a checkpoint, some messages are only
+// in the log. They are counted in LogRecords, and in no other field.
 type StreamStat struct {
 	Name   string `json:"name"`
 	Group  uint64 `json:"group"`
-	Memory bool   `json:"memory,omitempty"` // kept in memory: no file
+	Memory bool   `json:"memory,omitempty"` // the stream is kept in memory and has no file
 	// Damaged says that the file cannot be read. Pending says that the file does not exist yet and
 	// will be built from the log. In both cases the following fields are 0, except File and
 	// LogRecords.
@@ -48,17 +49,17 @@ type StreamStat struct {
 	Messages uint64  `json:"messages"`
 	First    uint64  `json:"first"`
 	Last     uint64  `json:"last"`
-	Bytes    uint64  `json:"bytes"`         // size of the messages, as limits count it
+	Bytes    uint64  `json:"bytes"`         // size of the messages, as counted against the stream's limits
 	File     int64   `json:"file_bytes"`    // length of msgs.db
-	Free     int64   `json:"free_bytes"`    // pages inside it that are free for reuse
+	Free     int64   `json:"free_bytes"`    // bytes in the file's pages that are free for reuse
 	Reserved int64   `json:"ahead_bytes"`   // allocated at the file's end, but not used yet
-	PerMsg   float64 `json:"bytes_per_msg"` // used pages, divided by messages; 0 without messages
+	PerMsg   float64 `json:"bytes_per_msg"` // bytes in used pages per message; 0 if there are no messages
 	// Space is File divided by Bytes, and Wasted is their difference. Both are 0 without messages.
 	Space   float64 `json:"space_amplification"`
 	Wasted  int64   `json:"wasted_bytes"`
 	Applied uint64  `json:"applied_lsn"`
-	// Compact says that the file is worth compacting. That needs CompactNeeds bytes of free space,
-	// and the file system has DiskFree.
+	// Compact says that the file is worth compacting. CompactNeeds is the free disk space that
+	// compacting requires, and DiskFree is the free space that the file system has.
 	Compact      bool  `json:"compaction_due"`
 	CompactNeeds int64 `json:"compaction_needs_bytes,omitempty"`
 	DiskFree     int64 `json:"disk_free_bytes,omitempty"`
@@ -69,12 +70,12 @@ type StreamStat struct {
 // LogStat describes the disk usage of the write-ahead log.
 type LogStat struct {
 	Segments      int    `json:"segments"` // number of live segments
-	Bytes         int64  `json:"bytes"`    // size of their headers and batches
+	Bytes         int64  `json:"bytes"`    // bytes that headers and batches take in those segments
 	Preallocated  int64  `json:"preallocated_bytes"`
 	Spares        int    `json:"spare_segments"`
 	SpareBytes    int64  `json:"spare_bytes"`
 	Records       uint64 `json:"records"`
-	Oldest        uint64 `json:"oldest_lsn"` // 0 without records
+	Oldest        uint64 `json:"oldest_lsn"` // LSN of the oldest record; 0 if the log has none
 	Newest        uint64 `json:"newest_lsn"`
 	CleanShutdown bool   `json:"clean_shutdown"`
 }
@@ -82,15 +83,16 @@ type LogStat struct {
 // Total holds the sums over the whole store.
 type Total struct {
 	Messages uint64 `json:"messages"`
-	Content  uint64 `json:"content_bytes"` // size of the messages, as limits count it
+	Content  uint64 `json:"content_bytes"` // size of the messages, as counted against the streams' limits
 	Used     int64  `json:"used_bytes"`    // bytes in use, in all files
 	Reserved int64  `json:"reserved_bytes"`
-	Disk     int64  `json:"file_bytes"` // length of all files: used and reserved
+	Disk     int64  `json:"file_bytes"` // total length of all files, including space that is allocated but unused
 	// PerContent is Used divided by Content, or 0 without messages.
 	PerContent float64 `json:"used_per_content"`
 }
 
-// Stat reads the summaries of all files, and the log.
+// Stat reports the store's disk usage. It reads the log and the counters stored in each stream's
+// file.
 func (s *Store) Stat() (*Stat, error) {
 	st := &Stat{StoreDir: s.dir, Streams: []StreamStat{}}
 	records, err := s.streams()
@@ -154,7 +156,7 @@ func (s *Store) Stat() (*Stat, error) {
 			st.Damage = append(st.Damage, err.Error())
 		}
 	}
-	if w, err := s.written(); err == nil { // a damaged meta.db has been reported above
+	if w, err := s.written(); err == nil { // ignore an error: it means that meta.db is damaged, which was reported above
 		st.Written, st.Amplification = w, w.Amplification()
 	}
 	t := &st.Total
@@ -177,7 +179,7 @@ func (s *Store) Stat() (*Stat, error) {
 // parked returns the number and size of the files that repairs have quarantined.
 func (s *Store) parked() (files int, n int64, err error) {
 	err = s.walk(func(name string, fi fs.FileInfo) error {
-		name = strings.TrimPrefix(name, "streams/") // streams/ has its own parked/ if it is on another file system
+		name = strings.TrimPrefix(name, "streams/") // if streams/ is on another file system, its quarantined files are in streams/parked/
 		if fi.Mode().IsRegular() && (strings.HasPrefix(name, "parked/") || strings.Contains(path.Base(name), ".damaged-")) {
 			files++
 			n += fi.Size()
@@ -202,7 +204,8 @@ func (s *Store) statCompaction(ss *StreamStat, r catalog.Stream, info msgstore.I
 	return nil
 }
 
-// statLog also returns the groups whose creation the log holds.
+// statLog adds the log's disk usage to st. It returns the groups whose creation record is still in
+// the log.
 func (s *Store) statLog(st *Stat, at map[storage.GroupID]int) (created map[storage.GroupID]bool, err error) {
 	l := &st.Log
 	created = map[storage.GroupID]bool{}

@@ -62,7 +62,7 @@ func fill(t *testing.T, then func(dir string)) string {
 	return dir
 }
 
-// fillAndClose is fill with a log that was closed.
+// fillAndClose is like fill, but leaves the store as after a clean stop, with its log closed.
 func fillAndClose(t *testing.T, then func(dir string)) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -70,7 +70,7 @@ func fillAndClose(t *testing.T, then func(dir string)) string {
 	return dir
 }
 
-// fillIn is fillAndClose in a directory, which may have the stream already.
+// fillIn is like fillAndClose, but uses the directory dir, which may already hold the stream.
 func fillIn(t *testing.T, dir string, then func(dir string)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -122,7 +122,7 @@ func contents(t *testing.T, dir string) map[string][]byte {
 	files := map[string][]byte{}
 	for _, pattern := range []string{"*", "wal/*", "streams/*/*"} {
 		for _, name := range must(filepath.Glob(filepath.Join(dir, pattern))) {
-			// A running engine may rename the file meanwhile.
+			// The engine is running, and may have renamed the file since the directory was listed.
 			fi, err := os.Stat(name)
 			if errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
 				continue
@@ -135,19 +135,21 @@ func contents(t *testing.T, dir string) map[string][]byte {
 	return files
 }
 
-// TestCleanShutdown: everything is checkpointed then, and the log empty.
+// TestCleanShutdown checks that the log is empty after a clean stop, because everything has been
+// checkpointed.
 func TestCleanShutdown(t *testing.T) {
 	st := must(open(t, fillAndClose(t, func(string) {})).Stat())
 	if l := st.Log; !l.CleanShutdown || l.Records != 0 || l.Segments != 1 || len(st.Damage) != 0 {
 		t.Errorf("log: %+v, damage: %v", l, st.Damage)
 	}
-	// The deleted message still counts as written.
+	// The bytes written include a message that has been deleted since, so they are at least the
+	// size of the stored messages.
 	if w := st.Written; w.Messages < st.Total.Content || w.Log <= w.Messages || w.Files <= 0 || st.Amplification != w.Amplification() || st.Amplification < 1 {
 		t.Errorf("written: %+v, %.2f times", w, st.Amplification)
 	}
 }
 
-// TestIntact inspects an undamaged store, and checks that no byte changes.
+// TestIntact inspects an undamaged store, and checks that inspecting it changes none of its files.
 func TestIntact(t *testing.T) {
 	dir := fill(t, nil)
 	before := contents(t, dir)
@@ -196,8 +198,9 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// within returns the file offsets of the first value in a bucket at or after the key from. There
-// may be several, because free pages can hold old copies.
+// within finds the first value in a bbolt bucket whose key is at or after from, and returns the
+// offsets at which it occurs in the file. There may be several, because free pages can hold old
+// copies.
 func within(t *testing.T, path, bucket string, from []byte) (offs []int64) {
 	t.Helper()
 	db := must(bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true}))
@@ -237,8 +240,8 @@ func places(t *testing.T, path, what string) (offs []int64) {
 	}
 }
 
-// TestFlippedBytes finds one flipped byte in every class of file and value,
-// in the right place.
+// TestFlippedBytes flips one byte in each kind of file and stored value. Verify must find the
+// damage and report the right location.
 func TestFlippedBytes(t *testing.T) {
 	dir := fill(t, nil)
 	msgs := filepath.Join(dir, "streams", "0000000000000002", "msgs.db")
@@ -259,7 +262,7 @@ func TestFlippedBytes(t *testing.T) {
 	for _, c := range []struct {
 		name, file string
 		offs       []int64
-		at         int64 // offset reported; -1: none
+		at         int64 // the offset that Verify must report; -1 for none
 		seq        uint64
 		problem    string
 		remedy     string
@@ -358,7 +361,7 @@ func TestDump(t *testing.T) {
 	if l := all[0]; l.Group != storage.MetaGroup || l.Stream != "(meta)" || !strings.HasPrefix(l.Fields, `name "S" group 2 `) {
 		t.Errorf("first: %+v", l)
 	}
-	got := dump(DumpOptions{From: 2, Limit: 3, Group: 2}) // a record of the clocks precedes the first message
+	got := dump(DumpOptions{From: 2, Limit: 3, Group: 2}) // the stream's first record is an "expire" command with the clock readings; the messages follow it
 	if len(got) != 3 || got[0].Kind != "expire" || got[1].LSN < 2 || got[1].Stream != "S" || got[1].Group != 2 ||
 		!strings.Contains(got[1].Fields, `subject "s.0" header 0 data 16 `) {
 		t.Errorf("some: %+v", got)
@@ -436,7 +439,7 @@ func TestDumpNote(t *testing.T) {
 func TestPositionsBeforeCheckpoint(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "copy")
 	fillAndClose(t, func(live string) {
-		for name, b := range contents(t, live) { // os.CopyFS fails if a file is renamed meanwhile
+		for name, b := range contents(t, live) { // copy the files by hand: os.CopyFS fails if the running engine renames a file meanwhile
 			to := filepath.Join(dir, must(filepath.Rel(live, name)))
 			if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), os.WriteFile(to, b, 0o600)); err != nil {
 				t.Fatal(err)

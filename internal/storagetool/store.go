@@ -26,13 +26,13 @@ import (
 // ErrNoStore says that a directory is not a store directory.
 var ErrNoStore = errors.New("not a store directory")
 
-// Store is an open store directory. No program can use it meanwhile.
+// Store is an open store directory. While it is open, no edge or hub can start on the directory.
 type Store struct {
-	// Program is the program name that remedies show; "edge" if empty.
+	// Program is the program name to show in suggested commands; "edge" if empty.
 	Program string
 
 	dir  string
-	lock io.Closer // nil if there is no lock file, as in a copy
+	lock io.Closer // nil if the directory has no lock file, as in a copied store
 	// readOnly says why the store is read-only. It is nil if the store is writable.
 	readOnly error
 	free     func(dir string) (int64, error) // returns the file system's free space
@@ -56,7 +56,7 @@ func Open(dir string) (*Store, error) {
 	}
 	var err error
 	s.lock, err = vfs.OS.Lock(lock)
-	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) { // a read-only file system snapshot, or another user's store
+	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) { // the store is not writable: it is a read-only file system snapshot, or belongs to another user
 		s.readOnly = err
 		s.lock, err = vfs.LockRead(lock)
 	}
@@ -91,7 +91,8 @@ func (s *Store) Close() error {
 	return s.lock.Close()
 }
 
-// command returns the command line of a storage command, for remedies.
+// command returns the command line that runs the named storage command. Error messages suggest it
+// as a remedy.
 func (s *Store) command(name string) string {
 	return "`" + cmp.Or(s.Program, "edge") + " storage " + name + "`"
 }
@@ -105,7 +106,7 @@ func (s *Store) walk(fn func(name string, fi fs.FileInfo) error) error {
 	return s.walkDir("", nil, fn)
 }
 
-// walkDir walks one directory. above holds its ancestors.
+// walkDir does walk's work for one directory. above holds that directory's ancestors.
 func (s *Store) walkDir(dir string, above []fs.FileInfo, fn func(name string, fi fs.FileInfo) error) error {
 	entries, err := os.ReadDir(s.path(filepath.FromSlash(dir)))
 	if err != nil {

@@ -23,7 +23,7 @@ type Report struct {
 	Segments   int      `json:"segments"` // log segments read
 	Records    uint64   `json:"records"`  // intact log records
 	Streams    int      `json:"streams"`  // streams whose files were read
-	Messages   uint64   `json:"messages"` // messages in those files, according to their summaries
+	Messages   uint64   `json:"messages"` // messages in those files, according to the counters stored in them
 	MetaValues int      `json:"meta_entries"`
 	Damage     []Damage `json:"damage"`
 	Notes      []string `json:"notes,omitempty"` // findings that are not damage
@@ -95,7 +95,7 @@ func (s *Store) Verify() (*Report, error) {
 		case errors.Is(err, storage.ErrCorrupt):
 			r.add(rec.Name, s.file(rec), err)
 		case errors.Is(err, fs.ErrNotExist):
-			if !created[rec.Group] { // if the log has the stream's creation, the next start rebuilds the file
+			if !created[rec.Group] { // a missing file is not damage if the log has the stream's creation record: the next start rebuilds it
 				r.Damage = append(r.Damage, Damage{
 					File: s.file(rec), Stream: rec.Name,
 					Problem: "the file is gone, and the log does not reach back to the stream's creation", Remedy: remedyMissing,
@@ -130,8 +130,8 @@ func (s *Store) file(rec catalog.Stream) string {
 	return filepath.Join(s.path(rec.Dir), msgstore.FileName)
 }
 
-// add records a storage package's error about file. It records only one structural error per file,
-// because one bad page causes many.
+// add records err, which a storage package returned for file, as a finding. It records at most one
+// error about a file's page structure, because one bad page causes many such errors.
 func (r *Report) add(stream, file string, err error) {
 	d := Damage{File: file, Stream: stream, Problem: err.Error(), Remedy: remedyRestore}
 	var ce *storage.CorruptError
@@ -196,7 +196,7 @@ func (s *Store) verifyMeta(r *Report) ([]catalog.Stream, error) {
 	return records, meta.Close()
 }
 
-// noteCreated adds the group to created if the record creates one.
+// noteCreated adds a group to created if rec is the record that creates that group's stream.
 func noteCreated(created map[storage.GroupID]bool, rec wal.Record) {
 	var c command.StreamCreate
 	if rec.Group == storage.MetaGroup && c.Decode(rec.Data) == nil {
@@ -204,8 +204,8 @@ func noteCreated(created map[storage.GroupID]bool, rec wal.Record) {
 	}
 }
 
-// verifyLog returns the LSNs of the first record (0: there is none) and of the
-// last, and the groups whose creation the log holds.
+// verifyLog checks the log. It returns the LSNs of the first and the last record, and the groups
+// whose creation record is still in the log. oldest is 0 if the log has no records.
 func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[storage.GroupID]bool, err error) {
 	created = map[storage.GroupID]bool{}
 	dir := s.path("wal")
@@ -218,7 +218,7 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 	})
 	if errors.Is(err, os.ErrNotExist) {
 		r.Damage = append(r.Damage, Damage{File: dir, Problem: "the log is gone", Remedy: remedyLog})
-		return 0, ^storage.LSN(0), created, nil // claim the highest LSN, so that no stream is also reported as ahead of the log
+		return 0, ^storage.LSN(0), created, nil // return the highest possible LSN, so that no stream is also reported as being ahead of the log
 	}
 	if err != nil {
 		return 0, 0, nil, err
@@ -246,7 +246,7 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 func (s *Store) verifyBegin(r *Report, info *wal.Info) error {
 	meta, err := metadb.OpenReadOnly(s.path("meta.db"))
 	if errors.Is(err, storage.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) {
-		return nil // already reported
+		return nil // the damaged or missing meta.db has already been reported
 	} else if err != nil {
 		return err
 	}

@@ -14,7 +14,8 @@ import (
 
 const remedyReplica = "check the disk, then start the node: it fetches a copy from another one when it meets the damage, at once with `hub verify`; if no node has one, run `hub recover`"
 
-// verifyReplica checks a replicated stream's files. The local log has nothing to do with them.
+// verifyReplica checks a replicated stream's files. It does not compare them with the local log,
+// because a replica's records are in the cluster's log.
 func (s *Store) verifyReplica(r *Report, rec catalog.Stream) error {
 	defer r.replaceRemedies(len(r.Damage))
 	info, err := msgstore.Verify(s.path(rec.Dir), func(err error) { r.add(rec.Name, s.file(rec), err) })
@@ -48,7 +49,7 @@ func (s *Store) verifyClusterLog(r *Report) error {
 	return nil
 }
 
-// replaceRemedies changes the remedy of the findings in r.Damage[from:] to the one for replicas.
+// replaceRemedies gives the findings in r.Damage[from:] the remedy text for a damaged replica.
 // Findings about the high-water mark file keep their own remedy.
 func (r *Report) replaceRemedies(from int) {
 	for i := from; i < len(r.Damage); i++ {

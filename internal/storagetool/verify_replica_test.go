@@ -47,7 +47,8 @@ func TestVerifyReplica(t *testing.T) {
 		}
 	}
 	expectUntouched()
-	// Without the list of streams, any directory of a node may be a replica's.
+	// Remove meta.db, which lists the streams. In a cluster node's store, any stream directory must
+	// then be treated as a possible replica.
 	if err := errors.Join(os.Mkdir(ClusterDir(dir), 0o700), os.Remove(s.path("meta.db"))); err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 
 var everyBit = flag.Bool("everybit", false, "TestWalkedFileTakesWrites flips bits of all pages, not only of free lists and branches")
 
-// A start salvages only a file that fails Walk. So a file that passes must accept writes and keep
-// them.
+// At startup the database is salvaged only if Walk reports damage. So a file with a flipped bit
+// that passes Walk must still accept writes and keep them.
 func TestWalkedFileTakesWrites(t *testing.T) {
 	const flagBranch, flagFreelist = 1, 16
 	path := filepath.Join(t.TempDir(), "meta.db")
@@ -48,7 +48,7 @@ func TestWalkedFileTakesWrites(t *testing.T) {
 		db, err := Open(path)
 		if err == nil {
 			db.db.NoSync = true
-			_, _ = db.Get("large", "key2") // may fail, but must return
+			_, _ = db.Get("large", "key2") // Get may fail on the damaged file, but must not hang
 			if err = db.Walk(); err == nil {
 				if err := rewrite(db, 'b'); err != nil {
 					t.Errorf("page %d, bit %d: %v", at/page, bit%(8*page), err)
@@ -67,7 +67,8 @@ func TestWalkedFileTakesWrites(t *testing.T) {
 	}
 }
 
-// rewrite sets every value of an inline bucket and of one with several pages, and reads them back.
+// rewrite overwrites every value in two buckets, and reads the values back. One bucket is small
+// enough to be stored inline, and the other has several pages.
 func rewrite(db *DB, fill byte) error {
 	entry := func(i int) (string, KV) {
 		if i < 2 {

@@ -44,8 +44,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type KV struct {
 	Key   string
 	Value []byte
-	// Version, if it is 2 or 3, locks out the programs that would misread the value: they refuse to
-	// open the database. The program of commit 7a37432 knows version 1, and that of b1a2fc5 version 2.
+	// Version is the value's format version. If it is 2 or 3, older programs that would misread the
+	// value refuse to open the database. The program of commit 7a37432 knows only version 1, and
+	// that of b1a2fc5 knows up to version 2.
 	Version byte
 }
 
@@ -55,8 +56,8 @@ type DB struct {
 	db     *bbolt.DB
 	damage structure
 	failed atomic.Pointer[func(error)]
-	// stuck is set if a transaction could not be rolled back and still holds bbolt's lock. writing
-	// serialises writers, so that none blocks on that lock.
+	// stuck is set if a transaction could not be rolled back and still holds bbolt's lock. The
+	// mutex writing serialises writers, so that none of them blocks for ever on bbolt's lock.
 	writing sync.Mutex
 	stuck   atomic.Bool
 }
@@ -103,7 +104,7 @@ func (d *DB) Get(bucket, key string) ([]byte, error) {
 			return storage.ErrNotFound
 		}
 		c, err := d.open(bucket, key, v)
-		out = append([]byte{}, c...) // an empty value is not nil
+		out = append([]byte{}, c...) // append to an empty slice, so that an empty value is not returned as nil
 		return err
 	})
 	if err != nil {
@@ -192,7 +193,7 @@ func (d *DB) Close() error {
 	return nil
 }
 
-// view runs a transaction that reads only that bucket.
+// view runs fn in a read transaction. fn must read only the named bucket.
 func (d *DB) view(bucket string, fn func(*bbolt.Tx) error) error {
 	if err := d.damage.readable(bucket); err != nil {
 		return err

@@ -53,7 +53,7 @@ func TestPutGet(t *testing.T) {
 		var got []string
 		if err := d.ForEach("b", "k", func(k string, v []byte) error {
 			got = append(got, fmt.Sprintf("%s=%s", k, v))
-			return d.Put("seen", KV{Key: k, Value: v}) // fn may write
+			return d.Put("seen", KV{Key: k, Value: v}) // the callback of ForEach is allowed to write to the database
 		}); err != nil || !slices.Equal(got, []string{"k=v", "k2=v2"}) {
 			t.Errorf("ForEach: %q, %v", got, err)
 		}
@@ -175,7 +175,7 @@ func TestSalvage(t *testing.T) {
 	}{
 		{"a value", func(b []byte) []byte {
 			i := bytes.Index(b, []byte("value of k3"))
-			for ; i >= 0; i = bytes.Index(b, []byte("value of k3")) { // in every copy of the page
+			for ; i >= 0; i = bytes.Index(b, []byte("value of k3")) { // damage every occurrence, because free pages may hold old copies of the value
 				b[i] ^= 1
 			}
 			return b

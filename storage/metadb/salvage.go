@@ -62,7 +62,7 @@ func (d *DB) Walk() error {
 		if err != nil {
 			return err
 		}
-		if fi.Size() < tx.Size() { // also damage if only free pages are cut off, because the next write uses them
+		if fi.Size() < tx.Size() { // a truncated file is damaged even if it lacks only free pages, because the next write would use them
 			return &storage.CorruptError{File: d.path, Reason: fmt.Sprintf("the file is truncated to %d of %d bytes", fi.Size(), tx.Size())}
 		}
 		return boltfile.CheckLengths(tx)
@@ -93,7 +93,7 @@ func Salvage(path string) (r SalvageReport, err error) {
 		return r, err
 	}
 	if err := r.copy(path, fresh); err != nil {
-		_ = fresh.Close() // return the first error
+		_ = fresh.Close() // ignore the error of Close: the earlier error is the one to return
 		return r, err
 	}
 	if err := fresh.Close(); err != nil {
@@ -102,7 +102,8 @@ func Salvage(path string) (r SalvageReport, err error) {
 	if r.Quarantined, err = vfs.FreeName(vfs.OS, path+".damaged-"); err != nil {
 		return r, fmt.Errorf("salvage: %w", err)
 	}
-	// Try a hard link first, so that path always names a file.
+	// Try to give the damaged file its new name with a hard link, not a rename, so that a file
+	// exists at path at every moment.
 	if err := os.Link(path, r.Quarantined); err != nil {
 		if _, err := os.Stat(path); err == nil {
 			if err := os.Rename(path, r.Quarantined); err != nil {
@@ -116,8 +117,8 @@ func Salvage(path string) (r SalvageReport, err error) {
 	return r, boltfile.SyncDir(filepath.Dir(path))
 }
 
-// copy copies the intact entries. It fails on a value of a newer version, because that is not
-// damage.
+// copy copies the intact entries of the file at path into fresh. It fails on a value written by a
+// newer program version, which is not damage and must not be dropped.
 func (r *SalvageReport) copy(path string, fresh *DB) error {
 	var newer error
 	buckets := map[string][]KV{}

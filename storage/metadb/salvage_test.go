@@ -36,7 +36,7 @@ func TestWalk(t *testing.T) {
 	}
 	for at := 2 * 4096; at < len(raw); at += 4096 { // every page that holds the bucket's entries
 		if page := raw[at : at+4096]; bytes.Contains(page, []byte("b0100")) {
-			page[8] = 0xff // flags
+			page[8] = 0xff // corrupt the flags in the page header
 		}
 	}
 	if err := os.WriteFile(path, raw, 0o600); err != nil {
@@ -52,7 +52,8 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// A wrong overflow count does not affect readers, but would corrupt the next write.
+// A wrong number of overflow pages in a page header does not affect readers, but the next write
+// would corrupt the file. So Walk must report it.
 func TestWalkOverflow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	db := openTest(t, path)
@@ -61,7 +62,7 @@ func TestWalkOverflow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := db.Walk(); err != nil { // some pages legitimately overflow
+	if err := db.Walk(); err != nil { // the intact file must pass, although some of its pages do have overflow pages
 		t.Fatal(err)
 	}
 	if err := db.Close(); err != nil {
@@ -72,7 +73,7 @@ func TestWalkOverflow(t *testing.T) {
 		t.Fatal(err)
 	}
 	for at := 2 * 4096; at < len(raw); at += 4096 {
-		if raw[at+8] == 2 { // a leaf
+		if raw[at+8] == 2 { // a leaf page: corrupt its number of overflow pages
 			raw[at+14] ^= 8
 		}
 	}
@@ -85,7 +86,8 @@ func TestWalkOverflow(t *testing.T) {
 	}
 }
 
-// A truncated file may lack only free pages. Readers never notice that, but writers do.
+// Truncating a file may cut off only free pages. Readers never notice that, but a write would, so
+// Walk must report it.
 func TestWalkTruncated(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	db := openTest(t, path)
@@ -111,7 +113,8 @@ func TestWalkTruncated(t *testing.T) {
 	}
 }
 
-// A small bucket is stored inline in another page. A lower count there hides its last entries.
+// A small bucket is stored inline in another page. If a flipped bit lowers the bucket's entry
+// count, its last entries disappear, so Walk must report it.
 func TestWalkFlippedCount(t *testing.T) {
 	const element, countBeforeElements = 16, 6
 	path := filepath.Join(t.TempDir(), "meta.db")

@@ -14,7 +14,7 @@ import (
 // read only intact trees, and write only to an intact file.
 type structure struct {
 	first error
-	trees map[string]error // by bucket; "" is the tree of buckets
+	trees map[string]error // damage by bucket name; "" stands for the top-level tree, which lists the buckets
 }
 
 func (s *structure) readable(bucket string) error { return cmp.Or(s.trees[""], s.trees[bucket]) }
@@ -42,8 +42,8 @@ func (d *DB) scan(entry func(bucket string, kv KV), bad func(error)) (structure,
 	return s, nil
 }
 
-// checked records the damage of a newly opened database. If the database has a value of an unknown
-// version, checked closes it and returns storage.ErrFormat.
+// checked scans a newly opened database for damage, and records the result in d. If the database
+// has a value of an unknown version, checked closes it and returns storage.ErrFormat.
 func checked(d *DB) (*DB, error) {
 	var newer, err error
 	d.damage, err = d.scan(func(string, KV) {}, func(err error) {
@@ -52,7 +52,7 @@ func checked(d *DB) (*DB, error) {
 		}
 	})
 	if err = cmp.Or(newer, err); err != nil {
-		_ = d.Close() // nothing has been written
+		_ = d.Close() // nothing has been written, so an error of Close does not matter
 		return nil, err
 	}
 	return d, nil

@@ -8,15 +8,16 @@ import (
 	"petiole/storage"
 )
 
-// Base holds messages that [Receive] need not fetch from the sender. Every storage.Store is a Base.
-// A base may change during the transfer, be damaged, or belong to another stream.
+// Base holds the messages that the receiver of a snapshot already has, so that [Receive] need not
+// fetch them from the sender. Every storage.Store is a Base. It is safe to use a Base that changes
+// during the transfer, is damaged, or belongs to another stream.
 type Base interface {
 	State() storage.State
 	Range(seq uint64, fn func(storage.Message) bool) error
 }
 
-// FileBase is a [Base] that reads a closed store. It reads no index, so most damaged stores can be
-// used.
+// FileBase is a [Base] that reads the file of a store that is not open. It reads no index, so it
+// works with most damaged stores.
 type FileBase struct {
 	ds *diskStore
 	st storage.State

@@ -186,7 +186,7 @@ func BenchmarkLoadNextWildcard(b *testing.B) {
 	benchNext(b, storage.Filter{Patterns: []string{"plant.line7.*"}})
 }
 
-func BenchmarkRolling(b *testing.B) { // a stream at its limit: one in, one out
+func BenchmarkRolling(b *testing.B) { // models a stream at its message limit: each append removes the oldest message
 	s := fill(b, benchMsgs)
 	names := storetest.Names()
 	data := make([]byte, storetest.PayloadSize)

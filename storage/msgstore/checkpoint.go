@@ -25,17 +25,17 @@ const (
 	// arenaSize is the unit in which a checkpoint allocates encoded values;
 	// bbolt keeps them until the transaction ends.
 	arenaSize = 256 << 10
-	// sliceBytes is the most data that one transaction of a checkpoint adds. Two copies of it stay
-	// in memory until the commit.
+	// sliceBytes is the most data that one transaction of a checkpoint adds to the file. Until the
+	// transaction commits, that data is in memory twice.
 	sliceBytes = 2 << 20
 )
 
 // arena hands out byte slices that live as long as a transaction.
 type arena struct {
 	free  []byte
-	used  [][]byte // all allocated blocks; free is the rest of one of them
+	used  [][]byte // all allocated blocks; the field free is the unused rest of the current one
 	next  int      // index of the first unused block
-	small int      // bytes allocated individually: a small checkpoint needs no block
+	small int      // bytes allocated outside the blocks, so that a small checkpoint needs no whole block
 }
 
 // take returns an empty slice with capacity n.
@@ -66,13 +66,13 @@ func (a *arena) reset() { a.free, a.next = nil, 0 }
 type writer struct {
 	ds      *diskStore
 	f       memtable.Frozen
-	st      storage.State // the store's summary after the checkpoint
+	st      storage.State // the store's counters and sequence range after the checkpoint
 	newFile bool          // writing a new file that has no readers yet
 	mem     arena
 	bytes   int // approximate bytes added by the current transaction
 	subs    subjectWriter
 	cur     memtable.Cursor
-	// m is the message last returned by cur. It is not in a chunk yet.
+	// m is the next message to write. It has been taken from cur, but not added to a chunk yet.
 	m    storage.Message
 	more bool
 	b    chunkBuilder
@@ -86,17 +86,18 @@ func (ds *diskStore) newWriter(f memtable.Frozen) *writer {
 	return w
 }
 
-// chunkBytes returns the maximum size of a chunk with several messages. bbolt keeps at least two
-// entries in a leaf, and two such chunks fill a page.
+// chunkBytes returns the maximum size of a chunk with several messages. It is chosen so that two
+// chunks fill a page, because bbolt keeps at least two entries in a leaf.
 func (o *openDB) chunkBytes() int {
 	const header, element = 16, 16 + 8 // sizes of a page header, and of an element with its key
 	return (o.db.Info().PageSize-header)/2 - element
 }
 
-// write fills one transaction of the checkpoint, and reports whether it was the last. The last
-// transaction updates the state and everything derived from the messages. Earlier ones add messages
-// above the state's last sequence, where readers do not look, or stage subjects (see subjects.go).
-// If the checkpoint does not finish, the next one drops that data.
+// write fills one transaction of the checkpoint, and reports whether it was the last. Only the last
+// transaction changes what readers see: it updates the store's state and everything derived from
+// the messages. Earlier ones add messages above the state's last sequence, where readers do not
+// look, or subject summaries that are not in effect yet (see subjects.go). If the checkpoint does
+// not finish, the next one drops that data.
 func (w *writer) write(tx *bbolt.Tx) (done bool, err error) {
 	w.bytes = 0
 	if err := w.addMessages(tx); err != nil || w.more {
@@ -142,7 +143,8 @@ func emptyBucket(tx *bbolt.Tx, name []byte) error {
 // addMessages adds messages until none is left or the transaction is full.
 func (w *writer) addMessages(tx *bbolt.Tx) error {
 	b := tx.Bucket(bucketMsgs)
-	// Sequences only rise: full leaves never have to be split again.
+	// Fill the leaf pages completely. New messages always have higher sequences, so nothing is ever
+	// inserted into a full leaf.
 	b.FillPercent = 1
 	put := func() error {
 		v := w.b.appendTo(w.mem.take(w.b.size()))
@@ -181,8 +183,9 @@ func (w *writer) addMessages(tx *bbolt.Tx) error {
 	return nil
 }
 
-// begin runs in the checkpoint's first transaction. It drops messages above the state's last
-// sequence, and then fills up the last chunk if that is at most half full.
+// begin runs in the checkpoint's first transaction. It drops any messages that an unfinished
+// checkpoint left above the stored last sequence. It then adds new messages to the file's last
+// chunk if that is at most half full.
 func (w *writer) begin(tx *bbolt.Tx) error {
 	_, st, nextID, _, err := w.ds.readState(tx)
 	if err != nil {
@@ -275,8 +278,8 @@ func (ds *diskStore) cutMessages(tx *bbolt.Tx, last uint64) error {
 
 func (ds *diskStore) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error {
 	b := tx.Bucket(bucketKV)
-	// Insert in key order, for the reason given in prepareSubjects. Of two entries with the same
-	// key, the later wins.
+	// Insert in key order, because bbolt takes quadratic time for random inserts in one
+	// transaction. Of two entries with the same key, the later wins.
 	kvs = slices.Clone(kvs)
 	slices.SortStableFunc(kvs, func(a, b storage.KV) int { return strings.Compare(a.Key, b.Key) })
 	var change uint64
@@ -330,7 +333,8 @@ func (ds *diskStore) writePages(tx *bbolt.Tx, pages map[uint64]*memtable.Page, m
 
 func (ds *diskStore) putPosts(b *bbolt.Bucket, id, base uint64, seqs []uint64, mem *arena) error {
 	key := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(mem.take(16), id), base)
-	// Most deltas are small. If not, append grows the buffer.
+	// Allow three bytes per sequence, because most differences between sequences are small. If that
+	// is too little, append grows the buffer.
 	v := appendPosts(mem.take(overhead + 3*len(seqs) + 8)[:overhead], base, seqs)
 	return b.Put(key, ds.post.finish(key, v))
 }
@@ -407,8 +411,8 @@ func (s *Store) Checkpoint() error {
 		// write them again.
 		s.written = f
 	}
-	// Commit one more transaction, so that both meta pages lead to this state or an equivalent one.
-	// Use it to reclaim space.
+	// Commit one more transaction, so that both of bbolt's meta pages lead to the checkpointed data
+	// and losing one loses nothing. That transaction also reclaims the space of deleted messages.
 	r := s.reclaimer()
 	err := r.slice()
 	if !stillWritable(err) {
@@ -435,7 +439,7 @@ func (s *Store) Checkpoint() error {
 			break
 		}
 	}
-	s.after = nil // the next checkpoint finishes any remaining cleanup
+	s.after = nil // stop deleting obsolete subject entries; the next checkpoint deletes any that remain
 	for err == nil && r.more && !s.Closed() {
 		again = true
 		err = r.slice()
@@ -522,8 +526,8 @@ func (s *Store) writeInto(f memtable.Frozen) error {
 	return nil
 }
 
-// asFailed wraps the error of a write in storage.ErrFailed, unless the error leaves the store
-// unharmed.
+// asFailed wraps the error of a write in storage.ErrFailed, unless the store can still be used
+// after that error.
 func asFailed(err error) error {
 	for _, harmless := range []error{storage.ErrFailed, storage.ErrClosed, storage.ErrCorrupt, storage.ErrLocked, fs.ErrPermission, syscall.EMFILE, syscall.ENFILE} {
 		if errors.Is(err, harmless) {
@@ -536,8 +540,8 @@ func asFailed(err error) error {
 	return fmt.Errorf("%w: %w", storage.ErrFailed, err)
 }
 
-// isNoSpace reports whether err is a lack of disk or address space, which may be temporary. A
-// failed sync is always final.
+// isNoSpace reports whether err is a lack of disk or address space, which may be temporary. It
+// returns false for a failed sync, even on a full disk, because a sync must never be retried.
 func isNoSpace(err error) bool {
 	if errors.Is(err, storage.ErrFailed) {
 		return false

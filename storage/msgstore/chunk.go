@@ -51,8 +51,8 @@ const (
 	chunkHeader = 15 // bytes before the table
 	chunkEntry  = 4  // size of a table entry
 	recordFixed = 14 // bytes of a record before the lengths
-	// chunkSpan is the largest distance of a sequence from its chunk's base. An entry stores it in
-	// 16 bits.
+	// chunkSpan is the most by which a message's sequence may exceed its chunk's base (the chunk's
+	// key). The chunk's table stores that difference in 16 bits.
 	chunkSpan = math.MaxUint16
 	// chunkMax is the maximum size of a chunk with more than one message, because record offsets
 	// also have 16 bits.
@@ -131,7 +131,7 @@ func parseRecord(m *storage.Message, base uint64, v []byte) (size int, err error
 	}
 	m.Seq = base + uint64(binary.LittleEndian.Uint16(v[4:]))
 	m.Time = int64(binary.LittleEndian.Uint64(v[6:]))
-	var n [3]uint64 // lengths of subject, header + 1, data
+	var n [3]uint64 // the subject's length, the header's length plus 1 (0 for no header), and the data's length
 	at := recordFixed
 	for i := range n {
 		l, k := binary.Uvarint(v[at:])
@@ -201,8 +201,8 @@ func (b *chunkBuilder) add(m *storage.Message) {
 	b.recs = appendRecord(b.recs, b.seal, b.base, m)
 }
 
-// move is like add, for a record from another chunk of the same store. It copies the record with
-// its checksum, so damage stays detectable.
+// move is like add, but takes an encoded record from another chunk of the same store. It copies the
+// record with its checksum, so a damaged record stays detectable.
 func (b *chunkBuilder) move(seq uint64, rec []byte) {
 	b.entry(seq)
 	at := len(b.recs)
@@ -245,7 +245,8 @@ func (s sealer) chunk(h []byte, size int) uint32 {
 	return crc32.Update(crcUint64(uint32(s), uint64(size)), castagnoli, h)
 }
 
-// chunk is a chunk whose header and table are intact. It aliases the value.
+// chunk is a parsed chunk of messages whose header and table have been verified. Its slices point
+// into the stored value.
 type chunk struct {
 	base  uint64
 	n     int
@@ -277,7 +278,8 @@ func parseChunk(s sealer, key, v []byte) (c chunk, err error) {
 	return c, nil
 }
 
-// ordered reports whether the table is ascending and within the chunk.
+// ordered reports whether the entries of the chunk's table are in ascending order and point inside
+// the chunk.
 func (c *chunk) ordered() bool {
 	if c.start(0) != 0 || c.base > math.MaxUint64-chunkSpan {
 		return false
@@ -318,7 +320,8 @@ func (c *chunk) find(seq uint64) (int, bool) {
 		return c.n, false
 	}
 	d := int(seq - c.base)
-	// Fast path: a chunk without gaps has the entry at its offset.
+	// Fast path: if no sequences are missing from the chunk, the entry's index is seq's distance
+	// from the first entry.
 	if at := d - c.delta(0); at >= 0 && at < c.n && c.delta(at) == d {
 		return at, true
 	}
@@ -348,8 +351,8 @@ func (c *chunk) message(s sealer, i int) (storage.Message, error) {
 
 // rescueChunk finds the records in a chunk whose key, header or table is damaged. It tries every
 // offset, and calls fn in ascending order for each record whose checksum proves it a message of
-// this store. That needs the correct base, so it tries both the key, if not nil, and the base in
-// the header. The message aliases v.
+// this store. Verifying a checksum needs the chunk's base sequence. That is stored in both the key
+// and the header, so rescueChunk tries both; key may be nil. The message aliases v.
 func rescueChunk(s sealer, key, v []byte, fn func(m storage.Message, rec []byte)) {
 	if len(v) < chunkHeader {
 		return
@@ -363,8 +366,9 @@ func rescueChunk(s sealer, key, v []byte, fn func(m storage.Message, rec []byte)
 	}
 	sums := crcspan.New(v)
 	for _, base := range bases {
-		// Try every offset. The first record follows the table, whose length may be damaged, so the
-		// record may start anywhere. So may the record after a damaged one.
+		// Look for a record at every offset. The first record may start anywhere, because the
+		// length of the table before it may be damaged. The same holds for a record that follows a
+		// damaged one.
 		found := false
 		last := uint64(0)
 		end := len(v)

@@ -81,7 +81,7 @@ func TestChunkRoundTrip(t *testing.T) {
 				t.Fatalf("find(%d) = %d, %v, want %d, %v", seq, i, found, at, ok)
 			}
 		}
-		// Records move to another chunk unchanged.
+		// Records keep their contents when they are moved to another chunk.
 		b := chunkBuilder{seal: chunkSeal, max: 1 << 20}
 		b.reset(msgs[0].Seq)
 		for i := range n {
@@ -222,7 +222,7 @@ func FuzzChunk(f *testing.F) {
 			}
 		}
 		walk(v)
-		// Content with valid checksums must still be validated.
+		// Give the fuzzed bytes valid checksums. The parser must still validate their structure.
 		if len(v) >= chunkHeader {
 			w := bytes.Clone(v)
 			binary.LittleEndian.PutUint64(w[overhead:], base)

@@ -39,7 +39,8 @@ const (
 	// A compaction must free at least worthMin bytes, and at least 1/worthPart of the file.
 	worthMin  = 8 << 20
 	worthPart = 4
-	// spareRoom is the disk space that a compaction leaves free.
+	// spareRoom is the disk space that must remain free while a compaction has both the old and the
+	// new file on disk.
 	spareRoom = 64 << 20
 	// indexSlice is the number of index bytes copied and synced at once. A longer sync would delay
 	// the log's syncs.
@@ -55,7 +56,7 @@ type CompactOptions struct {
 	// Free returns the free bytes on a directory's file system (default: vfs.OS.Free).
 	Free func(dir string) (int64, error)
 
-	step func() // tests only: called between slices
+	step func() // tests only: called after each batch of messages is copied
 }
 
 // CompactReport describes the result of a compaction.
@@ -75,7 +76,7 @@ type CompactReport struct {
 type Waste struct {
 	File int64 `json:"file"` // length of the file
 	Used int64 `json:"used"` // pages in use
-	Live int64 `json:"live"` // size of the messages, as limits count it
+	Live int64 `json:"live"` // size of the messages, as counted against the stream's limits
 	Free int64 `json:"free"` // free pages, and the space after the last used page
 	// After estimates the length of the file after compacting.
 	After int64 `json:"after"`
@@ -83,8 +84,9 @@ type Waste struct {
 	Worth bool `json:"worth"`
 }
 
-// compacted records the result of the last compaction. It corrects the estimate, which could
-// otherwise stay wrong for this store's data for ever.
+// compacted records the file size and the total message size after the last compaction. Waste uses
+// them to correct its estimate of the compacted size, which could otherwise stay too low for this
+// store's data for ever.
 type compacted struct {
 	size int64
 	live int64
@@ -140,8 +142,9 @@ func (w *Waste) estimate(st storage.State, last *compacted) {
 	// against the stream's limits. A subject needs about 128 bytes of index.
 	w.After = min(w.Used, w.Live+w.Live/8+int64(st.Msgs)*8+int64(st.Subjects)*128+1<<20)
 	if st.Msgs > 0 {
-		// A leaf holds two messages whatever their size, and is rewritten to contiguous free pages
-		// when the second arrives. So large messages leave free pages of one or two messages' size.
+		// Allow for the free pages that large messages leave even in a compacted file. A bbolt leaf
+		// holds two messages whatever their size, and moves to new pages when the second arrives.
+		// The pages left behind have the size of one or two messages.
 		w.After += 3 * w.Live / int64(st.Msgs)
 	}
 	if last != nil && last.live > 0 {
@@ -196,7 +199,7 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	path := ds.path + compactSuffix
 	fail = func(err error) (CompactReport, error) {
 		switch {
-		case s.Closed(): // report the close: deleting the store also removes the new file, causing err
+		case s.Closed(): // the store was closed; that may be the cause of err, because deleting a store also removes the new file
 			err = fmt.Errorf("%w: %w", storage.ErrClosed, err)
 		case errors.Is(err, storage.ErrFailed):
 			ds.failed.Store(true)
@@ -225,8 +228,9 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 		return fail(err)
 	}
 	r := c.report
-	// Record the result for later estimates. Use the copied size if it is larger, because the copy
-	// includes messages whose removal no checkpoint had saved yet.
+	// Record the result, so that later estimates can use it. For the total message size, use the
+	// bytes copied if they exceed the store's current total. They can, because the copy includes
+	// messages whose removal no checkpoint had saved yet.
 	s.compacted.Store(&compacted{size: r.After, live: int64(max(c.bytes, s.State().Bytes))})
 	r.Copied = w.total
 	r.Duration = time.Since(begin)
@@ -243,13 +247,13 @@ type compaction struct {
 	erased []uint64 // sequences erased during the compaction, which the new file must not keep
 	report CompactReport
 	next   uint64 // first sequence not examined yet
-	bytes  uint64 // size of the copied messages, as limits count it
+	bytes  uint64 // size of the copied messages, as counted against the stream's limits
 	closed bool   // the new file has been closed
-	// had holds, for each deletion bitmap, the number of bits that were set when the first message
-	// in its range was copied. A higher number later shows that copied messages have been deleted
-	// since.
+	// had holds, for each bitmap of deleted sequences, how many of its bits were set when the first
+	// message in its range was copied. If more bits are set later, copied messages have been
+	// deleted since.
 	had  map[uint64]int
-	page uint64 // 1 + the number of the bitmap last recorded in had
+	page uint64 // number of the bitmap last recorded in the field had, plus 1
 
 	buf  []byte // the records read in the current step
 	recs []located
@@ -261,8 +265,8 @@ type located struct {
 }
 
 func (c *compaction) run() error {
-	// patience is the number of bytes to copy under the rate limit. Without such a bound, a writer
-	// faster than the limit would keep the copy from ever finishing.
+	// patience is how many bytes are copied before the rate limit is lifted. Without such a bound,
+	// a writer faster than the limit would keep the copy from ever finishing.
 	patience := 2*c.report.After + 64<<20
 	for copied := int64(0); ; {
 		n, end, err := c.slice()
@@ -290,7 +294,8 @@ func (c *compaction) run() error {
 	}
 }
 
-// wait applies the rate limit to n bytes, to leave disk bandwidth for other work.
+// wait sleeps for as long as copying n bytes should take at the rate limit. That leaves disk
+// bandwidth for other work.
 func (c *compaction) wait(n int) error {
 	for n > 0 && c.limit.Limit() != rate.Inf {
 		k := min(n, c.limit.Burst())
@@ -332,7 +337,7 @@ func (c *compaction) slice() (n int, end bool, err error) {
 	return n, end, err
 }
 
-// collect copies records out of the file.
+// collect copies the records of the next existing messages from the old file into c.buf.
 func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 	ds := c.s.disk
 	c.buf, c.recs = c.buf[:0], c.recs[:0]
@@ -461,8 +466,8 @@ func (c *compaction) finish() error {
 	return nil
 }
 
-// remember records in c.had how many bits are set in the deletion bitmap that live has loaded,
-// unless c.had has that bitmap already.
+// remember records in c.had how many sequences are marked as deleted in the bitmap that live has
+// currently loaded. It does nothing if c.had already has an entry for that bitmap.
 func (c *compaction) remember(live *liveness) {
 	if c.page == live.no+1 {
 		return
@@ -481,9 +486,9 @@ func ones(b []byte) (n int) {
 	return n
 }
 
-// noteSparse lists, for later space reclamation, the new file's chunks with messages that were
-// deleted after being copied. The old file's list cannot be used, because its chunks may already
-// have been rewritten there.
+// noteSparse stores in the new file a list of its chunks that hold messages deleted after being
+// copied, so that later checkpoints reclaim their space. The old file's list is of no use here: it
+// lacks the chunks that were already rewritten in the old file.
 func (c *compaction) noteSparse() error {
 	b, err := c.w.bucket(bucketStore)
 	if err != nil {
@@ -549,7 +554,7 @@ func (c *compaction) bucket(name []byte, seal sealer) error {
 				kvs = append(kvs, storage.KV{Key: string(k), Value: bytes.Clone(v)})
 				n += len(k) + len(v)
 			}
-			from = bytes.Clone(k) // nil at the end
+			from = bytes.Clone(k) // where the next step continues; nil at the end of the bucket
 			return nil
 		}); err != nil {
 			return err

@@ -11,7 +11,8 @@ import (
 	"petiole/storage/internal/boltfile"
 )
 
-// If the directory's sync fails, a power cut may undo the rename. The old file must be whole then.
+// If syncing the directory fails after a compaction has renamed its new file, a power cut may undo
+// the rename. So the old file must not have been truncated.
 func TestCompactKeepsOldFileUntilRenameIsDurable(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	fillMessages(t, s, 48, 64<<10, "old")

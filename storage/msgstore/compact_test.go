@@ -31,8 +31,8 @@ func chunkBytes(t *testing.T, s *Store) (n int64) {
 	return n
 }
 
-// Checkpoints after a compaction reclaim the messages deleted after being copied, even though
-// earlier checkpoints already reclaimed them in the old file.
+// Messages that are deleted after a compaction has copied them take space in the new file. Later
+// checkpoints must reclaim that space, even if it had already been reclaimed in the old file.
 func TestCompactNotesSparse(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	const n = 5000
@@ -65,7 +65,8 @@ func TestCompactNotesSparse(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// Compact copies messages whose removal no checkpoint has saved. The file stays worth compacting.
+// Compact also copies removed messages if no checkpoint has saved their removal yet. Afterwards the
+// file must therefore still count as worth compacting.
 func TestCompactBeforeRemovalIsSaved(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	const n = 200
@@ -109,7 +110,8 @@ func TestLargeMessagesAreNotWaste(t *testing.T) {
 	}
 }
 
-// A failed write of the new file is fatal. A full disk only postpones the work.
+// An I/O error while writing a replacement file fails the store. A full disk only postpones the
+// work.
 func TestNewFileFails(t *testing.T) {
 	compact := func(t *testing.T, s *Store) error {
 		_, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1})
@@ -220,7 +222,7 @@ func TestQuarantinedFiles(t *testing.T) {
 	if got, want := parked(), []string{"20310101T000000Z-10", "20310101T000000Z-11", "20310101T000000Z-12"}; !slices.Equal(got, want) {
 		t.Errorf("kept are %v, want %v", got, want)
 	}
-	// Large files also count against the size limit.
+	// Quarantined files are limited in total size as well as in number.
 	for i, size := range []int64{MaxQuarantinedBytes / 2, MaxQuarantinedBytes, MaxQuarantinedBytes * 2} {
 		name := filepath.Join(dir, FileName+damagedInfix+at.Add(time.Duration(i+1)*time.Hour).Format(quarantineTime))
 		if err := os.WriteFile(name, nil, 0o600); err != nil {

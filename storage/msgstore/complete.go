@@ -12,18 +12,19 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// Checksums only verify the values that are found. A flipped bit in a page's entry count or in a
-// page number can hide values or expose old ones. For messages, subjects and deletions, the store's
-// counters reveal that. For the state machine's key-value entries, every store checks the entry
-// counts of their pages. A store with Options.Strict also checks that no such entry is missing, and
-// that the subject index lists every message.
+// Checksums can only verify values that are found. A flipped bit in a page's entry count or in a
+// page number can hide values or expose old ones. Missing messages, subjects and deletions show up
+// as a mismatch with the store's counters. The state machine's key-value entries have no such
+// counter, so every store checks the entry counts of their pages. A store with Options.Strict also
+// checks that no key-value entry is missing, and that the subject index lists every message.
 
 // eagerPosts is the number of messages up to which Open itself checks that the subject index lists
 // every message. Larger stores are checked in the background.
 const eagerPosts = 1 << 16
 
-// share returns what one key-value entry adds to the recorded total, which reveals missing or
-// outdated entries: a count of one in the low half, and the entry's checksum in the high half.
+// share returns what one key-value entry contributes to a total over all such entries. The file
+// stores that total, so that a missing or outdated entry can be detected. The low 32 bits of the
+// result are 1, which counts the entry, and the high 32 bits are the entry's checksum.
 func share(v []byte) uint64 {
 	if len(v) < overhead {
 		return 0

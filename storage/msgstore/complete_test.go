@@ -11,10 +11,11 @@ import (
 	"petiole/storage"
 )
 
-// A page's count has no checksum, and a lower one hides the page's last values.
+// The entry count in a bbolt page has no checksum, and lowering it hides the page's last values.
+// The store must detect that for the state machine's key-value entries.
 func TestFlippedCountHidesNoKeyedState(t *testing.T) {
 	const element, countBeforeElements = 16, 6
-	for _, size := range []int{10, 1500} { // inline in the root page, and on a separate page
+	for _, size := range []int{10, 1500} { // small values put the bucket inline in the root page; large ones give it a page of its own
 		for keys := 2; keys <= 3; keys++ {
 			t.Run(fmt.Sprint(keys, "x", size), func(t *testing.T) {
 				dir, o := t.TempDir(), Options{Log: quiet(), Inherited: true, noSync: true}

@@ -27,11 +27,11 @@ func TestRangeReadsLittleAhead(t *testing.T) {
 	}
 }
 
-// Subjects that change during a checkpoint are charged as memory and survive eviction. The charge
-// ends when their messages are removed.
+// Subjects that change while a checkpoint is pending count towards TableBytes, and are not evicted
+// from memory. They stop counting when their messages are removed.
 func TestSubjectsDuringCheckpoint(t *testing.T) {
 	t.Parallel()
-	const n = 2500 // several full batches and a partial one
+	const n = 2500 // enough subjects that the checkpoint handles several full batches and a partial one
 	s := openFast(t, t.TempDir())
 	memtable.SetSubjectLimit(s.Table, 10)
 	for i := range n {

@@ -62,7 +62,8 @@ func written(t *testing.T, n int) string {
 	return dir
 }
 
-// damage flips a bit shift bytes after every occurrence of what in the file.
+// damage finds every occurrence of the string what in the store's file, and flips a bit in the byte
+// that lies shift bytes after its start.
 func damage(t *testing.T, dir, what string, shift int) {
 	t.Helper()
 	path := filepath.Join(dir, FileName)
@@ -91,7 +92,8 @@ func TestFlippedBit(t *testing.T) {
 	const n, bad = 100, 50
 	header := fmt.Sprintf("NATS/1.0\r\nHeader: head-of-%d.", bad)
 	data := fmt.Sprintf("data-of-%d.", bad)
-	// The subject of message 50, identified by the header that follows it.
+	// These bytes locate the subject of message 50 in the file: the header that follows the subject
+	// is unique to that message.
 	subject := "subject-of-2.x" + header
 	for _, c := range []struct {
 		where string
@@ -142,7 +144,8 @@ func TestFlippedBit(t *testing.T) {
 			if err := s.Range(bad+1, func(m storage.Message) bool { seen = m.Seq; return true }); err != nil || seen != n {
 				t.Fatalf("Range behind the damage reaches %d, %v", seen, err)
 			}
-			// The message can be removed, and the right subject's counters change.
+			// The damaged message can still be removed, and that updates the counters of its own
+			// subject.
 			if _, err := s.Remove(bad); err != nil {
 				t.Fatal(err)
 			}
@@ -163,7 +166,8 @@ func TestFlippedBit(t *testing.T) {
 	}
 }
 
-// A message that the summary counts and the file lacks is damage, not absence.
+// If the store's counters include a message that the file lacks, reading it must report damage, not
+// "not found".
 func TestMissingMessage(t *testing.T) {
 	dir := written(t, 20)
 	db, err := bbolt.Open(filepath.Join(dir, FileName), 0o600, nil)
@@ -245,15 +249,16 @@ func TestDamagedIndex(t *testing.T) {
 			}
 			s = mustOpen(t, dir)
 			if bytes.Equal(bucket, bucketPost) {
-				// Damaged postings are detected on use, and rebuilt by the next checkpoint.
+				// Damage to the index of a subject's sequences is detected when it is read, and the
+				// next checkpoint rebuilds the index.
 				if _, _, err := s.disk.Posts(1, 1, 1, nil); !errors.Is(err, storage.ErrCorrupt) {
 					t.Fatalf("damaged postings: %v", err)
 				}
 				checkpoint(t, s, 3)
 			}
 			if bytes.Equal(bucket, bucketGone) {
-				// The lost deletion bitmap covers 2048 sequences. Its deleted messages reappear
-				// unless they were reclaimed.
+				// The damaged bitmap recorded the deletions among 2048 sequences. Those deleted
+				// messages reappear, unless their space had already been reclaimed.
 				for seq := uint64(8); seq < 2048; seq += 7 {
 					m, err := s.Load(seq)
 					if err != nil {
@@ -537,8 +542,8 @@ func TestCyclicPages(t *testing.T) {
 	}
 }
 
-// A damaged key of the index must not hide a subject's messages: a limit would remove the
-// newest message in place of the oldest.
+// A damaged key in the subject index must not hide a subject's older messages. Otherwise a
+// per-subject limit would remove the newest message in place of the oldest.
 func TestDamagedIndexKey(t *testing.T) {
 	const subject = "subject-of-2.x" // subject ID 2, with messages 2, 5 and 8
 	dir := written(t, 9)
@@ -558,8 +563,8 @@ func TestDamagedIndexKey(t *testing.T) {
 
 func TestRebuildKeepsRescuedMessages(t *testing.T) {
 	dir := written(t, 10)
-	damage(t, dir, "subject-of-1.x\x02", 16)                                               // a summary
-	damage(t, dir, "\x01\x00\x00\x00\x00\x00\x00\x00\x0a\x00\x00\x00\x00\x00\x01\x00", -1) // the chunk's checksum
+	damage(t, dir, "subject-of-1.x\x02", 16)                                               // damage a subject's summary, which forces a rebuild of the indexes
+	damage(t, dir, "\x01\x00\x00\x00\x00\x00\x00\x00\x0a\x00\x00\x00\x00\x00\x01\x00", -1) // damage the checksum of the chunk that holds the messages
 	s := mustOpen(t, dir)
 	defer s.Close()
 	if m, err := s.Load(7); s.State().Msgs != 10 || string(m.Data) != "data-of-7." {

@@ -38,8 +38,9 @@ type diskStore struct {
 	failed atomic.Bool
 	slice  int   // sliceBytes, except in tests
 	fresh  int64 // freshBytes, except in tests
-	// cut is the sequence from which entries of the subject index are ignored, because an
-	// unfinished checkpoint wrote them (see subjects.go). It is 0 if there are none.
+	// cut is the lowest sequence that readers of the subject index must ignore, because an
+	// unfinished checkpoint wrote it and all higher ones (see subjects.go). It is 0 if nothing must
+	// be ignored.
 	cut atomic.Uint64
 	// badPosts is set if the index of each subject's sequences (the postings) is damaged. The next
 	// checkpoint rebuilds it.
@@ -51,8 +52,8 @@ type diskStore struct {
 // openDB is an open database file.
 type openDB struct {
 	db *bbolt.DB
-	// file is a second descriptor of the database, for read-ahead; it may be nil. It is used only
-	// within read transactions, which closing waits for.
+	// file is a second descriptor of the database file, used for read-ahead; it may be nil. It is
+	// used only within read transactions, and closing the database waits for those.
 	file     *os.File
 	fileOnce sync.Once
 	aheadEnd atomic.Int64 // end offset of the last read-ahead
@@ -69,7 +70,7 @@ func newDiskStore(path string, db *bbolt.DB) *diskStore {
 
 func (ds *diskStore) seals(uid [16]byte) {
 	if ds.uid == uid && ds.store != 0 {
-		return // do not reassign equal values: that would race with readers of these fields
+		return // the checksum seeds are already set; assigning them again would race with goroutines that read them
 	}
 	ds.uid = uid
 	ds.store = newSealer(uid, bucketStore)
@@ -80,10 +81,11 @@ func (ds *diskStore) seals(uid [16]byte) {
 	ds.kv = newSealer(uid, bucketKV)
 }
 
-// close closes the database first, which ends all read-ahead.
+// close closes the database and then the descriptor for read-ahead. In that order, no transaction
+// can still be using the descriptor.
 func (o *openDB) close() error {
 	if o.stuck.Load() {
-		return nil // the file is closed when the process exits
+		return nil // closing bbolt would block for ever; the file is closed when the process exits
 	}
 	err := o.db.Close()
 	if o.file != nil {
@@ -117,8 +119,8 @@ func (ds *diskStore) corruptIndex(what string, err error) error {
 	return ce
 }
 
-// noteChunk reports a damaged chunk to a store with Options.Strict. The caller does not fail,
-// because it recovers the chunk's intact messages.
+// noteChunk reports a damaged chunk of messages, which matters only to a store with Options.Strict.
+// It returns no error, because its caller recovers the chunk's intact messages and continues.
 func (ds *diskStore) noteChunk(err error) { _ = ds.corruptIndex("chunk of messages", err) }
 
 // update runs a write transaction. storage.ErrCorrupt means that the file's structure is damaged
@@ -144,8 +146,8 @@ func (ds *diskStore) update(fn func(tx *bbolt.Tx) error) error {
 	return ds.strict.note(err)
 }
 
-// count reports the bytes that a committed transaction wrote: its allocated pages and the meta
-// page.
+// count passes to Options.Wrote the bytes that a committed transaction wrote: its allocated pages
+// and the meta page.
 func (ds *diskStore) count(tx *bbolt.Tx) {
 	if ds.wrote != nil {
 		stats := tx.Stats()
@@ -162,15 +164,17 @@ type rawRecord struct {
 	rec  []byte
 }
 
-// whole reports whether the record's length fields match its size in the chunk's table. The table
-// has its own checksum, so the lengths are then correct even if the record is damaged.
+// whole reports whether the length fields in the record agree with the record's size in the chunk's
+// table. The table has its own checksum, so lengths that agree with it are correct even if the rest
+// of the record is damaged.
 func (r rawRecord) whole() bool {
 	var m storage.Message
 	size, err := parseRecord(&m, r.base, r.rec)
 	return err == nil && size == len(r.rec)
 }
 
-// rawRecords holds records that point into the memory map until copyOut.
+// rawRecords holds undecoded message records. They point into bbolt's memory map until copyOut is
+// called.
 type rawRecords struct {
 	rs    []rawRecord
 	total int // total size in bytes
@@ -204,8 +208,8 @@ func (r *rawRecords) release() {
 	rawRecordsPool.Put(r)
 }
 
-// seekChunk moves the message cursor c to the last chunk whose key is at or below seq, or to the
-// first chunk if there is no such chunk. If any chunk holds seq, it is this one.
+// seekChunk moves the message cursor c to the only chunk that can hold seq: the last one whose key
+// is at or below seq. If there is no such chunk, it moves to the first chunk.
 func seekChunk(c *bbolt.Cursor, seq uint64) (k, v []byte) {
 	var key [8]byte
 	binary.BigEndian.PutUint64(key[:], seq)
@@ -230,7 +234,8 @@ func (ds *diskStore) chunkKey(k []byte) (uint64, error) {
 }
 
 const (
-	// aheadMin is the number of requested messages from which a read counts as sequential.
+	// aheadMin is the fewest messages that a read must request to count as sequential and trigger
+	// read-ahead.
 	aheadMin = 64
 	// aheadBytes is the size of one read-ahead.
 	aheadBytes = 2 << 20
@@ -239,14 +244,14 @@ const (
 // prefetch starts read-ahead of the part of the file after v, a value in the memory map. bbolt
 // disables the kernel's read-ahead, but consecutive messages are usually adjacent in the file.
 func (ds *diskStore) prefetch(v []byte) {
-	ds.fileOnce.Do(func() { ds.file, _ = os.Open(ds.path) }) // read-ahead is optional
+	ds.fileOnce.Do(func() { ds.file, _ = os.Open(ds.path) }) // ignore an error, because reading works without read-ahead
 	if ds.file == nil {
 		return
 	}
 	at := int64(uintptr(unsafe.Pointer(&v[0])) - ds.db.Info().Data)
 	end := ds.aheadEnd.Load()
 	if at >= end-aheadBytes-aheadBytes/2 && at < end-aheadBytes/2 {
-		return // already requested
+		return // read-ahead of this part of the file has already been requested
 	}
 	from := at
 	if at < end && at >= end-aheadBytes/2 {
@@ -256,8 +261,8 @@ func (ds *diskStore) prefetch(v []byte) {
 	readAhead(ds.file, from, aheadBytes)
 }
 
-// read copies the records in [from, to] out of the file: at least one, and otherwise within max and
-// maxBytes.
+// read copies the records of the messages in [from, to] from the file into out. It stops at max
+// records or maxBytes bytes, but copies the first record whatever its size.
 func (ds *diskStore) read(from, to uint64, max, maxBytes int, out *rawRecords) (through uint64, err error) {
 	err = ds.view(func(tx *bbolt.Tx) error {
 		out.rs, out.total = out.rs[:0], 0
@@ -286,8 +291,9 @@ func (ds *diskStore) collect(tx *bbolt.Tx, from, to uint64, max, maxBytes int, o
 		ck, err := parseChunk(ds.msgs, k, v)
 		if err != nil {
 			ds.noteChunk(err)
-			// Return the records whose checksums are valid. The memtable knows which messages
-			// should exist, and reports the missing ones.
+			// The chunk's header or table is damaged, so return those of its records whose
+			// checksums are valid. The memtable knows which messages should exist, and reports the
+			// missing ones.
 			rescueChunk(ds.msgs, k, v, func(m storage.Message, rec []byte) {
 				switch {
 				case m.Seq < from || m.Seq > to || through != 0:
@@ -425,7 +431,7 @@ func (ds *diskStore) Metas(from, to uint64, max int, dst []memtable.Meta) ([]mem
 	had := len(dst)
 	subjects := 0
 	for _, r := range out.rs {
-		m, err := ds.decode(r) // best effort if the record is damaged
+		m, err := ds.decode(r) // a damaged record still yields whichever fields can be parsed
 		size := m.Size()
 		if err != nil && !r.whole() {
 			size = 0
@@ -433,7 +439,8 @@ func (ds *diskStore) Metas(from, to uint64, max int, dst []memtable.Meta) ([]mem
 		dst = append(dst, memtable.Meta{Seq: r.seq, Time: m.Time, Subject: m.Subject, Size: size, Err: err})
 		subjects += len(m.Subject)
 	}
-	// Metas are cached, so copy the subjects, which would otherwise keep the contents alive.
+	// The table caches this metadata, so copy the subjects. Otherwise they would keep the messages'
+	// whole contents in memory.
 	var names strings.Builder
 	names.Grow(subjects)
 	for i := range dst[had:] {
@@ -453,15 +460,16 @@ type block struct {
 	k, v []byte
 }
 
-// first moves to the first block and reports whether there is one.
+// first moves the cursor to the subject's first index entry, and reports whether there is one.
 func (b *block) first() bool {
 	b.k, b.v = b.c.Seek(postKey(b.id, 0))
 	return b.ok()
 }
 
-// at moves to the last block with a base at or below seq; failing that, to the
-// first. It reports whether there is one. A writer may call it only if the subject has a
-// block: bbolt's Last loops for ever once a transaction has emptied all pages of a bucket.
+// at moves the cursor to the subject's last index entry that starts at or below seq, or else to its
+// first entry. It reports whether there is such an entry. A write transaction may call it only if
+// the subject has an entry, because bbolt's Cursor.Last loops for ever once a transaction has
+// emptied all pages of a bucket.
 func (b *block) at(seq uint64) bool {
 	key := postKey(b.id, seq)
 	b.k, b.v = b.c.Seek(key)
@@ -523,8 +531,8 @@ func (ds *diskStore) allPosts(b *block, dst []uint64) ([]uint64, error) {
 	return dst, nil
 }
 
-// checkSeek verifies the index entries on both sides of where a search for seq ends. If a damaged
-// key misled the search, it is one of these two.
+// checkSeek verifies the index entries on both sides of the position where a search for seq ends.
+// If a damaged key misled the search, that key belongs to one of these two entries.
 func (ds *diskStore) checkSeek(b *block, seq uint64) error {
 	if b.k, b.v = b.c.Seek(postKey(b.id, seq)); b.k == nil {
 		b.k, b.v = b.c.Last()
@@ -537,7 +545,8 @@ func (ds *diskStore) checkSeek(b *block, seq uint64) error {
 	return ds.checkBlock(b)
 }
 
-// checkBlock verifies the block at the cursor, if any, whichever subject its key names.
+// checkBlock verifies the subject index entry at the cursor, if any, even if it belongs to another
+// subject.
 func (ds *diskStore) checkBlock(b *block) error {
 	if b.k == nil {
 		return nil

@@ -14,12 +14,12 @@ import (
 	"petiole/storage/vfs"
 )
 
-// A draft is a new store that has not been synced. Its file has a temporary name, so a later
-// process finds either no store or a complete one. The log must hold all of a draft's contents, as
-// it does for any store without a checkpoint.
+// A draft is a new store that has not been synced. Its file has a temporary name, so after a crash
+// the next process finds either no store or a complete one. The log must still hold every record
+// that was applied to a draft, as for any store that has no checkpoint yet.
 
-// ErrDraftLost means that syncing a draft failed on a full disk. It wraps storage.ErrCorrupt. The
-// owner must close the store, reopen it and replay the log.
+// ErrDraftLost means that the first sync of a store created with Options.Draft failed on a full
+// disk. It wraps storage.ErrCorrupt. The caller must close the store, reopen it and replay the log.
 var ErrDraftLost = boltfile.ErrDraftLost
 
 // canDraft reports whether a store in dir can be created unsynced under a temporary name (see
@@ -29,8 +29,8 @@ func canDraft(dir string) bool {
 	return errors.Is(err, fs.ErrNotExist) && runtime.GOOS != "windows"
 }
 
-// openDraft creates dir with an empty store. It writes all files, so that a full disk is detected
-// now.
+// openDraft creates dir with an empty store that is not synced yet. It writes all of the store's
+// files at once, so that a full disk is detected here and not later.
 func openDraft(dir string, o Options) (*Store, error) {
 	fail := func(err error) (*Store, error) { return nil, fmt.Errorf("create message store: %w", asFailed(err)) }
 	if err := vfs.OS.MkdirAll(filepath.Dir(dir)); err != nil {
@@ -59,9 +59,9 @@ func openDraft(dir string, o Options) (*Store, error) {
 	return s, nil
 }
 
-// Install makes a draft durable under its final name, without a checkpoint. It does nothing if the
-// store is not a draft. It can be retried after a lack of space or descriptors, except after
-// ErrDraftLost.
+// Install makes a store created with Options.Draft durable under its final name, without a
+// checkpoint. It does nothing for any other store. It can be retried after a lack of space or file
+// descriptors, but not after ErrDraftLost.
 func (s *Store) Install() error {
 	if !s.draft.Load() {
 		return nil

@@ -16,7 +16,7 @@ import (
 	"petiole/storage/internal/boltfile"
 )
 
-// stepTap lists syncs and renames, and fails one of them once.
+// stepTap is a boltfile.Tap that records every sync and rename, and makes one of them fail once.
 type stepTap struct {
 	steps  []string
 	failAt string
@@ -45,7 +45,8 @@ func (p *stepTap) Before(op boltfile.Op, name string) error {
 
 func (*stepTap) Done(boltfile.Op, string, string) {}
 
-// tappedDraft returns a draft with one message.
+// tappedDraft returns a store created with Options.Draft that holds one message. p observes its
+// file operations.
 func tappedDraft(t *testing.T, p *stepTap) *Store {
 	t.Helper()
 	boltfile.SetTap(p)
@@ -87,7 +88,8 @@ func TestDraftSyncs(t *testing.T) {
 	}
 }
 
-// A power cut may leave anything in a draft, and a kill leaves its directory unsynced.
+// A new store that was never synced (a draft) may contain anything after a power cut, and a kill
+// leaves its directory unsynced. The next Open must cope with both.
 func TestDraftLeftBehind(t *testing.T) {
 	p := &stepTap{}
 	s := tappedDraft(t, p)
@@ -99,8 +101,8 @@ func TestDraftLeftBehind(t *testing.T) {
 	}
 }
 
-// A rename that failed on a full disk is retried. A failed sync never is, but the store can be
-// reopened.
+// When a new, unsynced store is made durable on a full disk, a failed rename can be retried. A
+// failed sync is never retried, but the store can be reopened.
 func TestDraftOnFullDisk(t *testing.T) {
 	for step, want := range map[string]error{
 		"rename msgs.db.new": nil, "sync parent": ErrDraftLost, "sync msgs.db.new": ErrDraftLost, "sync dir": ErrDraftLost,

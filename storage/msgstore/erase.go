@@ -26,13 +26,15 @@ import (
 // overwritten. A running compaction may have copied the message, so it does the same in its new
 // file.
 
-// eraseStep is the number of bytes of free pages read in one step, which blocks checkpoints.
+// eraseStep is how many bytes of free pages Erase reads in one step. Checkpoints are blocked during
+// each step.
 const eraseStep = 4 << 20
 
-// Erase overwrites all remains of the deleted messages seqs, which must be in ascending order.
-// Their deletion must have been checkpointed: messages that exist in the file's state are skipped.
-// Erase blocks checkpoints for one step at a time. Between steps it calls pace with the bytes read
-// in the last step, and stops if pace returns an error. After any error, Erase must be repeated.
+// Erase overwrites all remains of the deleted messages with the sequences seqs, which must be in
+// ascending order. Their deletion must have been checkpointed: a message that still exists
+// according to the file is skipped. Erase blocks checkpoints for one step at a time. Between steps
+// it calls pace with the bytes read in the last step, and stops if pace returns an error. After any
+// error, Erase must be repeated.
 func (s *Store) Erase(seqs []uint64, pace func(nbytes int) error) error {
 	fail := func(err error) error { return fmt.Errorf("erase messages in %s: %w", s.disk.path, err) }
 	if err := s.Install(); err != nil {
@@ -56,7 +58,7 @@ func (s *Store) Erase(seqs []uint64, pace func(nbytes int) error) error {
 	}
 }
 
-// dropRecords rewrites the chunks of deleted messages without them.
+// dropRecords removes the deleted messages seqs from the chunks that still contain them.
 func (s *Store) dropRecords(seqs []uint64) error {
 	ds := s.disk
 	s.checkpoint.Lock()
@@ -87,11 +89,11 @@ func (s *Store) dropRecords(seqs []uint64) error {
 // erasures reports erased messages to running compactions and snapshot transfers, which may have
 // copied them.
 type erasures struct {
-	mu    sync.Mutex // also guards the contents of the lists
+	mu    sync.Mutex // also guards the contents of the lists passed to watch
 	lists []*[]uint64
 }
 
-// watch adds erased sequences to list until stop is called.
+// watch appends the sequence of every erased message to list, until stop is called.
 func (e *erasures) watch(list *[]uint64) (stop func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -111,7 +113,7 @@ func (e *erasures) add(seqs []uint64) {
 	}
 }
 
-// take empties a watched list, and returns its sequences in ascending order.
+// take empties a list that was passed to watch, and returns its sequences in ascending order.
 func (e *erasures) take(list *[]uint64) []uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -182,8 +184,8 @@ func (s *Store) checkWrite(err error) error {
 	return err
 }
 
-// dropSome removes one batch of seqs from their chunks in b, and returns the remaining sequences.
-// It keeps messages that still exist.
+// dropSome removes some of the messages seqs from their chunks in the bbolt bucket b, and returns
+// the sequences that are left for the next call. It does not remove messages that still exist.
 func (ds *diskStore) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64) (bool, error)) (left []uint64, err error) {
 	type change struct{ key, value []byte }
 	var changes []change
@@ -263,9 +265,10 @@ func (ds *diskStore) awaitReaders() {
 	defer ds.mu.Unlock()
 }
 
-// clearFree overwrites up to most bytes of free pages in the file at path, starting at page from.
-// At the end it also overwrites the space after the last page. The file must not be written
-// meanwhile. A page counts as free only if both meta pages agree, because a restart may use either.
+// clearFree overwrites free pages in the file at path, starting at the page number from. The
+// parameter most limits the bytes handled in one call. After the last free page it also overwrites
+// the space at the end of the file. The file must not be written meanwhile. A page counts as free
+// only if both meta pages agree, because a restart may use either.
 func clearFree(path string, from uint64, most int) (nbytes int, next uint64, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

@@ -16,8 +16,9 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// A process may die at any point while it erases messages alongside other work, and may lose the
-// newest meta page too. The file must then match its last checkpoint or the one before.
+// The test kills a process at many points while it erases messages and does other work, and may
+// also destroy the file's newest meta page. The file must then match its last checkpoint or the one
+// before.
 func TestEraseKilled(t *testing.T) {
 	n := 2
 	if s, err := strconv.Atoi(os.Getenv("ERASE_SEEDS")); err == nil {
@@ -99,7 +100,7 @@ func eraseKilled(t *testing.T, seed uint64) {
 			erasable, gone = append(erasable, gone...), nil
 		}
 	}
-	for range 2 { // the file is new, so give both of its meta pages a checkpoint
+	for range 2 { // checkpoint twice, so that each of the new file's two meta pages refers to a checkpoint
 		lsn++
 		checkpoint(t, s, lsn)
 	}

@@ -31,8 +31,8 @@ func filesWith(t *testing.T, dir, text string) (names []string) {
 	return names
 }
 
-// secrets appends secret messages of all sizes between other messages, over several checkpoints,
-// and then deletes the secret ones.
+// secrets appends messages of all sizes that contain the secret text, mixed with other messages and
+// spread over several checkpoints. It then deletes the messages with the secret.
 func secrets(t *testing.T, s *Store, lsn *storage.LSN) (deleted []uint64, rest map[uint64]string) {
 	t.Helper()
 	next := func() { *lsn++; checkpoint(t, s, *lsn) }
@@ -44,7 +44,7 @@ func secrets(t *testing.T, s *Store, lsn *storage.LSN) (deleted []uint64, rest m
 			t.Fatal(err)
 		}
 		deleted = append(deleted, seq)
-		for range 3 { // each checkpoint rewrites the last pages
+		for range 3 { // each checkpoint rewrites the file's last pages, which leaves old copies in free pages
 			next()
 			fillMessages(t, s, 1, 50, "live")
 		}
@@ -75,7 +75,7 @@ func TestErase(t *testing.T) {
 		if filesWith(t, s.dir(), secret) == nil {
 			t.Fatal("there is nothing to erase")
 		}
-		if err := s.Erase(append(deleted, s.State().Last), atOnce); err != nil { // an existing message must survive
+		if err := s.Erase(append(deleted, s.State().Last), atOnce); err != nil { // also pass the last message, which still exists: Erase must leave it alone
 			t.Fatal(err)
 		}
 		if names := filesWith(t, s.dir(), secret); names != nil {
@@ -91,8 +91,8 @@ func TestErase(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// A message erased after a compaction has copied it is in neither file, during the compaction or
-// after it.
+// A message that is erased after a compaction has copied it must remain in neither the old nor the
+// new file, during the compaction and after it.
 func TestEraseWhileCompacting(t *testing.T) {
 	for at := 1; at < 6; at++ {
 		t.Run(fmt.Sprint(at), func(t *testing.T) {

@@ -90,7 +90,7 @@ func TestRepairKnowsSubjects(t *testing.T) {
 		t.Fatal("not frozen")
 	}
 	f, _ := memtable.FrozenOf(s.Table)
-	if err := s.writeRepairing(f); err != nil { // as if writing the high-water mark then failed
+	if err := s.writeRepairing(f); err != nil { // write only the file, as if the checkpoint had then failed to write the high-water mark
 		t.Fatal(err)
 	}
 	s.written = f
@@ -110,7 +110,8 @@ func TestRepairKnowsSubjects(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// TestSubjectsOfSlowReader lists subjects that are evicted meanwhile. All must be reported.
+// TestSubjectsOfSlowReader evicts subjects from memory while a call of Subjects is listing them.
+// All must still be reported.
 func TestSubjectsOfSlowReader(t *testing.T) {
 	t.Parallel()
 	const n = 200
@@ -136,13 +137,14 @@ func TestSubjectsOfSlowReader(t *testing.T) {
 	}
 }
 
-// TestReadersBesideEviction reads keys that are constantly overwritten, and evicted by each
-// checkpoint. Every read must find a value, and never an older one than before.
+// TestReadersBesideEviction reads subjects whose messages are constantly replaced, while each
+// checkpoint evicts the subjects from memory. Every read must find a message, and never an older
+// one than before.
 func TestReadersBesideEviction(t *testing.T) {
 	t.Parallel()
 	const keys, writes = 64, 4000
 	s, lsn := evicted(t, keys)
-	var values [keys]atomic.Int64 // the lowest value that a read may return
+	var values [keys]atomic.Int64 // for each subject, the oldest value that a read may still return
 	for i := range values {
 		values[i].Store(int64(i))
 	}
@@ -193,7 +195,7 @@ func TestReadersBesideEviction(t *testing.T) {
 		}
 		if n%20 == 0 {
 			lsn++
-			s.Freeze(lsn, nil) // refused while the previous set is being written
+			s.Freeze(lsn, nil) // Freeze may refuse while the previous checkpoint is running, which does not matter here
 		}
 	}
 	done.Store(true)

@@ -56,7 +56,8 @@ import (
 // A second file holds the store's high-water mark; see highwater.go.
 const (
 	version = 2
-	// firstVersion is the version that leaves a checksum's seed unchanged.
+	// firstVersion is the oldest format version of a value that this program reads. Any other
+	// version alters the seed of the value's checksum.
 	firstVersion = 2
 	overhead     = 5
 	// identitySize is the length of the content under "identity".
@@ -84,8 +85,8 @@ var buckets = [][]byte{bucketStore, bucketMsgs, bucketSubj, bucketPost, bucketGo
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sealer computes and verifies the checksums of one bucket's values. Its value is their seed,
-// derived from the store's identity and the bucket's name.
+// sealer computes and verifies the checksums of the values in one bbolt bucket. The uint32 is the
+// seed of those checksums, derived from the store's identity and the bucket's name.
 type sealer uint32
 
 func newSealer(uid [16]byte, bucket []byte) sealer {

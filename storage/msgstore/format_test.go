@@ -41,7 +41,8 @@ func TestStateRoundTrip(t *testing.T) {
 	})
 }
 
-// Content with a valid checksum must still be validated.
+// The decoders must not panic on arbitrary content, because a valid checksum does not prove that
+// content is well formed.
 func FuzzDecode(f *testing.F) {
 	f.Add(appendPosts(nil, 1, []uint64{1, 5, 500}))
 	f.Add(encodeState(1, storage.State{First: 1, Last: 9}, 3, []memtable.Span{{First: 2, Last: 8}})[overhead:])

@@ -16,14 +16,15 @@ import (
 	"petiole/storage/vfs"
 )
 
-// freshBytes is the size from which a file without live messages is replaced rather than emptied.
+// freshBytes is the file size from which a checkpoint that deletes all messages writes a new file,
+// instead of emptying the old one.
 const freshBytes = 8 << 20
 
 // freeTime bounds how long a checkpoint spends freeing a replaced file's blocks gradually (see
 // vfs.Pin). The rest is then freed at once.
 const freeTime = 2 * time.Second
 
-// minSubject is the approximate minimum number of bytes written for a subject.
+// minSubject is a rough lower bound of the bytes that a checkpoint writes for each changed subject.
 const minSubject = 64
 
 func (ds *diskStore) freshPath() string { return ds.path + ".fresh" }
@@ -34,7 +35,7 @@ func (s *Store) shouldReplace(f memtable.Frozen) (ok bool, err error) {
 	ds := s.disk
 	err = ds.view(func(tx *bbolt.Tx) error {
 		if ok = f.Purged() && (tx.Size() >= ds.fresh || f.Dirty()*minSubject > ds.slice); ok {
-			return nil // replace it: in the old file, all subjects after a purge must go into one transaction
+			return nil // use a new file: after a purge, the old file would need all subjects written in a single transaction
 		}
 		if tx.Size() < ds.fresh {
 			return nil
@@ -120,7 +121,8 @@ func (ds *diskStore) copyKVs(to *diskStore) error {
 					from, more = bytes.Clone(k), true
 					return nil
 				}
-				// Copy the value unverified, so that damage stays detectable.
+				// Copy the stored value with its checksum, without verifying it, so that a damaged
+				// value stays detectable in the new file.
 				kvs = append(kvs, storage.KV{Key: string(k), Value: bytes.Clone(v)})
 			}
 			return nil

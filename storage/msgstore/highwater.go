@@ -128,7 +128,8 @@ func ReadHighWaterMark(dir string) (HighWaterMark, error) {
 		}
 		switch {
 		case errors.Is(err, ErrFormat):
-			// This slot is intact and of a newer version, so the other slot does not matter.
+			// This slot is intact but was written by a newer program version. Fail, whatever the
+			// file's other slot holds.
 			return HighWaterMark{}, fmt.Errorf("%s: %w", path, err)
 		case err != nil:
 			bad = err
@@ -147,7 +148,8 @@ func ReadHighWaterMark(dir string) (HighWaterMark, error) {
 	return HighWaterMark{}, &storage.CorruptError{File: path, Reason: "neither slot: " + bad.Error()}
 }
 
-// createHighWater creates the file filled with zeros, so that later writes need no new space.
+// createHighWater creates the HighWaterFile and fills it with zeros, so that later writes need no
+// new disk space.
 func createHighWater(dir string) error {
 	path := filepath.Join(dir, HighWaterFile)
 	f, err := vfs.Create(path)
@@ -223,8 +225,8 @@ func putHighWater(dir string, f HighWaterMark) error {
 	return errors.Join(err, w.Close())
 }
 
-// fileID returns the ID that distinguishes this file from earlier and later files of the same
-// store, or 0 if it is unknown.
+// fileID returns the random ID of this file, or 0 if it is unknown. A repair or compaction gives a
+// store a new file, and the ID tells those files apart.
 func (ds *diskStore) fileID(tx *bbolt.Tx) uint64 {
 	if c, err := ds.store.open(keyFile, tx.Bucket(bucketStore).Get(keyFile)); err == nil && len(c) == 8 {
 		return binary.LittleEndian.Uint64(c)
@@ -268,11 +270,13 @@ func (ds *diskStore) freeSum(txid uint64) (uint32, error) {
 	return 0, nil
 }
 
-// ErrStale means that a store's file is behind its high-water mark; see StaleError.
+// ErrStale means that a store's file is older than its high-water mark says it should be; see
+// StaleError.
 var ErrStale = errors.New("the store's file is outdated")
 
-// StaleError reports that a store's file is behind its high-water mark, and that the log no longer
-// has the records in between. It wraps ErrStale and storage.ErrCorrupt.
+// StaleError reports that a store's file is older than its high-water mark says it should be, and
+// that the log no longer has the records that the file lacks. It wraps ErrStale and
+// storage.ErrCorrupt.
 type StaleError struct {
 	File      string        // path of the store's file
 	Missing   bool          // the file does not exist

@@ -33,8 +33,8 @@ func TestHighWaterRoundTrip(t *testing.T) {
 	})
 }
 
-// aged creates a store of 200 messages with checkpoints at LSN 1 and 2. It then restores the file
-// from LSN 1, which has 100 messages.
+// aged creates a store whose file is outdated. It writes 200 messages with checkpoints at LSN 1 and
+// 2, and then puts back the file from LSN 1, which has 100 messages.
 func aged(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "stream")
@@ -56,8 +56,8 @@ func aged(t *testing.T) string {
 	return dir
 }
 
-// A store behind its high-water mark opens only if the log covers the difference or the owner
-// accepts the loss. No sequence is then assigned twice.
+// A store whose file is older than its high-water mark opens only if the log has the missing
+// records or the caller accepts the loss. No sequence is then assigned twice.
 func TestStale(t *testing.T) {
 	open := func(dir string, o Options) (*Store, *StaleError) {
 		t.Helper()
@@ -75,7 +75,7 @@ func TestStale(t *testing.T) {
 	}
 	accepted := func(dir string, first, msgs uint64) {
 		t.Helper()
-		for i := range 2 { // the second time it is not stale any more
+		for i := range 2 { // open twice: the second time, the store is no longer outdated
 			s, e := open(dir, Options{AcceptStale: true})
 			if e != nil {
 				t.Fatal(e)
@@ -171,15 +171,15 @@ func TestStale(t *testing.T) {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s, e := open(dir, Options{}) // without the newer slot, Open cannot detect that the file is outdated
+		s, e := open(dir, Options{}) // the newer high-water mark was just damaged, so Open cannot detect that the file is outdated
 		if e != nil || s.Applied() != 1 {
 			t.Fatal(e)
 		}
 	})
 }
 
-// A torn first write of the high-water mark is not damage. After one checkpoint, both slots are
-// valid.
+// If a power cut tears the very first write of the high-water mark, that is not damage. After one
+// checkpoint, both slots of the mark's file are valid.
 func TestFirstHighWater(t *testing.T) {
 	dir := t.TempDir()
 	s := openFast(t, dir)
@@ -236,7 +236,7 @@ func TestDamagedMetaPage(t *testing.T) {
 	}
 }
 
-// A page that a flipped bit adds to the free list is not overwritten.
+// If a flipped bit adds a page in use to bbolt's free list, the store must not overwrite that page.
 func TestDamagedFreeList(t *testing.T) {
 	dir := t.TempDir()
 	s := openFast(t, dir)

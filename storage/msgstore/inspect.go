@@ -30,7 +30,7 @@ type Info struct {
 	Ahead int64 // bytes after the last page ever used
 }
 
-// Inspect reads the summary of the store in dir, without changing anything.
+// Inspect reads the counters and sizes of the store in dir, without changing anything.
 func Inspect(dir string) (Info, error) {
 	ds, err := openReadOnly(dir, true)
 	if err != nil {
@@ -135,7 +135,7 @@ type verification struct {
 	notes deletions
 	subs  map[string]*memtable.Subject // the stored subject summaries
 	seqs  []uint64                     // sequences of intact messages, ascending
-	ids   []uint64                     // subject ID for each of seqs; 0 if unknown
+	ids   []uint64                     // subject ID of each message in the field seqs; 0 if unknown
 	lost  uint64                       // number of damaged or missing messages
 	// lostBitmaps is set if deletion bitmaps are damaged, so that it is unknown which messages should
 	// exist.
@@ -148,7 +148,8 @@ func (ds *diskStore) verify(found func(error)) {
 		ds: ds, found: found, whole: true,
 		subs: map[string]*memtable.Subject{},
 	}
-	// Run each step in its own transaction, because an invalid page aborts the transaction.
+	// Run each check in its own transaction. An invalid page aborts a transaction, and the other
+	// checks must still run.
 	for _, step := range []func(*bbolt.Tx) error{v.state, v.goneAndSubjects, v.messages, v.postings, v.kvs} {
 		if err := ds.view(step); err != nil {
 			v.whole = false
@@ -189,7 +190,8 @@ func (v *verification) goneAndSubjects(tx *bbolt.Tx) error {
 	return nil
 }
 
-// messages reads all messages and compares the summaries with them.
+// messages reads all messages, and compares them with the stored counters of the store and of each
+// subject.
 func (v *verification) messages(tx *bbolt.Tx) error {
 	ds, st := v.ds, v.st
 	sums := map[string]*memtable.Subject{}
@@ -212,7 +214,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 	}
 	message := func(m storage.Message, err error) {
 		if m.Seq < st.First || m.Seq > st.Last || v.notes.has(m.Seq) {
-			return // deleted, or left by an unfinished checkpoint
+			return // ignore a message that is deleted, or that an unfinished checkpoint left
 		}
 		if m.Seq < expect {
 			v.found(ds.corrupt(m.Seq, errors.New("it is out of order")))
@@ -315,7 +317,7 @@ func (v *verification) postings(tx *bbolt.Tx) error {
 		}
 		for _, seq := range seqs {
 			if seq <= last[b.id] && last[b.id] != 0 {
-				continue // count a duplicate once
+				continue // the index lists this sequence twice; count it only once
 			}
 			last[b.id] = seq
 			if i, ok := slices.BinarySearch(v.seqs, seq); ok && v.ids[i] == b.id {

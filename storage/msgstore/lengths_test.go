@@ -32,7 +32,7 @@ func TestWrongLengths(t *testing.T) {
 		}
 		at := q*pageSize + 12
 		over := binary.NativeEndian.Uint32(p.file[at:])
-		says := []uint32{over + 1, over ^ 1<<18} // slightly too high, and far too high
+		says := []uint32{over + 1, over ^ 1<<18} // the wrong overflow counts to write: slightly too high, and far too high
 		if over > 0 {
 			says = append(says, over-1)
 		}
@@ -53,8 +53,8 @@ func TestWrongLengths(t *testing.T) {
 			put := func(round uint64) {
 				lsn := c.grow(t, s, 60, false)
 				for seq := range maps.Clone(c.msgs) {
-					// Select messages to delete. That leaves chunks mostly empty, so they are
-					// rewritten and their pages freed.
+					// Delete some of the messages. That leaves chunks mostly empty, so that the
+					// checkpoint rewrites them and frees their pages.
 					if seq%50 != round && (round != 1 || !slices.Contains(c.places[seq], q) || seq%8 == 0) {
 						continue
 					}
@@ -94,7 +94,8 @@ func TestWrongLengths(t *testing.T) {
 			if report.Quarantined != "" {
 				verified(t, dir)
 			}
-			// An immediate repair also finds all messages.
+			// Repair a second copy of the damaged file without a checkpoint first. That must find
+			// all messages too.
 			dir2 := p.damaged(t, file)
 			r, err := Salvage(dir2, SalvageOptions{Log: quiet()})
 			if err != nil {

@@ -11,23 +11,26 @@ import (
 	"petiole/storage"
 )
 
-// mapping sets how many bytes of a file bbolt maps. A map uses address space, not memory.
+// mapping sets how many bytes of a file bbolt maps into memory. Such a memory map uses address
+// space, not RAM.
 type mapping struct {
-	// first is the minimum size. The map should rarely grow, because bbolt then copies all of the
-	// transaction's data and waits for readers.
+	// first is the minimum size of the memory map. The map should rarely have to grow, because
+	// bbolt then copies all of the transaction's data and waits for readers.
 	first int
 	// limit is the intended maximum file size where address space is scarce, and 0 elsewhere. It is
-	// a power of two. bbolt unmaps the file before it asks for a larger map, and has no map at all
-	// if that fails. So with a limit, no transaction grows the map: it fails with a size error, and
-	// growMap reopens the file.
+	// a power of two. With a limit, bbolt is never allowed to grow the memory map itself: it would
+	// unmap the file first, and be left without a map if the larger one fails. Instead the
+	// transaction fails with a size error, and growMap reopens the file.
 	limit int
-	// most is the hard maximum, above limit. It allows purging a file at its limit, and opening a
-	// file written by a program with more address space.
+	// most is the absolute maximum size of the memory map. It is above limit, so that a file that
+	// has reached limit can still be purged, and a file written by a program with more address
+	// space can be opened.
 	most int
 }
 
 const (
-	// maxMap32 and maxInt32 are mapping.limit and mapping.most in a 32-bit program.
+	// maxMap32 is the value of mapping.limit in a 32-bit program, and maxInt32 is that of
+	// mapping.most.
 	maxMap32 = 1 << 30
 	maxInt32 = math.MaxInt32
 )
@@ -40,14 +43,15 @@ func Capacity() int64 {
 	}
 	const (
 		step = 64 << 20
-		heap = 256 << 20 // reserved for the rest of the process
+		heap = 256 << 20 // address space kept free for the rest of the process
 	)
 	n := maxInt32 &^ (step - 1)
 	for n > heap+2*step && !mappable(n) {
 		n -= step
 	}
-	// A map may be twice as long as its file, and a quarter of the file may be unused between large
-	// messages.
+	// Halve the address space, because a memory map may be twice as long as its file. Also allow
+	// only three quarters of the largest map, because a quarter of a file may be unused space
+	// between large messages.
 	return min(int64(n-heap)/2, maxMap32/4*3)
 }
 
@@ -58,13 +62,13 @@ func (o *Options) mapping() mapping {
 		return mapping{first: min(mmapSize32, o.MaxMap), limit: o.MaxMap, most: 2 * o.MaxMap}
 	case bits.UintSize == 32:
 		return mapping{first: mmapSize32, limit: maxMap32, most: maxInt32}
-	case runtime.GOOS == "windows": // Windows extends a file to the size of its map
+	case runtime.GOOS == "windows": // keep the memory map small: Windows extends a file to the size of its map
 		return mapping{first: mmapSizeWindows}
 	}
 	return mapping{first: mmapSize}
 }
 
-// of returns the map size for a file of the given length.
+// of returns the size of the memory map for a file of the given length.
 func (m mapping) of(length int64) int {
 	if m.limit == 0 {
 		return m.first
@@ -87,7 +91,8 @@ func (m mapping) atLeast(length int64) mapping {
 	return m
 }
 
-// Room returns how many more bytes the store can use before its file reaches the map limit.
+// Room returns how many more bytes the store can use before its file reaches the size limit of the
+// memory map.
 func (s *Store) Room() (int64, error) {
 	most := int64(s.disk.mapping.limit)
 	if most == 0 {

@@ -7,8 +7,8 @@ import (
 	"petiole/storage"
 )
 
-// With scarce address space, a file is reopened with a larger map when needed. Growth far beyond
-// the limit fails like a full disk, and the store keeps working.
+// With scarce address space, a growing file is reopened with a larger memory map when needed.
+// Growth far beyond the size limit fails like a full disk, and the store keeps working.
 func TestMapHasLimit(t *testing.T) {
 	const limit, batch, size = 32 << 20, 32, 64 << 10
 	dir := t.TempDir()

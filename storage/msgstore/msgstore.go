@@ -60,28 +60,31 @@ var ErrFormat = storage.ErrFormat
 type Options struct {
 	// Log receives messages for the operator (default: slog.Default()).
 	Log *slog.Logger
-	// WALOldest is the LSN of the oldest record in the log, or 0 if unknown or none. A store behind
-	// its high-water mark can catch up by replay if the log has all records after the store's LSN.
+	// WALOldest is the LSN of the oldest record in the log, or 0 if that is unknown or the log is
+	// empty. Open needs it for a file that is older than the store's high-water mark. Such a store
+	// can catch up by replay if the log has all records after the file's LSN.
 	WALOldest storage.LSN
-	// AcceptStale opens a store that is behind its high-water mark and cannot catch up from the
-	// log. The lost sequences become a gap, so that none is assigned twice. [Store.Stale] returns
-	// the loss.
+	// AcceptStale lets Open succeed although the file is older than the store's high-water mark and
+	// cannot catch up from the log. The lost sequences are skipped, so that none is assigned twice.
+	// [Store.Stale] returns the loss.
 	AcceptStale bool
-	// Inherited is for a process's first Open, when another process may have left the files. They
-	// are synced and read from the disk, because the page cache may show writes whose sync failed.
-	// The log must not be trimmed for data that a power cut could undo.
+	// Inherited says that this process opens the store for the first time, so an earlier process
+	// may have left the files. Open then syncs them and reads them from the disk, because the page
+	// cache may show writes whose sync failed. Otherwise the log could be trimmed on the strength
+	// of data that a power cut would undo.
 	Inherited bool
 	// Draft creates the store without a sync, if its directory does not exist. Install or the first
 	// checkpoint makes it durable. If it is closed before that, the next Open finds no store.
 	Draft bool
-	// Damaged, if set, is called when a removal has worked around damage, once until the next
-	// repair. The store keeps working, but needs Repair. The callback runs inside the store, so it
-	// must not use the store or block.
+	// Damaged, if set, is called the first time that a removal has worked around damage, and not
+	// again until after a repair. The store keeps working, but needs Repair. The callback runs
+	// inside the store, so it must not use the store or block.
 	Damaged func(error)
 	// Strict is for replicas, which must not diverge because of damage. Open rebuilds no index.
 	// Damaged is called for all damage that the open store finds, on any goroutine, even from
 	// methods that return no error. From then on, Checkpoint and Ship fail with storage.ErrCorrupt.
-	// With Inherited, the keyed state and the postings are checked for completeness.
+	// If Inherited is set too, the store checks that no key-value entry and no entry of the subject
+	// index is missing.
 	Strict bool
 	// ForceGC lets a checkpoint run the garbage collector after a large transaction.
 	ForceGC bool
@@ -95,7 +98,7 @@ type Options struct {
 
 	noSync bool // tests only
 	lazy   bool // tests only: load no subjects on opening, and keep none in memory
-	slice  int  // tests only: instead of sliceBytes
+	slice  int  // tests only: overrides sliceBytes, the size of a checkpoint's transactions
 }
 
 // eagerSubjects is the number of subjects up to which Open loads them all. With more, each is
@@ -111,11 +114,12 @@ type Store struct {
 	forceGC    bool // Options.ForceGC
 	noSync     bool // tests only
 	applied    atomic.Uint64
-	draft      atomic.Bool // the file is still unsynced, under its temporary name; changed under checkpoint
-	draftLost  bool        // see ErrDraftLost; guarded by checkpoint
+	draft      atomic.Bool // the file is still unsynced, under its temporary name; changes only while the mutex checkpoint is held
+	draftLost  bool        // the file's first sync failed (see ErrDraftLost); guarded by the mutex checkpoint
 	checkpoint sync.Mutex  // serialises checkpoints and other writes to the file
-	// written is the pending checkpoint's set of changes, if the file already has them but a later
-	// step of the checkpoint failed. Guarded by checkpoint.
+	// written holds the changes of the pending checkpoint if they are already in the file, but a
+	// later step of that checkpoint failed. A retry then does not write them again. It is guarded
+	// by the mutex checkpoint.
 	written memtable.Frozen
 	after   *writer // the last checkpoint, if it has left obsolete subject entries to delete
 
@@ -125,7 +129,7 @@ type Store struct {
 	compacting sync.Mutex // allows one compaction at a time
 	compacted  atomic.Pointer[compacted]
 	erased     erasures
-	highWater  HighWaterMark // last written; guarded by checkpoint
+	highWater  HighWaterMark // the high-water mark last written; guarded by the mutex checkpoint
 	stale      *StaleError
 }
 
@@ -148,7 +152,7 @@ func Open(dir string, o Options) (*Store, error) {
 	path := filepath.Join(dir, FileName)
 	_, statErr := os.Stat(path)
 	missing := errors.Is(statErr, fs.ErrNotExist)
-	if missing { // sync the parent even if dir exists: Options.Draft creates it without a sync
+	if missing { // sync the parent directory even if dir exists, because Options.Draft creates dir without a sync
 		if err := errors.Join(vfs.OS.MkdirAll(dir), boltfile.SyncDir(filepath.Dir(dir))); err != nil {
 			return nil, fmt.Errorf("open message store: %w", asFailed(err))
 		}
@@ -173,7 +177,8 @@ func Open(dir string, o Options) (*Store, error) {
 		return nil, fmt.Errorf("open message store: %w", highWaterErr)
 	}
 	if missing && highWaterErr == nil && o.WALOldest != 1 && !o.AcceptStale {
-		// Do not create a new file: that would hide the loss.
+		// The file is gone, but the high-water mark shows that it held data. Fail, because creating
+		// a new file would hide the loss.
 		return nil, fmt.Errorf("open message store: %w", &StaleError{
 			File: path, Missing: true, HighWater: highWater, Lost: storage.Span{First: highWater.First, Last: highWater.Last},
 		})
@@ -299,7 +304,8 @@ func layout(uid [16]byte) func(tx *bbolt.Tx) error {
 		v := append(make([]byte, overhead, overhead+identitySize), uid[:]...)
 		v = append(v, cipherNone, 0, 0, 0, 0)
 		b := tx.Bucket(bucketStore)
-		// The identity's checksum cannot depend on the identity, which is unknown until it is read.
+		// Seed this checksum with an all-zero identity. Other checksums use the store's identity,
+		// but a reader does not know that before it has read this value.
 		if err := b.Put(keyIdentity, newSealer([16]byte{}, bucketStore).finish(keyIdentity, v)); err != nil {
 			return err
 		}
@@ -313,7 +319,8 @@ func layout(uid [16]byte) func(tx *bbolt.Tx) error {
 	}
 }
 
-// load fills the memtable from the file. With lazy it loads no subjects, however few there are.
+// load fills the memtable from the file. If lazy is set, it loads no subjects, even if there are
+// only a few.
 func (s *Store) load(lazy bool) error {
 	ds := s.disk
 	var subjects int
@@ -416,7 +423,7 @@ func (s *Store) KVs(prefix string, fn func(key string, value []byte) error) erro
 	if err != nil {
 		return fmt.Errorf("read %s: %w", ds.path, err)
 	}
-	// No transaction is open, so fn may call any method.
+	// Call fn only after the transaction has ended, so that fn may call any method of the store.
 	for _, kv := range kvs {
 		if err := fn(kv.Key, kv.Value); err != nil {
 			return err

@@ -7,21 +7,22 @@ import (
 	"petiole/storage"
 )
 
-// An offer describes messages that the receiver of a snapshot may already have. It lists their
-// sequences, and has the length and SHA-256 of their encoding. The receiver encodes its own
-// messages with those sequences, and uses them only if the hash matches. So the receiver's old data
-// need not be trusted.
+// An offer describes messages that the receiver of a snapshot may already have, so that they need
+// not be sent. It holds their sequences, and the length and SHA-256 of their encoding. The receiver
+// encodes its own messages with those sequences, and uses them only if the hash matches. So the
+// receiver's old data need not be trusted.
 type offer struct {
 	length uint64
 	sum    []byte
-	seqs   []uint64 // ascending, at most shipMessages
+	seqs   []uint64 // in ascending order; at most shipMessages of them
 }
 
-// seekGap is the number of unwanted sequences above which a seek is cheaper than reading through
-// them.
+// seekGap is the distance between two wanted sequences above which starting a new read is cheaper
+// than reading through the messages between them.
 const seekGap = 64
 
-// offer writes an offer of msgs.
+// offer writes a frame that describes msgs by sequence and hash, so that the receiver can say
+// whether it has them.
 func (w *snapshotWriter) offer(msgs []storage.Message) {
 	var buf []byte
 	var length, last uint64
@@ -61,12 +62,14 @@ func decodeOffer(c []byte) (o offer, err error) {
 	return o, err
 }
 
-// find returns the offered messages as the content of a frame, or nil if base lacks any of them.
+// find looks for the offered messages in base, the receiver's old data. It returns them encoded as
+// the content of a frame, or nil if base lacks any of them.
 func (o *offer) find(base Base) []byte {
 	content := make([]byte, 0, min(o.length, 2*sliceBytes))
 	for want := o.seqs; len(want) > 0; {
 		before := len(want)
-		// An error only stops the read. The hash check below decides.
+		// Ignore a read error. It leaves the messages incomplete, so the hash check below rejects
+		// them.
 		_ = base.Range(want[0], func(m storage.Message) bool {
 			if m.Seq == want[0] {
 				content, want = appendMessage(content, &m), want[1:]

@@ -26,14 +26,16 @@ type duplex struct {
 	io.Writer
 }
 
-// withoutBase is the connection to a receiver that has no messages.
+// withoutBase returns a connection that behaves like a snapshot receiver with no old messages. The
+// sender's output goes to w.
 func withoutBase(w io.Writer) io.ReadWriter {
 	var responses bytes.Buffer
 	(&snapshotWriter{ctx: context.Background(), w: &responses}).respond(0)
 	return duplex{&responses, w}
 }
 
-// transfer ships s to dir, and returns the receiver's error. tap sees the sender's writes.
+// transfer sends a snapshot of s to a new store in dir, and returns the receiver's error. The
+// sender's output is also written to tap.
 func transfer(t *testing.T, s *Store, dir string, o ReceiveOptions, tap io.Writer) error {
 	source, sink := net.Pipe()
 	done := make(chan error, 1)
@@ -49,7 +51,8 @@ func transfer(t *testing.T, s *Store, dir string, o ReceiveOptions, tap io.Write
 	return <-done
 }
 
-// copyOver transfers s, checks the copy, and returns the bytes sent.
+// copyOver sends a snapshot of s to a receiver that already has the messages in base. It checks the
+// received store, and returns the number of bytes sent.
 func copyOver(t *testing.T, s *Store, base Base) int {
 	t.Helper()
 	var sent bytes.Buffer

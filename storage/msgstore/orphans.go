@@ -6,13 +6,15 @@ import (
 	"petiole/storage"
 )
 
-// A chunk's key is stored directly before its header, so damage can destroy both and leave the
-// records intact. A record holds only its offset from the chunk's base, but its checksum covers the
-// full sequence. So the base is found by trying every missing sequence.
+// A chunk's base sequence is stored in its key and its header. These lie next to each other, so
+// damage can destroy both and leave the chunk's records intact. A record holds only its offset from
+// the base, but its checksum covers the full sequence. So the code in this file finds the base by
+// trying every missing sequence until a checksum fits.
 
 const (
 	maxOrphans = 1024
-	// adoptTries bounds the bytes checksummed while searching for the bases.
+	// adoptTries is the most bytes that a salvage checksums while it searches for the base
+	// sequences of chunks that have lost their key and header.
 	adoptTries = 1 << 30
 )
 
@@ -45,12 +47,12 @@ func (s *salvage) adopt(lost []storage.Span) {
 func baseOf(seal sealer, v []byte, spans []storage.Span, left *int) (base uint64, ok bool) {
 	end := len(v)
 	if end > chunkHeader+chunkEntry+chunkMax {
-		end = chunkHeader + chunkEntry + 1 // a single message, whose record has a fixed position
+		end = chunkHeader + chunkEntry + 1 // a chunk this large holds a single message, whose record has a fixed position
 	}
 	for at := chunkHeader + chunkEntry; at < end; at++ {
 		m, size, err := decodeRecord(seal, 0, v[at:])
 		if !errors.Is(err, errChecksum) {
-			continue // not shaped like a record
+			continue // the bytes at this offset do not parse as a record
 		}
 		delta := m.Seq
 		for _, r := range spans {

@@ -14,7 +14,7 @@ import (
 // TestOrphanedChunk destroys a chunk's key and header together. All its intact records must be
 // found.
 func TestOrphanedChunk(t *testing.T) {
-	for _, with := range []byte{0, 0xA5} { // with 0xA5, the destroyed key lies beyond the last sequence
+	for _, with := range []byte{0, 0xA5} { // the byte to overwrite with; 0xA5 makes the key look like a sequence beyond the store's last
 		dir := written(t, 1000)
 		path := filepath.Join(dir, FileName)
 		db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})

@@ -13,8 +13,8 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// errDamagedIndex means that an index is damaged or disagrees with the summary. It can be rebuilt
-// from the messages.
+// errDamagedIndex means that an index is damaged or disagrees with the store's counters. An index
+// can be rebuilt from the messages.
 var errDamagedIndex = errors.New("index damaged")
 
 // scan calls fn for the stored messages from st.First to st.Last, including deleted ones. For a
@@ -56,8 +56,8 @@ func (ds *diskStore) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m 
 	return nil
 }
 
-// postingsWriter builds the subject index. It collects the sequences of each subject, and writes
-// them whenever they fill an entry.
+// postingsWriter builds the subject index. It collects the sequences of each subject, and writes an
+// index entry whenever a subject has enough sequences to fill one.
 type postingsWriter struct {
 	ds   *diskStore
 	b    *bbolt.Bucket
@@ -146,7 +146,8 @@ func (s *Store) rebuild(cause error) error {
 		}
 		from := st.First
 		st.Msgs, st.Bytes, st.First, st.FirstTime = 0, 0, st.Last+1, 0
-		// Deleted messages reappear if their deletion bitmap is damaged.
+		// Skip the messages that are marked as deleted. If a bitmap of deleted sequences is
+		// damaged, its messages cannot be recognized as deleted, and reappear.
 		notes := deletions{spans: oldSpans}
 		notes.pages, doubtful = ds.readPages(tx, nil)
 		if err := ds.scan(tx, storage.State{First: from, Last: st.Last}, func(seq uint64, m storage.Message) error {
@@ -197,7 +198,7 @@ func (s *Store) rebuild(cause error) error {
 			}
 		}
 		st.Subjects = len(subs)
-		if err := tx.Bucket(bucketStore).Delete(keyStaged); err != nil { // the rebuilt summaries are final, so drop the multi-step write's progress record
+		if err := tx.Bucket(bucketStore).Delete(keyStaged); err != nil { // all subject summaries were just rebuilt, so delete the record of any unfinished write of them (see staging)
 			return err
 		}
 		return ds.putState(tx, lsn, st, nextID, spans)
@@ -268,7 +269,8 @@ func (ds *diskStore) readPages(tx *bbolt.Tx, damaged func(key []byte, err error)
 	return pages, bad
 }
 
-// readState returns the store's summary.
+// readState returns the checkpoint's LSN, the store's counters, the next subject ID and the long
+// gaps in the sequences.
 func (ds *diskStore) readState(tx *bbolt.Tx) (lsn storage.LSN, st storage.State, nextID uint64, spans []memtable.Span, err error) {
 	c, err := ds.store.open(keyState, tx.Bucket(bucketStore).Get(keyState))
 	if err == nil {

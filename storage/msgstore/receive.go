@@ -20,10 +20,12 @@ type ReceiveOptions struct {
 	Options
 	// Responses carries the receiver's responses to the sender. [Store.Ship] needs it.
 	Responses io.Writer
-	// Base supplies the messages whose hash matches the sender's. It is only read.
+	// Base holds the receiver's old messages. Those whose hash matches the sender's are copied from
+	// it instead of being transferred. Base is only read.
 	Base Base
-	// Room is called before the first message and before each write, with the bytes written so far
-	// and an estimate of the bytes to come. An error from it ends Receive.
+	// Room lets the caller check the disk space. It is called before the first message and before
+	// each write, with the bytes written so far and an estimate of the bytes to come. An error from
+	// it ends Receive.
 	Room func(written, more int64) error
 }
 
@@ -35,7 +37,7 @@ type ReceiveOptions struct {
 // incomplete store, which the caller must remove.
 func Receive(ctx context.Context, r io.Reader, dir string, o ReceiveOptions) (storage.LSN, error) {
 	fail := func(err error) (storage.LSN, error) { return 0, fmt.Errorf("receive snapshot in %s: %w", dir, err) }
-	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // Open reports other errors
+	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // ignore an error here: Open meets it too, and reports it
 		return fail(fs.ErrExist)
 	}
 	o.Strict, o.Draft, o.Damaged = true, false, nil
@@ -56,15 +58,15 @@ func Receive(ctx context.Context, r io.Reader, dir string, o ReceiveOptions) (st
 	return s.Applied(), nil
 }
 
-// receiver holds the state of a running Receive. It uses the store's normal write path, with LSN 0
-// until the end.
+// receiver holds the state of a running Receive. It fills the new store through the normal write
+// path. Every checkpoint except the last has LSN 0.
 type receiver struct {
 	s       *Store
 	o       ReceiveOptions
 	in      snapshotReader
 	out     snapshotWriter
 	size    int64        // the sender's estimate of the file size
-	kvs     []storage.KV // for the next checkpoint
+	kvs     []storage.KV // key-value entries received, to be saved by the next checkpoint
 	kvBytes int64
 	erased  []uint64
 }
@@ -108,8 +110,9 @@ func (rc *receiver) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// accept checks that there is space for the size that the sender announced, and responds with the
-// last sequence in ReceiveOptions.Base.
+// accept checks that there is disk space for the store size that the sender announced. It responds
+// with the last sequence in ReceiveOptions.Base, so that the sender knows which messages the
+// receiver may already have.
 func (rc *receiver) accept(c []byte) error {
 	size, _, ok := uvarint(c)
 	if !ok || size > math.MaxInt64/2 {
@@ -125,8 +128,8 @@ func (rc *receiver) accept(c []byte) error {
 	return rc.out.respond(rc.o.Base.State().Last)
 }
 
-// room asks ReceiveOptions.Room whether the disk has space for the rest of the estimated size, or
-// for the next write if that is more.
+// room asks ReceiveOptions.Room whether the disk has space for the rest of the store, by the
+// sender's estimate. It asks for at least next bytes, the size of the next write.
 func (rc *receiver) room(next int64) error {
 	if rc.o.Room == nil {
 		return nil
@@ -231,12 +234,13 @@ func (rc *receiver) checkpoint(lsn storage.LSN) error {
 	if err := rc.room(rc.s.TableBytes() + rc.kvBytes); err != nil {
 		return err
 	}
-	rc.s.Freeze(lsn, rc.kvs) // cannot be refused: a failed checkpoint ends Receive, so none is pending
+	rc.s.Freeze(lsn, rc.kvs) // Freeze cannot refuse: no earlier checkpoint is pending, because a failed one ends Receive
 	rc.kvs, rc.kvBytes = nil, 0
 	return rc.s.Checkpoint()
 }
 
-// end compares the store with the sender's summary, and completes it.
+// end handles the snapshot's last frame. It compares the new store with the sender's counters, and
+// completes the store.
 func (rc *receiver) end(ctx context.Context, c []byte) error {
 	lsn, want, _, _, err := decodeState(c)
 	if err != nil || want.Last >= tailEnd {

@@ -13,18 +13,20 @@ import (
 
 // The space of deleted messages is reclaimed after the checkpoint that deletes them, in separate
 // transactions that do not change the file's logical content. Chunks below the first message are
-// dropped. Chunks that are less than half live are rewritten, and merged with equally sparse
-// neighbours. The checkpoint stores the list of chunks to examine under the key "sparse", so that
-// it survives a crash.
+// dropped. A chunk in which less than half is still needed is rewritten, and merged with neighbours
+// that are equally empty. The checkpoint stores the list of chunks to examine under the key
+// "sparse", so that the list survives a crash.
 
 const (
 	// reclaimChunks is the maximum number of chunks that one transaction examines.
 	reclaimChunks = 2048
-	// reclaimBytes is the most that one transaction writes, plus one chunk.
+	// reclaimBytes is the most that one transaction writes while reclaiming space. It may exceed
+	// this by one chunk.
 	reclaimBytes = 1 << 20
 )
 
-// liveness reports which messages exist according to the file.
+// liveness answers whether a message exists, according to the state and the deletion bitmaps in the
+// file.
 type liveness struct {
 	ds    *diskStore
 	b     *bbolt.Bucket
@@ -146,7 +148,7 @@ func (ds *diskStore) noteSparse(tx *bbolt.Tx, f memtable.Frozen) error {
 type reclaimer struct {
 	ds   *diskStore
 	mem  arena
-	more bool // there is more to do
+	more bool // another transaction is needed to finish reclaiming
 
 	puts  []entry
 	drops [][]byte
@@ -160,7 +162,8 @@ type entry struct {
 
 func (s *Store) reclaimer() *reclaimer { return &reclaimer{ds: s.disk} }
 
-// slice commits one transaction, even if there is nothing to reclaim.
+// slice reclaims as much space as one transaction allows. It commits the transaction even if there
+// is nothing to reclaim.
 func (r *reclaimer) slice() error {
 	r.more = false
 	err := r.ds.update(r.run)
@@ -208,7 +211,7 @@ func (r *reclaimer) run(tx *bbolt.Tx) error {
 	return ds.putSparse(tx, left)
 }
 
-// front collects the chunks that end below the first message.
+// front marks for deletion the chunks whose messages all lie below the store's first sequence.
 func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 	c := b.Cursor()
 	for k, v := c.First(); k != nil; {
@@ -250,7 +253,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 			w.n = 0
 		}
 	}
-	adjacent := false // the chunk at c directly follows the records in w
+	adjacent := false // the chunk at the cursor c directly follows the messages collected in w, so they may be merged
 	seen := 0
 	var k, v []byte
 	for i, key := range keys {

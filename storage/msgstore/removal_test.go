@@ -27,7 +27,7 @@ func destroy(t testing.TB, dir string, pages ...uint64) {
 	}
 }
 
-// exact compares the store's counters with the sample's messages.
+// exact checks that the store's counters match the messages that the sample expects.
 func (p *sample) exact(t testing.TB, s *Store) {
 	t.Helper()
 	st := s.State()
@@ -63,7 +63,7 @@ func (p *sample) drop(which func(m storage.Message) bool) (n uint64) {
 	return n
 }
 
-// pagesOf returns the leaves that the messages of a range are on.
+// pagesOf returns the leaf pages that hold the messages with sequences in the given range.
 func (p *sample) pagesOf(from, to uint64) (pages []uint64) {
 	seen := map[uint64]bool{}
 	for seq := from; seq <= to; seq++ {
@@ -194,8 +194,8 @@ func TestHiddenSizes(t *testing.T) {
 	p.exact(t, s)
 }
 
-// TestPurgeOverDamage purges a store in which only the keyed state is readable. The purge must not
-// need the rest.
+// TestPurgeOverDamage purges a store in which only the state machine's key-value entries are
+// readable. The purge must succeed without reading anything else.
 func TestPurgeOverDamage(t *testing.T) {
 	for _, pattern := range []string{"", ">"} {
 		p := newSample(t, 1000)
@@ -227,9 +227,10 @@ func TestPurgeOverDamage(t *testing.T) {
 	}
 }
 
-// Limits depend on the counters, so removing a damaged message must subtract its true size. That
-// comes from its record. If the record's lengths are damaged too, the damage is reported, and the
-// size is the subject's total minus its other messages.
+// A stream's limits depend on the store's counters, so removing a damaged message must subtract its
+// true size. The size normally comes from the message's record. If the lengths in the record are
+// damaged too, the damage is reported, and the size is the subject's total minus its other
+// messages.
 func TestSumsOverDamage(t *testing.T) {
 	large := bytes.Repeat([]byte{0x5A}, 100_000)
 	sizes := func(msgs ...storage.Message) (n uint64) {

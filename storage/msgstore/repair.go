@@ -27,9 +27,9 @@ import (
 type RepairReport struct {
 	File        string `json:"file"`             // path of the repaired msgs.db
 	Quarantined string `json:"parked,omitempty"` // new path of the damaged file; empty if the file was missing
-	// Applied is the LSN that the repaired file reflects. The log must be replayed from the next
-	// record, as after any Open. An open store keeps its unsaved changes through Repair, and needs
-	// no replay.
+	// Applied is the LSN that the repaired file reflects. After Salvage, the log must be replayed
+	// from the next record, as after any Open. After Repair no replay is needed, because the open
+	// store keeps its unsaved changes.
 	Applied storage.LSN `json:"applied"`
 	// State is the summary of the repaired file.
 	State storage.State `json:"state"`
@@ -38,13 +38,14 @@ type RepairReport struct {
 	// Lost holds the sequences of the lost messages, ascending and disjoint. They are gaps now,
 	// which readers skip.
 	Lost []storage.Span `json:"lost,omitempty"`
-	// Doubtful holds the sequences whose deletion bitmaps were lost. Deleted messages among them
-	// have either reappeared or are listed in Lost.
+	// Doubtful holds the sequences for which it is unknown whether they had been deleted, because
+	// their deletion bitmaps were lost. A deleted message among them has either reappeared or is
+	// listed in Lost.
 	Doubtful []storage.Span `json:"doubtful,omitempty"`
-	// LostKeys holds the keys of the keyed state that are known to be lost. StaleKeys holds the
-	// keys for which only an older value was found and restored. KeysDoubtful means that both lists
-	// may be incomplete. In all three cases, a state machine that has its state in memory must pass
-	// all of it to the next Freeze.
+	// LostKeys holds the keys of the state machine's key-value entries that are known to be lost.
+	// StaleKeys holds the keys for which only an older value was found and restored. KeysDoubtful
+	// means that both lists may be incomplete. In all three cases, a state machine that has its
+	// state in memory must pass all of it to the next Freeze.
 	LostKeys     []string `json:"lost_keys,omitempty"`
 	StaleKeys    []string `json:"stale_keys,omitempty"`
 	KeysDoubtful bool     `json:"keys_doubtful,omitempty"`
@@ -71,7 +72,7 @@ type SalvageOptions struct {
 	// Log receives messages for the operator (default: slog.Default()).
 	Log *slog.Logger
 
-	extents int // tests only: instead of maxExtents
+	extents int // tests only: overrides maxExtents
 
 	now  func() time.Time                // tests only
 	free func(dir string) (int64, error) // tests only
@@ -205,8 +206,8 @@ func (s *salvage) needs() int64 {
 	return n + n/8
 }
 
-// quarantineName returns the name under which to keep the damaged file. If an unfinished repair has
-// already linked the file, it returns that name.
+// quarantineName returns the name under which to keep the damaged file. If an interrupted repair
+// has already given the file such a name, as a hard link, it returns that name.
 func quarantineName(path string, now func() time.Time) (string, error) {
 	fi, err := os.Stat(path)
 	if err != nil {
@@ -234,8 +235,8 @@ func quarantineName(path string, now func() time.Time) (string, error) {
 			n, err = strconv.Atoi(strings.TrimPrefix(rest, "-"))
 		}
 		if err == nil && n > highest {
-			// Continue after the highest number in use, not at the first free one, so that the
-			// names sort by time.
+			// Quarantined files from the same second are numbered. Continue after the highest
+			// number in use, not at the first free one, so that the numbers are in order of time.
 			highest = n
 			name = fmt.Sprintf("%s-%d", base, n+1)
 		}
@@ -256,7 +257,7 @@ const (
 func pruneQuarantined(path, newest string, log *slog.Logger) {
 	names, err := filepath.Glob(globQuote(path) + damagedInfix + "*")
 	if err != nil {
-		return // cannot happen with a quoted pattern
+		return // Glob fails only on a malformed pattern, and this one is quoted
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == newest })
 	// Sort newest first: by the time in the name, then by the number within a second.
@@ -294,7 +295,7 @@ const damagedInfix = ".damaged-"
 // globQuote returns a glob pattern that matches only path.
 func globQuote(path string) string {
 	if runtime.GOOS == "windows" {
-		return path // Windows has no glob quoting, and its names cannot contain stars
+		return path // Windows cannot quote glob characters, but its file names cannot contain "*" either
 	}
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }
@@ -309,13 +310,13 @@ func (r *RepairReport) log(l *slog.Logger) {
 }
 
 // Repair is [Salvage] for an open store. It runs concurrently with readers and the writer, keeps
-// the messages in memory, and blocks checkpoints. Afterwards the owner should call Freeze and
-// Checkpoint at once, with the whole keyed state if the report has lost, stale or doubtful keys.
+// the messages in memory, and blocks checkpoints. Afterwards the caller should call Freeze and
+// Checkpoint at once, with all key-value entries if the report has lost, stale or doubtful keys.
 // Until then a restart does not find the current state.
 //
-// The last step removes the lost messages from the table. If alone is not nil, Repair passes that
-// step to alone, which must run it and return its error. The owner can thus hold its own locks
-// during the step.
+// The last step removes the lost messages from the table. If the callback alone is not nil, Repair
+// passes that step to it, and the callback must run the step and return its error. The caller can
+// thus hold its own locks during the step.
 //
 // After an error the store is still open, and as damaged as before.
 func (s *Store) Repair(ctx context.Context, alone func(step func() error) error) (RepairReport, error) {

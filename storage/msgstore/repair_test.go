@@ -19,8 +19,8 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// spoil overwrites a page of the open store's file that messages are on, and
-// returns which. The memory map shows it at once.
+// spoil overwrites pages that hold messages in the open store's file, and returns their numbers.
+// The store sees the damage at once, through its memory map.
 func spoil(t fataler, p *sample, dir string, n int) (pages map[uint64]bool) {
 	t.Helper()
 	pages = map[uint64]bool{}
@@ -47,8 +47,8 @@ func spoil(t fataler, p *sample, dir string, n int) (pages map[uint64]bool) {
 	return pages
 }
 
-// TestRepair repairs an open store that holds more in memory than its file
-// does: frozen and active messages and deletions.
+// TestRepair repairs an open store with unsaved messages and deletions in memory. Some of them are
+// set aside for a pending checkpoint, and some came later.
 func TestRepair(t *testing.T) {
 	t.Parallel()
 	for _, frozen := range []bool{false, true} {
@@ -92,7 +92,7 @@ func TestRepair(t *testing.T) {
 			if got := s.State().Last; got != last {
 				t.Errorf("last is %d, was %d", got, last)
 			}
-			for seq := range p.msgs { // the lost messages no longer exist
+			for seq := range p.msgs { // drop the lost messages from the expected contents
 				if inSpans(r.Lost, seq) {
 					delete(p.msgs, seq)
 					p.deleted[seq] = true
@@ -212,7 +212,8 @@ func TestRepairBesideOthers(t *testing.T) {
 	}
 }
 
-// TestCompact compacts a drained store, concurrently with a writer and checkpoints.
+// TestCompact compacts a store from which most messages have been removed, concurrently with a
+// writer and checkpoints.
 func TestCompact(t *testing.T) {
 	t.Parallel()
 	p := newSample(t, 3000)
@@ -253,7 +254,7 @@ func TestCompact(t *testing.T) {
 		}()
 		var got result
 		for round, going := 0, true; going; round++ {
-			if round == 100 { // a fast writer would outrun the limited compaction
+			if round == 100 { // stop writing: a fast writer would outrun the rate-limited compaction
 				got = <-done
 				break
 			}
@@ -327,7 +328,7 @@ func TestCompactRefusals(t *testing.T) {
 	}
 }
 
-// TestScrub finds nothing in an intact store, and every damage to a value.
+// TestScrub checks that Scrub reports nothing for an intact store, and reports every damaged value.
 func TestScrub(t *testing.T) {
 	t.Parallel()
 	p := newSample(t, 2000)
@@ -343,7 +344,7 @@ func TestScrub(t *testing.T) {
 		_, err := s.Scrub(t.Context(), 8<<20, func(err error) { t.Error(err) })
 		done <- err
 	}()
-	for round := 0; round < 100 && len(done) == 0; round++ { // a fast writer would outrun the scrub
+	for round := 0; round < 100 && len(done) == 0; round++ { // bound the writes: a fast writer would outrun the rate-limited scrub
 		lsn := p.grow(t, s, 20, false)
 		freezeAt(t, s, lsn)
 		p.applied = lsn

@@ -9,9 +9,9 @@ import (
 	"petiole/storage"
 )
 
-// TestRescueTakesNoLonger fills a damaged chunk with bytes that make most offsets look like a 48
-// KiB record. The rescue must not checksum each candidate in full, which would take hundreds of
-// times longer than for 20-byte records.
+// TestRescueTakesNoLonger fills a damaged chunk with bytes that make most offsets look like the
+// start of a 48 KiB record. rescueChunk must not checksum each such candidate in full. That would
+// take hundreds of times longer than for a chunk whose candidates are 20 bytes long.
 func TestRescueTakesNoLonger(t *testing.T) {
 	seal := newSealer([16]byte{1, 2, 3}, bucketMsgs)
 	const base = 100
@@ -22,8 +22,8 @@ func TestRescueTakesNoLonger(t *testing.T) {
 		b.add(&storage.Message{Seq: base, Time: 4, Subject: "s", Data: bytes.Repeat(pattern, 60_000/len(pattern))})
 		b.add(&m)
 		v := b.appendTo(nil)
-		v[chunkHeader] ^= 1                               // the table
-		v[chunkHeader+2*chunkEntry+recordFixed+2] ^= 0x40 // lengths of the first message
+		v[chunkHeader] ^= 1                               // damage the chunk's table
+		v[chunkHeader+2*chunkEntry+recordFixed+2] ^= 0x40 // damage the length fields of the first message
 		best := time.Duration(math.MaxInt64)
 		for range 7 {
 			found := 0

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// rewriteSlice is the number of bytes written to a new file in one transaction. bbolt holds
-	// several times as much in memory.
+	// rewriteSlice is the number of bytes written to a new file in one transaction. bbolt needs
+	// several times that much memory for the transaction.
 	rewriteSlice = 4 << 20
 	// repairSuffix and compactSuffix mark files that are still being written. Open removes any that
 	// a crash left.
@@ -25,8 +25,8 @@ const (
 	compactSuffix = ".compact"
 )
 
-// removeLeftovers removes the unfinished replacement files that a crash left for the file at path.
-// They can all be recreated.
+// removeLeftovers removes the unfinished files that an interrupted repair or compaction left next
+// to the file at path. They hold no data that cannot be recreated.
 func removeLeftovers(path string) error {
 	for _, suffix := range []string{repairSuffix, compactSuffix} {
 		for _, name := range []string{path + suffix, path + suffix + ".new"} {
@@ -48,7 +48,7 @@ type rewriter struct {
 	size  int // bytes added to the current transaction
 	total int64
 	cb    chunkBuilder
-	open  bool // the chunk being built in cb has messages
+	open  bool // the chunk builder cb holds messages that are not stored yet
 	tail  tail
 	key   [8]byte
 }
@@ -93,7 +93,8 @@ func (w *rewriter) bucket(name []byte) (*bbolt.Bucket, error) {
 	return b, nil
 }
 
-// put copies and stores a key and a value that already has its checksum.
+// put stores copies of a key and its value in a bucket. The value must already contain its
+// checksum.
 func (w *rewriter) put(bucket, key, value []byte) error {
 	v := append(w.mem.take(len(value)), value...)
 	return w.putOwned(bucket, key, v)
@@ -150,7 +151,7 @@ func (w *rewriter) flush() error {
 	return w.tail.put(w.tx.Bucket(bucketMsgs), w.ds.msgs, w.cb.last+1)
 }
 
-// slice ends the transaction if it has become large.
+// slice commits the current transaction if it has become large.
 func (w *rewriter) slice() error {
 	if w.size < rewriteSlice {
 		return nil
@@ -167,7 +168,7 @@ func (w *rewriter) commit() error {
 	tx := w.tx
 	w.tx = nil
 	if err := boltfile.Commit(tx); err != nil {
-		_ = tx.Rollback() // the commit's error is more useful
+		_ = tx.Rollback() // ignore the error of Rollback: the commit's error is more useful
 		return asFailed(err)
 	}
 	w.ds.count(tx)
@@ -182,7 +183,7 @@ func (w *rewriter) sync() error {
 	return nil
 }
 
-// close commits, syncs and closes the file. The state must have been stored.
+// close commits, syncs and closes the file. The caller must have called putState.
 func (w *rewriter) close() error {
 	err := errors.Join(w.flush(), w.commit())
 	if err == nil {

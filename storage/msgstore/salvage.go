@@ -40,7 +40,7 @@ type salvage struct {
 	hint      *hints
 
 	ds   diskStore // used only to compute and verify checksums
-	meta int       // index in f.Metas() of the tree in use; -1 for none
+	meta int       // index in f.Metas() of the meta page whose tree is being read; -1 for none
 
 	lsn    storage.LSN
 	st     storage.State
@@ -56,13 +56,14 @@ type salvage struct {
 	kvs     map[string]keyedValue
 	have    seqSet
 	extents []extent
-	most    int // maxExtents, except in tests
+	most    int // most chunk locations to keep in memory: maxExtents, except in tests
 	orphans []extent
-	// walk is set if there are too many chunks to remember their locations, so that the tree is
-	// read a second time when the new file is written. That works only if the tree is in sequence
-	// order. extents then holds only the chunks found outside the tree.
+	// walk is set if there are too many chunks to remember their locations. bbolt's tree of
+	// messages is then read a second time when the new file is written, which works only if the
+	// tree is in sequence order. The field extents then holds only the chunks found outside the
+	// tree.
 	walk    bool
-	ordered bool   // the tree is in sequence order so far
+	ordered bool   // all chunks read from the tree so far were in sequence order
 	highest uint64 // highest sequence read from the tree
 
 	report  *RepairReport
@@ -73,7 +74,7 @@ type salvage struct {
 type hints struct {
 	uid     [16]byte
 	applied storage.LSN
-	first   uint64 // no message below it exists
+	first   uint64 // no message with a lower sequence exists
 	last    uint64 // highest sequence that the file can hold
 	pages   map[uint64]*memtable.Page
 	spans   []memtable.Span

@@ -16,12 +16,13 @@ import (
 // This file has steps 4 and 5 of a salvage (see salvage.go): it recovers the messages, their
 // subjects and the state machine's key-value entries.
 
-// maxExtents is the most chunk locations that a salvage keeps in memory. With more it reads the
-// tree twice instead, provided that the tree is in sequence order.
+// maxExtents is the most chunk locations that a salvage keeps in memory. If the file has more
+// chunks, the salvage reads the tree of messages twice instead, provided that the tree is in
+// sequence order.
 const maxExtents = 1 << 17
 
-// extent locates a chunk in the file that holds all existing messages in [first, last]. Extents do
-// not overlap.
+// extent is the location, in the damaged file, of a chunk that holds all existing messages with
+// sequences in [first, last]. The sequence ranges of different extents do not overlap.
 type extent struct {
 	first, last uint64
 	off         int64
@@ -46,7 +47,8 @@ func (p seqSet) add(seq uint64) {
 	w[seq%memtable.PageLen/64] |= 1 << (seq % 64)
 }
 
-// subjects reads the subjects' IDs, which the new file keeps.
+// subjects reads the subjects' IDs from the damaged file, so that the new file can use the same
+// IDs.
 func (s *salvage) subjects() error {
 	used := map[uint64]bool{}
 	if s.hint != nil {
@@ -57,8 +59,8 @@ func (s *salvage) subjects() error {
 	}
 	s.each(bucketSubj, func(k, v []byte, e boltpages.Entry) bool {
 		x, err := s.ds.parseSubject(k, v)
-		// An entry may hold an old and a new summary. Either will do: only the ID is needed,
-		// because the messages are recounted.
+		// A subject's entry may hold both an old and a new summary. Either will do: only the
+		// subject's ID is needed, because its messages are recounted.
 		sub := x.now
 		if sub.Msgs == 0 {
 			sub = x.old
@@ -104,7 +106,8 @@ func (s *salvage) exists(seq uint64) bool {
 	return seq >= s.st.First && seq <= s.st.Last && !s.gone.Contains(seq)
 }
 
-// take records the location of a chunk's existing messages that have not been found yet.
+// take records where the chunk v lies in the file, for each of its messages that still exists and
+// has not been found in another chunk.
 func (s *salvage) take(key, v []byte, off int64) (whole bool) {
 	x := extent{off: off, size: uint32(len(v))}
 	copy(x.key[:], key)
@@ -130,8 +133,8 @@ func (s *salvage) take(key, v []byte, off int64) (whole bool) {
 	return whole
 }
 
-// missing calls fn for the runs of sequences that exist and have not been
-// found, until it returns false.
+// missing calls fn for each range of sequences whose messages should exist but have not been found,
+// until fn returns false.
 func (s *salvage) missing(fn func(storage.Span) bool) {
 	var run storage.Span
 	if s.st.First > s.st.Last {
@@ -154,7 +157,7 @@ func (s *salvage) missing(fn func(storage.Span) bool) {
 	}
 }
 
-// messages finds the messages.
+// messages locates the intact messages in the damaged file.
 func (s *salvage) messages() error {
 	again := false
 	chunk := func(k, v []byte, e boltpages.Entry) bool {
@@ -162,7 +165,7 @@ func (s *salvage) messages() error {
 			if _, err := parseChunk(s.ds.msgs, k, v); err != nil {
 				s.orphan(e.Offset(), len(v))
 			}
-			return true // a chunk above the last sequence is left by an unfinished checkpoint
+			return true // not damage: an unfinished checkpoint leaves chunks above the last sequence
 		}
 		n := len(s.extents)
 		if !s.take(k, v, e.Offset()) && !again {
@@ -270,7 +273,7 @@ func (s *salvage) keys() error {
 		}
 		_, lsn, err := s.ds.openKV(e.Key, v)
 		if err != nil || lsn > s.lsn {
-			return nil // not a keyed value, or left by an unfinished checkpoint
+			return nil // skip this: it is no intact key-value entry, or an unfinished checkpoint left it
 		}
 		old, ok := s.kvs[string(e.Key)]
 		if ok && (s.whole && !old.stale || old.lsn >= lsn) {

@@ -92,7 +92,7 @@ type summary struct {
 	spans  []memtable.Span
 }
 
-// summary reads the state in the tree of a meta page.
+// summary reads the store's saved state from buckets, the top-level buckets of one meta page.
 func (s *salvage) summary(buckets map[string]boltpages.Bucket) (sum summary, ok bool) {
 	b, ok := buckets[string(bucketStore)]
 	if !ok {
@@ -122,7 +122,8 @@ func (s *salvage) parseState(v []byte) (sum summary, ok bool) {
 	return sum, err == nil
 }
 
-// state chooses the state of the store to reconstruct.
+// state chooses which saved state of the store (its LSN, counters and sequence range) the salvage
+// reconstructs.
 func (s *salvage) state() error {
 	s.meta = -1
 	var sum summary
@@ -155,8 +156,9 @@ func (s *salvage) state() error {
 	if s.hint != nil {
 		want = s.hint.applied
 	}
-	// Use the state from the last commit's tree if it covers all that is known to be durable. An older
-	// state is enough if there is none in memory, and the log still has all later records.
+	// Use the state saved by the file's last commit if it is at least as new as the LSN known to be
+	// durable. An older state is acceptable too, if the store is not open and the log still has all
+	// later records.
 	if s.whole && (sum.lsn >= want || s.hint == nil && s.logFrom > 0 && sum.lsn+1 >= s.logFrom) {
 		s.lsn, s.st, s.nextID, s.spans = sum.lsn, sum.st, sum.nextID, sum.spans
 		return nil
@@ -173,7 +175,8 @@ func (s *salvage) state() error {
 		return nil
 	}
 	if !found || sum.lsn < want {
-		// A newer state may survive in a page that the tree no longer reaches.
+		// Search all pages of the file, because a newer state may survive in a page that the tree
+		// no longer reaches.
 		if err := s.scan(func(e boltpages.Entry) error {
 			if bytes.Equal(e.Key, keyState) {
 				if v, err := e.Value(nil); err == nil {

@@ -30,8 +30,8 @@ type sample struct {
 	msgs    map[uint64]storage.Message
 	deleted map[uint64]bool
 	kvs     map[string]string
-	places  map[uint64][]uint64 // pages that hold each message or lead to it
-	gone    map[uint64]bool     // pages that hold deletion bitmaps or lead to them
+	places  map[uint64][]uint64 // for each message, the leaf page that holds it and the branch pages above
+	gone    map[uint64]bool     // the leaf pages that hold deletion bitmaps, and the branch pages above them
 	kinds   map[uint64]boltpages.Kind
 	// postings lists the leaf pages of the subject index.
 	postings []uint64
@@ -83,7 +83,8 @@ func (p *sample) grow(t fataler, s *Store, n uint64, checkpoints bool) (lsn stor
 		}
 		_, err := s.Remove(q)
 		if errors.Is(err, storage.ErrCorrupt) {
-			// The removal hit unrepaired damage, but may still have removed the message.
+			// Remove met damage that is not repaired yet, but may still have removed the message.
+			// Ask the table whether it did.
 			if next, ok := memtable.NextSeq(s.Table, q); ok && next == q {
 				return
 			}
@@ -128,7 +129,7 @@ func newSample(t testing.TB, total uint64) *sample {
 	p := &sample{dir: filepath.Join(fastDir(t), "store"), msgs: map[uint64]storage.Message{}, deleted: map[uint64]bool{}, kvs: map[string]string{}}
 	s := p.open(t, p.dir)
 	p.grow(t, s, total/2, true)
-	// A long jump in the numbering.
+	// Skip many sequences, so that the store has a long gap.
 	if err := s.Skip(s.State().Last + 10_000); err != nil {
 		t.Fatal(err)
 	}
@@ -163,7 +164,7 @@ func (p *sample) open(t fataler, dir string) *Store {
 	return s
 }
 
-// load records what each page holds.
+// load reads the sample's file, and records which pages hold its messages and indexes.
 func (p *sample) load(t testing.TB) {
 	t.Helper()
 	var err error
@@ -337,7 +338,8 @@ func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []u
 		subject := fmt.Sprintf("s.%d", i)
 		n := perSubject[subject]
 		got, _ := s.Subject(subject)
-		// Start after the first sequence, so that the count must read the subject index.
+		// Count from just after the first sequence. That forces NumPending to read the subject
+		// index, instead of using the subject's counter.
 		pending := s.NumPending(storage.Filter{Patterns: []string{subject}}, got.First+1)
 		if got.Msgs != n || n > 0 && pending != n-1 {
 			t.Errorf("subject %q: %+v, %d pending behind the first, there are %d", subject, got, pending, n)
@@ -424,7 +426,7 @@ func TestSalvageFlippedKeys(t *testing.T) {
 	if at < 0 {
 		t.Fatal("there are no notes of deletions")
 	}
-	for i := range 96 { // covers the bucket's name, root, page header, two elements and first key
+	for i := range 96 { // these 96 bytes cover the bucket's name and root, its page header, two elements and the first key
 		file := bytes.Clone(p.file)
 		file[at+i] ^= 1 << (i % 5)
 		dir := p.damaged(t, file)
@@ -491,7 +493,7 @@ func TestSalvageRandomPages(t *testing.T) {
 			return slices.ContainsFunc(pages, func(q uint64) bool { return hit[q] })
 		}, touched)
 	}
-	random, draws := rand.NewChaCha8([32]byte{}), make([]byte, 4096) // the same cases in every run
+	random, draws := rand.NewChaCha8([32]byte{}), make([]byte, 4096) // a fixed seed, so that every test run uses the same cases
 	for i := 0; i < 500 && !t.Failed(); i++ {
 		_, _ = random.Read(draws)
 		t.Run(fmt.Sprint(i), func(t *testing.T) { rapid.MakeFuzz(run)(t, draws) })
@@ -517,7 +519,7 @@ func TestSalvageFileLevel(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		file []byte
-		lost string // nothing, some, everything
+		lost string // what the salvage is expected to lose: "nothing", "some" or "everything"
 	}{
 		{"appended", append(bytes.Clone(p.file), bytes.Repeat([]byte{0xA5}, 10_000)...), "nothing"},
 		{"first meta", zero(0, pageSize), "nothing"},
@@ -575,7 +577,8 @@ func TestSalvageStates(t *testing.T) {
 	p.load(t)
 	all := func([]uint64) bool { return true }
 
-	// An old file and a log that does not reach back to it: the high-water mark gives the state.
+	// The file is outdated, and the log no longer has the records that it lacks. The salvage takes
+	// the store's state from the high-water mark.
 	dir := p.damaged(t, older)
 	r, err := Salvage(dir, SalvageOptions{Log: quiet(), LogFrom: wasApplied + 2})
 	if err != nil {
@@ -585,13 +588,15 @@ func TestSalvageStates(t *testing.T) {
 	if !inSpans(r.Lost, wasLast+1) || !inSpans(r.Lost, p.state.Last) || r.Kept == 0 {
 		t.Errorf("kept %d, lost %v", r.Kept, r.Lost)
 	}
-	// A log that does reach back: the old state is used, and nothing is lost.
+	// The file is outdated, but the log has all later records. The salvage keeps the file's old
+	// state, and nothing is lost.
 	dir = p.damaged(t, older)
 	r, err = Salvage(dir, SalvageOptions{Log: quiet(), LogFrom: wasApplied + 1})
 	if err != nil || r.Applied != wasApplied || r.State.Last != wasLast || len(r.Lost) > 0 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	// No high-water mark and no tree: any state found in the pages is used.
+	// The high-water mark and both meta pages are gone. The salvage uses any state that it finds in
+	// the file's pages.
 	dir = p.damaged(t, append(make([]byte, 2*pageSize), p.file[2*pageSize:]...))
 	if err := os.Remove(filepath.Join(dir, HighWaterFile)); err != nil {
 		t.Fatal(err)
@@ -600,7 +605,7 @@ func TestSalvageStates(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.check(t, dir, r, func([]uint64) bool { return false }, true)
-	// No usable data at all: nothing is changed.
+	// The file has no usable data at all, so the salvage must change nothing.
 	dir = p.damaged(t, []byte("nothing"))
 	if err := os.Remove(filepath.Join(dir, HighWaterFile)); err != nil {
 		t.Fatal(err)

@@ -7,13 +7,14 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// These functions read the tree and work around its damaged pages.
+// The functions in this file read the damaged file's B+tree for a salvage, and work around its
+// damaged pages.
 
 // root returns the top-level buckets of a meta page's tree.
 func (s *salvage) root(m boltpages.Meta) (buckets map[string]boltpages.Bucket, damage []boltpages.Damage) {
 	buckets = map[string]boltpages.Bucket{}
 	w := s.f.NewWalker(func(d boltpages.Damage) { damage = append(damage, d) })
-	// The callback never fails.
+	// Walk returns only errors of the callback, and this callback never fails.
 	_ = w.Walk(s.f.Root(m), func(e boltpages.Entry) error {
 		b, err := s.f.Bucket(e)
 		if err != nil {
@@ -46,7 +47,7 @@ func (s *salvage) each(bucket []byte, fn func(key, value []byte, e boltpages.Ent
 			s.hidden[string(bucket)] = append(s.hidden[string(bucket)], d)
 		}
 	})
-	var buf, low []byte // low is the lowest possible next key
+	var buf, low []byte // low is the lowest key that can follow the last intact entry
 	doubt := false
 	hide := func(high []byte) {
 		if doubt {
@@ -74,7 +75,7 @@ func (s *salvage) each(bucket []byte, fn func(key, value []byte, e boltpages.Ent
 	hide(nil)
 }
 
-// hides reports whether damage may hide a key.
+// hides reports whether key lies in a key range that damage has made unreadable.
 func hides(damage []boltpages.Damage, key []byte) bool {
 	for _, d := range damage {
 		if bytes.Compare(d.Low, key) <= 0 && (d.High == nil || bytes.Compare(key, d.High) < 0) {

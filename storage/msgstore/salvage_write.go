@@ -80,7 +80,8 @@ func (s *salvage) fill(w *rewriter) error {
 	}
 	var buf []byte
 	found := s.extents
-	// elsewhere writes the messages in s.extents that start below the given sequence.
+	// elsewhere copies messages from the chunk locations remembered in s.extents to the new file.
+	// It stops at the first location that starts at or after the sequence below.
 	elsewhere := func(below uint64) {
 		for ; len(found) > 0 && found[0].first < below; found = found[1:] {
 			if failed = errors.Join(failed, s.ctx.Err()); failed != nil {
@@ -107,7 +108,7 @@ func (s *salvage) fill(w *rewriter) error {
 		var v []byte
 		if err := s.f.NewWalker(func(boltpages.Damage) {}).Walk(b, func(e boltpages.Entry) (err error) {
 			if v, err = e.Value(v); err != nil {
-				return nil // already reported
+				return nil // skip the unreadable chunk; the first pass over the tree has reported it
 			}
 			s.records(e.Key, v, func(m storage.Message, rec []byte) {
 				if s.exists(m.Seq) {

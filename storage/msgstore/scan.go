@@ -7,8 +7,8 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// ScanSubjects wraps [memtable.Table.ScanSubjects]. If the scan needs the file, its first step
-// waits for a running checkpoint and checks that no summary is missing.
+// ScanSubjects wraps [memtable.Table.ScanSubjects]. If the scan has to read the file, the first
+// call waits for a running checkpoint, and checks that the file has every subject's summary.
 func (s *Store) ScanSubjects(pattern, cursor string, fn func(string, storage.SubjectState)) (next string, err error) {
 	if cursor == "" && !memtable.IsComplete(s.Table) {
 		if err := s.checkSummaries(); err != nil {
@@ -19,8 +19,8 @@ func (s *Store) ScanSubjects(pattern, cursor string, fn func(string, storage.Sub
 }
 
 // checkSummaries reports damage if the file lacks the summary of any subject. Between checkpoints
-// each key is normally one subject, so it first counts the keys, which is much faster than decoding
-// them.
+// the bbolt bucket of summaries normally has exactly one key per subject. So checkSummaries first
+// counts the keys, which is much faster than decoding the summaries.
 func (s *Store) checkSummaries() error {
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()

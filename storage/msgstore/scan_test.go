@@ -11,10 +11,11 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// A scan finds stored, changed and new subjects across checkpoints, and loads none.
+// ScanSubjects finds stored, changed and new subjects although checkpoints run between its calls.
+// It loads none of them into memory.
 func TestScanSubjects(t *testing.T) {
 	t.Parallel()
-	const n = 1200 // several steps
+	const n = 1200 // enough subjects that the scan takes several calls
 	s, lsn := evicted(t, n)
 	put(t, s, keyName(7), "again")
 	put(t, s, keyName(n), "new")
@@ -41,7 +42,8 @@ func TestScanSubjects(t *testing.T) {
 	}
 }
 
-// A scan reports a summary that the file has lost. A purge would miss its messages otherwise.
+// ScanSubjects reports damage if the file has lost a subject's summary. Otherwise a purge would
+// miss that subject's messages.
 func TestScanReportsMissingSummary(t *testing.T) {
 	t.Parallel()
 	s, _ := evicted(t, 20)

@@ -17,8 +17,8 @@ import (
 const (
 	// scrubBytes is the number of bytes that a scrub reads in one transaction.
 	scrubBytes = 256 << 10
-	// scrubTries is the number of reads before a page counts as damaged. A read may overlap a
-	// write.
+	// scrubTries is how often a scrub reads a page before it reports the page as damaged. One bad
+	// read is no proof, because it may have overlapped a write.
 	scrubTries = 3
 )
 
@@ -26,7 +26,7 @@ const (
 type ScrubReport struct {
 	Bytes    int64  // bytes of keys and values
 	Messages uint64 // intact existing messages
-	Damaged  uint64 // number of calls of report
+	Damaged  uint64 // number of damaged places reported to Scrub's callback
 }
 
 // Scrub reads all pages and values of the file and verifies their checksums, at up to
@@ -145,7 +145,8 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 	next = max(next, live.st.First)
 	missing := func(upto uint64) error {
 		for seq := next; seq < upto; {
-			// The memtable has newer deletions than the file, and skips long gaps quickly.
+			// Ask the memtable for the next message that should exist. It knows of newer deletions
+			// than the file does, and skips long gaps quickly.
 			q, ok := memtable.NextSeq(sc.s.Table, seq)
 			if !ok || q >= upto {
 				break
@@ -179,7 +180,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 			damage = append(damage, finding{err: ds.corruptIndex(fmt.Sprintf("messages from %d on", base), err)})
 			rescueChunk(ds.msgs, k, v, func(m storage.Message, _ []byte) {
 				if m.Seq >= next && m.Seq <= live.st.Last {
-					_ = missing(m.Seq) // ignore the error here: a later call of missing returns it again
+					_ = missing(m.Seq) // ignore the error here: the function missing is called again later, and returns the same error then
 					next = m.Seq + 1
 					sc.report.Messages++
 				}

@@ -11,7 +11,8 @@ import (
 	"petiole/storage/internal/memtable"
 )
 
-// seekSteps is how many steps of a cursor cost about as much as a checked seek.
+// seekSteps is the number of cursor steps that cost about as much as one call of seekSubject, which
+// seeks and checks for damage.
 const seekSteps = 12
 
 // Select implements memtable.DiskStore.
@@ -35,7 +36,7 @@ func (ds *diskStore) selectIn(tx *bbolt.Tx, pattern, from string, n int, dst []m
 	k, v, err := ds.seekSubject(c, []byte(from))
 	var bound []byte // lower bound of the remaining matching names
 	for skipped := 0; k != nil && err == nil; n-- {
-		name := unsafe.String(unsafe.SliceData(k), len(k)) // valid within the transaction
+		name := unsafe.String(unsafe.SliceData(k), len(k)) // name aliases the memory map, so it is valid only within the transaction
 		if n <= 0 {
 			if name <= from {
 				return nil, "", ds.corruptIndex("summaries of the subjects", fmt.Errorf("%q follows %q", k, from))
@@ -54,7 +55,7 @@ func (ds *diskStore) selectIn(tx *bbolt.Tx, pattern, from string, n int, dst []m
 			k, v = c.Next()
 			continue
 		}
-		if _, err := ds.subj.open(k, v); err != nil { // the damage may be in the name
+		if _, err := ds.subj.open(k, v); err != nil { // verify the entry even though its name does not match: the name itself may be damaged
 			return nil, "", ds.damagedSummary(k, err)
 		}
 		if !below {

@@ -25,7 +25,8 @@ func TestSelectSkips(t *testing.T) {
 	}
 }
 
-// A search reports a damaged name in its range, even if the damaged name no longer matches.
+// A pattern search reports a damaged subject name in the range of names that it reads, even if the
+// damaged name no longer matches the pattern.
 func TestSelectReportsDamage(t *testing.T) {
 	t.Parallel()
 	dir := manyKeys(t, 4400)

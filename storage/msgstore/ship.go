@@ -23,10 +23,11 @@ const shipMessages = 8192
 // Applied returned before the call. It sends only the messages that the receiver lacks; see
 // [offer].
 //
-// Appends, checkpoints and compactions continue meanwhile. Ship reads messages in slices, and holds
-// no transaction or lock while it writes. The transaction that finds the last message also reads
-// the deletions and the keyed state, and so determines the checkpoint. If the receiver stays slower
-// than the store's writer, Ship runs until ctx ends. The caller must then unblock conn.
+// Appends, checkpoints and compactions continue meanwhile. Ship reads messages in batches, and
+// holds no transaction or lock while it writes. The transaction that finds the last message also
+// reads the deletions and the state machine's key-value entries, so the snapshot is of the
+// checkpoint that this transaction sees. If the receiver stays slower than the store's writer, Ship
+// runs until ctx ends. The caller must then unblock conn.
 //
 // Damaged data is never sent: Ship fails with storage.ErrCorrupt and leaves the snapshot
 // incomplete.
@@ -44,12 +45,12 @@ type sender struct {
 	out     *snapshotWriter
 	in      snapshotReader
 	base    uint64     // the last sequence that the receiver may have
-	shipped uint64     // number of messages sent or reused
+	shipped uint64     // number of messages that were sent, or that the receiver already had
 	next    uint64     // the first sequence not read yet
 	records rawRecords // the messages read in the latest transaction
 
 	// The following fields describe the checkpoint that the latest read transaction saw. Only the
-	// final one sets gone and kvs.
+	// last transaction of the transfer sets the fields gone and kvs.
 	lsn  storage.LSN
 	st   storage.State
 	gone *memtable.GapSet
@@ -63,7 +64,7 @@ func (sh *sender) run(s *Store) error {
 	if err != nil {
 		return err
 	}
-	sh.out.item(frameSize, uint64(min(waste.Used, 2*waste.After))) // double the estimate: messages of some sizes fill only half of each page
+	sh.out.item(frameSize, uint64(min(waste.Used, 2*waste.After))) // announce twice the estimated compacted size: messages of some sizes fill only half of each page
 	if sh.base, err = sh.request(); err != nil {
 		return err
 	}
@@ -90,7 +91,7 @@ func (sh *sender) run(s *Store) error {
 	return sh.out.end(sh.lsn, sh.st, sh.kvs)
 }
 
-// request sends the open frame and returns the receiver's response.
+// request sends the frame that is being built, and returns the receiver's response.
 func (sh *sender) request() (uint64, error) {
 	if sh.out.flush(); sh.out.err != nil {
 		return 0, sh.out.err
@@ -100,7 +101,7 @@ func (sh *sender) request() (uint64, error) {
 	if err == nil && (kind != frameResponse || !ok) {
 		err = errLayout
 	}
-	if err != nil { // not wrapped: a damaged response must not look like damage to this store
+	if err != nil { // do not wrap err: a damaged response must not look like damage to this store
 		return 0, fmt.Errorf("the receiver has not answered; see its log: %v", err)
 	}
 	return n, nil
@@ -150,7 +151,8 @@ func (sh *sender) read(tx *bbolt.Tx) error {
 	return sh.readEnd(tx, spans)
 }
 
-// next returns the first sequence from seq on that holds a message, or one above the last.
+// next returns the first sequence from seq on that holds a message. If there is none, it returns
+// the store's last sequence plus one.
 func (l *liveness) next(seq uint64) (uint64, error) {
 	for seq = max(seq, l.st.First); seq <= l.st.Last; seq++ {
 		if ok, err := l.exists(seq); ok || err != nil {
@@ -186,8 +188,9 @@ func (sh *sender) readEnd(tx *bbolt.Tx, spans []memtable.Span) error {
 	})
 }
 
-// sendSlice sends the messages that read has copied. It first sends the removals below the first
-// sequence, so that the receiver's copy stays within the stream's limits.
+// sendSlice sends the messages that sender.read has copied. Before them it reports all sequences
+// below the store's first as deleted, so that the receiver's store stays within the stream's
+// limits.
 func (sh *sender) sendSlice() error {
 	sh.out.item(frameGaps, 0, sh.st.First-1)
 	msgs := make([]storage.Message, 0, len(sh.records.rs))
@@ -236,8 +239,8 @@ func (sh *sender) sendGaps() error {
 }
 
 // ShipFrom is like [Store.Ship], for any store that does not change meanwhile. It sends the current
-// messages as the state at lsn, and the store's keyed state with kvs applied as in Freeze. It sends
-// every message and needs no responses.
+// messages as the state at lsn. It also sends the store's key-value entries, with the changes in
+// kvs applied as in Freeze. It sends every message and needs no responses.
 func ShipFrom(ctx context.Context, w io.Writer, s storage.Store, lsn storage.LSN, kvs []storage.KV) error {
 	out, st := newSnapshotWriter(ctx, w), s.State()
 	kvs, err := mergeKVs(s, kvs)

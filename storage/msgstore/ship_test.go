@@ -83,7 +83,7 @@ func stir(t *testing.T, s storage.Store, rng *rand.Rand, n int) {
 	noError(t, s.Checkpoint())
 }
 
-// meddler is a receiver that runs a callback before each write.
+// meddler is an io.Writer for a snapshot that runs a callback before each write.
 type meddler struct {
 	bytes.Buffer
 	writes int
@@ -108,8 +108,8 @@ func received(t *testing.T, r io.Reader, want storage.LSN) *Store {
 	return s
 }
 
-// The store changes and is compacted while Ship is in a Write. That would hang if Ship held a
-// transaction or lock there.
+// The test changes and compacts the store while Ship is blocked in a call of Write. That would hang
+// if Ship held a transaction or lock while writing.
 func TestShipBesideChanges(t *testing.T) {
 	for seed := range uint64(5) {
 		rng, s := rand.New(rand.NewPCG(seed, 0)), openSliced(t, t.TempDir())
@@ -147,7 +147,8 @@ func TestShipFromMemory(t *testing.T) {
 	}
 }
 
-// marked returns a store with texts that a test can find in its file.
+// marked returns a store whose contents include distinctive strings, so that a test can find and
+// damage them in the file.
 func marked(t *testing.T, dir string) *Store {
 	s := openSliced(t, dir)
 	for i := range 300 {

@@ -18,11 +18,12 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// tap calls its functions, where they are set, around changes to files.
+// tap is a boltfile.Tap that calls the test's hooks before and after changes to files. A hook may
+// be nil.
 type tap struct {
-	update func(n int) error // before the n-th transaction
+	update func(n int) error // called before each transaction, with its number
 	before func(op boltfile.Op, name string) error
-	after  func() // after any change
+	after  func() // called after each change to a file
 	n      int
 }
 
@@ -89,7 +90,8 @@ func openFast(tb testing.TB, dir string) *Store {
 	return s
 }
 
-// fillMessages appends n messages whose contents include who.
+// fillMessages appends n messages. Their contents include the string who, so that a test can tell
+// which call wrote them.
 func fillMessages(tb testing.TB, s *Store, n, size int, who string) {
 	tb.Helper()
 	for range n {
@@ -101,8 +103,7 @@ func fillMessages(tb testing.TB, s *Store, n, size int, who string) {
 	}
 }
 
-// holds checks that a store holds exactly the sequences that want says, each
-// with the content that it should have.
+// holds checks that a store holds exactly the sequences in want, each with the expected content.
 func holds(t *testing.T, s *Store, want map[uint64]string) {
 	t.Helper()
 	n := 0
@@ -208,8 +209,10 @@ func TestCrashBetweenSlices(t *testing.T) {
 					want = after
 				}
 				holds(t, c, want)
-				// After the restart, the replayed records may be split into other transactions, or
-				// be other messages if the log's end was lost.
+				// If the restart found the older state, append different messages under the
+				// sequences that the interrupted checkpoint was writing. That happens in practice
+				// when the end of the log is lost. Nothing from the interrupted checkpoint may show
+				// through.
 				if c.Applied() == 1 {
 					fillMessages(t, c, 100+i*150, 300, "other")
 					again := map[uint64]string{}
@@ -419,8 +422,8 @@ func fileSize(tb testing.TB, s *Store) int64 {
 	return fi.Size()
 }
 
-// A file without live messages is replaced, whether they were purged or consumed. Its keyed state
-// is kept.
+// Once all of a file's messages are deleted, by a purge or one by one, a new file replaces it. The
+// state machine's key-value entries are kept.
 func TestFreshFile(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"purge", "consume"} {
@@ -473,7 +476,8 @@ func TestFreshFile(t *testing.T) {
 	}
 }
 
-// A key-value bucket that is overwritten repeatedly takes only the space of its live values.
+// A stream used as a JetStream key-value bucket, whose values are overwritten repeatedly, takes
+// only the disk space of its current values.
 func TestKeysReclaimed(t *testing.T) {
 	t.Parallel()
 	const keys, rounds = 10_000, 6

@@ -47,7 +47,7 @@ const (
 	frameResponse = 'A'
 
 	frameHeader = 5
-	// frameBytes is the size at which a frame is full.
+	// frameBytes is the size at which a snapshot frame is sent and the next one is started.
 	frameBytes = 1 << 20
 )
 
@@ -55,7 +55,7 @@ const (
 type snapshotWriter struct {
 	ctx   context.Context
 	w     io.Writer
-	frame []byte // the open frame, including its header
+	frame []byte // the frame that is being built, including its header
 	sum   uint32
 	err   error
 }
@@ -66,7 +66,7 @@ func newSnapshotWriter(ctx context.Context, w io.Writer) *snapshotWriter {
 	return out
 }
 
-// item starts an item and appends its numbers.
+// item starts a new item in a frame of the given kind, and appends the numbers to it.
 func (w *snapshotWriter) item(kind byte, numbers ...uint64) {
 	if len(w.frame) >= frameBytes || len(w.frame) > 0 && w.frame[0] != kind {
 		w.flush()
@@ -147,7 +147,8 @@ func (r *snapshotReader) next() (kind byte, content []byte, err error) {
 	if _, err := io.ReadFull(r.r, header[:]); err != nil {
 		return 0, nil, unexpected(err)
 	}
-	// The length is not verified yet, so let the buffer grow only as data arrives.
+	// The frame's length may be damaged, because its checksum comes last. So grow the buffer only
+	// as data arrives, instead of allocating that length at once.
 	length := int64(binary.LittleEndian.Uint32(header[1:]))
 	buf := bytes.NewBuffer(make([]byte, 0, min(length, 2*frameBytes)+crc32.Size+bytes.MinRead))
 	if _, err := io.CopyN(buf, r.r, length+crc32.Size); err != nil {

@@ -7,14 +7,14 @@ import (
 	"petiole/storage"
 )
 
-// strictness records the first damage that a strict store has found; see [Options.Strict]. It is
-// nil for other stores.
+// strictness records the first damage that a store with [Options.Strict] has found. Other stores
+// have a nil *strictness.
 type strictness struct {
 	report func(error) // Options.Damaged; may be nil
 	first  atomic.Pointer[error]
 }
 
-// note reports err if it is damage, and returns it.
+// note records and reports err if it means damage. It returns err in any case.
 func (s *strictness) note(err error) error {
 	if s == nil || !errors.Is(err, storage.ErrCorrupt) {
 		return err

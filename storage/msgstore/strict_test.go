@@ -64,7 +64,8 @@ func TestStrictReadsOverLargeMessages(t *testing.T) {
 	checkpoint(t, s, 2)
 }
 
-// rawUpdate changes a closed store directly, to simulate a flipped count or page number.
+// rawUpdate changes a closed store's file directly through bbolt. Tests use it to hide values, as a
+// flipped bit in an entry count or page number would.
 func rawUpdate(t *testing.T, dir string, fn func(*bbolt.Tx) error) {
 	db, err := bbolt.Open(filepath.Join(dir, FileName), 0o600, &bbolt.Options{NoSync: true})
 	noError(t, err)
@@ -92,8 +93,9 @@ func TestStrictFindsHiddenValues(t *testing.T) {
 			old = bytes.Clone(tx.Bucket(bucketKV).Get([]byte("<key>")))
 			return nil
 		})
-		// The recorded total of the key-value entries must survive both ways of replacing the file:
-		// after a purge, and by compaction.
+		// The file stores a total over the key-value entries, by which it detects missing ones.
+		// That total must be carried over both when a purge and when a compaction replaces the
+		// file.
 		s.disk.fresh = 1
 		s.Purge("", 0, 0)
 		s.Append(storage.Message{Time: 1, Subject: "s"})

@@ -34,9 +34,10 @@ import (
 // messages. If the staging or this cleanup is interrupted, the next checkpoint first sweeps all
 // subjects.
 
-// staging is the value of the key "staged". A staging is a checkpoint's write of subjects over
-// several transactions, and each has a number. The fields hold the number of the last one begun,
-// done and cleaned up.
+// staging is the value stored under the key "staged". A checkpoint that changes many subjects
+// writes them over several transactions. Such a write is called a staging, and stagings are
+// numbered. The fields hold the numbers of the last staging that was begun, finished and cleaned
+// up.
 type staging struct{ begun, done, swept uint64 }
 
 func (ds *diskStore) readStaging(tx *bbolt.Tx) (s staging, err error) {
@@ -62,15 +63,15 @@ func (ds *diskStore) putStaging(tx *bbolt.Tx, s staging) error {
 	return tx.Bucket(bucketStore).Put(keyStaged, ds.store.finish(keyStaged, v))
 }
 
-// subjEntry is the value stored under a subject's name. A subject without messages has none.
+// subjEntry is the value stored under a subject's name. A subject without messages has no entry.
 type subjEntry struct {
 	tag uint64           // number of the multi-transaction write (staging) that stored the entry, or 0
 	now memtable.Subject // the summary that is valid once the write numbered tag has finished
 	old memtable.Subject // the summary that is valid until then
 }
 
-// at returns the entry's valid summary. done is the number of the last finished multi-transaction
-// write (see staging).
+// at returns whichever of the entry's two summaries is in effect. done is the number of the last
+// multi-transaction write of subjects that has finished (see staging).
 func (e *subjEntry) at(done uint64) memtable.Subject {
 	if e.tag > done {
 		return e.old
@@ -122,8 +123,8 @@ func (ds *diskStore) damagedSummary(name []byte, err error) error {
 	return ds.corruptIndex(fmt.Sprintf("summary of subject %q", name), fmt.Errorf("%w: %w", errDamagedIndex, err))
 }
 
-// decodeSubject returns the valid summary of a subject's entry. ok is false if the subject has no
-// messages.
+// decodeSubject decodes a subject's entry, and returns the summary that is in effect. ok is false
+// if the subject has no messages.
 func (ds *diskStore) decodeSubject(tx *bbolt.Tx, k, v []byte) (s memtable.Subject, ok bool, err error) {
 	e, err := ds.parseSubject(k, v)
 	if err != nil {
@@ -152,7 +153,7 @@ func (ds *diskStore) putSubject(b *bbolt.Bucket, s memtable.Subject, mem *arena)
 // changed is a subject that a checkpoint changes.
 type changed struct {
 	memtable.Subject
-	seqs []uint64 // the added sequences
+	seqs []uint64 // sequences of the messages that the checkpoint adds to the subject
 }
 
 // cost estimates the bytes needed to write the subject.
@@ -173,10 +174,10 @@ type subjectWriter struct {
 	steps    int // number of calls of pace so far
 }
 
-// pace is called before the work on each subject. It reports whether tx has changed enough pages:
-// scattered subjects change a page each, and a long sync of the file delays the log's syncs. It
-// also yields the processor. Otherwise log commits would wait for whole time slices while the
-// garbage collector uses the other cores.
+// pace is called before the work on each subject, and reports whether tx has changed so many pages
+// that it should be committed. Scattered subjects change a page each, and a long sync of this file
+// would delay the log's syncs. pace also yields the processor. Otherwise log commits would wait for
+// whole time slices while the garbage collector uses the other cores.
 func (u *subjectWriter) pace(tx *bbolt.Tx) (full bool) {
 	const every = 64
 	if u.steps++; u.steps%every != 0 {
@@ -232,8 +233,8 @@ func byID(subs []*changed) []*changed {
 	return subs
 }
 
-// sliceSubjects writes as many subjects as still fit this transaction, if they need several. It
-// reports whether all are written.
+// sliceSubjects is for a checkpoint whose subjects need several transactions. It writes as many
+// subjects as still fit into tx, and reports whether all are written.
 func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 	u, ds := &w.subs, w.ds
 	if !u.sliced {
@@ -260,7 +261,8 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 			}
 		}
 	}
-	// One cursor serves all lookups: each new one allocates its path through the tree.
+	// Reuse one cursor per bucket for all lookups, because every new cursor allocates memory for
+	// its path through the tree.
 	subjAt, postsAt := subj.Cursor(), posts.Cursor()
 	for ; len(u.order) > 0; u.order = u.order[1:] {
 		if w.bytes >= ds.slice || u.pace(tx) {
@@ -308,8 +310,8 @@ func (w *writer) stage(c *bbolt.Cursor, s memtable.Subject, done uint64) error {
 	return ds.putEntry(b, &e, &w.mem)
 }
 
-// writeSubjects brings summaries and postings up to date, in the checkpoint's
-// last transaction.
+// writeSubjects updates the subject summaries and the index of each subject's sequences, in the
+// checkpoint's last transaction.
 func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 	u, ds := &w.subs, w.ds
 	if u.sliced {
@@ -369,8 +371,8 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 			return false, err
 		}
 	}
-	// Delete the summaries last: after a crash, sweep needs them to find the subjects' remaining
-	// index entries.
+	// Delete the summaries last. After a crash, diskStore.sweep needs them to find the subjects'
+	// remaining index entries.
 	for ; len(u.empty) > 0; u.empty = u.empty[1:] {
 		if n++; n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
@@ -470,7 +472,7 @@ func (ds *diskStore) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *
 		if s := e.at(done); s.Msgs > 0 {
 			err = ds.putSubject(subj, s, mem)
 		} else if e.tag > done {
-			err = subj.Delete([]byte(s.Name)) // the unfinished checkpoint added this subject; sweepPosts drops its index entries
+			err = subj.Delete([]byte(s.Name)) // delete a subject that the unfinished checkpoint added; sweepPosts drops its index entries
 		} else if err = ds.dropSummary(subj, s); err == nil {
 			err = ds.writePosts(posts, s, nil, false, mem, &scratch)
 		}
@@ -592,8 +594,9 @@ func (ds *diskStore) Subject(name string) (s memtable.Subject, ok bool, err erro
 	return s, ok, nil
 }
 
-// checkGap verifies that a name is absent after c.Seek found k instead. Damage to its key, or to
-// a branch page, shows in its neighbours. checkGap moves c.
+// checkGap verifies that the subject name is really absent, after c.Seek(name) found the key k
+// instead. Damage to the subject's key, or to a branch page, would show in the entries on either
+// side, so it checks those. checkGap moves c.
 func (ds *diskStore) checkGap(c *bbolt.Cursor, k, v []byte, name string) error {
 	if err := ds.neighbour(k, v, name, 1); err != nil {
 		return err
@@ -606,8 +609,8 @@ func (ds *diskStore) checkGap(c *bbolt.Cursor, k, v []byte, name string) error {
 	return ds.neighbour(k, v, name, -1)
 }
 
-// neighbour verifies the summary, if any, that lies before (order -1) or after (order 1) the
-// position of name.
+// neighbour verifies the subject summary k, v that lies next to where name would be stored. order
+// is -1 if k must sort before name, and 1 if after. k may be nil.
 func (ds *diskStore) neighbour(k, v []byte, name string, order int) error {
 	if k == nil {
 		return nil
@@ -651,8 +654,8 @@ func (ds *diskStore) SubjectsAfter(name string, n int, dst []memtable.Subject) (
 	return dst, nil
 }
 
-// audit verifies the subject summaries of a store that has not loaded them. Otherwise a missing
-// summary would go unnoticed.
+// audit verifies the subject summaries in the file, for a store that has not loaded them into
+// memory. Otherwise a missing summary would go unnoticed.
 func (s *Store) audit() {
 	err := s.disk.view(func(tx *bbolt.Tx) error {
 		return s.disk.addUp(tx, func() bool { return !s.auditing.Load() })
@@ -663,7 +666,8 @@ func (s *Store) audit() {
 	}
 }
 
-// addUp compares the sums of all summaries with the store's state. It gives up once stop is true.
+// addUp adds up the counters of all subject summaries, and compares the sums with the store's
+// counters. It gives up once stop returns true.
 func (ds *diskStore) addUp(tx *bbolt.Tx, stop func() bool) error {
 	_, st, _, _, err := ds.readState(tx)
 	if err != nil {

@@ -105,8 +105,8 @@ func TestSubjectsOnDemand(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// A damaged or missing summary gives no result and blocks writes that might depend on it. Repairing
-// the open store restores it.
+// A lookup of a subject whose summary is damaged or missing finds nothing, and the store refuses
+// writes that might depend on the summary. Repairing the open store restores the summary.
 func TestSubjectsDamaged(t *testing.T) {
 	t.Parallel()
 	const n, victim = 2 * eagerSubjects, 4321
@@ -114,7 +114,7 @@ func TestSubjectsDamaged(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		damage func(t *testing.T, path string)
-		looks  bool // the action reads the victim's summary and finds the damage
+		looks  bool // the action reads the damaged summary, and so detects the damage
 	}{
 		{"a flipped bit in a key", flipInSummary(0x02), true},
 		{"a flipped bit in a key, out of order", flipInSummary(0x08), true},
@@ -179,7 +179,8 @@ func TestSubjectsDamaged(t *testing.T) {
 	}
 }
 
-// flipInSummary returns a function that flips a bit in the key of the victim's summary.
+// flipInSummary returns a function that flips a bit in the bbolt key of the summary of the subject
+// that the test damages.
 func flipInSummary(bit byte) func(t *testing.T, path string) {
 	return func(t *testing.T, path string) {
 		b, err := os.ReadFile(path)
@@ -230,7 +231,8 @@ func BenchmarkOpenKeys(b *testing.B) {
 	}
 }
 
-// A subject is evicted by the checkpoint after the one that wrote it, unless it is in use.
+// A subject stays in memory after the checkpoint that writes it. The next checkpoint evicts it,
+// unless it has changed again.
 func TestSubjectsLeaveMemory(t *testing.T) {
 	t.Parallel()
 	s := openFast(t, t.TempDir())
@@ -239,7 +241,7 @@ func TestSubjectsLeaveMemory(t *testing.T) {
 	next, lsn := 0, storage.LSN(0)
 	fill := func() {
 		for range each {
-			for _, i := range []int{0, next} { // key 0 is in use all the time
+			for _, i := range []int{0, next} { // write subject number 0 in every round, so that it is always in use
 				if _, err := s.Append(storage.Message{Subject: keyName(i), Time: 1, Data: []byte(strconv.Itoa(i))}); err != nil {
 					t.Fatal(err)
 				}
@@ -258,12 +260,13 @@ func TestSubjectsLeaveMemory(t *testing.T) {
 	if st, ok := s.Subject(keyName(0)); !ok || st.Msgs != uint64(next+1) || s.State().Subjects != next {
 		t.Errorf("key 0: %+v, %v; %d subjects of %d", st, ok, s.State().Subjects, next)
 	}
-	for i := 1; i < next; i += 150 { // includes evicted subjects
+	for i := 1; i < next; i += 150 { // read a sample of the subjects, including some that were evicted from memory
 		if m, err := s.LoadLast(keyName(i), 0); err != nil || string(m.Data) != strconv.Itoa(i) {
 			t.Errorf("last of key %d: %q, %v", i, m.Data, err)
 		}
 	}
-	// A pattern that matches everything is counted without loading subjects.
+	// NumPending counts the messages of a pattern that matches everything without loading subjects
+	// into memory.
 	all := storage.Filter{Patterns: []string{"$KV.bucket.>"}}
 	if n := s.NumPending(all, 0); n != s.State().Msgs || memtable.InMemory(s.Table) > 3*each {
 		t.Errorf("%d messages of %d, with %d subjects in memory", n, s.State().Msgs, memtable.InMemory(s.Table))

@@ -24,7 +24,7 @@ import (
 // Readers wait only for a pointer swap, and the swap waits only for running reads.
 func (s *Store) swapFile(newPath, park string) error {
 	ds := s.disk
-	s.auditing.Store(false) // stop the audits: they would delay the swap, and the new file is consistent
+	s.auditing.Store(false) // stop the background checks of the indexes: they would delay the swap, and the new file is consistent
 	fail := func(err error) error { return fmt.Errorf("replace %s by %s: %w", ds.path, newPath, err) }
 	if ds.failed.Load() {
 		return fail(storage.ErrFailed)
@@ -33,7 +33,7 @@ func (s *Store) swapFile(newPath, park string) error {
 		return fail(err)
 	}
 	if _, err := os.Stat(newPath); err != nil {
-		return fail(err) // check first, because openFile would create a missing file
+		return fail(err) // check that the new file exists first, because openFile would create a missing file
 	}
 	db, err := openFile(newPath, s.noSync, ds.mapping, nil)
 	if err != nil {
@@ -70,7 +70,7 @@ func (s *Store) swapFile(newPath, park string) error {
 		return fail(errors.Join(storage.ErrFailed, syncErr, old.close()))
 	}
 	if err := old.close(); err != nil {
-		// The old file is no longer needed, so only log the error.
+		// Closing the old file failed. It is no longer needed, so only log the error.
 		s.log.Warn("Closing a message store's file that has been replaced failed.", "file", ds.path, "error", err)
 	}
 	return nil
@@ -102,8 +102,9 @@ func (s *Store) swapClosed(next *openDB, newPath string) error {
 // quarantineFile gives the file at path a second name, and leaves it in place.
 func quarantineFile(path, name string) error {
 	if err := os.Link(path, name); err != nil {
-		// The file system has no hard links. For a moment there is no file under the old name, and
-		// a power cut at that moment needs an operator.
+		// The file system has no hard links, so rename the file instead. For a moment there is then
+		// no file under the old name. After a power cut at that moment, an operator has to
+		// intervene.
 		if err := boltfile.Rename(path, name); err != nil {
 			return err
 		}

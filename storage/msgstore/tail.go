@@ -22,13 +22,14 @@ const (
 	// tailBytes is the message size from which three empty chunks (a tail) are written after a
 	// message, to make bbolt split its leaf.
 	tailBytes = 64 << 10
-	// tailSize is the size of a tail chunk, whose only record is one byte. No chunk with a message
-	// is that small.
+	// tailSize is the size of each of the empty chunks written after a large message. Such a chunk
+	// has one byte in place of a record, so no chunk with a message is that small.
 	tailSize = chunkHeader + chunkEntry + 1
-	// tailEnd is the key of the second of the three empty chunks after a large message. Only the
-	// first one moves as messages are added.
+	// tailEnd is the fixed key of the second of the three empty chunks after a large message. Only
+	// the first empty chunk gets a new key as messages are added.
 	tailEnd = math.MaxUint64 - chunkSpan - 2
-	// pairBytes is the message size up to which two messages share a transaction; see tail.single.
+	// pairBytes is the message size up to which a checkpoint writes two large messages in one
+	// transaction, to avoid rewriting the first; see tail.single.
 	pairBytes = 16 << 20
 )
 
@@ -44,9 +45,9 @@ func lastChunk(c *bbolt.Cursor) (k, v []byte) {
 // tail describes the empty chunks after a large message.
 type tail struct {
 	next uint64 // key of the first empty chunk, which the next message replaces; 0 if there is none
-	// single is set if the large message is alone in its leaf. The next message then rewrites it,
-	// so both should go into one transaction. The first tail chunk stores this flag in its one
-	// byte.
+	// single is set if the large message is the only message in its bbolt leaf. Adding the next
+	// message would then rewrite it, so both should go into one transaction. The first empty chunk
+	// stores this flag in its one byte.
 	single bool
 }
 
@@ -96,7 +97,8 @@ func (t *tail) put(b *bbolt.Bucket, s sealer, next uint64) error {
 	return nil
 }
 
-// pairs reports whether the current message belongs in the same transaction as the previous one.
+// pairs reports whether the current message should join the previous one's transaction even if that
+// is full. That is so for two large messages that share a bbolt leaf; see tail.single.
 func (w *writer) pairs() bool {
 	return w.tail.single && w.bytes+len(w.m.Data) <= 2*pairBytes && len(w.m.Data) >= tailBytes
 }

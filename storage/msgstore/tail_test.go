@@ -10,8 +10,8 @@ import (
 	"petiole/storage"
 )
 
-// TestLargeMessageWrittenOnce checkpoints large messages one by one. None may be rewritten
-// repeatedly with the following ones.
+// TestLargeMessageWrittenOnce checkpoints large messages one by one. A checkpoint must not keep
+// rewriting the large messages that earlier checkpoints wrote.
 func TestLargeMessageWrittenOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -56,7 +56,8 @@ func TestLargeMessageWrittenOnce(t *testing.T) {
 		}
 	}
 	check(1, n)
-	// Their space is reclaimed, including the last one's.
+	// After a purge, the space of all large messages must be reclaimed, including that of the last
+	// one.
 	if _, err := s.Purge("", 0, 0); err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Expiry removes all messages below the result, so damage must never raise it.
+// Expiry removes all messages below the sequence that SeqAtTime returns, so damage must never raise
+// that sequence.
 func TestSeqAtTimeOverDamage(t *testing.T) {
 	t.Parallel()
 	const n = 16 // the time of each message is its sequence

@@ -19,9 +19,9 @@ var (
 	ErrNotLeader = errors.New("this node does not lead the group")
 	// ErrNoRoom means that no majority has free disk space. The proposal was not accepted.
 	ErrNoRoom = errors.New("too many of the group's nodes have full disks")
-	// ErrUnavailable means that a machine is intact, but temporarily cannot work. It needs no
-	// snapshot. The log steps down as leader, and retries the same entries once the machine is not
-	// Busy.
+	// ErrUnavailable means that a state machine is intact, but temporarily cannot apply entries. It
+	// needs no snapshot. If this replica is the leader, it steps down. The log retries the same
+	// entries once the machine is no longer Busy.
 	ErrUnavailable = errors.New("the replica is unavailable for now")
 )
 
@@ -34,7 +34,7 @@ type Entry struct {
 	Tags []any
 }
 
-// Class selects how a proposal behaves when the log is busy or full.
+// Class selects what happens to a proposal when many entries are uncommitted or disks are full.
 type Class uint8
 
 // The classes of proposals.
@@ -44,22 +44,23 @@ const (
 	Lazy                // never waits, may use the reserve, and commits without a Kick
 )
 
-// Fate says what became of a proposal whose tag is handed back through [Machine.Lose] instead of in
-// an [Entry].
+// Fate says what became of a proposal that this replica's Apply will not receive with its tag.
+// [Machine.Lose] reports it.
 type Fate uint8
 
 // The fates of a lost proposal.
 const (
-	NotTaken Fate = iota // it will never be applied
-	Unknown              // it may be applied
+	NotTaken Fate = iota // the proposal will never be applied
+	Unknown              // the proposal may or may not be applied
 )
 
 // Log is one group's replicated log. Its methods are safe for concurrent use and never call the
-// machine. The machine's own methods may call those that do not wait.
+// [Machine]. The Machine's own methods may call those methods of Log that do not wait.
 type Log interface {
-	// Propose copies parts into one command. It fails unless this replica is the leader in term.
-	// After success, the machine receives the tag exactly once, through Apply or Lose. The applied
-	// commands of a term are a prefix of the proposed ones.
+	// Propose submits one command, the concatenation of parts, which it copies. It fails unless
+	// this replica is the leader in the given term. After success, the machine receives the tag
+	// exactly once, through Apply or Lose. If a command is applied, so are all commands proposed
+	// before it in the same term.
 	Propose(term uint64, class Class, tag any, parts ...[]byte) error
 	// Kick starts replicating the proposals. It does not wait.
 	Kick()
@@ -71,26 +72,31 @@ type Log interface {
 	// entry committed before the call. Otherwise it calls done with ErrNotLeader. Read does not
 	// block, and done must not block. The callbacks run in the order of the calls of Read.
 	Read(done func(error))
-	// Damaged reports that the machine needs a snapshot. It does not wait.
+	// Damaged tells the log that the machine's state is damaged and must be replaced from a
+	// snapshot. It does not wait.
 	Damaged(cause error)
-	// Unavailable reports ErrUnavailable from outside Apply. It does not wait.
+	// Unavailable tells the log that the machine temporarily cannot work, as if Apply had returned
+	// ErrUnavailable. It does not wait.
 	Unavailable()
-	// Erase waits until no trace of the entries through index remains on this node's disk. The
-	// machine must have saved them.
+	// Erase waits until no trace of the entries up to and including index remains on this node's
+	// disk. The machine must have saved its state at least up to that index.
 	Erase(ctx context.Context, index uint64) error
 }
 
 // Machine is the state of one replica. Apply, Lose, Lead, Follow and [Snapshot.Install] are called
 // one at a time, and must not wait for the log. The other methods may be called at any time.
 type Machine interface {
-	// Applied returns the index of the state: 0 for a new machine, Saved after a restart. An error
-	// means that the state is damaged or missing, and needs a snapshot.
+	// Applied returns the index of the last entry that the state reflects. That is 0 for a new
+	// machine, and the value of Saved after a restart. An error means that the state is damaged or
+	// missing, and needs a snapshot.
 	Applied() (uint64, error)
-	// Apply applies consecutive entries above Applied. It takes responsibility for all their tags,
-	// even if it fails. After an error the machine gets no entries until a snapshot is installed.
-	// The exception is ErrUnavailable, which means that none of the entries was applied.
+	// Apply applies consecutive entries that follow the index from Applied. Even if it fails, the
+	// machine is responsible for the tags of all these entries. After an error the machine gets no
+	// entries until a snapshot is installed. The exception is ErrUnavailable, which means that none
+	// of the entries was applied.
 	Apply([]Entry) error
-	// Busy reports that the machine has too much unsaved state, or is unavailable. Entries wait meanwhile.
+	// Busy reports whether the machine has too much unsaved state, or is unavailable. The log does
+	// not call Apply while the machine is busy.
 	Busy() bool
 	// Lose hands back the tag of a proposal that Apply will not receive.
 	Lose(tag any, fate Fate)
@@ -118,13 +124,13 @@ type Machine interface {
 	Receive(ctx context.Context, conn io.ReadWriter) (Snapshot, error)
 }
 
-// Pauser is a [Machine] that, as leader, acts before the proposals that record its actions commit.
-// A leadership transfer pauses it first, so that the new leader learns of all its actions. The log
-// calls these methods between Lead and Follow, never concurrently with Apply. They must not wait
-// for the log.
+// Pauser is a [Machine] whose leader performs some actions at once, without waiting for the
+// proposals that record them to commit. A leadership transfer pauses such a machine first, so that
+// the new leader learns of all its actions. The log calls these methods between Lead and Follow,
+// never concurrently with Apply. They must not wait for the log.
 type Pauser interface {
-	// Pause stops the machine from acting ahead of the log. The transfer includes all earlier
-	// proposals.
+	// Pause stops the machine from acting before its proposals commit. The new leader will receive
+	// all proposals made before Pause.
 	Pause()
 	// Resume ends the pause after a failed transfer. Follow ends it too.
 	Resume()

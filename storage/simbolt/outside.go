@@ -12,7 +12,8 @@ import (
 )
 
 // Synced records that a directory was synced without going through boltfile. Subdirectories that
-// were removed from it stay removed. It must not run between a rename and its call of Moved.
+// were removed from it then stay removed after a power cut. Do not call Synced between renaming a
+// directory and reporting that rename with Moved.
 func (d *Disk) Synced(dir string) {
 	tap{}.Done(boltfile.OpSyncDir, dir, "")
 	d.mu.Lock()

@@ -65,10 +65,10 @@ type Disk struct {
 	open    map[*bbolt.DB]*file // files of open databases; bbolt keeps the name that a file had when opened
 	dirs    map[string]bool     // directories that have held files
 	removed map[string]bool     // removed directories whose parent is not synced yet
-	past    map[string]*image   // files that bypassed boltfile, as they were when the power failed
+	past    map[string]*image   // contents, at the moment of the power cut, of the files written without going through boltfile
 	scratch [16 * Page]byte
 	updates int // transactions since New
-	cutAt   int // value of updates at which the power fails
+	cutAt   int // the power fails when the field updates reaches this value
 	onCut   func()
 	failAt  int
 	failHow Fault
@@ -91,9 +91,9 @@ type file struct {
 	cur     *image // the contents that the operating system shows
 	busy    bool   // an update is in progress
 	dirty   bool   // written but not synced
-	failed  bool   // syncing the difference between cur and durable has failed
-	cut     bool   // the power failed during the update
-	stale   bool   // changed after the power failed
+	failed  bool   // a sync has failed, so no later sync writes the data that is in cur but not in durable
+	cut     bool   // the power failed while a transaction on this file was running
+	stale   bool   // the real file was changed after the simulated power cut, and must be restored
 }
 
 type image struct {
@@ -102,7 +102,8 @@ type image struct {
 	pages [][]byte // contents up to the last page in use
 }
 
-// zeroPage stands for every page of zeros. Such pages become holes when a file is written.
+// zeroPage is the one buffer that all pages of zeros share. Such pages become holes when a file is
+// written.
 var zeroPage = make([]byte, Page)
 
 // registry finds the Disk of a file.
@@ -156,9 +157,9 @@ func (d *Disk) Updates() int {
 	return d.updates
 }
 
-// CutAtUpdate makes the power fail in the middle of the nth update from now, counting from 1. onCut
-// is called when that update begins, and must cut the power of the test's other simulated disks. n
-// = 0 cancels the cut.
+// CutAtUpdate makes the power fail in the middle of the nth write transaction from now, counting
+// from 1. onCut is called when that transaction begins, and must cut the power of the test's other
+// simulated disks. If n is 0, the power cut is cancelled.
 func (d *Disk) CutAtUpdate(n int, onCut func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -186,16 +187,17 @@ func (d *Disk) SetFull(err error) {
 	d.full = err
 }
 
-// SetNoSync makes commits behave as if bbolt did not sync. It is for checking that tests detect
-// this.
+// SetNoSync makes commits behave as if bbolt did not sync. Use it to check that the crash tests
+// notice missing syncs.
 func (d *Disk) SetNoSync(v bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.noSync = v
 }
 
-// Off cuts the power or kills the process: all later changes are discarded, until PowerCut or Kill.
-// It may be called from within any operation.
+// Off simulates the moment at which the power fails or the process is killed. All later changes are
+// discarded. PowerCut or Kill then produces the files that a restart finds. Off may be called from
+// within any operation.
 func (d *Disk) Off() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -211,7 +213,8 @@ func (d *Disk) Off() {
 			}
 		}
 	}
-	// Files that bypassed boltfile keep their current contents.
+	// Record the current contents of the files that were written without going through boltfile.
+	// They count as durable.
 	d.past = map[string]*image{}
 	d.walk(func(path string) {
 		if d.names[path] == nil {
@@ -287,8 +290,9 @@ func (d *Disk) settle(f *file, odds float64) *image {
 	return d.mix(f.durable, f.cur, func(int) bool { return d.rng.Float64() < odds })
 }
 
-// mix returns a, with each differing page taken from b if pick returns true. The size is b's,
-// because bbolt syncs the size before it writes.
+// mix combines two versions of a file. Each page in which they differ comes from b if pick returns
+// true, and otherwise from a. The result has b's size, because bbolt syncs a file's new size before
+// it writes pages.
 func (d *Disk) mix(a, b *image, pick func(page int) bool) *image {
 	m := &image{size: b.size, meta: b.meta}
 	for i := range max(len(a.pages), len(b.pages)) {
@@ -349,7 +353,8 @@ func (d *Disk) rebuild() error {
 	})
 	for _, f := range d.names {
 		f.busy, f.cut, f.stale, f.dirty = false, false, false, false
-		// f.failed survives a kill: the unsynced data stays visible, and no later sync writes it.
+		// Leave f.failed set after a kill: the data of a failed sync stays visible to the next
+		// process, and no later sync writes it.
 	}
 	clear(d.renamed)
 	clear(d.open)
@@ -461,7 +466,8 @@ func (d *Disk) dirOp(dir string, op dirOp) {
 	d.ops[dir] = append(d.ops[dir], op)
 }
 
-// capture reads a file, and shares the unchanged pages with prev.
+// capture reads the contents of the file at path. To save memory, pages that equal those of prev
+// share prev's buffers.
 func (d *Disk) capture(path string, prev *image, bolt bool) (*image, error) {
 	in, err := os.Open(path)
 	if err != nil {
@@ -493,7 +499,8 @@ func (d *Disk) capture(path string, prev *image, bolt bool) (*image, error) {
 	return im, nil
 }
 
-// share returns a page with the contents of p, without a copy if it can.
+// share returns a buffer with the contents of the page p. It avoids a copy if p equals old or is
+// all zeros.
 func share(p, old []byte) []byte {
 	switch {
 	case bytes.Equal(p, old):
@@ -659,8 +666,9 @@ func (d *Disk) update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	return err
 }
 
-// within returns the visible and the durable image after an interrupted commit from before to
-// after.
+// within simulates a commit that is interrupted at a random step. before and after are the file's
+// contents before and after the complete commit. It returns the contents that the operating system
+// shows (cur) and those that are durable (sure).
 func (d *Disk) within(durable, before, after *image, noSync bool) (cur, sure *image) {
 	meta := func(page int) bool { return page < after.meta }
 	odds := d.rng.Float64()
@@ -692,7 +700,7 @@ func try(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	return err
 }
 
-// of returns the file of a database.
+// of returns the simulated file that holds the database db.
 func (d *Disk) of(db *bbolt.DB) *file {
 	f := d.open[db]
 	if f == nil {
@@ -751,8 +759,8 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.off {
-		// The power is off, so this change must not last. Mark the files under both names for
-		// Disk.rebuild to restore.
+		// The power is off, so this change to the real directory must be undone. Mark the files
+		// under the old and the new name, so that Disk.rebuild restores them.
 		for _, name := range []string{name, newname} {
 			if f := d.names[name]; f != nil {
 				f.stale = true
@@ -790,7 +798,8 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 		for gone := range d.removed {
 			if filepath.Dir(gone) == name {
 				delete(d.removed, gone)
-				// Removing the directory durably also makes the removals in it durable.
+				// Once the directory's removal is durable, so are the removals of the files that
+				// were in it.
 				for _, op := range d.ops[gone] {
 					apply(d.kept, op)
 				}

@@ -76,7 +76,8 @@ func (c *crashing) run(t *testing.T) {
 	}
 }
 
-// life simulates one process: it opens the store, checks it, uses it, and crashes in a random way.
+// life simulates the lifetime of one process: it opens the store, compares it with the model, uses
+// it, and crashes in a random way.
 func (c *crashing) life() {
 	rng := c.rng
 	c.cut = false

@@ -59,8 +59,9 @@ func (p *pair) checkpoint(reopen bool) {
 	}
 }
 
-// manySubjects searches more subjects than a store loads when it opens, while they change and move
-// between memory and file. Patterns repeat, so that cached answers are checked too.
+// manySubjects tests pattern searches in a store with more subjects than it loads on opening.
+// Between searches the subjects change, and move between memory and the file. The same patterns are
+// used repeatedly, so that cached answers are checked too.
 func manySubjects(t *testing.T, h Harness) {
 	p, rnd := newPair(t, h), rand.New(rand.NewPCG(1, 2))
 	subject := func() string {
@@ -91,8 +92,8 @@ func manySubjects(t *testing.T, h Harness) {
 	p.n.checkAll(t, p.s)
 }
 
-// sparse overwrites one key thousands of times between other keys that remain, so that most
-// sequences hold no message.
+// sparse overwrites the message of one subject thousands of times, between messages of other
+// subjects that remain. Most sequences then hold no message.
 func sparse(t *testing.T, h Harness) {
 	p, rnd := newPair(t, h), rand.New(rand.NewPCG(3, 4))
 	for range 40 {

@@ -38,7 +38,8 @@ func Run(t *testing.T, h Harness) {
 	t.Run("Model", rapid.MakeCheck(func(t *rapid.T) { model(t, h) }))
 }
 
-// op is a record of the model's log: what the engine would replay.
+// op is one operation on a store. The test keeps them as its log, and replays them after a crash as
+// the engine would.
 type op struct {
 	kind    string // append, skip, remove, purge, trim
 	msg     storage.Message

@@ -83,7 +83,7 @@ func basics(t *testing.T, h Harness) {
 	}
 }
 
-// jumps checks that long gaps cost neither memory nor time.
+// jumps checks that skipping a very large number of sequences costs neither memory nor time.
 func jumps(t *testing.T, h Harness) {
 	dir := h.Dir()
 	s := open(t, h, dir)
@@ -175,7 +175,7 @@ func concurrent(t *testing.T, h Harness) {
 	done := make(chan struct{})
 	work := make(chan struct{}, 1)
 	var wg sync.WaitGroup
-	wg.Go(func() { // checkpoints
+	wg.Go(func() { // this goroutine runs the checkpoints
 		for range work {
 			if err := s.Checkpoint(); err != nil {
 				t.Errorf("checkpoint: %v", err)

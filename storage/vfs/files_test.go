@@ -12,7 +12,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Too many open files is not a disk failure: Open waits for other files to be closed.
+// Having too many open files is not a disk failure, so Open waits until other files are closed.
 func TestOpenWaitsForFiles(t *testing.T) {
 	var was syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &was); err != nil {

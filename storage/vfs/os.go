@@ -33,8 +33,8 @@ func (osFS) Open(name string, create bool) (File, error) {
 	return &osFile{f: f}, nil
 }
 
-// Create creates a new file for reading and writing, and fails if it exists. The file inherits its
-// owner; see Inherit.
+// Create creates a new file for reading and writing, and fails if it exists. The file gets the
+// owner of its directory; see Inherit.
 func Create(name string) (*os.File, error) {
 	f, err := openFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -47,8 +47,8 @@ func Create(name string) (*os.File, error) {
 }
 
 const (
-	// filesWait is how long an open waits for a free descriptor. It is long, because failing to
-	// open a file stops all acknowledgements.
+	// filesWait is how long opening a file is retried while the process has too many open files. It
+	// is long, because failing to open a file stops all acknowledgements.
 	filesWait  = 10 * time.Second
 	filesRetry = 5 * time.Millisecond
 )
@@ -65,7 +65,7 @@ func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 
 func (osFS) Remove(name string) error { return os.Remove(name) }
 
-// Rename returns a *fs.PathError for newname, where os.Rename returns a *LinkError.
+// Rename is like os.Rename, but its error is a *fs.PathError for newname, not an *os.LinkError.
 func (osFS) Rename(oldname, newname string) error {
 	err := os.Rename(oldname, newname)
 	var le *os.LinkError
@@ -100,7 +100,8 @@ func (o osFS) MkdirAll(dir string) error {
 	return o.SyncDir(parent)
 }
 
-// Mkdir makes one directory, which inherits its owner. It is durable after SyncDir of its parent.
+// Mkdir makes one directory, which gets the owner of its parent (see Inherit). It is durable after
+// SyncDir of the parent.
 func Mkdir(dir string) error { return mkdir(dir) }
 
 func (osFS) List(dir string) ([]string, error) {

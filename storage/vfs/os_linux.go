@@ -17,8 +17,9 @@ func datasync(f *os.File) error {
 	return err
 }
 
-// preallocate calls fallocate(2) with mode 0, or writes zeros where that is unsupported. A full
-// disk must be detected now, not when a batch is written.
+// preallocate reserves disk space for f with fallocate(2) in mode 0, or by writing zeros where that
+// is unsupported. It must really take the space, so that a full disk is detected here and not when
+// the log writes records.
 func preallocate(f *os.File, size int64) error {
 	writeInPlace(f)
 	err := control(f, func(fd int) error { return unix.Fallocate(fd, 0, 0, size) })

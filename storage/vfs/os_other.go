@@ -8,10 +8,12 @@ import "os"
 // F_FULLFSYNC, the only call there that reaches the disk.
 func datasync(f *os.File) error { return f.Sync() }
 
-// preallocate writes zeros. A full disk must be detected now, not when a batch is written.
+// preallocate reserves disk space for f by writing zeros. It must really take the space, so that a
+// full disk is detected here and not when the log writes records.
 func preallocate(f *os.File, size int64) error { return zeroFill(f, size) }
 
-// reservedSpace returns 0: no file system here is known to need a reserve.
+// reservedSpace returns 0: no file system on this platform is known to need free space for its own
+// metadata.
 func reservedSpace(string) int64 { return 0 }
 
 // inPlace assumes in-place writes, because this system has no way to ask.

@@ -55,7 +55,7 @@ func testFS(t *testing.T, fsys vfs.FS, root string) {
 	if n, err := f.Size(); n != 10000 || err != nil {
 		t.Fatalf("size %d, %v", n, err)
 	}
-	must(f.Preallocate(100)) // shortens nothing
+	must(f.Preallocate(100)) // preallocating less than the file's length must not shorten it
 	if n, err := f.WriteAt([]byte("hello"), 9998); n != 5 || err != nil {
 		t.Fatal(n, err)
 	}

@@ -46,7 +46,8 @@ func freeSpace(dir string) (int64, error) {
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
-		// Bavail can be negative on systems where root may use reserved blocks.
+		// Clamp the result at 0: Bavail can be negative on systems where root may use reserved
+		// blocks.
 		return max(int64(st.Bavail), 0) * int64(st.Bsize), err //nolint:unconvert // of 32 bits elsewhere
 	}
 }

@@ -30,7 +30,7 @@ func InheritFrom(f *os.File, from string) error {
 	return f.Chown(int(st.Uid), int(st.Gid))
 }
 
-// mkdir makes a directory, which inherits its owner.
+// mkdir makes a directory, which gets the owner of its parent (see Inherit).
 func mkdir(dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err

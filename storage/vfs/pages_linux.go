@@ -32,13 +32,14 @@ const (
 	pageSize = 4096
 	// windowSize is the number of bytes mapped at a time.
 	windowSize = 1 << 20
-	// If there were oftenWritten writes between two syncs, sync expects the same load again. It
-	// marks as many following pages dirty in advance as were written, up to mostAhead.
+	// If at least oftenWritten writes came between two syncs, pages.sync expects the same load
+	// again. It then marks the next pages dirty in advance: as many as were just written, but at
+	// most mostAhead.
 	oftenWritten = 8
 	mostAhead    = 16
 )
 
-// write writes to one page.
+// write writes p at off, through the memory mapping if possible. p must lie within one page.
 func (m *pages) write(f *os.File, p []byte, off int64) error {
 	if at := off &^ (pageSize - 1); m.open(f, at) {
 		_, err := unix.Pwrite(int(m.source.Fd()), p, 0)
@@ -88,8 +89,9 @@ func (m *pages) open(f *os.File, off int64) bool {
 		return false
 	}
 	err = control(f, func(fd int) (err error) {
-		// A write to a large folio of the page cache makes the kernel write back all of it. So drop
-		// the cached range. With MADV_RANDOM the kernel reads it again page by page.
+		// The page cache may hold this range in large folios (groups of pages), and one write would
+		// make the kernel write back a whole folio. So drop the range from the cache. With
+		// MADV_RANDOM the kernel reads it again in single pages.
 		if err = unix.Fadvise(fd, m.off, n, unix.FADV_DONTNEED); err == nil {
 			m.window, err = unix.Mmap(fd, m.off, int(n), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 		}
@@ -103,8 +105,9 @@ func (m *pages) open(f *os.File, off int64) bool {
 }
 
 // sync is like fdatasync(2). If only mapped pages have changed, it first marks the next pages dirty
-// and then syncs only the written range. Both steps may need the journal, and so share its blocks.
-// A sync of the whole file would also write the next pages, and make them clean again.
+// in advance, and then syncs only the written range. Both steps may write to ext4's journal, and
+// doing them together lets them share journal blocks. Syncing the whole file would also write the
+// next pages, and so undo the marking.
 func (m *pages) sync(f *os.File) error {
 	from, to, often := m.from, m.to, m.writes >= oftenWritten
 	other := m.other.Swap(false)
@@ -123,7 +126,8 @@ func (m *pages) sync(f *os.File) error {
 	return unix.Msync(m.window[from-m.off:to-m.off], unix.MS_SYNC)
 }
 
-// changed records a change that bypassed the mapping. Call it after the change.
+// changed records that the file was changed other than through the memory mapping. Call it after
+// the change.
 func (m *pages) changed() {
 	if !m.other.Load() {
 		m.other.Store(true)

@@ -13,8 +13,8 @@ import (
 // pageFile names the file that the test's other process writes to.
 const pageFile = "PETIOLE_TEST_PAGE_FILE"
 
-// A process that is killed while it writes a page over and over leaves one of the pages
-// that it wrote, not parts of two.
+// The test kills a process that overwrites one page again and again. The page must then hold
+// exactly one of those writes, not parts of two.
 func TestWritePageKilled(t *testing.T) {
 	if name := os.Getenv(pageFile); name != "" {
 		writePages(t, name)

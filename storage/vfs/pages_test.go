@@ -9,8 +9,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Pages and other writes to the same file show the same contents, whatever is synced
-// between them, and wherever in the file they are.
+// WritePage and WriteAt can be mixed on one file, at any offsets and with any syncs between them.
+// Reads must always see the latest write.
 func TestWritePage(t *testing.T) {
 	const size = 5 << 20
 	f, err := vfs.OS.Open(filepath.Join(t.TempDir(), "f"), true)

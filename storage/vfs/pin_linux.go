@@ -34,13 +34,15 @@ func Pin(ctx context.Context, path string, remove func() error) error {
 	return nil
 }
 
-// orphanSize returns the length of a file that only f can reach, and 0 for any other.
+// orphanSize returns the length of f's file if that has no name any more and is not open elsewhere.
+// Otherwise it returns 0.
 func orphanSize(f *os.File) int64 {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil || st.Nlink != 0 {
 		return 0
 	}
-	// The kernel grants a write lease only if the file is not open or mapped elsewhere.
+	// Test whether the file is open or mapped elsewhere by taking and releasing a write lease,
+	// which the kernel refuses in that case.
 	for _, lease := range []int{unix.F_WRLCK, unix.F_UNLCK} {
 		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, lease); err != nil {
 			return 0

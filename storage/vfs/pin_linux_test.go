@@ -30,7 +30,7 @@ func TestPinShrinksOnlyOrphans(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "file")
 			check(os.WriteFile(path, nil, 0o600))
 			check(os.Truncate(path, size))
-			flag := unix.O_PATH // shows the length without opening the file
+			flag := unix.O_PATH // an O_PATH descriptor shows the file's length, but does not count as having the file open
 			if tc.read {
 				flag = os.O_RDONLY
 			}

@@ -63,13 +63,14 @@ type File interface {
 	// changed. On a copy-on-write file system, Preallocate disables copying for an empty file if it
 	// can; see InPlace.
 	Preallocate(size int64) error
-	// InPlace reports whether overwriting existing data needs no new space. Overwriting does need
-	// space on copy-on-write file systems such as btrfs, and there always after a snapshot.
+	// InPlace reports whether overwriting existing data needs no new disk space. On copy-on-write
+	// file systems such as btrfs, overwriting normally does need space. After a snapshot it needs
+	// space even in a file whose copying is disabled.
 	InPlace() bool
 }
 
-// FreeName returns base followed by the current Unix time in seconds. It increases the time until
-// the name is unused, so that no quarantined file is replaced.
+// FreeName returns an unused file name: base followed by the current Unix time in seconds. If that
+// name exists, it counts the seconds up, so that no quarantined file is replaced.
 func FreeName(f FS, base string) (string, error) {
 	for at := time.Now().Unix(); ; at++ {
 		name := base + strconv.FormatInt(at, 10)

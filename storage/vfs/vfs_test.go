@@ -10,7 +10,7 @@ import (
 func TestFreeName(t *testing.T) {
 	disk := simfs.New(1)
 	seen := map[string]bool{}
-	for range 5 { // all within one or a few seconds
+	for range 5 { // the calls fall within the same few seconds, so their time-based names would collide
 		name, err := vfs.FreeName(disk, "/file.damaged-")
 		if err != nil {
 			t.Fatal(err)

@@ -19,15 +19,15 @@ func (l *Log) Append(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, 
 	return l.append(g, tag, plain, parts)
 }
 
-// AppendLazy is like AppendUrgent, for records that no caller waits for. They are committed with
-// the next commit, or after LazyDelay. It never blocks.
+// AppendLazy is like AppendUrgent, for records that no caller waits for. The next commit includes
+// them. If none comes, they are committed after LazyDelay. AppendLazy never blocks.
 func (l *Log) AppendLazy(g storage.GroupID, parts ...[]byte) (storage.LSN, error) {
 	return l.append(g, nil, lazy, parts)
 }
 
 // AppendUrgent is like Append, for records that must get through when the disk is full, such as
-// those that free space. It may use the reserve, and fails with ErrNoSpace only when that is used
-// up as well.
+// those that free space. It may use the segments reserved for them (Options.Reserve), and fails
+// with ErrNoSpace only when those are used up as well.
 func (l *Log) AppendUrgent(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
 	return l.append(g, tag, urgent, parts)
 }
@@ -39,8 +39,8 @@ func (l *Log) AppendEntry(g storage.GroupID, tag any, parts ...[]byte) (storage.
 }
 
 // TryAppend is like AppendEntry, but never touches the disk, so it may be called under locks and
-// from OnCommit. It fails with ErrNoSpace unless the allocated files have room for the record plus
-// keep bytes. [Log.Grow] adds a file.
+// from OnCommit. It fails with ErrNoSpace unless the files already allocated have room for the
+// record with at least keep bytes to spare. [Log.Grow] adds a file.
 func (l *Log) TryAppend(g storage.GroupID, tag any, keep int64, parts ...[]byte) (storage.LSN, error) {
 	need, err := recordSize(g, parts)
 	if err != nil {
@@ -100,7 +100,8 @@ func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (stora
 	}
 }
 
-// put copies a record of need bytes into the open batch, after makeRoom.
+// put copies a record into the batch being filled. need is the record's size in bytes. makeRoom
+// must have succeeded.
 func (l *Log) put(g storage.GroupID, tag any, c class, need int, parts [][]byte) storage.LSN {
 	p, n := l.pend, need-recordHeaderSize
 	b, dst := l.reserve(need)
@@ -127,17 +128,18 @@ func (l *Log) put(g storage.GroupID, tag any, c class, need int, parts [][]byte)
 	return lsn
 }
 
-// batch is a run of records that are written with one header.
+// batch is a group of consecutive records that are written under one header.
 type batch struct {
-	buf     []byte // header, records; padded when closed
+	buf     []byte // the batch header and the records; closeBatch pads it to whole sectors
 	first   storage.LSN
 	count   uint32
 	payload int // bytes of records in buf
 }
 
-// reserve returns the batch for a record of need bytes, and the record's buffer in it. makeRoom
-// must have succeeded. Batches are consecutive parts of one large buffer (the slab), so they waste
-// no memory except padding. A large record gets its own buffer.
+// reserve returns the batch that takes the next record, and the part of the batch's buffer for that
+// record. need is the record's size in bytes. makeRoom must have succeeded. Batches are consecutive
+// parts of one large buffer (the slab), so they waste no memory except padding. A large record gets
+// its own buffer.
 func (l *Log) reserve(need int) (*batch, []byte) {
 	p := l.pend
 	if l.open {
@@ -167,8 +169,8 @@ func (l *Log) reserve(need int) (*batch, []byte) {
 	return b, b.buf[batchHeaderSize:]
 }
 
-// slabLen returns the size of the buffer that batches are carved from. It is small enough that any
-// such batch fits a segment.
+// slabLen returns the size of the large buffer that consecutive batches share. It is small enough
+// that a batch as large as the whole buffer fits into a segment.
 func (l *Log) slabLen() int {
 	return int(min(slabSize, l.o.SegmentSize-minSegmentFor(0)))
 }

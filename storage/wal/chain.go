@@ -9,7 +9,7 @@ import (
 	"petiole/storage"
 )
 
-// liveFile is a file with a segment's name, and the result of readSegment.
+// liveFile is a file whose name marks it as a segment, together with what readSegment found in it.
 type liveFile struct {
 	path   string
 	num    uint64
@@ -25,7 +25,8 @@ type chain struct {
 	damage []error    // damage to the files, in log order
 	logID  [16]byte
 	num    uint64 // highest segment number
-	// after describes records missing after the last segment. Its Last is unknown and not set.
+	// after describes the records that are missing after the last segment, if any. Its field Last
+	// is not set, because the number of those records is unknown.
 	after *Lost
 }
 
@@ -34,7 +35,7 @@ type chain struct {
 func link(files []liveFile) chain {
 	c := chain{}
 	c.logID = majority(files)
-	var missing *liveFile // the latest rejected file after the last good segment
+	var missing *liveFile // the latest file that was rejected after the last accepted segment
 	for i := range files {
 		f := &files[i]
 		c.num = max(c.num, f.num)
@@ -57,7 +58,7 @@ func link(files []liveFile) chain {
 	next := storage.LSN(1)
 	if n := len(c.segs); n > 0 {
 		last = c.segs[n-1]
-		next = last.next // if the segment is not sealed, Open finds its real end
+		next = last.next // provisional if the segment has no footer: Open then scans it for its real end
 	}
 	switch {
 	case missing != nil:
@@ -106,8 +107,9 @@ func (c *chain) join(f, missing *liveFile) error {
 		last.missingFooter, last.next, last.end = true, next, batchLimit(last.size, &last.hdr)
 	}
 	if s.hdr.first > next {
-		// LSNs are missing between the two segments. If the header shows that the log skipped them
-		// on purpose, it did so after a loss of unknown size, so the gap is uncertain.
+		// LSNs are missing between the two segments. The header of s shows whether the log skipped
+		// them on purpose, which it does after losing an unknown number of records. In that case
+		// the number of lost records is uncertain.
 		s.gap = &Lost{First: next, Last: s.hdr.first - 1, Uncertain: s.hdr.prev == next, File: s.path, Offset: 72, Reason: earlierLoss}
 		if s.gap.Uncertain {
 			s.gap.Room = RoomSegment
@@ -147,13 +149,13 @@ func (l *Log) Expect(from storage.LSN) {
 	gap := Lost{Last: s.hdr.first - 1, Room: RoomLog, File: s.path, Offset: 32, Reason: "the oldest files of the log are missing"}
 	if s.gap != nil {
 		gap = *s.gap
-		// from gives the gap's start. So its size is now certain, unless the log skipped LSNs on
-		// purpose after an earlier loss.
+		// The parameter from tells where the missing records begin. So their number is now known,
+		// unless the log skipped LSNs on purpose after an earlier loss.
 		gap.Uncertain = s.hdr.prev < s.hdr.first
 	}
 	gap.Before, gap.First = true, from
 	if s.gap = &gap; gap.Last < from {
-		s.gap = nil // the missing records were trimmed, or about to be
+		s.gap = nil // nothing is lost: the missing records had been trimmed, or were about to be
 	}
 }
 

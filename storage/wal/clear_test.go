@@ -9,9 +9,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// TestClearAhead counts the writes of small commits. A fresh file gets a few writes of zeros ahead
-// of them, and a recycled file gets none. The synctest bubble keeps the idle timer from writing a
-// summary in between.
+// TestClearAhead counts the file writes that small commits cause. A newly allocated segment file
+// gets a few extra writes, which zero the space ahead of the log's end. A reused file gets none.
+// The synctest bubble keeps the idle timer from writing a segment summary in between.
 func TestClearAhead(t *testing.T) { synctest.Test(t, testClearAhead) }
 
 func testClearAhead(t *testing.T) {

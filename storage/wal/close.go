@@ -54,8 +54,8 @@ func (l *Log) Close() error {
 	return l.active.closeFile()
 }
 
-// trimAll starts a new segment and trims the active one, if none of its records is needed. It does
-// nothing without a spare file.
+// trimAll starts a new segment and trims the active one, if none of the active segment's records is
+// needed. It does nothing unless a preallocated spare file is ready for the new segment.
 func (l *Log) trimAll() error {
 	l.trimMu.Lock()
 	defer l.trimMu.Unlock()
@@ -87,7 +87,7 @@ func (l *Log) trimAll() error {
 	l.mu.Unlock()
 	switch {
 	case !room:
-		return nil // no room for a new segment's name; the next start just reads some unneeded records
+		return nil // the disk has no room for a new directory entry; the next start just reads some unneeded records
 	case err != nil:
 		return err
 	}
@@ -99,9 +99,9 @@ func (l *Log) trimAll() error {
 func (l *Log) closeActive() error {
 	s := l.active
 	if s.sealed {
-		return nil // a sealed segment takes no mark; it is active only because the disk was full
+		return nil // the segment already has its footer and takes no more writes; it is still active only because the disk was full
 	}
-	// The mark states that everything before it is durable, so sync first.
+	// The closing mark states that everything before it is durable, so sync first.
 	if l.durable.Load() < uint64(l.activeNext-1) {
 		if err := l.datasync(watchWrite, s); err != nil {
 			return err

@@ -12,9 +12,9 @@ import (
 type groupState uint8
 
 const (
-	pending groupState = iota // being appended to
+	pending groupState = iota // records are still being appended to the commit group
 	writing
-	written // waiting for OnCommit, or in it
+	written // written, and waiting for OnCommit to start or to return
 	done
 )
 
@@ -47,9 +47,9 @@ func (l *Log) Kick() {
 }
 
 // KickOrCommit is like Kick, for a goroutine that has just appended and has nothing else to do. If
-// exactly one record is pending and no commit is running, it commits the record itself. Handing
-// over to another goroutine and back would take about as long as all other work except the disk
-// I/O. It may wait for the disk, and the rules for Commit apply.
+// exactly one record is pending and no commit is running, the calling goroutine commits the record
+// itself. That saves two goroutine switches, which would take about as long as the rest of the
+// commit without its disk I/O. KickOrCommit may wait for the disk, and the rules for Commit apply.
 func (l *Log) KickOrCommit() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,7 +155,7 @@ func (l *Log) lead() {
 	l.closeWait()
 	if err != nil {
 		l.fail(err)
-		g.cond.Broadcast() // l.fail cannot wake g's waiters, because the log no longer refers to g
+		g.cond.Broadcast() // wake the goroutines that wait for g here: l.fail cannot, because the log no longer refers to g
 		return
 	}
 	if !ackEarly {

@@ -133,14 +133,14 @@ func TestFlippedBits(t *testing.T) {
 					case lost == 3 && len(got.lost) == 1 && got.lost[0].Last == got.lost[0].First+2:
 						batch++
 					case lost == 3 && len(got.lost) == 0 && !closed && got.next == 34:
-						cut++ // the last batch of a log that was not closed
+						cut++ // the last batch of a log that was not closed looked like a torn write, and was cut off
 					default:
 						t.Fatalf("%s: %d records are lost, told %+v", where, lost, got.lost)
 					}
 					if l.Stats().Lost != uint64(lost) && len(got.lost) > 0 {
 						t.Fatalf("%s: %+v", where, l.Stats())
 					}
-					if bit%64 == 3 { // only a sample, because this is slow
+					if bit%64 == 3 { // do this for only a sample of the bits, because it is slow
 						goesOn(t, disk, l, &got, where)
 					}
 					l.Close()
@@ -153,8 +153,8 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-// goesOn writes to a log that has lost records, and cuts the power. The same loss must be reported
-// again until the log is trimmed.
+// goesOn writes to a log that has lost records, and cuts the power. Every later start must report
+// the same loss, until the log is trimmed past it.
 func goesOn(t *testing.T, disk *simfs.FS, l *wal.Log, got *outcome, where string) {
 	t.Helper()
 	if lsn := put(t, l, "goes on"); lsn != got.next {
@@ -191,7 +191,7 @@ func goesOn(t *testing.T, disk *simfs.FS, l *wal.Log, got *outcome, where string
 
 // TestDamagedFiles removes, swaps and truncates whole files.
 func TestDamagedFiles(t *testing.T) {
-	const unknown = 1 << 20 // the loss has an unknown size
+	const unknown = 1 << 20 // stands for the last lost LSN when the number of lost records is unknown
 	for _, c := range []struct {
 		name        string
 		change      func(d *simfs.FS, n []string)
@@ -272,8 +272,9 @@ func TestDamagedFiles(t *testing.T) {
 				t.Errorf("set aside: %v; files %v", quarantined, disk.Names(""))
 			}
 			if c.lost[0] != 0 {
-				// A missing file cannot be quarantined, and a bad block does not survive the power
-				// cut.
+				// Check that the log accepts a new record after the loss, and that the next start
+				// finds it. The helper goesOn does not fit here: a missing file cannot be
+				// quarantined, and a simulated bad block does not survive a power cut.
 				if lsn := put(t, l, "goes on"); lsn != got.next {
 					t.Fatalf("LSN %d after a replay up to %d", lsn, got.next-1)
 				}
@@ -310,7 +311,8 @@ func TestDeadDisk(t *testing.T) {
 	}
 }
 
-// TestSkipTo checks that LSNs seen by a checkpoint are not reused.
+// TestSkipTo checks that SkipTo keeps the log from reusing LSNs that a checkpoint has seen but the
+// log has lost.
 func TestSkipTo(t *testing.T) {
 	for _, lose := range []bool{true, false} {
 		disk := simfs.New(1)
@@ -322,7 +324,7 @@ func TestSkipTo(t *testing.T) {
 				disk.Lose(name)
 			}
 		}
-		for range 2 { // nothing is written after SkipTo, so the second round repeats it
+		for range 2 { // nothing is appended after SkipTo, so the second start must skip the same LSNs again
 			l = open(t, disk, nil)
 			before := survey(t, l)
 			if err := l.SkipTo(500); err != nil {
@@ -360,8 +362,8 @@ func TestSkipTo(t *testing.T) {
 
 func lsnAfter(t *testing.T, l *wal.Log) storage.LSN { return put(t, l, "next") }
 
-// TestFlippedBitsReopened damages a segment that several runs have written to, each after the
-// previous run's closing mark.
+// TestFlippedBitsReopened damages a segment that was closed and reopened several times, with
+// records appended each time.
 func TestFlippedBitsReopened(t *testing.T) { synctest.Test(t, testFlippedBitsReopened) }
 
 func testFlippedBitsReopened(t *testing.T) {
@@ -464,7 +466,7 @@ func testLargeBatchHeaderDamaged(t *testing.T) {
 	put(t, l, "last")
 	disk = disk.Kill()
 	name := disk.Names(".wal")[0]
-	disk.Flip(name, (4096+512+512+20)*8) // skip the segment header, the batch "before" and the mark, to hit the large batch's header
+	disk.Flip(name, (4096+512+512+20)*8) // hit the large batch's header: it follows the segment header, the batch with the record "before", and an empty batch
 	l = open(t, disk, size)
 	got := survey(t, l)
 	if len(got.lost) != 1 || got.lost[0].First != large || got.lost[0].Last != large || got.recs[large+1] != "after" || got.next != large+3 {

@@ -14,16 +14,18 @@ import (
 // files that Trim kept for reuse. A file that was reused before that may still hold the record
 // after its new end. Holds detects this, and the caller then repeats the steps.
 
-// holds reports whether the segment's file may hold data of records up to upTo.
+// holds reports whether the segment's file may still contain bytes of any record with an LSN at or
+// below upTo.
 func (s *segment) holds(upTo storage.LSN) bool {
 	return s.hdr.first <= upTo || s.held != 0 && s.held <= upTo
 }
 
-// Holds reports whether any file of the log may hold data of records up to upTo.
+// Holds reports whether any file of the log may still contain bytes of any record with an LSN at or
+// below upTo.
 func (l *Log) Holds(upTo storage.LSN) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.writing && l.usable() == nil { // during a rollover, a file is in neither the spares nor the segments
+	for l.writing && l.usable() == nil { // wait for the writer: while it starts a new segment, that file is in neither l.spares nor l.segs
 		l.free.Wait()
 	}
 	spare := func(f spareFile) bool { return f.holds != 0 && f.holds <= upTo }
@@ -31,8 +33,8 @@ func (l *Log) Holds(upTo storage.LSN) bool {
 		slices.ContainsFunc(l.segs, func(s *segment) bool { return s.holds(upTo) })
 }
 
-// Seal starts a new segment if the active one's file may hold data of records up to upTo. A full
-// disk does not fail the log; see ErrNoSpace.
+// Seal ends the active segment and starts a new one, if the active segment's file may contain bytes
+// of any record with an LSN at or below upTo. A full disk does not fail the log; see ErrNoSpace.
 func (l *Log) Seal(upTo storage.LSN) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +67,7 @@ func (l *Log) Seal(upTo storage.LSN) error {
 		}
 		l.writing = true
 		l.mu.Unlock()
-		l.active.begun = l.active.begun.Add(-shortLife) // backdate it, so that the early rollover does not enlarge later segments
+		l.active.begun = l.active.begun.Add(-shortLife) // backdate the segment: otherwise ending it early would look like heavy load, and enlarge later segments
 		err := l.rollover()
 		l.mu.Lock()
 		l.writing = false
@@ -78,8 +80,9 @@ func (l *Log) Seal(upTo storage.LSN) error {
 	}
 }
 
-// planNext assigns all pending batches to a new segment. If the only spare files are those reserved
-// for urgent records, it releases mu, allocates one and returns false.
+// planNext assigns all pending batches to a new segment, which needs a spare file. If the only
+// spare files are those reserved for urgent records, it instead releases mu, allocates another file
+// and returns false.
 func (l *Log) planNext() (planned bool, err error) {
 	l.closeBatch()
 	end := int64(segmentHeaderSize)
@@ -117,9 +120,9 @@ func (l *Log) addSpare(size int64) error {
 // clearStep is how many bytes ClearSpares writes between syncs.
 const clearStep = 1 << 20
 
-// ClearSpares overwrites the old records in recycled spare files. After each step it calls pace,
-// without locks held, and stops if pace returns an error. While the disk is full it fails with
-// ErrNoSpace, because the log needs the files.
+// ClearSpares overwrites the old records in the files that Trim has kept for reuse. After each step
+// it calls pace, without locks held, and stops if pace returns an error. While the disk is full it
+// fails with ErrNoSpace, because the log needs the files.
 func (l *Log) ClearSpares(pace func(bytes int) error) error {
 	for {
 		l.mu.Lock()
@@ -172,7 +175,8 @@ func (l *Log) clearFile(spare spareFile, pace func(bytes int) error) error {
 	return errors.Join(err, f.Close())
 }
 
-// failUnlessFull fails the log with a file error, unless the error is a full disk.
+// failUnlessFull stops the log permanently because of the file error err, unless err means that the
+// disk is full.
 func (l *Log) failUnlessFull(err error) error {
 	if vfs.IsNoSpace(err) {
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)

@@ -61,8 +61,9 @@ func TestErase(t *testing.T) {
 	}
 }
 
-// A reused file may still hold an old record after its new end, or between shorter records. Holds
-// reports that, even after a restart, and repeating the steps erases the record.
+// A reused segment file may still hold an old record beyond the end of its new contents, or between
+// shorter records. Holds reports that, even after a restart. Repeating Seal, Trim and ClearSpares
+// then erases the record.
 func TestEraseFilesInUse(t *testing.T) {
 	text := []byte("what nobody is to read")
 	for _, restart := range []bool{false, true} {
@@ -89,7 +90,7 @@ func TestEraseFilesInUse(t *testing.T) {
 			t.Fatalf("the log begins at %d, record %d is gone from its files", l.Oldest(), lsn)
 		}
 		if restart {
-			if err := errors.Join(l.Trim(l.Appended()+1), l.Close()); err != nil { // the next start has an empty segment
+			if err := errors.Join(l.Trim(l.Appended()+1), l.Close()); err != nil { // trim everything and close, so that the next start finds only an empty segment
 				t.Fatal(err)
 			}
 			l = open(t, disk, nil)
@@ -112,7 +113,7 @@ func TestEraseFilesInUse(t *testing.T) {
 	}
 }
 
-// Rewriting a shared page does not bring back an erased record.
+// Rewriting a page that several commits share does not bring back an erased record.
 func TestEraseSharedPage(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, relaxed)

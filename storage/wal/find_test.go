@@ -22,7 +22,7 @@ func TestFindTakesNoLonger(t *testing.T) {
 	payload := bytes.Join([][]byte{record([]byte("one")), record(hostile), record([]byte("three")), record([]byte("four"))}, nil)
 	h := &batchHeader{first: first, count: 4, crc: finishRecords(payload, first, seed, 0)}
 	second := recordHeaderSize + len("one")
-	payload[second+5] ^= 1 // its length
+	payload[second+5] ^= 1 // damage the second record's length field
 	recs, lost := decodeRecords(nil, nil, payload, h, seed)
 	if len(lost) != 1 || lost[0].First != first+1 || lost[0].Last != first+1 {
 		t.Errorf("lost: %+v", lost)

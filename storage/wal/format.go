@@ -135,18 +135,19 @@ const (
 
 	headerTrimsReported = 1 // segment header flag: the log was written with Options.OnTrim set
 
-	markClosing = 1 // the log was closed here
-	markLarge   = 2 // a batch above largeBatch follows
+	markClosing = 1 // batch flag: the log was closed cleanly at this point
+	markLarge   = 2 // batch flag: the next batch is larger than largeBatch
 
 	largeBatch = 4 << 20
-	// scanWindow is how far past the last valid header recovery searches for further batches. It
-	// exceeds a normal batch plus the hole that a power cut may leave.
+	// scanWindow is how many bytes past the last valid header recovery searches for further
+	// batches. It is more than the size of a normal batch plus any unwritten range that a power cut
+	// may leave.
 	scanWindow = 8 << 20
 
 	segmentHeaderCRC = sectorSize - 4
 	batchHeaderCRC   = 60
 
-	lsnMix   = 0x9e3779b1 // odd: LSNs that differ in the lower half stay different
+	lsnMix   = 0x9e3779b1 // multiplier of the LSN in a record's checksum; it is odd, so LSNs with different low 32 bits give different products
 	lsnUnmix = 0x0e8b2f51 // lsnMix × lsnUnmix = 1 (mod 2³²)
 )
 
@@ -181,7 +182,7 @@ type segmentHeader struct {
 	logID   [16]byte
 	length  int64
 	created int64
-	prev    storage.LSN // the LSN that followed the previous segment
+	prev    storage.LSN // the LSN that followed the previous segment's last record
 	flags   uint32
 }
 
@@ -241,10 +242,10 @@ type batchHeader struct {
 	kind    uint8
 	flags   uint8 // markClosing or markLarge, if the batch is a mark (has no records)
 	epoch   uint64
-	first   storage.LSN // footer: the LSN that follows
+	first   storage.LSN // LSN of the first record; in a footer, the LSN that follows the segment
 	durable storage.LSN
-	length  int64  // payload length; footer: the offset where the batches end
-	count   uint32 // records; footer: batches
+	length  int64  // payload length; in a footer, the offset where the segment's batches end
+	count   uint32 // number of records; in a footer, the number of batches
 	crc     uint32 // checksum of the record headers
 	num     uint64
 	log     uint32 // the first four bytes of the log ID
@@ -309,7 +310,8 @@ func decodeAnyBatchHeader(b []byte, num uint64) (h batchHeader, ok bool) {
 	case h.first == 0 || h.durable >= h.first || h.length < 0 || h.length > math.MaxInt64/2 || h.flags != 0 && h.kind != kindMark:
 		return h, false
 	case h.kind == kindRecords:
-		// Every record has a header, so that the payload bounds the count.
+		// Check that the record count is plausible: every record has a header, so the payload's
+		// length limits the count.
 		return h, h.count > 0 && int64(h.count) <= h.length/recordHeaderSize
 	case h.kind == kindMark:
 		return h, h.count == 0 && h.length == 0
@@ -322,7 +324,8 @@ func decodeAnyBatchHeader(b []byte, num uint64) (h batchHeader, ok bool) {
 // logWord returns the part of a log ID that batch headers carry.
 func logWord(id [16]byte) uint32 { return binary.LittleEndian.Uint32(id[:]) }
 
-// epochSeed returns the initial value for the checksums of a segment's records.
+// epochSeed returns the initial value for the checksums of a segment's records. epoch is the
+// segment's random ID.
 func epochSeed(epoch uint64) uint32 {
 	var b [8]byte
 	binary.LittleEndian.PutUint64(b[:], epoch)
@@ -337,7 +340,8 @@ func putRecordHeader(b []byte, n int, g storage.GroupID, last uint32) {
 	binary.LittleEndian.PutUint32(b[12:], last)
 }
 
-// recordGroup and recordLast read what putRecordHeader wrote.
+// recordGroup returns the group from the record header in b. recordLast returns the header's last
+// sequence.
 func recordGroup(b []byte) storage.GroupID {
 	return storage.GroupID(binary.LittleEndian.Uint32(b[8:]))
 }
@@ -354,9 +358,9 @@ func recordIntact(b []byte, lsn storage.LSN, seed uint32) bool {
 	return binary.LittleEndian.Uint32(b) == recordSum(b, lsn, seed)
 }
 
-// finishRecords completes the headers of the records in payload, whose first record has the LSN
-// first. headers is the checksum of the batch's earlier record headers. It returns the updated
-// checksum.
+// finishRecords fills in the checksums in the headers of the records in payload. first is the LSN
+// of the first of those records. headers is the running checksum over the batch's earlier record
+// headers, and the result is that checksum with the new headers included.
 func finishRecords(payload []byte, first storage.LSN, seed, headers uint32) uint32 {
 	for lsn := first; len(payload) > 0; lsn++ {
 		n := recordHeaderSize + int(binary.LittleEndian.Uint32(payload[4:]))
@@ -385,7 +389,7 @@ func recordLen(b []byte) (int, bool) {
 func decodeRecords(recs []Record, lost []Lost, payload []byte, h *batchHeader, seed uint32) ([]Record, []Lost) {
 	whole := payload
 	var sums *crcspan.Sums         // checksums of the payload's prefixes, for searching it after damage
-	trusted, asked := false, false // whether the record headers are intact, and whether that was checked
+	trusted, asked := false, false // trusted: the record headers are intact; asked: that has been checked already
 	end := h.first + storage.LSN(h.count)
 	for lsn := h.first; lsn < end; lsn++ {
 		n, ok := recordLen(payload)
@@ -432,11 +436,12 @@ func headersIntact(payload []byte, h *batchHeader) bool {
 }
 
 // findRecord searches payload, after the offset from, for the first intact record with an LSN in
-// [lo, end). It returns the record's LSN and offset, or end and len(payload). A publisher cannot
-// forge a record inside a message, because the epoch is unknown to it. Nor can it slow down the
-// search, which takes constant time per offset, whatever length is stored there.
+// [lo, end). It returns the record's LSN and offset, or end and len(payload) if there is none. A
+// publisher cannot forge a record inside a message, because the checksum depends on the segment's
+// random ID (epoch). Nor can a publisher slow down the search, which takes constant time per
+// offset, whatever length is stored there.
 func findRecord(payload []byte, sums *crcspan.Sums, from int, lo, end storage.LSN, seed uint32) (storage.LSN, int) {
-	sum := func(at, n int) uint32 { // stored XOR computed checksum: LSN × lsnMix for an intact record
+	sum := func(at, n int) uint32 { // returns the stored checksum XOR the computed one, which is LSN × lsnMix for an intact record
 		return binary.LittleEndian.Uint32(payload[at:]) ^ sums.Update(seed, at+4, at+n)
 	}
 	for at := from + 1; lo < end && at+recordHeaderSize <= len(payload); at++ {

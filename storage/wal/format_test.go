@@ -175,7 +175,7 @@ func TestDamageCostsOneRecord(t *testing.T) {
 func TestDecodeRecordsHostile(t *testing.T) {
 	fake, _ := payloadOf(6, 1, "evil", "evil")
 	p, h := payloadOf(5, 2, string(fake), "good")
-	p[4] ^= 1 // the length
+	p[4] ^= 1 // damage the enclosing record's length field
 	recs, lost := decodeRecords(nil, nil, p, &h, 2)
 	if len(recs) != 1 || string(recs[0].Data) != "good" || recs[0].LSN != 6 || len(lost) != 1 || lost[0].First != 5 {
 		t.Fatalf("got %v, lost %v", recs, lost)

@@ -17,7 +17,7 @@ import (
 
 const firstSegment = dir + "/0000000000000001.wal"
 
-// sampleSegments returns the segments left by several kinds of stop.
+// sampleSegments returns sample segment files, each left by a log that stopped in a different way.
 func sampleSegments(t testing.TB) map[string][]byte {
 	samples := map[string][]byte{}
 	disk := simfs.New(1)
@@ -146,7 +146,7 @@ func TestSampleSegments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b = append(b, make([]byte, smallSeg-len(b))...) // stored without the unused rest
+		b = append(b, make([]byte, smallSeg-len(b))...) // the sample files are stored without their unused space, so pad them to a whole segment
 		disk := simfs.New(1)
 		disk.SetContents(firstSegment, b)
 		l := open(t, disk, nil)

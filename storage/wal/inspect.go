@@ -16,17 +16,17 @@ import (
 // SegmentInfo describes a live segment, as Scan found it.
 type SegmentInfo struct {
 	File    string      // path
-	First   storage.LSN // LSN of the first record that it holds or would hold
+	First   storage.LSN // LSN of the segment's first record, or of the next record if the segment is empty
 	Next    storage.LSN // LSN after the last record
 	Durable storage.LSN // highest LSN that any batch header in the segment records as synced
 	Size    int64       // file size in bytes
 	Used    int64       // bytes of header and batches; the rest is preallocated
-	Batches int         // number of batches, excluding marks
+	Batches int         // number of batches that hold records
 	Records int
 	Created time.Time
 	Sealed  bool
 	Summary *SegmentSummary // nil if missing or damaged
-	Closed  bool            // the newest segment, closed cleanly or still unused; the next start continues in it
+	Closed  bool            // this is the newest segment, and it was closed cleanly or is still unused; the next start continues in it
 	Torn    bool            // ends in an incomplete, unacknowledged batch, which the next start cuts off
 }
 
@@ -45,8 +45,8 @@ type Info struct {
 	// that wrap ErrFormat. Damage to whole files comes first, then damage within files, in log
 	// order.
 	Damage []error
-	// ID is the value of Log.ID. TrimsReported is set if the log was written with Options.OnTrim;
-	// see Log.Expect.
+	// ID is the value of Log.ID. TrimsReported is set if the log was written with Options.OnTrim
+	// set; see Log.Expect.
 	ID            uint32
 	TrimsReported bool
 }
@@ -61,8 +61,8 @@ func Scan(dir string, fn func(Record) error) (*Info, error) {
 	return ScanSummaries(dir, fn, nil)
 }
 
-// ScanSummaries is like Scan, but also passes each segment summary to a callback, just before the
-// record with the summary's Next.
+// ScanSummaries is like Scan, but also passes each segment summary to the callback summary. It does
+// so just before the record whose LSN is the summary's Next.
 func ScanSummaries(dir string, fn func(Record) error, summary func(*SegmentSummary) error) (*Info, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -138,7 +138,7 @@ func (in *inspection) damage(path string, off int64, format string, args ...any)
 	in.info.Damage = append(in.info.Damage, &CorruptError{path, off, fmt.Sprintf(format, args...)})
 }
 
-// load reads header and footer of a live file.
+// load reads the header and the footer of a segment file.
 func (in *inspection) load(path string, num uint64) (f liveFile, err error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -194,7 +194,7 @@ func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 		return fmt.Errorf("scan log: %w", err)
 	}
 	summary := si.Summary
-	pass := func(next storage.LSN) error { // delivers the summary once the scan reaches it
+	pass := func(next storage.LSN) error { // passes the segment summary to the callback once the scan has reached the summary's LSN
 		n := summary
 		if n == nil || next < n.Next {
 			return nil

@@ -91,7 +91,7 @@ func testScan(t *testing.T) {
 		flip(s.File, off+100)
 	}
 
-	// The footer of a segment that is followed by another.
+	// Damage the footer of a segment that is not the last.
 	flip(info.Segments[0].File, 64<<10-sectorSize+20)
 	info, lsns = scan()
 	var ce *CorruptError
@@ -100,7 +100,7 @@ func testScan(t *testing.T) {
 	}
 	flip(info.Segments[0].File, 64<<10-sectorSize+20)
 
-	// Recycled segments are listed separately.
+	// After a trim, Scan must list the files kept for reuse separately from the segments.
 	if err := l.Trim(last.First); err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func testScan(t *testing.T) {
 	}
 }
 
-// Scan reads a running log while its spares are created, renamed and removed.
+// Scan reads a running log while the log creates, renames and removes its spare segment files.
 func TestScanBesideSpares(t *testing.T) {
 	dir := t.TempDir()
 	l, err := Open(Options{FS: vfs.OS, Dir: dir, SegmentSize: 64 << 10})

@@ -2,15 +2,15 @@ package wal
 
 import "petiole/storage"
 
-// lastSeqs tracks the last message sequence of each stream (group). Every record carries that
-// value, so that the records after damage reveal how many sequences were lost. A record with a
-// destroyed header leaves no other trace.
+// lastSeqs tracks the last message sequence of each stream (group). Every record stores its
+// stream's value. After damage, the stream's next intact record then reveals how many sequences
+// were lost. Nothing else could, because a record with a destroyed header leaves no trace.
 type lastSeqs struct {
 	groups map[storage.GroupID]*lastSeq
-	recent *lastSeq // the most recently used entry, which belongs to the group in the field group
+	recent *lastSeq // cache of the most recently used entry; the field group says which group it belongs to
 	group  storage.GroupID
-	// lastUnknown is the LSN of the last record whose group is not tracked, or that was written
-	// before Open.
+	// lastUnknown is the LSN of the newest record whose group's last sequence is unknown, because
+	// the group is not tracked or the record was written before Open.
 	lastUnknown storage.LSN
 }
 
@@ -18,7 +18,7 @@ type lastSeqs struct {
 type lastSeq struct {
 	seq   uint32
 	since storage.LSN // records below this LSN were appended before seq was last corrected
-	used  storage.LSN // LSN of the group's last record; an upper bound until its first record after SetLast
+	used  storage.LSN // LSN of the group's last record; only an upper bound until the group's first append after SetLast
 }
 
 // of returns a group's entry, or nil if the group is not tracked.
@@ -46,10 +46,11 @@ func (l *lastSeqs) next(lsn storage.LSN, g storage.GroupID, messages func(head [
 	return s.seq
 }
 
-// SetLast sets a group's last sequence. None of the group's records may be in flight. From then on,
-// each record carries the last sequence after it in Record.Last, as computed with Options.Messages.
-// After a replay with losses, these values and the [SegmentSummary] show how many sequences each
-// group lost. Records of untracked groups carry 0.
+// SetLast starts tracking a group's last message sequence, and sets it to last. None of the group's
+// records may be in flight. From then on, each record of the group stores in Record.Last what the
+// last sequence will be once the record is applied, as computed with Options.Messages. After a
+// replay with losses, these values and the [SegmentSummary] show how many sequences each group
+// lost. Records of untracked groups carry 0.
 func (l *Log) SetLast(g storage.GroupID, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -46,10 +46,10 @@ func TestLastSequences(t *testing.T) {
 	commit()
 	l.SetLast(1, 1<<32+10)
 	put("1")
-	put("0") // no message
+	put("0") // a record that holds no message
 	put("3")
-	put("2") // assume that this one is refused
-	put("1") // appended before the refusal is known
+	put("2") // the test pretends below that this record's messages were refused
+	put("1") // appended before the log learns that the previous record was refused
 	commit()
 	l.CorrectLast(&committed[4], 1<<32+14)
 	l.CorrectLast(&committed[5], 1<<32+15) // no effect: this record was appended before the previous correction

@@ -2,5 +2,5 @@
 
 package wal
 
-// joinSynced is true in the mutant whose records join a batch while it is synced.
+// joinSynced is true in the mutant that adds records to a batch while that batch is being synced.
 const joinSynced = false

@@ -72,9 +72,9 @@ func (l *Log) recover() error {
 		return err
 	}
 	l.length.Store(min(firstSegment, l.o.SegmentSize))
-	// A dead process may have left renames and removals that are not durable yet. Relying on them
-	// could corrupt the log, for example by writing to a spare that still has its live name on
-	// disk.
+	// Sync the directory first: a killed process may have left renames and removals that are not
+	// durable yet. Relying on them could corrupt the log, for example by reusing a file that, on
+	// disk, still has its old name as a segment.
 	if err := l.syncDir(); err != nil {
 		return err
 	}
@@ -83,14 +83,14 @@ func (l *Log) recover() error {
 		return err
 	}
 	var files []liveFile
-	for _, name := range names { // sorted, so segments come in order
+	for _, name := range names { // names is sorted, so the segments come in order
 		path := filepath.Join(l.o.Dir, name)
 		num, live := parseSegmentName(name, liveSuffix)
 		switch {
 		case live:
 			f, err := l.loadSegment(path, num)
 			if f.s != nil {
-				l.segs = append(l.segs, f.s) // so that Open closes its file after an error
+				l.segs = append(l.segs, f.s) // record the segment now, so that Open closes its file after an error
 			}
 			if err != nil {
 				return err
@@ -136,8 +136,8 @@ func (l *Log) recover() error {
 	return l.quarantineAll(c.out)
 }
 
-// loadSegment opens a live segment and reads its header and footer. The file
-// stays open if there is a segment.
+// loadSegment opens a segment file and reads its header and footer. The file stays open unless it
+// is unusable as a segment.
 func (l *Log) loadSegment(path string, num uint64) (f liveFile, err error) {
 	file, err := l.o.FS.Open(path, false)
 	if err != nil {
@@ -156,7 +156,7 @@ func (l *Log) loadSegment(path string, num uint64) (f liveFile, err error) {
 }
 
 // endSegment writes the missing footer of a segment that is not the last, if all its records are
-// intact. They were synced before the next segment was created.
+// intact. The records need no sync, because they were synced before the next segment was created.
 func (l *Log) endSegment(s *segment) error {
 	sc := newScanner(s.file, s.size, &s.hdr)
 	batches := uint32(0)
@@ -194,7 +194,8 @@ func (l *Log) begin(c *chain) error {
 		next = last.next
 	}
 	if last != nil && last.sealed {
-		// A sealed segment gets no more writes, and Replay opens its own descriptor.
+		// Close the file of a segment that has its footer: it gets no more writes, and Replay opens
+		// its own descriptor.
 		if err := last.closeFile(); err != nil {
 			return err
 		}
@@ -224,7 +225,8 @@ func (l *Log) begin(c *chain) error {
 	}
 	prev := next
 	if c.after != nil {
-		// Skip more LSNs than any segment of this log can hold.
+		// An unknown number of records is lost at the end of the log. Skip more LSNs than any
+		// segment of this log can hold, so that no LSN is used twice.
 		next += storage.LSN(max(l.o.SegmentSize, 64<<20) / recordHeaderSize)
 		c.after.First, c.after.Last = prev, next-1
 		l.o.Log.Error("an unknown number of records at the end of the log are lost", "file", c.after.File,
@@ -242,7 +244,8 @@ func (l *Log) begin(c *chain) error {
 	gap := c.after
 	empty := last != nil && !last.sealed && last.next == last.hdr.first && !last.damaged
 	if empty {
-		// The new active segment replaces the empty one, and inherits the gap before it.
+		// The last segment is empty, so the new active segment replaces it. The new segment takes
+		// over the record of any loss before the empty one.
 		prev = last.hdr.prev
 		if last.gap != nil {
 			before := *last.gap
@@ -258,8 +261,9 @@ func (l *Log) begin(c *chain) error {
 	case last == nil:
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	case last.sealed:
-		// The disk is too full for a new segment, and the last one is sealed and takes no writes.
-		// Remember the lost records, so that the next segment records them.
+		// The disk is too full for a new segment, and the last one has its footer and takes no
+		// writes. Remember which records are lost, so that the next segment's header can record the
+		// loss.
 		l.nextGap = c.after
 		return nil
 	default:
@@ -292,8 +296,8 @@ func (l *Log) resume(s *segment, t *tail) error {
 	if err := l.writeMark(uint64(t.next-1), 0); err != nil {
 		return err
 	}
-	// Rewrite the closing mark: if its sync failed, it may be only in the page cache, where no
-	// later sync would write it.
+	// Rewrite the closing mark (the empty batch that Close wrote). If its sync failed, it may be
+	// only in the page cache, where no later sync would write it.
 	return l.rewrite(s, t.end-sectorSize, t.end)
 }
 
@@ -329,11 +333,11 @@ func (l *Log) rewrite(s *segment, pos, end int64) error {
 // firstSegment creates the first segment that this process writes to.
 func (l *Log) firstSegment(num uint64, prev, next storage.LSN) (*segment, error) {
 	if spare, ok := l.takeSpare(0); ok {
-		return l.createSegment(spare, num, prev, next, nil) // no summary: the groups are not known yet
+		return l.createSegment(spare, num, prev, next, nil) // write no segment summary: the groups' last sequences are not known yet
 	}
 	defer l.watch.end(l.watch.begin(watchAlloc, "allocate", l.o.Dir))
-	// Unlike a regular spare file, this one is not synced after it is filled: createSegment syncs the
-	// file and its directory entry.
+	// Unlike a regular spare file, this one is not synced after it is preallocated. That is
+	// unnecessary, because createSegment syncs the file and its directory entry.
 	file := spareFile{path: filepath.Join(l.o.Dir, segmentName(num, newSuffix)), size: l.segmentSize(), fresh: true}
 	var s *segment
 	err := l.fill(file.path, file.size, false)
@@ -343,8 +347,9 @@ func (l *Log) firstSegment(num uint64, prev, next storage.LSN) (*segment, error)
 	return s, l.removeIfFull(file.path, err)
 }
 
-// reuseSegment makes a segment that was not closed the active one again, because there is no space
-// for another. It zeroes everything after the end, so that no old data can reappear.
+// reuseSegment continues writing in a segment that was not closed cleanly, because there is no
+// space for a new one. It zeroes everything after the last complete batch, so that no old data can
+// reappear.
 func (l *Log) reuseSegment(s *segment, next storage.LSN) error {
 	zeros := make([]byte, readChunk)
 	for pos := s.pos; pos < s.size; pos += readChunk {
@@ -358,7 +363,7 @@ func (l *Log) reuseSegment(s *segment, next storage.LSN) error {
 	s.end, s.next = s.pos, next
 	l.active, l.activeNext = s, next
 	if !s.fitsMark(true) {
-		s.full = true // no room for even a closing mark, so the next record needs a new segment
+		s.full = true // the segment has no room even for the empty batch that Close writes, so the next record needs a new segment
 		return nil
 	}
 	if err := l.writeMark(uint64(next-1), 0); err != nil {
@@ -373,7 +378,8 @@ func (l *Log) quarantineAll(files []liveFile) error {
 	for _, f := range files {
 		switch err := l.quarantine(f.path); {
 		case vfs.IsNoSpace(err):
-			// Only warn: the next start finds the file and tries again.
+			// Only warn about the full disk: the next start finds the damaged file and tries again
+			// to quarantine it.
 			l.o.Log.Warn("no space to quarantine a damaged file of the log", "file", f.path, "err", err)
 		case err != nil:
 			return err
@@ -418,7 +424,7 @@ func (l *Log) adoptSpare(path string) error {
 		if err = errors.Join(err, f.Close()); err == nil && fit {
 			spare := spareFile{path: path, size: size, fresh: fresh}
 			if !fresh {
-				spare.holds = 1 // its old records are unknown, so assume any
+				spare.holds = 1 // the file was a segment before, and its old records are unknown, so assume that it may hold any LSN
 			}
 			l.spares = append(l.spares, spare)
 			l.length.Store(min(max(l.length.Load(), size), l.o.SegmentSize))

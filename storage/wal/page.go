@@ -7,23 +7,26 @@ import (
 	"petiole/storage/vfs"
 )
 
-// With syncs that are seconds apart, a quiet log writes few records per sync, and each would take a
-// whole sector. So they share a batch: a record joins the last batch until a sync covers it, and
-// the batch's page is rewritten in place. The rewrite leaves earlier records unchanged, so a killed
-// process loses nothing. A power cut may lose the batch, but none of it was reported durable. A
-// synced page is never rewritten, and marks fill its unused part.
+// When syncs are seconds apart and records are rare, each record would be a batch of its own and
+// take a whole sector. To save space, such records share a batch: a record joins the last batch
+// until a sync covers that batch, and the batch's 4 KiB page is rewritten in place. The rewrite
+// leaves earlier records unchanged, so a killed process loses nothing. A power cut may lose the
+// batch, but none of it was reported durable. A synced page is never rewritten. Empty batches
+// (marks) fill its unused part.
 
 const (
-	// pageSize is the unit that a killed process has written entirely or not at all.
+	// pageSize is the size of a write that killing the process cannot tear: a page is written
+	// entirely or not at all.
 	pageSize = 4096
-	// pageBatch is the largest payload written to a shared page. After a larger one, little else
-	// would fit.
+	// pageBatch is the largest payload that is written to a page shared by several commits. After a
+	// larger payload, little else would fit into the page.
 	pageBatch = 1 << 10
-	// rareSync is the Options.SyncInterval from which records share pages. From there on the log
-	// also stops writing zeros ahead, because faster syncs are not worth writing everything twice.
+	// rareSync is the lowest Options.SyncInterval at which several commits share one page. From
+	// that interval on, the log also stops zeroing the space ahead of its end (see clearAhead),
+	// because faster syncs are not worth writing everything twice.
 	rareSync = time.Second
-	// If busyBatches batches arrive within busyTime, they do not share pages, because a shared
-	// write is slower than a plain one.
+	// The log counts as busy if busyBatches batches arrive within busyTime. Commits then stop
+	// sharing pages, because rewriting a shared page is slower than a plain write.
 	busyBatches = 64
 	busyTime    = time.Second / 2
 )
@@ -36,7 +39,7 @@ type page struct {
 	buf     [pageSize]byte
 	size    int    // bytes from pos to the end of the page
 	used    int    // bytes of buf that the batch uses
-	batches uint32 // headers in the page: the batch and the marks after it
+	batches uint32 // number of batch headers in the page: one for the records, plus those of the empty batches that fill the rest
 	first   storage.LSN
 	count   uint32
 	crc     uint32 // checksum of the record headers
@@ -73,7 +76,7 @@ func (l *Log) sharesPage(g *commitGroup) bool {
 	plan.pos = end
 	p.seg, p.pos, p.size, p.used = s, s.pos, int(end-s.pos), batchHeaderSize
 	p.batches, p.first, p.count, p.crc = 0, b.first, 0, 0
-	clear(p.buf[:]) // an erased record must not reappear after a shorter one
+	clear(p.buf[:]) // zero the buffer, so that an erased record cannot be written again after the end of a shorter one
 	return true
 }
 
@@ -114,8 +117,9 @@ func (l *Log) writePage(b *batch) error {
 	return nil
 }
 
-// writeShared writes a page, or the end of one, so that a kill cannot tear it. It releases fileMu
-// while it waits for disk space, because a checkpoint that may free space syncs the log first.
+// writeShared writes a page that several commits share, or the end of such a page, in a way that
+// killing the process cannot tear. It releases fileMu while it waits for disk space, because a
+// checkpoint that may free space syncs the log first.
 func (l *Log) writeShared(s *segment, b []byte, pos int64) error {
 	defer l.watch.end(l.watch.begin(watchWrite, "write", s.path))
 	waits := false

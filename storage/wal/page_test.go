@@ -95,8 +95,9 @@ func TestPageNotSharedWhileSynced(t *testing.T) {
 	}
 }
 
-// A record that waits for space to rewrite its page, as after a copy-on-write snapshot, must not
-// block syncs. A checkpoint that would free space syncs first.
+// After a snapshot of a copy-on-write file system, rewriting a shared page can have to wait for
+// disk space. That wait must not block syncs, because a checkpoint that would free space syncs the
+// log first.
 func TestPageWaitsForRoom(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, relaxed)

@@ -14,11 +14,11 @@ type Lost struct {
 	// Uncertain is set if the number of records is unknown. Last is then the highest LSN that can
 	// have been assigned.
 	Uncertain bool
-	// Before is set if the range precedes the log's oldest record. It does not affect groups that
-	// were checkpointed after it.
+	// Before is set if the lost records precede the log's oldest record. Such a loss does not
+	// affect a group whose checkpoint is newer than those records.
 	Before bool
-	// Room is the most bytes that the records can have taken, or 0 if unknown. It is RoomSegment or
-	// RoomLog if whole files are missing.
+	// Room is an upper bound of the bytes that the lost records took, or 0 if unknown. It is
+	// RoomSegment or RoomLog if whole files are missing.
 	Room int64
 	// Group, Kind and LastSeq are known if only the data of a single record is damaged. They are
 	// its group, its first data byte (0 if it has none) and its Record.Last. Otherwise Group is 0.
@@ -33,8 +33,8 @@ type Lost struct {
 
 // Values of Lost.Room for missing files, whose size is unknown.
 const (
-	RoomSegment = -1 // up to one segment
-	RoomLog     = -2 // up to a whole log
+	RoomSegment = -1 // the lost records took at most one segment
+	RoomLog     = -2 // the lost records may have taken as much as a whole log
 )
 
 // Replay calls fn for every record from Oldest on, in order. If fn returns an error, Replay stops
@@ -59,8 +59,8 @@ func (l *Log) ReplayLossy(fn func(Record) error, lost func(Lost) error) error {
 	return l.ReplaySummaries(fn, lost, nil)
 }
 
-// ReplaySummaries is like ReplayLossy, but also passes each segment summary to a callback, just
-// before the record with the summary's Next.
+// ReplaySummaries is like ReplayLossy, but also passes each segment summary to the callback
+// summary. It does so just before the record whose LSN is the summary's Next.
 func (l *Log) ReplaySummaries(fn func(Record) error, lost func(Lost) error, summary func(*SegmentSummary) error) error {
 	l.lost.Store(0)
 	return l.replay(&replayer{fn: fn, summary: summary, lost: func(x Lost) error {
@@ -104,7 +104,8 @@ type replayer struct {
 	gone    []Lost
 }
 
-// readSummary returns a segment's summary, if it is wanted and does not go past the segment's end.
+// readSummary returns a segment's summary. It returns nil if the replay wants no summaries, or if
+// the summary covers records beyond the segment's end.
 func (r *replayer) readSummary(f io.ReaderAt, s *segment) (*SegmentSummary, error) {
 	if r.summary == nil {
 		return nil, nil

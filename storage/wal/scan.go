@@ -15,8 +15,9 @@ const (
 	readChunk = 1 << 20
 	// badBlock is the number of bytes skipped for each read error.
 	badBlock = 4096
-	// maxBadBlocks is the number of unreadable blocks that count as damage. More mean that the disk
-	// is not working, which is no reason to discard its data.
+	// maxBadBlocks is the most unreadable blocks that a scan treats as damage and skips. With more,
+	// the scan fails: the disk itself is not working, and its data must not be discarded because of
+	// that.
 	maxBadBlocks = 64
 )
 
@@ -109,9 +110,9 @@ func (s *scanner) unreadable(pos, end int64) bool {
 	return false
 }
 
-// step reads the batch at pos and advances past it. It does not verify the records. If there is no
-// valid batch or footer with the expected LSN, bad gives the reason and the position stays. For a
-// footer, the payload is nil and the position stays. err is a read error.
+// step reads the batch at s.pos and advances past it. It does not verify the records. If there is
+// no valid batch or footer with the expected LSN, the result bad gives the reason and s.pos is
+// unchanged. For a footer, the payload is nil and s.pos is unchanged too. err is a read error.
 func (s *scanner) step() (h batchHeader, payload []byte, bad string, err error) {
 	b, err := s.window(s.pos, batchHeaderSize)
 	if err != nil {
@@ -142,8 +143,8 @@ func (s *scanner) step() (h batchHeader, payload []byte, bad string, err error) 
 	return h, b[batchHeaderSize:], "", nil
 }
 
-// resync advances from the damage at pos to the next header that belongs to the segment and
-// continues it. If there is none, it returns false and the position stays.
+// resync skips the damage at pos: it advances to the next valid batch header that belongs to this
+// segment and continues its LSNs. If there is none, it returns false and s.pos is unchanged.
 func (s *scanner) resync(pos int64) (bool, error) {
 	for ; pos+batchHeaderSize <= s.limit; pos += sectorSize {
 		b, err := s.window(pos, batchHeaderSize)
@@ -158,8 +159,9 @@ func (s *scanner) resync(pos int64) (bool, error) {
 	return false, nil
 }
 
-// remains scans for the segment's headers from pos on, until it finds none within window bytes. It
-// returns whether there are any, and the highest durable LSN in them.
+// remains searches for this segment's batch headers from pos on, and stops once it finds none
+// within window bytes. It reports whether it found any, and the highest LSN that they record as
+// durable.
 func (s *scanner) remains(pos, window int64) (any bool, durable storage.LSN, err error) {
 	for end := pos + window; pos+batchHeaderSize <= min(end, s.size); pos += sectorSize {
 		b, err := s.window(pos, batchHeaderSize)
@@ -182,7 +184,7 @@ func (s *scanner) remains(pos, window int64) (any bool, durable storage.LSN, err
 	return any, durable, nil
 }
 
-// tail is the result of scanTail.
+// tail describes the end of the log's last segment, as scanTail found it.
 type tail struct {
 	end     int64       // offset where the log's batches end
 	next    storage.LSN // the LSN after those batches
@@ -190,10 +192,10 @@ type tail struct {
 	// durable is the highest LSN known to have been synced. Later records may be only in the page
 	// cache, and must be rewritten.
 	durable storage.LSN
-	redo    int64  // offset of the first batch with records above durable
-	torn    bool   // there are remains of an incomplete batch at end
-	closed  bool   // the last batch is a closing mark, nothing is torn
-	empty   bool   // there is no batch, and nothing is torn
+	redo    int64  // offset of the first batch that is not known to be durable, and so must be rewritten
+	torn    bool   // the remains of an incomplete batch lie at the offset end
+	closed  bool   // the segment ends with the empty batch that Close writes, and has no incomplete batch
+	empty   bool   // the segment has no batch, not even an incomplete one
 	damage  string // description of damage that a power cut does not explain
 	at      int64  // offset of the first such damage
 	// more is the number of records that may follow in an unreadable part of the segment.
@@ -222,7 +224,7 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 		pos  int64
 		last storage.LSN
 	}
-	var unsynced []mark // batches above t.durable
+	var unsynced []mark // batches with records that are not known to be durable
 	seen := func(durable storage.LSN) {
 		t.durable = max(t.durable, durable)
 		for len(unsynced) > 0 && unsynced[0].last <= t.durable {
@@ -236,8 +238,8 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 	}
 	var recs []Record
 	var lost []Lost
-	large := false                     // a large batch follows
-	looked, behind := false, t.durable // behind is the highest LSN that headers after the first bad batch record as synced
+	large := false                     // the previous batch announced that a large batch comes next
+	looked, behind := false, t.durable // behind: the highest LSN that any header after the first bad batch records as synced
 	for {
 		pos, next := s.pos, s.next
 		b, payload, bad, err := s.step()
@@ -246,8 +248,8 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 		}
 		complete := bad == ""
 		if complete && b.kind == kindFooter {
-			// The log ends in a footer before the end of the file: the segment was sealed, but the
-			// file was not shortened.
+			// The scan has met a footer before the end of the file. So the segment is complete, and
+			// its file just was not truncated to the used length.
 			t.durable = b.durable
 			t.end, t.next, t.redo = s.pos, s.next, s.pos
 			return t, nil
@@ -268,8 +270,9 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 		}
 		if !looked {
 			looked = true
-			// After a closing mark, the log syncs another mark before it writes anything else. So a
-			// short search is enough to tell a clean end from damage to that mark.
+			// After the empty batch that Close writes, a restarted log first writes and syncs
+			// another empty batch, and only then anything else. So a short search is enough to tell
+			// a cleanly closed log from one in which that second batch is damaged.
 			window := int64(scanWindow)
 			switch {
 			case t.closed:

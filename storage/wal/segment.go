@@ -17,33 +17,34 @@ import (
 
 const (
 	liveSuffix    = ".wal"
-	spareSuffix   = ".spare"    // preallocated or recycled
+	spareSuffix   = ".spare"    // a file ready to become a segment: newly preallocated, or a trimmed segment kept for reuse
 	newSuffix     = ".new"      // being created
 	damagedSuffix = ".damaged-" // quarantined; followed by Unix seconds
 )
 
-// segment is one file of the log. Once it is sealed (has its footer), only pos, batches, damaged
-// and file change.
+// segment is one file of the log. Once the segment is sealed (has its footer), only the fields pos,
+// batches, damaged and file may change.
 type segment struct {
 	hdr           segmentHeader
 	path          string
 	size          int64 // file size
 	sealed        bool
-	end           int64       // offset where the batches end; for the active segment, as of opening
+	end           int64       // offset where the batches end; not updated while the segment is active
 	next          storage.LSN // the LSN after those batches
 	gap           *Lost       // records missing between the previous segment and this one
 	reconstructed bool        // the header was reconstructed from batch headers
-	// missingFooter is set if the segment is not sealed although it is not the last. end is then an
-	// upper bound, and next comes from the following segment.
+	// missingFooter is set if the segment has no footer although it is not the last. The field end
+	// is then only an upper bound, and the field next comes from the following segment's header.
 	missingFooter bool
 
 	// damaged makes Trim quarantine the file. Open and Replay set it before the log is in use.
 	damaged bool
 	// copyOnWrite is set if overwriting the file needs new space. Such a file is not recycled.
 	copyOnWrite bool
-	// held is the LSN of the oldest record from the file's earlier use that may remain in it, in
-	// parts not overwritten since. A new segment copies it from spareFile.holds. For a segment
-	// found by Open it is 1, because the earlier use is unknown.
+	// held matters for a reused file, which may still contain records from its earlier use in parts
+	// not overwritten since. It is the lowest LSN that such a record can have. A new segment copies
+	// it from spareFile.holds. For a segment found by Open it is 1, because the earlier use is
+	// unknown.
 	held storage.LSN
 
 	// These fields are used only for the active segment, and only by the log's current writer.
@@ -67,11 +68,12 @@ func parseSegmentName(name, suffix string) (uint64, bool) {
 	return n, err == nil && n > 0
 }
 
-// tailRoom is the space kept free at the end of a segment: a sector each for the marker batch
-// written at a start, the one written on close, and the footer.
+// tailRoom is the space kept free at the end of a segment. It is three sectors: one for the empty
+// batch written when the log is opened, one for the empty batch written when it is closed, and one
+// for the footer.
 const tailRoom = 3 * sectorSize
 
-// room returns the offset that batches must not go past.
+// room returns the offset in the segment at which the space for batches ends.
 func (s *segment) room() int64 {
 	if s.sealed || s.full {
 		return 0
@@ -163,7 +165,7 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 		return nil, err
 	}
 	if s.copyOnWrite = !s.file.InPlace(); s.copyOnWrite {
-		s.blank = s.size // disable clearAhead: writing zeros ahead gains nothing with copy-on-write
+		s.blank = s.size // mark the whole file as written, which disables clearAhead: zeroing ahead gains nothing with copy-on-write
 	}
 	return s, nil
 }
@@ -176,8 +178,9 @@ func (l *Log) syncDir() error {
 	return l.o.FS.SyncDir(l.o.Dir)
 }
 
-// seal writes and syncs the footer, and closes the file. next is the LSN that follows the segment.
-// All batches and the next segment must be durable. With shorten, it truncates the unused space.
+// seal writes and syncs the segment's footer, and closes the file. next is the LSN that follows the
+// segment. All batches and the next segment must be durable. If shorten is set, seal also truncates
+// the file's unused space.
 func (l *Log) seal(s *segment, next storage.LSN, shorten bool) error {
 	if shorten && s.pos+sectorSize < s.size {
 		if err := s.file.Truncate(s.pos + sectorSize); err != nil {
@@ -250,7 +253,7 @@ func readSegment(r io.ReaderAt, path string, size int64, num uint64) (s *segment
 }
 
 // readHeader reads the segment header. It tries the first copy, then the second, and then
-// reconstructs the header from a batch header. The epoch is 0 if all three fail.
+// reconstructs the header from a batch header. If all three fail, h.epoch is 0.
 func readHeader(r io.ReaderAt, path string, size int64, num uint64) (h segmentHeader, damage, err error) {
 	b := make([]byte, sectorSize)
 	for _, off := range []int64{0, secondHeader} {

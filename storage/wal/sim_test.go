@@ -81,8 +81,9 @@ func (h *history) onCommit(t testing.TB) func([]wal.Record) {
 	}
 }
 
-// check replays l. All records up to safe must be present, and the rest may end at any record. It
-// drops the lost records from the history. It returns false if the power failed meanwhile.
+// check replays l and compares it with the history. All records up to the LSN safe must be present.
+// After that, the log may end at any record. check drops the lost records from the history. It
+// returns false if the power failed meanwhile.
 func (h *history) check(t testing.TB, l *wal.Log, safe storage.LSN) bool {
 	t.Helper()
 	h.mu.Lock()
@@ -171,7 +172,7 @@ func powerCuts(t *testing.T, seed uint64, interval time.Duration) {
 		disk.SetCapacity(int64(4+rng.IntN(8)) * 2 * smallSeg)
 	}
 	h := newHistory()
-	var safe, killed storage.LSN // killed: the LSN that is safe unless the power fails before the log is reopened
+	var safe, killed storage.LSN // safe: the LSN that must survive; killed: the LSN that must survive a kill, unless the power fails before the log is reopened
 	for range 12 {
 		if rng.IntN(4) > 0 {
 			disk.CutAtNth(1 + rng.IntN(1<<rng.IntN(9)))
@@ -192,7 +193,8 @@ func powerCuts(t *testing.T, seed uint64, interval time.Duration) {
 		if kill {
 			killed = h.acked
 		}
-		// The log's goroutines see the dead disk, and Close waits for them to exit.
+		// The log's goroutines now get errors from the powered-off disk. Close waits for them to
+		// exit.
 		dead.SetHook(nil)
 		l.Close()
 		allClosed(t, dead)
@@ -209,9 +211,9 @@ func powerCuts(t *testing.T, seed uint64, interval time.Duration) {
 	}
 }
 
-// session checks that the records up to safe are present, and then uses the log until the disk
-// fails or the run ends. It returns the log, or nil if opening failed, and whether it closed
-// without an error.
+// session opens the log and checks that the records up to the LSN safe are present. It then uses
+// the log until the disk fails or the session's operations are done. It returns the log, or nil if
+// opening failed, and whether the log closed without an error.
 func session(t *testing.T, rng *rand.Rand, disk *simfs.FS, h *history, safe storage.LSN, interval time.Duration) (*wal.Log, bool) {
 	o := wal.Options{FS: disk, Dir: dir, SegmentSize: smallSeg, SyncInterval: interval, OnCommit: h.onCommit(t)}
 	if rng.IntN(8) == 0 {
@@ -293,7 +295,7 @@ func allClosed(t testing.TB, disk *simfs.FS) {
 	}
 }
 
-// oneOpen checks that a log keeps no segment open but the active one.
+// oneOpen checks that the active segment is the only segment whose file is open.
 func oneOpen(t testing.TB, disk *simfs.FS) {
 	t.Helper()
 	if segs := disk.OpenFiles(".wal"); len(segs) != 1 {
@@ -336,7 +338,7 @@ func TestPowerCutsConcurrent(t *testing.T) {
 					wg.Go(func() { publish(t, rng, l, h, storage.GroupID(p+1)) })
 				}
 				wg.Wait()
-				l.Close() // so that none of its goroutines is left
+				l.Close() // close the log, so that none of its goroutines outlives the test
 				if safe = h.acked; o.SyncInterval > 0 {
 					safe = l.Durable()
 				}

@@ -29,15 +29,16 @@ const (
 	// within shortLife, the next ones are larger, up to Options.SegmentSize.
 	firstSegment = 2 << 20
 	shortLife    = 10 * time.Second
-	// On small disks a segment takes at most 1/freeShare of the free space, but at least
-	// minAutoSegment bytes, unless Options.SegmentSize is smaller.
+	// On small disks a segment takes at most 1/freeShare of the free space. That rule never makes a
+	// segment smaller than minAutoSegment bytes, although Options.SegmentSize can.
 	minAutoSegment = 1 << 20
 	freeShare      = 32
-	// freshNumber is the lowest file number of a spare that has never been a segment.
+	// freshNumber is where the file numbers of newly allocated spare files begin. Lower numbers
+	// belong to files that are, or have been, segments.
 	freshNumber = 1 << 63
 )
 
-// spareFile is a preallocated file that is not part of the log.
+// spareFile is a preallocated file that is ready to become a segment, but is not part of the log.
 type spareFile struct {
 	path string
 	size int64
@@ -55,8 +56,8 @@ type class uint8
 const (
 	plain class = iota
 	urgent
-	lazy  // like urgent, but does not wait
-	entry // like lazy, but the caller commits it at once
+	lazy  // may use the reserved segments like urgent, but never waits
+	entry // like lazy, but the caller starts the commit at once
 )
 
 // waits reports whether the append may wait for earlier records or for disk space.
@@ -65,8 +66,8 @@ func (c class) waits() bool { return c == plain || c == urgent }
 // plan records where the appended records will be written. It is guarded by mu.
 type plan struct {
 	files    []spareFile // files for the batches that do not fit the active segment, in order of use
-	pos, end int64       // offset of the next batch, and its limit, in the last of files or else the active segment
-	reserve  bool        // the last of files is one of those reserved for urgent records
+	pos, end int64       // offset of the next batch, and the offset where the space ends; both refer to the last entry of files, or to the active segment if there is none
+	reserve  bool        // the last entry of files is a file reserved for urgent records
 }
 
 // restart makes the next batch go to the current end of the active segment s.
@@ -74,8 +75,9 @@ func (p *plan) restart(s *segment) {
 	*p = plan{pos: s.pos, end: max(s.room(), s.pos)}
 }
 
-// makeRoom assigns a place in a segment to a record of need bytes, including its header, and
-// reports whether there is one. If a batch is still open afterwards, the record extends it.
+// makeRoom assigns the next record a place in a segment, and reports whether there is one. need is
+// the record's size in bytes, including its header. If l.open is still set afterwards, the record
+// joins the batch being filled.
 func (l *Log) makeRoom(need int, c class) bool {
 	if c == plain && l.unwritten != nil {
 		return false
@@ -110,8 +112,8 @@ func (l *Log) makeRoom(need int, c class) bool {
 	return true
 }
 
-// waitRoom waits for space for a record of need bytes after makeRoom failed, or returns an error if
-// there will be none. The caller holds mu.
+// waitRoom is called after makeRoom has failed. It waits until there is space for a record whose
+// size is need, or returns an error if there will be none. The caller holds mu.
 func (l *Log) waitRoom(need int, c class) error {
 	size := minSegmentFor(batchRoom(roundUp(int64(batchHeaderSize + need))))
 	large := func() bool { return slices.ContainsFunc(l.spares, func(f spareFile) bool { return f.size >= size }) }
@@ -166,19 +168,20 @@ func (f spareFile) less(g spareFile) bool {
 	return f.holds == 0 && g.holds != 0
 }
 
-// keepsSpare reports whether a file of that size is worth keeping as another spare.
+// keepsSpare reports whether the log should keep a file of that size for reuse, in addition to the
+// spare files that it has.
 func (l *Log) keepsSpare(size int64) bool {
 	return len(l.spares) <= l.o.Reserve && l.fitsSpare(size)
 }
 
-// fitsSpare reports whether a file of that size is usable as a spare.
+// fitsSpare reports whether a file of that size is suitable for reuse as a segment.
 func (l *Log) fitsSpare(size int64) bool {
 	return size <= l.o.SegmentSize && size%sectorSize == 0 &&
 		size >= min(minAutoSegment, l.o.SegmentSize) && size >= l.usual/2
 }
 
-// takeFresh takes a never-written spare file of at most the given size, so that a recycled one,
-// which syncs faster, can replace it.
+// takeFresh removes from the spare files one that was never written and has at most the given size.
+// The caller replaces it with a trimmed segment's file, which syncs faster.
 func (l *Log) takeFresh(size int64) (spareFile, bool) {
 	for i, f := range l.spares {
 		if f.fresh && f.size <= size {
@@ -189,8 +192,8 @@ func (l *Log) takeFresh(size int64) (spareFile, bool) {
 	return spareFile{}, false
 }
 
-// grow increases the size of future segments if the last one filled so quickly that rollovers
-// become costly.
+// grow increases the size of future segments if the last one filled so quickly that starting new
+// segments becomes costly. lasted is how long that segment was in use.
 func (l *Log) grow(lasted time.Duration) {
 	size := l.length.Load()
 	if lasted >= shortLife || size >= l.o.SegmentSize {
@@ -251,8 +254,9 @@ func (l *Log) removeIfFull(path string, err error) error {
 	return err
 }
 
-// fill creates a preallocated file of the given size. With durable it syncs the file, so that the
-// blocks survive a power cut, after which the disk may be full.
+// fill creates a preallocated file of the given size. If durable is set, it syncs the file, so that
+// its blocks stay allocated after a power cut. By then the disk may be too full to allocate them
+// again.
 func (l *Log) fill(path string, size int64, durable bool) error {
 	f, err := l.o.FS.Open(path, true)
 	if err != nil {
@@ -266,9 +270,9 @@ func (l *Log) fill(path string, size int64, durable bool) error {
 	return errors.Join(err, f.Close())
 }
 
-// wantsSpares reports whether the allocator should create another spare file. Besides the files
-// reserved for urgent records, one is needed once the active segment is half full, and whenever the
-// disk is known to be full.
+// wantsSpares reports whether the allocator goroutine should create another spare file. The files
+// reserved for urgent records are always wanted. One more is wanted once the active segment is half
+// full, and whenever the disk is known to be full.
 func (l *Log) wantsSpares() bool {
 	want := l.o.Reserve
 	if l.full != nil || l.plan.pos > l.plan.end/2 || l.starved > 0 {
@@ -328,7 +332,8 @@ func (l *Log) allocator() {
 	}
 }
 
-// tryAgain lets the allocator retry after a full disk.
+// tryAgain wakes the allocator goroutine, which pauses after it has found the disk full, so that it
+// retries.
 func (l *Log) tryAgain() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -337,7 +342,7 @@ func (l *Log) tryAgain() {
 }
 
 // setUnwritten records why appended records cannot be written yet, or nil once they can. The
-// allocator reports the change.
+// allocator goroutine then reports the change through OnSpace.
 func (l *Log) setUnwritten(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -379,7 +384,8 @@ func (l *Log) roomPlanned() int64 {
 	return free
 }
 
-// roomAllocated returns the free bytes of all files, including the reserve.
+// roomAllocated returns the unused bytes in all allocated files, including those reserved for
+// urgent records.
 func (l *Log) roomAllocated() int64 {
 	free := l.roomPlanned()
 	for _, f := range l.spares {
@@ -414,7 +420,7 @@ func (l *Log) Space() Space {
 		s.Room += free
 	}
 	spares := slices.Clone(l.spares)
-	slices.SortFunc(spares, func(a, b spareFile) int { return int(a.size - b.size) }) // the order in which takeSpare uses them
+	slices.SortFunc(spares, func(a, b spareFile) int { return int(a.size - b.size) }) // sort by size, because takeSpare uses the smallest files first
 	for i, f := range spares {
 		if n := f.size - minSegmentFor(0); i < len(spares)-l.o.Reserve {
 			s.Room += n

@@ -41,8 +41,9 @@ func (o *spaceReports) get() []bool {
 	return slices.Clone(o.calls)
 }
 
-// TestFullDisk fills a disk. Plain records are refused before the reserve is used, and urgent ones
-// use the reserve. No accepted record is lost, and the log resumes by itself once there is space.
+// TestFullDisk fills a disk. Append must be refused before it touches the reserved segments, while
+// AppendUrgent may use them. No accepted record is lost, and the log resumes by itself once there
+// is space.
 func TestFullDisk(t *testing.T) {
 	for _, how := range []string{"trim", "room"} {
 		t.Run(how, func(t *testing.T) {
@@ -248,8 +249,8 @@ func TestSmallDisk(t *testing.T) {
 	}
 }
 
-// inUseBefore leaves a spare file of the given size, so that the next log starts with that segment
-// size.
+// inUseBefore puts a spare segment file of the given size on the disk, as an earlier process would
+// have left it. The log then starts with that segment size.
 func inUseBefore(disk *simfs.FS, size int) {
 	disk.SetContents(filepath.Join(dir, "ffffffffffffffff.spare"), make([]byte, size))
 }
@@ -414,7 +415,7 @@ func TestNoRoomForNames(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// The next segment's name is refused three times.
+		// Make the rename that creates the next segment fail three times with a full disk.
 		disk.Inject(simfs.Fault{Op: simfs.OpRename, Suffix: ".wal", Times: 3, Err: syscall.ENOSPC})
 		for range 40 {
 			write()
@@ -431,7 +432,7 @@ func TestNoRoomForNames(t *testing.T) {
 			t.Fatalf("%d segments after Trim", n)
 		}
 		remove()
-		time.Sleep(2 * time.Second) // a failed allocation is retried within a second
+		time.Sleep(2 * time.Second) // wait for the log to retry the failed allocation, which it does within a second
 		write()
 		disk.Inject(simfs.Fault{Op: simfs.OpRename, Suffix: ".wal", Times: -1, Err: syscall.ENOSPC})
 		if err := l.Trim(h.last + 1); err != nil {
@@ -447,7 +448,7 @@ func TestNoRoomForNames(t *testing.T) {
 	})
 }
 
-// signal closes ch when a line of the log contains text.
+// signal is a writer for log messages that closes ch when a message contains text.
 type signal struct {
 	text string
 	once sync.Once
@@ -461,8 +462,9 @@ func (s *signal) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestSyncWithoutRoomForNames checks that SyncWritten does not block while the next segment waits
-// for its name. The checkpoint that calls it may free the space.
+// TestSyncWithoutRoomForNames checks that SyncWritten does not block while the disk is too full to
+// rename the next segment's file. The checkpoint that calls SyncWritten may be what frees the
+// space.
 func TestSyncWithoutRoomForNames(t *testing.T) {
 	disk := simfs.New(1)
 	waits := &signal{text: "no room for the name", ch: make(chan struct{})}
@@ -500,7 +502,8 @@ func TestSyncWithoutRoomForNames(t *testing.T) {
 	}
 }
 
-// TestKeepFree checks that segments beyond the reserve leave KeepFree bytes free.
+// TestKeepFree checks that allocating segments leaves KeepFree bytes free on the disk. Only the
+// segments reserved for urgent records may take that space.
 func TestKeepFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -533,7 +536,7 @@ func TestKeepFree(t *testing.T) {
 // On a copy-on-write disk, writing an accepted batch can find the disk full. The batch waits, other
 // appends are refused, and the log resumes once there is space.
 func TestFullDiskThatCopies(t *testing.T) {
-	for _, always := range []bool{true, false} { // false: copying starts later, as after a snapshot
+	for _, always := range []bool{true, false} { // if false, the disk starts to copy on write only later, as after a snapshot
 		d := simfs.New(1)
 		d.CopyOnWrite(always)
 		var full atomic.Bool
@@ -550,7 +553,7 @@ func TestFullDiskThatCopies(t *testing.T) {
 			}
 			return l.Commit()
 		}
-		for range 100 { // some segments are recycled
+		for range 100 { // write enough that some segment files are reused
 			if err := errors.Join(put(), l.Trim(l.Applied())); err != nil {
 				t.Fatal(err)
 			}

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// watchRole identifies whose file operation the watchdog times: the log's writer, the background
-// sync goroutine, a trim or a file allocation. Each makes one call at a time.
+// watchRole identifies whose file operation the watchdog times: that of the log's writer, the
+// background sync goroutine, a trim or a file allocation. Each of these runs only one operation at
+// a time.
 type watchRole uint8
 
 const (
@@ -32,7 +33,7 @@ type watchdog struct {
 	count   uint64
 }
 
-// call is a file operation, which is in progress if start is set.
+// call is a file operation that the watchdog times. It is in progress if start is set.
 type call struct {
 	op, file string
 	start    time.Time
@@ -48,7 +49,8 @@ func (w *watchdog) init(after time.Duration, log *slog.Logger) {
 
 func (w *watchdog) stop() { w.timer.Stop() }
 
-// begin records the start of a call. Pass its result to end.
+// begin records the start of a file operation. Pass its result to watchdog.end when the operation
+// returns.
 func (w *watchdog) begin(who watchRole, op, file string) watchRole {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -79,7 +81,8 @@ func (w *watchdog) end(who watchRole) {
 	*c = call{}
 }
 
-// check reports each call that has exceeded the threshold, once.
+// check logs each running file operation that has exceeded the stall threshold. It logs each
+// operation only once.
 func (w *watchdog) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

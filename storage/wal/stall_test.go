@@ -40,8 +40,8 @@ func TestFailedWriteWakesAll(t *testing.T) {
 				synctest.Wait()
 			}
 			l.Append(1, nil, []byte("in the batch that fails"))
-			commit() // becomes the writer
-			commit() // waits for the batch being written
+			commit() // this commit writes the batch
+			commit() // this commit waits for the batch that is being written
 			l.Append(1, nil, []byte("in the next one"))
 			commit()
 			commit()
@@ -123,7 +123,7 @@ func TestStall(t *testing.T) {
 			if n := strings.Count(log.String(), "answers again"); n != 1 || !strings.Contains(log.String(), "took=12s") {
 				t.Fatalf("log: %s", log.String())
 			}
-			// Many quick calls do not add up to a stall.
+			// Many quick file operations in a row must not be reported as a stall.
 			for range 20 {
 				put(t, l, "quick")
 				time.Sleep(time.Second)

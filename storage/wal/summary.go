@@ -12,9 +12,9 @@ import (
 	"petiole/storage/vfs"
 )
 
-// SegmentSummary describes the records below Next: all of them were durable, and it lists their
-// groups' last sequences. It shows what a group lost before Next when no later record of that group
-// exists.
+// SegmentSummary states that all records with LSNs below Next were durable, and lists the last
+// message sequence of their groups at that point. If such records are damaged, the summary shows
+// how many sequences a group lost, even when the group has no later record.
 type SegmentSummary struct {
 	Next storage.LSN
 	// CompleteFrom is the LSN from which Groups is complete: every record in [CompleteFrom, Next)
@@ -113,7 +113,7 @@ func readSummary(r io.ReaderAt, h *segmentHeader) (*SegmentSummary, error) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, nil // ignore the read error: no record is lost with a summary
+		return nil, nil // ignore the read error: an unreadable summary loses no records
 	}
 	return decodeSummary(b[:n], h), nil
 }
@@ -140,7 +140,7 @@ func (l *Log) summary() *SegmentSummary {
 	}
 	l.mu.Unlock()
 
-	later := map[storage.GroupID]uint32{} // sequences taken by records after the summary
+	later := map[storage.GroupID]uint32{} // for each group, how many sequences the unwritten records take, which the summary must not include
 	for _, recs := range unwritten {
 		for i := range recs {
 			if r := &recs[i]; r.LSN >= next && l.o.Messages != nil && len(r.Data) > 0 {
@@ -173,8 +173,9 @@ func (l *Log) writeSummary() error {
 	return nil
 }
 
-// armIdle sets the timer for the next summary. With a long SyncInterval, summaries are as rare as
-// syncs, because each costs as much as a sync.
+// armIdle sets the timer after which an idle log writes a segment summary. With a long
+// SyncInterval, summaries are written no more often than syncs, because each costs as much as a
+// sync.
 func (l *Log) armIdle() {
 	l.idleArmed, l.idleSeen = true, l.durable.Load()
 	l.idle.Reset(max(SummaryDelay, l.o.SyncInterval))
@@ -194,7 +195,7 @@ func (l *Log) summaryDue() {
 		return
 	}
 	if l.recorded >= d || l.active.sealed {
-		return // a header already records this durable LSN, or the next segment's summary will
+		return // no summary is needed: a header already records this durable LSN, or the next segment's summary will
 	}
 	l.writing = true
 	l.mu.Unlock()

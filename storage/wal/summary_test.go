@@ -15,8 +15,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// noted replays l with summaries and renders the result: the LSNs of records, "-N" for a loss up to
-// N, "~N" for an uncertain loss, and summaries in brackets.
+// noted replays l, including its segment summaries, and returns the result as text. A record
+// appears as its LSN, and a summary appears in brackets. "-N" is a loss of records up to LSN N, and
+// "~N" is such a loss whose size is uncertain.
 func noted(t *testing.T, l *wal.Log) (s string) {
 	t.Helper()
 	err := l.ReplaySummaries(func(r wal.Record) error {
@@ -74,7 +75,7 @@ func TestSummary(t *testing.T) {
 		} {
 			killed := disk.Kill()
 			c.damage(killed)
-			for start := range 3 { // the result must not depend on what earlier starts wrote
+			for start := range 3 { // restart several times: every start must report the same, whatever the earlier ones wrote
 				n := open(t, killed, nil)
 				if got := noted(t, n); got != c.want {
 					t.Errorf("%s, start %d: %s, want %s", what, start, got, c.want)
@@ -119,7 +120,7 @@ func TestSummaryOfNewSegment(t *testing.T) {
 		want[g] = uint32(g) * 100
 	}
 	type state map[storage.GroupID]uint32
-	by := map[storage.LSN]state{1: {}} // the groups' last sequences below each LSN
+	by := map[storage.LSN]state{1: {}} // for each LSN, the groups' last sequences just before that record
 	for g, last := range want {
 		by[1][g] = last
 	}
@@ -184,8 +185,8 @@ func TestSummaryOfNewSegment(t *testing.T) {
 	}
 }
 
-// TestLossBeforeOnlySegment checks that every start reports a loss before the only segment, or
-// before an empty one.
+// TestLossBeforeOnlySegment loses the records that precede the log's only segment, which may be
+// empty. Every start must report that loss.
 func TestLossBeforeOnlySegment(t *testing.T) { synctest.Test(t, testLossBeforeOnlySegment) }
 
 func testLossBeforeOnlySegment(t *testing.T) {
@@ -210,7 +211,8 @@ func testLossBeforeOnlySegment(t *testing.T) {
 	}
 }
 
-// TestLossBeforeEmptySegment checks that starts without writes neither enlarge nor forget a loss.
+// TestLossBeforeEmptySegment restarts a log that has lost records several times without appending.
+// Each start must report the same loss, neither a larger one nor none.
 func TestLossBeforeEmptySegment(t *testing.T) { synctest.Test(t, testLossBeforeEmptySegment) }
 
 func testLossBeforeEmptySegment(t *testing.T) {

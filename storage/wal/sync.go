@@ -78,8 +78,9 @@ func (l *Log) syncer() {
 // syncWritten makes all written records durable.
 func (l *Log) syncWritten() error {
 	if l.written.Load() <= l.durable.Load() {
-		// Do not wait for fileMu. The writer holds it while there is no space to name the next
-		// segment, and the caller's checkpoint may free that space.
+		// There is nothing to sync, so return without locking fileMu. That could deadlock: the
+		// writer holds fileMu while it waits for disk space to name the next segment, and the
+		// caller's checkpoint may be what frees that space.
 		l.reportDurable()
 		return nil
 	}

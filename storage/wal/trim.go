@@ -25,8 +25,9 @@ func (l *Log) Trim(below storage.LSN) error {
 	return l.trim(below)
 }
 
-// Horizon returns the highest LSN that begins a segment and has at least keep bytes of the log
-// from it on. It returns Oldest if the log is shorter.
+// Horizon returns the highest LSN up to which the log can be trimmed while keeping at least keep
+// bytes. That LSN is the first of a segment. If the log is shorter than keep, Horizon returns
+// Oldest.
 func (l *Log) Horizon(keep int64) storage.LSN {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -38,11 +39,11 @@ func (l *Log) Horizon(keep int64) storage.LSN {
 }
 
 func (l *Log) trim(below storage.LSN) error {
-	// Choose the trim point once, before reporting it to OnTrim. A segment sealed later must stay,
-	// because the owner expects all records from the reported LSN on.
+	// Choose the trim point once, before reporting it to OnTrim. A segment that is completed after
+	// that must stay, because the log's user expects all records from the reported LSN on.
 	below = l.trimPoint(min(below, l.Applied()+1))
 	if err := l.reportTrim(below); vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed) {
-		return nil // retried in the next call
+		return nil // trim nothing for now; the next call of Trim tries again
 	} else if err != nil {
 		return fmt.Errorf("trim log: %w", err)
 	}
@@ -76,12 +77,13 @@ func (l *Log) trim(below storage.LSN) error {
 		if err != nil {
 			return fmt.Errorf("trim log: %w", err)
 		}
-		l.tryAgain() // there may be room now
+		l.tryAgain() // trimming may have freed disk space, so let the allocator retry
 	}
 }
 
-// trimPoint returns the LSN that follows the last sealed segment with only records below the
-// given one, or 0 if there is no such segment.
+// trimPoint returns the LSN at which the log would begin after trimming. It finds the last sealed
+// segment whose records all have LSNs less than the parameter below, and returns the LSN that
+// follows it, or 0 if there is no such segment.
 func (l *Log) trimPoint(below storage.LSN) (next storage.LSN) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// Trim keeps a segment that is sealed while OnTrim runs. The owner still expects its records, and
-// would consider them lost after a crash.
+// Trim must keep a segment that is completed while the OnTrim callback runs. The log's user was
+// told that the log still has that segment's records, and would consider them lost after a crash.
 func TestTrimDuringRollover(t *testing.T) {
 	disk := simfs.New(1)
 	var l *wal.Log

@@ -70,7 +70,8 @@ const (
 	// MaxRecord is the largest record, in bytes: a message of 64 MiB with
 	// subject, header and the command around it.
 	MaxRecord = 80 << 20
-	// LazyDelay is the longest time that AppendLazy's records wait for another commit.
+	// LazyDelay is the longest time that a record from AppendLazy waits to be included in another
+	// commit. After that the log commits it anyway.
 	LazyDelay = 200 * time.Millisecond
 
 	// SummaryDelay is how long the log must be idle before it writes a [SegmentSummary], which
@@ -94,8 +95,8 @@ var ErrNoSpace = errors.New("no space for the log on the file system: make room,
 type Record struct {
 	LSN   storage.LSN
 	Group storage.GroupID
-	// Last is the low 32 bits of the group's last sequence after this record, as expected when the
-	// record was appended; see Log.SetLast.
+	// Last holds the low 32 bits of what the group's last message sequence will be once this record
+	// is applied. It is a prediction made when the record was appended; see Log.SetLast.
 	Last uint32
 	// Data is immutable and stays valid for as long as it is referenced.
 	Data []byte
@@ -114,8 +115,9 @@ type Options struct {
 	// Reserve is the number of preallocated segments kept for urgent records (AppendUrgent,
 	// AppendLazy) on a full disk. The default is 2; a negative value means none.
 	Reserve int
-	// KeepFree is the number of bytes that segments outside the reserve leave free on the file
-	// system. Checkpoints and other work that frees space need it.
+	// KeepFree is the number of bytes that the log leaves free on the file system when it allocates
+	// a segment. Only the segments reserved for urgent records may take that space. Checkpoints and
+	// other work that frees space need it.
 	KeepFree int64
 	// OnSpace, if set, is called with true when there is no space for another segment, and with
 	// false when there is again. In between, Append fails with ErrNoSpace once the segments outside
@@ -124,23 +126,22 @@ type Options struct {
 	// StallAfter is how long a write or sync may take before it is reported as a stall; see Stats.
 	// The default is 5 s; a negative value disables the reports.
 	StallAfter time.Duration
-	// SyncInterval 0 syncs before OnCommit. Above 0, OnCommit runs after the write, and the sync
-	// follows within this interval. A power cut then loses the records acknowledged since the last
-	// sync.
+	// SyncInterval is the longest time between writing a record and syncing it. If it is 0, records
+	// are synced before OnCommit. Otherwise OnCommit runs right after the write, and a power cut
+	// loses the records acknowledged since the last sync.
 	SyncInterval time.Duration
 	// MaxPending bounds the bytes appended for which OnCommit has not
 	// returned yet; Append blocks beyond it. Default 64 MiB.
 	MaxPending int64
-	// Messages, if set, returns how many sequences of its group a record takes. head is the first
-	// part passed to Append. It is called with locks held. See Log.SetLast.
+	// Messages, if set, returns how many message sequences of its group a record uses up. head is
+	// the first part passed to Append. Messages is called with locks held. See Log.SetLast.
 	Messages func(head []byte) int
-	// OnCommit, if set, receives committed records in LSN order, one call at
-	// a time. The slice is valid during the call only; Record.Data may be
-	// kept. It must not call Append, Commit, Sync or Close, which may wait
-	// for it to return; AppendLazy and Kick do not.
+	// OnCommit, if set, receives committed records in LSN order, one call at a time. The slice is
+	// valid during the call only; Record.Data may be kept. OnCommit must not call Append, Commit,
+	// Sync or Close, because they may wait for it to return. It may call AppendLazy and Kick.
 	OnCommit func([]Record)
 	// OnDurable, if set, is called when Durable advances, one call at a time. If SyncInterval is 0,
-	// it runs after OnCommit. It must not call the methods that OnCommit must not call.
+	// it runs after OnCommit. Like OnCommit, it must not call Append, Commit, Sync or Close.
 	OnDurable func(storage.LSN)
 	// OnTrim, if set, is called with the log's new first LSN before Trim removes the earlier
 	// records. If it returns an error, the records stay; Trim does not report a full disk as an
@@ -176,21 +177,21 @@ type Log struct {
 	logID [16]byte
 
 	mu        sync.Mutex
-	err       error // set once: failed or closed
+	err       error // set once, when the log fails or is closed
 	closing   bool
 	running   bool           // Open has finished
 	next      storage.LSN    // LSN of the next record
-	pend      *commitGroup   // the group in state pending
-	newest    *commitGroup   // the newest group that has records
-	inflight  *commitGroup   // the group in state writing
-	applyQ    []*commitGroup // groups in state written, oldest first; the first may be in OnCommit
+	pend      *commitGroup   // the commit group that new records are appended to
+	newest    *commitGroup   // the newest commit group that has records
+	inflight  *commitGroup   // the commit group that is being written
+	applyQ    []*commitGroup // written commit groups that wait for OnCommit, oldest first; OnCommit may be running for the first
 	writing   bool
 	applying  bool
 	unapplied int64     // bytes appended for which OnCommit has not returned
 	blocked   int       // number of appends that wait because MaxPending is exceeded
-	space     sync.Cond // signalled when unapplied falls or files have room
+	space     sync.Cond // signalled when the field unapplied decreases or segment space becomes available
 	work      sync.Cond // signalled when a worker has work
-	free      sync.Cond // signalled when writing or applying becomes false; Seal waits on it
+	free      sync.Cond // signalled when a goroutine stops writing or applying records; Seal waits on it
 	slab      []byte    // large buffer that holds consecutive batches; unused from slabOff on
 	slabOff   int
 	open      bool // more records can still join the last pending batch
@@ -207,23 +208,23 @@ type Log struct {
 	plan      plan
 	spares    []spareFile
 	alloc     sync.Cond // signalled when the allocator has work
-	starved   int       // appends that wait for a file
+	starved   int       // number of appends that wait for a new segment file
 	full      error     // error of the last allocation; nil if it succeeded
-	usual     int64     // size of files allocated in advance; much smaller ones are not recycled
+	usual     int64     // size of the segment files allocated in advance; much smaller files are not reused
 	unwritten error     // error of a write that waits for disk space; see writeAt
 	fullSince time.Time
-	noRetry   bool // the allocator pauses until tryAgain
+	noRetry   bool // the disk was full, so the allocator goroutine pauses until tryAgain is called
 
 	// Only the log's current writer uses the following fields.
 	active     *segment
 	activeNext storage.LSN // LSN that follows the last batch written
-	recorded   uint64      // highest durable LSN in a header of the active segment
+	recorded   uint64      // highest LSN that a header in the active segment records as durable
 	nextGap    *Lost       // records missing before the next segment
 	pristine   bool        // nothing has been written since Open
 	page       page
 
 	fileMu  sync.Mutex // held to replace the active file, and to sync it without being the log's writer
-	syncErr error      // under fileMu: a sync has failed, and a retry would falsely succeed
+	syncErr error      // error of a failed sync, kept because a retry would falsely succeed; guarded by fileMu
 	trimMu  sync.Mutex
 	// trimBelow is the highest LSN passed to Trim. It is guarded by trimMu.
 	trimBelow       storage.LSN
@@ -273,7 +274,7 @@ func (l *Log) start() {
 	l.lazy.Stop()
 	l.idle = time.AfterFunc(time.Hour, l.summaryDue)
 	l.idle.Stop()
-	for range 2 { // so that one can write while the other applies
+	for range 2 { // start two workers, so that one can write while the other runs OnCommit
 		l.workers.Go(l.worker)
 	}
 	l.workers.Go(l.allocator)
@@ -305,7 +306,7 @@ func (l *Log) fail(err error) {
 	}
 }
 
-// wakeAll wakes every waiting goroutine, so that it sees err.
+// wakeAll wakes every waiting goroutine, so that each notices that l.err is set.
 func (l *Log) wakeAll() {
 	l.pend.cond.Broadcast()
 	if l.inflight != nil {
@@ -348,8 +349,8 @@ func (l *Log) Unapplied() uint64 {
 	return uint64(l.next-1) - l.applied.Load()
 }
 
-// Size returns the bytes that records take in live segments, the unused part
-// of the active one and spares not included.
+// Size returns the bytes that records take in the log's segments. It excludes the unused part of
+// the active segment, and the spare files.
 func (l *Log) Size() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

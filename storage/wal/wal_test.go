@@ -71,8 +71,9 @@ func record(i, size int) string {
 	return s + strings.Repeat("x", max(size-len(s), 0))
 }
 
-// TestAppendCommitReplay counts the writes. It runs in a synctest bubble, where time stands still.
-// After a second without a commit the log would write a summary.
+// TestAppendCommitReplay appends, commits and replays records, and counts the file writes. It runs
+// in a synctest bubble, where time stands still. Otherwise a second without a commit would make the
+// log write a segment summary, and change the count.
 func TestAppendCommitReplay(t *testing.T) { synctest.Test(t, testAppendCommitReplay) }
 
 func testAppendCommitReplay(t *testing.T) {
@@ -93,7 +94,7 @@ func testAppendCommitReplay(t *testing.T) {
 	})
 	part := []byte("ab")
 	l.Append(7, "tag", part, nil, []byte("cd"))
-	copy(part, "zz") // Append has copied it
+	copy(part, "zz") // overwriting the caller's buffer must not affect the record, because Append has copied it
 	l.Append(8, nil)
 	if l.Durable() != 0 || len(got) != 0 {
 		t.Fatal("committed without being asked to")
@@ -147,7 +148,8 @@ func TestOpenRefusesOptions(t *testing.T) {
 	}
 }
 
-// TestRestartsLeaveNothing opens and closes often without writing.
+// TestRestartsLeaveNothing opens and closes a log many times without appending. The restarts must
+// not accumulate files.
 func TestRestartsLeaveNothing(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, nil)
@@ -171,7 +173,7 @@ func TestTrim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
 		l := open(t, disk, nil)
-		for i := range 60 { // 2 KiB each: 5 in a segment
+		for i := range 60 { // each record has 2 KiB, so 5 fit into a segment
 			put(t, l, record(i, 1900))
 		}
 		before := l.Stats().Segments
@@ -187,7 +189,8 @@ func TestTrim(t *testing.T) {
 		if l.Oldest() > 31 || l.Oldest() < 20 {
 			t.Errorf("oldest is %d after a trim below 31", l.Oldest())
 		}
-		// There is one more spare if an allocation overlapped the recycling of a segment.
+		// Allow one extra spare file: the log may have allocated one while Trim was keeping a
+		// segment's file for reuse.
 		if s.Spares < 2 || s.Spares > 3 || len(disk.Names(".spare")) != s.Spares {
 			t.Errorf("%d spares, files %v, want 2 or 3", s.Spares, disk.Names(".spare"))
 		}
@@ -277,8 +280,9 @@ func TestRecycledSegmentKeepsSilent(t *testing.T) {
 	}
 }
 
-// TestCutAtEveryOperation runs one script, with rollovers, recycling, a record
-// larger than a segment, and a close, and stops it at each operation in turn.
+// TestCutAtEveryOperation runs a fixed series of log operations many times, and interrupts it at
+// each file operation in turn. The series starts new segments, reuses files, appends a record
+// larger than a segment, and closes the log.
 func TestCutAtEveryOperation(t *testing.T) {
 	script := func(disk *simfs.FS, h *history) {
 		rng := rand.New(rand.NewPCG(1, 1))
@@ -313,7 +317,7 @@ func TestCutAtEveryOperation(t *testing.T) {
 			}
 		}
 	}
-	var counted atomic.Int64 // the allocator's operations count too
+	var counted atomic.Int64 // counts the file operations, including those of the goroutine that allocates files
 	disk := simfs.New(1)
 	disk.SetHook(func(simfs.Op, string) error { counted.Add(1); return nil })
 	script(disk, newHistory())
@@ -333,7 +337,7 @@ func TestCutAtEveryOperation(t *testing.T) {
 			} else {
 				disk = disk.PowerCut()
 			}
-			// Interrupt the recovery too.
+			// Cut the power again while the next Open recovers the log.
 			disk.CutAtNth(1 + int(seed)*2)
 			if l, err := wal.Open(wal.Options{FS: disk, Dir: dir, SegmentSize: smallSeg}); err == nil {
 				l.Close()
@@ -379,7 +383,8 @@ func TestUnsupported(t *testing.T) {
 	}
 }
 
-// TestFaults fails one operation of each kind at each of its occurrences.
+// TestFaults injects an error into each kind of file operation: first into its first occurrence,
+// then into its second, and so on.
 func TestFaults(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -407,7 +412,8 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// fault fails the nth operation of a kind, and reports whether there was one.
+// fault uses a log while the nth file operation of the kind op fails. It reports whether the log
+// performed that many such operations.
 func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	disk := simfs.New(uint64(n))
 	h := newHistory()
@@ -415,15 +421,16 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	l := open(t, disk, func(o *wal.Options) {
 		o.OnCommit, o.OnFail = h.onCommit(t), func(err error) { fails <- err }
 	})
-	synctest.Wait() // wait until the reserve is allocated
+	synctest.Wait() // wait until the segments reserved for urgent records are allocated
 	fail := simfs.FailNth(op, n, fault)
 	var mu sync.Mutex
 	var failed, beside, told, again bool
 	disk.SetHook(func(op simfs.Op, name string) error {
 		mu.Lock()
 		defer mu.Unlock()
-		// A failed log must not touch the disk again, with two exceptions. A running batch may
-		// finish when an allocation fails, and a running allocation may finish when a batch fails.
+		// Detect any access to a segment after the injected error. There are two exceptions,
+		// because the log writes batches and allocates files concurrently: when one of these fails,
+		// the other may finish what it has begun.
 		again = again || failed && (told || !beside) && strings.HasSuffix(name, ".wal")
 		err := fail(op, name)
 		if err != nil {
@@ -440,7 +447,7 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 		if lsn, err = l.Append(1, nil, data); err == nil {
 			h.add(t, lsn, 1, data)
 			err = l.Commit()
-			synctest.Wait() // a segment may be allocated in advance
+			synctest.Wait() // let any background allocation of a segment finish
 		}
 	}
 	mu.Lock()
@@ -467,7 +474,8 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	if _, err := l.Append(1, nil, []byte("x")); !errors.Is(err, storage.ErrFailed) {
 		t.Fatalf("append after the fault: %v", err)
 	}
-	// If only an advance allocation failed, all records are safe.
+	// Commit must fail too. It may succeed only if every record was acknowledged, as when the error
+	// merely hit the allocation of a future segment.
 	if err := l.Commit(); !errors.Is(err, storage.ErrFailed) && (err != nil || h.acked != h.last) {
 		t.Fatalf("commit after the fault: %v", err)
 	}
@@ -584,7 +592,7 @@ func TestBackPressure(t *testing.T) {
 			t.Fatalf("%d appends of 1 KiB passed with MaxPending of 10 KiB", n)
 		}
 		if _, err := l.AppendLazy(1, []byte("lazy")); err != nil {
-			t.Fatal(err) // AppendLazy did not block
+			t.Fatal(err) // AppendLazy must succeed without blocking, although Append has to wait
 		}
 		close(gate)
 		synctest.Wait()
@@ -828,7 +836,8 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 			l.Commit()
 		}
 	})
-	// AllocsPerRun rounds down: one allocation per record would show.
+	// AllocsPerRun rounds down, so rare allocations give 0. One allocation per record would fail
+	// this check.
 	if allocs > 0 {
 		t.Errorf("%v allocations per record", allocs)
 	}
@@ -870,7 +879,7 @@ func TestKickOrCommit(t *testing.T) {
 		if got := l.Applied(); got != lsn {
 			t.Fatalf("applied up to %d once the disk is back, want %d", got, lsn)
 		}
-		l.KickOrCommit() // nothing to do
+		l.KickOrCommit() // no record is pending, so this must do nothing
 	})
 }
 

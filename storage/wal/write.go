@@ -12,8 +12,8 @@ import (
 // This file writes batches to the active segment, and rolls over to the next one. One goroutine at
 // a time does this; it is called the log's writer.
 
-// writeGroup writes batches up to the given LSN and, unless SyncInterval is set, syncs them. The
-// caller is the log's current writer.
+// writeGroup writes batches and, unless SyncInterval is set, syncs them. last is the LSN of their
+// last record. The caller is the log's current writer.
 func (l *Log) writeGroup(batches []batch, last storage.LSN) error {
 	for i := range batches {
 		b := &batches[i]
@@ -65,8 +65,8 @@ func (l *Log) setWritten(last storage.LSN) {
 	}
 }
 
-// writeMark writes a mark, which is a batch without records, that records the given durable LSN.
-// The segment must have room for it. The caller is the log's current writer.
+// writeMark writes a mark, which is a batch without records. Its header carries the given durable
+// LSN and flags. The segment must have room for it. The caller is the log's current writer.
 func (l *Log) writeMark(durable uint64, flags uint8) error {
 	s := l.active
 	b := make([]byte, sectorSize)
@@ -117,9 +117,10 @@ func (l *Log) withRoom(write func() error) error {
 	return err
 }
 
-// clearAhead writes zeros ahead of the end of the log in a fresh file, after a batch of n bytes.
-// The first sync of a preallocated block must also sync file system metadata, which takes longer
-// than the data. Without the zeros, every eighth small batch would pay that cost.
+// clearAhead writes zeros just past the end of the log, if the segment's file has never been
+// written there. n is the size of the batch just written. The first sync of a preallocated block
+// must also sync file system metadata, which takes longer than syncing the data. Zeroing many
+// blocks at once pays that cost once; otherwise every eighth small batch would pay it.
 func (s *segment) clearAhead(n int) error {
 	if s.pos <= s.blank || s.blank >= s.size {
 		return nil
@@ -139,7 +140,7 @@ func (s *segment) clearAhead(n int) error {
 	return nil
 }
 
-// clearAhead is the number of zero bytes written ahead.
+// clearAhead is the number of zero bytes that segment.clearAhead writes past the end of the log.
 const clearAhead = 64 << 10
 
 var zeros [clearAhead]byte

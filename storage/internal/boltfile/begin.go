@@ -32,9 +32,9 @@ func View(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	return err
 }
 
-// Change runs [Update] under [Guard]. stuck reports that the transaction could not be rolled back.
-// bbolt's in-memory state is then unreliable: no other transaction can begin, and the database
-// cannot be closed.
+// Change runs [Update] under [Guard]. The result stuck is true if the transaction could not be
+// rolled back. bbolt's in-memory state is then unreliable: no other transaction can begin, and the
+// database cannot be closed.
 func Change(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) (stuck bool, err error) {
 	var tx *bbolt.Tx
 	err = Guard(path, func() error {

@@ -24,8 +24,8 @@ import (
 // LockTimeout is how long Open waits for another process to unlock a file.
 const LockTimeout = time.Second
 
-// createAlloc is the spare space allocated in a new file. bbolt's default of 16 MiB would be most
-// of the size of many files.
+// createAlloc is how much unused space bbolt allocates in a new file. Its default of 16 MiB would
+// be far more than many of these files ever hold.
 const createAlloc = 16 << 10
 
 // minSize is a lower bound on the size of a database: two pages of the smallest size.
@@ -53,7 +53,7 @@ func Open(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt.DB, 
 		err = create(path, o, init)
 	case err == nil && fi.Size() > maxSize:
 		return nil, tooLong(path, fi.Size())
-	case err == nil && fi.Size() < minSize: // bbolt would treat an empty file as new
+	case err == nil && fi.Size() < minSize: // reject a file this short here, because bbolt would treat an empty file as a new database
 		return nil, &storage.CorruptError{File: path, Reason: fmt.Sprintf("the file is truncated to %d bytes", fi.Size())}
 	}
 	if err != nil {
@@ -130,7 +130,7 @@ func create(path string, o bbolt.Options, init func(*bbolt.Tx) error) error {
 		}
 		return f, err
 	}
-	o.NoSync, o.NoGrowSync = true, true // one sync before the rename covers all
+	o.NoSync, o.NoGrowSync = true, true // skip bbolt's syncs: the file is synced once, before it is renamed
 	db, err := open(tmp, o)
 	if err != nil {
 		return err

@@ -49,7 +49,8 @@ func checkBranches(db *bbolt.DB, f *os.File) (int, error) {
 	}); err != nil {
 		return 0, err
 	}
-	// If the root page is a leaf, it holds the buckets' root pages.
+	// The file's root page lists the buckets. If it is a leaf, check each bucket's tree, starting
+	// from that bucket's root page.
 	h, table, err := c.page(root)
 	if err != nil {
 		return c.reads, err
@@ -108,7 +109,8 @@ func bucketRoots(h boltpages.Header, table []byte) (roots []uint64) {
 	return roots
 }
 
-// walk descends the trees level by level from roots.
+// walk visits the branch pages of the trees that start at the pages in roots, one tree level at a
+// time.
 func (c *branches) walk(roots []uint64) error {
 	levels := make([][]uint64, len(roots)) // for each tree, the pages to visit next
 	for i, no := range roots {
@@ -177,11 +179,12 @@ func (c *branches) children(level []uint64) (list [][]uint64, err error) {
 	return list, nil
 }
 
-// aheadPages is the number of pages in one round of read-ahead.
+// aheadPages is the number of pages that the kernel is asked to read ahead at a time.
 const aheadPages = 64
 
-// leaves reports whether the pages of one tree level, grouped by parent, are leaves. All leaves of
-// a tree have the same depth, so a few readable samples decide for the whole level.
+// leaves reports whether the pages of one tree level are leaf pages. children holds those pages,
+// grouped by parent. All leaves of a tree have the same depth, so a few readable samples decide for
+// the whole level.
 func (c *branches) leaves(children [][]uint64) (yes bool) {
 	for i := range min(len(children), samples) {
 		of := children[i*(len(children)-1)/max(min(len(children), samples)-1, 1)]
@@ -194,5 +197,6 @@ func (c *branches) leaves(children [][]uint64) (yes bool) {
 	return yes
 }
 
-// samples is the number of pages that leaves reads, spread evenly over the level.
+// samples is the number of pages that branches.leaves reads to decide whether a tree level consists
+// of leaf pages. They are spread evenly over the level.
 const samples = 5

@@ -71,9 +71,10 @@ func check(t *testing.T, path string) (reads int, err error) {
 	return reads, err
 }
 
-// CheckBranches reads each branch once, and hardly any leaves, which are most of the file.
+// CheckBranches reads each branch page once. It reads hardly any leaf pages, which make up most of
+// the file.
 func TestCheckBranchesReadsBranches(t *testing.T) {
-	const keys = 1500 // two per leaf, and about 13 leaves per branch
+	const keys = 1500 // gives a tree of three levels: two keys per leaf, and about 13 leaves per branch
 	path, size, _ := tall(t, keys)
 	reads, err := check(t, path)
 	if err != nil {
@@ -102,7 +103,7 @@ func TestCheckBranchesReadsBranches(t *testing.T) {
 func TestCheckBranchesFindsLoops(t *testing.T) {
 	for _, where := range []struct {
 		name     string
-		at, down int // the child pointer to corrupt: at in the root, then down in that child if not negative
+		at, down int // which child pointer to corrupt: number at of the root page or, if down >= 0, number down of that child
 	}{
 		{"the root leads to itself", 0, -1},
 		{"the root leads to itself, at its end", 1, -1},

@@ -32,9 +32,10 @@ func Check(db *bbolt.DB, found func(error)) {
 type Visitor struct {
 	// Entry receives each entry, and may keep the value. If Entry is nil, no values are read.
 	Entry func(bucket, key string, value []byte)
-	// Tree receives damage to a bucket's pages. The top-level tree has the name "".
+	// Tree is called for damage to a bucket's pages. For the top-level tree, which lists the
+	// buckets, bucket is "".
 	Tree func(bucket string, err error)
-	// Freelist receives damage that would affect only a write.
+	// Freelist is called for damage to the list of free pages, which affects writes but not reads.
 	Freelist func(error)
 }
 
@@ -73,7 +74,7 @@ func Scan(path string, v Visitor) error {
 				damaged("bucket %.64q on page %d: %v", e.Key, e.Page, err)
 				return nil
 			}
-			if bucket == "" { // damage in a nested bucket is reported under the top-level bucket's name
+			if bucket == "" { // remember a top-level bucket's name: damage in its nested buckets is reported under that name too
 				bucket = string(e.Key)
 				defer func() { bucket = "" }()
 			}
@@ -96,8 +97,8 @@ func Scan(path string, v Visitor) error {
 	return nil
 }
 
-// checkFreelist compares the free list with the pages that w has seen. whole is set if the walk
-// found no damage.
+// checkFreelist compares the free list with the pages that the walker w has visited. whole is set
+// if the walk found no damage.
 func checkFreelist(f *boltpages.File, w *boltpages.Walker, whole bool, corrupt func(string, ...any)) {
 	m := f.Metas()[0]
 	if !m.Persisted() {
@@ -118,7 +119,7 @@ func checkFreelist(f *boltpages.File, w *boltpages.Walker, whole bool, corrupt f
 		switch used := w.Seen(no) || no >= m.Freelist && no <= list; {
 		case used && isFree:
 			corrupt("page %d is in use, and in the list of free pages", no)
-		case !used && !isFree && whole: // after damage, an unreadable page may be the one that refers to this page
+		case !used && !isFree && whole: // report an unreferenced page only in an undamaged file: an unreadable page might have referred to it
 			corrupt("page %d is neither in use nor in the list of free pages", no)
 		}
 	}

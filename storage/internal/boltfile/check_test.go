@@ -21,7 +21,7 @@ func TestCheckOfUnreadablePages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for round := range 3 { // leaves free pages, overflow pages and nested buckets
+	for round := range 3 { // these writes give the file free pages, overflow pages and nested buckets
 		if err := Update(db, func(tx *bbolt.Tx) error {
 			b, err := tx.CreateBucketIfNotExists([]byte("b"))
 			for i := range 500 {

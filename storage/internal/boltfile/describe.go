@@ -8,8 +8,8 @@ import (
 	"petiole/storage"
 )
 
-// pageText extracts the page number from a failed bbolt assertion. The assertion has either the
-// number in the page's header or the expected number.
+// pageText extracts the page number from the text of a failed bbolt assertion. Depending on the
+// assertion, that is the number found in the page's header or the number that bbolt expected.
 var pageText = regexp.MustCompile(`^(?:Page expected to be: |page )(\d+)(?:,|: has) `)
 
 // describePanic rewords a panic of bbolt, a runtime panic inside bbolt, or an error of bbolt's

@@ -9,7 +9,8 @@ import (
 	"petiole/storage"
 )
 
-// The errors that an operator sees for a damaged file do not look like a library's panic.
+// The error texts for a damaged file are written for an operator, and do not look like a panic of
+// bbolt.
 func TestDescribePanic(t *testing.T) {
 	for _, c := range [][2]string{
 		{"assertion failed: page 1: has unexpected type/flags: ffff", "page 1 has an invalid header"},

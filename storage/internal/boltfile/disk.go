@@ -92,9 +92,9 @@ func fromSync(err error) bool {
 	return strings.HasPrefix(err.Error(), "file sync error: ")
 }
 
-// SyncFailed marks the error of a sync as storage.ErrFailed, because the kernel may have dropped
-// the pages. It is for files that stay in use. It returns nil and "too many open files" errors
-// unchanged.
+// SyncFailed wraps the error of a failed sync in storage.ErrFailed, because the kernel may have
+// dropped the unwritten pages. Use it for files that stay in use after the error. A nil error and
+// "too many open files" are returned unchanged.
 func SyncFailed(path string, err error) error {
 	if err == nil || vfs.IsNoFiles(err) {
 		return err
@@ -102,8 +102,9 @@ func SyncFailed(path string, err error) error {
 	return fmt.Errorf("%w: sync %s: %w", storage.ErrFailed, path, err)
 }
 
-// withErrno makes a transaction's error wrap the errno of its cause. When a file cannot grow, bbolt
-// keeps only the error's text. Any such error other than a full disk or quota is treated as EIO.
+// withErrno makes a transaction's error wrap the errno of its cause. That is needed because bbolt
+// keeps only the error's text when a file cannot grow. If the text names neither a full disk nor a
+// full quota, the errno is EIO.
 func withErrno(err error) error {
 	if err == nil {
 		return nil
@@ -173,7 +174,8 @@ func SyncDir(dir string) error {
 	return do(OpSyncDir, dir, "", func() error { return vfs.OS.SyncDir(dir) })
 }
 
-// SyncDB makes the commits of a database durable that runs with bbolt's NoSync and NoGrowSync.
+// SyncDB syncs a database that was opened with bbolt's NoSync and NoGrowSync, which makes its
+// commits durable.
 func SyncDB(db *bbolt.DB) error {
 	return do(OpSync, db.Path(), "", db.Sync)
 }

@@ -21,7 +21,8 @@ const DraftSuffix = ".new"
 var ErrDraftLost = fmt.Errorf("%w: the disk had no room for a new file", storage.ErrCorrupt)
 
 // draftPages is the initial size, in pages, of a file that OpenDraft creates. A small database fits
-// in it, and so avoids the sync that growing costs. The unused pages are a hole in the file.
+// without growing the file, which would cost a sync. The unused pages are a hole in the file, so
+// they take no disk space.
 const draftPages = 16
 
 // OpenDraft creates a draft: a database under a temporary name, whose writes are not synced.
@@ -53,12 +54,12 @@ func OpenDraft(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt
 	return db, nil
 }
 
-// Install makes a draft and its directory durable, and renames the draft to path. Later
-// transactions sync. No transaction may run meanwhile. After an error other than storage.ErrFailed
-// or ErrDraftLost, the database is still a draft.
+// Install makes a database created by OpenDraft durable, together with its directory, and renames
+// it to path. Later transactions are synced as usual. No transaction may run during Install. After
+// an error other than storage.ErrFailed or ErrDraftLost, the database is still an unsynced draft.
 func Install(db *bbolt.DB, path string) error {
-	// Sync the parent first: a process that finds the final name relies on the directory being
-	// durable.
+	// Sync the parent of the file's directory first. A process that finds the file under its final
+	// name assumes that the directory itself is durable.
 	dir := filepath.Dir(path)
 	if err := syncDirAfter(filepath.Dir(dir), func() error { return nil }); err != nil {
 		return err
@@ -75,9 +76,9 @@ func Install(db *bbolt.DB, path string) error {
 	})
 }
 
-// syncDirAfter runs change and then syncs dir. Without a free descriptor it fails before the
-// change. It does not wait for a descriptor, because its caller may be the goroutine that closes
-// files.
+// syncDirAfter calls change and then syncs dir. If the process has too many open files, it fails
+// before calling change. It does not wait for a file descriptor to become free, because its caller
+// may be the goroutine that closes files.
 func syncDirAfter(dir string, change func() error) error {
 	f, err := os.Open(dir)
 	if err != nil {

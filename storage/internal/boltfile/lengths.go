@@ -49,8 +49,8 @@ func DeleteBucket(tx *bbolt.Tx, name []byte) error {
 	return tx.DeleteBucket(name)
 }
 
-// CheckLengths checks the lengths of all pages in use, so it is for small files. tx may be
-// read-only.
+// CheckLengths checks that the length of every page in use matches its content. It reads all those
+// pages, so use it only on small files. tx may be read-only.
 func CheckLengths(tx *bbolt.Tx) error {
 	c := newLengths(tx)
 	if err := c.buckets(tx, nil); err != nil {
@@ -59,8 +59,8 @@ func CheckLengths(tx *bbolt.Tx) error {
 	return c.freelist(tx, reflect.ValueOf(tx).Elem().FieldByName("meta").Elem().FieldByName("freelist").Uint())
 }
 
-// CheckBucket fails with storage.ErrCorrupt if a page of a bucket has a wrong count or length. A low
-// count would hide entries from readers.
+// CheckBucket fails with storage.ErrCorrupt if a page of the named bucket has a wrong entry count
+// or length. An entry count that is too low would hide entries from readers.
 func CheckBucket(tx *bbolt.Tx, name []byte) error { return newLengths(tx).buckets(tx, name) }
 
 // buckets checks the committed pages of the named bucket, or of all if name is nil.
@@ -82,7 +82,8 @@ func (c *lengths) buckets(tx *bbolt.Tx, name []byte) error {
 	})
 }
 
-// bucketValue checks the bucket that a value on page no describes.
+// bucketValue checks the pages of the bbolt bucket whose descriptor is v. no is the number of the
+// page that holds v.
 func (c *lengths) bucketValue(no uint64, v []byte) error {
 	if len(v) == boltpages.BucketSize {
 		return c.tree(boltpages.BucketRoot(v))
@@ -105,15 +106,15 @@ func Commit(tx *bbolt.Tx) error {
 	return tx.Commit()
 }
 
-// lengths checks that each page's overflow count matches its content. It reads the pages from the
-// memory map, within a transaction.
+// lengths checks that the number of overflow pages in each page's header matches the page's
+// content. It reads the pages from the memory map, within a transaction.
 type lengths struct {
 	path  string
 	data  []byte
 	size  uint64 // page size
 	pages uint64 // number of pages below bbolt's high-water mark
 
-	checked map[uint64]bool // tests only
+	checked map[uint64]bool // records which pages were checked; set only by tests
 }
 
 func newLengths(tx *bbolt.Tx) *lengths {
@@ -133,10 +134,10 @@ func (c *lengths) corrupt(no uint64, format string, args ...any) error {
 // lengthPage is a branch or leaf page whose length has been verified.
 type lengthPage struct {
 	boltpages.Header
-	table []byte // from the end of the header to the end of the content
+	table []byte // the page's bytes from the end of its header to the end of its content
 }
 
-// page verifies the length of page no and returns the page.
+// page verifies the length of the page with the number no, and returns the page.
 func (c *lengths) page(no uint64) (p lengthPage, err error) {
 	if no < 2 || no >= c.pages {
 		return p, c.corrupt(no, "there is no such page")
@@ -185,11 +186,11 @@ func (p *lengthPage) children() []uint64 {
 	return list
 }
 
-// small reports whether a branch page is so small that bbolt may merge it with a neighbour if it
-// loses a few children, which happens when those children are merged themselves.
+// small reports whether p is a branch page that bbolt may merge with a neighbour after it loses a
+// few children. A branch loses children when they are merged with each other.
 func (p *lengthPage) small(size uint64) bool {
 	if p.Flags != boltpages.FlagBranch {
-		return false // a leaf shrinks only through its own deletions
+		return false // a leaf has no children to lose: it shrinks only when its own entries are deleted
 	}
 	const lost = 3
 	longest := 0
@@ -233,7 +234,7 @@ func (c *lengths) walk(root uint64, visit func(no uint64, p lengthPage) error) e
 func (c *lengths) bucket(b reflect.Value) error {
 	root := b.FieldByName("InBucket").Elem().FieldByName("root").Uint()
 	nodes, buckets := b.FieldByName("nodes"), b.FieldByName("buckets")
-	hot := map[uint64]bool{} // pages with a deletion in or below them
+	hot := map[uint64]bool{} // pages from which the transaction deleted an entry, and their ancestors
 	for i := nodes.MapRange(); i.Next(); {
 		no := i.Key().Uint()
 		if no == 0 {
@@ -321,8 +322,9 @@ func (c *lengths) siblings(root uint64, hot map[uint64]bool) error {
 	return nil
 }
 
-// freelist checks the length of the free list that starts at page no. bbolt sizes the list before
-// it takes the list's own pages from it, so the last page may be empty.
+// freelist checks the length of the free list that starts at the page with the number no. bbolt
+// computes the list's size before it removes the list's own pages from it, so the list's last page
+// may be empty.
 func (c *lengths) freelist(tx *bbolt.Tx, no uint64) error {
 	if no == boltpages.NoFreelist {
 		return nil
@@ -346,12 +348,12 @@ func (c *lengths) freelist(tx *bbolt.Tx, no uint64) error {
 		return c.corrupt(no, "its header has %d overflow pages for %d entries", overflow, n)
 	}
 	least := end / c.size
-	before := end + 8*(overflow+1) + 8 // a long list has an extra entry for its count
+	before := end + 8*(overflow+1) + 8 // upper bound of the size that bbolt computed: it included the list's own pages and an entry for the count
 	if overflow < least || overflow > before/c.size || overflow >= c.pages-no {
 		return bad()
 	}
 	for i := uint64(1); i <= overflow; i++ {
-		if p, _ := tx.Page(int(no + i)); p != nil && p.Type == "free" { // tx.Page fails if the free list is not loaded
+		if p, _ := tx.Page(int(no + i)); p != nil && p.Type == "free" { // ignore the error of tx.Page, which only means that the free list is not loaded
 			return bad()
 		}
 	}

@@ -38,8 +38,8 @@ func reachable(t *testing.T, db *bbolt.DB) map[uint64]bool {
 	return c.checked
 }
 
-// Every page that a commit frees has been checked first, whatever the transaction did, and all
-// lengths are valid.
+// Whatever a transaction does, every page that its commit frees has had its length checked first.
+// In an intact file, all those checks pass.
 func TestLengthsBeforeCommit(t *testing.T) {
 	freed, merged := 0, 0
 	for seed := range uint64(6) {
@@ -134,8 +134,8 @@ func TestLengthsBeforeCommit(t *testing.T) {
 	}
 }
 
-// The free list passes the check at every size, including those where its count needs an extra
-// entry.
+// An intact free list passes the length check at every size, including the sizes at which bbolt
+// stores its count in an extra entry.
 func TestLengthOfFreelist(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := Open(path, bbolt.Options{NoSync: true, NoGrowSync: true, PageSize: 1024, FreelistType: bbolt.FreelistMapType}, nil)

@@ -17,7 +17,7 @@ const pinnedVersion = "v1.5.0"
 type privateField struct {
 	of   reflect.Type
 	path string
-	want string // a kind, or the name of a struct type
+	want string // the field's expected reflect.Kind, or the name of its struct type
 }
 
 // privateFields lists every private field that this package uses. Do not add to it.
@@ -38,8 +38,8 @@ var privateFields = []privateField{
 	{reflect.TypeFor[bbolt.Bucket](), "nodes.pgid", "uint64"},
 }
 
-// pinned fails if an embedding program has raised bbolt to a version with other private fields.
-// That compiles, and would panic in the first transaction.
+// pinned returns an error if a program that embeds Petiole has upgraded bbolt to a version with
+// different private fields. Such a program compiles, but would panic in its first transaction.
 var pinned = sync.OnceValue(func() error { return checkFields(privateFields) })
 
 func checkFields(fields []privateField) error {

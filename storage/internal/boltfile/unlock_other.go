@@ -4,5 +4,5 @@ package boltfile
 
 import "os"
 
-// unlock does nothing: here, closing the file releases bbolt's lock.
+// unlock does nothing: on this system, closing the file releases bbolt's lock.
 func unlock(*os.File) {}

@@ -66,11 +66,12 @@ const (
 
 	// windowSize is the number of bytes read at once.
 	windowSize = 128 << 10
-	// scanFactor bounds the work that a crafted file can cause in Scan: the bytes of keys read, as
-	// a multiple of the file size.
+	// scanFactor bounds the work that a crafted file can cause in Scan: the keys that Scan reads
+	// total at most scanFactor times the file's size.
 	scanFactor = 4
-	// vainFactor bounds the work that a crafted file can cause in a Walker: the pages examined in
-	// vain because overflow ranges overlap, as a multiple of the file's pages.
+	// vainFactor bounds the work that a crafted file can cause in a Walker. Pages whose overflow
+	// ranges overlap are examined in vain, and the Walker does that for at most vainFactor times
+	// the file's number of pages.
 	vainFactor = 16
 )
 
@@ -93,7 +94,7 @@ type Damage struct { //nolint:errname // first of all it is a description
 	Reason string
 	// Keys in [Low, High) may be missing because of the damage. nil means no bound.
 	Low, High []byte
-	// Whole is set if the damage hides no entries.
+	// Whole is set if all entries are still readable despite the damage.
 	Whole bool
 }
 
@@ -171,7 +172,8 @@ func Open(r io.ReaderAt, size int64) *File {
 	return f
 }
 
-// guess returns the page size at which the most page headers hold their own page number.
+// guess determines the page size without a meta page. Each page header stores its page number, so
+// guess returns the size among sizes at which the most headers hold the right number.
 func (f *File) guess(sizes []int64) int64 {
 	best, most := sizes[0], 0
 	for _, ps := range sizes {
@@ -243,7 +245,8 @@ func (f *File) read(b []byte, off int64) error {
 		f.windowOff = off &^ 4095
 		f.window = f.window[:min(windowSize, f.size-f.windowOff)]
 		if f.readAt(f.window, f.windowOff) != nil {
-			// Part of the window is unreadable, but the requested bytes may be readable.
+			// Part of the larger range read for the buffer (f.window) is unreadable. The requested
+			// bytes may still be readable, so read only those.
 			f.window = f.window[:0]
 			return f.readAt(b, off)
 		}
@@ -273,7 +276,7 @@ func (f *File) header(off int64) (Header, error) {
 // Entry is a leaf's key with its value or bucket.
 type Entry struct {
 	Page     uint64 // number of the leaf page
-	Key      []byte // valid during the call
+	Key      []byte // valid only until the callback that received the Entry returns
 	IsBucket bool
 
 	f    *File
@@ -331,14 +334,15 @@ func (f *File) Bucket(e Entry) (Bucket, error) {
 	return Bucket{off: e.off + BucketSize, size: int64(e.size - BucketSize)}, nil
 }
 
-// Walker walks the trees of one meta page, which must not share pages.
+// Walker walks the B+trees that one meta page leads to. In an intact file, no two of them share a
+// page.
 type Walker struct {
 	f      *File
-	seen   []uint64 // a bit per page
+	seen   []uint64 // bitmap of the visited pages
 	entry  func(Entry) error
 	damage func(Damage)
 	vain   uint64 // pages examined in vain, because overflow ranges overlapped; see vainFactor
-	first  []byte // the key under which the parent lists the current page, until that is checked
+	first  []byte // the parent's key for the current page, kept until it has been compared with the page's own first key
 }
 
 // NewWalker returns a Walker that calls damage for each invalid page.
@@ -402,7 +406,8 @@ func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
 	return w.leaf(page, b.off, b.off+b.size, h, nil, nil)
 }
 
-// page walks the subtree of page no, whose keys must lie in [low, high).
+// page walks the subtree below the page with the number no. The subtree's keys must lie in [low,
+// high).
 func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 	f := w.f
 	bad := func(kind Kind, format string, args ...any) {
@@ -450,7 +455,8 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 			bad(kind, "it extends beyond the end of the file")
 			return nil
 		}
-		// A truncated leaf still holds the entries before the end of the file.
+		// The file ends in the middle of this leaf. Read the entries that lie before the end of the
+		// file.
 		run = f.Pages() - no
 	}
 	end := min(off+int64(run)*f.pageSize, f.size)
@@ -486,8 +492,8 @@ func (w *Walker) recount(kind Kind, no uint64, off int64, h *Header) {
 	}
 }
 
-// run returns the number of pages that a branch or leaf needs for its content. ok is false unless
-// the keys and values are contiguous and in element order.
+// run returns the number of consecutive pages that the content of a branch or leaf takes. ok is
+// false unless the keys and values are contiguous and in element order.
 func (f *File) run(off int64, h Header) (pages uint64, ok bool) {
 	if h.Count == 0 {
 		return 1, h.Flags == FlagLeaf
@@ -617,15 +623,17 @@ func (w *Walker) leaf(no uint64, off, end int64, h Header, low, high []byte) err
 
 const reasonMisfiled = "its parent lists it under another key"
 
-// misfiled reports whether a page's first key differs from its key in the parent. That does not
-// affect readers, but bbolt finds the parent's entry by this key when it rewrites the page.
+// misfiled reports whether a page's first key differs from the key under which its parent lists it.
+// A difference does not affect readers. It does affect writes, because bbolt uses the first key to
+// find the parent's entry when it rewrites the page.
 func (w *Walker) misfiled(key []byte) bool {
 	first := w.first
 	w.first = nil
 	return first != nil && !bytes.Equal(first, key)
 }
 
-// leaf calls entry for each valid entry of a leaf. bad describes any damage.
+// leaf calls entry for each valid entry of a leaf page. The result bad describes any damage to the
+// page.
 func (f *File) leaf(no uint64, off, end int64, h Header, entry func(Entry) error) (bad string, err error) {
 	elements, err := f.table(off, end, h, nil)
 	if err != nil {

@@ -138,7 +138,7 @@ func TestWalkIntact(t *testing.T) {
 	if err != nil || len(free) == 0 {
 		t.Errorf("free pages %v, %v", free, err)
 	}
-	// The walk has seen every used page except the meta pages and the free list.
+	// Check that the walk has visited every used page except the meta pages and the free list.
 	var depth2 bool
 	w := f.NewWalker(func(d Damage) { t.Error(d) })
 	if err := w.Walk(f.Root(f.Metas()[0]), func(e Entry) error {
@@ -160,7 +160,7 @@ func TestWalkIntact(t *testing.T) {
 	}
 }
 
-// hidden reports whether any damage covers key.
+// hidden reports whether key lies in a key range that one of the damages reports as unreadable.
 func hidden(damage []Damage, bucket, key string) bool {
 	for _, d := range damage {
 		k := key

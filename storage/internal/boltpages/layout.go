@@ -12,7 +12,7 @@ import (
 const (
 	HeaderSize   = 16
 	ElementSize  = 16
-	BucketSize   = 16 // without an inline leaf
+	BucketSize   = 16 // size of a bucket's descriptor, excluding any leaf page stored inline after it
 	PageIDSize   = 8
 	MetaPageSize = HeaderSize + 64 // the part of a meta page that is used
 )
@@ -28,7 +28,7 @@ const (
 const (
 	// FlagBucket is the value of Element.Flags if the element's value is a bucket.
 	FlagBucket = 1
-	// NoFreelist is the page number of a free list that the file does not store.
+	// NoFreelist is the value of Meta.Freelist in a file that does not store its free list.
 	NoFreelist = 1<<64 - 1
 	// LongFreelist is the Header.Count of a free list whose first entry holds the real count.
 	LongFreelist = 0xFFFF

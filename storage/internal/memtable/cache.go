@@ -3,8 +3,8 @@ package memtable
 // entryCost is the memory overhead of a cache entry, in bytes, excluding key and contents.
 const entryCost = 128
 
-// cache is a map with a limit in bytes. It evicts at random, so its hit rate falls gradually when
-// its users need more than that. The zero value is empty.
+// cache is a map whose size is limited in bytes. It evicts entries at random, so its hit rate falls
+// only gradually when the working set exceeds the limit. The zero value is an empty cache.
 type cache[V any] struct {
 	entries map[string]cached[V]
 	bytes   int

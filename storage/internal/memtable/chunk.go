@@ -13,14 +13,14 @@ const (
 	chunkLen   = 1 << chunkShift
 )
 
-// chunk holds the messages of chunkLen sequences. It starts with one slot per sequence. It is
-// packed once most slots are empty; otherwise one surviving key would keep the slots of 255
-// replaced messages in memory.
+// chunk holds the messages of chunkLen consecutive sequences. It starts with one slot per sequence.
+// Once most slots are empty, it is packed: only the slots in use are kept. Otherwise one remaining
+// message would keep the slots of 255 removed messages in memory.
 type chunk struct {
 	live  int
 	slots []slot
-	// places holds each slot's offset in the chunk, in ascending order. It is nil until the chunk
-	// is packed.
+	// places holds, for each slot, the offset of its sequence from the chunk's first sequence, in
+	// ascending order. It is nil until the chunk has dropped its empty slots (see packed).
 	places []uint8
 }
 
@@ -36,8 +36,8 @@ func (c *chunk) release() {
 	}
 }
 
-// slot returns the slot of seq, which may be empty. It returns nil if a packed chunk has no such
-// slot.
+// slot returns the slot of seq, which may be empty. It returns nil if the chunk has dropped that
+// slot (see packed).
 func (c *chunk) slot(seq uint64) *slot {
 	if c.places == nil {
 		return &c.slots[seq%chunkLen]
@@ -48,7 +48,7 @@ func (c *chunk) slot(seq uint64) *slot {
 	return nil
 }
 
-// place returns the offset of the i-th slot in the chunk.
+// place returns the offset of the i-th slot's sequence from the chunk's first sequence.
 func (c *chunk) place(i int) uint64 {
 	if c.places == nil {
 		return uint64(i)
@@ -74,7 +74,7 @@ func (c *chunk) packed() *chunk {
 
 type chunkRef struct {
 	no uint64 // sequence >> chunkShift
-	c  *chunk // nil once all its messages are removed
+	c  *chunk // nil once all of the chunk's messages are removed
 }
 
 // seq returns the sequence of the i-th slot.

@@ -19,7 +19,8 @@ func put(t *testing.T, tb *Table, subject string) uint64 {
 	return seq
 }
 
-// A memory table's size depends on its messages, not on the gaps between them.
+// A table without a disk store uses memory in proportion to its messages, however many deleted
+// sequences lie between them.
 func TestSparseMemory(t *testing.T) {
 	for _, distance := range []int{256, 50_000} {
 		const total = 400_000
@@ -47,7 +48,8 @@ func TestSparseMemory(t *testing.T) {
 	}
 }
 
-// A pattern with a literal prefix examines few of the subjects in memory, once they are sorted.
+// A search for a pattern with a literal prefix examines only a few of the subjects in memory, once
+// the table has sorted them by name.
 func TestPrefixLooksAtFew(t *testing.T) {
 	const n = 3*maxRun + 1000
 	tb := New(nil, "")
@@ -65,8 +67,8 @@ func TestPrefixLooksAtFew(t *testing.T) {
 	}
 }
 
-// A reader whose filter selects many subjects looks at the next messages, not at all subjects. It
-// still finds a message that lies far beyond them.
+// A reader whose filter selects many subjects checks the next few messages instead of searching all
+// subjects. It still finds a matching message that lies far beyond those few.
 func TestBroadFilterReadsNearby(t *testing.T) {
 	tb := New(nil, "")
 	var want []uint64
@@ -90,8 +92,8 @@ func TestBroadFilterReadsNearby(t *testing.T) {
 	}
 }
 
-// The cache keeps the sequences of hundreds of filters, and stays within its size limit for any
-// number.
+// The match cache can hold the upcoming sequences of hundreds of filters at once. It stays within
+// its size limit however many filters there are.
 func TestFiltersStayCached(t *testing.T) {
 	var c matchCache
 	seqs := make([]uint64, collectMax)
@@ -138,7 +140,7 @@ func TestNextCandidate(t *testing.T) {
 	})
 }
 
-// Names that readers look up take a bounded amount of memory.
+// The cache of subjects that readers look up by name takes a bounded amount of memory.
 func TestLookupCacheIsBounded(t *testing.T) {
 	var c lookupCache
 	for i := range 5 * lookupCacheMax {

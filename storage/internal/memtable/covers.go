@@ -16,9 +16,9 @@ func wholePrefix(f storage.Filter) (prefix string, ok bool) {
 	return prefix + ".", ok && !storage.HasWildcard(prefix)
 }
 
-// covers reports whether f is known to select all messages, as the filter of a key-value bucket's
-// reader does. It is for streams with many subjects, and reads few of them: the disk store sorts
-// subjects by name, so checking the first and the last is enough.
+// covers reports whether f is known to select all messages, as "$KV.name.>" does in the stream of
+// that key-value bucket. It is meant for streams with many subjects, and reads only two of them
+// from disk: the disk store sorts subjects by name, so checking the first and the last is enough.
 func (t *Table) covers(f storage.Filter) bool {
 	if f.All() {
 		return true

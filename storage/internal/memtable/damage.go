@@ -6,14 +6,15 @@ import (
 	"petiole/storage"
 )
 
-// Removals work around damage in the disk store. Otherwise limits could not free space in a damaged
-// stream. The lost information is recovered from another source, exactly or not at all, so that the
-// counters stay correct. The postings (each subject's list of sequences) give the subject of an
-// unreadable message. If a subject's postings are unreadable, scanning the messages gives its
-// sequences.
+// Removing a message must work even where the disk store is damaged. Otherwise the stream's limits
+// could not free space in a damaged stream. The code in this file recovers the lost information
+// from another source, exactly or not at all, so that the counters stay correct. If a message is
+// unreadable, the index of each subject's sequences (the postings) gives its subject. If that index
+// is unreadable, scanning the messages gives the subject's sequences.
 
-// OnDamage sets the callback for damage that a removal finds in the disk store. fn is called once,
-// until the next repair. It runs with the table locked, so it must not use the table or block.
+// OnDamage sets the callback for damage that a removal finds in the disk store. fn is called for
+// the first such damage, and not again until after a repair. It runs with the table locked, so it
+// must not use the table or block.
 func OnDamage(t *Table, fn func(error)) { t.onDamage = fn }
 
 // OnAnyDamage sets the callback for every inconsistency that the table finds in the disk store,
@@ -80,7 +81,8 @@ func (t *Table) postsBefore(s *subj, upto uint64) (seqs []uint64, down uint64, e
 }
 
 // scanFor finds the sequences of subject s in [from, to] by reading the messages, and appends them
-// to dst: at least n if there are that many. No sequence up to through is left out.
+// to dst. It finds at least n if there are that many. The result is complete up to the returned
+// sequence, through.
 func (t *Table) scanFor(s *subj, from, to uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had := len(dst)
 	var buf []Meta
@@ -110,12 +112,14 @@ func (t *Table) scanFor(s *subj, from, to uint64, n int, dst []uint64) (seqs []u
 // hidden holds the number and the total size of a subject's messages whose sizes are unreadable.
 type hidden struct{ msgs, bytes uint64 }
 
-// hiddenRead is the largest number of messages that findHidden reads for one subject.
+// hiddenRead is the most messages of one subject that findHidden reads when it looks for unreadable
+// sizes.
 const hiddenRead = 4096
 
-// hiddenSize estimates the size of a message of s that is about to be removed and whose size is
-// unreadable. It returns an equal share of the subject's bytes that its readable messages do not
-// account for. That is exact for a single damaged message, and exact in total once all are removed.
+// hiddenSize estimates the size of a message of subject s that is about to be removed and whose
+// size is unreadable. It subtracts the sizes of the readable messages from the subject's total, and
+// divides the rest equally among the unreadable ones. That is exact for a single damaged message,
+// and exact in total once all are removed.
 func (t *Table) hiddenSize(s *subj) uint64 {
 	h := t.hidden[s.name]
 	if h.msgs == 0 {

@@ -14,15 +14,15 @@ func (t *Table) Freeze(lsn storage.LSN, kvs []storage.KV) bool {
 	}
 	a := t.active
 	a.lsn, a.kvs, a.state, a.nextID = lsn, kvs, t.state(), t.nextID
-	a.spans = t.gaps.spans // no copy is needed, because existing spans are never changed in place
+	a.spans = t.gaps.spans // share the list of long gaps without copying it: its existing entries are never changed in place
 	t.frozen = a
 	t.gen++
 	t.active = t.newSet(t.last + 1)
 	return true
 }
 
-// Frozen is the frozen set: the changes that a checkpoint must write to the disk store. It does not
-// change until Release.
+// Frozen holds the changes that Freeze has set aside for a checkpoint to write to the disk store.
+// Its contents do not change until Release.
 type Frozen struct {
 	t *Table
 	s *set
@@ -36,7 +36,7 @@ func FrozenOf(t *Table) (Frozen, bool) {
 	return Frozen{t, t.frozen}, t.frozen != nil
 }
 
-// LSN returns the last log record that the set reflects.
+// LSN returns the last log record that these changes include.
 func (f Frozen) LSN() storage.LSN { return f.s.lsn }
 
 // KVs returns the state machine's key-value entries that were passed to Freeze.
@@ -48,18 +48,20 @@ func (f Frozen) State() storage.State { return f.s.state }
 // NextID returns the lowest unassigned subject ID.
 func (f Frozen) NextID() uint64 { return f.s.nextID }
 
-// Spans returns all spans of sequences without messages.
+// Spans returns the long ranges of sequences without messages. Short gaps are in the bitmaps; see
+// Pages.
 func (f Frozen) Spans() []Span { return f.s.spans }
 
 // Pages returns the changed bitmaps of deleted sequences, by page number. A nil page has been
 // dropped.
 func (f Frozen) Pages() map[uint64]*Page { return f.s.pages }
 
-// Purged reports whether everything in the disk store was deleted before this set's changes.
+// Purged reports whether the store was purged completely, so that the checkpoint must delete
+// everything on disk before it writes the other changes.
 func (f Frozen) Purged() bool { return f.s.purged }
 
-// Removed returns the sequences to delete from the disk store, in addition to all below
-// State().First.
+// Removed returns the sequences of the messages to delete from the disk store. All messages below
+// State().First must be deleted too, even if they are not listed.
 func (f Frozen) Removed() []uint64 { return f.s.removed }
 
 // Count returns the number of messages that the checkpoint must add to the disk store.
@@ -73,7 +75,8 @@ func (f Frozen) Count() int {
 	return n
 }
 
-// Cursor iterates over the messages to add, in order.
+// Cursor iterates over the messages that a checkpoint must add to the disk store, in sequence
+// order.
 type Cursor struct {
 	s    *set
 	i, j int // indexes of the next chunk and slot to examine
@@ -104,8 +107,9 @@ func (c *Cursor) Next() (m storage.Message, ok bool) {
 // has seqs[ends[i-1]:ends[i]], in ascending order. Added must not be called concurrently.
 func (f Frozen) Added() (seqs []uint64, ends []int) {
 	dirty := f.s.dirty
-	// Number the changed subjects, which include the subject of every added message. No lock is
-	// needed, because only this method uses subj.mark.
+	// Give each changed subject its index in dirty, so that the added messages can be grouped by
+	// subject. The subject of every added message is in dirty. No lock is needed, because only this
+	// method uses subj.mark.
 	for i, s := range dirty {
 		s.mark = int32(i)
 	}
@@ -164,7 +168,7 @@ func (f Frozen) Subjects(fn func(Subject) error) error {
 	return nil
 }
 
-// Release drops the frozen set after the disk store has saved it.
+// Release frees these changes from memory. Call it after the disk store has saved them.
 func (f Frozen) Release() {
 	t := f.t
 	t.mu.Lock()
@@ -197,8 +201,9 @@ func (f Frozen) Release() {
 	t.prune()
 }
 
-// Restore initialises an empty table from the disk store's summary. The caller must add the gap
-// pages with AddPage before any other use. Subjects are loaded on demand.
+// Restore initialises an empty table from the counters saved in the disk store. Before any other
+// use, the caller must add the bitmaps of deleted sequences with AddPage. Subjects are loaded on
+// demand.
 func Restore(t *Table, st storage.State, nextID uint64, spans []Span) {
 	t.msgs, t.bytes, t.first, t.firstTime = st.Msgs, st.Bytes, st.First, st.FirstTime
 	t.last, t.lastTime = st.Last, st.LastTime
@@ -221,9 +226,9 @@ func AddPage(t *Table, no uint64, p *Page) {
 	t.gaps.pages[no] = p
 }
 
-// AddGap records that [from, to] holds no messages, either as bits in pages or as a new span, and
-// returns the updated spans. Both have the form that AddPage and Restore take. The range must lie
-// above all ranges recorded before.
+// AddGap records that the sequences [from, to] hold no messages. It either sets their bits in the
+// bitmaps in pages or adds a span, and returns the updated spans. pages and spans have the form
+// that AddPage and Restore take. The range must lie above all ranges recorded before.
 func AddGap(pages map[uint64]*Page, spans []Span, from, to uint64) []Span {
 	if from > to {
 		return spans

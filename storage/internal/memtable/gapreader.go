@@ -4,7 +4,8 @@ package memtable
 // table.
 type GapSet struct{ g gapSet }
 
-// NewGapSet returns the set of the pages and spans read from a disk store.
+// NewGapSet returns the GapSet for a disk store's bitmaps of deleted sequences (pages) and its long
+// gaps (spans).
 func NewGapSet(pages map[uint64]*Page, spans []Span) *GapSet {
 	return &GapSet{gapSet{pages: pages, spans: spans}}
 }

@@ -21,20 +21,21 @@ import (
 // generation shows when that is the case.
 type gapSet struct {
 	pages map[uint64]*Page
-	spans []Span // long gaps, ascending and disjoint; only fold changes an entry in place
-	low   uint64 // no page has a smaller number
+	spans []Span // long gaps, ascending and disjoint; only gapSet.fold changes an existing entry in place
+	low   uint64 // lower bound of the numbers of all bitmap pages
 }
 
 // The low pageShift bits of a sequence select its bit within a page.
 const (
 	pageShift = 11
 	pageBits  = 1 << pageShift
-	// minSpan is the shortest jump that becomes a span instead of bits.
+	// minSpan is the length from which a range of skipped sequences is recorded as a Span, not as
+	// bits in bitmap pages.
 	minSpan = 2 * pageBits
 )
 
-// Page holds one bit per sequence, set where there is no message: sequence
-// number*2048+i is bit i%64 of word i/64.
+// Page is a bitmap with one bit per sequence, set where there is no message. In page number n, bit
+// i%64 of word i/64 stands for sequence n*2048+i.
 type Page struct {
 	gen  uint64
 	Bits [pageBits / 64]uint64
@@ -88,7 +89,7 @@ func (g *gapSet) next(seq, last uint64) (uint64, bool) {
 			w++
 			word = ^p.Bits[w]
 		}
-		found := seq&^(pageBits-1) + w*64 + uint64(bits.TrailingZeros64(word)) // if no bit is free, this is the first sequence of the next page
+		found := seq&^(pageBits-1) + w*64 + uint64(bits.TrailingZeros64(word)) // if the rest of this bitmap page has no message, found is the first sequence of the next page
 		if word != 0 {
 			if _, in := g.span(found); !in {
 				if found > last {
@@ -190,8 +191,8 @@ func (g *gapSet) count(from, to uint64) uint64 {
 	return n
 }
 
-// mark records that seq holds no message, and returns the changed page. It adds the page to dirty,
-// unless dirty is nil.
+// mark records that seq holds no message, and returns the bitmap page that it changed. It also adds
+// that page to dirty, unless dirty is nil.
 func (g *gapSet) mark(seq, gen uint64, dirty map[uint64]*Page) *Page {
 	no := seq >> pageShift
 	p := g.pages[no]
@@ -215,7 +216,8 @@ func (g *gapSet) mark(seq, gen uint64, dirty map[uint64]*Page) *Page {
 	return p
 }
 
-// full reports whether all bits are set. It looks at the word of seq first.
+// full reports whether all bits of the page are set. As a shortcut, it first looks at the word that
+// holds seq's bit.
 func (p *Page) full(seq uint64) bool {
 	return p.Bits[seq%pageBits/64] == math.MaxUint64 && slices.Min(p.Bits[:]) == math.MaxUint64
 }

@@ -1,11 +1,11 @@
 package memtable
 
-// lookupCacheMax is the number of subjects in each half of a lookupCache.
+// lookupCacheMax is the most subjects in each of a lookupCache's two maps.
 const lookupCacheMax = 4096
 
-// lookupCache holds the subjects that readers recently looked up by name in the disk store. Entries
-// never change: the writer copies a subject into memory and removes its entry. The table's lock
-// guards the cache.
+// lookupCache holds the subjects that readers recently looked up by name in the disk store. An
+// entry never changes: before the table's writer changes a subject, it copies the subject into the
+// table and removes the entry. The table's lock guards the cache.
 type lookupCache struct{ young, old map[string]*subj }
 
 func (c *lookupCache) get(name string) *subj {

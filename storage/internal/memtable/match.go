@@ -10,14 +10,15 @@ import (
 const (
 	// matchBytes is the size limit, in bytes, of each of the three caches in a matchCache.
 	matchBytes = 8 << 20
-	// wordBytes is the size of a sequence, and at least that of a pointer.
+	// wordBytes is the size of a sequence number in bytes. A pointer is no larger, so size
+	// estimates use it for both.
 	wordBytes = 8
 )
 
 // matchCache caches the subjects that match a pattern, and the next sequences that match a filter.
-// A cached list of in-memory subjects or of sequences may contain items that were removed since,
-// but never lacks one. So callers must skip subjects without messages and sequences that no longer
-// exist.
+// A cached list of sequences or of in-memory subjects never lacks a match, but may contain items
+// that were removed since. So callers must skip subjects without messages and sequences that no
+// longer exist.
 type matchCache struct {
 	mu sync.Mutex
 
@@ -27,7 +28,8 @@ type matchCache struct {
 	sorted   sortedIndex
 	names    nameBuffer
 
-	// Caches for the disk store. Results stay valid until a subject is evicted from memory.
+	// The following fields cache searches of the disk store. Their results stay valid until a
+	// subject is evicted from memory.
 	evictions uint64
 	stored    cache[[]Subject]
 
@@ -81,8 +83,8 @@ func appendMatching(dst []*subj, pattern string, subs []*subj) []*subj {
 	return dst
 }
 
-// byPrefix speeds up the search for a pattern with a literal prefix. If few names share that
-// prefix, it finds the matches in the sorted index and records them in e.
+// byPrefix speeds up the search for a pattern that begins with literal tokens. If few subjects
+// share that prefix, it finds the matches in the index sorted by name, and records them in e.
 func (c *matchCache) byPrefix(e *matched, pattern string, list []*subj) {
 	prefix := Prefix(pattern)
 	if prefix == "" || len(list)-e.upto < minRun {
@@ -118,7 +120,8 @@ func (c *matchCache) follow(gen uint64) {
 	}
 }
 
-// forget drops references to evicted subjects. gen is the new generation of the table's list.
+// forget empties the caches that may refer to subjects evicted from memory. gen is the new
+// generation of the table's subject list.
 func (c *matchCache) forget(gen uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,8 +166,8 @@ func (c *matchCache) setDiskResult(pattern string, evictions uint64, subs []Subj
 	}
 }
 
-// ahead returns the cached sequences from seq on that match the filter with that key, and any
-// messages prefetched for them. No matching sequence up to through is left out.
+// ahead returns the cached sequences from seq on that match a filter, and any messages prefetched
+// for them. key identifies the filter. The result is complete up to the returned sequence, through.
 func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, through uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -176,8 +179,8 @@ func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, 
 	return u.seqs[i:], u.loaded.value(), u.through, true
 }
 
-// setLoaded caches messages that were read in advance for the cached sequences of the filter with
-// that key.
+// setLoaded caches messages that were prefetched for a filter's cached sequences. key identifies
+// the filter.
 func (c *matchCache) setLoaded(key string, loaded *run) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -187,8 +190,8 @@ func (c *matchCache) setLoaded(key string, loaded *run) {
 	}
 }
 
-// setAhead caches the sequences in [from, through] that match the filter with that key. The fuller
-// the cache is, the fewer it keeps, so that more filters fit.
+// setAhead caches the sequences in [from, through] that match a filter. key identifies the filter.
+// The fuller the cache is, the fewer sequences it keeps for each filter, so that more filters fit.
 func (c *matchCache) setAhead(key string, from, through uint64, seqs []uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

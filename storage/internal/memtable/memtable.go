@@ -32,28 +32,30 @@ type Meta struct {
 	Seq     uint64
 	Time    int64
 	Subject string
-	Size    uint64 // as storage.Message.Size; 0 if damage makes it unknown
-	Err     error  // a *storage.CorruptError; Time and Subject are then best guesses
+	Size    uint64 // the message's size, as storage.Message.Size computes it; 0 if damage makes it unknown
+	Err     error  // a *storage.CorruptError if the message is damaged; Time and Subject are then best guesses
 }
 
-// End is the value of a lookup's "through" result if the lookup has found everything and nothing
-// follows.
+// End is a sequence above all others. Many lookups return "through", the sequence up to which their
+// result is complete. They return End there if no further results exist.
 const End = math.MaxUint64
 
 // DiskStore is the durable half of a message store. Its methods may be called from any goroutine.
 type DiskStore interface {
 	// Run appends to dst the stored messages in [from, to], in ascending order. It returns at least
-	// one, and stops at about max messages or maxBytes bytes. No stored message up to through is
-	// left out. A damaged message ends the result, or is returned as the error if it is the first.
+	// one, and stops at about max messages or maxBytes bytes. The result is complete up to the
+	// returned sequence, through. A damaged message ends the result, or is returned as the error if
+	// it is the first.
 	Run(from, to uint64, max, maxBytes int, dst []storage.Message) (msgs []storage.Message, through uint64, err error)
 	// Fetch returns the stored messages among the ascending seqs, as many as fit maxBytes but at
 	// least one. A damaged message ends the result, or is returned as the error if it is the first.
 	Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error)
 	// Metas is like Run, but appends only metadata, and includes damaged messages.
 	Metas(from, to uint64, max int, dst []Meta) (metas []Meta, through uint64, err error)
-	// Posts appends to dst the postings of subject id, that is, the sequences of its messages,
-	// starting at from and in ascending order. It returns at least n if there are that many. No
-	// sequence up to through is left out, and through is End if no more follow.
+	// Posts appends to dst the sequences of the messages of the subject with that ID (its
+	// postings), starting at from and in ascending order. It returns at least n if there are that
+	// many. The result is complete up to the returned sequence, through, which is End if no more
+	// follow.
 	Posts(id, from uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error)
 	// Subject returns the summary of the named subject, or false if the store has none. After
 	// storage.ErrCorrupt it is unknown whether the subject exists.
@@ -63,12 +65,13 @@ type DiskStore interface {
 	// Select appends to dst the subjects that pattern selects, in order, starting at the name from.
 	// It examines about n names, and returns the name to continue from, or "" at the end.
 	Select(pattern, from string, n int, dst []Subject) (subs []Subject, next string, err error)
-	// PostsBefore appends to dst some of the subject's highest sequences up to upto, in ascending
-	// order. No sequence in [down, upto] is left out, and down is 0 if there are no lower ones.
+	// PostsBefore appends to dst some of the subject's highest sequences that are at most upto, in
+	// ascending order. The result is complete for the range [down, upto]. down is 0 if the subject
+	// has no lower sequences.
 	PostsBefore(id, upto uint64, dst []uint64) (seqs []uint64, down uint64, err error)
 }
 
-// Table implements the message half of storage.Store.
+// Table implements the methods of storage.Store that read and change messages.
 type Table struct {
 	path string
 	disk DiskStore // nil: everything is in memory
@@ -84,9 +87,9 @@ type Table struct {
 	gaps      gapSet
 	live      int // number of subjects with messages
 	subjects  map[string]*subj
-	// complete is set if all subjects are in memory. evictions counts how often subjects have left
-	// memory. broken is the damage that makes the table refuse changes. loading is held while all
-	// subjects are loaded.
+	// complete is set if all subjects are in memory. evictions counts how often subjects have been
+	// evicted from memory. broken is the damage that makes the table refuse changes. The mutex
+	// loading is held by loadAll while it runs.
 	complete  bool
 	evictions uint64
 	broken    error
@@ -95,14 +98,16 @@ type Table struct {
 	keep      int          // subjects are evicted from memory only if there are more than this; see shrink.go
 	lookups   lookupCache  // recently read subjects that are not in the table
 	names     *bloomFilter // Bloom filter of the subject names in the disk store; nil if not built
-	// damage is the first damage that a removal worked around, and onDamage is its callback. hidden
-	// caches the unreadable message sizes, by subject.
+	// damage is the first damage that a removal worked around, and onDamage is called with it.
+	// hidden caches, for each subject, the number and total size of the messages whose sizes are
+	// unreadable.
 	damage   error
 	onDamage func(error)
 	hidden   map[string]hidden
 	onAny    func(error) // see OnAnyDamage
-	// list holds all entries of subjects, plus some dropped ones, in insertion order. It is
-	// append-only within a list generation, so matching can read a snapshot of it without the lock.
+	// list holds every value of the map subjects, in insertion order, plus some subjects that no
+	// longer exist. It is only appended to until it is replaced, which changes listGen. So pattern
+	// matching can read a copy of the slice without the lock.
 	list    []*subj
 	listGen uint64
 	nextID  uint64
@@ -110,7 +115,7 @@ type Table struct {
 	active  *set
 	frozen  *set
 
-	front        []Meta // cached metadata of the oldest messages on disk (writer only)
+	front        []Meta // cached metadata of the oldest messages on disk; only the table's writer uses it
 	frontThrough uint64
 
 	runs    runCache
@@ -157,7 +162,8 @@ func (t *Table) diskEnd() uint64 {
 	return t.active.base
 }
 
-// slot returns the message at seq if it is still in memory, among the active or the frozen changes.
+// slot returns the message at seq if it is still in memory, because no checkpoint has finished
+// saving it. Otherwise it returns nil.
 func (t *Table) slot(seq uint64) *slot {
 	if seq >= t.active.base {
 		return t.active.slot(seq)
@@ -257,7 +263,7 @@ func (t *Table) append(m storage.Message) (uint64, error) {
 	return seq, nil
 }
 
-// Skip assigns sequences without messages; see storage.Store.
+// Skip uses up sequences without storing messages under them; see storage.Store.
 func (t *Table) Skip(seq uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -298,9 +304,9 @@ func (t *Table) remove(seq uint64) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("remove message %d: %w", seq, err)
 	}
-	// A damaged message's size may be a guess, and its subject may be unknown. The subject's last
-	// message absorbs the error of earlier guesses, so that the subjects' counters still add up to
-	// the totals.
+	// A damaged message's size may be a guess, and its subject may be unknown. When a subject's
+	// last message is removed, subtract all of the subject's remaining bytes. That corrects earlier
+	// wrong guesses, so that the subjects' counters still add up to the totals.
 	if s != nil {
 		t.touch(s)
 		if size = min(size, s.bytes); s.msgs == 1 {
@@ -343,14 +349,16 @@ func (t *Table) unlink(seq uint64) {
 	}
 }
 
-// settleFirst looks up the time of the first message after it has changed.
+// settleFirst updates the recorded time of the store's first message, after another message has
+// become the first.
 func (t *Table) settleFirst() error {
 	if t.msgs == 0 || t.firstTime != 0 {
 		return nil
 	}
 	tm, err := t.timeOf(t.first)
 	if err != nil && t.noteDamage(err) {
-		// The time is unreadable. Use the newest time, so that nothing expires early.
+		// The first message's time is unreadable. Use the time of the newest message, so that
+		// nothing expires early.
 		tm, err = t.lastTime, nil
 	}
 	t.firstTime = tm
@@ -393,7 +401,8 @@ func (t *Table) settle(s *subj, seq uint64) error {
 	return nil
 }
 
-// settleEnds updates a subject's first or last sequence if that was seq.
+// settleEnds finds the new first or last sequence of subject s, if the removed message seq was its
+// first or last.
 func (t *Table) settleEnds(s *subj, seq uint64) error {
 	if s.msgs == 0 {
 		return nil
@@ -416,7 +425,7 @@ func (t *Table) settleEnds(s *subj, seq uint64) error {
 	return err
 }
 
-// nextOf returns the first sequence of s at or after from that exists.
+// nextOf returns the sequence of the first existing message of subject s at or after from.
 func (t *Table) nextOf(s *subj, from uint64) (uint64, error) {
 	for end := t.diskEnd(); from < end && (len(s.recent) == 0 || from < s.recent[0]); {
 		a := s.ahead
@@ -430,8 +439,9 @@ func (t *Table) nextOf(s *subj, from uint64) (uint64, error) {
 				s.ahead = nil
 				return 0, err
 			}
-			// Trust the result only below end: a running checkpoint may already have written later
-			// sequences, which the table still keeps in memory.
+			// Cache the disk store's answer only for sequences below end. From end on, the table's
+			// memory is authoritative, although a running checkpoint may already have written some
+			// of those sequences.
 			*a = postingsWindow{seqs: seqs, from: from, through: min(through, end-1)}
 		}
 		for i, q := range a.seqs {
@@ -451,7 +461,7 @@ func (t *Table) nextOf(s *subj, from uint64) (uint64, error) {
 	return 0, errTooFewMessages
 }
 
-// prevOf returns the last sequence of s at or below upto that exists.
+// prevOf returns the sequence of the last existing message of subject s at or below upto.
 func (t *Table) prevOf(s *subj, upto uint64) (uint64, error) {
 	for i := s.searchRecent(upto + 1); i > 0; i-- {
 		if t.exists(s.recent[i-1]) {
@@ -516,8 +526,9 @@ func (t *Table) meta(seq uint64) (Meta, error) {
 	return t.front[0], nil
 }
 
-// errMissing reports that an existing message was not found. The error has no sequence, so readers
-// do not skip the message: only the path to it may be damaged, and a repair may still find it.
+// errMissing returns the error for a message that should exist but was not found. The error's Seq
+// field is unset, so that readers do not skip the message: it may be intact and only unreachable in
+// the file's tree, so a repair may still find it.
 func (t *Table) errMissing(seq uint64) error {
 	err := &storage.CorruptError{File: t.path, Reason: fmt.Sprintf("message %d should be there and is not", seq)}
 	t.reportDamage(err)
@@ -598,7 +609,8 @@ func (t *Table) owner(seq uint64) (*subj, uint64, error) {
 			return s, size(s), nil
 		}
 	}
-	// The subject is unknown, because the index is damaged too.
+	// The message's subject cannot be determined, because the index of each subject's sequences is
+	// damaged too.
 	t.noteDamage(m.Err)
 	return nil, m.Size, nil
 }
@@ -617,7 +629,7 @@ func (t *Table) Purge(pattern string, upto, keep uint64) (uint64, error) {
 	}
 	everything := pattern == "" || pattern == ">"
 	if err := t.writable(); err != nil && (t.closed || !everything || keep > 0 || upto <= t.last) {
-		return 0, err // a full purge is allowed despite damage, because it keeps nothing
+		return 0, err // only a partial purge fails here: a full purge works despite damage, because it keeps no messages
 	}
 	if t.msgs == 0 {
 		return 0, nil
@@ -738,7 +750,8 @@ func (t *Table) purgeSubject(s *subj) (uint64, error) {
 	return uint64(len(seqs)), t.settleFirst()
 }
 
-// seqsOf appends the sequences of s below upto that exist, ascending.
+// seqsOf appends to dst the sequences below upto of the existing messages of subject s, in
+// ascending order.
 func (t *Table) seqsOf(s *subj, upto uint64, dst []uint64) ([]uint64, error) {
 	from, had := s.first, len(dst)
 	recent := s.recent[s.searchRecent(from):]

@@ -18,9 +18,10 @@ type nameBuffer struct {
 }
 
 const (
-	// minNameScan is the smallest number of subjects for which a nameBuffer pays off.
+	// minNameScan is the smallest number of subjects for which building a nameBuffer makes a
+	// pattern search faster.
 	minNameScan = 4096
-	// nameEnd is the length of the compared suffix, in bytes.
+	// nameEnd is the number of bytes at the end of a subject name that nameBuffer compares.
 	nameEnd = 8
 )
 
@@ -41,7 +42,7 @@ func (n *nameBuffer) extend(list []*subj) bool {
 		}
 		n.text = append(n.text, s.name...)
 		n.ends = append(n.ends, uint32(len(n.text)))
-		n.text = append(n.text, '.') // separator: the next name's first token also follows a dot
+		n.text = append(n.text, '.') // put a dot between names, so that every token, even a name's first, follows a dot
 	}
 	return true
 }

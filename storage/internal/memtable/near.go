@@ -32,8 +32,8 @@ func (t *Table) lastNear(pattern string, upto uint64) (seq uint64, ok bool) {
 	return seq, seq != 0
 }
 
-// lastInMemory does lastNear's search in the messages held in memory. stored lists the next lower
-// sequences, which are on disk, in descending order.
+// lastInMemory is the part of lastNear that searches the messages held in memory. The result stored
+// lists the sequences to check next, which are only on disk, in descending order.
 func (t *Table) lastInMemory(pattern string, upto uint64) (seq uint64, stored []uint64) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -63,7 +63,8 @@ func (t *Table) lastStored(pattern string, seqs []uint64) (seq uint64, whole boo
 		return 0, false
 	}
 	first, last := seqs[len(seqs)-1], seqs[0]
-	// The disk store may still hold removed messages.
+	// Allow for more messages than were asked for, because the disk store may still hold removed
+	// ones in this range.
 	metas, through, err := t.disk.Metas(first, last, 2*nearStep, nil)
 	if err != nil || through < last {
 		return 0, false

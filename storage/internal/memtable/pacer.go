@@ -2,25 +2,27 @@ package memtable
 
 import "time"
 
-// paceInterval is how long a checkpoint competes for the table's lock, and how long it then pauses.
+// paceInterval is how long a checkpoint keeps taking the table's lock before it pauses, and also
+// the length of that pause.
 const paceInterval = time.Millisecond
 
-// lockPacer makes a checkpoint share the table's lock with the writer. Releasing the lock between
-// batches is not enough: applying one record may take it thousands of times, and would wait for a
-// batch each time.
+// lockPacer makes a checkpoint pause regularly, so that the table's writer gets the lock. Merely
+// releasing the lock between the checkpoint's batches is not enough: the writer may lock thousands
+// of times to apply one record, and would wait for a whole batch each time.
 type lockPacer struct {
 	began  time.Time
 	length time.Duration
 }
 
-// next is called before each batch, and pauses when the checkpoint's time is up.
+// next is called before each batch of a checkpoint's work under the lock. It sleeps if the
+// checkpoint has worked long enough since its last pause.
 func (t *lockPacer) next() {
 	switch {
 	case t.began.IsZero():
 		t.length = paceInterval
 	case time.Since(t.began) < t.length:
 		return
-	default: // sleep, then work for as long as the sleep really took, to use half of the time
+	default: // sleep, then allow work for as long as the sleep really took, so that the checkpoint runs half of the time
 		paused := time.Now()
 		time.Sleep(paceInterval)
 		t.length = min(time.Since(paused), 4*paceInterval)

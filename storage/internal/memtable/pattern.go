@@ -8,7 +8,7 @@ func Prefix(pattern string) string {
 	return literal
 }
 
-// cutLiteral cuts a pattern before its first wildcard. rest is empty if there is none.
+// cutLiteral splits a pattern before its first wildcard. rest is empty if there is no wildcard.
 func cutLiteral(pattern string) (literal, rest string) {
 	for rest = pattern; rest != "*" && rest != ">" && !strings.HasPrefix(rest, "*."); {
 		_, after, more := strings.Cut(rest, ".")
@@ -20,9 +20,9 @@ func cutLiteral(pattern string) (literal, rest string) {
 	return pattern[:len(pattern)-len(rest)], rest
 }
 
-// NextCandidate lets a reader of sorted names skip ahead from a name that pattern does not select.
-// It appends to dst a lower bound for the later matching names. more is false if no later name can
-// match.
+// NextCandidate lets a caller that reads subject names in sorted order skip names that cannot match
+// pattern. Given a name that does not match, it appends to dst a lower bound for the later names
+// that do. more is false if no later name can match.
 func NextCandidate(dst []byte, pattern, name string) (bound []byte, more bool) {
 	const afterDot = '.' + 1
 	for n := 0; ; { // invariant: name[:n] matches the pattern's tokens so far, and ends in a dot

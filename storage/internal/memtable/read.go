@@ -17,11 +17,11 @@ const (
 	runMax     = 256
 	runBytes   = 128 << 10
 	runsCached = 8
-	scanBudget = 16   // messages scanned before the index is used
-	fetchMax   = 32   // messages loaded at once from index results
-	lookAhead  = 1024 // sequences taken from the index at once
-	rangeChunk = 128  // messages that Range copies under one lock, or loads first
-	rangeMax   = 1024 // messages that Range loads at most
+	scanBudget = 16   // messages that LoadNext checks one by one before it uses the subject index
+	fetchMax   = 32   // most messages read at once for sequences that the subject index returned
+	lookAhead  = 1024 // sequences taken from the subject index at once
+	rangeChunk = 128  // messages that Range copies while holding the lock once; also the size of its first disk read
+	rangeMax   = 1024 // most messages that Range reads from disk at once
 	rangeBytes = 256 << 10
 )
 
@@ -54,7 +54,8 @@ func (t *Table) Load(seq uint64) (storage.Message, error) {
 	if err == nil && len(msgs) == 1 {
 		return msgs[0], nil
 	}
-	// The message may have been removed and dropped by a checkpoint in the meantime.
+	// The read from disk did not return the message. That need not be damage: the message may have
+	// been removed, and dropped by a checkpoint, in the meantime. So check again whether it exists.
 	t.mu.RLock()
 	still := t.exists(seq)
 	t.mu.RUnlock()
@@ -116,8 +117,8 @@ func (c *runCache) get(seq uint64) *run {
 	return nil
 }
 
-// load reads consecutive messages from the disk store, starting at seq. It reads further ahead each
-// time, as long as reads stay sequential.
+// load reads consecutive messages from the disk store, starting at seq. As long as the calls read
+// sequentially, each one reads more messages ahead than the one before.
 func (t *Table) load(seq, to uint64) (*run, error) {
 	c := &t.runs
 	c.mu.Lock()
@@ -236,7 +237,7 @@ func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) 
 	for from := seq; ; {
 		budget := math.MaxInt
 		if !all {
-			// Try the cached index results for this filter first.
+			// First try the matching sequences that an earlier call has cached for this filter.
 			seqs, loaded, through, ok := t.matches.ahead(key, seq)
 			m, err := t.firstOf(key, seqs, loaded)
 			if err != nil || m.Seq != 0 {
@@ -260,15 +261,15 @@ func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) 
 		if err != nil {
 			return m, err
 		}
-		// The scan found no match between from and next, so the cache entry may cover that range
-		// too.
+		// Cache the matching sequences. The scan above found no match between from and next, so the
+		// cache entry can start at from.
 		t.matches.setAhead(key, from, through, seqs)
 		seq = from
 	}
 }
 
-// firstOf returns the first of seqs that exists, or a zero Message. loaded holds prefetched
-// messages. When firstOf has to read the disk store, it prefetches the following messages.
+// firstOf returns the first existing message among seqs, or a zero Message. loaded holds prefetched
+// messages. When firstOf has to read the disk store, it prefetches the following messages too.
 func (t *Table) firstOf(key string, seqs []uint64, loaded *run) (storage.Message, error) {
 	for i, q := range seqs {
 		t.mu.RLock()
@@ -303,7 +304,8 @@ func (t *Table) firstOf(key string, seqs []uint64, loaded *run) (storage.Message
 			t.matches.setLoaded(key, &run{msgs: msgs})
 			return msgs[0], nil
 		}
-		// The message was removed or is damaged. Load distinguishes the two.
+		// The disk store did not return the message, so it was either removed or is damaged. Load
+		// tells which.
 		m, err := t.Load(q)
 		if err == nil || !isNotFound(err) {
 			return m, err
@@ -332,7 +334,7 @@ func (t *Table) LoadLast(pattern string, upto uint64) (storage.Message, error) {
 		if err == nil || !isNotFound(err) {
 			return m, err
 		}
-		// The message was removed in between, so search again.
+		// The message was removed after its sequence was found, so search again.
 	}
 }
 
@@ -397,8 +399,8 @@ func (t *Table) lastAmong(subs []*subj, upto, best uint64) (uint64, error) {
 	return best, nil
 }
 
-// lastOf returns the last existing sequence of s up to upto if it lies above
-// floor, else 0. It takes the lock itself.
+// lastOf returns the sequence of the last existing message of subject s that is above floor and at
+// most upto, or 0 if there is none. It takes the lock itself.
 func (t *Table) lastOf(s *subj, upto, floor uint64) (uint64, error) {
 	t.mu.RLock()
 	for i := s.searchRecent(upto + 1); i > 0; i-- {
@@ -531,7 +533,7 @@ func (t *Table) keepExisting(msgs []storage.Message, from, through uint64) (kept
 func (t *Table) Subject(subject string) (storage.SubjectState, bool) {
 	s, err := t.find(subject)
 	if err != nil {
-		return storage.SubjectState{}, false // dropping the error is safe: the damage makes later writes fail
+		return storage.SubjectState{}, false // this method returns no error, but the damage is not hidden: it makes later writes fail
 	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -554,7 +556,7 @@ func (t *Table) Subjects(pattern string, fn func(string, storage.SubjectState) b
 			n := 0
 			t.mu.RLock()
 			for _, s := range part {
-				if s.msgs == 0 { // skip an emptied entry: a lookup by its name could find a newer subject
+				if s.msgs == 0 { // skip a subject without messages: looking up its name below could find a newer subject with that name
 					continue
 				}
 				if now := t.current(s.name, s.sums); now.msgs > 0 {
@@ -582,8 +584,8 @@ func (t *Table) SeqAtTime(at int64) uint64 {
 	if empty {
 		return none
 	}
-	// Invariant: existing messages below lo are older than at; those from hi on are not known to be
-	// older.
+	// This is a binary search. Existing messages below lo are older than the time at. Messages from
+	// hi on are not known to be older.
 	for lo < hi {
 		mid := lo + (hi-lo)/2
 		switch e, tm, ok := t.probeTime(mid, hi); {
@@ -603,8 +605,8 @@ func (t *Table) SeqAtTime(at int64) uint64 {
 	return t.last + 1
 }
 
-// probeTime returns the first message in [from, end) and its time. If that message is damaged or
-// was just removed, it tries later ones in growing steps.
+// probeTime returns the sequence and time of the first message in [from, end). If that message is
+// damaged or was just removed, it tries later ones, skipping more each time.
 func (t *Table) probeTime(from, end uint64) (seq uint64, tm int64, ok bool) {
 	for step := uint64(1); from < end; step *= 2 {
 		var sl *slot

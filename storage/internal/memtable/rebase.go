@@ -9,16 +9,17 @@ import (
 // RepairHints is what a table knows about its disk store. A repair uses it where the file is
 // damaged.
 type RepairHints struct {
-	First  uint64 // no message below it exists
+	First  uint64 // no message with a lower sequence exists
 	Last   uint64 // the highest sequence that the disk store can hold
 	Pages  map[uint64]*Page
 	Spans  []Span
-	NextID uint64            // above all subject IDs that the table assigns during the repair
+	NextID uint64            // a subject ID above all that the table may assign while the repair runs
 	IDs    map[string]uint64 // IDs of the subjects in memory
 }
 
-// idsAhead is the number of subject IDs reserved for the table during a repair. The repair assigns
-// IDs above them to subjects whose IDs are neither in memory nor in the old file.
+// idsAhead is the number of subject IDs reserved for subjects that the table adds during a repair.
+// When the repair itself needs a new ID, because a subject's ID is neither in memory nor in the old
+// file, it takes one above the reserved range.
 const idsAhead = 1 << 32
 
 // Hints returns t's RepairHints.
@@ -31,7 +32,7 @@ func Hints(t *Table) RepairHints {
 	}
 	k.First = min(k.First, k.Last+1)
 	for no, p := range t.gaps.pages {
-		q := *p // copy: the table keeps changing the page
+		q := *p // copy the bitmap, because the table keeps changing the original
 		k.Pages[no] = &q
 	}
 	for name, s := range t.subjects {
@@ -41,12 +42,13 @@ func Hints(t *Table) RepairHints {
 }
 
 // Rebase switches t to a rebuilt disk store, which may have lost messages. fresh is an unused table
-// restored from that store, and lsn is the last log record that it reflects. Subjects have the same
-// IDs in both tables. Rebase replays t's unsaved changes onto fresh, and then replaces t's contents
-// and counters with fresh's. lost holds the sequences that the repair lost; Rebase returns those
-// that still existed in t.
+// restored from that store, and lsn is the last log record that the store reflects. Subjects have
+// the same IDs in both tables. Rebase replays t's unsaved changes onto fresh, and then replaces t's
+// contents and counters with fresh's. lost holds the sequences that the repair lost; Rebase returns
+// those that still existed in t.
 //
-// No checkpoint may run meanwhile. The writer and readers block while the active set is replayed.
+// No checkpoint may run meanwhile. The table's writer and readers block while the changes since the
+// last Freeze are replayed.
 func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Span, error) {
 	t.mu.RLock()
 	frozen := t.frozen
@@ -78,8 +80,8 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 		return nil, err
 	}
 	had := t.existing(lost)
-	// Do not return the old sets' memory to the pool: readers may still use it. The garbage
-	// collector frees it.
+	// Do not return the memory of t's old unsaved changes to the pool, because readers may still
+	// use it. The garbage collector frees it.
 	t.msgs, t.bytes, t.first, t.last = fresh.msgs, fresh.bytes, fresh.first, fresh.last
 	t.firstTime, t.lastTime = fresh.firstTime, fresh.lastTime
 	t.gaps, t.live, t.subjects, t.list = fresh.gaps, fresh.live, fresh.subjects, fresh.list
@@ -112,8 +114,8 @@ func (t *Table) existing(spans []storage.Span) (out []storage.Span) {
 	return out
 }
 
-// overlay replays the changes of another table's set s onto t. first, last and lastTime are that
-// table's values.
+// overlay replays onto t the unsaved changes s of another table. first, last and lastTime are the
+// other table's sequence range and the time of its last message.
 func (t *Table) overlay(s *set, first, last uint64, lastTime int64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -2,9 +2,10 @@ package memtable
 
 import "petiole/storage"
 
-// ScanSubjects is a resumable Subjects that reports damage. The first call passes the cursor "",
-// and the last call returns it. A subject that exists throughout is reported once or twice: the
-// first call covers the subjects in memory, and all calls together cover the disk store.
+// ScanSubjects is like Subjects, but works in steps and reports damage. The caller passes "" as the
+// first cursor, and then each returned cursor until that is "" again. A subject that exists
+// throughout the scan is reported once or twice: the first call covers the subjects in memory, and
+// all calls together cover the disk store.
 func (t *Table) ScanSubjects(pattern, cursor string, fn func(string, storage.SubjectState)) (next string, err error) {
 	t.mu.RLock()
 	list, gen, complete, err := t.list, t.listGen, t.complete, t.writable()
@@ -46,8 +47,8 @@ func IsComplete(t *Table) bool {
 	return t.complete
 }
 
-// current returns a subject's counters, or known if the subject is only on disk. The caller holds
-// the lock.
+// current returns the counters of the named subject if it is in memory. Otherwise it returns the
+// parameter known. The caller holds the lock.
 func (t *Table) current(name string, known sums) sums {
 	if s := t.subjects[name]; s != nil {
 		return s.sums

@@ -8,9 +8,9 @@ import (
 )
 
 // There are two ways to find the messages that match a filter in a range of sequences: look up each
-// matching subject's sequences in the index, or read all messages of the range. The second is
-// faster for a consumer near the end of a stream with many subjects, and for expiry at its
-// beginning.
+// matching subject's sequences in the index, or read all messages of the range. In a stream with
+// many subjects, reading is faster if the range is short. That is typical for a consumer near the
+// end of the stream, and for expiry at its beginning.
 
 const (
 	// tinySpan is the number of messages up to which a range is always read, without trying the
@@ -24,9 +24,9 @@ const (
 	collectMax = 1 << 14
 )
 
-// search finds the messages in span that match f, in the cheaper of two ways. Either it passes the
-// matching subjects to bySubjects, as Table.each does. Or it reads the span's messages and returns
-// the matching sequences, with read set.
+// search finds the messages in span that match f, in the cheaper of two ways. One way passes the
+// matching subjects to the callback bySubjects, as Table.each does. The other reads the span's
+// messages, and returns the matching sequences together with the result read set to true.
 func (t *Table) search(f storage.Filter, span storage.Span, bySubjects func([]*subj) bool) (seqs []uint64, read bool, err error) {
 	if n, ok := t.short(f, span); ok {
 		if n > tinySpan {
@@ -55,7 +55,7 @@ func (t *Table) short(f storage.Filter, span storage.Span) (n int, ok bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if from, to := max(span.First, t.first), min(span.Last, t.last); to > from && to-from > shortSpan+t.state().Deleted {
-		return 0, false // no need to count
+		return 0, false // the span is too long even if all deleted sequences lie in it, so skip counting its messages
 	}
 	msgs := t.existingIn(span)
 	if msgs > shortSpan || msgs > 0 && span.First < t.diskEnd() && msgs*(t.bytes/t.msgs) > shortBytes {
@@ -105,8 +105,9 @@ func (t *Table) readSpan(f storage.Filter, span storage.Span) (seqs []uint64, ok
 	}
 }
 
-// appendSelected appends the existing sequences in [from, through] that f selects. It reports
-// whether metas has an intact entry for every existing message.
+// appendSelected appends to seqs the sequences of the existing messages in [from, through] that f
+// selects. It takes their subjects from metas, and returns false if metas lacks an intact entry for
+// any existing message.
 func (t *Table) appendSelected(seqs []uint64, f storage.Filter, metas []Meta, from, through uint64) ([]uint64, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -124,8 +125,8 @@ func (t *Table) appendSelected(seqs []uint64, f storage.Filter, metas []Meta, fr
 	return seqs, true
 }
 
-// collect returns the next sequences that match f, starting at from. No matching sequence up to
-// through is left out, but removed messages may be included.
+// collect returns the next sequences that match f, starting at from. The result is complete up to
+// the returned sequence, through, but may include removed messages.
 func (t *Table) collect(f storage.Filter, from uint64) (seqs []uint64, through uint64, err error) {
 	st := t.State()
 	if st.Subjects > shortSpan && st.Msgs > 0 {
@@ -180,8 +181,8 @@ func (t *Table) collectIn(f storage.Filter, from, last uint64) (seqs []uint64, t
 	return seqs, through, nil
 }
 
-// postings appends to dst the sequences of subject s from span.First on. No sequence of the span up
-// to through is left out. It takes the lock itself.
+// postings appends to dst the sequences of subject s from span.First on. Within span, the result is
+// complete up to the returned sequence, through. postings takes the lock itself.
 func (t *Table) postings(s *subj, span storage.Span, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had, from := len(dst), span.First
 	t.mu.RLock()
@@ -189,7 +190,7 @@ func (t *Table) postings(s *subj, span storage.Span, n int, dst []uint64) (seqs 
 		t.mu.RUnlock()
 		return dst, End, nil
 	}
-	if s.msgs <= 2 { // first and last are the only sequences
+	if s.msgs <= 2 { // s.first and s.last are the subject's only sequences, so no index lookup is needed
 		if s.first >= from && s.first < s.last {
 			dst = append(dst, s.first)
 		}
@@ -235,8 +236,8 @@ func (t *Table) NumPending(f storage.Filter, seq uint64) uint64 {
 	return t.NumIn(f, []storage.Span{{First: seq, Last: End - 1}})
 }
 
-// NumIn counts messages in spans; see storage.Store. It goes through the postings once, however
-// many spans there are.
+// NumIn counts messages in spans; see storage.Store. It reads each subject's list of sequences only
+// once, however many spans there are.
 func (t *Table) NumIn(f storage.Filter, spans []storage.Span) (n uint64) {
 	if len(spans) == 0 {
 		return 0
@@ -256,14 +257,15 @@ func (t *Table) NumIn(f storage.Filter, spans []storage.Span) (n uint64) {
 	})
 	switch {
 	case err != nil:
-		return 0 // a later read reports the error
+		return 0 // NumIn cannot return an error; a later read of the messages reports it
 	case read:
 		n, _ = t.countExisting(seqs, spans)
 	}
 	return n
 }
 
-// countSubjects counts the messages of subs in spans, which lie within bounds.
+// countSubjects counts the messages of the subjects subs that lie in spans. bounds is a range that
+// contains all of the spans.
 func (t *Table) countSubjects(subs []*subj, spans []storage.Span, bounds storage.Span) (n uint64) {
 	type partial struct {
 		s *subj
@@ -284,7 +286,8 @@ func (t *Table) countSubjects(subs []*subj, spans []storage.Span, bounds storage
 	var buf []uint64
 	for _, p := range parts {
 		if len(spans) == 1 && p.last <= bounds.Last && bounds.First-p.first < p.last-bounds.First {
-			// It is cheaper to count the messages before the span and subtract.
+			// Most of this subject's sequence range lies inside the span. So it is cheaper to count
+			// its messages before the span, and subtract them from its total.
 			n += p.msgs - min(t.countPostings(p.s, []storage.Span{{First: p.first, Last: bounds.First - 1}}, &buf), p.msgs)
 		} else {
 			n += t.countPostings(p.s, spans, &buf)
@@ -298,7 +301,7 @@ func (t *Table) countPostings(s *subj, spans []storage.Span, buf *[]uint64) (n u
 	for left := (storage.Span{First: spans[0].First, Last: spans[len(spans)-1].Last}); ; {
 		seqs, through, err := t.postings(s, left, int(min(left.Len(), lookAhead)), (*buf)[:0])
 		if err != nil {
-			return n // a later read reports the error
+			return n // counting cannot return an error; a later read of the messages reports it
 		}
 		var k uint64
 		k, spans = t.countExisting(seqs, spans)

@@ -14,7 +14,8 @@ import (
 // search.
 
 const (
-	// unlimited is the budget of a search without a limit.
+	// unlimited is the budget to pass to Table.each for a search that may examine any number of
+	// subjects.
 	unlimited = math.MaxInt
 	// selectBatch is the number of in-memory subjects passed to the callback at once.
 	selectBatch = 4096
@@ -27,27 +28,28 @@ var (
 	errStopped = errors.New("search stopped")
 )
 
-// selection is a search for the subjects of a filter.
+// selection holds the state of one search for the subjects that a filter selects.
 type selection struct {
 	t      *Table
 	budget int // number of subjects that the search may still examine
 	report func([]*subj) bool
 
 	evictions uint64
-	// seen holds the names that were already reported, and must be skipped in the disk store. It is
-	// filled from the in-memory matches (resident) when first needed.
+	// seen holds the subject names that were already reported, so that the search of the disk store
+	// skips them. It is filled from the in-memory matches (the field resident) when first needed.
 	seen     map[string]struct{}
 	resident []*subj
-	overlap  bool // patterns may select the same subject
+	overlap  bool // the filter has several patterns, which may select the same subject
 
 	copies []subj // reusable buffer
 	batch  []*subj
 }
 
 // each calls report with batches of the subjects that f selects, until report returns false. Some
-// subjects may have no messages, and subjects without messages at or after from may be omitted.
-// report must lock the table to read the subjects. With an unlimited budget it must not keep them.
-// each fails with errBudget if it would examine more than budget subjects.
+// subjects may have no messages, and subjects without messages at or after the sequence from may be
+// omitted. report must lock the table to read the subjects. each fails with errBudget if it would
+// examine more than budget subjects. If budget is unlimited, report must not keep the subjects
+// after it returns.
 func (t *Table) each(f storage.Filter, from uint64, budget int, report func([]*subj) bool) error {
 	if name, ok := f.Name(); ok {
 		s, err := t.find(name)
@@ -78,7 +80,7 @@ func (sel *selection) run(f storage.Filter, from uint64) error {
 	}
 	t.mu.RLock()
 	list, gen := t.list, t.listGen
-	inMemory := t.complete || from >= t.diskEnd() // no disk search is needed then: subjects with unsaved messages are all in memory
+	inMemory := t.complete || from >= t.diskEnd() // if true, skip the disk: every subject with messages at or after from is in memory
 	sel.evictions, sel.overlap = t.evictions, len(patterns) > 1
 	t.mu.RUnlock()
 	sel.resident = t.resident(patterns, list, gen)
@@ -100,8 +102,8 @@ func (sel *selection) run(f storage.Filter, from uint64) error {
 	return nil
 }
 
-// split returns a filter's wildcard patterns, and its distinct literal names that no such pattern
-// matches.
+// split divides a filter into literal subject names and wildcard patterns. It omits duplicate
+// names, and names that one of the patterns matches.
 func split(f storage.Filter) (names, patterns []string) {
 	if f.All() {
 		return nil, []string{">"}

@@ -10,13 +10,13 @@ import (
 const (
 	// slotCost is the memory overhead of a message, excluding its contents.
 	slotCost = 64
-	// subjectCost is the memory of a changed subject: its summary, its map entry and the
-	// checkpoint's copies. It is charged only while a checkpoint runs, and only for new subjects or
-	// in streams with many subjects. So it bounds bursts, but at a steady rate causes no extra
-	// checkpoints, which would wear the flash.
+	// subjectCost is the memory, in bytes, that a changed subject takes: its summary, its map entry
+	// and the checkpoint's copies. It counts towards the table's size only while a checkpoint runs,
+	// and only for new subjects or in streams with many subjects. So it limits memory during
+	// bursts, but at a steady rate it triggers no extra checkpoints, which would wear the flash.
 	subjectCost = 832
-	// copiesFrom is the message size above which further bytes count twice against the memory
-	// budget; see slot.cost.
+	// copiesFrom is a message size in bytes. The part of a message beyond it counts twice against
+	// the memory budget; see slot.cost.
 	copiesFrom = 256 << 10
 	// removedCost is the memory needed to record one removal.
 	removedCost = 16
@@ -39,8 +39,8 @@ func (s *slot) size() uint64 {
 	return m.Size()
 }
 
-// cost returns the message's charge against the memory budget. Large messages cost extra, because a
-// checkpoint holds more copies of them at a time.
+// cost returns how many bytes the message counts against the memory budget. Large messages count
+// extra, because a checkpoint holds more copies of them at a time.
 func (s *slot) cost() int64 {
 	n := int64(len(s.header) + len(s.data))
 	return slotCost + n + max(n-copiesFrom, 0)
@@ -59,22 +59,23 @@ func (s sums) state() storage.SubjectState {
 // its removal has been checkpointed.
 type subj struct {
 	name string
-	id   uint64 // key of the subject's sequence index in the disk store; never reused
+	id   uint64 // identifies the subject in the disk store's index of sequences; never reused
 	sums
 	// recent holds at least the subject's sequences that are not on disk yet, in ascending order.
 	// It may also hold removed or saved sequences.
 	recent []uint64
 	ahead  *postingsWindow
-	gen    uint64 // generation of the change set in which the subject last changed
+	gen    uint64 // value of set.gen for the set of changes in which the subject last changed
 	// snap holds the subject's counters as of the last Freeze, if they have changed since. The
-	// checkpoint writes those values.
+	// checkpoint writes these saved counters, not the current ones.
 	snap *snapshot
 	mark int32 // position among the running checkpoint's changed subjects; see Frozen.Added
-	// charged is set if this subject's memory (subjectCost) is already counted in the size of the
-	// change set of generation gen.
+	// charged is set if this subject's memory (subjectCost) is already included in the size of the
+	// set of changes that the field gen refers to.
 	charged bool
-	// dropped is set once the subject has lost its last message and left Table.subjects. With a
-	// disk store only checkpoints set it, so they read it without the lock.
+	// dropped is set once the subject has lost its last message and has been deleted from
+	// Table.subjects. In a table with a disk store, only checkpoints set this field, so a
+	// checkpoint may read it without the lock.
 	dropped bool
 }
 
@@ -90,7 +91,7 @@ type postingsWindow struct {
 	from, through uint64 // seqs includes all of the subject's sequences in [from, through]
 }
 
-// cutRecent drops the recent sequences below seq.
+// cutRecent removes the sequences below seq from s.recent.
 func (s *subj) cutRecent(seq uint64) {
 	i := 0
 	for i < len(s.recent) && s.recent[i] < seq {
@@ -111,25 +112,25 @@ func (s *subj) cutRecent(seq uint64) {
 	}
 }
 
-// searchRecent returns the index of the first recent sequence at or after seq.
+// searchRecent returns the index in s.recent of the first sequence at or after seq.
 func (s *subj) searchRecent(seq uint64) int {
 	return sort.Search(len(s.recent), func(i int) bool { return s.recent[i] >= seq })
 }
 
-// set holds the changes since a freeze: the messages, removals and derived data that the next
-// checkpoint must write.
+// set holds the changes made between two calls of Freeze: the messages, removals and derived data
+// that one checkpoint must write.
 type set struct {
 	gen     uint64
 	base    uint64 // sequences from base on belong to this set or a later one
 	chunks  []chunkRef
 	emptied int // number of entries in chunks that are nil
 	bytes   int64
-	removed []uint64 // removed sequences that an earlier set or the disk store holds
+	removed []uint64 // sequences of removed messages that are stored in an earlier set or in the disk store
 	dirty   []*subj
-	pages   map[uint64]*Page // changed bitmaps of deleted sequences, nil if dropped; no map without a disk store
+	pages   map[uint64]*Page // changed bitmaps of deleted sequences, by number; a nil value is a dropped bitmap; the map is nil without a disk store
 	purged  bool             // everything in earlier sets and the disk store was deleted
 
-	// Filled in by Freeze.
+	// Freeze fills in the following fields.
 	lsn    storage.LSN
 	kvs    []storage.KV
 	state  storage.State
@@ -137,7 +138,8 @@ type set struct {
 	spans  []Span
 }
 
-// find returns the index of chunk number no, or its insertion point.
+// find returns the index in s.chunks of the chunk with the number no, or the index at which to
+// insert it.
 func (s *set) find(no uint64) (int, bool) {
 	n := len(s.chunks)
 	if n == 0 || no > s.chunks[n-1].no {
@@ -168,7 +170,7 @@ func (s *set) slot(seq uint64) *slot {
 	return nil
 }
 
-// add returns the empty slot for seq, which is higher than any before.
+// add returns the empty slot for seq. seq must be higher than every sequence added before.
 func (s *set) add(seq uint64) *slot {
 	no := seq >> chunkShift
 	n := len(s.chunks)
@@ -199,8 +201,9 @@ func (s *set) remove(seq uint64) {
 	}
 	*sl = slot{}
 	if c.live--; c.live > 0 {
-		// Shrink a mostly empty chunk. Skip the last chunk, which gets more messages, and the
-		// first, which a queue is about to empty.
+		// Shrink the chunk if it is mostly empty. Skip the last chunk, which still receives
+		// messages. Skip the first too, because in a stream used as a queue it is about to become
+		// empty.
 		if i > 0 && i < len(s.chunks)-1 {
 			s.chunks[i].c = c.packed()
 		}

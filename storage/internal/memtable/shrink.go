@@ -5,23 +5,24 @@ import (
 	"math/bits"
 )
 
-// A stream with very many subjects does not keep them all in memory. After a checkpoint the disk
-// store is up to date for every subject that has not changed since. Of those, only the ones that
-// this checkpoint wrote stay in memory, because they are likely to be in use.
+// A stream with very many subjects does not keep them all in memory. After a checkpoint, every
+// subject that has not changed again is up to date on disk, so it can be evicted. The subjects that
+// this checkpoint wrote stay in memory anyway, because they are likely to be in use.
 //
 // Most lookups that miss in memory are for new subjects. A Bloom filter of the stored names avoids
 // a disk lookup for most of them.
 
-// keepSubjects is the number of subjects up to which all stay in memory.
+// keepSubjects is the eviction threshold: a stream with at most this many subjects keeps them all
+// in memory.
 const keepSubjects = 1 << 15
 
 // survivors collects the subjects that stay in memory when shrink evicts the others.
 type survivors struct {
 	subjects map[string]*subj
 	list     []*subj
-	listGen  uint64       // the table's list generation when collecting began
+	listGen  uint64       // the value of Table.listGen when collecting began
 	from     *set         // the table's set of unsaved changes when collecting began
-	done     int          // number of from's changed subjects already collected
+	done     int          // how many of the changed subjects in the field from have been collected
 	names    *bloomFilter // replaces the table's Bloom filter, unless nil
 }
 
@@ -34,9 +35,9 @@ func (v *survivors) add(subs []*subj) {
 	}
 }
 
-// shrink evicts subjects from memory after a checkpoint has saved the changes in written. It
-// collects the subjects to keep without the lock: subject lists are append-only, and names never
-// change.
+// shrink evicts subjects from memory after a checkpoint. The parameter written holds the changes
+// that the checkpoint saved. shrink collects the subjects to keep without holding the lock, which
+// is safe because subject lists are append-only and names never change.
 func (t *Table) shrink(written *set) {
 	if !t.loading.TryLock() {
 		return // loadAll is running, and eviction would undo its work
@@ -85,7 +86,7 @@ func (t *Table) collectChanged(v *survivors) bool {
 }
 
 // keepOnly adds the most recently changed subjects to v, and evicts all subjects that are not in v.
-// It does nothing if a purge or a repair has run in the meantime.
+// It does nothing if a purge or a repair has run since v was created.
 func (t *Table) keepOnly(v *survivors) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -146,7 +147,8 @@ func (t *Table) prune() {
 	}
 }
 
-// replaceList replaces list with kept, if the table's list is still of generation gen.
+// replaceList replaces the table's subject list with kept, a filtered copy of list. It does nothing
+// if Table.listGen no longer equals gen, which means that the list has been replaced meanwhile.
 func (t *Table) replaceList(list, kept []*subj, gen uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -165,16 +167,16 @@ func (t *Table) mayHave(name string) bool { return t.names == nil || t.names.has
 // rises, which costs disk lookups instead of memory.
 type bloomFilter struct {
 	parts []bloomPart
-	left  int // remaining capacity of the last part, in names
+	left  int // number of names that the filter's last part can still take
 }
 
 // bloomPart is a blocked Bloom filter: each lookup touches a single CPU cache line.
 type bloomPart [][8]uint64
 
 const (
-	filterFirst   = 1 << 17 // names in the first part
+	filterFirst   = 1 << 17 // capacity of the Bloom filter's first part, in names
 	filterParts   = 4       // maximum number of parts, 3 MiB in total
-	filterPerLine = 40      // names in a line of 512 bits
+	filterPerLine = 40      // names per cache line of 512 bits
 	filterBits    = 6       // bits set per name
 )
 

@@ -6,13 +6,13 @@ import (
 	"sync/atomic"
 )
 
-// softRun is a soft reference to a cached run. The next garbage collection clears it, so
-// idle streams cache nothing. Five minutes after filtered consumers have read 100 streams in
-// turns, an edge has 8 MiB of anonymous memory (RssAnon). If collections left the runs cached,
-// it would have 22 MiB.
+// softRun is a soft reference to the messages of one cached disk read. The next garbage collection
+// clears it, so idle streams cache nothing. Five minutes after filtered consumers have read 100
+// streams in turns, an edge has 8 MiB of anonymous memory (RssAnon). If collections left the
+// messages cached, it would have 22 MiB.
 //
-// A weak.Pointer does not serve here: its Value can block for most of a collection's mark
-// phase, and a reader that blocks under a stream's lock stops all streams.
+// A weak.Pointer does not work here: its Value can block for most of a collection's mark phase, and
+// a reader that blocks under a stream's lock stops all streams.
 type softRun struct{ run atomic.Pointer[run] }
 
 // maxSoft bounds the number of cached disk reads (softRun values) across all tables. The garbage

@@ -19,7 +19,7 @@ const (
 // time, so publishing pays nothing for it and no lookup sorts a whole stream.
 type sortedIndex struct {
 	runs [][]*subj
-	n    int // subjects in all runs
+	n    int // total number of subjects in the sorted slices
 }
 
 // extend adds the next subjects of list to the index as a new sorted slice, and merges that with

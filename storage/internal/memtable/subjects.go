@@ -16,7 +16,7 @@ import (
 // subjectsRead is the number of summaries read from the disk store at once.
 const subjectsRead = 512
 
-// subj returns the in-memory form of the subject.
+// subj converts a subject summary read from disk to the table's in-memory form.
 func (v Subject) subj() subj {
 	return subj{name: v.Name, id: v.ID, sums: sums{v.Msgs, v.Bytes, v.First, v.Last}}
 }
@@ -51,7 +51,7 @@ func (t *Table) lookup(name string) (*subj, error) {
 	return t.adopt(v.subj()), nil
 }
 
-// find is the readers' version of lookup. It takes the lock itself and does not add the subject to
+// find is like lookup, but for readers: it takes the lock itself, and does not add the subject to
 // the table.
 func (t *Table) find(name string) (*subj, error) {
 	t.mu.RLock()
@@ -89,10 +89,10 @@ func (t *Table) loadAll() error {
 	if done {
 		return nil
 	}
-	t.loading.Lock() // prevents eviction meanwhile
+	t.loading.Lock() // holding this mutex keeps shrink from evicting subjects while they are loaded
 	defer t.loading.Unlock()
 	t.reserve()
-	var subs []Subject // grows as needed: most streams have few
+	var subs []Subject // not preallocated, because most streams have few subjects
 	for after := ""; ; {
 		t.mu.RLock()
 		done, evictions := t.complete, t.evictions
@@ -119,8 +119,8 @@ func (t *Table) loadAll() error {
 	}
 }
 
-// reserve grows the list's capacity to hold all subjects. Growing it under the lock would be slow
-// while the garbage collector runs.
+// reserve grows the capacity of t.list in advance, to hold all subjects. Growing the list while
+// holding the lock would be slow when the garbage collector is running.
 func (t *Table) reserve() {
 	t.mu.RLock()
 	list, gen, n := t.list, t.listGen, t.live
@@ -149,8 +149,8 @@ func (t *Table) loadAllLocked() error {
 	return nil
 }
 
-// adoptBatch adds to memory those of subs that are not there yet. A batch shorter than subjectsRead
-// is the last one, and completes the table.
+// adoptBatch adds to memory the subjects in subs that are not there yet. A batch shorter than
+// subjectsRead is the last one, so the table then has all subjects in memory.
 func (t *Table) adoptBatch(subs []Subject) error {
 	for _, v := range subs {
 		if t.subjects[v.Name] == nil {
@@ -169,9 +169,9 @@ func (t *Table) adoptBatch(subs []Subject) error {
 	return nil
 }
 
-// markBrokenLocked records damage to the stored subject summaries, because not every method can
-// return an error. The table then refuses changes until the disk store is repaired. The caller
-// holds the lock.
+// markBrokenLocked records damage to the stored subject summaries. The damage must be recorded
+// because not every method that finds it can return an error. The table then refuses changes until
+// the disk store is repaired. The caller holds the lock.
 func (t *Table) markBrokenLocked(err error) {
 	if t.broken == nil && errors.Is(err, storage.ErrCorrupt) {
 		t.broken = err
@@ -198,7 +198,8 @@ func Broken(t *Table) error {
 	return t.broken
 }
 
-// SetSubjectLimit sets the number of subjects up to which all stay in memory. It is for tests.
+// SetSubjectLimit replaces keepSubjects for t: subjects are evicted from memory only if there are
+// more than n. It is for tests.
 func SetSubjectLimit(t *Table, n int) { t.keep = n }
 
 // InMemory returns how many subjects are in memory. It is for tests.

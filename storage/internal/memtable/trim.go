@@ -44,9 +44,9 @@ func (t *Table) trimFront(upto, n uint64) (uint64, error) {
 	return n, nil
 }
 
-// trimSubject is like trimFront, for a subject that keeps some of its messages. If fewer messages
-// remain than are removed, it sums the sizes of the remaining ones, because reading a message's
-// size takes far longer than removing it.
+// trimSubject is like trimFront, for one subject that keeps some of its messages. Reading a
+// message's size takes far longer than removing the message. So if fewer messages remain than are
+// removed, it reads the sizes of the remaining ones instead.
 func (t *Table) trimSubject(s *subj, upto, n uint64) (uint64, error) {
 	seqs := make([]uint64, 0, min(n, s.msgs))
 	next := s.first
@@ -54,7 +54,7 @@ func (t *Table) trimSubject(s *subj, upto, n uint64) (uint64, error) {
 		seqs = append(seqs, next)
 		var err error
 		if next, err = t.nextOf(s, next+1); err != nil {
-			return t.trimEach(s, upto, n) // trimEach works around damage
+			return t.trimEach(s, upto, n) // fall back to removing the messages one by one, which works around damage
 		}
 	}
 	rest := s.msgs - uint64(len(seqs))
@@ -91,8 +91,8 @@ func (t *Table) trimEach(s *subj, upto, n uint64) (uint64, error) {
 	return n, nil
 }
 
-// sizeOfLast returns the total size of a subject's last n messages, which start at seq. It returns
-// false if some are unreadable.
+// sizeOfLast returns the total size of a subject's last n messages. seq is the sequence of the
+// first of them. ok is false if any of them is unreadable.
 func (t *Table) sizeOfLast(s *subj, seq, n uint64) (bytes uint64, ok bool) {
 	for ; n > 0; n-- {
 		if sl := t.slot(seq); sl != nil {

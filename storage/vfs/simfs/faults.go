@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// Fault is a rule that makes operations fail, complete partly, or take time. The fields up to Len
-// select the operations; a zero field selects all.
+// Fault is a rule that makes operations fail, complete partly, or take time. The fields Op, Suffix,
+// Off and Len select the operations; a zero value in one of them selects all.
 type Fault struct {
 	Op     Op     // OpAny: every operation except OpRead
 	Suffix string // suffix of the file name
-	Off    int64  // with Len: reads and writes that touch bytes Off to Off+Len-1
+	Off    int64  // Off and Len select the reads and writes that touch the bytes Off to Off+Len-1
 	Len    int64
 
 	After int // number of selected operations that succeed first
-	Times int // number of operations affected after that; 0: one, negative: all
+	Times int // number of operations affected after those; 0 means one, and a negative value means all
 
 	Delay time.Duration // duration of an affected operation
 	// Err is the error of an affected operation; if nil, the operation succeeds. A failed write or

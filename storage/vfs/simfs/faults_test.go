@@ -94,7 +94,7 @@ func TestCapacity(t *testing.T) {
 		t.Fatal(err)
 	}
 	d = d.PowerCut()
-	if d.Used() != 0 { // nothing was synced
+	if d.Used() != 0 { // nothing was synced, so the file may or may not have survived the power cut
 		f, err = d.Open("/f", false)
 		must(t, err)
 	} else {

@@ -154,8 +154,8 @@ func (d *FS) PowerCut() *FS {
 	for dir := range d.dirs {
 		n.dirs[dir] = true
 	}
-	// The likelihood that something unsynced is kept differs between cuts:
-	// nothing and everything are likely cases too.
+	// Choose for each power cut how likely unsynced data is to survive. The extremes, that nothing
+	// or everything survives, come up often too.
 	odds := func() float64 { return []float64{0, 1, 0.5, 0.1, 0.9}[d.rng.IntN(5)] }
 	dirs := make([]string, 0, len(d.ops))
 	for dir := range d.ops {
@@ -233,7 +233,7 @@ func (d *FS) Kill() *FS {
 	return n
 }
 
-// successor returns an empty disk of the same kind.
+// successor returns an empty disk with the same settings as d.
 func (d *FS) successor() *FS {
 	n := New(d.rng.Uint64())
 	n.size, n.tear, n.copy = d.size, d.tear, d.copy
@@ -311,7 +311,7 @@ func (n *inode) settle(rng *rand.Rand, odds, tear float64) {
 	n.pending = nil
 }
 
-// sync makes the first covered pending changes durable.
+// sync makes the oldest pending changes durable. covered is their number.
 func (n *inode) sync(covered int) {
 	for _, c := range n.pending[:covered] {
 		if c.data == nil {
@@ -603,7 +603,7 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	err := f.alive("write", f.d.beforeAt(OpWrite, "write", f.name, off, int64(len(p))))
 	defer f.d.mu.Unlock()
 	if err != nil {
-		// Some of it may have been written.
+		// A failed write may still have written part of its data, so write a random part.
 		n := f.d.rng.IntN(len(p) + 1)
 		if !f.closed && n > 0 {
 			f.write(p[:n], off)

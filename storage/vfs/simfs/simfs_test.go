@@ -88,7 +88,7 @@ func TestKillLosesNothing(t *testing.T) {
 	if !bytes.Equal(n.Contents("/d/f"), want) || !slices.Equal(n.Names(""), []string{"/d/f", "/d/g", "/d/i"}) {
 		t.Fatalf("files %v", n.Names(""))
 	}
-	// A kill does not make anything durable either.
+	// A kill does not make unsynced data durable: a power cut after the kill can still lose it.
 	lost := false
 	for seed := range uint64(20) {
 		lost = lost || !bytes.Equal(scenario(t, seed).Kill().PowerCut().Contents("/d/f"), want)
