@@ -12,8 +12,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// A move that is killed after any of its steps leaves all streams intact in one of the two
-// accounts. Repeating the move finishes it.
+// A move of streams from one account to another is killed after each of its steps in turn. All
+// streams must be intact, and all in one of the two accounts. Repeating the move finishes it.
 func TestMoveIsKilled(t *testing.T) {
 	t.Parallel()
 	for _, way := range [][2]string{{"$G", "A"}, {"A", "B"}, {"A", "$G"}} {
@@ -67,8 +67,8 @@ func TestMoveIsKilled(t *testing.T) {
 			if got := whose(); got != to {
 				t.Errorf("%v killed after step %d, and done again: the streams are of %s", way, killed, got)
 			}
-			// Remove the catalog's records, so that the accounts written in the streams' files
-			// decide.
+			// Remove the streams' catalog records, so that recovery has to take each stream's
+			// account from the stream's file.
 			meta = must(metadb.Open(filepath.Join(dir, "meta.db")))
 			if err := errors.Join(meta.Put(catalog.Bucket, metadb.KV{Key: catalog.Key(2)}, metadb.KV{Key: catalog.Key(3)}), meta.Close()); err != nil {
 				t.Fatal(err)

@@ -202,7 +202,7 @@ func TestLimitsOfAccounts(t *testing.T) {
 	if other := must(clients["B"].AccountInfo(ctx)); other.Store != 0 || other.Limits.MaxStore != -1 {
 		t.Errorf("B has %+v", other)
 	}
-	createStream(t, clients["B"], jetstream.StreamConfig{Name: "one", Subjects: []string{"one"}}) // B has no such limits
+	createStream(t, clients["B"], jetstream.StreamConfig{Name: "one", Subjects: []string{"one"}}) // account B does not have A's limits, so it may create a stream without max_bytes
 }
 
 // startSharing starts a node on which account A shares its JetStream with C, which has none.
@@ -235,7 +235,8 @@ func startSharing(t *testing.T, bo broker.Options) (connect func(user string) (*
 	}
 }
 
-// Clients of an account without JetStream can use that of another account which exports its API.
+// Clients of an account without JetStream can use the JetStream of another account, if that account
+// exports its API.
 func TestJetStreamOfAnotherAccount(t *testing.T) {
 	ctx := testContext(t)
 	connect := startSharing(t, broker.Options{})
@@ -279,7 +280,8 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 		t.Errorf("after a client has left: %v", err)
 	}
 
-	// A push consumer delivers while the importing account has a subscriber.
+	// A push consumer in account A delivers to account C, which imports the deliver subject, while
+	// C has a subscriber.
 	nc, _ := connect("C")
 	legacy := must(nc.JetStream())
 	must(legacy.AddConsumer("S", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "push.1", DeliverPolicy: nats.DeliverAllPolicy, AckPolicy: nats.AckNonePolicy}))
@@ -306,8 +308,8 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 	}
 }
 
-// A client consumes two streams of the same name, its own and another account's. Each
-// acknowledgement reaches only the right one.
+// A client consumes from two streams of the same name, one in its own account and one in another.
+// Each acknowledgement reaches only the stream that delivered the message.
 func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 	ctx := testContext(t)
 	export := []accounts.Export{{Service: true, Subject: "$JS.API.>", Answers: accounts.Stream}, {Service: true, Subject: "$JS.ACK.>"}}
@@ -333,7 +335,7 @@ func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 	}
 	a, b := connect("A"), connect("B")
 	own := map[string]jetstream.JetStream{"A": must(jetstream.New(a)), "B": must(jetstream.New(b))}
-	seen := map[string]jetstream.Consumer{"A": nil, "B": nil} // the consumers as seen by B
+	seen := map[string]jetstream.Consumer{"A": nil, "B": nil} // the consumer of each account's stream, as accessed by the client of account B
 	for name, js := range own {
 		createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Retention: jetstream.WorkQueuePolicy})
 		must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))

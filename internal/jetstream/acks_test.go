@@ -22,7 +22,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// However fast a client acknowledges, only a bounded number of records queue ahead of a publish.
+// However fast a client sends acknowledgements, only a bounded number of their log records queue
+// ahead of a publish.
 func TestAcknowledgementsWait(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -48,8 +49,9 @@ func TestAcknowledgementsWait(t *testing.T) {
 	}
 	s := must2(n.e.Stream("QUEUE"))
 	n.e.applier.mu.Lock() // blocks the applier
-	// Start a commit, which blocks in the applier. Otherwise the client's read loop would commit
-	// its first acknowledgement itself, and block there.
+	// Start a commit now, which blocks on the applier's lock that the test holds. Otherwise the
+	// client's read loop would commit its first acknowledgement itself, block there, and read no
+	// further acknowledgements.
 	if err := n.e.order.Propose(s.replica.Group, nil, (&command.DeleteMsg{Seq: msgs + 1}).AppendTo(nil)); err != nil {
 		t.Error(err)
 	}
@@ -60,7 +62,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 		}
 	}
 	eventually(t, "acknowledgements under way", func() bool { return n.e.order.Backlog() > ackBacklog })
-	time.Sleep(100 * time.Millisecond) // gives excess records time to arrive
+	time.Sleep(100 * time.Millisecond) // if acknowledgements were not throttled, more of their records would arrive during this pause
 	waiting := n.e.order.Backlog()
 	n.e.applier.mu.Unlock()
 	if waiting > ackBacklog+64+1 {
@@ -72,8 +74,9 @@ func TestAcknowledgementsWait(t *testing.T) {
 	eventually(t, fmt.Sprint("all acknowledged, of ", msgs), func() bool { return s.State().Msgs == 0 })
 }
 
-// If a message is removed while the record of its delivery is in flight, the durable state does not
-// list it as awaiting an acknowledgement.
+// A message is removed after it was delivered to a client, but before the log record of that
+// delivery is applied. The consumer's durable state must not list the message as awaiting an
+// acknowledgement.
 func TestRemovedWhileDelivered(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir())
@@ -118,7 +121,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	})
 }
 
-// fullProposer is a log that refuses ProposeLazy for lack of space while full is set.
+// fullProposer is a log whose ProposeLazy fails for lack of disk space while its field full is set.
 type fullProposer struct {
 	ordering.Log
 	full    atomic.Bool
@@ -133,8 +136,8 @@ func (p *fullProposer) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) 
 	return p.Log.ProposeLazy(g, tag, parts...)
 }
 
-// Messages acknowledged while the log is completely full leave a work queue as soon as there is
-// space.
+// Messages are acknowledged while the log has no space for the acknowledgements' records. A work
+// queue removes those messages as soon as there is space again.
 func TestAcknowledgedWithoutRoom(t *testing.T) {
 	for _, memory := range []bool{false, true} {
 		runInBubble(t, fmt.Sprintf("state of the consumer in memory %v", memory), func(t *testing.T) {
@@ -148,7 +151,7 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 			for i := range 5 {
 				m := <-batch.Messages()
 				if i == 0 {
-					continue // the message still awaits its acknowledgement
+					continue // leave the first message unacknowledged
 				}
 				full.full.Store(true)
 				if err := m.Ack(); err != nil {
@@ -169,7 +172,8 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 	}
 }
 
-// Records that wait for disk space are not all retried on every event.
+// When many acknowledgement records wait for disk space, a new event does not make the consumer
+// retry all of them.
 func TestManyAcknowledgedWithoutRoom(t *testing.T) { bubble.Test(t, testManyAcknowledgedWithoutRoom) }
 
 func testManyAcknowledgedWithoutRoom(t *testing.T) {
@@ -203,8 +207,8 @@ func testManyAcknowledgedWithoutRoom(t *testing.T) {
 	eventually(t, "they are gone", func() bool { return s.State().Msgs == 0 })
 }
 
-// A confirmed acknowledgement is durable, even if the log had no space for the first attempt and
-// the client repeated it.
+// Once the server has confirmed an acknowledgement, it is durable. That holds even if the log had
+// no space for the first attempt and the client sent the acknowledgement again.
 func TestConfirmedWithoutRoom(t *testing.T) { bubble.Test(t, testConfirmedWithoutRoom) }
 
 func testConfirmedWithoutRoom(t *testing.T) {
@@ -249,8 +253,8 @@ func testConfirmedWithoutRoom(t *testing.T) {
 	}
 }
 
-// A consumer whose records wait for disk space buffers only a bounded number of acknowledgements.
-// Afterwards it continues where it was.
+// While the log has no space, a consumer buffers only a bounded number of acknowledgements. When
+// there is space again, the consumer continues where it was.
 func TestRecordsWaitingAreBounded(t *testing.T) { bubble.Test(t, testRecordsWaitingAreBounded) }
 
 func testRecordsWaitingAreBounded(t *testing.T) {
@@ -286,8 +290,8 @@ func testRecordsWaitingAreBounded(t *testing.T) {
 	eventually(t, "nothing waits", func() bool { return waiting() == 0 })
 }
 
-// A client that waits for an acknowledgement's confirmation gets "no responders" if no consumer
-// takes it.
+// A client that asks for confirmation of an acknowledgement gets "no responders" if no consumer
+// accepts the acknowledgement.
 func TestAcknowledgeWithoutTaker(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()

@@ -35,7 +35,7 @@ type admin struct {
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
 	joined      atomic.Pointer[Cluster]    // see Engine.Join
 	planner     atomic.Pointer[Planner]    // see Engine.OnSubjects
-	heir        atomic.Pointer[catalog.ID] // the stream that is currently taking over subjects from a capture stream; see handover.go
+	heir        atomic.Pointer[catalog.ID] // the stream that is currently taking over subjects from a capture stream (one created to store an export's subjects); see handover.go
 
 	placing commitLock // blocks clients from creating or updating streams while Engine.Place runs; taken before mu
 
@@ -95,7 +95,7 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 		if err := a.proposeCreate(acc, cfg.Name, cfg, [16]byte(newUID()), time.Now()); err != nil {
 			return err
 		}
-		if s, refused = a.streams.lookup(id); s == nil { // the stream was created, but has already gone offline
+		if s, refused = a.streams.lookup(id); s == nil { // the stream was created, but has gone offline since
 			return cmp.Or(refused, api.ErrStreamNotFound)
 		}
 		a.addHolds(s, cfg)
@@ -108,8 +108,9 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 	return s, true, nil
 }
 
-// proposeCreate allocates a group ID and a store for a new stream, and waits until the stream
-// exists. name differs from the configuration's only for a hidden import.
+// proposeCreate allocates a group ID and a store for a new stream, proposes its creation, and waits
+// until the stream exists. name equals cfg.Name, except for an import that is still being built
+// under a hidden name.
 func (a *admin) proposeCreate(acc *tenant.Account, name string, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
 	b, err := json.Marshal(cfg)
 	if err != nil {
@@ -129,9 +130,9 @@ func (a *admin) proposeCreate(acc *tenant.Account, name string, cfg *api.StreamC
 	}
 	switch store := a.stores.takePrepared(group); {
 	case store == nil:
-	case errors.Is(err, api.ErrInsufficientResources): // the command was not logged, and the disk is nearly full
+	case errors.Is(err, api.ErrInsufficientResources): // the command was refused for lack of disk space and is not in the log, so remove the unused store
 		a.stores.discard(group, store)
-	default: // the command may be logged; if it is not, the next start removes the directory
+	default: // keep the directory, because the command may be in the log; if it is not, the next start removes the directory
 		err = errors.Join(err, store.Close())
 	}
 	return err
@@ -156,8 +157,8 @@ func (a *admin) checkQuota(cfg *api.StreamConfig, old *Stream) error {
 	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(id catalog.ID) bool { return old == nil || id != old.replica.ID }))
 }
 
-// addHolds makes a stream with the configuration cfg keep its messages until its exports have
-// delivered them to the hub.
+// addHolds adds the retention holds that exports want on a stream with the configuration cfg. A
+// hold makes the stream keep messages until the hub has stored them.
 func (a *admin) addHolds(s *Stream, cfg *api.StreamConfig) {
 	ask := a.wantedHolds.Load()
 	if ask == nil {
@@ -169,7 +170,7 @@ func (a *admin) addHolds(s *Stream, cfg *api.StreamConfig) {
 		if known || cfg.Retention == api.LimitsPolicy && h.Rules == 0 {
 			continue
 		}
-		if err := s.Hold(&h); err != nil { // not fatal: the export adds its hold itself later
+		if err := s.Hold(&h); err != nil { // not fatal: the export later adds this retention hold itself
 			a.log.Warn("a stream does not keep messages for its export yet", "err", err)
 		}
 	}
@@ -200,8 +201,8 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	if s.replica.Config().Import != nil {
 		return nil, res, api.ErrImport
 	}
-	// The new configuration can change which consumers have their state in the log, so block
-	// changes to consumers until it is applied.
+	// The new configuration can change which consumers write their state to the log. So block
+	// changes to consumers until the configuration is applied.
 	s.consumersMu.Lock()
 	defer s.consumersMu.Unlock()
 	if pedantic {
@@ -239,7 +240,8 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	return s, res, err
 }
 
-// proposeConfig logs a checked configuration. The caller holds the stream's consumersMu.
+// proposeConfig proposes a stream's new configuration, which must already be validated. The caller
+// holds the stream's consumersMu.
 func (a *admin) proposeConfig(s *Stream, svc *service.Service, cfg *api.StreamConfig) (res proposal.Result, _ error) {
 	old := s.Config()
 	b, err := json.Marshal(cfg)
@@ -250,20 +252,21 @@ func (a *admin) proposeConfig(s *Stream, svc *service.Service, cfg *api.StreamCo
 		return res, err
 	}
 	a.addHolds(s, cfg)
-	res, err = svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)) // propose through svc, so that the record is in the same leadership term as those of LogConsumers
+	res, err = svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)) // propose through svc, so that this record belongs to the same leadership term as the records that LogConsumers proposed above
 	if err == nil && res.Rejected != nil {
 		err = res.Rejected
 	}
 	if err == nil && cfg.Retention != old.Retention {
 		svc.Sweeper.AwaitSweep()
 	}
-	if err == nil && s.replica.Memory { // a memory stream writes no log record, so only the catalog keeps the change
+	if err == nil && s.replica.Memory { // a memory stream writes no log records, so its new configuration is durable only in the catalog
 		err = a.stores.saveCatalog()
 	}
 	return res, err
 }
 
-// closesCycle reports whether cfg makes the stream capture its own consumers' deliveries.
+// closesCycle reports whether cfg would create a loop, in which the stream stores the messages that
+// its own push consumers deliver.
 func closesCycle(r *replica.Replica, old, cfg *api.StreamConfig) bool {
 	r.Lock()
 	defer r.Unlock()
@@ -330,9 +333,9 @@ func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, 
 	return removed, nil
 }
 
-// unfinished returns the error for a client whose purge or limit change was still removing messages
-// when this node stopped serving the stream. In a cluster the next leader finishes the removal, so
-// the request must not be retried.
+// unfinished returns the error to send when this node stops serving a stream while a client's purge
+// or lowered limit is still removing messages. In a cluster the next leader finishes the removal,
+// so the request must not be retried.
 func (a *admin) unfinished(s *Stream) error {
 	if s.Replicated() || a.cluster() != nil {
 		return ErrUnknown
@@ -351,14 +354,14 @@ func (a *admin) interruption(s *Stream) error {
 		return storage.ErrFailed
 	case offline != nil:
 		return offline
-	case now != nil && now.UID() == s.UID(): // the stream is a follower now, or has already been repaired
+	case now != nil && now.UID() == s.UID(): // the stream still exists: this node has become a follower, or a repair has replaced the Stream
 		return api.ErrClusterNotAvail
 	}
 	return api.ErrStreamNotFound
 }
 
-// remove deletes this stream, and never a later stream with the same name. A cluster deletes by
-// name.
+// remove deletes exactly the stream s, and never a later stream with the same name. In a cluster,
+// however, the stream is deleted by name.
 func (a *admin) remove(s *Stream) error {
 	if c := a.cluster(); c != nil {
 		return a.bounded(func(ctx context.Context) error { return c.DeleteStream(ctx, s.Account(), s.Name()) })
@@ -372,7 +375,7 @@ func (a *admin) remove(s *Stream) error {
 	return err
 }
 
-// removeNamed deletes a stream, even an offline one that cannot be repaired.
+// removeNamed deletes the stream with the given name, even if it is offline and cannot be repaired.
 func (a *admin) removeNamed(acc *tenant.Account, name string, imports bool) error {
 	err := a.removeLocal(acc.Name(), name, imports)
 	if err == nil {
@@ -381,7 +384,8 @@ func (a *admin) removeNamed(acc *tenant.Account, name string, imports bool) erro
 	return err
 }
 
-// removeLocal deletes a stream of this node. It refuses an online import unless imports is set.
+// removeLocal deletes a stream of this node. Unless imports is set, it refuses to delete an online
+// stream that is imported from the hub.
 func (a *admin) removeLocal(account, name string, imports bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

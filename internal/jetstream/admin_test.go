@@ -11,7 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// The limits of server and account count every stream, however large, and also while it is offline.
+// The server's and the account's storage limits count the max_bytes of every stream, however large
+// the value is, and even while the stream is offline.
 func TestReservations(t *testing.T) {
 	for name, c := range map[string]struct {
 		server  int64
@@ -39,7 +40,7 @@ func TestReservations(t *testing.T) {
 					t.Errorf("%s: %v, want %v", name, err, c.want)
 				}
 				if s != nil {
-					_ = s.Delete() // keeps the next case independent
+					_ = s.Delete() // delete the wrongly created stream, so that it does not affect the next case
 				}
 			}
 			s := must(n.e.EnsureStreamOf("A", api.StreamConfig{Name: "S", MaxBytes: 600}))

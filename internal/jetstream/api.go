@@ -19,7 +19,8 @@ import (
 // APILevel is the JetStream API level of this server.
 const APILevel = api.ServerLevel
 
-// maxInflight limits the number of concurrent requests that wait for the log.
+// maxInflight limits how many API requests may wait at the same time for their commands to be
+// committed.
 const maxInflight = 256
 
 // request is one JetStream API request.
@@ -31,13 +32,13 @@ type request struct {
 	reply   []byte
 	header  []byte
 	data    []byte
-	msg     *broker.Msg    // nil if the request is served outside the client's read loop
-	to      *pacedResponse // set only for a response of many messages
+	msg     *broker.Msg    // the request's message; nil if the request is served outside the client's read loop
+	to      *pacedResponse // where the response goes if it consists of many messages; otherwise nil
 	client  *broker.ClientInfo
 	subject string // the subject as the client sent it
 	hops    uint8
 	applied bool // the request has had an effect and must not be retried
-	absent  bool // the cluster has no such stream, even if this node still has a copy
+	absent  bool // the cluster has no such stream, even if this node still has its data
 	// answered, if not nil, is called after the response has been sent.
 	answered func()
 	// responseHeader is the header block of a successful response; it may be nil.
@@ -47,8 +48,8 @@ type request struct {
 // handler serves a request and returns the response document.
 type handler = func(*request) (any, error)
 
-// inline declares an API operation that runs on the client's read loop. Operations that may wait
-// for the log are declared with logged instead.
+// inline declares an API operation that runs on the client's read loop. An operation that may wait
+// for a commit is declared with the function logged instead.
 func inline(typ string, args int, h handler) requests.Operation[handler] {
 	return requests.Operation[handler]{Type: typ, Args: args, Inline: true, Serve: h}
 }
@@ -123,7 +124,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 	op, opName, args, ok := operations.Find(name[len(apiPrefix):])
 	if !ok {
-		if r.client != nil && r.client.Account != acc.Name() { // the request came through an import, and another service may handle it
+		if r.client != nil && r.client.Account != acc.Name() { // the request came from another account through a service import, and another subscriber may answer it
 			m.Decline()
 			return
 		}
@@ -158,12 +159,12 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 }
 
-// responder is a document that begins with an api.Response.
+// responder is a JSON response document that embeds api.Response.
 type responder interface{ Head() *api.Response }
 
 // respond sends doc as the response, or err if it is not nil.
 func (r *request) respond(typ string, doc any, err error) {
-	if errors.Is(err, ErrUnknown) { // the outcome is unknown, so any response could be wrong
+	if errors.Is(err, ErrUnknown) { // the request may or may not take effect, so send no response: any response could be wrong
 		if r.answered != nil {
 			r.answered()
 		}
@@ -214,14 +215,14 @@ func (r *request) send(header, data []byte) {
 	}
 }
 
-// stream returns the stream that the first argument names.
+// stream returns the stream that is named by the request's first argument.
 func (r *request) stream() (*Stream, error) {
 	s, _, err := r.served()
 	return s, err
 }
 
-// served returns the stream that the first argument names, and the service that handles its
-// clients.
+// served returns the stream that is named by the request's first argument, and the service that
+// handles that stream's clients.
 func (r *request) served() (*Stream, *service.Service, error) {
 	if r.absent {
 		return nil, nil, api.ErrStreamNotFound
@@ -231,7 +232,8 @@ func (r *request) served() (*Stream, *service.Service, error) {
 
 func (r *request) accountInfo() (any, error) { return r.front.streams.count(r.acc.Info(), r.acc), nil }
 
-// audit publishes the request and its response as an advisory, if that has a subscriber.
+// audit publishes the request and its response as an API audit advisory, if the advisory's subject
+// has a subscriber.
 func (r *request) audit(response []byte) {
 	if r.client == nil || !r.acc.HasInterest(api.AuditSubject) {
 		return

@@ -16,7 +16,8 @@ import (
 	"petiole/storage"
 )
 
-// Cluster decides which streams exist when the engine is one node of several.
+// Cluster is the engine's interface to the cluster of which it is a node. The cluster, and not the
+// engine, then decides which streams exist.
 type Cluster interface {
 	// Info describes a stream's replicas. It does not wait for other nodes.
 	Info(account, stream string) *api.ClusterInfo
@@ -52,8 +53,8 @@ func (a *admin) cluster() Cluster {
 	return nil
 }
 
-// clusterWait is the timeout for changes that the server makes itself. Without a majority they
-// would wait forever.
+// clusterWait is the timeout for stream changes that the server itself, and not a client, requests
+// from the cluster. Without it, such a change would wait forever while the cluster has no majority.
 const clusterWait = 30 * time.Second
 
 // bounded calls fn with a context that ends after clusterWait or when the engine closes.
@@ -106,8 +107,8 @@ func (e *Engine) RemoveLocal(account, name string) error {
 	return e.admin.removeLocal(account, name, true)
 }
 
-// CheckConfig refuses a configuration that would make the stream capture its own consumers'
-// deliveries.
+// CheckConfig refuses a configuration under which the stream would store the messages that its own
+// push consumers deliver.
 func (s *Stream) CheckConfig(cfg *api.StreamConfig) error {
 	if closesCycle(s.replica, s.replica.Config(), cfg) {
 		return api.ErrConsumerDeliverCycle
@@ -149,7 +150,8 @@ const (
 	FlowReply
 )
 
-// Target says what a message asks for. Its strings alias the message.
+// Target describes what a message on one of the [Subjects] asks for. Its strings share memory with
+// the message.
 type Target struct {
 	Kind   Kind
 	Stream string // "" if the message concerns no single stream
@@ -185,8 +187,8 @@ func TargetOf(m *broker.Msg) Target {
 	return t
 }
 
-// ForeignAck reports whether m is an acknowledgement for a JetStream domain other than the given one.
-// A handler must decline it.
+// ForeignAck reports whether m is an acknowledgement for a JetStream domain other than the given
+// one. A broker handler must decline such a message.
 func ForeignAck(m *broker.Msg, domain string) bool {
 	return consumer.ForeignAck(view(m.Subject), domain)
 }
@@ -209,15 +211,16 @@ func (e *Engine) Offer(acc *tenant.Account, kind Kind, m *broker.Msg) bool {
 	return true
 }
 
-// Respond sends, counts and audits the response to a Request that the router has served. m may be a
-// clone.
+// Respond sends the response to a Request that the cluster's router has served itself. It also
+// counts the request and publishes the audit advisory. m may be a clone of the original message.
 func (e *Engine) Respond(acc *tenant.Account, m *broker.Msg, t *Target, doc any, err error) {
 	r := request{front: e.frontend, acc: acc, op: t.Op, reply: m.Reply, data: m.Data, client: m.Client, subject: string(m.Subject)}
 	r.respond(t.Type, doc, err)
 }
 
-// RefuseAbsent responds to a Request that is meant for the leader of a stream that does not exist.
-// As on a single server, errors in the request itself are reported first.
+// RefuseAbsent responds to a Request about a stream that does not exist in the cluster, and so has
+// no leader to respond. As on a single server, an error in the request itself takes precedence over
+// "stream not found".
 func (e *Engine) RefuseAbsent(acc *tenant.Account, m *broker.Msg, t *Target) {
 	_, err := operations[t.Op].Serve(&request{acc: acc, args: t.Args, data: m.Data, absent: true})
 	if errors.Is(err, api.ErrClusterRequired) {
@@ -237,8 +240,8 @@ func (r *request) clusterInfo(s *Stream) *api.ClusterInfo {
 	return nil
 }
 
-// consumerCluster derives a consumer's cluster info from that of its stream. A consumer whose state
-// is not logged exists only on the leader.
+// consumerCluster derives a consumer's cluster info from that of its stream. A consumer that does
+// not write its state to the replicated log exists only on the stream's leader.
 func consumerCluster(s *Stream, cfg *api.ConsumerConfig, stream *api.ClusterInfo) *api.ClusterInfo {
 	if stream == nil || consumer.Kept(cfg, s.replica.Config(), s.Replicated()) {
 		return stream
@@ -275,8 +278,9 @@ func (r *request) finish(typ string, doc any, err error) {
 	r.respond(typ, doc, err)
 }
 
-// inCluster replaces "not found" errors that this node cannot be sure of in a cluster. Only the
-// meta group knows which streams exist, and only a stream's leader knows which consumers exist.
+// inCluster replaces a "not found" error if this node cannot be sure of it. In a cluster, only the
+// meta Raft group knows which streams exist, and only a stream's leader knows which consumers
+// exist.
 func (r *request) inCluster(err error) error {
 	switch {
 	case errors.Is(err, api.ErrStreamNotFound), errors.Is(err, ErrClosed), errors.Is(err, storage.ErrClosed),

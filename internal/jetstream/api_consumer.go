@@ -11,7 +11,8 @@ import (
 	"petiole/internal/wire"
 )
 
-// consumer returns the stream and service of the consumer that the arguments name, if it exists.
+// consumer checks that the consumer named by the request's arguments exists, and returns its stream
+// and that stream's service.
 func (r *request) consumer() (*Stream, *service.Service, error) {
 	s, svc, err := r.served()
 	if err != nil {
@@ -89,11 +90,11 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	return r.putDoc(s, name)
 }
 
-// admitCopy checks and adapts the configuration of a consumer for a mirror or a source. It leaves
-// other consumers alone.
+// admitCopy validates and adapts the configuration of a consumer through which a mirror or a source
+// reads the stream. It does nothing for other consumers.
 func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	if c := r.front.admin.cluster(); c != nil && (cfg.ForCopy() || cfg.AckPolicy == api.AckFlowControl) {
-		if err := c.RequireCopies(); err != nil { // an older node would apply its records differently
+		if err := c.RequireCopies(); err != nil { // a node of an older version would apply this consumer's records differently
 			return err
 		}
 	}
@@ -122,7 +123,7 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 		CreateConsumerRequest: req, Stream: &cfg, Count: s.replica.Consumers.NumLimited(),
 		Full: s.acc.ConsumersFull(cfg.Replicas, s.replica.Consumers.NumLimited()), Limits: s.acc.ConsumerLimits(cfg.Replicas),
 	}
-	if cfg.Retention == api.WorkQueuePolicy { // a work queue has few consumers; other streams may have thousands
+	if cfg.Retention == api.WorkQueuePolicy { // only a work queue's checks need the other consumers, and it has few; other streams may have thousands
 		for name, other := range s.replica.Consumers.All() {
 			if name != req.Config.Name && !other.Machine.Config().ForCopy() {
 				c.Others = append(c.Others, consumer.Other{Name: name, Filters: other.Machine.Config().Filters()})
@@ -286,7 +287,7 @@ func pausedUntil(t *time.Time) time.Time {
 
 func (r *request) consumerUnpin() (any, error) {
 	var req api.ConsumerUnpinRequest
-	if err := json.Unmarshal(r.data, &req); err != nil { // this is the only request that accepts unknown fields
+	if err := json.Unmarshal(r.data, &req); err != nil { // decode leniently: this is the only API request in which unknown JSON fields are accepted
 		return nil, api.ErrInvalidJSON.With("err", err)
 	}
 	if req.Group == "" {

@@ -10,7 +10,7 @@ import (
 	"petiole/storage"
 )
 
-// status responds with a status line only.
+// status sends a response that has only a status header and no body.
 func (r *request) status(code int, text string) { r.send(wire.AppendStatus(nil, code, text), nil) }
 
 // directGet serves $JS.API.DIRECT.GET.<stream>[.<subject>]. If the stream does not allow direct
@@ -69,7 +69,7 @@ func (r *request) directFrom(s *Stream) {
 	}
 }
 
-// directAnswer sends a direct get's response of many messages.
+// directAnswer sends the response to a direct get that returns several messages.
 type directAnswer struct {
 	r   *request
 	s   *Stream
@@ -108,9 +108,10 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 	}
 }
 
-// direct sends one message. It adds headers that describe the message, and the (key, value) pairs
-// in more. It omits all headers if the request asks for that, except for multi_last: there the
-// client needs them to tell the subjects apart.
+// direct sends one stored message in response to a direct get. It adds headers that describe the
+// message, and the (key, value) pairs in more. If the request asks for no headers, direct omits
+// them all. The exception is a multi_last request, whose client needs the headers to tell the
+// subjects apart.
 func (r *request) direct(s *Stream, m *storage.Message, req *api.MsgGetRequest, more ...string) {
 	if req.NoHeaders && len(req.MultiLastFor) == 0 {
 		r.send(nil, m.Data)

@@ -18,7 +18,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// watchedBacking records how many messages loaded from it are referenced at the same time.
+// watchedBacking is a store that records how many of the messages loaded from it are still in
+// memory at the same time.
 type watchedBacking struct {
 	filestore.Backing
 	mu     sync.Mutex

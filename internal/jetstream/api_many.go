@@ -8,16 +8,18 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// This file sends responses of many messages. They run outside the client's read loop, at the pace
-// at which the client reads.
+// This file sends API responses that consist of many messages. Such a response is sent outside the
+// client's read loop, and only as fast as the client reads it.
 
 // errNoListener ends a response whose reply subject has lost its subscriber.
 var errNoListener = errors.New("the reply subject has no subscriber")
 
-// flushBytes is the number of bytes of a response that are sent at a time.
+// flushBytes is how many bytes of a multi-message response are sent between two checks that the
+// client keeps up.
 const flushBytes = 64 << 10
 
-// pacedResponse is the destination of a response of many messages.
+// pacedResponse is the destination of a multi-message response, which is sent only as fast as the
+// client reads it.
 type pacedResponse struct {
 	pub    *broker.Publisher
 	queued int // bytes sent since the last check that the client keeps up
@@ -25,8 +27,8 @@ type pacedResponse struct {
 
 // many starts a multi-message response: it calls serve with a copy of the request on a new
 // goroutine. If the client already has several such responses running, its read loop waits until
-// one ends. In a cluster the calling goroutine serves other clients too, so the new goroutine waits
-// instead.
+// one ends. In a cluster the calling goroutine also serves other clients and must not block, so
+// there the new goroutine does the waiting.
 func (r *request) many(serve func(*request)) {
 	c := *r
 	c.reply, c.header, c.data, c.msg = slices.Clone(r.reply), nil, nil, nil

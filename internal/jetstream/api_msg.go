@@ -65,5 +65,6 @@ func damagedText(seq uint64) string {
 	return "message " + strconv.FormatUint(seq, 10) + " is damaged on disk"
 }
 
-// repairingText is the error text for a request that found a damaged file, which starts a repair.
+// repairingText is the error text for a request that has run into a damaged file. Finding the
+// damage starts a repair.
 const repairingText = "the stream's files are damaged and are being repaired; try again"

@@ -131,7 +131,8 @@ func TestAPIErrors(t *testing.T) {
 	}
 }
 
-// An update cannot make a stream capture the deliveries of its own push consumer.
+// An update of a stream is refused if the stream would then store the messages that its own push
+// consumer delivers.
 func TestEditClosesNoCycle(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -159,7 +160,8 @@ func TestNobodyListens(t *testing.T) {
 		if _, err := nc.Request(subject, nil, testwait.Patience); err != nats.ErrNoResponders {
 			t.Errorf("%s: %v", subject, err)
 		}
-		// A client without header support would mistake the status for an empty response.
+		// A client without header support must not get the "no responders" status, because it would
+		// mistake it for an empty response.
 		conn := must(net.Dial("tcp", strings.TrimPrefix(n.srv.ClientURL(), "nats://")))
 		_ = conn.SetDeadline(time.Now().Add(testwait.Patience))
 		r := bufio.NewReader(conn)

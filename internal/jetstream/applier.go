@@ -22,7 +22,7 @@ type applier struct {
 	stores  *stores
 	factory *streamEnv
 	synced  replica.SyncTracker
-	live    bool // recovery is over and the engine serves clients; set before the engine's goroutines start
+	live    bool // true once recovery is over and the engine serves clients; set before the engine's goroutines start
 
 	// mu guards the fields below. It is held during a commit, during recovery, and while a stream
 	// goes offline or comes back.
@@ -34,7 +34,7 @@ type applier struct {
 	largest int       // size of the current commit's largest record, in bytes
 }
 
-// onCommit applies committed records. The log makes one call at a time.
+// onCommit applies committed records. The log never calls it concurrently.
 func (a *applier) onCommit(records []wal.Record) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -43,13 +43,14 @@ func (a *applier) onCommit(records []wal.Record) {
 	}
 }
 
-// answerEvery is the number of records of a large commit whose responses are sent together. So a
-// publisher with a full window can continue while the rest of the commit is applied.
+// answerEvery is how many records of a large commit are applied before their responses are sent. A
+// publisher that has reached its limit of unacknowledged messages can then continue while the rest
+// of the commit is applied.
 const answerEvery = 512
 
 // applyAndAnswer applies records, sends their responses, and returns how many it has applied. It
-// stops early after a stream's file had to be opened: that takes milliseconds, and each further
-// record may need to open another.
+// stops early if a record made it open a stream's file. Opening takes milliseconds, and each
+// further record may open another file, which would delay the responses.
 func (a *applier) applyAndAnswer(records []wal.Record) (applied int) {
 	for opened := a.files.Opened(); applied == 0 || applied < len(records) && a.files.Opened() == opened; {
 		rest, n := records[applied:], 1
@@ -68,7 +69,7 @@ func (a *applier) applyAndAnswer(records []wal.Record) (applied int) {
 		s.touched = false
 		a.committed(s.replica, last)
 	}
-	a.answers.Flush() // after committed, so that DurableState includes every acknowledged message
+	a.answers.Flush() // flush only after the calls of a.committed, so that DurableState includes every acknowledged message
 	a.checkpointer.Applied(a.bytes, a.largest)
 	clear(a.touched)
 	a.touched, a.bytes, a.largest = a.touched[:0], 0, 0
@@ -90,7 +91,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 	s := a.groups[g]
 	if s == nil {
 		d, refused := a.repairs.Of(g), api.ErrStreamNotFound
-		if a.catalog.Replicated(uint64(g)) { // these records were proposed just before the stream became a replica, and no longer apply
+		if a.catalog.Replicated(uint64(g)) { // these records were proposed just before the stream was converted to a replicated stream, and are no longer applied
 			refused = api.ErrClusterNotAvail
 		}
 		for i := range run {
@@ -110,7 +111,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		return nil
 	}
 	n, err := a.applyStream(s, run)
-	if n > 0 && !s.touched { // also after an error: the proposers of the n applied records still wait for them to become durable
+	if n > 0 && !s.touched { // do this even after an error: the proposers of the n applied records still wait for them to become durable
 		s.touched = true
 		a.touched = append(a.touched, s)
 	}
@@ -145,8 +146,8 @@ func (a *applier) applyStream(s *Stream, run []wal.Record) (n int, err error) {
 	return len(run), nil
 }
 
-// tag returns the value that the proposer attached to a record, which identifies who waits for the
-// result. It returns nil during replay.
+// tag returns the value that the proposer attached to a record. The value identifies the client or
+// caller that waits for the result. tag returns nil during replay.
 func (a *applier) tag(r *wal.Record) any {
 	if !a.live {
 		return nil
@@ -154,8 +155,8 @@ func (a *applier) tag(r *wal.Record) any {
 	return a.order.Tag(r)
 }
 
-// committed makes the replica's state at lsn the one that is reported as durable. If the log is not
-// yet synced through lsn, that happens after the next sync.
+// committed reports the replica's state at lsn as its durable state. If the log is not yet synced
+// through lsn, the report is deferred until the next sync.
 func (a *applier) committed(r *replica.Replica, lsn storage.LSN) {
 	if a.o.SyncInterval <= 0 {
 		r.Durable.Set(r.Store.State())
@@ -187,8 +188,9 @@ func (a *applier) whileOnline(r *replica.Replica, fn func(*Stream)) bool {
 	return true
 }
 
-// add puts a stream online. If d is not nil, s replaces that offline stream. A live engine also
-// starts the stream's service before any request can see the stream. The caller holds mu.
+// add puts the stream s online. If d is not nil, s replaces that offline stream. Once recovery is
+// over, add also starts the stream's service, before any request can see the stream. The caller
+// holds mu.
 func (a *applier) add(s *Stream, d *repair.Stream) error {
 	s.replica.Lock()
 	defer s.replica.Unlock()

@@ -6,8 +6,8 @@ import (
 )
 
 // fence keeps records of the local log from being applied to a stream that is being converted to a
-// replica. Their proposers get no response yet: until the store is marked as a replica, a restart
-// would still replay these records.
+// replicated stream. The proposers of these records get no response yet: until the store is marked
+// as replicated, a restart would still replay the records.
 type fence struct {
 	tags     []any
 	released bool
@@ -32,9 +32,9 @@ func (a *applier) releaseFence(s *Stream, fate proposal.Fate) {
 	s.fence = &fence{released: true}
 }
 
-// handOver removes a stream from the applier at the end of its conversion to a replica. The stream
-// continues as the replica that rec describes. handOver reports false if the stream is deleted or
-// offline.
+// handOver removes a stream from the applier at the end of its conversion to a replicated stream.
+// From then on a Raft log drives the stream, and rec is its catalog record. handOver reports false
+// if the stream is deleted or offline.
 func (a *applier) handOver(s *Stream, rec *catalog.Record) bool {
 	return a.whileOnline(s.replica, func(s *Stream) {
 		a.catalog.Put(rec, 0)

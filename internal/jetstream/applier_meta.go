@@ -13,8 +13,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// applyMeta applies a record that creates or deletes a stream. Such records form the log's meta
-// group. The caller holds mu.
+// applyMeta applies a record that creates or deletes a stream. Such records have the group ID
+// storage.MetaGroup in the log. The caller holds mu.
 func (a *applier) applyMeta(r *wal.Record) error {
 	switch command.KindOf(r.Data) {
 	case command.KindStreamCreate, command.KindStreamOf:
@@ -92,9 +92,10 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 	return nil
 }
 
-// superseded reports whether recovery already knows a later stream of the same name. A name is
-// reused only after a deletion, so the higher group ID wins. If the known stream is the earlier
-// one, superseded deletes it, because the record of its deletion may be lost.
+// superseded is called for a record that creates a stream. It reports whether recovery already
+// knows a later stream of the same name. A name is reused only after a deletion, so the stream with
+// the higher group ID is the one that exists. If the known stream is the earlier one, superseded
+// deletes it, because the record of its deletion may be lost.
 func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record) bool {
 	had := storage.GroupID(0)
 	if s := a.streams.get(id); s != nil {
@@ -113,7 +114,7 @@ func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record
 
 func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	a.catalog.Used(c.Group)
-	if a.catalog.Replicated(c.Group) { // only the cluster removes a replica
+	if a.catalog.Replicated(c.Group) { // ignore the deletion: the stream is replicated now, and only the cluster may remove it
 		a.answers.Reject(a.tag(r), api.ErrClusterNotAvail)
 		return
 	}
@@ -122,7 +123,7 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 		if s.replica.Erasing() {
 			a.adoptErasure(r.LSN)
 		}
-		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before a.remove, so that a concurrent Trim never drops log records that the stream still needs
+		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // do this before a.remove, so that a concurrent Trim never drops log records that the stream still needs
 		a.remove(s, s.stopDeleted)
 		if a.live {
 			a.housekeeping.Wake()
@@ -133,7 +134,7 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 		d.Delete()
 		a.adoptErasure(r.LSN) // the stream's file may list deleted messages that still have to be overwritten in the log
 		a.catalog.Remove(c.Group, files, r.LSN, held)
-		a.repairs.Offline.Remove(d) // before the response, after which a client may reuse the name
+		a.repairs.Offline.Remove(d) // do this before the response is sent, because the client may then reuse the stream's name
 		a.housekeeping.Wake()
 	} else {
 		a.catalog.Remove(c.Group, nil, r.LSN, 0)
@@ -149,14 +150,14 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 // record that deleted the stream.
 func (a *applier) adoptErasure(lsn storage.LSN) {
 	a.catalog.AdoptErasure(lsn, false)
-	if a.live { // during recovery there is no need: the eraser checks when it starts
+	if a.live { // during recovery the eraser need not be woken: it looks for work when it starts
 		a.factory.services.WakeEraser()
 	}
 }
 
-// recreate resets a stream that has no checkpoint to its first configuration, if r is the record
-// that created it. The catalog may hold a later configuration, and replay must start from the
-// original.
+// recreate resets a stream to its first configuration, if r is the record that created the stream
+// and the stream has no checkpoint. The catalog may hold a later configuration, but replay must
+// start from the first one.
 func (a *applier) recreate(r *wal.Record) error {
 	rec, err := createdBy(r)
 	if rec == nil || err != nil {
@@ -177,7 +178,8 @@ func (a *applier) recreate(r *wal.Record) error {
 	return a.add(again, nil)
 }
 
-// createdBy returns the stream that a record of the meta group creates, or nil.
+// createdBy returns the catalog record of the stream that the log record r creates, or nil if r
+// creates none.
 func createdBy(r *wal.Record) (*catalog.Record, error) {
 	var c command.StreamCreate
 	if !command.CreatesStream(r.Data) || c.Decode(r.Data) != nil {

@@ -30,7 +30,7 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 	d.Begin(s.replica.Holds(), a.journal.Applied(), rest)
 	a.log.Error("a stream is out of service until its files are repaired: they are damaged or cannot be opened. Other streams are not affected",
 		"stream", s.replica.ID.String(), "directory", a.dir.Stream(s.replica.Group), "err", cause)
-	a.repairs.Offline.Add(d) // before a.remove, so that a concurrent Trim never drops log records that the stream still needs
+	a.repairs.Offline.Add(d) // do this before a.remove, so that a concurrent Trim never drops log records that the stream still needs
 	a.remove(s, s.stop)
 	for i := range rest {
 		a.postpone(d, &rest[i])
@@ -66,7 +66,7 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 	for _, subj := range d.Record.Config.Subjects {
 		sub, err := acc.Handle(subj, func(m *broker.Msg) {
 			switch {
-			case string(m.Subject) == callout.Subject: // no stream captures this subject; see [broker.Account.Rehandle]
+			case string(m.Subject) == callout.Subject: // ignore auth callout requests, which no stream stores; see [broker.Account.Rehandle]
 				m.Decline()
 			case !m.Capture(d.Record.Name, func(m *broker.Msg) bool { return a.isExported(d.ID(), m.Subject) }):
 			case m.Relayed:
@@ -93,7 +93,8 @@ func (a *applier) startRepairs() {
 	}
 }
 
-// isOffline reports whether d is still offline. It waits for a commit that is being applied.
+// isOffline reports whether the stream d is still offline. If a commit is being applied, isOffline
+// first waits for it to finish.
 func (a *applier) isOffline(d *repair.Stream) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -128,15 +129,15 @@ func (a *applier) bringOnline(d *repair.Stream, s *Stream) (bool, error) {
 	return true, nil
 }
 
-// waitsForRoom reports whether recovery should leave a new stream offline until there is disk
-// space, after its file failed to open with err. An engine opened as a [Replica] fails instead,
-// because it never brings a stream back online.
+// waitsForRoom is called when a new stream's file has failed to open with err during recovery. It
+// reports whether the stream should stay offline until there is disk space. An engine opened as a
+// [Replica] fails instead, because it never brings a stream back online.
 func (a *applier) waitsForRoom(err error) bool {
 	return !a.live && !a.o.replica && (repair.NoRoomForFile(err) || space.Transient(err))
 }
 
-// markUnopened wraps err in [repair.ErrUnopened] if it says that an intact file temporarily cannot
-// be opened.
+// markUnopened wraps err in [repair.ErrUnopened] if err means that a file is intact but temporarily
+// cannot be opened.
 func (a *applier) markUnopened(err error) error {
 	if a.o.replica || repair.IsDamage(err) || !space.Transient(err) {
 		return err

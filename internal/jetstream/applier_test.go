@@ -16,8 +16,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// A batch that waits for a deferred sync gets its response even if a later record of its commit
-// finds damage.
+// A batch from an edge waits for the log's next periodic sync. It must get its response even if a
+// later record in the same commit finds damage.
 func TestIngestBeforeDamage(t *testing.T) {
 	var failed atomic.Bool
 	n := startNode(t, t.TempDir(), func(o *Options) {
@@ -67,8 +67,8 @@ func TestIngestBeforeDamage(t *testing.T) {
 }
 
 // The messages of an edge's batch are readable by the time the batch is acknowledged. Otherwise a
-// key that the batch overwrites would have no value for a moment: the old message is removed, and
-// Range ends before the new one.
+// key-value entry that the batch overwrites would have no value for a moment: the old message is
+// already removed, and Range would stop before the new one.
 func TestIngestIsReadableWhenAnswered(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))

@@ -98,8 +98,8 @@ func sendBatch(t *testing.T, nc *nats.Conn, subject string, sizes []int, last ..
 	return string(answer.Data)
 }
 
-// The server's limit applies to the total size of a batch. A refused batch stores nothing, and its
-// retry is not a duplicate.
+// The server's storage limit applies to the total size of an atomic batch. A refused batch stores
+// nothing, and a retry of it is not treated as a duplicate.
 func TestBatchQuota(t *testing.T) {
 	const limit, part = 100_000, 15_000
 	for _, kind := range []string{"file", "memory"} {

@@ -15,8 +15,9 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// With limited address space, messages are refused as on a full disk before mapping a file can
-// fail. A restart finds all messages, and a purge makes room.
+// With limited address space, the server refuses messages, as it does on a full disk, before the
+// files get too large to be mapped into memory. A restart finds all messages, and a purge makes
+// room.
 func TestCapacity(t *testing.T) {
 	t.Parallel()
 	const capacity, size = 24 << 20, 64 << 10

@@ -17,8 +17,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// A checkpoint that cannot open the stream's file on a full disk is retried when there is space,
-// even if space appears immediately.
+// A checkpoint that cannot open the stream's file on a full disk is retried when there is space.
+// That holds even if the space becomes available right after the failure.
 func TestCheckpointOpensFileLater(t *testing.T) { bubble.Test(t, testCheckpointOpensFileLater) }
 
 func testCheckpointOpensFileLater(t *testing.T) {
@@ -27,8 +27,9 @@ func testCheckpointOpensFileLater(t *testing.T) {
 	n := startInProcess(t, dir, func(o *Options) {
 		o.openStore = func(store string, o msgstore.Options) (filestore.Backing, error) {
 			if full.Load() {
-				// If there is a ballast file (reserved disk space), it is removed and the open is
-				// retried at once. So let the disk have space again only when that file is gone.
+				// On a full disk the engine removes the ballast file (reserved disk space) and
+				// retries the open at once. That retry must fail too, so let the disk have space
+				// again only when the ballast is gone.
 				if _, err := os.Stat(filepath.Join(dir, "ballast")); errors.Is(err, os.ErrNotExist) {
 					full.Store(false)
 				}
@@ -45,7 +46,7 @@ func testCheckpointOpensFileLater(t *testing.T) {
 	}
 	s := must2(n.e.Stream("S"))
 	eventually(t, "its file is closed", func() bool { return must(s.replica.CloseIdle()) })
-	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // marks only metadata as changed and no messages, as an acknowledgement does
+	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // gives the next checkpoint only metadata to write and no messages, as an acknowledgement would
 	synctest.Wait()                                          // wait for the housekeeper now, or it could recreate the ballast file later
 	full.Store(true)
 	if err := n.e.checkpointer.Checkpoint(s.replica); err != nil {

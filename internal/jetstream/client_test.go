@@ -87,7 +87,7 @@ func TestPullConsumer(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer cc.Stop()
-			publishN(t, js, "s.b", 10) // delivered as they come
+			publishN(t, js, "s.b", 10) // the running consumer gets these messages as they are published
 			select {
 			case <-done:
 			case <-time.After(testwait.Patience):
@@ -154,7 +154,7 @@ func TestConsumerStateSurvives(t *testing.T) {
 			s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 			publishN(t, js, "s", 10)
 			c := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))
-			if !checkpoint { // the consumer is in the file, and its acknowledgements are in the log
+			if !checkpoint { // checkpoint only now, so that the consumer is in the stream's file but its acknowledgements are only in the log
 				if err := n.e.Checkpoint(); err != nil {
 					t.Fatal(err)
 				}

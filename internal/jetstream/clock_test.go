@@ -39,11 +39,11 @@ type agesModel struct {
 	m    *stream.Machine
 	cfg  api.StreamConfig
 	st   storage.Store
-	log  [][]byte // all records
+	log  [][]byte // all records that the stream has logged
 	hist []string
 
-	real, begun time.Duration // true time since the model began, and its value at the last start
-	set         int64         // the wall clock is set + real
+	real, begun time.Duration // real is the true time since the simulation began, and begun is its value when the process last started
+	set         int64         // the wall clock's offset: it shows this value plus the true time
 	clock       *clock.Ages
 	saved       clock.Saved
 	savedAt     time.Duration
@@ -111,7 +111,8 @@ func (a *agesModel) open(replay bool) {
 	replica.EstimateAges(a.m, a.st, a.clock.Since, a.toldAt, nil)
 }
 
-// tell logs a reading of both clocks, as a stream's service does.
+// tell writes a reading of the age clock and the wall clock to the simulated log, as a stream's
+// service does.
 func (a *agesModel) tell(always bool) {
 	aged := a.aged()
 	if always || aged-a.wall() != a.told || aged-a.toldAt >= int64(clock.LogEvery) {
@@ -164,8 +165,9 @@ func (a *agesModel) expire() {
 		switch gone := err != nil; {
 		case gone && lived < m.age-2*clock.MinJump:
 			a.fatal("message %d was to live for %v and went after %v", seq, m.age, lived)
-		// Allow some lateness: messages from edges, and those stored while the clock is behind,
-		// share entries of the time index, so their ages are approximate.
+		// Allow a message to expire somewhat late. Messages from edges, and those stored while the
+		// wall clock is behind, share entries in the stream's index of storage times, so their ages
+		// are approximate.
 		case !gone && lived-(a.doubted-m.doubted) > m.age+m.age/16+2*time.Second:
 			a.fatal("message %d was to live for %v and is there after %v, of which %v do not count", seq, m.age, lived, a.doubted-m.doubted)
 		case gone:
@@ -197,10 +199,10 @@ func (a *agesModel) restart() {
 	case 1:
 		a.set -= a.rnd.Int64N(int64(10_000 * time.Hour))
 	case 2:
-		a.set = -int64(a.real) + 1 // 1970
+		a.set = -int64(a.real) + 1 // set the wall clock back to 1970
 	}
 	passed := time.Duration(aged-last.Aged) + off
-	if time.Duration(clock.TrustedElapsed(last.Wall, a.wall())) > passed { // a forward jump of less than a day looks like downtime
+	if time.Duration(clock.TrustedElapsed(last.Wall, a.wall())) > passed { // avoid a forward jump of less than a day, which the age clock cannot tell from downtime
 		a.set -= int64(clock.MaxDowntime)
 	}
 	a.doubted += passed - time.Duration(clock.TrustedElapsed(last.Wall, a.wall()))
@@ -208,8 +210,9 @@ func (a *agesModel) restart() {
 	a.open(!stop)
 }
 
-// Whatever clock jumps and crashes happen, no message expires before its age. None stays longer,
-// except for downtime that looks like a clock jump.
+// However the clock jumps and the process crashes, no message expires before it has reached its
+// maximum age. No message stays longer either, except by the length of any downtime that looked
+// like a clock jump.
 func TestAgesModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(400) {
@@ -242,7 +245,7 @@ func TestAgesModel(t *testing.T) {
 	}
 }
 
-// Since does not count jumps of the wall clock.
+// The elapsed time that Ages.Since returns does not include jumps of the wall clock.
 func TestSince(t *testing.T) {
 	const hour = int64(time.Hour)
 	c := new(clock.Ages)
@@ -256,7 +259,7 @@ func TestSince(t *testing.T) {
 		{99 * hour, 4 * time.Hour},
 		{100*hour + hour/2, 150 * time.Minute},
 		{302 * hour, time.Hour},
-		{50 * hour, 3 * time.Hour}, // more than a day before the start
+		{50 * hour, 3 * time.Hour}, // this is more than a day before the clock's start, so only the 3 hours since the start count
 	} {
 		if got := c.Since(tc.then, now(303*hour, 3*time.Hour)); got != tc.want {
 			t.Errorf("since %v: %v, want %v", time.Duration(tc.then), got, tc.want)
@@ -338,8 +341,9 @@ func expiresIn(t *testing.T, n *node, name string) time.Duration {
 	return time.Duration(at - n.e.clock.Aged(n.e.o.Now()))
 }
 
-// A board without a battery boots in 1970, and later with the right time. Messages from 1970 are
-// kept as long as any others, regardless of restarts and of the times in other streams.
+// A board without a clock battery first boots with its clock in 1970, and later with the right
+// time. Messages stored in "1970" are kept as long as any others, regardless of restarts and of the
+// timestamps in other streams.
 func TestBoardWithoutClock(t *testing.T) {
 	const month = 30 * 24 * time.Hour
 	for _, stop := range []bool{true, false} {
@@ -371,8 +375,8 @@ func TestBoardWithoutClock(t *testing.T) {
 	}
 }
 
-// New messages expire on time even if the newest message was days old at the start, and after the
-// clock was set.
+// New messages expire on time even if the stream's newest message was days old when the server
+// started, and even after the wall clock was set.
 func TestExpiryAfterQuietStart(t *testing.T) {
 	ctx, dir, clock := testContext(t), t.TempDir(), new(leaping)
 	n := startNode(t, dir)
@@ -541,8 +545,8 @@ func TestIngestedAge(t *testing.T) {
 	}
 }
 
-// An older version logs no clock readings. Messages that it stores between two runs do not inherit
-// the age of earlier messages from an edge.
+// An older version, which logs no clock readings, stores messages between two runs of this version.
+// Those messages must not be treated as being as old as earlier messages from an edge.
 func TestAgesOfOlderProgram(t *testing.T) {
 	dir, clock := t.TempDir(), new(leaping)
 	start := func(after time.Duration) *node {

@@ -61,8 +61,9 @@ func TestFilesShrink(t *testing.T) {
 	if err := s.Purge(ctx, jetstream.WithPurgeKeep(kept)); err != nil {
 		t.Fatal(err)
 	}
-	// A compaction in mid-purge may leave up to 8 MiB that are not worth another.
-	// The publishes are bounded, or they would fill the file again.
+	// A compaction that ran in the middle of the purge may leave up to 8 MiB unused, which is too
+	// little to trigger another. Limit the number of further publishes, or they would make the file
+	// large again.
 	more := 200
 	eventually(t, "the file is small", func() bool {
 		if more--; more > 0 {
@@ -84,7 +85,8 @@ func TestFilesShrink(t *testing.T) {
 	eventually(t, "nothing else is left", func() bool { return len(must(filepath.Glob(file+"*"))) == 1 })
 }
 
-// wastefulBacking is a store that asks for a compaction, which fails, once its error is set.
+// wastefulBacking is a store that, once its error is set, reports enough unused space for a
+// compaction. The compaction then fails with that error.
 type wastefulBacking struct {
 	*msgstore.Store
 	err *atomic.Pointer[error]
@@ -98,7 +100,8 @@ func (b wastefulBacking) Compact(context.Context, msgstore.CompactOptions) (msgs
 	return msgstore.CompactReport{}, *b.err.Load()
 }
 
-// The reason for a postponed compaction is reported. A failed write stops the process.
+// If a compaction has to be postponed, the stream reports why. If a write fails during a
+// compaction, the process stops.
 func TestCompactionThatCannotBe(t *testing.T) {
 	var errs [2]atomic.Pointer[error] // the errors of the first and the second stream's store
 	fail := func(i int, e error) { errs[i].Store(&e) }
@@ -123,7 +126,7 @@ func TestCompactionThatCannotBe(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "T", Subjects: []string{"t"}})
 	publishN(t, js, "t", 1)
 	fail(1, fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO))
-	must(js.PublishAsync("t", nil)) // makes the compactor check the file again; the engine may fail before it acknowledges
+	must(js.PublishAsync("t", nil)) // a new message makes the compactor examine the file again; do not wait, because the engine may fail before it acknowledges
 	select {
 	case got := <-n.fail:
 		if !errors.Is(got, syscall.EIO) {
@@ -139,8 +142,8 @@ func TestCompactionThatCannotBe(t *testing.T) {
 	n.srv = nil
 }
 
-// scrubbedBacking is a store that asks for a compaction, and whose check for damage (Scrub) runs
-// until it is cancelled.
+// scrubbedBacking is a store that always reports enough unused space for a compaction. Its check
+// for damage (Scrub) runs until it is cancelled.
 type scrubbedBacking struct {
 	*msgstore.Store
 	scrubs, compacted chan struct{}
@@ -166,7 +169,7 @@ func TestFilesShrinkWhileScrubbed(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	_, js := n.connect()
-	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}) // before the first scrub
+	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}) // create the stream before the restart, so that it exists when the first check for damage starts
 	n.stop()
 	n = startNode(t, dir, func(o *Options) {
 		o.compactEvery, o.scrubFirst = 5*time.Millisecond, 200*time.Millisecond
@@ -185,7 +188,7 @@ func TestFilesShrinkWhileScrubbed(t *testing.T) {
 		}
 	}
 	wait(b.scrubs, "no scrub begins")
-	for range 2 { // the first compaction may have started before the scrub
+	for range 2 { // wait for two compactions: the first may have started before the check for damage did
 		publishN(t, js, "s", 1)
 		wait(b.compacted, "nothing is compacted while a scrub runs")
 	}

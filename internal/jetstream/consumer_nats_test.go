@@ -25,7 +25,8 @@ import (
 // of comparing. The files in testdata/consumer were recorded from nats-server 2.15.2.
 var recordFrom = flag.String("record-consumers", "", "record transcripts of consumers from the NATS server at this `URL`")
 
-// talk is a session with a server about the consumer C of the stream S. It records a transcript.
+// talk is a scripted test session with a server, about the consumer C of the stream S. It records
+// the server's responses in a transcript.
 type talk struct {
 	t    *testing.T
 	nc   *nats.Conn
@@ -43,7 +44,7 @@ func (c *talk) request(subject string, body []byte) (*nats.Msg, error) {
 	return c.nc.RequestWithContext(ctx, subject, body)
 }
 
-// nextMsg returns the next message that arrives on label's subject within d.
+// nextMsg returns the next message that arrives within d on the subscription with the given label.
 func (c *talk) nextMsg(label string, d time.Duration) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
@@ -57,7 +58,7 @@ var unstable = map[string]bool{
 	"timestamp": true, "metadata": true, "pinned_ts": true,
 }
 
-// plain removes the values that differ from run to run.
+// plain removes the values that differ between test runs from a decoded JSON document.
 func plain(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -134,7 +135,7 @@ func (c *talk) info() {
 
 // stream records the stream's messages, after a short wait for removals.
 func (c *talk) stream() {
-	time.Sleep(100 * time.Millisecond) // there is no signal for a finished removal
+	time.Sleep(100 * time.Millisecond) // sleep, because nothing signals that a removal has finished
 	m, err := c.request("$JS.API.STREAM.INFO.S", nil)
 	if err != nil {
 		c.t.Fatal(err)
@@ -191,7 +192,7 @@ func (c *talk) next(label, body string) {
 
 var flowSubject = regexp.MustCompile(`\$JS\.FC\.\S+`)
 
-// expect records n messages that arrive on label's subject.
+// expect records n messages that arrive on the subscription with the given label.
 func (c *talk) expect(label string, n int) {
 	c.t.Helper()
 	c.listen(label)
@@ -240,7 +241,8 @@ func (c *talk) ack(i int, payload string) {
 	}
 }
 
-// ackNext acknowledges a message and requests more on label's subject.
+// ackNext acknowledges a message with +NXT, which requests more messages for the subscription with
+// the given label.
 func (c *talk) ackNext(i int, payload, label string) {
 	if err := c.nc.PublishRequest(c.msgs[i].Reply, c.listen(label), []byte(payload)); err != nil {
 		c.t.Fatal(err)
@@ -688,8 +690,8 @@ func TestConsumerTranscripts(t *testing.T) {
 		run := func(t *testing.T) {
 			var connect nats.Option
 			if *recordFrom == "" {
-				// Advance the fake clock, so that the scripts' fixed dates are past or future as
-				// they are in real time.
+				// Advance the fake clock to 2026, so that the fixed dates in the scripts lie in the
+				// past or the future just as they do in real time.
 				time.Sleep(time.Until(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)))
 				connect = nats.InProcessServer(startNodeOn(t, t.TempDir(), broker.Options{NoListen: true}).srv)
 			}
@@ -710,7 +712,7 @@ func TestConsumerTranscripts(t *testing.T) {
 					t.Errorf("deleting the stream: %v %s", err, m.Data)
 				}
 				if *recordFrom != "" {
-					time.Sleep(time.Second) // nats-server removes files after answering
+					time.Sleep(time.Second) // nats-server removes a stream's files only after it has responded, so give it time
 				}
 			}()
 			m, err := c.request("$JS.API.STREAM.CREATE.S", []byte(`{"name":"S","subjects":["s.>"]`+tr.stream+`}`))
@@ -788,7 +790,7 @@ func TestAcknowledgedSurvivesCrash(t *testing.T) {
 				i := 0
 				for m := range batch.Messages() {
 					if r, ok := done[string(m.Data())]; ok {
-						if r == round { // the redelivery was in flight before the acknowledgement
+						if r == round { // this redelivery is harmless: it was already in flight when the message was acknowledged
 							continue
 						}
 						t.Fatalf("round %d: %s came again after its acknowledgement", round, m.Data())

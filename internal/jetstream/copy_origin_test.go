@@ -16,7 +16,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// originRig is a server whose stream C mirrors or sources its stream O through a consumer.
+// originRig is a test server with two streams. Stream C mirrors or sources stream O, and reads it
+// through a consumer.
 type originRig struct{ *copyRig }
 
 func newOriginRig(t *testing.T, o, c jetstream.StreamConfig, tweak ...func(*Options)) originRig {
@@ -43,7 +44,7 @@ func (r originRig) createCopy() {
 	settleCopies()
 }
 
-// publish publishes each text to the subject that is its first letter.
+// publish publishes each text as a message. The first letter of the text is used as the subject.
 func (r originRig) publish(texts ...string) {
 	for _, text := range texts {
 		must(r.js.Publish(testContext(r.t), text[:1], []byte(text)))
@@ -67,7 +68,7 @@ func TestMirrorOfLimitsStream(t *testing.T) {
 		r.createCopy()
 		must(r.js.CreateConsumer(testContext(t), "O", jetstream.ConsumerConfig{Durable: "ONLY"}))
 		r.end(false)
-		r.open(t, r.dir) // a start sequence beyond the origin's end must not be mistaken for a restored origin
+		r.open(t, r.dir) // after this restart, the mirror's start sequence is beyond O's last message; that must not be mistaken for O having been restored from a backup
 		r.publish("a2", "b3", "a4", "b5", "a6")
 		r.expect("4=a4 6=a6")
 		r.expectOrigin("1=a1 2=a2 3=b3 4=a4 5=b5 6=a6", 1)
@@ -94,7 +95,7 @@ func TestSourceOfRecreatedStream(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		r.createOrigin(jetstream.StreamConfig{})
-		r.publish("b1") // waits for one second
+		r.publish("b1") // publish also waits a second, in which the source has to find the recreated stream
 		r.expect("1=a1 2=a2 3=b1")
 		r.expectError(0, "")
 	})
@@ -111,7 +112,7 @@ func TestCopyConsumesOrigin(t *testing.T) {
 			r.expectOrigin("", 1)
 			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
 			r.publish("a2", "a3")
-			r.expectOrigin("2=a2 3=a3", 1) // the messages were delivered, but stay in O because C is full
+			r.expectOrigin("2=a2 3=a3", 1) // the messages were delivered to C's feed, but stay in O because C is full and has not stored them
 
 			r.end(false)
 			r.open(t, r.dir)
@@ -124,7 +125,7 @@ func TestCopyConsumesOrigin(t *testing.T) {
 			r.expect("1=a1 2=a2 3=a3")
 			r.expectOrigin("", 1)
 
-			for range 1100 { // more than max_ack_pending
+			for range 1100 { // publish more messages than the consumer's max_ack_pending
 				must(r.js.PublishAsync("b", nil))
 			}
 			settleCopies()
@@ -227,8 +228,8 @@ func (o *scriptedOrigin) respond(op string, doc any) {
 	synctest.Wait()
 }
 
-// accept answers a request to create a consumer, which must start after the sequence through. last
-// is the origin's last sequence.
+// accept answers a request to create a consumer, and checks that the consumer starts right after
+// the sequence given as through. last is the last sequence that the fake origin stream reports.
 func (o *scriptedOrigin) accept(policy api.AckPolicy, through, last uint64) {
 	o.t.Helper()
 	o.respond("CREATE.FAR", &api.ConsumerInfo{Config: &api.ConsumerConfig{AckPolicy: policy, Heartbeat: time.Second}})
@@ -240,7 +241,8 @@ func (o *scriptedOrigin) accept(policy api.AckPolicy, through, last uint64) {
 	}
 }
 
-// deliver and status publish as the server, because a client may not use these reply subjects.
+// deliver and status publish their messages as the server itself, because a client may not use
+// these reply subjects.
 
 func (o *scriptedOrigin) deliver(consumerSeq, seq int, data string) {
 	reply := fmt.Sprintf("$JS.ACK.FAR.X.1.%d.%d.1.0", seq, consumerSeq)
@@ -265,7 +267,7 @@ func TestFeedReplacesItsConsumer(t *testing.T) {
 		o.deliver(2, 6, "late")
 		o.accept(api.AckNone, 5, 7)
 		o.deliver(1, 6, "six")
-		o.status("", "Nats-Last-Consumer: 2\r\n") // the last delivery was lost
+		o.status("", "Nats-Last-Consumer: 2\r\n") // this heartbeat names delivery 2, which never arrived, so the feed must replace its consumer
 		o.accept(api.AckNone, 6, 7)
 		o.expectError(0, "")
 
@@ -278,7 +280,7 @@ func TestFeedReplacesItsConsumer(t *testing.T) {
 		o.expectError(0, "")
 
 		o.deliver(5, 8, "after a gap")
-		o.accept(api.AckNone, 7, 3) // the origin was restored
+		o.accept(api.AckNone, 7, 3) // the origin now ends at sequence 3 although 7 was copied, as after a restore from a backup
 		o.accept(api.AckNone, 3, 3)
 		o.deliver(1, 4, "four")
 		o.expect("1=five 2=six 3=seven 4=four")

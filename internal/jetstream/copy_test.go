@@ -52,13 +52,15 @@ func (o *fakeOrigin) change(fn func()) {
 	settleCopies()
 }
 
-// settleCopies waits for longer than a mirror or source pauses before it reconnects.
+// settleCopies gives mirrors and sources time to catch up. It waits longer than they pause before
+// reconnecting.
 func settleCopies() {
 	time.Sleep(time.Second)
 	synctest.Wait()
 }
 
-// add stores messages written as "subject data [header: value]...". They are an hour old.
+// add stores messages, each written as "subject data [header: value]...". Their timestamps are an
+// hour in the past.
 func (o *fakeOrigin) add(texts ...string) {
 	o.change(func() {
 		for _, text := range texts {
@@ -129,7 +131,7 @@ func (f *fakeFeed) read() (*origin.Batch, <-chan struct{}, error) {
 func (f *fakeFeed) Confirm(p command.CopyPosition) { f.o.confirmed.Store(p.Through) }
 func (f *fakeFeed) Close()                         {}
 
-// copyRig is a server whose stream C copies a fakeOrigin named O.
+// copyRig is a test server whose stream C mirrors or sources a fakeOrigin named O.
 type copyRig struct {
 	*node
 	*fakeOrigin
@@ -198,7 +200,8 @@ func (r *copyRig) expect(want string) {
 	}
 }
 
-// expectError checks the error of the first origin. Code 0 means none.
+// expectError checks the error that stream C reports for its mirror or first source. A code of 0
+// expects no error.
 func (r *copyRig) expectError(code uint16, text string) {
 	r.t.Helper()
 	if e := r.stream().Copies()[0].Error; (e == nil) != (code == 0) || e != nil && (e.ErrCode != code || !strings.Contains(e.Description, text)) {
@@ -222,7 +225,7 @@ func TestMirrorKeepsSequencesAndTimes(t *testing.T) {
 			t.Fatalf("%+v", info)
 		}
 
-		time.Sleep(55 * time.Second) // messages age from their arrival
+		time.Sleep(55 * time.Second) // the messages' timestamps are an hour old, but they age only from their arrival in the mirror
 		r.expect("2=one 4=two")
 		time.Sleep(10 * time.Second)
 		r.restart(true)
@@ -332,7 +335,7 @@ func TestCopyOfChangedOrigin(t *testing.T) {
 			r.expectError(10059, "")
 			r.change(func() { r.down = nil; c.change(r.fakeOrigin) })
 			r.add("a x", "a y", "a z")
-			r.restart(false) // by now the restored origin has more messages than were copied, which hides the restore
+			r.restart(false) // by now the restored origin has more messages than were copied, so its last sequence no longer reveals the restore
 			r.expect(c.want)
 			if c.stop != "" {
 				r.expectError(10029, c.stop)
@@ -371,7 +374,8 @@ func TestMirrorDirect(t *testing.T) {
 	})
 }
 
-// A batch is confirmed to the origin only when it is on disk, even if the log syncs at intervals.
+// A mirror or source confirms a batch to its origin stream only when the batch is on disk, even if
+// the log is normally synced only at intervals.
 func TestCopyConfirmsAfterSync(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newCopyRig(t, sourceOfO(), func(o *Options) { o.SyncInterval = time.Hour })
@@ -382,7 +386,8 @@ func TestCopyConfirmsAfterSync(t *testing.T) {
 	})
 }
 
-// cuttingLog takes a number of Copy records and refuses all later ones.
+// cuttingLog is a log that accepts a set number of Copy records (batches of a mirror or source),
+// and refuses all later ones.
 type cuttingLog struct {
 	ordering.Log
 	left atomic.Int32
@@ -395,8 +400,9 @@ func (l *cuttingLog) Propose(g storage.GroupID, tag any, parts ...[]byte) error 
 	return l.Log.Propose(g, tag, parts...)
 }
 
-// copyThroughCuts kills a source's server after one, two and three records, and returns an error
-// unless the source ends up with each message once.
+// copyThroughCuts repeatedly kills the server of a stream that has a source: after it has written
+// one, two and three records of copied messages. It returns an error unless the stream ends up with
+// each message exactly once.
 func copyThroughCuts(t *testing.T) (err error) {
 	bubble.Test(t, func(t *testing.T) {
 		log := new(cuttingLog)
@@ -458,7 +464,7 @@ func TestCopyAfterDamage(t *testing.T) {
 			key := stream.PrefixOrigin + (&api.StreamSource{Name: "O"}).Key()
 			b := must(os.ReadFile(path))
 			for _, part := range bytes.SplitAfter(b, []byte(key))[1:] {
-				part[6] ^= 1 // the value follows its key
+				part[6] ^= 1 // flip a bit in the saved value, which follows its key in the file
 			}
 			if err := os.WriteFile(path, b, 0o600); err != nil {
 				t.Fatal(err)
@@ -472,8 +478,8 @@ func TestCopyAfterDamage(t *testing.T) {
 	})
 }
 
-// A source's position in its origin reaches followers both in log entries and in snapshots, so each
-// new leader continues from it.
+// The position up to which a stream has copied its source reaches followers both in Raft entries
+// and in snapshots. So each new leader continues from that position.
 func TestReplicatedCopy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, o := newTrio(t, api.StreamConfig{Sources: []*api.StreamSource{{Name: "O"}}}), newFakeOrigin()
@@ -486,7 +492,7 @@ func TestReplicatedCopy(t *testing.T) {
 		g.elect(a)
 		o.add("a 1", "a 2", "a 3")
 		g.isolateLeader()
-		o.add("a 4") // proposed, and never committed
+		o.add("a 4") // the isolated leader proposes this message, but cannot commit it
 		if o.confirmed.Load() != 3 {
 			t.Fatalf("confirmed %d without a majority", o.confirmed.Load())
 		}

@@ -23,7 +23,7 @@ func TestCutMessageFile(t *testing.T) {
 	publishN(t, js, "a", 500)
 	publishN(t, js, "b", 5)
 	n.stop()
-	for range 2 { // so that the log trims all segments but the last
+	for range 2 { // restart twice, so that the log trims all segments except the last
 		n = startNode(t, whole)
 		_, js = n.connect()
 		must(js.Publish(ctx, "a", []byte("more")))

@@ -15,10 +15,10 @@ type draft struct {
 	file *filestore.Store
 }
 
-// drafts collects the files of new streams that have not been synced yet. They are installed
-// (synced and given their final names) together, before the saved catalog lists their streams.
-// Durability does not depend on this: the log keeps a stream's records from its creation until its
-// first checkpoint, which also installs the file.
+// drafts collects the files of new streams that have not been synced yet. These files are installed
+// (synced and given their final names) together, before the catalog is saved with their streams.
+// Messages are durable even before that: the log keeps a stream's records from its creation until
+// its first checkpoint, which also installs the file.
 type drafts struct {
 	mu   sync.Mutex
 	list []draft
@@ -38,9 +38,10 @@ func (ds *drafts) take() []draft {
 	return list
 }
 
-// install calls first for each new, unsynced file and then makes the file permanent. If disk space
-// or descriptors are lacking, the file is kept for the next call and no error is returned: the
-// catalog must still be saved, or deletions could not free space. A returned error is fatal.
+// install makes each new, unsynced file permanent, after passing it to the callback first. If disk
+// space or descriptors are lacking, install keeps the file for its next call and returns no error:
+// the caller must still save the catalog, or deletions could not free space. A returned error is
+// fatal.
 func (ds *drafts) install(first func(draft) error) error {
 	list := ds.take()
 	return syncTogether(syncsAtOnce, len(list), func(i int) error {

@@ -74,7 +74,7 @@ func testDraftAtStartOnFullDisk(t *testing.T, others, messages int) {
 	}()
 	var full atomic.Bool
 	full.Store(true)
-	for start := range 3 { // the catalog lists the stream from the second start on
+	for start := range 3 { // from the second start on, the saved catalog lists the new stream
 		n.stop()
 		n = startInProcess(t, dir, noNewFiles(&full))
 		_, js = n.connect()
@@ -91,8 +91,8 @@ func testDraftAtStartOnFullDisk(t *testing.T, others, messages int) {
 	expectWhole(t, n, messages)
 }
 
-// lostDraft is a new stream's file whose first sync finds the disk full. Install waits for a
-// signal.
+// lostDraft is a new stream's file whose first sync finds the disk full. Its Install method, which
+// does that sync, waits for a signal from the test.
 type lostDraft struct {
 	*msgstore.Store
 	proceed <-chan struct{}

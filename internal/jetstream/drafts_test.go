@@ -13,7 +13,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A stream survives on its log records alone, and has its file once the catalog lists it.
+// A new stream survives a crash even if only its log records exist. Its file is permanent by the
+// time the saved catalog lists the stream.
 func TestDrafts(t *testing.T) {
 	const streams = 3
 	for _, maxOpen := range []int{1, DefaultMaxOpenStores} {
@@ -37,7 +38,7 @@ func TestDrafts(t *testing.T) {
 				}
 			}
 			dirs := []string{n.dir}
-			if maxOpen >= streams { // with fewer open files allowed, closing a file would already have made it permanent
+			if maxOpen >= streams { // check this only if all files may stay open: closing a file would already have made it permanent
 				files(fs.ErrNotExist)
 				dirs = append(dirs, copyLive(t, n.dir))
 			}

@@ -105,7 +105,7 @@ func TestLogBudget(t *testing.T) {
 	publishN(t, js, "idle", 1)
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	data := make([]byte, 16<<10)
-	const msgs = 400 // 6.4 MB
+	const msgs = 400 // 6.4 MB in total, which is more than the log's budget
 	for range msgs {
 		if _, err := js.PublishAsync("s", data); err != nil {
 			t.Fatal(err)
@@ -114,7 +114,7 @@ func TestLogBudget(t *testing.T) {
 	<-js.PublishAsyncComplete()
 	// The checkpointer finishes some time after the last commit.
 	deadline := time.Now().Add(testwait.Patience)
-	for n.e.journal.Size() > 3<<20 { // the budget, plus later records and the current segment
+	for n.e.journal.Size() > 3<<20 { // the limit is the log's budget, plus room for later records and the current segment
 		if time.Now().After(deadline) {
 			t.Fatalf("the log has %d bytes", n.e.journal.Size())
 		}
@@ -332,13 +332,13 @@ func TestFailureWhileClosing(t *testing.T) {
 		t.Fatalf("delete: %v, %v", m, err)
 	}
 	n.e.housekeeping.Wake()
-	<-late.under // the housekeeper removes the stream's files
+	<-late.under // wait until the housekeeper is removing the stream's files
 	if err := n.srv.Shutdown(testContext(t)); err != nil {
 		t.Error(err)
 	}
 	closed := make(chan error, 1)
 	go func() { closed <- n.e.Close() }()
-	<-n.e.life.Context().Done() // Close has started
+	<-n.e.life.Context().Done() // wait until Close has started
 	close(late.now)
 	if err := <-closed; !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("closed with %v", err)

@@ -48,7 +48,7 @@ var (
 type Engine struct {
 	*resources
 	lock            io.Closer        // the lock on the store directory
-	async, interest *lifecycle.Queue // see service.Env
+	async, interest *lifecycle.Queue // queues of background work: tasks in async may wait for the log, and those in interest only take streams' locks
 
 	// The components, in the order of README.md's table.
 	stores      *stores
@@ -186,8 +186,9 @@ func (e *Engine) recover() error {
 	return r.run()
 }
 
-// openRuns records each stream's last sequence as the most that earlier runs of the server can have
-// exported. It must be called before any stream stores a new message.
+// openRuns opens the export history. For each stream it records the current last sequence as the
+// highest that this server can have exported before this start. It must be called before any stream
+// stores a new message.
 func (e *Engine) openRuns() error {
 	e.applier.mu.Lock()
 	defer e.applier.mu.Unlock()
@@ -199,8 +200,9 @@ func (e *Engine) openRuns() error {
 		return e.space.With(func() error { return e.meta.Put(bucket, kvs...) })
 	})
 	if errors.Is(err, storage.ErrCorrupt) || space.IsFull(err) {
-		// Continue despite the damage or the full disk. The change is saved when an export next
-		// records its progress. On a full disk, no message can be published meanwhile.
+		// Continue although the meta database is damaged or the disk is full. The export history is
+		// saved again when an export next records its progress. On a full disk, no message can be
+		// published until then.
 		e.log.Error("the export history cannot be saved", "err", err)
 		return nil
 	}
@@ -243,8 +245,8 @@ func (e *Engine) start() error {
 	return nil
 }
 
-// AwaitDescriptor waits until the streams' open files leave a descriptor for one more client. See
-// Options.SpareFiles.
+// AwaitDescriptor waits until the streams' open files leave a file descriptor free for one more
+// client connection. See Options.SpareFiles.
 func (e *Engine) AwaitDescriptor() { e.files.Reserve()() }
 
 // Leave ends the waiting pull requests because the server is about to stop. Call it while the
@@ -294,7 +296,7 @@ func (e *Engine) close(checkpoint bool) error {
 		if errors.Is(err, storage.ErrFailed) {
 			return errors.Join(append(errs, e.release())...)
 		}
-		if err := e.stores.removeDeleted(); !space.IsFull(err) { // a full disk is harmless here: the log has the deletions
+		if err := e.stores.removeDeleted(); !space.IsFull(err) { // a full disk is harmless here: the log has the deletions, so the next start removes the files
 			errs = append(errs, err)
 		}
 		errs = append(errs, e.repairs.SpillBacklogs())
@@ -303,7 +305,7 @@ func (e *Engine) close(checkpoint bool) error {
 		}
 	}
 	if checkpoint && !e.life.Failed() {
-		if err := e.clock.Save(e.meta, true); !space.IsFull(err) { // a full disk is harmless here: the streams have recent clock readings
+		if err := e.clock.Save(e.meta, true); !space.IsFull(err) { // a full disk is harmless here: the next start can use the clock readings that the streams have logged
 			errs = append(errs, err)
 		}
 		anyOffline := func() bool { return len(e.repairs.Offline.All()) > 0 }
@@ -313,8 +315,9 @@ func (e *Engine) close(checkpoint bool) error {
 	return errors.Join(errs...)
 }
 
-// closeWait limits how long Close waits for purges and other removals that are still running in the
-// background. The next start finishes them, unless it runs an older version.
+// closeWait limits how long Close waits for purges and other message removals that are still
+// running in the background. The next start finishes what remains, unless it is that of an older
+// version.
 const closeWait = 10 * time.Second
 
 // finishRemovals waits for the running removals, at most for closeWait.
@@ -360,9 +363,9 @@ func (e *Engine) release() error {
 	return errors.Join(errs...)
 }
 
-// AfterRead is the callback for broker.Options.AfterRead. It starts committing the commands that
-// were proposed during a client's last socket read. If only one client is publishing, its read loop
-// does the commit itself.
+// AfterRead is the callback for broker.Options.AfterRead, which runs after the data of one read
+// from a client's socket has been processed. It starts committing the commands that were proposed
+// meanwhile. If only one client is publishing, that client's read loop does the commit itself.
 func (e *Engine) AfterRead() {
 	e.kicks.Kick()
 	e.order.KickOrCommit()

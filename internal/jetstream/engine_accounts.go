@@ -5,12 +5,12 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// RegisterAccount makes the engine respond to an account's JetStream requests. They are refused until the
-// account gets JetStream.
+// RegisterAccount makes the engine respond to an account's JetStream requests. The response is an
+// error until JetStream is enabled for the account.
 func (e *Engine) RegisterAccount(b *broker.Account) { e.accounts.Add(b) }
 
-// SetAccounts sets which accounts have JetStream. [broker.GlobalAccount] always has it. The streams
-// of other accounts stay, but take no messages.
+// SetAccounts sets which accounts have JetStream enabled. [broker.GlobalAccount] always has it. An
+// account that is not listed keeps its streams, but they accept no messages.
 func (e *Engine) SetAccounts(limits map[string]AccountLimits) { e.accounts.SetAll(limits) }
 
 // SetAccount sets one account's limits. Nil disables its JetStream.
@@ -40,8 +40,8 @@ func (e *Engine) SetLimits(memory, store int64) { e.accounts.Quota.Set(memory, s
 // ExceededLimit names the server limit that currently refuses messages, or returns "".
 func (e *Engine) ExceededLimit() string { return e.accounts.Quota.Exceeded() }
 
-// PurgeAccount deletes all streams of an account, also offline ones and those of an account without
-// JetStream. It calls done when they are deleted, or with the first error.
+// PurgeAccount deletes all streams of an account, including offline ones, even if the account no
+// longer has JetStream. It calls done when all are deleted, or with the first error.
 func (e *Engine) PurgeAccount(name string, done func(error)) {
 	if !e.life.Go(func() { done(e.admin.removeAll(name)) }) {
 		done(ErrClosed)

@@ -5,9 +5,10 @@ import (
 	"petiole/storage/wal"
 )
 
-// Replica applies records that were committed elsewhere to a store of its own. It serves no clients
-// and proposes no records, so no client, timer or clock affects its state. A stream whose file is
-// damaged stops and is not repaired, so that it cannot diverge from the other copies.
+// Replica has a store of its own, to which it applies records that were committed elsewhere. It
+// serves no clients and proposes no records, so no client, timer or clock affects its state. A
+// stream whose file is damaged stops and is not repaired, because a repair could make it differ
+// from the same stream in other stores.
 type Replica struct{ e *Engine }
 
 // OpenReplica opens and recovers the store directory of a replica. Options.Account must have no
@@ -28,9 +29,9 @@ func OpenReplica(o Options) (*Replica, error) {
 	return &Replica{e}, nil
 }
 
-// Apply appends committed records to the replica's log and applies them. It returns how many the
-// log has taken. If that is not all, either the disk is full or the replica has failed. A failed
-// replica must be reopened, and continues after the records that were taken.
+// Apply appends committed records to the replica's log and applies them. It returns how many
+// records the log has accepted. If that is not all of them, either the disk is full or the replica
+// has failed. A failed replica must be reopened, and then continues after the accepted records.
 func (r *Replica) Apply(records []wal.Record) (int, error) {
 	n, full := 0, error(nil)
 	for n < len(records) && full == nil {

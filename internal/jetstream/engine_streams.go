@@ -61,16 +61,16 @@ func (e *Engine) EnsureStreamOf(account string, cfg api.StreamConfig) (*Stream, 
 // WatchStreams calls fn after a stream is created or deleted, until cancel is called. fn must not block.
 func (e *Engine) WatchStreams(fn func()) (cancel func()) { return e.watchers.watchChanges(fn) }
 
-// OnKeep sets the function that returns the retention holds that exports want on a stream. A hold
-// keeps messages until the hub has stored them. The engine calls fn when a stream is created or
-// updated, until cancel is called. fn must not call the engine.
+// OnKeep registers fn, until cancel is called. fn returns the retention holds that exports want on
+// a stream; a hold keeps messages until the hub has stored them. The engine calls fn when a stream
+// is created or updated. fn must not call the engine.
 func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel func()) {
 	e.admin.wantedHolds.Store(&fn)
 	return func() { e.admin.wantedHolds.CompareAndSwap(&fn, nil) }
 }
 
-// OnExport sets the function that reports whether a stream exports a subject to a hub, until cancel
-// is called. While the broker has an uplink, the engine calls fn for each published message; see
+// OnExport registers fn, until cancel is called. fn reports whether a stream exports a subject to a
+// hub. While the broker has an uplink to a hub, the engine calls fn for each published message; see
 // [broker.Msg.Capture]. fn must not block.
 func (e *Engine) OnExport(fn func(account, stream string, subject []byte) bool) (cancel func()) {
 	e.admin.exportFilter.Store(&fn)

@@ -35,7 +35,7 @@ type node struct {
 	e    *Engine
 	fail chan error
 
-	inProcess bool // the broker does not listen
+	inProcess bool // the broker has no listening socket, so clients connect in process
 }
 
 func startNode(t *testing.T, dir string, tweak ...func(*Options)) *node {
@@ -98,8 +98,9 @@ func startNodeOn(t *testing.T, dir string, bo broker.Options, tweak ...func(*Opt
 	return n
 }
 
-// through makes the engine use outer as its log, and stores the real log in inner. The log cannot
-// be replaced after the start, because background goroutines read it.
+// through returns an option that makes the engine use outer, a test's wrapper, as its log. It
+// stores the real log in inner. The log cannot be replaced after the start, because background
+// goroutines read it.
 func through(outer ordering.Log, inner *ordering.Log) func(*Options) {
 	return func(o *Options) {
 		o.wrapLog = func(l ordering.Log) ordering.Log {
@@ -154,7 +155,8 @@ func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 	return nc, js
 }
 
-// awaitRepair waits until a stream other than old takes messages and its repair is counted.
+// awaitRepair waits until a repair has replaced old with a new Stream of that name, which takes
+// messages, and until the repair is included in the damage counters.
 func (n *node) awaitRepair(name string, old *Stream) {
 	n.t.Helper()
 	eventually(n.t, "the stream serves again", func() bool {

@@ -115,7 +115,7 @@ func TestEraseRecycled(t *testing.T) {
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	fill := func() { must(js.Publish(ctx, "s", make([]byte, 900_000))) }
 	text := []byte("what nobody is to read")
-	fill() // so that the next records do not happen to overwrite the message
+	fill() // push the secret message far into the log file, where records of the next segment will not overwrite it by chance
 	seq := must(js.Publish(ctx, "s", text)).Sequence
 	for begun := n.e.journal.Oldest(); n.e.journal.Oldest() == begun; {
 		fill()
@@ -146,8 +146,8 @@ func TestEraseLogUnderLoad(t *testing.T) {
 	}
 }
 
-// While a stream needs the log, the erasure waits and does not make the log grow. The message is
-// overwritten as soon as possible.
+// While another stream still needs the log's old records, an erasure waits, and its retries do not
+// make the log grow. The message is overwritten as soon as those records are no longer needed.
 func TestEraseWaits(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -157,7 +157,7 @@ func TestEraseWaits(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"o"}})
 	publishN(t, js, "o", 1)
 	other := must2(n.e.Stream("OTHER"))
-	other.replica.Repair.Hold(n.e.journal.Oldest()) // as during a repair of its file
+	other.replica.Repair.Hold(n.e.journal.Oldest()) // make the other stream keep all log records, as a repair of its file would
 	text := []byte("what nobody is to read")
 	for range 5 {
 		if err := s.SecureDeleteMsg(ctx, must(js.Publish(ctx, "s", text)).Sequence); err != nil {

@@ -66,7 +66,7 @@ func TestEvents(t *testing.T) {
 		!strings.Contains(a["response"].(string), `"did_create":true`) || client["host"] != "127.0.0.1" || client["acc"] != "$G" || client["lang"] != "go" {
 		t.Fatalf("audit: %v", a)
 	}
-	request("STREAM.CREATE.S", `{"name":"S","subjects":["s"],"storage":"file"}`) // changes nothing
+	request("STREAM.CREATE.S", `{"name":"S","subjects":["s"],"storage":"file"}`) // the stream already exists, so only the audit advisory is expected
 	expect(audit)
 	request("STREAM.UPDATE.S", `{"name":"S","subjects":["s"],"storage":"file","description":"x"}`)
 	if a := expect("ADVISORY.STREAM.UPDATED.S stream_action"); a["action"] != "modify" {
@@ -146,8 +146,9 @@ func testEventAtEndOfPause(t *testing.T) {
 	}
 }
 
-// TestVersionsInMetadata checks that responses show the metadata that the server adds, and that it
-// does not count as configuration when clients send it back.
+// TestVersionsInMetadata checks that responses show the metadata that the server adds to streams
+// and consumers. When a client sends that metadata back, it must not count as a change of
+// configuration.
 func TestVersionsInMetadata(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = func() string { return "ACME" } })
 	_, js := n.connect()

@@ -16,24 +16,26 @@ import (
 )
 
 // evictor closes the files of idle streams, and the least recently used files when too many are
-// open. A goroutine may wait for the evictor while it holds the applier's lock, or the lock of a
-// stream whose file is closed. So the evictor takes only the locks of streams whose files are open.
+// open. To avoid deadlocks, the evictor locks only streams whose files are open: a goroutine that
+// waits for the evictor may hold the applier's lock, or the lock of a stream whose file is closed.
 type evictor struct {
 	*resources
 	streams  *streamSet
 	stores   *stores
 	repairer *repairer
 
-	warned time.Time // time of the last warning about descriptors
-	// spare is a descriptor that the evictor releases when the system has none left: closing a file
-	// needs a checkpoint, and a checkpoint needs a descriptor. It may be nil.
+	warned time.Time // when the last warning about a shortage of file descriptors was logged
+	// spare is a file descriptor kept in reserve, or nil. The evictor releases it when the process
+	// has no descriptor left: closing a stream's file needs a checkpoint, and a checkpoint needs a
+	// descriptor.
 	spare io.Closer
 }
 
-// idleTicks is the number of evictor ticks in Options.IdleClose.
+// idleTicks is how many times the evictor's timer ticks within Options.IdleClose.
 const idleTicks = 6
 
-// run works until the engine ends. Its error is fatal.
+// run is the evictor's loop, which continues until the engine closes. An error that it returns is
+// fatal.
 func (ev *evictor) run() error {
 	files := ev.files
 	tick := time.NewTimer(ev.o.IdleClose / idleTicks)
@@ -55,15 +57,15 @@ func (ev *evictor) run() error {
 		if err = cmp.Or(err, ev.evict()); err != nil {
 			return err
 		}
-		if !ticking && files.Open() > 0 { // an idle server runs no timer
+		if !ticking && files.Open() > 0 { // run the timer only while files are open, so that an idle server is not woken up
 			ticking = true
 			tick.Reset(ev.o.IdleClose / idleTicks)
 		}
 	}
 }
 
-// evictWanted closes surplus files on the caller's goroutine. Recovery calls it, because the
-// evictor's own goroutine is not running yet.
+// evictWanted closes the files that exceed the limit on open files, on the caller's goroutine.
+// Recovery calls it, because the evictor's own goroutine is not running yet.
 func (ev *evictor) evictWanted() error {
 	select {
 	case <-ev.files.Wanted():
@@ -94,18 +96,19 @@ func (ev *evictor) candidates() (open []candidate) {
 // file can close. A lower value would write a checkpoint for every occasional message.
 const worthClosing = 1 << 20
 
-// saveSubjectsAgain is the minimum number of ticks between two idle checkpoints that only free the
-// subject index: an hour by default. It limits flash wear when one of many keys changes each
-// minute.
+// saveSubjectsAgain is the minimum number of evictor ticks (an hour by default) between two
+// checkpoints of an idle stream whose only purpose is to free the memory of its subject index. It
+// limits flash wear, for example for a large key-value bucket in which one key changes each minute.
 const saveSubjectsAgain = 120 * idleTicks
 
-// subjectMemory is roughly the memory of one subject of an open file, in bytes.
+// subjectMemory is roughly how many bytes of memory each subject of a stream takes while the
+// stream's file is open.
 const subjectMemory = 100
 
-// worthReturning is the amount of freed memory, in bytes, at which the evictor returns it to the
-// system at once. The garbage collector of an idle program is slow to do so. A minute after
-// 300,000 subjects were written, an edge has 23 MiB of anonymous memory with this and 128 MiB
-// without (peerbench -run many-subjects).
+// worthReturning is the amount of freed memory, in bytes, at which the evictor returns that memory
+// to the operating system at once. The garbage collector of an idle program is slow to do so. As
+// measured with peerbench -run many-subjects: a minute after 300,000 subjects were written, an edge
+// uses 23 MiB of anonymous memory if the evictor does this, and 128 MiB if not.
 const worthReturning = 8 << 20
 
 // worthSaving reports whether an idle stream that uses this much memory should be checkpointed.
@@ -123,7 +126,7 @@ func worthSaving(s *Stream, memory, now int64) bool {
 // closeIdle closes the files that have not been used for Options.IdleClose.
 func (ev *evictor) closeIdle() error {
 	now := ev.stores.ticks.Load()
-	freed := int64(0) // bytes that the closed files had in memory
+	freed := int64(0) // bytes of memory freed by closing files
 	for _, c := range ev.candidates() {
 		if now-c.usedAt < idleTicks || ev.life.Closing() { // stop early during shutdown: Engine.Close checkpoints the remaining streams in parallel
 			break
@@ -153,7 +156,7 @@ func (ev *evictor) evict() error {
 		return nil
 	}
 	open, now := ev.candidates(), ev.stores.ticks.Load()
-	if !urgent { // skip the files used during this tick: they would be reopened at once
+	if !urgent { // skip the files used since the evictor's last tick: they would be reopened at once
 		open = slices.DeleteFunc(open, func(c candidate) bool { return c.usedAt == now })
 	}
 	// Each checkpoint needs a descriptor in addition to the open files, so limit how many run in
@@ -180,7 +183,7 @@ func (ev *evictor) relieve() error {
 	over, _ := ev.files.Excess()
 	closed, err := ev.closeSome(open, max(over, (len(open)+1)/2), func(closed int) int { return min(closed+1, syncsAtOnce) })
 	if closed > 0 {
-		ev.space.FewFiles.Store(false) // clear the request again: opens that failed meanwhile were caused by the same shortage
+		ev.space.FewFiles.Store(false) // clear the flag again: any open that has set it meanwhile failed because of the shortage that was just resolved
 	} else if over > 0 && !ev.space.FewFiles.Load() {
 		ev.files.Stuck()
 	}
@@ -200,8 +203,8 @@ func (ev *evictor) releaseSpare() {
 	}
 }
 
-// closeSome closes up to want files of a list, and returns how many it closed. atOnce returns how
-// many checkpoints may run in parallel, given the number closed so far.
+// closeSome closes up to want of the listed files, and returns how many it closed. The callback
+// atOnce returns how many checkpoints may run in parallel, given the number of files closed so far.
 func (ev *evictor) closeSome(list []candidate, want int, atOnce func(closed int) int) (closed int, err error) {
 	for closed < want && len(list) > 0 && err == nil && !ev.life.Closing() {
 		parallel := atOnce(closed)
@@ -249,7 +252,7 @@ func (ev *evictor) close(s *Stream, checkpoint bool) (closed bool, err error) {
 			return false, nil
 		}
 	}
-	if r.Store.Applied() == 0 && !ev.space.Serving.Load() { // keep it open: recovery may have skipped sequences, which is recorded only in memory so far
+	if r.Store.Applied() == 0 && !ev.space.Serving.Load() { // keep the file open: recovery may have skipped lost sequences, and so far only the open store knows that
 		return false, nil
 	}
 	if closed, err = r.CloseIdle(); err != nil {
@@ -258,8 +261,9 @@ func (ev *evictor) close(s *Stream, checkpoint bool) (closed bool, err error) {
 	return closed, nil
 }
 
-// report passes a checkpoint's error to the repairer, on another goroutine because that may need
-// the applier's lock. During recovery it drops the error: the next checkpoint will find it again.
+// report passes a checkpoint's error to the repairer. It does so on another goroutine, because the
+// repairer may need the applier's lock. During recovery it drops the error: the next checkpoint
+// will hit it again.
 func (ev *evictor) report(s *Stream, cause error) {
 	if !ev.space.Serving.Load() {
 		return

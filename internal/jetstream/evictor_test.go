@@ -35,8 +35,8 @@ func (s countedStore) Close() error {
 	return s.Store.Close()
 }
 
-// Checkpoint uses a second descriptor while it runs. A real checkpoint needs one to write the
-// high-water mark's file.
+// Checkpoint uses a second descriptor while it runs, as a real checkpoint does to write the
+// separate file that records its progress (the high-water mark).
 func (s countedStore) Checkpoint() error {
 	if _, err := s.of.take(); err != nil {
 		return err
@@ -45,7 +45,7 @@ func (s countedStore) Checkpoint() error {
 	return s.Store.Checkpoint()
 }
 
-// take takes a descriptor, and Close returns one.
+// take uses up one simulated descriptor, and Close gives one back.
 func (d *descriptors) take() (io.Closer, error) {
 	if d.open.Add(1) > d.limit {
 		d.open.Add(-1)
@@ -100,13 +100,14 @@ func publishToAll(t *testing.T, js jetstream.JetStream, streams int) {
 	}
 }
 
-// Bursts, replay and the start of consumers all stay within the budget of open files.
+// With more streams than files that may be open, the limit on open files holds during bursts of
+// publishes, during replay, and when consumers start.
 func TestMoreStreamsThanFiles(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const streams = 30
 		dir, system := t.TempDir(), &descriptors{limit: 16}
 		limited := func(o *Options) { o.MaxOpenStores, o.openStore = 8, system.openStore }
-		n := startInProcess(t, dir) // this start keeps all files open, so the next start has to replay records into every stream
+		n := startInProcess(t, dir) // this first start can keep all files open, so it checkpoints nothing, and the next start has to replay records into every stream
 		_, js := n.connect()
 		createNumbered(t, js, streams)
 		if err := n.e.Checkpoint(); err != nil {
@@ -131,8 +132,9 @@ func TestMoreStreamsThanFiles(t *testing.T) {
 	})
 }
 
-// The system has fewer descriptors than the budget assumes, and every open file needs a checkpoint
-// before it can close. Publishers are neither refused nor held up for long.
+// The system has fewer file descriptors than the engine's limit on open files assumes, and every
+// open file needs a checkpoint before it can close. Publishers are neither refused nor held up for
+// long.
 func TestLastDescriptor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const streams = 30
@@ -150,8 +152,8 @@ func TestLastDescriptor(t *testing.T) {
 	})
 }
 
-// A burst to more streams than may be open is acknowledged progressively, not only after the last
-// file has opened.
+// A burst of publishes goes to more streams than may have their files open at once. The
+// acknowledgements are sent progressively, and not only after the last file has opened.
 func TestAnswersBetweenOpenings(t *testing.T) {
 	var slow atomic.Pointer[string] // the directory of the stream whose file is blocked from opening until a response has arrived
 	answered := make(chan struct{})
@@ -172,7 +174,7 @@ func TestAnswersBetweenOpenings(t *testing.T) {
 	})
 	slow.Store(new(catalog.GroupDir(last.replica.Group)))
 	acks := must(nc.SubscribeSync("acks"))
-	for _, subject := range []string{"S0", "S1"} { // usually sent in one write
+	for _, subject := range []string{"S0", "S1"} { // the client usually sends both publishes in one write, so that they share a commit
 		if err := nc.PublishRequest(subject, "acks", nil); err != nil {
 			t.Fatal(err)
 		}
@@ -182,7 +184,8 @@ func TestAnswersBetweenOpenings(t *testing.T) {
 	}
 }
 
-// Busy streams borrow the descriptors that clients do not use, and return them when clients come.
+// Busy streams borrow the file descriptors that are reserved for clients but unused, and give them
+// back when clients connect.
 func TestBorrowedFiles(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const streams, own = 20, 4
@@ -208,7 +211,7 @@ func TestBorrowedFiles(t *testing.T) {
 	})
 }
 
-// A file that does not open at the start makes only its stream wait.
+// If one stream's file cannot be opened at the start, only that stream has to wait.
 func TestStartWithoutOneFile(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENOMEM, syscall.ENOSPC} {
 		t.Run(errno.Error(), func(t *testing.T) {

@@ -17,18 +17,19 @@ import (
 	"petiole/internal/testwait"
 )
 
-// batchesAt makes TestFastBatchDialogues use another server. The responses in its table are those
-// of nats-server 2.15.2, except where own is set.
+// batchesAt makes TestFastBatchDialogues run against another server. The expected responses in its
+// table are those of nats-server 2.15.2, except in the cases whose field own is set.
 var batchesAt = flag.String("batches-at", "", "hold the dialogues of fast batches with the NATS server at this `URL`")
 
-// Each case lists messages that are published together, and all responses. A message is written as
-// "ID.FLOW.GAPS.SEQUENCE.OPERATION", the part of the reply subject before ".$FI", with headers
-// after "|". "-" waits for a response to the previous message.
+// Each case lists fast-batch messages that are published together, and all expected responses. A
+// message is written as "ID.FLOW.GAPS.SEQUENCE.OPERATION", which is the part of its reply subject
+// before ".$FI". Headers follow after "|". An entry "-" means: wait for a response to the previous
+// message.
 var fastDialogues = []struct {
 	name    string
 	cfg     string // the stream's configuration, apart from name and subjects
 	publish []string
-	want    []string // the responses, each with the end of its subject
+	want    []string // the expected responses, each prefixed by the end of the subject on which it arrives
 	stored  int      // the number of stored messages
 	own     bool     // nats-server responds differently
 }{
@@ -656,8 +657,8 @@ func TestFastBatchDialogues(t *testing.T) {
 	}
 }
 
-// A refused message ends its batch, even if later messages are already in flight to the disk. A
-// restart ends all batches.
+// In a fast batch that allows no gaps, a refused message ends the batch, even if later messages are
+// already being written to disk. A restart ends all batches.
 func TestFastBatchWithoutGaps(t *testing.T) {
 	const refused, all = 700, 2000
 	dir := t.TempDir()

@@ -19,7 +19,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// When no more files can be opened, the files of other streams are closed, and no request fails.
+// When the process cannot open any more files, the engine closes the files of other streams, so
+// that no request fails.
 func TestFewFiles(t *testing.T) {
 	const streams, most = 12, 4
 	ctx := testContext(t)
@@ -57,8 +58,8 @@ func TestFewFiles(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "MORE", Subjects: []string{"more"}})
 }
 
-// A request fails if its stream's file does not open. It neither treats the stream as empty nor
-// stops the engine.
+// A request fails if its stream's file cannot be opened. The failure must neither make the stream
+// look empty nor stop the engine.
 func TestRequestsNeedTheFile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var scarce atomic.Bool
@@ -95,7 +96,8 @@ func TestRequestsNeedTheFile(t *testing.T) {
 	})
 }
 
-// unopenedPurge is a store whose purges fail with a resource error while scarce is set.
+// unopenedPurge is a store whose Purge fails as if it could not open a file, while the flag scarce
+// is set.
 type unopenedPurge struct {
 	*msgstore.Store
 	scarce *atomic.Bool
@@ -109,7 +111,8 @@ func (s unopenedPurge) Purge(pattern string, upto, keep uint64) (uint64, error) 
 	return s.Store.Purge(pattern, upto, keep)
 }
 
-// unopenedParking is a file system that cannot open spill files while scarce is set.
+// unopenedParking is a file system that cannot open spill files, which hold an offline stream's log
+// records, while the flag scarce is set.
 type unopenedParking struct {
 	vfs.FS
 	scarce *atomic.Bool
@@ -123,8 +126,9 @@ func (f unopenedParking) Open(name string, create bool) (vfs.File, error) {
 	return f.FS.Open(name, create)
 }
 
-// An expiry has no request that could open the file first. If the file does not open, the stream
-// waits offline and the others continue.
+// Messages expire without a client request, which would open the stream's file in advance. If the
+// file cannot be opened when the expiry is applied, the stream goes offline and waits, and the
+// other streams continue.
 func TestExpiryWaitsForFile(t *testing.T) {
 	for _, lack := range []error{syscall.EMFILE, syscall.ENOSPC, syscall.ENOMEM} {
 		t.Run(lack.Error(), func(t *testing.T) { expireDespite(t, lack) })

@@ -9,8 +9,9 @@ import (
 	"petiole/internal/bubble"
 )
 
-// A consumer whose filter equals the stream's subjects still filters. It does not get messages
-// stored under earlier subjects, or those that a transform has moved to other subjects.
+// A consumer's filter is applied even if it equals the stream's subjects. The consumer does not get
+// messages that were stored under subjects that the stream had earlier, or that a transform has
+// moved to other subjects.
 func TestFilterEqualToSubjects(t *testing.T) { bubble.Test(t, testFilterEqualToSubjects) }
 
 func testFilterEqualToSubjects(t *testing.T) {
@@ -33,7 +34,7 @@ func testFilterEqualToSubjects(t *testing.T) {
 		cfg      jetstream.StreamConfig
 		edit     []string // the subjects after the update; nil: unchanged
 		publish  []string
-		a, b     string // filters
+		a, b     string // the subject filters of the two consumers
 		gotA     string
 		gotB     string
 		pendingA uint64

@@ -11,8 +11,9 @@ import (
 	"petiole/internal/testwait"
 )
 
-// An acknowledgement for another domain leaves the local message with the same numbers alone. The
-// test fails with the build tag mutant_domain.
+// An acknowledgement for another JetStream domain must not acknowledge the local message that has
+// the same stream, consumer and sequences. The test fails with the build tag mutant_domain, which
+// introduces that bug.
 func TestForeignAcknowledgement(t *testing.T) {
 	nc, js := startNode(t, t.TempDir()).connect()
 	s := createStream(t, js, jetstream.StreamConfig{Name: "W", Subjects: []string{"w"}, Retention: jetstream.WorkQueuePolicy})

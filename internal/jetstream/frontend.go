@@ -20,12 +20,12 @@ type frontend struct {
 	*resources
 	streams  *streamSet
 	admin    *admin
-	answers  *requests.ResponseLimiter // limits each client's concurrent responses of many messages
-	apiSlots chan struct{}             // one element for each request that waits for the log
+	answers  *requests.ResponseLimiter // limits how many multi-message responses each client has in progress
+	apiSlots chan struct{}             // a semaphore with one element for each API request that is waiting for a commit
 	ackCount atomic.Uint32
 }
 
-// subscribe registers the handlers in an account.
+// subscribe registers the handlers of the JetStream subjects in an account.
 func (f *frontend) subscribe(a *tenant.Account) []*broker.Subscription {
 	var subs []*broker.Subscription
 	for _, subject := range Subjects() {
@@ -52,8 +52,9 @@ func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
 	}
 }
 
-// RefuseDisabled responds that the client's account has no JetStream. If the account imports part
-// of the API, requests for the rest get "no responders".
+// RefuseDisabled responds to a request with the error that the client's account has no JetStream.
+// If the account imports part of the JetStream API from another account, requests for the other
+// parts get "no responders" instead.
 func RefuseDisabled(a *tenant.Account, m *broker.Msg) {
 	name, isAPI := strings.CutPrefix(string(m.Subject), apiPrefix)
 	op, _, _, known := operations.Find(name)
@@ -77,14 +78,15 @@ func (f *frontend) onAck(acc *tenant.Account, m *broker.Msg) {
 	}
 }
 
-// throttle makes an acknowledging client wait while the log is behind.
+// throttle blocks a client that sends acknowledgements while too many log records are waiting to be
+// applied; see ackBacklog.
 func (f *frontend) throttle() {
 	if f.ackCount.Add(1)%64 == 0 && f.order.Backlog() > ackBacklog {
 		_ = f.order.Commit() // the error can be ignored: the log reports its failure to the engine itself
 	}
 }
 
-// ack reports whether a consumer takes the acknowledgement.
+// ack passes an acknowledgement to its consumer, and reports whether a consumer has accepted it.
 func (f *frontend) ack(acc *tenant.Account, m *broker.Msg) bool {
 	streamName, name, ref, ok := consumer.ParseAck(view(m.Subject))
 	if !ok {
@@ -102,11 +104,11 @@ func (f *frontend) ackConsumer(acc *tenant.Account, streamName, name string, ref
 		defer f.throttle()
 		return svc.Delivery.Ack(name, ref, m)
 	}
-	cfg, _ := s.consumerConfig(name) // a follower may drop the acknowledgement: the next leader redelivers the message
+	cfg, _ := s.consumerConfig(name) // this node is a follower; if it cannot reroute the acknowledgement it drops it, and the next leader redelivers the message
 	return f.reroute(acc, m) || cfg != nil && cfg.AckPolicy != api.AckNone
 }
 
-// view returns b as a string that must not outlive it.
+// view returns b as a string without copying it. The string must not be used after b has changed.
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 // pull serves $JS.API.CONSUMER.MSG.NEXT.<stream>.<consumer>. It reports whether the consumer exists.

@@ -12,7 +12,8 @@ import (
 	"petiole/internal/bubble"
 )
 
-// Closing idle streams that hold much memory forces a collection, but only with Options.ForceGC.
+// Closing idle streams that hold much memory forces a garbage collection, but only with
+// Options.ForceGC.
 func TestIdleStreamsForceCollectionOnlyIfAllowed(t *testing.T) {
 	forced := func() uint32 {
 		var m runtime.MemStats

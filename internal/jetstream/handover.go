@@ -13,21 +13,22 @@ import (
 	"petiole/internal/subject"
 )
 
-// A capture stream stores an export's subjects while no other stream does. When a new or changed
-// stream (the heir) wants those subjects, the capture stream hands them over without losing or
-// duplicating a message:
+// A capture stream is one that the edge creates to store an export's subjects while no other stream
+// does. When a new or changed stream (the heir) wants those subjects, the capture stream hands them
+// over without losing or duplicating a message:
 //
 //	1. The capture stream removes the subjects from its configuration, but still stores their messages.
-//	2. The heir gets its configuration and the exports' holds, but does not subscribe to the new subjects.
+//	2. The heir gets its configuration and the exports' retention holds, but does not subscribe to the new subjects.
 //	3. The broker switches the subjects to the heir in one step.
 //
-// The configurations never overlap. A crash between the steps leaves subjects without a stream, and
-// the next start captures them again.
+// The subjects in the two configurations never overlap. A crash between the steps leaves subjects
+// without a stream, and the next start adds them to a capture stream again.
 
-// Plan describes what exports need when a stream gets a new configuration.
+// Plan describes what has to happen when a stream gets a new configuration, so that exports to a
+// hub miss no message.
 type Plan struct {
-	Donors []*Stream      // capture streams that give up the subjects that overlap the configuration
-	Holds  []command.Hold // retention holds of exports, which the stream must have before it takes those subjects
+	Donors []*Stream      // the capture streams (see Placer) that must give up subjects, because the new configuration overlaps them
+	Holds  []command.Hold // the exports' retention holds, which the stream must have before it takes over the donors' subjects
 }
 
 // Planner returns the plan for a configuration, or an error to refuse it. It may read streams, but
@@ -70,7 +71,8 @@ func (p Placer) Reconfigure(s *Stream, change func(*api.StreamConfig), plan Plan
 
 func (p Plan) planner(string, *api.StreamConfig) (Plan, error) { return p, nil }
 
-// NoSubjects returns the subjects of a capture stream that takes no more messages.
+// NoSubjects returns the placeholder subject list for a capture stream (see [Placer]) that is to
+// store no more messages.
 func NoSubjects(stream string) []string { return []string{stream} }
 
 // plan returns what exports need for a stream's new configuration. The plan is empty if no planner
@@ -121,13 +123,14 @@ func (a *admin) planHandover(acc *tenant.Account, cfg *api.StreamConfig, plan Pl
 // hold adds the exports' retention holds to the stream that takes over the subjects.
 func (h *handover) hold(s *Stream) {
 	for i := range h.Holds {
-		if err := s.Hold(&h.Holds[i]); err != nil { // not fatal: the export adds its hold itself later
+		if err := s.Hold(&h.Holds[i]); err != nil { // not fatal: the export later adds this retention hold itself
 			h.a.log.Warn("a stream does not keep messages for its export yet", "err", err)
 		}
 	}
 }
 
-// donation holds the subjects that one capture stream has given up.
+// donation records the subjects that one capture stream (see Placer) has given up to another
+// stream.
 type donation struct {
 	from   *Stream
 	intake *service.Intake
@@ -153,7 +156,7 @@ func (h *handover) run(configure func() error) error {
 		a.heir.Store(nil)
 	}
 	if err != nil {
-		if back := h.giveBack(gifts); back != nil { // not fatal: the export captures its subjects again later
+		if back := h.giveBack(gifts); back != nil { // not fatal: the export later adds its subjects to a capture stream again
 			a.log.Warn("a capture stream has given up subjects that no stream has taken", "err", back)
 		}
 		return err
@@ -175,8 +178,8 @@ func (h *handover) run(configure func() error) error {
 	return a.order.Sync()
 }
 
-// collect removes the subjects that the new configuration overlaps from the capture streams'
-// configurations.
+// collect takes from each capture stream's configuration the subjects that overlap those of the new
+// configuration.
 func (h *handover) collect() (gifts []donation, _ error) {
 	for _, s := range h.Donors {
 		svc := s.serving()
@@ -209,8 +212,8 @@ func (h *handover) giveBack(gifts []donation) (err error) {
 	return err
 }
 
-// inherit hands the capture streams' subscriptions to the stream id. If that is not possible, it
-// closes them.
+// inherit transfers the capture streams' broker subscriptions to the stream identified by id. If
+// that is not possible, it closes the subscriptions.
 func (h *handover) inherit(id catalog.ID, subs []*broker.Subscription) (*service.Intake, error) {
 	_, svc, err := h.a.streams.serving(id.Account, id.Name)
 	if err == nil {

@@ -34,7 +34,7 @@ import (
 // within fails the test if fn takes so long that it must be deadlocked.
 func within(t *testing.T, what string, fn func()) {
 	t.Helper()
-	stuck := time.AfterFunc(testwait.Patience, func() { panic(what + " does not end") }) // a panic prints the stacks
+	stuck := time.AfterFunc(testwait.Patience, func() { panic(what + " does not end") }) // panic instead of failing, because a panic prints the stacks of all goroutines
 	defer stuck.Stop()
 	fn()
 }
@@ -54,7 +54,7 @@ func TestDeleteDuringCheckpoint(t *testing.T) {
 				began := make(chan struct{})
 				go func() {
 					close(began)
-					// Vary the delay around the duration of a commit.
+					// Vary the delay in each round, from shorter to longer than a commit takes.
 					time.Sleep(time.Duration(i) * 100 * time.Microsecond)
 					checked <- s.replica.Checkpoint()
 				}()
@@ -72,8 +72,9 @@ func TestDeleteDuringCheckpoint(t *testing.T) {
 	}
 }
 
-// A stream in an older store may capture its own consumer's deliveries, which clients can no longer
-// configure. Interest in the consumer's subject then changes under the stream's lock.
+// Clients can no longer make a stream store its own push consumer's deliveries, but a stream in an
+// older store may still do so. Updating such a stream changes the interest in the consumer's
+// subject while the stream's lock is held, which must not deadlock.
 func TestCaptureOwnDeliveries(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -95,7 +96,7 @@ func TestCaptureOwnDeliveries(t *testing.T) {
 	take("s", "out.x")
 	within(t, "delivering", func() {
 		for s.DurableState().Last < 20 {
-			time.Sleep(time.Millisecond) // deliveries come back as messages
+			time.Sleep(time.Millisecond) // wait while the consumer's deliveries are stored in the stream as new messages
 		}
 	})
 	if _, err := js.UpdateStream(testContext(t), jetstream.StreamConfig{Name: "S", Subjects: []string{"s", "out.x"}, MaxMsgs: 99}); err != nil {
@@ -110,8 +111,8 @@ func TestCaptureOwnDeliveries(t *testing.T) {
 	})
 }
 
-// Deliveries that come back into a stream wait while the log cannot take them,
-// instead of piling up in memory.
+// A push consumer delivers to a subject that a stream stores. While the log cannot take those
+// messages, the consumer pauses, and its deliveries do not pile up in memory.
 func TestDeliveriesWaitForTheLog(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -119,13 +120,13 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "B", Subjects: []string{"b"}})
 	publishN(t, js, "a", 10)
 	stuck := make(chan struct{})
-	n.e.async.Add(lifecycle.QueueLimit+1, func() { <-stuck }) // blocks the queue like a publish that waits for the disk
+	n.e.async.Add(lifecycle.QueueLimit+1, func() { <-stuck }) // fill and block the queue of the server's own publishes, as a publish that waits for the disk would
 	old := must(nc.JetStream(nats.MaxWait(testwait.Patience)))
 	if _, err := old.AddConsumer("A", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "b", AckPolicy: nats.AckNonePolicy}); err != nil {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("A"))
-	for range 20 { // each iteration is a chance to deliver
+	for range 20 { // give the consumer many chances to deliver, none of which it may take
 		s.serving().Delivery.Hold("P")() // holding and releasing the consumer wakes the delivery goroutine
 		if q := n.e.async.Bytes(); q != lifecycle.QueueLimit+1 {
 			t.Errorf("%d bytes are queued", q)
@@ -199,8 +200,8 @@ func TestOversize(t *testing.T) {
 	publish(1, true)
 }
 
-// A request for deleted details reads no messages, so a damaged message does not make it fail. That
-// message is listed as deleted once it has been found and dropped.
+// A stream info request with deleted_details reads no messages, so a damaged message does not make
+// it fail. The damaged message is listed as deleted once it has been found and dropped.
 func TestDeletedDetailsOverDamage(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -295,7 +296,8 @@ func TestDamagedMessage(t *testing.T) {
 		!strings.Contains(apiErr.Description, "message 2 is damaged") && apiErr.ErrorCode != jetstream.JSErrCodeMessageNotFound {
 		t.Errorf("get of a damaged message: %v", err)
 	}
-	// A check of the last sequence on the damaged message's subject does not read the message.
+	// A publish that expects a last sequence on the damaged message's subject succeeds, because
+	// that check does not read the message.
 	must(js.Publish(ctx, "s.a", []byte("four"), jetstream.WithExpectLastSequencePerSubject(3)))
 	for k := range 4 {
 		must(js.Publish(ctx, "s.a", fmt.Append(nil, k)))
@@ -314,8 +316,8 @@ func TestDamagedMessage(t *testing.T) {
 	}
 }
 
-// After a restart, a deleted consumer does not reappear in place of a later memory consumer with
-// the same name.
+// A consumer is deleted, and a memory consumer with the same name is created. After a restart, the
+// deleted consumer must not reappear.
 func TestConsumerReplacedByMemory(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -359,7 +361,8 @@ func TestCheckpointOfStreamTakenOffline(t *testing.T) {
 	}
 }
 
-// stateBacking is a store that runs a concurrent State call during its own State call.
+// stateBacking is a store whose State method first runs a callback. The test uses the callback to
+// call State on the enclosing filestore.Store at that exact moment.
 type stateBacking struct {
 	filestore.Backing
 	asked func()
@@ -374,7 +377,8 @@ func (b *stateBacking) State() storage.State {
 	return b.Backing.State()
 }
 
-// A State call while the file is being closed returns the current state.
+// Calling State on a store while its file is being closed returns the current state, and not an
+// outdated one.
 func TestStateWhileResting(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	o := n.e.stores.fileOptions(77, true)
@@ -439,7 +443,8 @@ func testExpiryIsTriedAgain(t *testing.T) {
 	}
 }
 
-// Republishing to a slow stream uses bounded memory, because the publishers wait.
+// When a stream republishes into a stream that is slow to store messages, memory use stays bounded,
+// because the publishers wait.
 func TestRepublishedWaits(t *testing.T) { bubble.Test(t, testRepublishedWaits) }
 
 func testRepublishedWaits(t *testing.T) {

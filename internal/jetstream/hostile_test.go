@@ -146,8 +146,9 @@ func TestFarSequences(t *testing.T) {
 	}
 }
 
-// Messages that an interest stream keeps for a memory consumer are also there for later consumers.
-// A crash must not change the effect that the log's records had when they were acknowledged.
+// In a stream with interest retention, messages that are kept only for a memory consumer are also
+// available to a consumer that is created later. They must still be there after a crash, because
+// replay must not change the effect of acknowledged records.
 func TestInterestOfMemoryConsumers(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)

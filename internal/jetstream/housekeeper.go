@@ -17,7 +17,8 @@ type housekeeper struct {
 	repairer *repairer
 }
 
-// run works until the engine ends. Its error is fatal.
+// run is the housekeeper's loop, which continues until the engine closes. An error that it returns
+// is fatal.
 func (h *housekeeper) run() error {
 	seen := time.NewTicker(clock.SaveEvery)
 	defer seen.Stop()
@@ -38,12 +39,12 @@ func (h *housekeeper) run() error {
 	}
 }
 
-// pausePerStream is how long the housekeeper pauses between two passes, for each stream. It is
-// about ten times the time that a pass spends on a stream that needs no work.
+// pausePerStream, multiplied by the number of streams, is how long the housekeeper pauses between
+// two passes. It is about ten times as long as a pass spends on a stream that needs no work.
 const pausePerStream = 20 * time.Microsecond
 
-// pause waits between two passes of the housekeeper, so that work accumulates. A pass visits every
-// stream, so one pass for each created stream would take quadratic time.
+// pause waits between two passes of the housekeeper, so that one pass handles many changes. Each
+// pass visits every stream, so a pass after each stream creation would take quadratic time.
 func (h *housekeeper) pause() {
 	n := h.streams.len()
 	if n <= DefaultMaxOpenStores {

@@ -11,7 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// flipMeta flips a bit at the given offset after each occurrence of what in meta.db.
+// flipMeta damages meta.db. For each occurrence of the text what, it flips one bit in the byte that
+// lies the given offset after that text.
 func flipMeta(t *testing.T, dir, what string, behind int) {
 	t.Helper()
 	path := filepath.Join(dir, "meta.db")
@@ -20,7 +21,7 @@ func flipMeta(t *testing.T, dir, what string, behind int) {
 	if len(parts) == 1 {
 		t.Fatalf("%q is not in %s", what, path)
 	}
-	for _, part := range parts[1:] { // the parts alias b
+	for _, part := range parts[1:] { // the parts share memory with b, so this changes b
 		part[behind] ^= 1
 	}
 	if err := os.WriteFile(path, b, 0o600); err != nil {

@@ -46,8 +46,8 @@ func openFiles(dir string) (n int, ok bool) {
 	return n, true
 }
 
-// Idle streams have no open files, and their info opens none. They continue where they were when
-// they are used again.
+// Idle streams have no open files, and requesting their stream info opens none. They continue where
+// they were when they are used again.
 func TestIdleStreams(t *testing.T) { bubble.Test(t, testIdleStreams) }
 
 func testIdleStreams(t *testing.T) {
@@ -63,7 +63,8 @@ func testIdleStreams(t *testing.T) {
 			must(js.Publish(ctx, fmt.Sprintf("s.%d.%d", i, k), []byte{byte(i), byte(k)}))
 		}
 	}
-	// Streams beyond the limit are checkpointed, so that their files can close.
+	// When more files are open than the limit allows, streams are checkpointed so that their files
+	// can close.
 	eventually(t, "no more files open than allowed", func() bool { return n.e.files.Open() <= bound })
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
@@ -110,7 +111,7 @@ func testIdleStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(n.e.order.Commit(), n.e.Checkpoint()); err != nil { // Commit also writes the records from ProposeLazy, which otherwise wait
+	if err := errors.Join(n.e.order.Commit(), n.e.Checkpoint()); err != nil { // Commit also writes the records from ProposeLazy, which would otherwise stay pending
 		t.Fatal(err)
 	}
 	none(n)
@@ -178,8 +179,8 @@ func testIdleSubjects(t *testing.T) {
 	eventually(t, "closed later", closed)
 }
 
-// The log stays within its budget while some streams are busy and many need a few old records each.
-// A restart recovers all records.
+// The log stays within its budget while some streams are busy and many idle streams each need a few
+// old log records. A restart recovers all records.
 func TestLogBudgetWithIdleStreams(t *testing.T) {
 	const idle, busy, budget = 20, 3, 2 << 20
 	ctx := testContext(t)
@@ -264,7 +265,8 @@ func TestDeleteInTheBackground(t *testing.T) {
 	close(finish)
 	eventually(t, "files of a deleted stream go", func() bool { return !files(group) })
 
-	// Crash before the meta database has the next deletion.
+	// Delete another stream, and simulate a crash before that deletion is saved in the meta
+	// database.
 	b, _ := n.e.Stream("A")
 	n.e.catalog.Pause()
 	if err := js.DeleteStream(ctx, "A"); err != nil {
@@ -313,7 +315,7 @@ func TestUnknownDirectories(t *testing.T) {
 	if err := must(msgstore.Open(filepath.Join(streams, catalog.GroupDir(78)), msgstore.Options{})).Close(); err != nil {
 		t.Fatal(err)
 	}
-	beside := filepath.Join(streams, catalog.GroupDir(80)) // an empty store with a spill file
+	beside := filepath.Join(streams, catalog.GroupDir(80)) // this directory has an empty store but also a spill file, so it must not be removed
 	if err := must(msgstore.Open(beside, msgstore.Options{})).Close(); err != nil {
 		t.Fatal(err)
 	}

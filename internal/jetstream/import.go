@@ -16,18 +16,20 @@ import (
 	"petiole/storage/wal"
 )
 
-// An import is built as a hidden stream, and then takes its name in one record. The hidden stream is
-// an ordinary one, except that its name in the catalog ends with hiddenSuffix. No request can name
-// it, because a stream's name is one token of the request's subject.
+// A stream that is imported from the hub is first filled under a hidden name, and then gets its
+// real name through a single log record. The hidden stream is an ordinary one, except that its name
+// in the catalog ends with hiddenSuffix. No API request can refer to it: the suffix contains a dot,
+// and a stream's name must be one token of the request's subject.
 const hiddenSuffix = ".new"
 
-// errNotSwapped refuses a swap whose streams have changed since it was prepared.
+// errNotSwapped means that a hidden import could not be given its real name, because the streams
+// involved have changed since SwapImport prepared that step.
 var errNotSwapped = api.ErrStreamOfflineReason.With("err", "the import is being repaired")
 
 // Hidden reports whether the stream is an import that is being built, and that clients do not see.
 func (s *Stream) Hidden() bool { return s.replica.Hidden() }
 
-// HiddenImport returns the hidden stream that is being built for an import's name.
+// HiddenImport returns the hidden stream in which the import with the given name is being built.
 func (e *Engine) HiddenImport(account, name string) (*Stream, bool) {
 	return e.streams.find(account, name+hiddenSuffix)
 }
@@ -49,8 +51,9 @@ func (e *Engine) BuildImport(account string, cfg *api.StreamConfig) error {
 	return a.proposeCreate(e.accounts.Get(account), name, cfg, [16]byte(newUID()), time.Now())
 }
 
-// predecessor returns the import that a hidden one is to replace, or nil. It fails if a local stream
-// has the name or the subjects. The caller holds mu.
+// predecessor returns the existing imported stream that a newly built import with the configuration
+// cfg will replace, or nil. It fails if one of the edge's own streams has the same name or
+// overlapping subjects. The caller holds mu.
 func (a *admin) predecessor(account string, cfg *api.StreamConfig) (*Stream, error) {
 	old, offline := a.streams.lookup(catalog.ID{Account: account, Name: cfg.Name})
 	switch {
@@ -69,8 +72,8 @@ func (a *admin) predecessor(account string, cfg *api.StreamConfig) (*Stream, err
 	return nil, nil
 }
 
-// SetImportConfig replaces an import's configuration, unless it is the same. Its origin and filter
-// must not change.
+// SetImportConfig replaces the configuration of an imported stream, unless cfg is the same. cfg
+// must not change the origin stream or the subject filter.
 func (s *Stream) SetImportConfig(cfg *api.StreamConfig) error {
 	if requests.SameConfig(s.replica.Config(), cfg) {
 		return nil
@@ -82,12 +85,13 @@ func (s *Stream) SetImportConfig(cfg *api.StreamConfig) error {
 	return proposal.Err(s.propose((&command.SetConfig{JSON: b}).AppendTo(nil)))
 }
 
-// SwapImport gives a hidden import its name. If another import has the name, it is deleted, and its
-// consumers move over. shared is the last sequence up to which both have the same history. The
-// hidden import's driver must have no record in flight, and ends.
+// SwapImport gives next, an import that was built under a hidden name, its real name. If an older
+// import has that name, it is deleted, and its consumers move to next. shared is the last sequence
+// up to which both streams have the same history. The goroutine that fills next must have no record
+// in flight, and is stopped.
 func (e *Engine) SwapImport(next *Stream, shared uint64) error {
 	a := e.admin
-	if err := next.replica.Checkpoint(); err != nil { // most of the writing, before clients have to wait
+	if err := next.replica.Checkpoint(); err != nil { // write most of the data now, before clients have to wait for the swap
 		return err
 	}
 	a.mu.Lock()
@@ -107,7 +111,7 @@ func (e *Engine) SwapImport(next *Stream, shared uint64) error {
 	if err := a.moveConsumers(old, next, shared); err != nil {
 		return err
 	}
-	if err := next.replica.Checkpoint(); err != nil { // applySwap reopens the stream from its store
+	if err := next.replica.Checkpoint(); err != nil { // checkpoint again, because applySwap reopens the stream from its store
 		return err
 	}
 	if err := proposal.Err(proposal.Wait(a.order, a.life, storage.MetaGroup, swap.AppendTo(nil))); err != nil {
@@ -128,16 +132,17 @@ func (s *Stream) pauseDelivery(paused bool) {
 	}
 }
 
-// moveConsumers gives next the consumers of old, which is paused or nil. Unlogged consumers move too,
-// and become logged. Otherwise a watcher would restart after its last sequence, and would miss the
-// new messages of a restored hub.
+// moveConsumers moves the consumers of old, which is paused or nil, to next. Consumers that do not
+// write their state to the log move too, and write it from then on. Otherwise a client such as a
+// key-value watcher would recreate its consumer after the last sequence it saw. If the hub was
+// restored from a backup, that would skip new messages.
 func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
-	if err := a.order.Commit(); err != nil { // applies the old consumers' last records
+	if err := a.order.Commit(); err != nil { // wait until the last records of the old stream's consumers are applied
 		return err
 	}
 	var records [][]byte
 	next.replica.Lock()
-	for _, name := range next.replica.Consumers.Names() { // left by an interrupted swap
+	for _, name := range next.replica.Consumers.Names() { // first delete any consumers that an interrupted swap has left in next
 		records = append(records, (&command.ConsumerDelete{Name: name}).Append(nil))
 	}
 	next.replica.Unlock()
@@ -156,7 +161,8 @@ func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
 	return a.order.Commit()
 }
 
-// applySwap replaces a hidden stream with one that has the import's name and the same store.
+// applySwap gives a hidden import its real name. It replaces the hidden Stream with a new one that
+// uses the same store.
 func (a *applier) applySwap(c *command.StreamSwap, r *wal.Record) error {
 	hidden, old := a.groups[storage.GroupID(c.New)], a.groups[storage.GroupID(c.Old)]
 	known, _ := a.catalog.Record(c.New)
@@ -168,7 +174,7 @@ func (a *applier) applySwap(c *command.StreamSwap, r *wal.Record) error {
 	rec := *known
 	rec.Name = rec.Config.Name
 	s, err := a.factory.newStream(&rec, hidden.replica.Store)
-	if err != nil { // the hidden stream's next record finds the damage
+	if err != nil { // just refuse the swap: if the store is damaged, the hidden stream's next record will find that
 		a.answers.Reject(a.tag(r), errNotSwapped)
 		return nil
 	}
@@ -181,7 +187,7 @@ func (a *applier) applySwap(c *command.StreamSwap, r *wal.Record) error {
 		a.catalog.Swap(&rec, c.Old, old.replica, r.LSN, old.replica.Holds())
 	}
 	a.remove(hidden, hidden.stop)
-	err = a.add(s, nil) // before old is removed, so that requests always find the name
+	err = a.add(s, nil) // add the new stream before the old one is removed, so that requests always find a stream of that name
 	if old != nil {
 		a.remove(old, old.stopReplaced)
 		a.watchers.deleted(old.replica.Group)
@@ -196,7 +202,8 @@ func (a *applier) applySwap(c *command.StreamSwap, r *wal.Record) error {
 	return err
 }
 
-// stopReplaced is stop for an import whose consumers continue on its successor.
+// stopReplaced permanently stops serving an imported stream that has been replaced. Unlike stop, it
+// first tells the consumers that they have moved to the replacement.
 func (s *Stream) stopReplaced() {
 	s.replica.Lock()
 	if svc := s.activeLocked(); svc != nil {

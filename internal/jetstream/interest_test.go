@@ -15,8 +15,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// A push consumer delivers only while a subscription matches its subject literally. So two
-// consumers that deliver into each other's streams do not fill them endlessly.
+// A push consumer delivers only while a subscription without wildcards matches its deliver subject.
+// So two consumers that deliver into each other's streams do not fill them endlessly.
 func TestPushNeedsListener(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -150,8 +150,8 @@ func TestInterestModel(t *testing.T) {
 	}
 }
 
-// A memory consumer's state is logged once its stream changes to interest retention. Its state from
-// before the change survives a crash.
+// A memory consumer starts to write its state to the log when its stream changes to interest
+// retention. Its state from before the change also survives a crash.
 func TestMemoryConsumerIsKept(t *testing.T) { bubble.Test(t, testMemoryConsumerIsKept) }
 
 func testMemoryConsumerIsKept(t *testing.T) {

@@ -29,8 +29,8 @@ func (s interruptedSearch) Subjects(pattern string, fn func(string, storage.Subj
 	})
 }
 
-// A stream takes and removes messages while a new consumer searches its many subjects. The consumer
-// gets the right messages, and its pending count is exact.
+// A stream stores and removes messages while a new consumer is still searching the stream's many
+// subjects. The consumer gets the right messages, and its pending count is exact.
 func TestPublishingBesideNewConsumer(t *testing.T) {
 	const keys = 4200
 	const all, lasts, bySeq = jetstream.DeliverAllPolicy, jetstream.DeliverLastPerSubjectPolicy, jetstream.DeliverByStartSequencePolicy
@@ -64,7 +64,7 @@ func TestPublishingBesideNewConsumer(t *testing.T) {
 					}
 				}
 				must(js.Publish(ctx, fmt.Sprint("k.", keys), nil))
-				change := func() { // the search has passed k.1 and k.2, and has not reached k.4000
+				change := func() { // this runs in the middle of the search, which has passed k.1 and k.2 but has not reached k.4000
 					for _, subject := range []string{"k.1", "k.4000", "k.new"} {
 						must(js.Publish(ctx, subject, nil))
 					}

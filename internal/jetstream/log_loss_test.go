@@ -38,8 +38,8 @@ func newestSegment(t *testing.T, dir string) string {
 	return slices.Max(list)
 }
 
-// flip flips a bit in the log where it contains what. If header is set, it damages the header of
-// that batch instead.
+// flip flips a bit in the log at the place that contains the text what. If header is set, it
+// damages the header of the batch of records that contains the text instead.
 func flip(t *testing.T, dir, what string, header bool) {
 	t.Helper()
 	for _, path := range must(filepath.Glob(filepath.Join(dir, "wal", "*.wal"))) {
@@ -70,8 +70,8 @@ func content(t *testing.T, s *Stream) map[uint64]string {
 	return m
 }
 
-// The sequences skipped because the log was truncated are recorded in the log itself. So they stay
-// skipped even if no checkpoint is possible before the next start.
+// When the log was truncated, the stream skips the lost sequences and records that in the log
+// itself. So they stay skipped even if no checkpoint is possible before the next start.
 func TestLossIsSettledOnFullDisk(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -108,8 +108,8 @@ func TestLossIsSettledOnFullDisk(t *testing.T) {
 	}
 }
 
-// After the log has lost records, a stream takes no messages until there is space to log which
-// sequences it skips.
+// After the log has lost records, a stream takes no messages until there is disk space to record
+// which sequences it skips.
 func TestUnsettledTakesNothing(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -134,8 +134,8 @@ func TestUnsettledTakesNothing(t *testing.T) {
 	}
 }
 
-// A stream that is offline at the start also skips the sequences of lost records. Its Skip record
-// is logged before it comes online.
+// A stream that is offline at the start also skips the sequences of lost log records. The Skip
+// record that says so is written before the stream comes online.
 func TestLossOfOfflineStream(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -180,7 +180,8 @@ func TestLossOfOfflineStream(t *testing.T) {
 	}
 }
 
-// A lost batch counts as one sequence for each of its messages.
+// When the log loses the single record of an atomic batch, the stream skips one sequence for each
+// message of the batch.
 func TestLostBatch(t *testing.T) {
 	ctx := testContext(t)
 	for _, header := range []bool{false, true} {
@@ -233,7 +234,7 @@ func TestOrphansAreParkedOnce(t *testing.T) {
 		if len(list) != 1 {
 			t.Fatalf("start %d: parked are %v", start, list)
 		}
-		records := 0 // the messages, and the clock reading before the first
+		records := 0 // expect one record for each message, and one for the clock reading that precedes the first message
 		if _, err := spill.Scan(list[0], func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { t.Error("damaged") }); err != nil || records != 11 {
 			t.Fatalf("start %d: %d records are parked: %v", start, records, err)
 		}
@@ -249,8 +250,8 @@ func TestOrphansAreParkedOnce(t *testing.T) {
 	}
 }
 
-// The records after a loss show which stream it affected. Only that stream has a gap, and no other
-// skips sequences.
+// When the log loses records, the records after them show which stream was affected. Only that
+// stream gets a gap, and no other stream skips sequences.
 func TestLossOfOneStreamMovesNoOther(t *testing.T) {
 	ctx := testContext(t)
 	for _, header := range []bool{false, true} {
@@ -304,8 +305,9 @@ func TestLossOfOneStreamMovesNoOther(t *testing.T) {
 	}
 }
 
-// An idle stream has no records after a gap in the log, so the next segment's summary shows what it
-// has lost. If the lost records were another stream's, it has lost nothing.
+// An idle stream has no records after a gap in the log, so the list of last sequences in the next
+// segment's summary shows what it has lost. If the lost records belonged to another stream, the
+// idle stream skips nothing.
 func TestLossOfOthersAtRest(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -343,7 +345,8 @@ func TestLossOfOthersAtRest(t *testing.T) {
 	}
 }
 
-// A loss before the log's only segment is reported, and its sequences are skipped only once.
+// All log records before the only remaining segment are lost. The loss is reported, and the lost
+// sequences are skipped only once.
 func TestLossOfWholeLog(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -364,7 +367,8 @@ func TestLossOfWholeLog(t *testing.T) {
 	for start := range 3 {
 		n = startNode(t, dir)
 		_, js = n.connect()
-		// The loss is reported at each start until a checkpoint includes the Skip record.
+		// The loss is reported at each start, until a checkpoint covers the Skip record that has
+		// skipped the lost sequences.
 		if told := n.e.Damage().LostRecords > 0; told != (start < 2) {
 			t.Fatalf("start %d: %d records are said to be lost", start, n.e.Damage().LostRecords)
 		}

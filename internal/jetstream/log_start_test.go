@@ -34,7 +34,7 @@ func TestRemovedLogFiles(t *testing.T) {
 		slices.Sort(list)
 		return list
 	}
-	last := []uint64{} // the last sequence of S at the end of each file
+	last := []uint64{} // the last sequence of stream S at the end of each log file
 	for big := make([]byte, 64<<10); len(last) < 4; {
 		had := len(files(dir))
 		ack := must(js.Publish(ctx, "S", big))
@@ -47,7 +47,7 @@ func TestRemovedLogFiles(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		from, to int    // the range of files to remove
-		lost     string // the lost sequences of S; the end is unknown if no file follows
+		lost     string // the sequences that stream S is expected to lose; their end is unknown if no log file follows
 	}{
 		{"nothing", 0, 0, "[]"},
 		{"oldest", 0, 1, fmt.Sprintf("[{6 %d}]", last[0])},

@@ -42,7 +42,7 @@ func TestLostFiles(t *testing.T) {
 			return dir
 		}
 		n.stop()
-		for range 2 { // so that the log trims all segments but the last
+		for range 2 { // restart twice, so that the log trims all segments except the last
 			n = startNode(t, dir)
 			_, js = n.connect()
 			must(js.Publish(ctx, "s.x", []byte("kept too")))
@@ -83,7 +83,7 @@ func TestLostFiles(t *testing.T) {
 			if c.trimmed {
 				want = storage.State{Msgs: 12, First: 1, Last: 12}
 			}
-			if c.lost { // sequences continue where they were
+			if c.lost { // the stream is empty, but its sequences continue after the lost messages
 				want.Msgs, want.First = 0, want.Last+1
 			}
 			var uid [16]byte
@@ -124,7 +124,8 @@ func TestLostFiles(t *testing.T) {
 	}
 }
 
-// The power may fail while the files of the very first stream are being created.
+// The server starts normally after a power cut that interrupted the creation of the very first
+// stream's files.
 func TestFirstStreamHalfMade(t *testing.T) {
 	for name, files := range map[string][]string{
 		"nothing": nil, "floor": {"floor"}, "file": {"msgs.db.new"}, "both": {"floor", "msgs.db.new"},
@@ -151,8 +152,8 @@ func TestFirstStreamHalfMade(t *testing.T) {
 	}
 }
 
-// A message acknowledged after a loss of the log keeps its sequence, although the next start finds
-// the same gap in the log.
+// After the log has lost records, a new message is stored and acknowledged. It must keep its
+// sequence at the next start, although that start finds the same gap in the log again.
 func TestLostLogDecidesOnce(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -188,8 +189,9 @@ func TestLostLogDecidesOnce(t *testing.T) {
 	}
 }
 
-// A stream's file may be lost or stale together with the log. The stream must not expect to catch
-// up from the empty log, and new records must not look older than its state.
+// The log is lost, and a stream's file is lost too or is an older copy. The stream must not expect
+// to catch up from the empty log, and new records must not get LSNs that look older than the
+// stream's state.
 func TestLostLogAndFile(t *testing.T) {
 	ctx := testContext(t)
 	for _, older := range []bool{false, true} {

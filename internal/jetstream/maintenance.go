@@ -20,7 +20,7 @@ import (
 )
 
 // maintenance connects the checkpointer, the compactor and the eraser to the replicas, and decides
-// how much of the log stays.
+// which log records must be kept.
 type maintenance struct {
 	*resources
 	streams  *streamSet
@@ -28,7 +28,8 @@ type maintenance struct {
 	repairer *repairer
 }
 
-// replicas yields the online replicas as the interface S, which they must implement.
+// replicas yields the replica of each online stream, converted to the interface S by the function
+// as.
 func replicas[S any](set *streamSet, as func(*replica.Replica) S) iter.Seq[S] {
 	return func(yield func(S) bool) {
 		for _, s := range set.all() {
@@ -45,9 +46,9 @@ func (m *maintenance) Size() int64 { return m.journal.Size() }
 // Oldest implements [checkpointer.Log].
 func (m *maintenance) Oldest() storage.LSN { return m.journal.Oldest() }
 
-// Trim recycles the records that neither a stream nor the catalog needs. If only the unsaved
-// catalog keeps the log above its budget, Trim saves the catalog itself, because the housekeeper
-// may be late.
+// Trim recycles the log records that neither a stream nor the catalog needs. If the log is over its
+// size budget and unsaved catalog changes need its oldest records, Trim saves the catalog first,
+// instead of waiting for the housekeeper to do so.
 func (m *maintenance) Trim() error {
 	if held := m.catalog.Holds(); held != 0 && m.Size() > m.o.WALBudget && held == m.neededFrom() {
 		if err := m.saveCatalog(); err != nil && !space.IsFull(err) {
@@ -66,7 +67,7 @@ func (m *maintenance) saveCatalog() error {
 	return err
 }
 
-// neededFrom returns the first record that has to stay in the log.
+// neededFrom returns the LSN of the oldest record that has to stay in the log.
 func (m *maintenance) neededFrom() storage.LSN {
 	below := m.journal.Applied() + 1
 	streams, offline := m.streams.snapshot()
@@ -76,8 +77,9 @@ func (m *maintenance) neededFrom() storage.LSN {
 	for _, d := range offline {
 		below = storage.Earlier(below, d.Holds())
 	}
-	// Ask the catalog last. When a stream is deleted, the catalog takes over keeping its log
-	// records, so a deletion during this call cannot be missed.
+	// Ask the catalog last. When a stream is deleted, the catalog becomes responsible for keeping
+	// the stream's log records. So even if a stream is deleted during this call, its records are
+	// accounted for.
 	return storage.Earlier(below, m.catalog.Holds())
 }
 
@@ -115,8 +117,8 @@ func (m *maintenance) checkpointAll() error {
 }
 
 // checkpointDraft checkpoints a new stream before its file is first synced, if too many files are
-// open. Closing the file will need a checkpoint anyway, and at this point a checkpoint needs few
-// syncs.
+// open. The file will then have to be closed, which needs a checkpoint anyway, and a checkpoint is
+// cheaper now because it needs fewer syncs.
 func (m *maintenance) checkpointDraft(d draft) error {
 	s := m.streams.get(d.id)
 	if s == nil || s.replica.File() != d.file || s.replica.Repairing() || m.files.Open() <= m.o.MaxOpenStores {
@@ -125,7 +127,7 @@ func (m *maintenance) checkpointDraft(d draft) error {
 	return m.checkpointer.Checkpoint(s.replica)
 }
 
-// checkpointAndClose checkpoints a stream and closes its file, unless that is in use.
+// checkpointAndClose checkpoints a stream and closes its file, unless the file is in use.
 func (m *maintenance) checkpointAndClose(s *Stream) (closed bool, err error) {
 	if err := m.checkpointer.Checkpoint(s.replica); err != nil {
 		return false, err
@@ -204,7 +206,8 @@ func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica], replicaLog
 // syncsAtOnce is how many files are synced in parallel. The operating system merges their flushes.
 const syncsAtOnce = 16
 
-// syncTogether calls fn, which syncs files, for each number below n. It stops when the storage fails.
+// syncTogether calls fn, which syncs files, for i from 0 to n-1, on at most atOnce goroutines. It
+// stops when the storage fails.
 func syncTogether(atOnce, n int, fn func(i int) error) error {
 	errs := make([]error, n)
 	var failed atomic.Bool
@@ -219,7 +222,7 @@ func syncTogether(atOnce, n int, fn func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// inParallel calls fn for each number below n, on at most atOnce goroutines.
+// inParallel calls fn for i from 0 to n-1, on at most atOnce goroutines.
 func inParallel(atOnce, n int, fn func(i int)) {
 	next := make(chan int, n)
 	for i := range n {

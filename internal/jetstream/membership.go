@@ -20,11 +20,11 @@ type membership struct {
 	key     storage.GroupID // identifies the stream to watchers; unlike the local group ID, it survives snapshots
 	log     atomic.Pointer[replication.Log]
 	term    atomic.Pointer[ordering.Term] // the latest term in which this node led; nil if it never did
-	clock   atomic.Pointer[clock.Clock]   // the clock of that term, or the node's own clock if there was none
+	clock   atomic.Pointer[clock.Clock]   // the stream's clock during that leadership term, or the node's own clock if it has never led
 	removed atomic.Bool
 }
 
-// attached returns the replicated log, or nil.
+// attached returns the stream's Raft log, or nil if none has been attached yet.
 func (m *membership) attached() replication.Log {
 	if l := m.log.Load(); l != nil {
 		return *l
@@ -66,7 +66,8 @@ func (s *Stream) Spec() Spec {
 	return spec
 }
 
-// Replicated reports whether a replicated log drives the stream.
+// Replicated reports whether the stream's records come from a Raft log, and not from the node's
+// local log.
 func (s *Stream) Replicated() bool { return s.member != nil }
 
 // Read is a read barrier. It calls done when the stream has applied every change that was
@@ -86,7 +87,7 @@ func (s *Stream) Read(done func(error)) {
 	s.member.attached().Read(finish)
 }
 
-// clock returns the clock of the stream's messages and consumers.
+// clock returns the clock by which the stream's messages age and its consumers' timers run.
 func (s *Stream) clock() *clock.Clock {
 	if s.member != nil {
 		return s.member.clock.Load()

@@ -2,6 +2,6 @@
 
 package jetstream
 
-// orphanDelete is true in the mutant that deletes, instead of quarantining, stream directories that
-// the catalog does not list.
+// orphanDelete is true only in a deliberately faulty build that tests must detect. That build
+// deletes the stream directories that the catalog does not list, instead of quarantining them.
 const orphanDelete = false

@@ -48,7 +48,7 @@ func TestNewerFormats(t *testing.T) {
 		}
 		return from
 	}
-	// value changes the version of a value in a database.
+	// value returns a function that changes the format version of one value in a database.
 	value := func(path, bucket, key string, version byte, sum func(content string) uint32) error {
 		db, err := bbolt.Open(path, 0o600, nil)
 		if err != nil {
@@ -108,7 +108,7 @@ func TestNewerFormats(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			for _, at := range []int{0, 512} { // both headers
+			for _, at := range []int{0, 512} { // change both copies of the log segment's header
 				if h := b[at : at+512]; bytes.HasPrefix(h, b[:8]) {
 					h[8]++
 					binary.LittleEndian.PutUint32(h[508:], sum(0, string(h[:508])))

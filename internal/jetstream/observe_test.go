@@ -12,8 +12,8 @@ import (
 	"petiole/internal/jetstream/service"
 )
 
-// With many consumers, each has the right pending count, even if a commit removes some of the
-// messages that it adds.
+// With many consumers, each has the right pending count, even if one commit both stores messages
+// and removes some of them again.
 func TestManyConsumersCount(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir())

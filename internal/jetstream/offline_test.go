@@ -96,9 +96,10 @@ func TestQuarantine(t *testing.T) {
 		if down := n.e.OfflineStreams(); len(down) != 1 || down[0].Name != "A" || !down[0].Quarantined {
 			t.Fatalf("start %d: %+v", start, down)
 		}
-		// The log no longer needs the records, and is trimmed as usual.
+		// The offline stream's records are moved to its spill file, so that the log can be trimmed
+		// as usual.
 		eventually(t, "its records are parked", func() bool {
-			records, whole := 0, true // whole is false while the file is being written
+			records, whole := 0, true // whole becomes false if the scan finds an unreadable part, as it can while the spill file is being written
 			_, err := spill.Scan(filepath.Join(filepath.Dir(path), spill.FileName), func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { whole = false })
 			return err == nil && whole && records >= 5 && n.e.repairs.Of(a.replica.Group).Holds() == 0
 		})
@@ -173,7 +174,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	defer answer()
 	n := startNode(t, dir, func(o *Options) {
 		o.salvage = func(dir string) (msgstore.RepairReport, error) {
-			<-answered.Done() // wait for the response first: after the repair the update would get a different error
+			<-answered.Done() // delay the repair until the stream update below has its response; after the repair it would get a different error
 			path := filepath.Join(dir, msgstore.FileName)
 			return msgstore.RepairReport{File: path, Lost: []storage.Span{{First: 1990, Last: 1991}}, Quarantined: "there"},
 				os.WriteFile(path, *saved.Load(), 0o600)
@@ -258,7 +259,8 @@ func (s failingAppend) Append(m storage.Message) (uint64, error) {
 	return s.Store.Append(m)
 }
 
-// A publish whose record finds damage is stored after the repair, so it is not refused.
+// If applying a publish finds damage, the publish is not refused, because its message is stored
+// after the repair.
 func TestPublishThatMeetsDamage(t *testing.T) {
 	var fails atomic.Bool
 	n := startNode(t, t.TempDir(), func(o *Options) {
@@ -280,7 +282,8 @@ func TestPublishThatMeetsDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.awaitRepair("S", s)
-		// This response arrives after any response to the earlier publish.
+		// Once this second publish is acknowledged, any response to the earlier publish has arrived
+		// too.
 		if ack := must(js.Publish(testContext(t), "s", nil)); ack.Sequence != uint64(2*i+2) {
 			t.Errorf("%s: the next message is at %d", c.reply, ack.Sequence)
 		}
@@ -309,7 +312,7 @@ func TestDeleteDuringRepair(t *testing.T) {
 				}
 				o.salvage = func(dir string) (msgstore.RepairReport, error) {
 					begun <- struct{}{}
-					for range 200 { // gives a premature removal of the files time to happen
+					for range 200 { // if the files were removed too early, that would happen during this loop
 						if _, err := os.Stat(dir); err != nil {
 							break
 						}
@@ -362,8 +365,8 @@ func (s failingCheckpoint) Checkpoint() error {
 	return s.Store.Checkpoint()
 }
 
-// Damage that the last checkpoint finds leaves no file open, because the next engine may run in the
-// same process.
+// If the checkpoint during shutdown finds damage, Close still leaves no file open, because the next
+// engine may run in the same process.
 func TestDamageAtClose(t *testing.T) {
 	var fails atomic.Bool
 	dir := t.TempDir()
@@ -394,7 +397,7 @@ func TestDamageAtClose(t *testing.T) {
 func TestRefusedOnceAfterStart(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
-	n.e.catalog.Pause() // only the log has the stream's creation
+	n.e.catalog.Pause() // keep the catalog from being saved, so that only the log records the stream's creation
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	image := copyLive(t, n.dir)
 	n.e.catalog.Resume()
@@ -417,8 +420,8 @@ func TestRefusedOnceAfterStart(t *testing.T) {
 		t.Errorf("%d answers, %v", got, err)
 	}
 
-	// A service's reply that is sent to the stream's subject also gets exactly one error response,
-	// although it is not a request.
+	// Here a responder's reply goes to the offline stream's subject, and has a reply subject of its
+	// own. It also gets exactly one error response.
 	worker := must(nats.Connect(n.srv.ClientURL(), nats.UserInfo("worker", "p"), nats.Timeout(testwait.Patience)))
 	defer worker.Close()
 	work := must(worker.SubscribeSync("work"))

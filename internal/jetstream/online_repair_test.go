@@ -195,14 +195,14 @@ func TestLongRepairMakesWay(t *testing.T) {
 			}
 			others := 0
 			if test.pressed {
-				for range 5 { // five times the budget
+				for range 5 { // publish five times the log's budget to another stream
 					for range 100 {
 						must(js.PublishAsync("o", make([]byte, 10<<10)))
 						others++
 					}
 					<-js.PublishAsyncComplete()
 				}
-				<-begun // the repair restarts with the stream offline
+				<-begun // wait until the repair has restarted, this time with the stream offline
 				if down := n.e.OfflineStreams(); len(down) != 1 || down[0].Name != "S" {
 					t.Fatalf("%+v", down)
 				}
@@ -236,8 +236,8 @@ func TestLongRepairMakesWay(t *testing.T) {
 	}
 }
 
-// A long repair is cancelled even if other streams are so busy that one of them always needs a
-// checkpoint.
+// A long repair that keeps the log from being trimmed is cancelled, even if the other streams are
+// so busy that the checkpointer always has one of them to checkpoint.
 func TestLongRepairMakesWayForBusy(t *testing.T) {
 	begun, end := make(chan struct{}, 2), make(chan struct{})
 	var busy atomic.Pointer[func()] // called after each checkpoint
@@ -414,7 +414,8 @@ func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 	}
 }
 
-// Damage that two goroutines find is repaired once, even if the second reports it after the repair.
+// Two goroutines find the same damage. It is repaired only once, even if the second goroutine
+// reports it after the repair has finished.
 func TestLateFindingStartsNoRepair(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
@@ -424,7 +425,7 @@ func TestLateFindingStartsNoRepair(t *testing.T) {
 	meet := func() error {
 		return s.replica.File().With(func(filestore.Backing) error { return &storage.CorruptError{Reason: "test"} })
 	}
-	for want := range uint64(2) { // new damage starts a new repair
+	for want := range uint64(2) { // two rounds, to show that damage found after a repair does start a new repair
 		late := meet()
 		eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == want+1 && !s.replica.Repair.Running() })
 		if err := n.e.repairer.contain(s.replica, late); err != nil || s.replica.Repair.Running() || n.e.Damage().Repairs != want+1 {

@@ -57,12 +57,13 @@ type Options struct {
 	// time after which an unused file is closed even below that number; default 30 s.
 	MaxOpenStores int
 	IdleClose     time.Duration
-	// SpareFiles, if set, returns how many of the file descriptors reserved for clients are unused.
-	// Streams may use half of them for their files. Call [Engine.AwaitDescriptor] before accepting
-	// a client.
+	// SpareFiles, if set, returns how many of the file descriptors reserved for client connections
+	// are unused. Streams may borrow half of those for their files. Call [Engine.AwaitDescriptor]
+	// before accepting a client.
 	SpareFiles func() int
 	// ForceGC lets the engine run the garbage collector when it has freed much memory. A collection
-	// affects the whole process, so an engine inside another program leaves this unset.
+	// affects the whole process, so leave this unset when the engine is embedded in another
+	// program.
 	ForceGC bool
 
 	Now func() time.Time // must include a monotonic reading; default time.Now
@@ -72,9 +73,9 @@ type Options struct {
 	OnFail func(error)
 
 	scrubFirst   time.Duration                                   // delay before the files are first checked for damage; compaction.ScrubFirst except in tests
-	eraseAfter   time.Duration                                   // how long erasure requests are collected; erasure.After except in tests
+	eraseAfter   time.Duration                                   // how long the eraser waits for more requests before it overwrites deleted messages; erasure.After except in tests
 	compactEvery time.Duration                                   // interval of the search for files to compact; compaction.Every except in tests
-	salvage      func(dir string) (msgstore.RepairReport, error) // replaces the real salvage in tests
+	salvage      func(dir string) (msgstore.RepairReport, error) // if set, tests use it in place of the function that salvages a stream's damaged files
 	longRepair   int64                                           // file size at which a repair counts as long; tests override the constant of that name
 	// openStore is msgstore.Open except in tests.
 	openStore func(dir string, o msgstore.Options) (filestore.Backing, error)
@@ -84,7 +85,7 @@ type Options struct {
 	// openSpare opens the file descriptor that the evictor keeps in reserve for when the process
 	// has none left.
 	openSpare func() (io.Closer, error)
-	capacity  int64 // msgstore.Capacity except in tests
+	capacity  int64 // limit on the total size of the streams' files, for small address spaces; msgstore.Capacity except in tests
 	replica   bool  // the engine was opened by OpenReplica, and only applies records
 	// wrapLog lets a test intercept the engine's calls to its log.
 	wrapLog func(ordering.Log) ordering.Log
@@ -103,9 +104,9 @@ type ServerSettings = tenant.Settings
 // AccountLimits bound an account's streams and consumers.
 type AccountLimits = tenant.Limits
 
-// longRepair is the file size, in bytes, at which an online repair counts as long. A repair blocks
-// its stream's checkpoints, so the log and the memtables grow. When they reach half of their
-// budgets, a long repair is cancelled and starts again with the stream offline.
+// longRepair is the file size, in bytes, from which the repair of a serving stream's file counts as
+// long. A repair blocks its stream's checkpoints, so the log and the memtables grow. When they
+// reach half of their budgets, a long repair is cancelled and starts again with the stream offline.
 const longRepair = 256 << 20
 
 func (o Options) withDefaults() Options {
@@ -166,8 +167,8 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// maxBorrowedFiles limits the descriptors that streams borrow from clients, because each open file
-// takes memory.
+// maxBorrowedFiles limits how many of the descriptors reserved for clients the streams may use for
+// their files, because each open file takes memory.
 const maxBorrowedFiles = 2400
 
 // openFileLimit returns how many files of streams may stay open now.

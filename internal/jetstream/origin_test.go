@@ -14,7 +14,7 @@ import (
 // subjects, in every way that a client can cause. Subscribers receive these messages, but the
 // server does not serve them: the client that caused them may lack the permission.
 func TestOwnMessagesAreNoRequests(t *testing.T) {
-	const remove, purge = "$JS.API.STREAM.DELETE.V", "$JS.API.STREAM.PURGE.V" // the purge request accepts a body
+	const remove, purge = "$JS.API.STREAM.DELETE.V", "$JS.API.STREAM.PURGE.V" // the test also uses a purge request, because unlike the delete request it accepts a body
 	for _, c := range []struct {
 		name, to string
 		cause    func(nc *nats.Conn, js jetstream.JetStream) error
@@ -83,7 +83,7 @@ func TestOwnMessagesAreNoRequests(t *testing.T) {
 			}
 			check := func(when string) {
 				t.Helper()
-				quiet := make(chan struct{}) // if the server handled its own publishes, it would do so through this queue
+				quiet := make(chan struct{}) // wait until this queue is empty: if the server wrongly handled its own publishes as requests, it would do so there
 				n.e.async.Add(0, func() { close(quiet) })
 				<-quiet
 				info, err := pull.Info(t.Context())

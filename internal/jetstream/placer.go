@@ -11,8 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// ErrNameTaken means that this node has a different stream of that name, or has the stream as a
-// replica where a local stream is wanted, or the reverse.
+// ErrNameTaken means that this node already has a different stream of that name. It also means that
+// the node has the same stream, but replicated where an unreplicated one is wanted, or the reverse.
 var ErrNameTaken = errors.New("this node has another stream of that name")
 
 // placer creates the streams that a cluster places on this node.
@@ -22,16 +22,17 @@ type placer struct {
 	admin   *admin
 }
 
-// CreateLocal creates an unreplicated stream durably, or returns the one with that UID.
+// CreateLocal durably creates an unreplicated stream. If a stream with spec's UID exists, it
+// returns that stream.
 func (e *Engine) CreateLocal(spec Spec) (*Stream, error) { return e.placer.createLocal(&spec) }
 
-// CreateReplica creates an empty replica durably, or returns the one with that UID. All founding
-// members of a Raft group must pass the same configuration.
+// CreateReplica durably creates an empty replica. If a replica with spec's UID exists, it returns
+// that replica. All founding members of a Raft group must pass the same configuration.
 func (e *Engine) CreateReplica(spec Spec) (*Replicated, error) { return e.placer.createReplica(&spec) }
 
-// Replicate turns a local stream into a replica. Its Raft group starts at the replica's Applied
-// index. A new Stream replaces s. After an error s may have stopped serving, and the caller must
-// retry.
+// Replicate converts the unreplicated stream s to a replica of a replicated stream. The new Raft
+// group starts at the index that the replica's Applied returns. A new Stream replaces s. After an
+// error s may have stopped serving, and the caller must retry.
 func (e *Engine) Replicate(s *Stream) (*Replicated, error) { return e.placer.replicate(s) }
 
 // AllReplicated returns the node's replicas, including damaged ones, sorted by account and name.
@@ -78,7 +79,7 @@ func (p *placer) createReplica(spec *Spec) (*Replicated, error) {
 	r := p.newReplicated(rec)
 	g := r.open(rec, true)
 	err := g.err()
-	if err == nil { // checkpoint now: a replay must start from this configuration, and the catalog keeps only the latest
+	if err == nil { // checkpoint now: replay must start from this first configuration, and the catalog keeps only the latest one
 		g.stream.replica.SetIdentity(&catalog.ReplicaIdentity{UID: rec.UID, Created: rec.Created})
 		err = p.fatal(g.stream.replica.Checkpoint())
 	}

@@ -28,8 +28,8 @@ import (
 //
 // A memory stream is copied to a file in step 3, and is a replica once the catalog is saved.
 
-// memoryStart is the Raft index at which a memory stream starts when it is converted to a replica.
-// Index 1 cannot be used, because it stands for an empty stream.
+// memoryStart is the Raft index at which a memory stream starts when it is converted to a
+// replicated stream. Index 1 cannot be used, because a replica at that index is taken to be empty.
 const memoryStart = 2
 
 func (p *placer) replicate(s *Stream) (*Replicated, error) {
@@ -62,8 +62,8 @@ func (p *placer) replicate(s *Stream) (*Replicated, error) {
 	if _, err := p.listed(r); err != nil {
 		return nil, err
 	}
-	// Without this record, a replay without meta.db could revive the local stream after the replica
-	// has been removed.
+	// Write a deletion of the unreplicated stream to the local log. Otherwise, if the replica is
+	// removed later and meta.db is lost, a replay could bring the unreplicated stream back.
 	_ = p.order.ProposeLazy(storage.MetaGroup, nil, (&command.StreamDelete{Group: rec.Group}).AppendTo(nil))
 	return r, nil
 }
@@ -105,8 +105,9 @@ func (p *placer) quiesce(s *Stream) (err error) {
 	return nil
 }
 
-// mark writes the replica identity to the stream's store, and returns the replica's catalog record.
-// This is step 3 of the conversion to a replica.
+// mark writes a catalog.ReplicaIdentity to the stream's store, so that a restart treats the stream
+// as replicated. It returns the replica's catalog record. This is step 3 of the conversion to a
+// replica.
 func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 	r, spec := s.replica, s.Spec()
 	rec := spec.record()
@@ -120,7 +121,7 @@ func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 	if r.Memory {
 		return rec, p.writeFile(r)
 	}
-	for range 2 { // twice, because the first checkpoint may only finish an earlier one and miss the latest changes
+	for range 2 { // checkpoint twice: the first call may only complete an earlier checkpoint, which lacks the latest changes
 		if err := p.save(r); err != nil || !r.Unsaved() {
 			return rec, err
 		}

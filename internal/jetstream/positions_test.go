@@ -13,7 +13,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// ingestOne ingests an edge's messages into a stream, continuing from its position.
+// ingestOne stores one batch from an edge's export in the stream s. The batch has the sequences
+// from first to through, and continues from the export's current position.
 func ingestOne(t *testing.T, n *node, s *Stream, edge string, uid [16]byte, first, through uint64) (command.Position, error) {
 	t.Helper()
 	in := &command.Ingest{Edge: edge, UID: uid, Incarnation: 1, Base: 1, First: first, Through: through}
@@ -37,7 +38,8 @@ func ingestOne(t *testing.T, n *node, s *Stream, edge string, uid [16]byte, firs
 	return a.pos, a.err
 }
 
-// Damage to a stored position does not make an edge resend messages that the stream has.
+// If a hub stream's record of how far it has stored an edge's export is damaged, the edge still
+// does not resend messages that the stream has.
 func TestDamagedPosition(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -63,7 +65,7 @@ func TestDamagedPosition(t *testing.T) {
 			break
 		}
 		at += i + len(key)
-		b[at+12] ^= 1 // the value follows its key
+		b[at+12] ^= 1 // flip a bit in the saved export position, which follows its key in the file
 	}
 	if hits == 0 {
 		t.Fatal("the position is not in the file")

@@ -99,7 +99,7 @@ func TestBatchOfTooMany(t *testing.T) {
 	}
 }
 
-// A sealed stream refuses a batch with its first message.
+// A sealed stream refuses an atomic batch as soon as the batch's first message arrives.
 func TestBatchToSealed(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, _ := n.connect()

@@ -15,8 +15,9 @@ import (
 	"petiole/internal/testwait"
 )
 
-// A client that sends a pull request and unsubscribes in the same write gets no messages, which
-// would otherwise wait for acknowledgements. An acknowledgement with +NXT counts as a pull request.
+// A client that sends a pull request and unsubscribes in the same socket write is delivered no
+// messages. Such messages would reach no one, and would wait for their acknowledgements. An
+// acknowledgement with +NXT counts as a pull request.
 func TestPullTakenBack(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -36,7 +37,7 @@ func TestPullTakenBack(t *testing.T) {
 		for pongs := 0; pongs < 2; {
 			switch line := must(r.ReadString('\n')); {
 			case line == "PONG\r\n":
-				if pongs++; pongs == 1 { // pull requests are served after the whole socket read is parsed, which is after the first PONG
+				if pongs++; pongs == 1 { // send a second PING: pull requests are served only after all data of a socket read is parsed, which is after the first PONG
 					must(io.WriteString(conn, "PING\r\n"))
 				}
 			case !strings.HasPrefix(line, "INFO"):
@@ -57,7 +58,7 @@ func TestPullTakenBack(t *testing.T) {
 	}
 	waiting(0)
 	line := strings.Join(pull(next, `{"batch":1}`, ""), "")
-	f := strings.Fields(line) // MSG s 1 $JS.ACK... 1 0
+	f := strings.Fields(line) // the line has the form "MSG s 1 $JS.ACK... 1 0"
 	if len(f) != 6 {
 		t.Fatalf("got %q", line)
 	}
@@ -78,7 +79,7 @@ func TestPullsOfOneReadGoByPriority(t *testing.T) {
 		Durable: "C", PriorityPolicy: jetstream.PriorityPolicyPrioritized, PriorityGroups: []string{"g"},
 	}))
 	svc := must2(n.e.Stream("S")).serving()
-	must(n.srv.Account().Handle("both", func(m *broker.Msg) { // ensures that both requests arrive in one read
+	must(n.srv.Account().Handle("both", func(m *broker.Msg) { // send both pull requests from one handler, so that the server sees them as part of the same socket read
 		for _, priority := range []int{1, 0} {
 			pull := *m
 			pull.Reply, pull.Data = fmt.Appendf(nil, "in.%d", priority), fmt.Appendf(nil, `{"batch":3,"group":"g","priority":%d}`, priority)

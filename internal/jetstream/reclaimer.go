@@ -17,22 +17,24 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// reclaimer makes room for a message that a server limit, an account limit or a full disk would
-// refuse. It evicts messages that exports can spare: first the delivered messages that an export's
-// keep setting retains ("copies"), then the unsent messages of capture streams with drop_oldest.
-// The publisher waits meanwhile.
+// reclaimer makes room for a message that would be refused because of a server limit, an account
+// limit or a full disk. It evicts messages that exports can do without. First it evicts messages
+// that the hub already has, and that remain only because of an export's keep setting. Then it
+// evicts unsent messages from those capture streams (see Placer) whose export has drop_oldest. The
+// publisher waits meanwhile.
 type reclaimer struct {
 	*maintenance
 	admin    *admin
 	pressure callbacks // callbacks that run before a message is refused for lack of room; see Engine.OnPressure
 
-	mu commitLock // lets one publisher at a time reclaim space for all; guards the fields below
-	// credit is the number of bytes that may be published before free space is checked again. While
-	// the disk is full, only the stream in the field spared may use it.
+	mu commitLock // lets only one publisher at a time reclaim space; guards the fields below
+	// credit is the number of bytes that may be published before free disk space is checked again.
+	// While the disk is full, the credit applies only to the stream that the next field, spared,
+	// points to.
 	credit int
 	spared *replica.Replica
-	// failed holds the time of each stream's last failed attempt to make room. The next attempt
-	// waits for [space.Retry].
+	// failed holds, for each stream, when an attempt to make room for it last failed. No new
+	// attempt is made for the duration [space.Retry].
 	failed map[storage.GroupID]time.Time
 }
 
@@ -60,8 +62,8 @@ type victim struct {
 	oldest int64 // the time of the stream's first message
 }
 
-// victims returns the selected streams that have evictable messages, in the order in which to evict
-// from them.
+// victims returns the streams that have evictable messages and for which selected reports true.
+// They are sorted in the order in which to evict from them.
 func (rc *reclaimer) victims(selected func(*replica.Replica) bool) (list []victim) {
 	for _, s := range rc.streams.all() {
 		svc := s.serving()
@@ -100,8 +102,8 @@ func (v *victim) evict(bytes uint64) (removed bool) {
 	}
 }
 
-// An eviction removes 1/aheadPart of the stream more than is needed, up to maxAhead bytes, so that
-// not every publish waits for an eviction.
+// An eviction frees more than is needed, so that not every publish has to wait for one. The extra
+// amount is 1/aheadPart of the stream's size, but at most maxAhead bytes.
 const (
 	aheadPart = 32
 	maxAhead  = 1 << 20
@@ -138,17 +140,18 @@ func (rc *reclaimer) Quota(account string, memory bool, n int, fits func(freed i
 const (
 	// diskStep is the number of bytes published between two checks of a nearly full disk.
 	diskStep = 512 << 10
-	// diskLow is the free space below which stream files must stop growing. The rest is left for
-	// the log.
+	// diskLow is the free disk space, in bytes, below which the streams' files must stop growing.
+	// The remaining space is left for the log.
 	diskLow = 10 << 20
-	// reusable is how many bytes of free pages a file needs so that checkpoints do not grow it.
+	// reusable is how many bytes of free pages a stream's file needs, so that checkpoints can reuse
+	// those pages and do not grow the file.
 	reusable = 4 << 20
 )
 
-// Disk implements [service.Reclaimer]. A file does not shrink when messages are removed, but it
-// reuses their pages. So a stream evicts its own messages to stop growing. Evicting another
-// stream's already exported messages helps only if all of them are evicted and its file is
-// compacted.
+// Disk implements [service.Reclaimer]. A stream's file does not shrink when messages are removed,
+// but their pages are reused. So evicting a stream's own messages stops its file from growing.
+// Evicting from another stream frees disk space only if all its exported messages are evicted and
+// its file is then compacted.
 func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	if !rc.exporting() {
 		return !rc.space.Full.Load()
@@ -192,8 +195,8 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	own := slices.IndexFunc(list, func(v victim) bool { return v.replica == r })
 	for i := range list {
 		v := &list[i]
-		// Evict this stream's own already exported messages before those of other streams, unless
-		// the disk is full.
+		// If the stream that needs room has messages that the hub already has, evict those and
+		// leave the other streams alone, unless the disk is already full.
 		reuses := own >= 0 && !list[own].unsent && !rc.space.Full.Load()
 		if v.unsent || reuses || rc.free() >= diskLow+int64(n) {
 			break
@@ -249,8 +252,8 @@ func (rc *reclaimer) shrink(v *victim) error {
 		if !ok {
 			return nil
 		}
-		// A compaction normally leaves some free space alone. This one may use it all, because its
-		// purpose is to free space.
+		// A compaction normally leaves part of the free disk space untouched. This one may use all
+		// of it, because its purpose is to free space.
 		_, err := m.Compact(rc.life.Context(), msgstore.CompactOptions{BytesPerSecond: -1, Free: func(string) (int64, error) { return math.MaxInt64, nil }})
 		return err
 	})

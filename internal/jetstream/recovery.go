@@ -37,11 +37,12 @@ type recovery struct {
 	replicated *replicatedEnv
 
 	known    *catalog.Contents
-	newest   storage.LSN // the newest checkpoint of any stream
-	end      storage.LSN // the log's last record
+	newest   storage.LSN // the LSN of the newest checkpoint of any stream
+	end      storage.LSN // the LSN of the log's last record
 	replayed int         // the number of replayed records
-	// metaLost is set if the log may have lost records that create or delete streams. orphans then
-	// holds the first LSN of each group ID that belongs to no known stream.
+	// metaLost is set if the log may have lost records that create or delete streams. The field
+	// orphans then maps each group ID that belongs to no known stream to the LSN of its first
+	// record.
 	metaLost bool
 	orphans  map[storage.GroupID]storage.LSN
 }
@@ -89,7 +90,8 @@ func (rc *recovery) loadStreams() error {
 			local[i].UID = newUID() // a memory stream restarts empty and so gets a new UID; the catalog keeps the original one
 		}
 	}
-	// A stream without files starts empty if the log has all its records.
+	// A stream whose files are missing has lost nothing if the log still has its creation record:
+	// it starts empty, and replay restores it.
 	created, err := rc.creations(local)
 	if err != nil {
 		return err
@@ -138,7 +140,7 @@ func (rc *recovery) creations(records []catalog.Record) (map[uint64]bool, error)
 	return created, nil
 }
 
-// load restores streams in parallel, and returns the newest checkpoint of any.
+// load restores streams in parallel, and returns the highest LSN that any of them has checkpointed.
 func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (newest storage.LSN, err error) {
 	streams := make([]*Stream, len(records))
 	errs := make([]error, len(records))
@@ -162,8 +164,8 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 			rc.log.Error("a stream's files are damaged or cannot be opened: they will be repaired", "stream", r.ID().String(),
 				"directory", rc.dir.Stream(storage.GroupID(r.Group)), "err", errs[i])
 			rc.repairs.Offline.Add(&repair.Stream{Record: r, Cause: errs[i], Since: time.Now(), Create: created[r.Group]})
-			// The repaired stream continues at its last checkpoint, so the log must not reuse
-			// earlier LSNs.
+			// After its repair, this damaged stream continues at the LSN of its last checkpoint. So
+			// new log records must get higher LSNs than that.
 			newest = max(newest, storage.LSN(r.LastAt))
 			if floor, err := msgstore.ReadHighWaterMark(rc.dir.Stream(storage.GroupID(r.Group))); err == nil {
 				newest = max(newest, floor.Applied)
@@ -199,8 +201,8 @@ func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error)
 		_ = store.Close() // keep the first error
 		return nil, err
 	}
-	// Keep the file of a stream without a checkpoint open: replay may still have to skip the
-	// sequences of lost records in it.
+	// If the stream has no checkpoint, keep its file open: replay may still have to skip the
+	// sequences of lost records in that store.
 	if store.Applied() > 0 {
 		if err := rc.closeSurplus(s); err != nil {
 			return nil, err
@@ -209,9 +211,9 @@ func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error)
 	return s, nil
 }
 
-// closeSurplus closes a stream's file after loading, unless few files are open and all of them fit
-// in the address space. Large files are slow to reopen, and the evictor closes the unused ones
-// later.
+// closeSurplus closes a stream's file after it was loaded. It leaves the file open if few files are
+// open and all of them fit in the address space: large files are slow to reopen, and the evictor
+// closes unused ones later.
 func (rc *recovery) closeSurplus(s *Stream) error {
 	few := rc.files.Open() <= rc.o.MaxOpenStores/4
 	if most := rc.o.capacity; few && (most == 0 || rc.space.FileBytes.Load() <= most) {
@@ -240,8 +242,8 @@ func (rc *recovery) replayLog() error {
 }
 
 // boundReplay limits the memory and descriptors that replay uses: before a record is applied, it
-// makes the checkpoints that are due and closes surplus files. It must not trim the log, because
-// nothing protects the records that are still to be replayed.
+// makes the checkpoints that are due and closes surplus files. It must not trim the log, because a
+// trim could drop records that are still to be replayed.
 func (rc *recovery) boundReplay(r *wal.Record) error {
 	if err := rc.evictor.evictWanted(); err != nil {
 		return err
@@ -280,7 +282,7 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 	}
 	s := rc.applier.groups[r.Group]
 	if d := rc.repairs.Of(r.Group); d != nil {
-		d.Hold(r.LSN) // the record is read again after the stream's files are repaired
+		d.Hold(r.LSN) // keep the record in the log: it is read again after the stream's files are repaired
 		return nil
 	}
 	if s == nil && rc.metaLost && !rc.catalog.Replicated(uint64(r.Group)) {
@@ -297,8 +299,8 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 	return err
 }
 
-// putAsideRest moves to the quarantine directory the log records and directories that belong to no
-// stream, and any state that cannot be decoded.
+// putAsideRest quarantines what recovery could not use: log records and directories that belong to
+// no stream, and any state that cannot be decoded.
 func (rc *recovery) putAsideRest() error {
 	if err := rc.spillOrphans(rc.end); err != nil {
 		return err
@@ -349,7 +351,7 @@ func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
 			continue
 		}
 		dir := filepath.Join(root, d.Name())
-		if group != 0 && (orphanDelete || layout.NeverUsed(dir)) { // left by a failed creation
+		if group != 0 && (orphanDelete || layout.NeverUsed(dir)) { // the directory holds no data, and was left by a stream creation that failed
 			if err := filestore.RemoveDir(rc.o.FS, dir); err != nil {
 				return err
 			}

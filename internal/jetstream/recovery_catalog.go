@@ -29,7 +29,7 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 		if err == nil {
 			var c *catalog.Contents
 			if c, err = catalog.Read(meta); err == nil {
-				err = meta.Walk() // also check the buckets that the catalog does not use
+				err = meta.Walk() // also check the meta database's other buckets for damage, not only the catalog's
 			}
 			if err == nil {
 				rc.meta, rc.runs = meta, exports.NewHistory(meta, rc.log)
@@ -83,7 +83,7 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 		c.Next = max(c.Next, group+1)
 		dir := filepath.Join(rc.dir.Streams(), d.Name())
 		if layout.OnlyDraft(dir) {
-			continue // if the stream exists, replay will create it from the log
+			continue // skip the directory: if its stream exists, replay will create it from the log
 		}
 		var r *catalog.Record
 		err := rc.space.With(func() (err error) { r, err = rc.recordOf(group, dir); return err })

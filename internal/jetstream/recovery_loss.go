@@ -7,7 +7,7 @@ import (
 )
 
 // applyNotes passes a log segment's summary, which lists the streams' last sequences, to all
-// streams. They use it to work out which sequences lost records had.
+// streams. Each stream uses it to work out which of its sequences were in lost log records.
 func (rc *recovery) applyNotes(n *wal.SegmentSummary) error {
 	for _, g := range n.Groups {
 		rc.catalog.Used(uint64(g.Group))
@@ -23,7 +23,7 @@ func (rc *recovery) applyNotes(n *wal.SegmentSummary) error {
 	return nil
 }
 
-// checkLogEnd records a loss if the log ends too early.
+// checkLogEnd reports a loss if the log ends before a record that it is known to have had.
 func (rc *recovery) checkLogEnd() error {
 	if err := rc.journal.CheckEnd(max(rc.newest, rc.known.Applied), rc.lostRecords); err != nil {
 		return err
@@ -36,7 +36,8 @@ func (rc *recovery) checkLogEnd() error {
 	return nil
 }
 
-// unsettledFrom returns the first lost record that some stream's checkpoint does not cover, or 0.
+// unsettledFrom returns the LSN of the first record in the lost range l that some stream may still
+// need, because its checkpoint is older. It returns 0 if checkpoints cover the whole range.
 func (rc *recovery) unsettledFrom(l *wal.Lost) storage.LSN {
 	if len(rc.repairs.Offline.All()) > 0 {
 		return l.First
@@ -92,8 +93,8 @@ func (rc *recovery) lostRecords(l wal.Lost) error {
 	return nil
 }
 
-// spillOrphans copies the records of unknown groups to the quarantine directory. The records that
-// created those groups may be lost.
+// spillOrphans copies the log records whose group ID belongs to no known stream to the quarantine
+// directory. They may belong to streams whose creation records were lost.
 func (rc *recovery) spillOrphans(upTo storage.LSN) error {
 	for g, from := range rc.orphans {
 		if rc.applier.groups[g] != nil || rc.repairs.Of(g) != nil {
@@ -108,7 +109,7 @@ func (rc *recovery) spillOrphans(upTo storage.LSN) error {
 			return err
 		}
 		if p.Added == 0 {
-			continue // an earlier start has copied them
+			continue // an earlier start has already copied this group's records to the quarantine directory
 		}
 		rc.repairs.QuarantinedFiles.Add(1)
 		rc.log.Error("records of the log have been put aside: their stream is unknown", "directory", dir, "records", p.Added)

@@ -11,8 +11,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// loadReplicas restores the replicated streams. They come last, because the local log has no
-// records for them. A replica that is damaged or does not open waits for a snapshot.
+// loadReplicas restores the replicated streams. They are loaded after the replay of the local log,
+// which has no records for them. A replica that is damaged or does not open waits for a snapshot.
 func (rc *recovery) loadReplicas() error {
 	var records []*catalog.Record
 	for i := range rc.known.Records {

@@ -103,8 +103,8 @@ func TestRepairOfOpenStore(t *testing.T) {
 	}
 	publishN(t, js, "s", 20) // these messages are only in the log, not in the stream's file
 	old := must2(n.e.Stream("S"))
-	// Destroy both of bbolt's meta pages. A salvage of the closed file would then lack a tree to
-	// start from, and have only the high-water mark to guide it.
+	// Destroy both of bbolt's meta pages. Once the file is closed, a salvage could then not find
+	// the root of the tree, so only a repair of the open store can recover everything.
 	f := must(os.OpenFile(n.e.dir.StoreFile(old.replica.Group), os.O_RDWR, 0))
 	must(f.WriteAt(make([]byte, 2*4096), 0))
 	if err := f.Close(); err != nil {
@@ -194,7 +194,8 @@ func TestManyDamagedMessages(t *testing.T) {
 	}
 }
 
-// Damage that the housekeeper listed before a repair ended does not start another repair.
+// The housekeeper has fetched a damage report before a repair of that file ended. The stale report
+// must not start another repair.
 func TestFindingIsRepairedOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := startInProcess(t, t.TempDir())
@@ -229,7 +230,7 @@ func TestRepairBeforeFirstCheckpoint(t *testing.T) {
 	s := must2(n.e.Stream("S"))
 	want, path := s.State(), n.e.dir.StoreFile(s.replica.Group)
 	n.crash()
-	b := must(os.ReadFile(path)) // so far the file contains only the store's identity
+	b := must(os.ReadFile(path)) // the stream has had no checkpoint, so its file contains no messages yet
 	if err := os.WriteFile(path, bytes.Repeat([]byte{0xA5}, len(b)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -272,10 +273,10 @@ func (f slowSyncFile) Datasync() error {
 func TestRepairEndsWhileClosing(t *testing.T) {
 	var n *node
 	var old *Stream
-	var ready atomic.Bool // the variables above are set
+	var ready atomic.Bool // set once n and old have been assigned
 	begun := lifecycle.NewSignal()
 	n = startNode(t, t.TempDir(), func(o *Options) {
-		o.SyncInterval = time.Hour // so that closing has something to sync
+		o.SyncInterval = time.Hour // defer the log's syncs, so that Close has something left to sync
 		o.FS = slowSyncFS{vfs.OS, func() {
 			if !ready.Load() {
 				return
@@ -283,7 +284,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 			select {
 			case <-n.e.life.Done():
 				eventually(t, "the stream is back", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
-				n.e.applier.mu.Lock() // the stream comes online under this lock
+				n.e.applier.mu.Lock() // a repaired stream needs this lock to come online
 				defer n.e.applier.mu.Unlock()
 			default:
 			}

@@ -14,8 +14,9 @@ import (
 )
 
 // repairer reacts to damage. It repairs files while their streams keep serving, drops single
-// damaged messages, logs which sequences lost records had, and rebuilds offline streams for package
-// repair. It has no state of its own.
+// damaged messages, and rebuilds offline streams for package repair. It also writes the Skip
+// records that keep the sequences of lost log records from being reused. It has no state of its
+// own.
 type repairer struct {
 	*resources
 	streams *streamSet
@@ -62,7 +63,7 @@ func (rp *repairer) repairFound() {
 func (rp *repairer) repairFile(f *filestore.Store) {
 	r := rp.applier.ownerOf(f)
 	online := r != nil && rp.applier.whileOnline(r, func(s *Stream) {
-		running := r.Repair.Running() // read this first: a repair clears the file's reports before it ends
+		running := r.Repair.Running() // read Running before taking the damage report: a repair clears the file's reports before it ends
 		if cause := rp.repairs.Found.TakeFile(f); cause != nil && !running {
 			rp.repairLocked(s, cause)
 		}
@@ -89,10 +90,10 @@ func (rp *repairer) takeOffline(r *replica.Replica, cause error) {
 	rp.applier.whileOnline(r, func(s *Stream) { rp.applier.takeOffline(s, cause, nil) })
 }
 
-// startOnline starts repairing a file while its stream serves, and reports whether it can. The
-// caller holds the applier's lock.
+// startOnline starts repairing a stream's file while the stream keeps serving. It reports false if
+// the file cannot be repaired that way. The caller holds the applier's lock.
 func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause error) bool {
-	if r.Repair.Running() || f.Outdated(cause) { // in this order: a repair marks earlier errors as outdated before it ends
+	if r.Repair.Running() || f.Outdated(cause) { // check Running before Outdated: a repair marks earlier errors as outdated before it stops running
 		return true // no new repair is needed: either this damage is already handled, or a later read will find it again
 	}
 	can, long := rp.repairs.Online(r.Group, f, cause)
@@ -101,7 +102,7 @@ func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause er
 	}
 	ctx, end := r.Repair.Begin(rp.life.Context(), long)
 	if rp.life.Go(func() {
-		defer rp.checkpointer.Wake() // the repair has blocked trimming the log, and publishers may be waiting for that
+		defer rp.checkpointer.Wake() // the log could not be trimmed during the repair, and publishers may be waiting for it to shrink
 		defer end()
 		rp.repairOnline(ctx, r, f, cause)
 	}) {
@@ -115,8 +116,8 @@ func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause er
 func (rp *repairer) repairOnline(ctx context.Context, r *replica.Replica, f *filestore.Store, cause error) {
 	since := time.Now()
 	rp.log.Error("a stream's files are damaged: they are being repaired while it serves", "stream", r.ID.String(), "directory", rp.dir.Stream(r.Group), "err", cause)
-	// Keep the whole log until the next checkpoint. After a crash only an older state of the
-	// file may be intact.
+	// Keep all log records until the stream's next checkpoint. After a crash, only an older state
+	// of the file may be intact, and replay would have to start from there.
 	rp.journal.Hold(r.Repair.Hold)
 	var rep msgstore.RepairReport
 	err := f.Peek(func(t filestore.Maintainable) (err error) {
@@ -138,7 +139,8 @@ func (rp *repairer) repairOnline(ctx context.Context, r *replica.Replica, f *fil
 	}
 	r.Repaired(&rep, since)
 	rp.repairs.Report(r.ID, cause, since, []msgstore.RepairReport{rep})
-	// The first checkpoint may write only an older frozen memtable.
+	// Checkpoint twice: the first call may only complete an earlier checkpoint, which lacks the
+	// latest changes.
 	for range 2 {
 		if err = r.Checkpoint(); err != nil {
 			break

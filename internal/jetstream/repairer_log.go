@@ -12,9 +12,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// settleLost logs a Skip record for each stream that may have lost log records. The record
-// permanently decides which sequences the stream skips. settleLost runs before the engine serves
-// clients. If the log is full, settleLater retries.
+// settleLost writes a Skip record for each stream that may have lost log records. The record
+// permanently decides which sequences the stream skips, so that they are not reused. settleLost
+// runs before the engine serves clients. If the log is full, settleLater retries.
 func (rp *repairer) settleLost() error {
 	proposed := false
 	rp.logUnsettled()
@@ -41,10 +41,11 @@ func (rp *repairer) settleLost() error {
 	return rp.order.Commit() // also waits until the records are applied
 }
 
-// maxNames limits the number of streams that one log message names.
+// maxNames limits how many stream names one line of the server's log output lists.
 const maxNames = 100
 
-// logUnsettled logs the names of the streams that may have lost records.
+// logUnsettled writes the names of the streams that may have lost records to the server's log
+// output.
 func (rp *repairer) logUnsettled() {
 	var names []string
 	for id, s := range rp.streams.all() {
@@ -78,14 +79,15 @@ func (rp *repairer) settleLater() {
 	}
 }
 
-// settleOffline logs the Skip record for a rebuilt stream that has lost log records. The stream is
-// still offline, so it applies the record when it catches up.
+// settleOffline writes the Skip record that keeps a rebuilt stream from reusing the sequences of
+// lost log records. The stream is still offline, so it applies the record later, when it catches up
+// with the log.
 func (rp *repairer) settleOffline(s *Stream) error {
 	rec := s.replica.Settlement()
 	if rec == nil {
 		return nil
 	}
-	_, err := proposal.Wait(rp.order, rp.life, s.replica.Group, rec) // the offline stream rejects the call, but applies the record when it catches up
+	_, err := proposal.Wait(rp.order, rp.life, s.replica.Group, rec) // the result is a rejection, because the stream is offline; the record is still applied when the stream catches up
 	if errors.Is(err, api.ErrInsufficientResources) {
 		return fmt.Errorf("settling lost records: %w: %w", wal.ErrNoSpace, err)
 	}

@@ -16,8 +16,8 @@ import (
 // dropBatch is the number of damaged messages that one commit removes.
 const dropBatch = 64
 
-// giveUpLost proposes the removal of damaged messages, so that their streams count only messages
-// that they can deliver. If the log has no space, the next call retries.
+// giveUpLost proposes the removal of damaged messages, so that a stream's message count includes
+// only readable messages. If the log has no space, the next call retries.
 func (rp *repairer) giveUpLost() {
 	if rp.o.replica {
 		return // in an engine opened as a Replica, damage stops the stream instead; see replica.Env.Strict
@@ -51,7 +51,7 @@ func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*
 	var pending []outcome
 	for _, x := range list {
 		s := streams[x.Store]
-		if s == nil || s.replica.Repair.Running() { // if the repair misses the message, a reader reports it again
+		if s == nil || s.replica.Repair.Running() { // forget the report; if a running repair does not fix the message, the next read reports it again
 			rp.repairs.Found.Forget(x)
 			continue
 		}
@@ -88,7 +88,8 @@ func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*
 	return goOn
 }
 
-// gaveUp counts, logs and announces a lost message.
+// gaveUp reports a message that was lost to damage: in the counters, in the server's log output and
+// in an advisory.
 func (rp *repairer) gaveUp(s *Stream, seq uint64, now time.Time, damage error) {
 	rp.repairs.LostMsgs.Add(1)
 	rp.log.Error("a message is damaged on disk and has been dropped: its sequence is a gap. Check the disk", "stream", s.replica.ID.String(), "seq", seq, "err", damage)

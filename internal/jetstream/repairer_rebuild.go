@@ -74,7 +74,8 @@ func (rp *repairer) reopen(d *repair.Stream) (*Stream, error) {
 	return s, nil
 }
 
-// creationOf finds the record that created a stream. It returns nil if that was trimmed.
+// creationOf finds the log record that created a stream. It returns nil if that record has been
+// trimmed from the log.
 func (rp *repairer) creationOf(g storage.GroupID) (rec *catalog.Record, at storage.LSN, err error) {
 	err = rp.journal.Scan(storage.MetaGroup, 1, rp.journal.Written(), func(*wal.Lost) {}, func(r *wal.Record) error {
 		made, err := createdBy(r)

@@ -11,7 +11,7 @@ import (
 	"petiole/storage"
 )
 
-// picture describes the state of a stream and its consumers.
+// picture returns the state of a stream and its consumers as text, for comparisons.
 func (s *Stream) picture(t *testing.T) string {
 	t.Helper()
 	st := s.replica.Store.State()
@@ -99,7 +99,7 @@ func TestReplayIsWhatHappened(t *testing.T) {
 						}
 						i := rnd.IntN(len(unacked))
 						how := []string{"", "", "", "+TERM", "-NAK"}[rnd.IntN(5)]
-						if rnd.IntN(2) == 0 { // do not wait, so that later operations may overtake it
+						if rnd.IntN(2) == 0 { // send the acknowledgement without waiting for confirmation, so that later operations may overtake it
 							if err := nc.Publish(unacked[i], []byte(how)); err != nil {
 								t.Fatal(err)
 							}
@@ -127,7 +127,7 @@ func TestReplayIsWhatHappened(t *testing.T) {
 						create(name)
 					}
 				}
-				ask(t, nc, "STREAM.CREATE.END", `{"name":"END","subjects":["end"],"storage":"file"}`) // ensures that the log has all earlier records
+				ask(t, nc, "STREAM.CREATE.END", `{"name":"END","subjects":["end"],"storage":"file"}`) // once this request is answered, all earlier records are in the log
 				want := must2(n.e.Stream("S")).picture(t)
 				n.crash()
 				n = startInProcess(t, dir)

@@ -19,9 +19,9 @@ import (
 	"petiole/storage/replication"
 )
 
-// Replicated is this node's replica of a replicated stream. A [replication.Log] drives it in place
-// of the applier, and the log's indexes are its store's LSNs. It never repairs itself: damage
-// stops it until a snapshot replaces its files.
+// Replicated is this node's replica of a replicated stream. A [replication.Log], and not the
+// engine's applier, passes it the entries to apply, and its store uses their Raft indexes as LSNs.
+// It never repairs itself: after damage it stops until a snapshot replaces its files.
 type Replicated struct {
 	env     *replicatedEnv
 	id      catalog.ID
@@ -29,10 +29,10 @@ type Replicated struct {
 	current atomic.Pointer[generation]
 	// mu is held while the replica's Stream is added to or removed from the set of online streams.
 	mu sync.Mutex
-	// outdated holds the error for a format that this version does not know. Only a newer version
-	// can continue.
+	// outdated holds the error if the replica has met data in a format that this version does not
+	// know. The replica then stays stopped until the node is upgraded.
 	outdated atomic.Pointer[error]
-	erasing  atomic.Bool // the replica's Raft log was removed with an unapplied command to erase a message
+	erasing  atomic.Bool // set if the replica's Raft log, which is being removed, has an unapplied command to erase a message
 
 	answers *proposal.Answers             // responses to the entry being applied; only Apply uses it
 	digest  atomic.Pointer[digestRequest] // the pending request for a hash of the state; see DigestAt
@@ -48,8 +48,8 @@ var (
 type generation struct {
 	record *catalog.Record
 	stream *Stream               // nil if the files did not open
-	index  atomic.Uint64         // the last entry applied, with or without commands
-	damage atomic.Pointer[error] // why the generation accepts no entries; nil while it is healthy
+	index  atomic.Uint64         // the index of the last applied Raft entry, whether or not it had commands
+	damage atomic.Pointer[error] // why these files accept no more Raft entries; nil while they are healthy
 	time   clock.Follower        // carries the stream's clock across leader changes; only Apply and Lead use it
 
 	suspended atomic.Bool // the file temporarily cannot be opened
@@ -96,8 +96,8 @@ func (r *Replicated) Applied() (uint64, error) {
 	return g.index.Load(), g.err()
 }
 
-// Busy implements [replication.Machine]. A full disk does not make the replica busy, because an
-// entry may free space.
+// Busy implements [replication.Machine]. A full disk does not make the replica busy, because the
+// next entry may be one that frees space, such as a purge.
 func (r *Replicated) Busy() bool {
 	g := r.current.Load()
 	return g.err() == nil && (g.suspended.Load() || r.env.checkpointer.Crowded(g.stream.replica.Table()))
@@ -130,7 +130,7 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 	s := g.stream
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	if s.stopped || g.err() != nil { // check for damage here, because damage found before this term began could not end the term
+	if s.stopped || g.err() != nil { // do not serve a damaged replica: damage normally ends the leadership term, but it may have been found before this term began
 		return nil
 	}
 	env := s.env.services
@@ -140,7 +140,8 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 	return s.startLocked(&env)
 }
 
-// lastReading returns the latest time in a replica's state. The state must not change meanwhile.
+// lastReading returns the latest clock reading that is recorded in a replica's state. The caller
+// must keep the state from changing during the call.
 func lastReading(r *replica.Replica) clock.Reading {
 	aged, wall := r.Machine.LastClock()
 	if steady, _ := r.Machine.Window(); steady != 0 {
@@ -197,8 +198,8 @@ func (r *Replicated) Save() error {
 	return r.env.save(s.replica)
 }
 
-// Digest hashes the messages, configuration, consumers and export positions. index is the last
-// entry that had commands. Replicas at the same index have the same sum.
+// Digest hashes the replica's messages, configuration, consumers and export positions. index is the
+// Raft index of the last entry that had commands. Replicas at the same index have the same sum.
 func (r *Replicated) Digest() (index uint64, sum [32]byte, err error) {
 	g := r.current.Load()
 	if err := g.err(); err != nil {

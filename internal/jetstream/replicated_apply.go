@@ -16,8 +16,8 @@ import (
 // Apply implements [replication.Machine]. Different streams apply in parallel.
 func (r *Replicated) Apply(entries []replication.Entry) error {
 	g := r.current.Load()
-	// Open the file before applying any entry, because some reads cannot report a failure to open
-	// it.
+	// Open the stream's file before applying any entry, because some store methods that a command
+	// calls have no way to return an error if the file does not open.
 	if g.err() == nil && slices.ContainsFunc(entries, func(e replication.Entry) bool { return len(e.Commands) > 0 }) {
 		file := g.stream.replica.File()
 		switch _, err := file.Acquire(); {
@@ -48,7 +48,8 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 }
 
 // abandon reports an unknown outcome to the proposers of entries that this replica will not apply.
-// It leaves out the first skip commands of the first entry.
+// skip is the number of commands at the start of the first entry that were applied, and so are left
+// out.
 func abandon(entries []replication.Entry, skip int) {
 	for _, e := range entries {
 		for _, tag := range e.Tags[min(skip, len(e.Tags)):] {
@@ -78,8 +79,8 @@ func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error
 	return len(e.Commands), nil
 }
 
-// applyCommands applies all commands of a Raft entry without releasing the lock. They share one
-// index, so no checkpoint may fall between them.
+// applyCommands applies all commands of a Raft entry without releasing the replica's lock. The
+// commands share one Raft index, so no checkpoint may fall between them.
 func (r *Replicated) applyCommands(g *generation, e *replication.Entry) (int, error) {
 	s := g.stream
 	s.replica.Lock()

@@ -11,7 +11,7 @@ type snapshotBase struct {
 	r       *Replicated
 	g       *generation
 	retired bool
-	file    *msgstore.FileBase // nil if it does not open
+	file    *msgstore.FileBase // the old message file, opened for reading; nil if it cannot be opened
 }
 
 // current returns the store or file from which the old messages can be read now, or nil.

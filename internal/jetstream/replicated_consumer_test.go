@@ -29,8 +29,8 @@ func received(sub *nats.Subscription) string {
 	}
 }
 
-// The last permitted delivery is sent only when its record is applied, even if the term has ended
-// by then.
+// The last delivery that max_deliver permits is sent to the client only after its Raft entry is
+// applied. It is sent then even if the leader's term has ended meanwhile.
 func TestLastDeliveryWaitsForItsRecord(t *testing.T) {
 	for _, c := range []struct {
 		name       string
@@ -83,7 +83,8 @@ func TestEarlierDeliveriesDoNotWait(t *testing.T) {
 	})
 }
 
-// The next leader accepts the acknowledgement of a delivery whose record was lost.
+// A leader delivers a message, and loses its leadership before the delivery's record is committed.
+// The next leader still accepts the client's acknowledgement.
 func TestAcknowledgementOfLostDelivery(t *testing.T) {
 	for _, c := range []struct {
 		answer      string
@@ -127,7 +128,8 @@ func TestAcknowledgementOfLostDelivery(t *testing.T) {
 	}
 }
 
-// A paused leader delivers nothing, and catches up if the leadership transfer fails.
+// A leader that has paused its consumers for a leadership transfer delivers nothing. If the
+// transfer fails, it delivers the messages that it held back.
 func TestPausedLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -174,8 +176,9 @@ func TestDurableConsumerInMemoryIsReplicated(t *testing.T) {
 	}
 }
 
-// Each timeout lasts a minute on an idle stream. A leader that has restarted meanwhile fires it
-// slightly late at worst, and never early.
+// The test starts several kinds of one-minute timeouts, such as an ack wait, on an idle replicated
+// stream. A leader that has restarted meanwhile fires each timeout slightly late at worst, and
+// never early.
 func TestWaitsSurviveRestarts(t *testing.T) {
 	const wait, late = time.Minute, max(time.Minute/8, clock.MinReadingGap) + time.Second
 	pulled := func(p *peer) bool {
@@ -225,7 +228,8 @@ func TestWaitsSurviveRestarts(t *testing.T) {
 	}
 }
 
-// The leader logs the time only while a timeout is pending.
+// The leader of an idle stream writes the current time to the Raft log only while a timeout is
+// pending.
 func TestIdleStreamLogsFewReadings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})

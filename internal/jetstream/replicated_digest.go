@@ -22,9 +22,9 @@ type digestRequest struct {
 	finish func() (storage.LSN, [32]byte, error)
 }
 
-// DigestAt is [Replicated.Digest] as of a future entry. It waits for that entry until ctx ends, so
-// replicas can be compared while they change. It blocks later entries only while it reads the
-// oldest messages.
+// DigestAt is like [Replicated.Digest], but hashes the state as of a future Raft entry, so that
+// replicas can be compared while they change. It waits for that entry until ctx ends. Later entries
+// are held up only while it reads the oldest messages.
 func (r *Replicated) DigestAt(ctx context.Context, entry uint64) (index uint64, sum [32]byte, err error) {
 	req := &digestRequest{index: entry, begun: make(chan struct{})}
 	if r.current.Load().index.Load() >= entry {

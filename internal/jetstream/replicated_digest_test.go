@@ -14,8 +14,8 @@ import (
 	"petiole/storage/replication"
 )
 
-// The stream keeps 3 MiB, which is more than BeginDigest hashes immediately. So the rest is hashed
-// while new entries are applied.
+// The stream keeps 3 MiB, which is more than BeginDigest hashes before it returns. So this test
+// covers hashing the rest while new Raft entries are applied.
 func TestDigestAt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const limit = 12

@@ -64,8 +64,8 @@ func (env *replicatedEnv) all() []*Replicated {
 	return slices.SortedFunc(maps.Values(env.byID), func(a, b *Replicated) int { return a.id.Compare(b.id) })
 }
 
-// saveCatalog makes the list of replicas durable. The list is in no log, so an unsaved change would
-// be lost in a crash.
+// saveCatalog makes the catalog's list of replicas durable. No log records changes to that list, so
+// an unsaved change would be lost in a crash.
 func (env *replicatedEnv) saveCatalog() error {
 	defer env.housekeeping.Wake() // the housekeeper removes replaced files, or retries a failed save
 	return env.space.With(env.stores.saveCatalog)
@@ -74,7 +74,7 @@ func (env *replicatedEnv) saveCatalog() error {
 // save checkpoints everything that a replica has applied, or returns why it cannot.
 func (env *replicatedEnv) save(r *replica.Replica) error {
 	target := r.Applied()
-	for range 2 { // twice, because the first checkpoint may only finish an earlier one and miss the latest changes
+	for range 2 { // checkpoint twice: the first call may only complete an earlier checkpoint, which lacks the latest changes
 		if err := env.checkpointer.Checkpoint(r); err != nil {
 			return env.fatal(err)
 		}
@@ -93,7 +93,8 @@ func (env *replicatedEnv) unsaved(r *replica.Replica) error {
 	return fmt.Errorf("stream %q cannot be checkpointed now; see the server's log", r.ID)
 }
 
-// erasable adapts a replicated stream to the eraser.
+// erasable adapts a replicated stream to the interface of package erasure, which overwrites deleted
+// messages on disk.
 type erasable struct {
 	replica.Erasable
 	owner *Replicated
@@ -121,7 +122,7 @@ func (env *replicatedEnv) erasables(yield func(erasure.Replica) bool) {
 }
 
 // nameLocks serializes the creation, replacement and removal of streams with the same name.
-// Different names proceed in parallel and share syncs.
+// Operations on different names run in parallel, and so can share disk syncs.
 type nameLocks struct{ held sync.Map }
 
 func (l *nameLocks) lock(id catalog.ID) (unlock func()) {

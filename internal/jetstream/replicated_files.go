@@ -19,8 +19,8 @@ import (
 // was removed.
 var errRetired = errors.New("the replica has been replaced or removed")
 
-// open restores the replica's state from its directory, which it creates if create is set. The err
-// method of the result reports a failure.
+// open restores the replica's state from its directory. If create is set, it creates the directory.
+// If that fails, the err method of the returned generation reports why.
 func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	g := &generation{record: rec, time: clock.Follower{Node: r.env.clock}}
 	if rec.Salvaged {
@@ -44,8 +44,8 @@ func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	return g
 }
 
-// files returns the handle through which the catalog later deletes this generation's files. With
-// nil, the whole directory is removed.
+// files returns the handle through which the catalog later deletes this generation's files. It
+// returns nil if the files never opened; the directory is then removed by its path.
 func (g *generation) files() catalog.Files {
 	if g.stream == nil {
 		return nil
@@ -53,8 +53,8 @@ func (g *generation) files() catalog.Files {
 	return g.stream.replica
 }
 
-// activate makes the replica use the files of g from now on. The catalog must already have the
-// record of g.
+// activate makes the replica use the files of the generation g from now on. The catalog must
+// already contain g.record.
 func (r *Replicated) activate(g *generation) {
 	if !r.enter(g) {
 		r.logDamage(g)
@@ -103,9 +103,9 @@ func (r *Replicated) retire(g *generation) {
 	r.env.watchers.changed()
 }
 
-// PrepareRemoval must be called before the replica's Raft log is removed, with the log's unapplied
-// commands. If deleted messages still have to be overwritten on disk, it makes sure that this work
-// is not forgotten.
+// PrepareRemoval must be called before the replica's Raft log is removed, with that log's unapplied
+// commands. If deleted messages still have to be overwritten on disk, PrepareRemoval makes sure
+// that this still happens after the replica is gone.
 func (r *Replicated) PrepareRemoval(unapplied [][]byte) {
 	for _, cmd := range unapplied {
 		var c command.DeleteMsg
@@ -128,8 +128,8 @@ func (r *Replicated) adoptErasure() bool {
 	return true
 }
 
-// Remove durably removes the replica and its files. The log must have stopped calling the replica.
-// After an error the engine finishes the removal when it can.
+// Remove durably removes the replica and its files. The Raft log must have stopped calling the
+// replica. If Remove returns an error, the engine finishes the removal later.
 func (r *Replicated) Remove() error {
 	defer r.env.names.lock(r.id)()
 	if !r.member.removed.Swap(true) {
@@ -171,7 +171,7 @@ func (r *Replicated) Salvage() error {
 	if err := r.env.saveCatalog(); err != nil {
 		return err
 	}
-	floor, _ := msgstore.ReadHighWaterMark(r.env.dir.Stream(storage.GroupID(rec.Group))) // zero if unreadable
+	floor, _ := msgstore.ReadHighWaterMark(r.env.dir.Stream(storage.GroupID(rec.Group))) // the files' last checkpoint; zero if that record is unreadable
 	d := &repair.Stream{Record: &rec, Cause: old.err(), Since: time.Now()}
 	if err := r.env.repairs.SalvageReplica(d, func(d *repair.Stream) error { return r.env.rebuild(d, floor.Applied) }); err != nil {
 		return fmt.Errorf("salvaging stream %q: %w", r.id, err)
@@ -183,8 +183,8 @@ func (r *Replicated) Salvage() error {
 }
 
 // rebuild makes a replica's salvaged files consistent, so that they open without any report of
-// damage. floor is the Raft index of their last checkpoint. Sequences that this checkpoint had are
-// not reused.
+// damage. The argument floor is the Raft index of the files' last checkpoint. Message sequences
+// that were in use at that checkpoint are not reused.
 func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err error) {
 	o := env.stores.replicaOptions(d.Group(), d.Create, false)
 	o.Accept, o.Damaged = d.Accept, func(*filestore.Store, uint64, error) {}

@@ -63,7 +63,8 @@ func TestReplicatedSnapshot(t *testing.T) {
 	})
 }
 
-// However damage is found, the replica stops and a snapshot restores all messages.
+// In whatever way a replica finds damage in its file, it stops, and a snapshot then restores all
+// messages.
 func TestReplicatedDamage(t *testing.T) {
 	const text = "the damaged message"
 	for name, find := range map[string]func(*peer){
@@ -145,14 +146,14 @@ func TestReplicatedNewerVersion(t *testing.T) {
 					t.Errorf("step %d returned %v", i, err)
 				}
 			}
-			b.restart(true) // its files are unchanged
+			b.restart(true) // the failed steps have not changed the replica's files, so it works again after a restart
 			g.expectEqual(1)
 		})
 	}
 }
 
-// After meta.db is lost, the files of a snapshot that is complete except for its Raft index must
-// not be mistaken for a new replica.
+// A snapshot has been received completely, but its Raft index has not been written to its files
+// yet. If meta.db is then lost, those files must not be mistaken for a new replica.
 func TestReplicatedUnfinishedSnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -261,7 +262,7 @@ func TestReplicateKeepsState(t *testing.T) {
 		b.join()
 		c.join()
 		g.elect(b)
-		a.restart(false, a.loseMeta) // the local log has the stream's creation and messages
+		a.restart(false, a.loseMeta) // lose meta.db; the local log still has the records of the unreplicated stream, which must not bring that stream back
 		if !b.put("two").Duplicate {
 			t.Error("a message id was lost")
 		}
@@ -274,7 +275,8 @@ func TestReplicateKeepsState(t *testing.T) {
 	})
 }
 
-// The replica identity in the store decides, even if the catalog was never updated.
+// The node crashes during the conversion of a local stream, after the store was marked as a replica
+// but before the catalog was updated. The restart must treat the stream as a replica.
 func TestReplicateInterrupted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -307,7 +309,8 @@ func TestReplicateKeepsAges(t *testing.T) {
 	})
 }
 
-// A conversion that finds the disk full can be repeated, and its stream can be deleted for room.
+// If the conversion of a local stream to a replica finds the disk full, it can be repeated. The
+// stream can also be deleted meanwhile, to free space.
 func TestReplicateWithoutRoom(t *testing.T) {
 	for _, then := range []string{"repeat", "delete"} {
 		runInBubble(t, then, func(t *testing.T) {
@@ -341,7 +344,8 @@ func TestReplicateWithoutRoom(t *testing.T) {
 	}
 }
 
-// Publishes that are in flight during the conversion get correct responses.
+// Publishes that are in flight while a local stream is converted to a replica get correct
+// responses.
 func TestReplicateUnderLoad(t *testing.T) {
 	inBothStorages(t, func(t *testing.T, kind api.StorageType) {
 		g := newTrio(t, api.StreamConfig{Storage: kind})
@@ -374,8 +378,8 @@ func TestReplicateUnderLoad(t *testing.T) {
 	})
 }
 
-// A follower's memtable stays within the budget, and a full disk neither damages it nor stops a
-// purge.
+// A follower's memtable stays within the memory budget. A full disk neither damages the follower's
+// replica nor keeps it from applying a purge.
 func TestReplicatedFollowerRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -410,7 +414,8 @@ func TestReplicatedFollowerRoom(t *testing.T) {
 	})
 }
 
-// reluctantDisk delays checkpoints until resume is closed, and refuses them while it is full.
+// reluctantDisk delays checkpoints until the channel resume is closed, and fails them while it
+// simulates a full disk.
 type reluctantDisk struct {
 	resume chan struct{}
 	full   atomic.Bool
@@ -433,7 +438,8 @@ func (s reluctantStore) Checkpoint() error {
 	return s.Store.Checkpoint()
 }
 
-// A checkpoint includes all commands of an entry or none, and so does a digest.
+// A checkpoint includes either all commands of a Raft entry or none of them. The same holds for the
+// hash that Digest computes.
 func TestReplicatedSavesWholeEntries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const each, entries = 500, 40

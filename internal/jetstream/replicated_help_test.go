@@ -35,7 +35,7 @@ type trio struct {
 	spec  Spec
 	peers [3]*peer
 	wake  lifecycle.Signal
-	sent  bytes.Buffer // the last snapshot
+	sent  bytes.Buffer // the bytes of the last snapshot that was transferred
 
 	applying sync.Mutex // held while replicas are called; guards entries and peer.r
 	entries  []replication.Entry
@@ -49,11 +49,11 @@ type trio struct {
 	mixed   atomic.Bool // some nodes support only version 1 of the cluster protocol
 }
 
-// peer is one engine, and its view of the log.
+// peer is one of the three engines of a trio. It also acts as that engine's Raft log.
 type peer struct {
 	*node
 	g       *trio
-	r       *Replicated // nil if the peer gets no entries
+	r       *Replicated // the peer's replica; nil while the peer is disconnected and gets no Raft entries
 	nc      *nats.Conn
 	js      jetstream.JetStream
 	tweak   []func(*Options)
@@ -62,7 +62,8 @@ type peer struct {
 	erased  atomic.Uint64
 }
 
-// newTrio starts three engines without the stream. Their wall clocks are ahead by the skews.
+// newTrio starts three engines, and does not create the stream yet. skews says how far each
+// engine's wall clock is ahead.
 func newTrio(t *testing.T, cfg api.StreamConfig, skews ...time.Duration) *trio {
 	cfg.Name, cfg.Subjects = "S", []string{"s.*"}
 	full, refused := requests.Normalize(&cfg)
@@ -91,7 +92,8 @@ func newTrio(t *testing.T, cfg api.StreamConfig, skews ...time.Duration) *trio {
 	return g
 }
 
-// found creates the stream on all three engines, and returns them. The first one is the leader.
+// found creates the stream on all three engines, as the founding members of its Raft group, and
+// returns them. The first one is the leader.
 func (g *trio) found() (a, b, c *peer) {
 	for _, p := range g.peers {
 		p.attach(must(p.e.CreateReplica(g.spec)))
@@ -108,7 +110,7 @@ func (p *peer) start(dir string) {
 	}
 }
 
-// restart stops the engine, calls meanwhile, and starts it again.
+// restart stops the engine, calls the functions in meanwhile, and starts the engine again.
 func (p *peer) restart(clean bool, meanwhile ...func()) {
 	p.attach(nil)
 	p.end(clean)
@@ -156,7 +158,7 @@ func (p *peer) Erase(_ context.Context, index uint64) error {
 	return nil
 }
 
-// commit makes an entry of the pending commands, and brings all healthy replicas up to date.
+// commit puts the pending commands into one Raft entry, and brings all healthy replicas up to date.
 func (g *trio) commit() {
 	g.applying.Lock()
 	defer g.applying.Unlock()
@@ -272,7 +274,7 @@ func (g *trio) transfer(from, to *Replicated) (replication.Snapshot, error) {
 	return snap, err
 }
 
-// join replaces p's state with the leader's.
+// join replaces the peer's replica with a snapshot from the leader.
 func (p *peer) join() {
 	p.t.Helper()
 	r := must(p.e.CreateReplica(p.g.spec))
@@ -287,7 +289,7 @@ func (p *peer) check(err error) {
 	}
 }
 
-// put publishes each text with an id of its own, and returns the last acknowledgement.
+// put publishes each text with a message ID derived from that text, and returns the last PubAck.
 func (p *peer) put(texts ...string) (ack *jetstream.PubAck) {
 	for _, text := range texts {
 		ack = must(p.js.Publish(testContext(p.t), "s.a", []byte(text), jetstream.WithMsgID(fmt.Sprintf("%x", text))))
@@ -306,7 +308,8 @@ func (p *peer) send(subject, body string) *nats.Subscription {
 	return sub
 }
 
-// expectNext pulls from the consumer C. An empty text stands for no message.
+// expectNext pulls one message from the consumer C and checks that it has the given text. An empty
+// text expects no message.
 func (p *peer) expectNext(text string, ack bool) {
 	p.t.Helper()
 	m := must(nextMsg(p.send(nextPrefix+"S.C", `{"batch":1,"no_wait":true}`), testwait.Patience))

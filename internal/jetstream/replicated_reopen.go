@@ -6,8 +6,8 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// suspend handles a replica's file that temporarily cannot be opened. It stops leading, and the
-// replica reports Busy until the file opens. The store may call it with any lock held.
+// suspend is called when a replica's file temporarily cannot be opened. The replica stops leading,
+// and reports Busy until the file opens. The store may call suspend with any lock held.
 func (r *Replicated) suspend(g *generation, cause error) {
 	if !space.Transient(cause) || r.current.Load() != g {
 		return

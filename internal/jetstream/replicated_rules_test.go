@@ -29,7 +29,7 @@ func TestReplicatedRulesRise(t *testing.T) {
 		g.mu.Unlock()
 		time.Sleep(time.Minute)
 		rollUp(a)
-		b.restart(false) // replays entries of both versions of the rules
+		b.restart(false) // this restart replays entries that were applied under both versions of the replay rules
 		g.expectEqual(2)
 
 		b.restart(true)

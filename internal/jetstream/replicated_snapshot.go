@@ -36,9 +36,9 @@ func (r *Replicated) Ship(ctx context.Context, conn io.ReadWriter) (uint64, erro
 	return uint64(index), err
 }
 
-// snapshot holds the files received from another replica, in the directory of a new local group ID.
-// The catalog decides which directory is current, so one transaction installs the snapshot and
-// nothing is renamed.
+// snapshot holds the files received from another replica. They are in a new directory, named by a
+// new local group ID. The catalog says which directory is the stream's current one, so installing
+// the snapshot takes one catalog transaction and no rename.
 type snapshot struct {
 	r       *Replicated
 	g       *generation
@@ -100,7 +100,7 @@ func (s *snapshot) Install() error {
 	damage := old.err()
 	r.retire(old)
 	r.env.catalog.Replace(old.record.Group, old.files(), s.g.record)
-	if err := r.env.saveCatalog(); err != nil { // after a failed save, a restart may find either the old or the new files
+	if err := r.env.saveCatalog(); err != nil { // stop the replica: after a failed save, a restart may find either the old or the new files
 		r.fail(s.g, fmt.Errorf("installing a copy of stream %q: %w", r.id, err))
 	}
 	r.activate(s.g)
@@ -127,7 +127,7 @@ func (env *replicatedEnv) discard(g *generation) error {
 	err := filestore.RemoveDir(env.o.FS, env.dir.Stream(storage.GroupID(g.record.Group)))
 	if err == nil {
 		env.catalog.Removed(g.record.Group)
-		env.housekeeping.Wake() // saves the catalog, or each failed attempt would leave a tombstone in it
+		env.housekeeping.Wake() // the housekeeper saves the catalog; otherwise each failed snapshot would leave a deleted-directory entry in it
 	}
 	return env.fatal(expendable(err))
 }

@@ -30,7 +30,7 @@ func TestReplicatedSnapshotReusesDamagedFile(t *testing.T) {
 			g := newTrio(t, api.StreamConfig{})
 			a, b, _ := g.found()
 			a.put("the damaged message")
-			for range 3 { // these fill the first slice of messages that the snapshot transfers
+			for range 3 { // these large messages fill the snapshot's first transfer unit, so that the intact message is in a later one
 				must(a.js.Publish(testContext(t), "s.a", make([]byte, 700<<10)))
 			}
 			a.put("the intact message")
@@ -49,7 +49,8 @@ func TestReplicatedSnapshotReusesDamagedFile(t *testing.T) {
 	}
 }
 
-// The disk fills up although the snapshot has reserved space.
+// The disk fills up while a snapshot is being received, although the snapshot has reserved space.
+// The transfer fails, but the engine keeps running.
 func TestReplicatedSnapshotMeetsFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -107,8 +108,8 @@ func TestReplicatedWaitsForDescriptors(t *testing.T) {
 	})
 }
 
-// A leader steps down when a read finds that its file does not open. It cannot wait for an entry to
-// find that, because none may come.
+// A leader steps down as soon as a read finds that the stream's file cannot be opened. It must not
+// wait for the next Raft entry to hit that error, because no entry may come.
 func TestReplicatedReaderNeedsTheFile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -145,13 +146,14 @@ func closeFile(t *testing.T, s *Stream) {
 	}
 }
 
-// withoutDescriptors lets no stream's file open while scarce is set.
+// withoutDescriptors makes opening any stream's file fail for lack of descriptors, while the flag
+// scarce is set.
 func withoutDescriptors(scarce *atomic.Bool) func(*Options) {
 	return failingOpen(scarce, syscall.EMFILE)
 }
 
-// withoutRoomToOpen lets no stream's file open while scarce is set, with an error that is not
-// retried. Retries under a stream's lock would stop synctest's fake clock.
+// withoutRoomToOpen makes opening any stream's file fail while the flag scarce is set, with an
+// error that is not retried. Retries under a stream's lock would stop synctest's fake clock.
 func withoutRoomToOpen(scarce *atomic.Bool) func(*Options) {
 	return failingOpen(scarce, syscall.ENOSPC)
 }
@@ -167,8 +169,8 @@ func failingOpen(scarce *atomic.Bool, err error) func(*Options) {
 	}
 }
 
-// A replica has a message in its log, and a snapshot lets it skip the command that erases the
-// message. The log must still be overwritten.
+// A replica has a message in its Raft log. It then receives a snapshot, and so never sees the later
+// command that erases the message. The message must still be overwritten in its log.
 func TestReplicatedSnapshotErasesTheLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})

@@ -47,7 +47,8 @@ func TestReplicatedFailOver(t *testing.T) {
 	})
 }
 
-// A replay starts from the first configuration, although the catalog has a later one.
+// A replica replays its Raft log starting from the stream's first configuration, although the
+// catalog has a later one.
 func TestReplicatedReplaysOldLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{MaxMsgs: 1})
@@ -95,13 +96,14 @@ func TestReplicatedDeposedLeader(t *testing.T) {
 		if _, err := nextMsg(acked, time.Second); err == nil {
 			t.Error("the lost acknowledgement was confirmed")
 		}
-		g.elect(a) // the old leader has dropped its uncommitted proposals
+		g.elect(a) // make the old leader lead again; it must have dropped its uncommitted proposals
 		a.expectNext("one", true)
 		g.expectEqual(1)
 	})
 }
 
-// Each timeout fires on time, although leadership moves to nodes with other wall clocks.
+// A replicated stream's timeouts fire on time, although leadership moves between nodes whose wall
+// clocks differ.
 func TestReplicatedClocks(t *testing.T) {
 	for _, skew := range []time.Duration{0, 3 * time.Second, -time.Hour, 400 * 24 * time.Hour} {
 		runInBubble(t, skew.String(), func(t *testing.T) {
@@ -193,7 +195,7 @@ func TestReplicatedElectionOpensNoFile(t *testing.T) {
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: 24 * time.Hour})
 		a.put("one", "two")
 		a.expectNext("one", false)
-		time.Sleep(g.spec.Config.Duplicates + time.Second) // the leader logs the time until the message IDs expire
+		time.Sleep(g.spec.Config.Duplicates + time.Second) // wait until the message IDs have expired, because until then the leader keeps writing the time to the log
 		g.expectEqual(2)
 		b.check(b.r.Save())
 		time.Sleep(2 * b.e.o.IdleClose)
@@ -270,8 +272,8 @@ func TestReplicatedHandOverTellsClients(t *testing.T) {
 	})
 }
 
-// A purge that has begun is never reported to the client as having had no effect, and the next
-// leader finishes it.
+// The leader loses its leadership in the middle of a purge. The client is never told that the purge
+// had no effect, and the next leader finishes it.
 func TestReplicatedPurgeOutlastsTerm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})

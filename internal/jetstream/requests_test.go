@@ -121,8 +121,8 @@ var (
 	}
 )
 
-// doc returns a random document. Most fields get their first values, which are valid together. Some
-// get a value that belongs to another field.
+// doc returns a random JSON document. Most fields get the first value in their list, and these
+// first values are valid together. Some fields get a value that belongs to another field.
 func (v values) doc(rnd *rand.Rand, fields int, with ...string) string {
 	doc := map[string]json.RawMessage{}
 	for i := 0; i < len(with); i += 2 {

@@ -50,7 +50,7 @@ type resources struct {
 	// Opened by recovery.
 	meta  *metadb.DB
 	runs  *exports.History // how far streams have been exported
-	order ordering.Log     // all proposals to the local log go through this
+	order ordering.Log     // all proposals to the local log go through this interface
 }
 
 // kick starts committing the pending proposals of all logs.

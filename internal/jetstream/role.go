@@ -9,7 +9,7 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// role holds this node's copy of a stream and, while the node leads the stream, the service that
+// role holds this node's replica of a stream and, while the node leads the stream, the service that
 // handles its clients.
 type role struct {
 	acc     *tenant.Account
@@ -19,7 +19,7 @@ type role struct {
 	service atomic.Pointer[service.Service]
 	leading atomic.Bool // the service is open and not paused
 	led     atomic.Bool // this node has served the stream at least once
-	stopped bool        // stopped permanently; guarded by the replica's lock
+	stopped bool        // the stream has stopped serving permanently; guarded by the replica's lock
 
 	roles callbacks // callbacks for changes of leadership; see WatchRole
 }
@@ -32,8 +32,8 @@ func (s *Stream) Lead() error {
 	}
 	defer s.roles.call()
 	if s.led.Load() && s.service.Load() == nil {
-		// The new service's consumers must start from a state that includes the previous service's
-		// proposals.
+		// Wait until the previous service's proposals are applied, because the new service's
+		// consumers must start from a state that includes them.
 		if err := s.env.order.Commit(); err != nil {
 			return fmt.Errorf("stream %q: %w", s.Name(), err)
 		}
@@ -47,7 +47,7 @@ func (s *Stream) leadLocked() error {
 	if s.stopped || s.service.Load() != nil {
 		return nil
 	}
-	if !s.led.Swap(true) { // the first time only: no record is in flight yet, so the current state can be taken as durable
+	if !s.led.Swap(true) { // when the stream first starts serving, no record is in flight yet, so its current state can be reported as durable
 		st := s.replica.MeasureLocked()
 		s.replica.Durable.Set(st)
 		s.env.order.SetLast(s.replica.Group, st.Last)
@@ -63,8 +63,8 @@ func (s *role) startLocked(env *service.Env) error {
 }
 
 // Follow stops serving clients, so that the stream only applies records. Waiting clients get a
-// status that makes them retry, and consumers whose state is not in the log are deleted. A memory
-// stream has no other copy and keeps serving.
+// status that makes them retry, and consumers whose state is not in the log are deleted. For a
+// memory stream Follow does nothing, because no other node has its messages.
 func (s *role) Follow() {
 	if !s.replica.Memory {
 		s.Suspend()
@@ -146,6 +146,6 @@ func (s *role) activeLocked() *service.Service {
 // Leading reports whether this node serves the stream. It takes no lock.
 func (s *role) Leading() bool { return s.leading.Load() && s.replica.Damage() == nil }
 
-// WatchRole calls fn when a service may have started or ended, or the stream has stopped
-// permanently, until cancel is called. fn must not block.
+// WatchRole calls fn when this node may have started or stopped serving the stream, or the stream
+// has stopped permanently. The calls continue until cancel is called. fn must not block.
 func (s *role) WatchRole(fn func()) (cancel func()) { return s.roles.add(fn) }

@@ -69,8 +69,8 @@ func TestRole(t *testing.T) {
 	}
 }
 
-// A ConsumerState record that is applied in a later term than it was proposed in still results in a
-// working consumer.
+// A ConsumerState record is proposed in one leadership term and applied in a later one. It must
+// still result in a working consumer.
 func TestStateOfEarlierTerm(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -95,7 +95,7 @@ func TestStateOfEarlierTerm(t *testing.T) {
 // forgetful is a log that loses proposals, like a deposed leader.
 type forgetful struct {
 	ordering.Log
-	fate atomic.Int32 // the proposal.Fate with which the next proposals are lost; negative: they are committed
+	fate atomic.Int32 // the proposal.Fate with which the next proposals are lost; if negative, they are committed normally
 }
 
 func (p *forgetful) lose(tag any) bool {
@@ -139,7 +139,8 @@ func testLostProposals(t *testing.T) {
 		if err := errors.Join(nc.PublishRequest(subject, reply, nil), nc.FlushWithContext(testContext(t))); err != nil {
 			t.Fatal(err)
 		}
-		// Any response arrives before the response to a later request.
+		// If there is a response, it arrives before the response to a later request, so a short
+		// wait is enough.
 		m, err := nextMsg(sub, 200*time.Millisecond)
 		if err != nil {
 			return ""
@@ -165,7 +166,8 @@ func testLostProposals(t *testing.T) {
 	}
 }
 
-// Deleting a stream ends the waiting pull requests of logged and unlogged consumers.
+// Deleting a stream ends the waiting pull requests of its consumers, whether or not they write
+// their state to the log.
 func TestDeleteEndsPulls(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()

@@ -19,8 +19,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// Records are replayed by the version of the rules that first applied them: the current version if
-// the meta database says so, and version 1 if the store is older.
+// A record is replayed by the version of the state machine's rules that first applied it. That is
+// the current version if the meta database says so, and version 1 if an older program wrote the
+// store.
 func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 	for name, older := range map[string]bool{"of this version": false, "of the first": true} {
 		t.Run(name, func(t *testing.T) {
@@ -33,7 +34,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 			for range 4 {
 				must(js.Publish(ctx, "s", nil))
 			}
-			cfg.MaxMsgs = 2 // version 1 of the replay rules removes two messages for this limit
+			cfg.MaxMsgs = 2 // under version 1 of the replay rules, lowering the limit removes two of the four messages; under the current rules it removes none
 			must(js.UpdateStream(ctx, cfg))
 			if info := must(s.Info(ctx)); info.State.Msgs != 4 {
 				t.Fatalf("%d messages", info.State.Msgs)
@@ -53,7 +54,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for range 2 { // the second start reads from the meta database where the version of the rules changed
+			for range 2 { // restart twice: the second start has to read from the meta database at which LSN the version of the rules changed
 				n = startNode(t, dir)
 				st, _ := n.e.Stream("S")
 				if got := st.State().Msgs; got != want {
@@ -65,8 +66,8 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 	}
 }
 
-// A log that the previous release wrote is replayed with that release's bug, because clients have
-// seen the result.
+// A log that the previous release wrote is replayed by that release's rules, including a bug in
+// them, because clients have already seen the result.
 func TestSecondRulesAreReplayed(t *testing.T) {
 	for name, c := range map[string]struct {
 		entry []byte // the saved LSN at which version 3 of the replay rules begins
@@ -98,8 +99,8 @@ func TestSecondRulesAreReplayed(t *testing.T) {
 	}
 }
 
-// After a clean stop an older version may run. Its records are replayed by its rules, however it
-// stops.
+// After a clean stop an older version of the program may run. The records that it writes are later
+// replayed by that version's rules, whether it stops cleanly or crashes.
 func TestCleanStopLeavesRulesOpen(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
@@ -136,7 +137,7 @@ func TestParkedRecordsKeepTheirRules(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	cfg.MaxMsgs = 2 // version 1 of the replay rules removes two messages for this limit
+	cfg.MaxMsgs = 2 // under version 1 of the replay rules, lowering the limit would remove two messages
 	must(js.UpdateStream(ctx, cfg))
 	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	n.crash()

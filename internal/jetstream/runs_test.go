@@ -11,8 +11,9 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// The export history records that a run of the server ended at the sequence which the stream has at
-// the next start. That stays so even if later runs without a link store more messages.
+// At each start, the export history records the stream's last sequence as the end of the server's
+// previous run. That entry must not change when later runs store more messages without a link to
+// the hub.
 func TestRunsEnd(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)

@@ -21,12 +21,12 @@ import (
 	"petiole/storage/wal"
 )
 
-// Damage to a spill file loses only the messages that it hits. The others keep their sequences, the
-// loss is reported, and no sequence is reused.
+// Damage to a spill file, which holds an offline stream's log records, loses only the messages that
+// it hits. The others keep their sequences, the loss is reported, and no sequence is reused.
 func TestDamagedParkedLog(t *testing.T) {
 	for _, test := range []struct {
 		name   string
-		hit    int // the damaged record, from 0; -1: the file's header; -2: its version
+		hit    int // the index of the record to damage; -1 damages the file's header, and -2 its version
 		cut    bool
 		missed []storage.Span
 	}{
@@ -103,8 +103,8 @@ func TestDamagedParkedLog(t *testing.T) {
 			if st := s.State(); st.Msgs != msgs || test.hit == 2 && st.Last != 15 {
 				t.Fatalf("%+v, want %d messages", st, msgs)
 			}
-			// After the last readable record, at most as many sequences are skipped as the rest of
-			// the file could hold.
+			// If the end of the file is unreadable, the stream skips at most as many sequences as
+			// the unreadable part could hold.
 			for i, span := range test.missed {
 				if len(got) <= i || got[i].First != span.First || got[i].Last < span.Last || got[i].Len() > 8 {
 					t.Fatalf("lost are %v, want %v", got, test.missed)
@@ -131,8 +131,8 @@ func TestDamagedParkedLog(t *testing.T) {
 	}
 }
 
-// While a stream comes back online, a concurrent trim of the log always finds it among either the
-// offline or the online streams. Otherwise the log would drop records that the stream needs.
+// While a stream comes back online, a concurrent trim of the log must find the stream in either the
+// offline or the online set. Otherwise the log would drop records that the stream needs.
 func TestEveryoneSeesTheMoved(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -177,8 +177,8 @@ func (f apartFS) Rename(from, to string) error {
 	return f.FS.Rename(from, to)
 }
 
-// If the streams are on their own file system, their quarantined files stay on it, and the next
-// start leaves them alone.
+// If the streams directory is on a separate file system, quarantined files stay on that file
+// system, and the next start leaves them alone.
 func TestParkOnAnotherFileSystem(t *testing.T) {
 	dir := t.TempDir()
 	unknown := filepath.Join(dir, "streams", "notes")

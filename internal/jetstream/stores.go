@@ -68,10 +68,10 @@ func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options 
 // openFile opens the files in a stream's directory.
 func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, error) {
 	o.Log, o.Wrote, o.ForceGC = st.log, st.writes.file, st.o.ForceGC
-	if o.WALOldest == 0 && !o.AcceptStale { // if either is set, the caller already knows that replaying the log cannot bring the file up to date
+	if o.WALOldest == 0 && !o.AcceptStale { // if WALOldest or AcceptStale is set, the caller has already decided what replay can restore, so leave both alone
 		o.WALOldest = st.journal.Oldest()
 		if floor, err := msgstore.ReadHighWaterMark(dir); err == nil && floor.Applied > st.journal.Written() {
-			o.WALOldest = 0 // the log ends before the file's checkpoint, so it is a new log or an older copy
+			o.WALOldest = 0 // the log ends before the file's checkpoint, so the log is new or was restored from a backup, and cannot bring the file up to date
 		}
 	}
 	return st.o.openStore(dir, o)
@@ -95,8 +95,9 @@ func (st *stores) receive(ctx context.Context, from io.Reader, g storage.GroupID
 	return st.fatal(expendable(err))
 }
 
-// expendable converts an error from files that will be discarded. If their sync finds the disk
-// full, nothing is lost, so the result is a plain ENOSPC and not storage.ErrFailed.
+// expendable makes an error non-fatal if it comes from files that will be discarded anyway. If
+// syncing them found the disk full, nothing is lost, so expendable returns a plain ENOSPC in place
+// of storage.ErrFailed.
 func expendable(err error) error {
 	if errors.Is(err, storage.ErrFailed) && vfs.IsNoSpace(err) {
 		return fmt.Errorf("%w (%v)", syscall.ENOSPC, err)
@@ -104,8 +105,8 @@ func expendable(err error) error {
 	return err
 }
 
-// foundDamage queues damage that a reader has found: in the message seq, or in the file if seq is
-// 0.
+// foundDamage queues a report of damage that was found while reading a store. seq is the damaged
+// message, or 0 if the damage concerns the whole file.
 func (st *stores) foundDamage(f *filestore.Store, seq uint64, err error) {
 	if seq != 0 {
 		added, full := st.repairs.Found.AddMessage(repair.Message{Store: f, Seq: seq})
@@ -120,8 +121,8 @@ func (st *stores) foundDamage(f *filestore.Store, seq uint64, err error) {
 	st.housekeeping.Wake()
 }
 
-// prepare creates the store of a new stream, so that the applier need not touch the disk. It syncs
-// nothing: the log makes the stream durable.
+// prepare creates the store of a new stream ahead of time, so that the applier need not touch the
+// disk. It syncs nothing, because the creation record in the log makes the stream durable.
 func (st *stores) prepare(id catalog.ID, g storage.GroupID, t api.StorageType) error {
 	if t == api.MemoryStorage {
 		return nil
@@ -156,7 +157,7 @@ func (st *stores) takePrepared(g storage.GroupID) storage.Store {
 	return store
 }
 
-// closePrepared closes the stores of interrupted creations.
+// closePrepared closes the stores that prepare made for streams whose creation never finished.
 func (st *stores) closePrepared() (err error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -234,8 +235,8 @@ func (st *stores) removeDeleted() error {
 	return nil
 }
 
-// dropPositions removes a deleted stream's export history, and the backups of its positions, from
-// the meta database.
+// dropPositions removes a deleted stream's export history, and the backups of its export positions,
+// from the meta database.
 func (st *stores) dropPositions(g storage.GroupID) error {
 	if err := st.runs.Drop(g); err != nil {
 		return err

@@ -26,7 +26,7 @@ type Stream struct {
 
 	consumersMu commitLock // serializes requests that change consumers
 
-	touched bool   // the current commit has changed the stream; owned by the applier
+	touched bool   // the commit that is being applied has changed the stream; only the applier uses this field
 	fence   *fence // holds back log records while the stream is converted to a replica; only the applier uses it
 	savedAt int64  // the evictor's tick at which it last checkpointed the idle stream; only the evictor uses it
 }
@@ -36,7 +36,7 @@ type streamEnv struct {
 	*resources
 	replicas replica.Env
 	services service.Env
-	// admin makes the changes that depend on other streams.
+	// admin carries out the changes to a stream that must be checked against the other streams.
 	admin interface {
 		remove(*Stream) error
 		configure(*Stream, *api.StreamConfig) error
@@ -161,7 +161,8 @@ func (s *Stream) DurableState() storage.State { return s.replica.Durable.State()
 // or call the stream.
 func (s *Stream) Watch(fn func()) (cancel func()) { return s.replica.Durable.Watch(fn) }
 
-// WatchApplied is Watch for every applied change, durable or not.
+// WatchApplied is like Watch, but calls fn after every applied change, whether or not it is durable
+// yet.
 func (s *Stream) WatchApplied(fn func()) (cancel func()) { return s.replica.Durable.WatchApplied(fn) }
 
 // Sync waits until everything applied so far is durable. A local stream has to wait only if
@@ -179,8 +180,8 @@ func (s *Stream) Sync() error {
 	return nil
 }
 
-// Range calls fn for the messages from a sequence on, in order, up to
-// DurableState().Last, until fn returns false.
+// Range calls fn for each message in order, from the sequence from through DurableState().Last. It
+// stops early if fn returns false.
 func (s *Stream) Range(from uint64, fn func(storage.Message) bool) error {
 	last := s.DurableState().Last
 	if from > last {
@@ -189,10 +190,12 @@ func (s *Stream) Range(from uint64, fn func(storage.Message) bool) error {
 	return s.replica.Store.Range(from, func(m storage.Message) bool { return m.Seq <= last && fn(m) })
 }
 
-// Lost returns the known sequences lost to damage, ascending, starting at from.
+// Lost returns the ranges of sequences that are known to be lost to damage, in ascending order. It
+// omits sequences below from.
 func (s *Stream) Lost(from uint64) []storage.Span { return s.replica.Lost(from) }
 
-// CompactionPostponed returns why a worthwhile compaction has to wait, or "".
+// CompactionPostponed returns why the stream's file cannot be compacted yet although it needs to
+// be, or "".
 func (s *Stream) CompactionPostponed() string { return s.replica.CompactionPostponed() }
 
 // Reconfigure changes the stream's configuration.

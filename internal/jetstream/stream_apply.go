@@ -7,8 +7,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// Local and replicated streams share these steps. The caller holds the replica's lock, and svc is
-// the open service or nil.
+// The functions in this file apply records to both local and replicated streams. Their caller holds
+// the replica's lock. svc is the stream's open service, or nil if this node does not serve the
+// stream.
 
 // applyRecord applies a committed record and fills in res.
 func applyRecord(r *replica.Replica, svc *service.Service, rec *wal.Record, out *proposal.Answers, res *proposal.Result) error {

@@ -16,9 +16,9 @@ import (
 
 // This file has the engine's part of mirrors and sources. Package service runs them.
 
-// SetLinkFeed makes mirrors and sources try p first for reading their origin streams. p returns
-// [origin.ErrNotServed] for origins that must be read through a consumer instead. All mirrors and
-// sources reconnect. p may be nil.
+// SetLinkFeed sets p as the provider that reads origin streams over the link between edge and hub.
+// Mirrors and sources try p first. It returns [origin.ErrNotServed] for origins that must be read
+// through a consumer instead. The call makes all mirrors and sources reconnect. p may be nil.
 func (e *Engine) SetLinkFeed(p origin.Provider) { e.feeds.SetLink(p) }
 
 // Identity returns a hash of the stream's UID. Mirrors and sources use it to tell this stream from
@@ -48,14 +48,16 @@ func (s *Stream) copies(cfg *api.StreamConfig) (list []CopyStatus) {
 	return list
 }
 
-// CopyPosition returns how far the stream has copied its mirror or source src.
+// CopyPosition returns how far the stream has copied from src, which is its mirror origin or one of
+// its sources.
 func (s *Stream) CopyPosition(src *api.StreamSource) command.CopyPosition {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.CopyPosition(src.Key())
 }
 
-// describeCopies adds the mirror or the sources of info's configuration to info.
+// describeCopies adds to info the status of the mirror or the sources that info's configuration
+// lists.
 func (s *Stream) describeCopies(info *api.StreamInfo) {
 	for _, c := range s.copies(&info.Config) {
 		if info.Config.Mirror != nil {
@@ -68,7 +70,8 @@ func (s *Stream) describeCopies(info *api.StreamInfo) {
 	slices.SortStableFunc(info.Sources, func(a, b *api.StreamSourceInfo) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// configOf returns a lookup of the configurations of an account's streams, online and offline.
+// configOf returns a function that looks up the configuration of any of an account's streams,
+// whether online or offline.
 func (set *streamSet) configOf(account string) requests.Lookup {
 	return func(name string) *api.StreamConfig {
 		id := catalog.ID{Account: account, Name: name}
@@ -90,8 +93,8 @@ func (f *frontend) directMirror(account, name string) *Stream {
 }
 
 // ServeFromMirror answers a direct get from a mirror of the requested stream. It reports false
-// unless this node leads such a mirror, which has mirror_direct set and has caught up. It must be
-// called from a broker handler.
+// unless this node leads a mirror of that stream that has mirror_direct set and has caught up. It
+// must be called from a broker handler.
 func (e *Engine) ServeFromMirror(acc *tenant.Account, t *Target, m *broker.Msg) bool {
 	s := e.frontend.directMirror(acc.Name(), t.Stream)
 	if s != nil && len(m.Reply) > 0 {

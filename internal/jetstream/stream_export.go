@@ -12,11 +12,12 @@ import (
 
 // This file has the methods that an edge's exports use.
 
-// MetaExport is [api.MetaExport].
+// MetaExport is the metadata key that marks a stream which the edge has created to store an
+// export's subjects; see [api.MetaExport].
 const MetaExport = api.MetaExport
 
-// Hold makes the stream keep messages until an export has delivered them to the hub. It returns
-// when the command is applied.
+// Hold sets an export's retention hold, which makes the stream keep messages until the hub has
+// stored them. It returns when the command is applied.
 func (s *Stream) Hold(h *command.Hold) error {
 	s.markDelivery(h)
 	if err := proposal.Err(s.propose(h.AppendTo(nil))); err != nil {
@@ -25,8 +26,8 @@ func (s *Stream) Hold(h *command.Hold) error {
 	return nil
 }
 
-// Confirm updates an export's hold on the stream's messages, like Hold, but does not wait. The
-// record is written with the next commit.
+// Confirm updates an export's retention hold, like Hold, but does not wait for the command to be
+// applied. The record is written with the next commit.
 func (s *Stream) Confirm(h *command.Hold) error {
 	if s.replica.Memory || s.Replicated() {
 		return s.Hold(h)
@@ -38,15 +39,16 @@ func (s *Stream) Confirm(h *command.Hold) error {
 	return nil
 }
 
-// markDelivery logs the current time. If the export keeps messages for a period after the hub has
-// stored them, that period counts from this time.
+// markDelivery writes the current time to the log, if the export keeps messages for a period after
+// the hub has stored them. That period counts from this time.
 func (s *Stream) markDelivery(h *command.Hold) {
 	if svc := s.serving(); svc != nil && h.Rules.Keep() > 0 {
 		svc.Expiry.LogClocks()
 	}
 }
 
-// PendingSubjects calls fn for each subject that has messages after a sequence. fn must not call the stream.
+// PendingSubjects calls fn for each subject that has a message with a sequence above after. fn must
+// not call the stream.
 func (s *Stream) PendingSubjects(after uint64, fn func(subject string)) {
 	s.replica.Store.Subjects("", func(subject string, st storage.SubjectState) bool {
 		if st.Last > after {
@@ -56,23 +58,24 @@ func (s *Stream) PendingSubjects(after uint64, fn func(subject string)) {
 	})
 }
 
-// Holds returns each export's hold, which says how far the hub has stored the stream and which
-// messages must be kept.
+// Holds returns each export's retention hold, which says how far the hub has stored the stream and
+// which messages must be kept.
 func (s *Stream) Holds() []command.Hold {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.Holds()
 }
 
-// LostBy returns how many messages the stream's limits removed before the hub confirmed them to the
-// export, and the last such sequence.
+// LostBy returns how many messages the stream's limits removed before the hub had confirmed them,
+// and the last such sequence. The argument to identifies the export.
 func (s *Stream) LostBy(to string) (n, last uint64) {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.LostBy(to)
 }
 
-// Pending counts the messages on the subjects after a sequence, and returns the first.
+// Pending counts the messages on the given subjects whose sequence is above after, and returns the
+// first of them.
 func (s *Stream) Pending(subjects []string, after uint64) (n uint64, first storage.Message) {
 	f := storage.Filter{Patterns: subjects}
 	if n = s.replica.Store.NumPending(f, after+1); n == 0 {
@@ -85,15 +88,15 @@ func (s *Stream) Pending(subjects []string, after uint64) (n uint64, first stora
 	return n, first
 }
 
-// Replaces reports whether the stream can remove messages before it is full: by per-subject limit,
-// rollup or TTL.
+// Replaces reports whether the stream can remove messages even when it is not full: because of a
+// per-subject limit, a rollup or a TTL.
 func (s *Stream) Replaces() bool {
 	cfg := s.replica.Config()
 	return cfg.MaxMsgsPer > 0 || cfg.AllowRollup || cfg.AllowMsgTTL
 }
 
-// Refuses reports whether the stream refuses messages when it is full. held means that an export
-// forbids removing older messages.
+// Refuses reports whether the stream refuses new messages when it is full. held means that an
+// export's retention hold forbids removing older messages to make room.
 func (s *Stream) Refuses(held bool) bool {
 	cfg := s.replica.Config()
 	limited := cfg.MaxMsgs > 0 || cfg.MaxBytes > 0
@@ -112,13 +115,13 @@ func (s *Stream) Keeps() bool { return s.replica.Config().Retention != api.Limit
 // Opened returns the last sequence that the stream had when this process started.
 func (s *Stream) Opened() uint64 { return s.env.runs.OpenedAt(s.replica.Group) }
 
-// Runs returns how far the stream was exported during each known run of the server. The caller owns
-// the slice.
+// Runs returns how far the stream was exported during each known run of the server, from one start
+// to the next. The caller owns the slice.
 func (s *Stream) Runs() []exports.Run { return s.env.runs.List(s.replica.Group, s.replica.UID) }
 
-// NoteRuns records how far the stream was exported during runs of the server, replacing entries
-// with the same incarnation number. It returns when the change is durable. For a memory stream the
-// entries are kept only in memory.
+// NoteRuns records how far the stream was exported during the listed runs of the server. Each entry
+// replaces any earlier one with the same incarnation number, which identifies the run. NoteRuns
+// returns when the change is durable. For a memory stream the entries are kept only in memory.
 func (s *Stream) NoteRuns(list ...exports.Run) error {
 	if err := s.env.runs.Note(s.replica.Group, s.replica.UID, !s.replica.Memory, list...); err != nil {
 		return fmt.Errorf("saving the export history of stream %q: %w", s.Name(), err)

@@ -10,8 +10,9 @@ import (
 
 // This file has the methods through which package sync/feed reads a stream.
 
-// Epochs returns the stream's epochs, oldest first. The last is that of the running service. From
-// the first call on, every service of the stream logs an epoch.
+// Epochs returns the stream's epochs, oldest first. An epoch is a period during which one service
+// serves the stream (see [command.Epoch]), and the last one is the current period. Once Epochs has
+// been called, the stream records each new epoch in its log.
 func (s *Stream) Epochs() ([]command.Epoch, error) {
 	svc := s.serving()
 	if svc == nil {
@@ -20,15 +21,17 @@ func (s *Stream) Epochs() ([]command.Epoch, error) {
 	return svc.Epochs()
 }
 
-// OriginEpochs returns the epochs that the stream knows of one of its origins.
+// OriginEpochs returns the epochs (see [command.Epoch]) that this stream has recorded for src, a
+// stream that it copies from.
 func (s *Stream) OriginEpochs(src *api.StreamSource) []command.Epoch {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.Epochs(src.Key())
 }
 
-// View calls fn with the stream's store, which fn must only read. The stream changes meanwhile,
-// except while fn holds the lock. All streams may wait for that lock.
+// View calls fn with the stream's store, which fn must only read. The stream keeps changing during
+// the call, except while fn holds lock. fn should hold it only briefly, because all streams may
+// have to wait for it.
 func (s *Stream) View(fn func(store storage.Store, lock sync.Locker) error) error {
 	release, err := s.replica.Pin()
 	if err != nil {

@@ -9,18 +9,19 @@ import (
 	"petiole/storage"
 )
 
-// This file has the methods that a hub uses to ingest exports.
+// This file has the methods through which a hub stores the messages that edges export to it.
 
-// MetaIngest is [api.MetaIngest].
+// MetaIngest is the metadata key that marks a stream which only edges write to; see
+// [api.MetaIngest].
 const MetaIngest = api.MetaIngest
 
-// Ingest proposes a batch from an edge and does not wait. Call [Engine.Kick] after the last
-// available batch. The caller may reuse the batch at once.
+// Ingest proposes a batch of messages from an edge and does not wait. Call [Engine.Kick] after the
+// last available batch. The caller may reuse the batch at once.
 //
 // done gets the export's position when the batch is durable and applied, or when it is refused
 // (command.ErrStaleIncarnation, ErrOutOfOrder, ErrDiverged). With stream.ErrFull the position shows
-// how much was stored. Calls of done keep the order of Ingest. done must not block or call the
-// stream.
+// how much was stored. The done callbacks run in the order of the Ingest calls. done must not block
+// or call the stream.
 func (s *Stream) Ingest(in *command.Ingest, done func(command.Position, error)) {
 	svc := s.serving()
 	if svc == nil {
@@ -30,7 +31,8 @@ func (s *Stream) Ingest(in *command.Ingest, done func(command.Position, error)) 
 	svc.Intake.Ingest(in, done)
 }
 
-// Position returns the position of an export. With Options.SyncInterval it may be ahead of the disk.
+// Position returns how far the stream has stored the export of an edge's stream. With
+// Options.SyncInterval set, that position may not be on disk yet.
 func (s *Stream) Position(edge string, uid [16]byte) (command.Position, bool) {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -64,8 +66,9 @@ func (s *Stream) Positions() map[string]command.Position {
 }
 
 // Own reports whether the stream has ever stored a message that did not come from an edge's export.
-// It compares the sequences used with the message counts of the export positions. So delete
-// markers, and messages whose export position has been evicted, also count.
+// It compares the number of sequences used with the message counts in the export positions. So it
+// also reports true for delete markers, and for messages of an export whose position the stream has
+// since dropped.
 func (s *Stream) Own() bool {
 	var lost uint64 // sequences lost to damage, which must not be mistaken for local messages
 	for _, span := range s.Lost(0) {
@@ -89,15 +92,16 @@ func (s *Stream) Fits(n stream.Need) bool {
 }
 
 // Lives returns the number of export positions that the stream keeps for an edge: one for each
-// stream UID that the edge has exported from. At the limit, a new position evicts the least
-// recently used one.
+// stream UID that the edge has exported from. The number is limited, and at the limit a new
+// position replaces the least recently used one.
 func (s *Stream) Lives(edge string) int {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.NumPositions(edge)
 }
 
-// Keep marks an export's position as recently used.
+// Keep marks an export's position as recently used, so that it is not the next to be dropped; see
+// [Stream.Lives].
 func (s *Stream) Keep(edge string, uid [16]byte) error {
 	p, ok := s.Position(edge, uid)
 	if !ok {

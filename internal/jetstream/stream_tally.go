@@ -11,19 +11,19 @@ import (
 
 // Tally holds a stream's message counts for one export.
 type Tally struct {
-	Taken   uint64 // see [stream.Machine.Taken]
-	Pending uint64 // the number of the export's messages after the given sequence
+	Taken   uint64 // a counter of the messages accepted for the export; see [stream.Machine.Taken]
+	Pending uint64 // the number of the export's messages after the sequence passed to Stream.Tally
 	State   storage.State
-	Hold    command.Hold // the export's hold, if Held is set
+	Hold    command.Hold // the export's retention hold; valid only if Held is set
 	Held    bool
-	Lost    uint64 // see [Stream.LostBy]
+	Lost    uint64 // messages that limits removed before the hub had them; see [Stream.LostBy]
 	Stopped bool   // the stream is deleted or offline: only Taken and Hold are set
 	stream.Removed
 }
 
-// Tally returns the counts for the export to a hub's stream, all as of the same record. Counting
-// Pending for a subject filter is slow and blocks the stream. If skip is set, Pending is not
-// counted.
+// Tally returns the message counts for one export, all taken at the same moment. to is the name of
+// the hub's stream that receives the export. If the export has a subject filter, computing the
+// field Pending is slow and blocks the stream, so skip can be set to omit it.
 func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -63,6 +63,7 @@ func (s *Stream) RangeApplied(from uint64, fn func(storage.Message) bool) error 
 // Refusal identifies a kind of publish that a stream has refused.
 type Refusal = replica.Refusal
 
-// TakeRefusals returns the publishes that streams have refused since the last call, for lack of
-// room, for their size, or because the stream was sealed or offline.
+// TakeRefusals returns the counts of publishes that streams have refused since the last call. It
+// counts those refused for lack of room, for being too large, or because the stream was sealed or
+// offline.
 func (e *Engine) TakeRefusals() map[Refusal]uint64 { return e.refusals.Take() }

@@ -20,14 +20,15 @@ import (
 // adds and removes itself.
 type streamSet struct {
 	offline  *repair.Offline
-	restores atomic.Uint64 // counts the streams that appear without the admin's checks: repaired streams and replicas
+	restores atomic.Uint64 // counts the streams that were added without the admin's check for overlapping subjects: repaired streams and replicas
 
-	mu     sync.RWMutex // guards online, and makes restore atomic
+	mu     sync.RWMutex // guards online, and makes the method restore atomic
 	online map[catalog.ID]*Stream
-	// reserved names the replicated streams. They exist even while they are not online.
+	// reserved holds the names of the replicated streams. Such a stream exists, and its name is
+	// taken, even while it is not online.
 	reserved map[catalog.ID]bool
-	// shared is set once the online map has been returned to a caller, so the next change must copy
-	// the map first.
+	// shared is set once all has returned the online map to a caller. The next change must then
+	// copy the map first.
 	shared atomic.Bool
 }
 
@@ -92,7 +93,8 @@ func (set *streamSet) serving(account, name string) (*Stream, *service.Service, 
 	return s, svc, nil
 }
 
-// of returns an account's streams that clients see, sorted by name.
+// of returns an account's streams, sorted by name. It omits the streams that are hidden from
+// clients.
 func (set *streamSet) of(a *tenant.Account) []*Stream {
 	var list []*Stream
 	for _, s := range set.all() {
@@ -104,7 +106,7 @@ func (set *streamSet) of(a *tenant.Account) []*Stream {
 	return list
 }
 
-// configs yields the configurations of the streams that keep selects, online and offline.
+// configs yields the configuration of each stream, online or offline, for which keep reports true.
 func (set *streamSet) configs(keep func(catalog.ID) bool) iter.Seq[*api.StreamConfig] {
 	return func(yield func(*api.StreamConfig) bool) {
 		online, offline := set.snapshot()
@@ -121,7 +123,8 @@ func (set *streamSet) configs(keep func(catalog.ID) bool) iter.Seq[*api.StreamCo
 	}
 }
 
-// count adds the streams, consumers and reservations of an account to info. Nil means all accounts.
+// count adds the account's numbers of streams and consumers, and its reserved storage, to info. If
+// a is nil, it counts all accounts.
 func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.AccountInfo {
 	for _, s := range set.all() {
 		if a != nil && s.acc != a || s.Hidden() {
@@ -141,8 +144,8 @@ func (set *streamSet) offlineError(id catalog.ID) *api.Error {
 	return nil
 }
 
-// snapshot returns the online and offline streams. A stream that is changing between the two is in
-// at least one map.
+// snapshot returns the online and the offline streams. A stream that is just going offline or
+// coming back online is in at least one of the two maps.
 func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair.Stream) {
 	set.mu.RLock()
 	defer set.mu.RUnlock()
@@ -185,7 +188,7 @@ func (set *streamSet) add(list ...*Stream) {
 
 func (set *streamSet) remove(s *Stream) {
 	set.change(func() {
-		if set.online[s.replica.ID] == s { // a rebuilt import may have taken the name
+		if set.online[s.replica.ID] == s { // a newly built import may have replaced s under the same name, and must stay
 			delete(set.online, s.replica.ID)
 		}
 	})

@@ -19,14 +19,14 @@ func TestFoundWhileRestored(t *testing.T) {
 	set.offline.Add(d)
 	var err error
 	answered := make(chan struct{})
-	d.AtEnd(func() { // runs when the stream has left the offline set
+	d.AtEnd(func() { // this callback runs just after the stream has been removed from the set of offline streams
 		go func() {
 			defer close(answered)
 			_, _, err = set.serving("A", "S")
 		}()
 		select {
 		case <-answered:
-		case <-time.After(50 * time.Millisecond): // the request may block until the stream is online
+		case <-time.After(50 * time.Millisecond): // do not wait long: the request is allowed to block until the stream is online
 		}
 	})
 	set.restore(d, s)

@@ -9,15 +9,17 @@ import (
 )
 
 // subjectIndex keeps two streams of an account from taking the same subject. The index holds all
-// subjects in use, and some that no longer are. So a miss proves that a subject is free, and only a
-// hit needs a comparison with every stream. The admin's lock guards it.
+// subjects that streams use, and also some that they no longer use. So a subject that matches
+// nothing in the index is free, and only one that matches must be compared with every stream. The
+// admin's lock guards the index.
 type subjectIndex struct {
 	index    *subject.Index[struct{}] // nil until first use
 	limit    int                      // the size at which the index is rebuilt
 	restores uint64                   // the value of streamSet.restores when the index was built
 }
 
-// indexKey is the form of a subject in the index. The account is encoded to make one token.
+// indexKey returns a subject as the index stores it: prefixed by the account's name, which is
+// hex-encoded so that it forms one token.
 func indexKey(account, subj string) string { return hex.EncodeToString([]byte(account)) + "." + subj }
 
 // claim reports whether the stream may take the subjects. If so, it adds them to the index.

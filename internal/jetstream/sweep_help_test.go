@@ -37,7 +37,8 @@ func sweeping(s *Stream) bool {
 	return ok
 }
 
-// noPieces is a log that refuses Sweep records for lack of space until open is set.
+// noPieces is a log that refuses Sweep records, which continue a long removal of messages, as if
+// the disk were full. It accepts them once its field open is set.
 type noPieces struct {
 	ordering.Log
 	open atomic.Bool

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// interested creates a stream with interest retention and the consumers A and B. B has consumed all
-// messages on its subjects.
+// interested creates a stream with interest retention and two consumers, A and B. B has consumed
+// all messages that match its filter.
 func interested(t *testing.T, js jetstream.JetStream, msgs int, filterB string) {
 	t.Helper()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Retention: jetstream.InterestPolicy})
@@ -38,9 +38,9 @@ func TestSweep(t *testing.T) {
 			interested(t, js, 300, "s.b")
 			s := must2(n.e.Stream("S"))
 			if end != "" {
-				// Apply the consumer's deletion and the first steps of removing its messages, but
-				// no more.
-				s.Follow() // a follower proposes no Sweep records, so the removal stops here
+				// Apply the consumer's deletion, and then only the first few steps of removing the
+				// messages that it no longer needs.
+				s.Follow() // stop serving: only a leader proposes the Sweep records that continue a removal, so the test controls each step
 				cmd := consumerDelete("A")
 				must(s.propose(cmd))
 				must(s.propose(sweepRecord(7)))

@@ -28,8 +28,8 @@ import (
 	"petiole/internal/testwait"
 )
 
-// A removal that takes many records is complete when the response arrives, for file and memory
-// streams.
+// A large removal of messages is split into many log records. It must be complete when the response
+// arrives, for file and memory streams.
 func TestRemovals(t *testing.T) {
 	for _, storage := range []jetstream.StorageType{jetstream.FileStorage, jetstream.MemoryStorage} {
 		t.Run(storage.String(), func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestRemovals(t *testing.T) {
 	}
 }
 
-// fillSubjects publishes messages to s.0.0, s.1.1, s.2.0 … s.19.1.
+// fillSubjects publishes n messages, cycling through the 20 subjects s.0.0, s.1.1, s.2.0 … s.19.1.
 func fillSubjects(t *testing.T, js jetstream.JetStream, n int) {
 	t.Helper()
 	for i := range n {
@@ -84,8 +84,8 @@ func fillSubjects(t *testing.T, js jetstream.JetStream, n int) {
 	<-js.PublishAsyncComplete()
 }
 
-// A removal continues after a crash. A clean stop waits for it, because an older version may run
-// next and could not finish it.
+// A long removal of messages, such as a purge, continues after a crash. A clean stop waits for the
+// removal, because an older version may run next and could not finish it.
 func TestRemovalRestart(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean %t", clean), func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestRemovalRestart(t *testing.T) {
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 			fillSubjects(t, js, 600)
 			s := must2(n.e.Stream("S"))
-			s.Follow() // a follower proposes no Sweep records, so the removal stops here
+			s.Follow() // stop serving: only a leader proposes the Sweep records that continue a removal, so the removal stays unfinished
 			must(s.propose((&command.Purge{Subject: "s.*.0"}).AppendTo(nil)))
 			must(s.propose((&command.Purge{Keep: 100}).AppendTo(nil)))
 			must(s.propose((&command.Sweep{Removal: 1, Remove: 20, Subjects: []string{"s.0.0"}}).AppendTo(nil)))
@@ -140,8 +140,8 @@ func testRemovalOfStreamTakenOffline(t *testing.T) {
 	fillSubjects(t, js, 100)
 	s := must2(n.e.Stream("S"))
 	begun, ended := make(chan proposal.Result, 1), make(chan error, 1)
-	synctest.Wait()        // wait until no commit is running, or it would take the first record without the second
-	if err := errors.Join( // in one commit
+	synctest.Wait()        // wait until no commit is running, so that the two records below end up in the same commit
+	if err := errors.Join( // propose both records, which are then committed together
 		n.e.order.ProposeLazy(s.replica.Group, &proposal.Call{Done: func(r proposal.Result) { begun <- r }}, (&command.Purge{Subject: "s.*.0"}).AppendTo(nil)),
 		n.e.order.ProposeLazy(s.replica.Group, nil, []byte{byte(command.KindPurge)}), // this malformed record counts as damage, and takes the stream offline
 	); err != nil {
@@ -211,8 +211,8 @@ func TestConsumersDuringRemoval(t *testing.T) {
 	})
 }
 
-// A long removal over many subjects pauses for checkpoints even though no budget is exceeded, and
-// finishes.
+// A long removal of messages on many subjects pauses for checkpoints, even though neither the log
+// nor the memtables exceed their budgets. The removal still finishes.
 func TestLongWorkCheckpoints(t *testing.T) {
 	for name, c := range map[string]struct {
 		edit func(*jetstream.StreamConfig)
@@ -242,7 +242,8 @@ func TestLongWorkCheckpoints(t *testing.T) {
 	}
 }
 
-// A damaged key in a branch page hides subjects. The purge waits for the repair and removes them.
+// A damaged key in a bbolt branch page hides some subjects from lookups. A purge waits for the
+// file's repair, and then removes the messages on those subjects too.
 func TestPurgeOverDamagedBranch(t *testing.T) {
 	const subjects = 4600 // with this many subjects, a start does not load them into memory
 	for name, c := range map[string]struct {
@@ -250,7 +251,7 @@ func TestPurgeOverDamagedBranch(t *testing.T) {
 		removes    uint64
 	}{
 		"from lookups": {"s.4.599", "*.4.598", 1},
-		"from a scan":  {"s.4.095", "s.*.096", 5}, // a step of the scan ends at this key
+		"from a scan":  {"s.4.095", "s.*.096", 5}, // the purge scans the subjects in steps, and one step ends at this key
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			dir := t.TempDir()

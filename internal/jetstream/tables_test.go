@@ -13,7 +13,8 @@ import (
 	"petiole/storage"
 )
 
-// looked returns the number of bytes between two checks of the budgets.
+// looked returns how many bytes of records the engine applies between two checks of its log and
+// memtable budgets.
 func looked(e *Engine) int64 {
 	return checkpointer.Budget{Log: e.o.WALBudget, Tables: e.o.TableBudget}.CheckEvery()
 }
@@ -23,7 +24,7 @@ func looked(e *Engine) int64 {
 func TestReplayKeepsTablesSmall(t *testing.T) {
 	dir := t.TempDir()
 	const streams, each, size = 3, 60, 16 << 10
-	n := startNode(t, dir) // the default budgets exceed all the data
+	n := startNode(t, dir) // the default budgets are larger than all the test's data, so nothing is checkpointed
 	_, js := n.connect()
 	for i := range streams {
 		createStream(t, js, jetstream.StreamConfig{Name: fmt.Sprint("S", i), Subjects: []string{fmt.Sprint("s.", i)}})
@@ -54,7 +55,7 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 	if open := e.files.Open(); open != streams {
 		t.Errorf("%d stores are open, want all %d, so that none is opened twice", open, streams)
 	}
-	if err := e.release(); err != nil { // as if killed during its start
+	if err := e.release(); err != nil { // close the files without a checkpoint, as if the server were killed during its start
 		t.Fatal(err)
 	}
 
@@ -87,8 +88,9 @@ func TestTablesShareBudget(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				// Allow the total size at which publishers wait, plus the extra growth that streams
-				// with small memtables are granted, plus each stream's messages in flight.
+				// The allowed total has three parts: the size at which publishers wait, the extra
+				// growth that streams with small memtables are granted, and each stream's messages
+				// in flight.
 				if held, most := n.e.checkpointer.TableBytes(), checkpointer.Burst*budget+budget/4+looked(n.e)+2*streams*size; held > most {
 					t.Errorf("tables of %d bytes, want %d at most", held, most)
 				}
@@ -99,7 +101,7 @@ func TestTablesShareBudget(t *testing.T) {
 	eventually(t, "tables within the budget", func() bool { return n.e.checkpointer.TableBytes() <= budget })
 	sum := int64(0)
 	for _, s := range n.e.Streams() {
-		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // wait for a running checkpoint, which updates the count as its last step
+		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // wait for any running checkpoint, because it updates the memtable's recorded size only as its last step
 			s.replica.Lock()
 			if held := s.replica.Store.TableBytes(); s.replica.Table().Bytes() != held {
 				t.Errorf("stream %s is counted with %d bytes and has %d", s.Name(), s.replica.Table().Bytes(), held)

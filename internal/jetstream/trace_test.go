@@ -46,8 +46,8 @@ func testMessageTrace(t *testing.T, kind jetstream.StorageType) {
 		subj   string
 		size   int
 		hdr    []string
-		want   string // the stream's event
-		answer string // empty: none
+		want   string // the expected trace event of the stream
+		answer string // the expected response to the publish; empty if there is none
 	}{
 		{"s.a", 0, nil, `{"stream":"S","subject":"s.a","type":"js"}`, `{"stream":"S","seq":1}`},
 		{"s.a", 0, []string{only, "1"}, `{"stream":"S","subject":"s.a","type":"js"}`, ""},

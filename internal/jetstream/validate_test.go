@@ -8,7 +8,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// In pedantic mode, each value that would be changed silently is an error.
+// In pedantic mode, each stream setting that the server would otherwise adjust silently is an
+// error.
 func TestPedanticStreams(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()

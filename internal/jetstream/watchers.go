@@ -22,7 +22,8 @@ func newWatchers() *watchers {
 
 func (w *watchers) watchChanges(fn func()) (cancel func()) { return w.onChange.add(fn) }
 
-// changed reports that a stream was added or removed, or has changed its subjects.
+// changed calls the registered callbacks after a stream was added or removed, or has changed its
+// subjects.
 func (w *watchers) changed() { w.onChange.call() }
 
 func (w *watchers) watchDelete(g storage.GroupID, fn func()) (cancel func()) {
@@ -43,7 +44,8 @@ func (w *watchers) watchDelete(g storage.GroupID, fn func()) (cancel func()) {
 	}
 }
 
-// deleted reports that a stream was deleted. Each callback runs once.
+// deleted calls the callbacks that were registered for the deletion of a stream. Each callback runs
+// once.
 func (w *watchers) deleted(g storage.GroupID) {
 	w.mu.Lock()
 	fns := w.onDelete[g]

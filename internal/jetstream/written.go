@@ -14,13 +14,13 @@ import (
 )
 
 // Written counts the bytes that a store has written since it was created, which is a measure of
-// flash wear. It is saved after every 64 MiB of log and at a clean stop. A crash loses the count
-// since the last save.
+// flash wear. The counts are saved each time 64 MiB have been written to the log, and at a clean
+// stop. A crash loses what was counted since the last save.
 type Written struct {
 	Since    time.Time `json:"since"`    // when counting began
-	Messages uint64    `json:"messages"` // bytes of messages stored in file streams, counted as for limits
+	Messages uint64    `json:"messages"` // bytes of messages stored in file streams, with sizes computed as for stream limits
 	Log      uint64    `json:"log"`      // bytes written to the write-ahead log, including padding
-	// Files is the bytes of the pages that checkpoints and compactions of streams wrote.
+	// Files counts the bytes that checkpoints and compactions have written to the streams' files.
 	Files uint64 `json:"files"`
 }
 
@@ -37,18 +37,19 @@ const (
 	// bucketWritten is the meta database's bucket that holds Written, as JSON under keyWritten.
 	bucketWritten = "written"
 	keyWritten    = "total"
-	// writtenEvery is the number of log bytes between two saves of Written.
+	// writtenEvery is how many bytes are written to the log between two saves of the Written
+	// counts.
 	writtenEvery = 64 << 20
 )
 
 // writeCounter counts the bytes that the store writes.
 type writeCounter struct {
 	*resources
-	counting        atomic.Bool // off during recovery, whose messages are already counted
+	counting        atomic.Bool // false during recovery, because replayed messages were counted before the restart
 	messages, files atomic.Uint64
 
 	base   Written    // the bytes written before this process started
-	saveMu sync.Mutex // serializes saves; total does not take it
+	saveMu sync.Mutex // serializes saves; the method total does not take this lock
 	saved  Written    // guarded by saveMu
 }
 
@@ -61,8 +62,8 @@ func (c *writeCounter) message(size uint64) {
 
 func (c *writeCounter) file(bytes int64) { c.files.Add(uint64(bytes)) }
 
-// load reads the totals of earlier processes. Nothing depends on them, so counting restarts at zero
-// if they are unreadable.
+// load reads the write counts that were saved before this start. If they are unreadable, counting
+// restarts at zero, because nothing depends on them.
 func (c *writeCounter) load() {
 	w, err := ReadWritten(c.meta)
 	if err != nil {
@@ -99,8 +100,8 @@ func (c *writeCounter) total() Written {
 	return w
 }
 
-// save saves the totals if the log has grown by at least every bytes since the last save. A full
-// disk is not an error: the save is skipped.
+// save saves the write counts if enough has been written to the log since the last save. The
+// argument every is that minimum, in bytes. On a full disk the save is skipped without an error.
 func (c *writeCounter) save(every uint64) error {
 	c.saveMu.Lock()
 	defer c.saveMu.Unlock()

@@ -47,7 +47,8 @@ func TestWritten(t *testing.T) {
 	}
 }
 
-// Reading the write counts, as the status does, does not block on a stalled disk.
+// Reading the counts of written bytes, as the status command does, does not block while the disk is
+// stalled.
 func TestWrittenDuringStall(t *testing.T) {
 	dir := t.TempDir()
 	disk := simbolt.New(dir, 1)

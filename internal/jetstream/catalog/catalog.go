@@ -17,33 +17,36 @@ import (
 
 // Keys in the meta database, in addition to the streams' records.
 const (
-	// keyMetaApplied holds the last LSN of the meta group that the database reflects.
+	// keyMetaApplied holds the LSN of the last stream creation or deletion that the database
+	// reflects.
 	keyMetaApplied = "applied"
-	// prefixDeleted + group in decimal is the tombstone of a deleted stream whose directory may
-	// still exist.
+	// prefixDeleted, followed by a group ID in decimal, is the key of a tombstone: it marks a
+	// deleted stream whose directory may still exist.
 	prefixDeleted = "deleted/"
-	// prefixConsumerRecord + group in decimal + "/" + name holds a [Consumer] as JSON.
+	// prefixConsumerRecord, followed by a group ID in decimal, "/" and a consumer's name, is the
+	// key of a [Consumer] in JSON.
 	prefixConsumerRecord = "consumer/"
 )
 
-// Catalog records which streams exist, as the log's create and delete records (the meta group) say.
-// Changes are saved to the meta database later, on another goroutine, so commits do not wait for
-// that. The log keeps the records until then.
+// Catalog records which streams exist, according to the log records that create and delete streams.
+// Its changes are saved to the meta database later, on another goroutine, so that commits do not
+// wait for the save. The log keeps those records until then.
 type Catalog struct {
 	saveMu sync.Mutex // serializes saves
 
 	mu      sync.Mutex
-	records map[uint64]*Record  // by group; a record is replaced, never modified
+	records map[uint64]*Record  // the streams, by group ID; a Record is replaced, never modified
 	next    uint64              // the group ID for the next stream
 	applied storage.LSN         // the LSN of the last applied record that creates or deletes a stream
-	from    storage.LSN         // the first record that the log must keep because it is not saved; 0: none
-	saving  storage.LSN         // the first record that the log must keep for the changes that are being saved; 0: none
-	dirty   map[uint64]struct{} // groups whose record changed
-	// consumers holds the consumers whose state is in their stream's store, by group and name.
+	from    storage.LSN         // the oldest log record that must be kept, because the catalog change that it made is not saved yet; 0 if there is none
+	saving  storage.LSN         // the oldest log record that must be kept for the changes that are being saved right now; 0 if there is none
+	dirty   map[uint64]struct{} // the group IDs of the streams whose Record has changed since the last save
+	// consumers lists the consumers whose state is saved in their stream's store, by the stream's
+	// group ID and the consumer's name.
 	consumers map[uint64]map[string]*Consumer
 	changed   map[consumerKey]struct{}
 	deleting  map[uint64]Files    // files of deleted streams, by group ID; a value is nil if this process never opened them
-	removed   map[uint64]struct{} // groups whose tombstones the next save removes
+	removed   map[uint64]struct{} // the group IDs of deleted streams whose files are gone; the next save removes their tombstones
 	orphans   orphans
 }
 
@@ -95,19 +98,20 @@ func (b *Catalog) Knows(group uint64) bool {
 	return there || dying
 }
 
-// Touch marks a stream's record for the next save.
+// Touch marks a stream's record as changed, so that the next save writes it.
 func (b *Catalog) Touch(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.dirty[group] = struct{}{}
 }
 
-// Removed records that a deleted stream's files are gone. The next save removes its tombstone.
+// Removed records that a deleted stream's files are gone. The next save removes the tombstone that
+// marks the stream's directory for removal.
 func (b *Catalog) Removed(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.removed[group] = struct{}{}
-	b.next = max(b.next, group+1) // never reuse the ID: if it came from Scratch, it may be recorded nowhere else
+	b.next = max(b.next, group+1) // never reuse the ID: one that Scratch allocated for a temporary directory may be recorded nowhere else
 }
 
 // Pause blocks saves until Resume. It is for tests.
@@ -123,8 +127,8 @@ func (b *Catalog) Used(group uint64) {
 	b.next = max(b.next, group+1)
 }
 
-// advance records that the record at lsn has been applied. The log must keep the records starting
-// at from until the next save. The caller holds mu.
+// advance records that the log record at lsn has been applied. Until the next save, the log must
+// keep all records starting at the LSN from. The caller holds mu.
 func (b *Catalog) advance(lsn, from storage.LSN) {
 	b.from = storage.Earlier(b.from, from)
 	b.applied = max(b.applied, lsn)
@@ -141,8 +145,9 @@ func (b *Catalog) Put(r *Record, lsn storage.LSN) {
 }
 
 // Remove removes a stream. lsn is the log record that caused the change. The stream's files are
-// removed after the next save. Until then the log keeps its records starting at held (0: none), or
-// the next start would find the stream with records missing.
+// removed after the next save. held is the oldest log record that the stream needs, or 0 if it
+// needs none. The log keeps the records from there on until that save. Otherwise a crash could
+// bring the stream back with records missing.
 func (b *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -150,7 +155,8 @@ func (b *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
 	b.advance(lsn, storage.Earlier(lsn, held))
 }
 
-// Swap is Remove and Put in one step, so that no save has only one of them. group may be 0.
+// Swap removes the stream with the given group ID and adds r, as Remove and Put do. It does both in
+// one step, so that no save includes only one of the changes. If group is 0, no stream is removed.
 func (b *Catalog) Swap(r *Record, group uint64, s Files, lsn, held storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -161,7 +167,7 @@ func (b *Catalog) Swap(r *Record, group uint64, s Files, lsn, held storage.LSN) 
 
 func (b *Catalog) remove(group uint64, s Files) {
 	if _, ok := b.records[group]; ok {
-		delete(b.removed, group) // a Replace that is not saved yet may have scheduled the tombstone's removal
+		delete(b.removed, group) // keep the tombstone: an unsaved call of Replace may have scheduled its removal
 		delete(b.records, group)
 		for name := range b.consumers[group] {
 			b.changed[consumerKey{group, name}] = struct{}{}
@@ -205,8 +211,9 @@ func (b *Catalog) Record(group uint64) (*Record, bool) {
 	return r, ok
 }
 
-// Holds returns the first record that the log must keep, or 0. It covers unsaved catalog changes
-// and the records of streams whose deletion is not saved yet.
+// Holds returns the oldest log record that the catalog needs, or 0 if it needs none. The catalog
+// needs the records of its unsaved changes, and the records of streams whose deletion is not saved
+// yet.
 func (b *Catalog) Holds() storage.LSN {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -230,9 +237,9 @@ func (b *Catalog) Close() error {
 	return errors.Join(errs...)
 }
 
-// Save writes the changes to the meta database, which releases their log records. It returns the
-// deleted streams by group: their files may now be removed. Save calls sync first, so that the
-// database is never ahead of the log.
+// Save writes the catalog's changes to the meta database, after which the log need not keep their
+// records. It returns the deleted streams by group ID: their files may now be removed. Save first
+// calls sync, which must sync the log, so that the database is never ahead of the log.
 func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, err error) {
 	b.saveMu.Lock()
 	defer b.saveMu.Unlock()

@@ -28,14 +28,14 @@ type Contents struct {
 	Records []Record
 	Next    uint64      // the group ID for the next stream; 0 in a new database
 	used    uint64      // the highest group ID known to have been used
-	Applied storage.LSN // the last record of the meta group that the database reflects
-	Deleted []uint64    // deleted groups whose directories may still exist
+	Applied storage.LSN // the LSN of the last stream creation or deletion that the database reflects
+	Deleted []uint64    // the group IDs of deleted streams whose directories may still exist
 	erasure string      // the value of keyErasure: which logs may still contain erased messages of removed streams
-	// consumers is keyed by group and name.
+	// consumers holds the consumers' records, by their stream's group ID and their name.
 	consumers map[uint64]map[string]*Consumer
-	Missing   map[uint64]bool // groups of streams whose records are lost
+	Missing   map[uint64]bool // the group IDs of streams that exist, but whose catalog records are lost
 	Damage    []error
-	Adopt     bool // any record may be missing, so recovery must scan the directories
+	Adopt     bool // set if the catalog may lack any stream, so that recovery must look for streams in the directories
 }
 
 // Read reads the catalog from the meta database. It lists damaged entries in Damage, and fails only
@@ -85,7 +85,7 @@ func Read(meta *metadb.DB) (*Contents, error) {
 			g, err := strconv.ParseUint(group, 10, 64)
 			r := new(Consumer)
 			if err != nil || json.Unmarshal(value, r) != nil {
-				break // ignore it: the record is needed only if the consumer's stream is damaged too
+				break // ignore the unreadable consumer record: it is needed only if the consumer's stream is damaged too
 			}
 			if c.consumers[g] == nil {
 				c.consumers[g] = map[string]*Consumer{}
@@ -144,7 +144,8 @@ func Streams(meta *metadb.DB) ([]Stream, error) {
 	return out, nil
 }
 
-// Applied returns the last log record that the catalog of a stopped store reflects.
+// Applied returns the LSN of the last log record that is reflected in the catalog of a stopped
+// store.
 func Applied(meta *metadb.DB) (storage.LSN, error) {
 	c, err := Read(meta)
 	if err != nil {

@@ -2,20 +2,21 @@ package catalog
 
 import "petiole/storage"
 
-// keyErasure is present while the logs may still hold erased messages of removed streams. Its value
-// is one of the two below. Older versions leave the key alone.
+// keyErasure is present in the meta database while the write-ahead logs may still contain messages
+// of removed streams that must be overwritten. Its value is erasureLocal or erasureReplicas. Older
+// versions leave the key alone.
 const (
 	keyErasure      = "erasure"
 	erasureLocal    = "local"
 	erasureReplicas = "replicas" // both the cluster's log and the local log must be overwritten
 )
 
-// orphans tracks deleted messages that still have to be overwritten in the logs although their
-// streams have been removed. A stream normally tracks these in its own file, which is removed with
-// the stream.
+// orphans tracks deleted messages that still have to be overwritten in the logs, although their
+// streams have been removed. A stream normally lists such messages in its own file, but that file
+// is removed with the stream.
 type orphans struct {
 	logs    string      // the value of keyErasure; empty if nothing is left to do
-	through storage.LSN // the last record of the local log that may contain the messages
+	through storage.LSN // the LSN of the last record of the local log that may contain the messages to overwrite
 	count   uint64      // the number of calls of AdoptErasure
 	unsaved bool
 }
@@ -54,7 +55,7 @@ func (b *Catalog) Erasure() (through storage.LSN, replicated bool, done func()) 
 	}
 }
 
-// value returns the value of keyErasure. Nil deletes the key.
+// value returns the value to save under keyErasure, or nil if the key is to be deleted.
 func (o *orphans) value() []byte {
 	if o.logs == "" {
 		return nil

@@ -22,7 +22,7 @@ func (id ID) Compare(o ID) int {
 	return cmp.Or(strings.Compare(id.Account, o.Account), strings.Compare(id.Name, o.Name))
 }
 
-// KeyAccount is the key of a stream's account in its store's keyed state. It keeps the stream in
-// the right account if its catalog record is lost. Streams of [accounts.Global] do not have the
-// key.
+// KeyAccount is the key under which a stream's store saves the name of the stream's account. It
+// keeps the stream in the right account if its catalog record is lost. Streams of [accounts.Global]
+// do not have the key.
 const KeyAccount = "account"

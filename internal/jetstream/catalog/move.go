@@ -107,7 +107,8 @@ func (r *Record) conflict(o *Record) string {
 	return ""
 }
 
-// writeOwner writes the account to a stream's file. An empty account removes the key.
+// writeOwner writes the account's name to a stream's file, under KeyAccount. An empty name removes
+// that key.
 func writeOwner(dir, account string) (err error) {
 	if _, err := os.Stat(filepath.Join(dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		return nil // there is no file to update, and Open would create one
@@ -121,6 +122,6 @@ func writeOwner(dir, account string) (err error) {
 	if account != "" {
 		kv.Value = []byte(account)
 	}
-	s.Freeze(s.Applied(), []storage.KV{kv}) // succeeds: no other checkpoint is running
+	s.Freeze(s.Applied(), []storage.KV{kv}) // Freeze cannot fail here, because no other checkpoint is running
 	return s.Checkpoint()
 }

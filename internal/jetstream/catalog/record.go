@@ -12,10 +12,10 @@ import (
 // The catalog's bucket and keys in the meta database.
 const (
 	Bucket       = "jetstream"
-	prefixStream = "stream/" // + group in decimal holds a Record as JSON
-	// keyNextGroup holds the next group ID, a space, and the comma-separated IDs of the existing
-	// streams: "4 2,3". Without the list, a damaged page that hides a record would look like a
-	// deleted stream. Older versions wrote no space and no list.
+	prefixStream = "stream/" // followed by a group ID in decimal, this is the key of a Record in JSON
+	// keyNextGroup holds the next group ID, a space, and the comma-separated group IDs of the
+	// existing streams, for example "4 2,3". Without that list, a stream whose record is hidden by
+	// a damaged page would look deleted. Older versions wrote only the next ID.
 	keyNextGroup = "next_group"
 	// keyLastGroup holds the highest group ID used, so that no ID is reused even if keyNextGroup is
 	// damaged.
@@ -32,8 +32,9 @@ type Record struct {
 	UID     []byte           `json:"uid"`
 	Created int64            `json:"created"` // Unix nanoseconds
 	Config  api.StreamConfig `json:"config"`
-	// Replicated is set if the stream's LSNs are indexes of a replicated log. Salvaged is set if a
-	// local repair has changed such a replica, which then counts as damaged.
+	// Replicated is set if the stream's LSNs are indexes of a Raft log. Salvaged is set if such a
+	// replica was repaired from its own files. It may then differ from the other replicas, and so
+	// counts as damaged.
 	Replicated bool `json:"replicated,omitempty"`
 	Salvaged   bool `json:"salvaged,omitempty"`
 	// First and Last are the stream's sequences at the last clean stop, and LastAt is the LSN of
@@ -43,10 +44,13 @@ type Record struct {
 	LastAt uint64 `json:"last_at,omitempty"`
 }
 
-// version returns the format version under which the record is saved. It locks out older programs
-// that would mishandle the stream. A program without mirrors and sources would neither fill the
-// stream nor keep an import from expiring. One without accounts would show the stream to all
-// clients, and one without replicas would serve it alone.
+// version returns the format version under which the record is saved. A higher version locks out
+// older programs that would mishandle the stream:
+//
+//   - A program without support for mirrors and sources would not fill such a stream, and would let
+//     an import's messages expire.
+//   - A program without accounts would show the stream to all clients.
+//   - A program without replication would serve a replica as if it were the only one.
 func (r *Record) version() byte {
 	switch {
 	case r.Config.IsCopy():
@@ -64,7 +68,7 @@ type Consumer struct {
 	Created int64              `json:"created"` // Unix nanoseconds
 }
 
-// appendGroups returns the value under keyNextGroup.
+// appendGroups encodes the value of keyNextGroup: the next group ID and the list of existing ones.
 func appendGroups(next uint64, groups []uint64) []byte {
 	b := append(strconv.AppendUint(nil, next, 10), ' ')
 	for i, g := range groups {
@@ -76,8 +80,8 @@ func appendGroups(next uint64, groups []uint64) []byte {
 	return b
 }
 
-// parseGroups reads what appendGroups wrote; listed is false for a value
-// without a list.
+// parseGroups decodes the value of keyNextGroup. listed is false if the value has no list of
+// existing group IDs, as in older versions.
 func parseGroups(v string) (next uint64, groups map[uint64]bool, listed bool, err error) {
 	head, list, listed := strings.Cut(v, " ")
 	if next, err = strconv.ParseUint(head, 10, 64); err != nil {

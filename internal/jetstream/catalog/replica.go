@@ -10,19 +10,20 @@ import (
 	"petiole/storage/metadb"
 )
 
-// KeyReplica is the key of a [ReplicaIdentity] in a store's keyed state. It replaces the key of the
-// stream's UID, so that a replica is never mistaken for a local stream, whether after damage or by
-// an older version.
+// KeyReplica is the key under which a stream's store saves its [ReplicaIdentity]. A replica's store
+// has this key instead of the one for the stream's UID. So neither recovery from damage nor an
+// older version can mistake a replica for an unreplicated stream.
 const KeyReplica = "replica"
 
 // ReplicaIdentity identifies a replicated stream's store. It is the same on all nodes.
 type ReplicaIdentity struct {
 	UID     []byte `json:"uid"`
 	Created int64  `json:"created"` // Unix nanoseconds
-	// Steady is how far the clock of the duplicate window is ahead of the clock by which messages
-	// age.
+	// Steady is the offset between two of the stream's clocks: the one that times the duplicate
+	// window, minus the one by which messages age.
 	Steady time.Duration `json:"steady,omitempty"`
-	// Rules is the version of the replay rules by which the replicas apply their entries.
+	// Rules is the version of the state machine's behaviour (see stream.Rules) by which all
+	// replicas apply their entries.
 	Rules uint8 `json:"rules"`
 }
 
@@ -60,15 +61,16 @@ func (b *Catalog) Allocate() storage.GroupID {
 	return storage.GroupID(b.next - 1)
 }
 
-// Scratch allocates a group ID for a temporary directory. The next start removes the directory,
-// unless a Replace with that ID has been saved.
+// Scratch allocates a group ID for a temporary directory, such as that of an incoming snapshot. The
+// next start removes the directory, unless Replace has made it a stream's directory and the catalog
+// has been saved.
 func (b *Catalog) Scratch(meta *metadb.DB) (storage.GroupID, error) {
 	g := b.Allocate()
 	return g, meta.Put(Bucket, metadb.KV{Key: deletedKey(uint64(g)), Value: []byte{}})
 }
 
-// Replace moves a stream from its old group ID to r's, which came from Scratch. One transaction
-// saves the change, and the old files are removed afterwards.
+// Replace moves a stream from the group ID old to r.Group, which Scratch has allocated. One
+// transaction saves the change, and the old files are removed afterwards.
 func (b *Catalog) Replace(old uint64, files Files, r *Record) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

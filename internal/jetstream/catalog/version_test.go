@@ -10,8 +10,9 @@ import (
 	"petiole/storage/metadb"
 )
 
-// Versions without accounts refuse a database that has a value of version 2. The records of
-// replicas and of streams in named accounts have that version.
+// Program versions without accounts refuse a meta database that has a value in format version 2.
+// The catalog records of replicas, and of streams in named accounts, use that format, and so lock
+// those programs out.
 func TestAccountsShutOutOlderPrograms(t *testing.T) {
 	for rec, want := range map[*Record]byte{{Group: 2}: 1, {Group: 2, Account: "A"}: 2, {Group: 2, Replicated: true}: 2} {
 		path := filepath.Join(t.TempDir(), "meta.db")

@@ -17,7 +17,7 @@ func TestLimits(t *testing.T) {
 		{1 << 40, 8 * mib, 48 * mib},
 		{100 * mib, 8 * mib, 25 * mib},
 		{40 * mib, 5 * mib, 10 * mib},
-		{2 * mib, mib, 2 * mib}, // the minimums
+		{2 * mib, mib, 2 * mib}, // with very little free disk space, the limits are at their minimums of 1 and 2 MiB
 		{0, mib, 2 * mib},
 	} {
 		if tables, burst := b.limits(test.free); tables != test.tables || burst != test.burst {
@@ -38,7 +38,7 @@ func TestCrowded(t *testing.T) {
 		{50, 30, 10, false},
 		{51, 0, 10, true},
 		{0, 31, 10, true},
-		{0, 30, 5, true}, // little room on the disk
+		{0, 30, 5, true}, // the memtable limit is lower here, as it is on a nearly full disk
 	} {
 		if got := b.overloaded(test.log, test.tables, test.limit); got != test.want {
 			t.Errorf("log %d, tables %d of %d: %t", test.log, test.tables, test.limit, got)
@@ -46,7 +46,8 @@ func TestCrowded(t *testing.T) {
 	}
 }
 
-// named makes loads whose streams are called a, b, c and so on.
+// named returns one load for each memtable size in tables. The streams are called a, b, c and so
+// on.
 func named(tables, holds []int) []load {
 	var all []load
 	for i := range max(len(tables), len(holds)) {
@@ -77,8 +78,8 @@ func TestLargest(t *testing.T) {
 	}{
 		{nil, 10, ""},
 		{[]int{5, 5}, 10, ""},               // the total is within the limit
-		{[]int{2, 9}, 10, "b"},              // one is enough
-		{[]int{4, 3, 5}, 10, "ca"},          // down to half of the limit
+		{[]int{2, 9}, 10, "b"},              // checkpointing the largest memtable is enough
+		{[]int{4, 3, 5}, 10, "ca"},          // streams are chosen until the remaining memtables total at most half of the limit
 		{[]int{1, 1, 1, 1, 1}, 4, "?3"},     // any three of the streams, because their sizes are equal
 		{[]int{0, 100, 0, 100, 0}, 1, "?2"}, /* those without a table never */
 	} {

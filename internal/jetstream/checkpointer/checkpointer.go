@@ -35,8 +35,9 @@ type Stream interface {
 	// checkpointed meanwhile. Yield cancels such a repair.
 	Busy() bool
 	Yield()
-	// Fits returns an error if a checkpoint would not fit on the disk. A failing checkpoint would
-	// use up space that another one needs in order to free space.
+	// Fits returns an error if the stream's checkpoint would not fit on the disk. Attempting it
+	// anyway would use up the space that another checkpoint, such as that of a purge, needs in
+	// order to free more.
 	Fits() error
 	// Checkpoint writes what has been applied to the stream's file.
 	Checkpoint() error
@@ -45,7 +46,7 @@ type Stream interface {
 // Log is the log that all streams share.
 type Log interface {
 	Size() int64         // in bytes
-	Oldest() storage.LSN // the first record in the log
+	Oldest() storage.LSN // returns the LSN of the oldest record in the log
 	Trim() error         // recycles the records that are no longer needed
 }
 
@@ -57,8 +58,8 @@ type Options struct {
 	Count   func() int // returns the number of streams
 	Log     Log
 	Space   *space.Space
-	// Settle handles the result of a stream's checkpoint, which may be nil. It returns only errors
-	// that are fatal for the store.
+	// Settle handles the error of a stream's checkpoint, which is nil after a success. It returns
+	// only errors that are fatal for the store.
 	Settle          func(Stream, error) error
 	Kick            func()          // starts a commit of the pending proposals
 	WakeHousekeeper func()          // wakes the goroutine that saves the catalog; must not block
@@ -73,8 +74,8 @@ type Checkpointer struct {
 	since atomic.Int64 // bytes applied since the last budget check; see Due
 
 	tables atomic.Int64 // total size of all memtables in bytes
-	limit  atomic.Int64 // the current limit of that total, which depends on free disk space
-	record atomic.Int64 // size in bytes of the records for which Regulate leaves room; see Expect
+	limit  atomic.Int64 // the memtables' total size at which checkpoints currently start; it depends on free disk space
+	record atomic.Int64 // size in bytes of a recent large record; publishers wait that much earlier, so that one more fits; see Expect
 	// Publishers wait at these gates for the log and the memtables to shrink.
 	logGate, tableGate gate
 }
@@ -94,8 +95,8 @@ func (c *Checkpointer) Wake() {
 	}
 }
 
-// Run checkpoints and trims whenever it is woken, until the engine ends or the storage
-// fails. It returns that failure.
+// Run checkpoints streams and trims the log whenever Wake is called, until the engine closes or the
+// storage fails. In the latter case it returns the error.
 func (c *Checkpointer) Run() error {
 	for {
 		select {
@@ -143,7 +144,7 @@ func (c *Checkpointer) keepBudget() error {
 				err = c.o.Log.Trim()
 			}
 			c.Regulate()
-			kept = !c.logGate.shut.Load() // do not rely on size here: another trim may have shortened the log since it was read
+			kept = !c.logGate.shut.Load() // check the gate and not size: another goroutine may have trimmed the log since size was read
 			return err
 		}
 		gained, err := c.shorten(list, size)
@@ -156,8 +157,8 @@ func (c *Checkpointer) keepBudget() error {
 	}
 }
 
-// shorten checkpoints the listed streams and trims the log, whose size was size. It reports whether
-// that made progress.
+// shorten checkpoints the listed streams and trims the log. size is the log's size before the call.
+// It reports whether that made progress.
 func (c *Checkpointer) shorten(list []load, size int64) (gained bool, err error) {
 	for i := range list {
 		list[i].holds = list[i].stream.Holds()
@@ -172,7 +173,7 @@ func (c *Checkpointer) shorten(list []load, size int64) (gained bool, err error)
 	if c.o.Log.Oldest() != before {
 		return true, nil
 	}
-	c.cancelLongRepairs(size) // check here too: while other streams stay busy, keepBudget may not return for a long time
+	c.cancelLongRepairs(size) // cancel them here too: while other streams stay busy, keepBudget may not return for a long time
 	return slices.ContainsFunc(list, func(l load) bool {
 		h := l.stream.Holds()
 		return h == 0 || h > l.holds
@@ -214,9 +215,9 @@ func attempt(s Stream) error {
 	return s.Checkpoint()
 }
 
-// largest returns the streams with the largest memtables if the total is too large. It does not
-// count streams that cannot be checkpointed, or the others would be checkpointed over and over
-// because of them.
+// largest returns the streams with the largest memtables, if all memtables together are too large.
+// It leaves streams that cannot be checkpointed out of that total. Otherwise their size would make
+// the other streams be checkpointed over and over.
 func (c *Checkpointer) largest() []load {
 	limit := c.limit.Load()
 	if c.tables.Load() <= limit {
@@ -242,10 +243,10 @@ func (c *Checkpointer) holders(n int) []load {
 	return oldest(all, n)
 }
 
-// cancelLongRepairs cancels slow file repairs, which block their streams' checkpoints, if the log
-// or the memtables are still too large after the other streams were checkpointed. size is the log's
-// size when those checkpoints were chosen. Later growth does not count, because checkpoints may
-// still make up for it.
+// cancelLongRepairs cancels slow file repairs, which block their streams' checkpoints. It does so
+// only if the log or the memtables are still too large after the other streams were checkpointed.
+// size is the log's size before those checkpoints. Growth since then is ignored, because further
+// checkpoints may still undo it.
 func (c *Checkpointer) cancelLongRepairs(size int64) {
 	if !c.o.Budget.overloaded(min(size, c.o.Log.Size()), c.tables.Load(), c.limit.Load()) && !c.tableGate.shut.Load() {
 		return

@@ -81,7 +81,8 @@ func (r *rig) Trim() error {
 	return nil
 }
 
-// add adds a stream whose oldest record in the log is holds.
+// add adds a fake stream. table is the size of its memtable, and holds is the oldest log record
+// that it needs.
 func (r *rig) add(name string, table int64, holds storage.LSN) *fake {
 	s := &fake{r: r, name: name, holds: holds}
 	r.Count(&s.table)
@@ -90,7 +91,8 @@ func (r *rig) add(name string, table int64, holds storage.LSN) *fake {
 	return s
 }
 
-// newRig returns a store with budgets of 100 bytes for the log and 10 for memtables.
+// newRig returns a fake store with a budget of 100 bytes for the log and 10 bytes for the
+// memtables.
 func newRig(t *testing.T, newest storage.LSN) *rig {
 	r := &rig{streams: map[string]*fake{}, newest: newest, oldest: 1, done: make(chan struct{})}
 	nothing := func() {}
@@ -155,7 +157,8 @@ func TestKeepBudget(t *testing.T) {
 	}
 }
 
-// A long repair is cancelled when it keeps the log too long, and not earlier.
+// A long repair is cancelled when it keeps the log from being trimmed to its budget, and not
+// earlier.
 func TestLongRepairYields(t *testing.T) {
 	for newest, want := range map[storage.LSN]int{50: 0, 80: 1} {
 		r := newRig(t, newest)
@@ -170,8 +173,8 @@ func TestLongRepairYields(t *testing.T) {
 	}
 }
 
-// A checkpoint that finds the disk full is not a failure. Other checkpoints continue, and
-// publishers do not wait for something that cannot succeed.
+// A checkpoint that finds the disk full is not a fatal error. Other checkpoints continue, and
+// publishers are not kept waiting for a checkpoint that cannot succeed.
 func TestNoRoom(t *testing.T) {
 	r := newRig(t, 200)
 	a, b := r.add("a", 0, 1), r.add("b", 20, 2)
@@ -206,8 +209,8 @@ func TestFailureEndsRun(t *testing.T) {
 	}
 }
 
-// Rarely used streams do not wait for the checkpoints of busy ones. Waiting publishers continue
-// when there is room, or when the engine closes.
+// Publishers of rarely used streams do not wait for the checkpoints of busy streams. Waiting
+// publishers continue when there is room, or when the engine closes.
 func TestPass(t *testing.T) {
 	for name, end := range map[string]func(r *rig){
 		"room": func(r *rig) { r.streams["busy"].table.Set(0); r.Regulate() },
@@ -219,7 +222,7 @@ func TestPass(t *testing.T) {
 				busy, calm := r.add("busy", 70<<20, 0), r.add("calm", 0, 0)
 				r.o.Budget.Tables = 10 << 20
 				r.Regulate()
-				r.Pass(&calm.table) // must not block
+				r.Pass(&calm.table) // the rarely used stream's publisher must not block
 				passed := false
 				go func() {
 					r.Pass(&busy.table)
@@ -259,7 +262,7 @@ func TestLargeRecordsShutTheGateEarlier(t *testing.T) {
 
 func TestReplaying(t *testing.T) {
 	r := newRig(t, 1)
-	r.o.Budget = Budget{Log: 6400, Tables: 160} // checked every 10 bytes
+	r.o.Budget = Budget{Log: 6400, Tables: 160} // with this budget, the sizes are checked after every 10 replayed bytes
 	r.limit.Store(160)
 	a := r.add("a", 961, 1)
 	if list := r.Replaying(9); list != nil {
@@ -306,9 +309,9 @@ func (l *racingLog) Size() int64 {
 	return size
 }
 
-// The eraser and the housekeeper trim the log without waking the checkpointer. Whenever they do,
-// keepBudget must not leave publishers blocked: blocked publishers commit nothing, so nothing would
-// wake it again.
+// The eraser and the housekeeper trim the log without waking the checkpointer. At whatever moment
+// they do so, keepBudget must not leave publishers blocked. Blocked publishers commit nothing, so
+// nothing would wake the checkpointer again.
 func TestConcurrentTrimLeavesGateOpen(t *testing.T) {
 	for calls := 1; ; calls++ {
 		r := newRig(t, 200)

@@ -10,7 +10,7 @@ type gate struct {
 	shut      atomic.Bool
 	shuttings atomic.Int64 // the number of times that the gate has shut
 	mu        sync.Mutex
-	open      chan struct{} // closed when the gate opens; nil while it is open
+	open      chan struct{} // this channel is closed when the gate opens; nil while the gate is open
 }
 
 func (g *gate) set(shut bool) {
@@ -32,7 +32,7 @@ func (g *gate) set(shut bool) {
 	g.shut.Store(shut)
 }
 
-// opens returns a channel that is closed when the gate opens; nil if it is open.
+// opens returns a channel that is closed when the gate opens, or nil if the gate is already open.
 func (g *gate) opens() <-chan struct{} {
 	if !g.shut.Load() {
 		return nil

@@ -6,8 +6,8 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// Due counts bytes of records that have been applied or are about to be. It reports whether the
-// budget should be checked now.
+// Due adds the size of records that have been applied, or are about to be, to a counter. It reports
+// whether enough bytes have accumulated that the budget should be checked now.
 func (c *Checkpointer) Due(bytes int64) bool {
 	if c.since.Add(bytes) < c.o.Budget.CheckEvery() {
 		return false
@@ -26,7 +26,8 @@ func (c *Checkpointer) Applied(bytes int64, largest int) {
 	}
 }
 
-// Expect sets the size of the records that Regulate leaves room for.
+// Expect sets the expected size of a record, in bytes. Regulate blocks publishers that much
+// earlier, so that one more record still fits in the memtables' budget.
 func (c *Checkpointer) Expect(bytes int) { c.record.Store(int64(bytes)) }
 
 // Regulate blocks or unblocks publishers according to the sizes of the log and the memtables, so
@@ -48,8 +49,9 @@ func (c *Checkpointer) Regulate() {
 	c.tableGate.set(c.tables.Load() > besideRecord(limit, burst, c.record.Load()))
 }
 
-// Pass must be called before a message is added to a stream. It waits while the log exceeds its
-// budget. It also waits while the memtables exceed their burst limit, unless t is small.
+// Pass must be called before a message is added to a stream whose memtable is t. It waits while the
+// log exceeds its budget. It also waits while all memtables together are at their hard limit (see
+// Burst), unless t is small.
 func (c *Checkpointer) Pass(t *Table) {
 	c.await(&c.logGate)
 	if c.Crowded(t) {
@@ -60,9 +62,10 @@ func (c *Checkpointer) Pass(t *Table) {
 // Crowded reports whether a stream has to wait for checkpoints before its memtable may grow.
 func (c *Checkpointer) Crowded(t *Table) bool { return c.tableGate.shut.Load() && c.overShare(t) }
 
-// overShare reports whether a stream's publishers must wait while the memtables in total are over
-// their limit. A small memtable is judged by its growth, not its size: checkpoints skip it, so even
-// a slow stream would exceed a size limit in time.
+// overShare reports whether a stream's publishers must wait while all memtables together are over
+// their limit. For a small memtable the answer depends on its recent growth and not on its size.
+// Small memtables are not checkpointed, so even a slow stream would eventually exceed any size
+// limit.
 func (c *Checkpointer) overShare(t *Table) bool {
 	limit := c.limit.Load()
 	return t.Bytes() > limit || t.growth(c.tableGate.shuttings.Load()) > fairShare(limit, c.o.Count())
@@ -82,9 +85,9 @@ func (c *Checkpointer) await(g *gate) {
 	}
 }
 
-// Replaying counts bytes that are about to be replayed. If the memtables have reached the size at
-// which publishers would wait, it returns the streams to checkpoint first. So a start needs no more
-// memory than publishing does, however long the log is.
+// Replaying adds up the bytes of records that are about to be replayed. If the memtables have
+// reached the size at which publishers would wait, it returns the streams to checkpoint first. So
+// recovery needs no more memory than publishing does, however long the log is.
 func (c *Checkpointer) Replaying(bytes int64) []Stream {
 	if !c.Due(bytes) || c.tables.Load() <= Burst*c.o.Budget.Tables {
 		return nil

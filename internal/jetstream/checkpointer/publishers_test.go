@@ -2,8 +2,9 @@ package checkpointer
 
 import "testing"
 
-// While the memtables are over their limit, a slow stream's publishers may continue until its
-// memtable has grown by its fair share, however large it was before.
+// While all memtables together are over their limit, a slow stream's publishers may continue until
+// its memtable has grown by a fixed allowance (fairShare). The memtable's earlier size does not
+// matter.
 func TestSmallTablesAreJudgedByGrowth(t *testing.T) {
 	r := newRig(t, 1)
 	r.o.Budget.Tables = 12 << 20 // each stream's fair share is then 1 MiB

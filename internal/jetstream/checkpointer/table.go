@@ -2,13 +2,15 @@ package checkpointer
 
 import "sync/atomic"
 
-// Table tracks the size of one stream's memtable as a part of the total. The zero Table counts
-// nothing, which suits a memory stream. Call Set and Drop under the stream's lock.
+// Table tracks the size of one stream's memtable, and adds it to the total of all streams. The zero
+// Table adds nothing to the total, which suits a memory stream. Call Set and Drop under the
+// stream's lock.
 type Table struct {
-	total *atomic.Int64 // nil if the memtable is not counted
+	total *atomic.Int64 // the total size of all memtables; nil if this one is not included in it
 	bytes atomic.Int64
-	// base is the memtable's size when a publisher first found the memtables over their limit.
-	// shutting identifies that occasion: it is the value of gate.shuttings at the time.
+	// base is this memtable's size at the moment when one of its publishers first found that all
+	// memtables together were over their limit. shutting is the value of gate.shuttings at that
+	// moment, and shows whether base belongs to the current overload or an earlier one.
 	base, shutting atomic.Int64
 }
 
@@ -18,8 +20,8 @@ func (c *Checkpointer) Count(t *Table) { t.total = &c.tables }
 // Bytes returns the memtable's size.
 func (t *Table) Bytes() int64 { return t.bytes.Load() }
 
-// growth returns how much the memtable has grown since the memtables went over their limit.
-// shutting identifies that occasion; see gate.shuttings.
+// growth returns how much this memtable has grown since all memtables together last went over their
+// limit. shutting is the current value of gate.shuttings, which identifies that overload.
 func (t *Table) growth(shutting int64) int64 {
 	if t.shutting.Load() != shutting {
 		t.base.Store(t.Bytes())

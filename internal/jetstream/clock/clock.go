@@ -35,8 +35,8 @@ import (
 //     heartbeats or inactive thresholds. A consumer's pause ends by the wall clock, within a minute
 //     after a jump.
 const (
-	// MinJump is how far the wall clock must drift from the monotonic clock to count as a jump and
-	// not as slewing. A jump of warnJump or more is logged.
+	// MinJump is how far the wall clock must move away from the monotonic clock to count as a jump,
+	// and not as a gradual adjustment. A jump of warnJump or more is logged.
 	MinJump  = 100 * time.Millisecond
 	warnJump = 10 * time.Second
 	// MaxDowntime is the longest time between a stop and the next start that counts towards the age
@@ -44,8 +44,8 @@ const (
 	MaxDowntime = 24 * time.Hour
 	// SaveEvery is the interval at which a clock reading is saved for the next start.
 	SaveEvery = 6 * time.Hour
-	// LogEvery is the interval at which an active stream logs a clock reading, for a start after a
-	// power cut.
+	// LogEvery is the interval at which an active stream writes a clock reading to the log. A start
+	// after a power cut continues from the last such reading.
 	LogEvery = 10 * time.Minute
 	// maxOffsets limits the length of Saved.Offsets.
 	maxOffsets = 16
@@ -59,7 +59,7 @@ type Ages struct {
 
 	mu    sync.Mutex
 	Saved Saved
-	Dirty bool // Saved has changes that the meta database lacks
+	Dirty bool // set while the field Saved has changes that are not in the meta database yet
 }
 
 // Reading holds the age clock and the wall clock at one moment, in Unix nanoseconds.
@@ -70,8 +70,8 @@ type Reading struct {
 
 // Saved is the age clock's state in the meta database, as JSON under keyAges.
 type Saved struct {
-	// Offsets has a reading for each change of the difference between the two clocks, oldest first.
-	// Seen is the latest reading.
+	// Offsets has one reading for each time that the difference between the age clock and the wall
+	// clock changed, oldest first. Seen is the latest reading.
 	Offsets []Reading `json:"turns"`
 	Seen    Reading   `json:"seen"`
 }
@@ -84,12 +84,12 @@ const (
 
 // Jump is a jump of the wall clock.
 type Jump struct {
-	Was  int64 `json:"was"`  // the time that the clock should have shown, Unix ns
-	Wall int64 `json:"wall"` // the time that it showed
+	Was  int64 `json:"was"`  // the time that the wall clock would have shown without the jump, in Unix nanoseconds
+	Wall int64 `json:"wall"` // the time that the wall clock showed after the jump
 }
 
 // TrustedElapsed returns the time between two wall clock readings. It returns 0 if that is negative
-// or exceeds MaxDowntime.
+// or exceeds MaxDowntime, because the clock may then have been set in between.
 func TrustedElapsed(from, to int64) int64 {
 	if d := to - from; d >= 0 && d <= int64(MaxDowntime) {
 		return d
@@ -97,9 +97,9 @@ func TrustedElapsed(from, to int64) int64 {
 	return 0
 }
 
-// Start starts the clock at monotonic time 0 from the saved state. told is the latest reading that
-// any stream has logged. Start reports whether it has counted all wall time since the latest
-// reading.
+// Start starts the age clock at monotonic time 0, continuing from the saved state. The argument
+// told is the latest clock reading that any stream has logged. Start reports whether the age clock
+// has advanced by all the wall time since the latest reading.
 func (c *Ages) Start(saved Saved, told Reading, wall int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,7 +117,8 @@ func (c *Ages) Start(saved Saved, told Reading, wall int64) bool {
 	return TrustedElapsed(last.Wall, wall) == wall-last.Wall
 }
 
-// setOffset records the difference between the two clocks. The caller holds the lock.
+// setOffset records the difference between the age clock and the wall clock in the reading r. The
+// caller holds the lock.
 func (c *Ages) setOffset(r Reading) {
 	c.ahead.Store(r.Aged - r.Wall)
 	c.Saved.Seen = r
@@ -126,7 +127,7 @@ func (c *Ages) setOffset(r Reading) {
 		return
 	}
 	if *t = append(*t, r); len(*t) > maxOffsets {
-		*t = slices.Delete(*t, 1, 2) // keep the first reading, which marks when the clock began
+		*t = slices.Delete(*t, 1, 2) // drop the second-oldest reading; the oldest marks when the age clock began, and must stay
 	}
 	c.Dirty = true
 }
@@ -146,9 +147,10 @@ func (c *Ages) Now(wall int64, mono time.Duration) (aged int64, leapt time.Durat
 	return wall + c.ahead.Load(), leapt
 }
 
-// Since returns how much the age clock has advanced between the wall time then and the age clock
-// time aged. It tolerates a wall time up to LogEvery after the recorded end of an offset's period,
-// because a power cut can lose that much of the period.
+// Since returns how much time has passed on the age clock between two moments. The earlier one,
+// then, is a wall clock time. The later one, aged, is an age clock time. Since converts then with
+// the offset between the clocks that was valid at the time. It accepts an offset for up to LogEvery
+// after its recorded end, because a power cut can lose the readings of that last stretch.
 func (c *Ages) Since(then, aged int64) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,19 +170,20 @@ func (c *Ages) Since(then, aged int64) time.Duration {
 type Clock struct {
 	read   func() time.Time // returns the wall time with a monotonic reading
 	log    *slog.Logger
-	onJump func()        // called when a jump needs saving; must not block
+	onJump func()        // called when a jump of the wall clock has to be saved; must not block
 	begun  time.Time     // the time of Start
 	shift  time.Duration // offset that Moment adds to its result; nonzero only in the clock of a replicated stream
 	ages   Ages
 }
 
-// New returns a clock. Until Start, the clock returns the times of read unchanged.
+// New returns a clock. Until Start is called, the clock just passes on the times that the function
+// read returns.
 func New(read func() time.Time, log *slog.Logger, turned func()) *Clock {
 	return &Clock{read: read, log: log, onJump: turned}
 }
 
-// Start continues the clock from the state that earlier runs have saved in the meta database. told
-// is the latest reading that any stream has logged.
+// Start continues the clock from the state that was saved in the meta database before this start.
+// The argument told is the latest clock reading that any stream has logged.
 func (c *Clock) Start(meta *metadb.DB, told Reading) {
 	var saved Saved
 	if err := readClock(meta, keyAges, &saved); err != nil {
@@ -205,13 +208,15 @@ func readClock(meta *metadb.DB, key string, v any) error {
 	return err
 }
 
-// ReadJumps returns the jumps that versions without an age clock have recorded.
+// ReadJumps returns the wall clock jumps that older versions, which had no age clock, recorded in
+// the meta database.
 func ReadJumps(meta *metadb.DB) (leaps []Jump, err error) {
 	err = readClock(meta, keyLeaps, &leaps)
 	return leaps, err
 }
 
-// Save saves the current reading if the clocks' offset has changed, or if always is set.
+// Save writes the current clock reading to the meta database. Unless always is set, it does so only
+// if the offset between the age clock and the wall clock has changed.
 func (c *Clock) Save(meta *metadb.DB, always bool) error {
 	now := c.read()
 	aged := c.Aged(now)
@@ -251,14 +256,15 @@ func (c *Clock) Aged(now time.Time) int64 {
 	return aged
 }
 
-// Since returns the time that has elapsed on the age clock from the wall time then until aged.
+// Since returns how much time has passed on the age clock between two moments. The earlier one,
+// then, is a wall clock time. The later one, aged, is an age clock time.
 func (c *Clock) Since(then, aged int64) time.Duration { return c.ages.Since(then, aged) }
 
 // Running returns the time since Start.
 func (c *Clock) Running(now time.Time) time.Duration { return now.Sub(c.begun) }
 
-// Moment returns the time for timers and consumers: the wall time at Start, plus the monotonic time
-// since.
+// Moment returns the current time for timers and consumers. It is the wall time at which Start was
+// called, plus the monotonic time that has passed since, so it never jumps.
 func (c *Clock) Moment() time.Time {
 	now := c.read()
 	if c.begun.IsZero() {
@@ -267,8 +273,8 @@ func (c *Clock) Moment() time.Time {
 	return c.begun.Add(now.Sub(c.begun) + c.shift)
 }
 
-// Skew returns how far the wall clock is ahead of Moment. It returns 0 below a second, because the
-// two clocks are not read at the same instant.
+// Skew returns how far the wall clock is ahead of Moment. It returns 0 for differences below a
+// second, because the two clocks are not read at the same instant.
 func (c *Clock) Skew() time.Duration {
 	if c.begun.IsZero() {
 		return 0

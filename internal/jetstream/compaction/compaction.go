@@ -21,14 +21,14 @@ type Stream interface {
 	Repairing() bool        // the stream's file is being repaired
 	Removing() bool         // many messages are being removed, so a compacted copy would soon be out of date
 	Checkpoint() error
-	// Postponed receives the reason why the file cannot be compacted yet, or nil if no compaction
+	// Postponed tells the stream why its file cannot be compacted yet. why is nil if no compaction
 	// is waiting.
 	Postponed(why error)
 }
 
 // Options configure a Compactor. All are required.
 type Options struct {
-	Every      time.Duration // interval of the search for files worth compacting
+	Every      time.Duration // interval at which the compactor looks for files that are worth compacting
 	ScrubFirst time.Duration // delay from the start until the files are first read to check for damage
 
 	Streams iter.Seq[Stream]
@@ -56,8 +56,9 @@ type Compactor struct {
 // New returns a Compactor. Call Run to start it.
 func New(o Options) *Compactor { return &Compactor{o, newSchedule()} }
 
-// Run compacts and scrubs until ctx ends or the storage fails, and returns that failure. Scrubbing
-// large files takes hours, so it runs concurrently with compaction.
+// Run compacts files and checks them for damage, until ctx ends or the storage fails. In the latter
+// case it returns the error. Checking large files takes hours, so it runs concurrently with
+// compaction.
 func (c *Compactor) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -12,9 +12,10 @@ import (
 // retryDelay is the delay before a failed compaction is retried.
 const retryDelay = time.Minute
 
-// schedule tracks which files need not be checked now.
+// schedule tracks which files the compactor can skip for now, because they are unchanged or their
+// compaction was postponed.
 type schedule struct {
-	fine  map[Stream]storage.State // the state in which each file last needed no compaction
+	fine  map[Stream]storage.State // each stream's state at the time when its file was last found to need no compaction
 	later map[Stream]time.Time     // when to retry each file that could not be compacted
 }
 
@@ -22,7 +23,7 @@ func newSchedule() schedule {
 	return schedule{map[Stream]storage.State{}, map[Stream]time.Time{}}
 }
 
-// due reports whether to check the file of a stream whose state is st.
+// due reports whether the compactor should now examine the file of the stream x, whose state is st.
 func (s *schedule) due(x Stream, st storage.State, now time.Time) bool {
 	fine, known := s.fine[x]
 	return !(known && fine == st) && !now.Before(s.later[x])
@@ -34,14 +35,15 @@ func (s *schedule) small(x Stream, st storage.State) { s.fine[x] = st }
 // done records that a file has been compacted.
 func (s *schedule) done(x Stream) { delete(s.later, x) }
 
-// postpone delays a file's next compaction. first is set if the file was not postponed before.
+// postpone delays a file's next compaction. It reports whether this is the first time that the
+// compaction was postponed.
 func (s *schedule) postpone(x Stream, now time.Time) (first bool) {
 	_, waits := s.later[x]
 	s.later[x] = now.Add(retryDelay)
 	return !waits
 }
 
-// forget drops the streams that are deleted or offline.
+// forget removes deleted and offline streams from the schedule.
 func (s *schedule) forget(serves func(Stream) bool) {
 	for x := range s.fine {
 		if !serves(x) {

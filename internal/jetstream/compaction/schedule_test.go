@@ -70,7 +70,7 @@ func TestOutcomes(t *testing.T) {
 		{syscall.ENOSPC, false, postponed},
 		{&storage.CorruptError{}, false, damaged},
 		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO), false, damaged},
-		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO), true, damaged}, // a failure counts even during shutdown
+		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO), true, damaged}, // a storage failure is reported even while the engine is closing
 		{errors.New("any other"), false, refused},
 	} {
 		if got := outcomeOf(test.err, test.ending); got != test.want {

@@ -13,7 +13,7 @@ const (
 	// scrubEvery is the time from the end of one scrub to the start of the next. A scrub reads all
 	// files to check them for damage.
 	scrubEvery = 7 * 24 * time.Hour
-	// scrubRate is the number of bytes that a scrub reads per second.
+	// scrubRate is how many bytes per second are read when files are checked for damage.
 	scrubRate = 2 << 20
 	// maxScrubErrors limits the errors that are logged for one file.
 	maxScrubErrors = 10

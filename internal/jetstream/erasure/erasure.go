@@ -31,13 +31,13 @@ import (
 const (
 	// After is the default of Options.After.
 	After = time.Second
-	// retryFactor times Options.After is the delay after an error, such as a full disk or an
-	// offline stream.
+	// retryFactor times Options.After is the delay before an erasure is retried after an error,
+	// such as a full disk or an offline stream.
 	retryFactor = 10
 	// eraseRate is the number of file bytes that the eraser scans per second.
 	eraseRate = 32 << 20
-	// tries is the number of passes over the log in one attempt. Another pass is needed if the log
-	// has reused a file that was not overwritten yet.
+	// tries is how many times one attempt may go over the log to overwrite it. Another pass is
+	// needed if the log has meanwhile reused a file that was not overwritten yet.
 	tries = 3
 )
 
@@ -47,27 +47,28 @@ type Stream interface {
 	File() *filestore.Store // nil for a memory stream
 	// Holds returns the first log record that the stream needs, or 0 if it needs none.
 	Holds() storage.LSN
-	// ToErase returns the sequences to erase from the stream's file (see List.InFile), and the last
-	// record that the stream has applied. The method Erased tells the stream that the first n of
-	// them have been erased.
+	// ToErase returns the sequences to erase from the stream's file (see List.InFile), and the LSN
+	// of the last record that the stream has applied. The method Erased tells the stream that the
+	// first n of those sequences have been erased.
 	ToErase() (seqs []uint64, applied storage.LSN)
 	Erased(n int)
-	// Logged tells the stream that the log has been overwritten through upTo. It reports whether
-	// that changed the stream's list of messages to erase, and whether the list has entries left.
+	// Logged tells the stream that the log has been overwritten through the LSN upTo. It reports
+	// whether that changed the stream's list of messages to erase, and whether the list has entries
+	// left.
 	Logged(upTo storage.LSN) (changed, more bool)
 }
 
 // Log is the log that all streams share.
 type Log interface {
-	Oldest() storage.LSN // the first record in the log
-	Newest() storage.LSN // the first record of the last segment
+	Oldest() storage.LSN // returns the LSN of the oldest record in the log
+	Newest() storage.LSN // returns the LSN of the first record in the log's newest segment
 	Holds(upTo storage.LSN) bool
 	Seal(upTo storage.LSN) error
 	ClearSpares(pace func(bytes int) error) error
 	Commit() error
 }
 
-// Options configure an Eraser. All but Replicas, Orphans and ReplicaLog are required.
+// Options configure an Eraser. All fields are required except Replicas, Orphans and ReplicaLog.
 type Options struct {
 	After    time.Duration // how long erasure requests are collected before work starts
 	Streams  iter.Seq[Stream]
@@ -80,7 +81,7 @@ type Options struct {
 	Trim       func() error // recycles the log records that are no longer needed
 	// Checkpoint checkpoints a stream. It returns only errors that are fatal for the store.
 	Checkpoint func(Stream) error
-	SaveList   func() error // saves the catalog, which releases its log records
+	SaveList   func() error // saves the catalog, after which the log need not keep the catalog's records
 	Logger     *slog.Logger
 }
 
@@ -89,9 +90,9 @@ type Eraser struct {
 	o     Options
 	now   chan struct{}
 	limit *rate.Limiter
-	// upTo is the record through which the log is being erased, or 0. It is not raised while a
-	// stream still needs those records, because each higher target would force the log to start
-	// another segment.
+	// upTo is the LSN through which the log is being erased, or 0. It is not raised while a stream
+	// still needs those records, because each higher target would force the log to start another
+	// segment.
 	upTo   storage.LSN
 	warned bool // the warning about a delayed erasure has been logged
 }
@@ -109,7 +110,7 @@ func (e *Eraser) Wake() {
 	}
 }
 
-// Run erases messages until ctx ends or the storage fails. It returns that failure.
+// Run erases messages until ctx ends or the storage fails. In the latter case it returns the error.
 func (e *Eraser) Run(ctx context.Context) error {
 	e.WakeForOrphans()
 	for wait := e.o.After; ; {
@@ -184,7 +185,7 @@ func (e *Eraser) eraseFile(ctx context.Context, s Stream) error {
 	return e.overwrite(ctx, s, seqs)
 }
 
-// overwrite erases messages whose deletion is checkpointed.
+// overwrite overwrites messages in a stream's file. Their deletion must already be checkpointed.
 func (e *Eraser) overwrite(ctx context.Context, s Stream, seqs []uint64) error {
 	if err := s.File().With(func(st filestore.Backing) error {
 		if t, ok := st.(filestore.Maintainable); ok {
@@ -203,12 +204,14 @@ func (e *Eraser) pace(ctx context.Context) func(bytes int) error {
 	return func(bytes int) error { return e.limit.WaitN(ctx, bytes) }
 }
 
-// errHeld means that the log's old records are still needed.
+// errHeld means that the log cannot be overwritten yet, because a stream still needs its old
+// records.
 var errHeld = errors.New("a stream that is offline, or being repaired, needs the log")
 
-// checkpointed checkpoints the stream until it needs no log record through upTo.
+// checkpointed checkpoints the stream until it no longer needs any log record at or below the LSN
+// upTo.
 func (e *Eraser) checkpointed(s Stream, upTo storage.LSN) error {
-	for range 2 { // twice, because the first checkpoint may only finish an earlier one and miss the latest changes
+	for range 2 { // checkpoint up to twice: the first call may only complete an earlier checkpoint, which lacks the latest changes
 		if from := s.Holds(); from == 0 || from > upTo {
 			return nil
 		}
@@ -236,8 +239,8 @@ func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
 }
 
 func (e *Eraser) eraseSegments(upTo storage.LSN, pace func(bytes int) error) error {
-	// Overwrite the log's recycled files first. The next segment reuses one of them, and erased
-	// messages must not survive in the part that it does not fill.
+	// First overwrite the old segment files that the log keeps for reuse. The next segment reuses
+	// one of them, and erased messages must not survive in the part that the segment does not fill.
 	if err := e.o.Log.ClearSpares(pace); err != nil {
 		return err
 	}

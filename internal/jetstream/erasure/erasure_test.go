@@ -15,13 +15,13 @@ import (
 	"petiole/storage"
 )
 
-// fakeLog is a log with ten records in each segment. A trimmed segment's file is a spare until the
-// log reuses it, which it does while it is busy.
+// fakeLog is a log with ten records in each segment. The file of a trimmed segment keeps its old
+// contents and waits to be reused. The log reuses such files while it is busy.
 type fakeLog struct {
 	first, newest storage.LSN
-	spare         storage.LSN // the last record whose data a recycled file still contains; 0 if they are all overwritten
+	spare         storage.LSN // the last LSN whose data is still in a file that waits to be reused; 0 if all such files are overwritten
 	busy          bool
-	reused        storage.LSN // the last old record that the current segment's file still contains after the segment's end
+	reused        storage.LSN // the last old LSN whose data is still in the current segment's reused file, beyond the new records
 }
 
 func (l *fakeLog) Oldest() storage.LSN { return l.first }
@@ -49,7 +49,7 @@ func (l *fakeLog) ClearSpares(pace func(int) error) error {
 // fake is a stream without a file.
 type fake struct {
 	holds  storage.LSN
-	pinned int32 // if 1, checkpoints do not free the stream's log records; accessed atomically
+	pinned int32 // if 1, the stream still needs its log records after a checkpoint; accessed atomically
 	list   List
 }
 
@@ -106,8 +106,9 @@ func TestEraseLog(t *testing.T) {
 	}
 }
 
-// While a stream needs the log's old records, the erasure is retried without starting a new segment
-// each time, and logs one warning. Afterwards the message leaves the list.
+// While a stream needs the log's old records, the erasure is retried, but does not start a new log
+// segment each time, and logs only one warning. Once the records are free, the message is erased
+// and leaves the list.
 func TestTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, s := &fakeLog{first: 1, newest: 11}, &fake{holds: 3, pinned: 1}

@@ -9,26 +9,26 @@ import (
 	"petiole/storage"
 )
 
-// Key is the key of a List in a store's keyed state. The value holds the sequences in ascending
-// order, as uvarint deltas.
+// Key is the key under which a stream's store saves its List. The value holds the sequences in
+// ascending order, each as a uvarint of its difference from the previous one.
 const Key = "erase"
 
-// List holds a stream's deleted messages that files may still contain, in the order of deletion.
-// The stream's lock guards it.
+// List holds a stream's deleted messages that still have to be overwritten on disk, in the order of
+// deletion. The stream's lock guards it.
 type List struct {
 	// Lasting makes the store keep Key, with an empty value, after the list becomes empty. That
 	// shows that the stream has erased messages before; see [List.Repeat].
 	Lasting bool
 
-	used  bool // the list has had an entry
+	used  bool // the list has had at least one entry at some time
 	msgs  []message
-	wiped int  // 1 if msgs[0] is already erased from the file and stands for all earlier entries; else 0
+	wiped int  // 1 if msgs[0] is already erased from the stream's file, and remains only until it and all earlier entries are erased from the log; else 0
 	dirty bool // the list has changed since the last checkpoint
 }
 
 type message struct {
 	seq uint64
-	at  storage.LSN // the LSN of the deletion, or a later one; only earlier log records contain the message
+	at  storage.LSN // the LSN of the message's deletion, or a later LSN; only log records before it can contain the message
 }
 
 // Add adds a message that was deleted by the log record with the LSN at.
@@ -37,8 +37,8 @@ func (l *List) Add(seq uint64, at storage.LSN) {
 }
 
 // Repeat requests that the log be overwritten again, through the LSN at. It does so only if the
-// list is empty but has had an entry, which only a Lasting list remembers after it is reloaded. It
-// reports whether the list has changed.
+// list is empty now but has had an entry before. Only a list with Lasting set remembers that after
+// it is reloaded. Repeat reports whether it has changed the list.
 func (l *List) Repeat(at storage.LSN) bool {
 	if !l.used || len(l.msgs) > 0 {
 		return false
@@ -50,8 +50,8 @@ func (l *List) Repeat(at storage.LSN) bool {
 // Len returns the number of entries.
 func (l *List) Len() int { return len(l.msgs) }
 
-// InFile returns the sequences to erase from the stream's file, ascending. It returns nil if all
-// have been erased from it.
+// InFile returns the sequences that still have to be erased from the stream's file, in ascending
+// order. It returns nil if there are none.
 func (l *List) InFile() []uint64 {
 	if len(l.msgs) == l.wiped {
 		return nil
@@ -68,15 +68,17 @@ func (l *List) seqs() []uint64 {
 	return seqs
 }
 
-// Erased records that the first n messages are erased from the stream's file. The log may still
-// contain them. The list keeps only the last of the n, which is enough for erasing the log. That
-// keeps the list short while other streams need the log.
+// Erased records that the first n messages have been erased from the stream's file. The log may
+// still contain them. Erasing the log through the last of them covers the others too, so the list
+// keeps only that last entry. This keeps the list short when the log cannot be erased for a long
+// time.
 func (l *List) Erased(n int) {
 	l.msgs, l.wiped, l.dirty = slices.Clone(l.msgs[n-1:]), 1, true
 }
 
-// Logged removes the entries that are erased both from the file and, through upTo, from the log. It
-// reports whether there were any.
+// Logged is called when the log has been overwritten through the LSN upTo. It removes the entries
+// whose messages are now gone from both the stream's file and the log, and reports whether there
+// were any.
 func (l *List) Logged(upTo storage.LSN) bool {
 	n := 0
 	for n < l.wiped && l.msgs[n].at <= upTo {
@@ -89,7 +91,8 @@ func (l *List) Logged(upTo storage.LSN) bool {
 	return true
 }
 
-// Restore reads the value of Key from a checkpoint that reflects the records up to at.
+// Restore loads the list from value, which a checkpoint has saved under Key. at is the LSN of that
+// checkpoint.
 func (l *List) Restore(value []byte, at storage.LSN) error {
 	l.used = true
 	for seq := uint64(0); len(value) > 0; {

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// value returns the list's value for the next checkpoint.
+// value returns the encoded list as the next checkpoint would write it.
 func value(t *testing.T, l *List) []byte {
 	t.Helper()
 	kvs := l.Changes(nil)
@@ -33,7 +33,7 @@ func TestList(t *testing.T) {
 	if got := l.InFile(); !slices.Equal(got, []uint64{5, 300}) {
 		t.Errorf("in the file are %v", got)
 	}
-	if got := value(t, &l); !slices.Equal(got, []byte{5, 0xa7, 2}) { // the uvarint 295
+	if got := value(t, &l); !slices.Equal(got, []byte{5, 0xa7, 2}) { // 5, followed by 295 (the difference to 300) as a uvarint
 		t.Errorf("the checkpoint has %x", got)
 	}
 	if l.Logged(20) {
@@ -77,7 +77,7 @@ func TestRestore(t *testing.T) {
 		t.Errorf("restored are %v", got)
 	}
 	is.Erased(3)
-	if is.Logged(8) || !is.Logged(9) { // the log may contain the messages up to the checkpoint
+	if is.Logged(8) || !is.Logged(9) { // the list was restored from a checkpoint at LSN 9, so the log must be overwritten through 9
 		t.Error("the log is erased up to the wrong record")
 	}
 	if err := new(List).Restore([]byte{1, 0x80}, 9); !errors.Is(err, command.ErrMalformed) {

@@ -10,8 +10,9 @@ import (
 // Orphans keeps the erasures that removed streams have left unfinished. Their files are gone, so
 // only the logs remain to be overwritten.
 type Orphans interface {
-	// Erasure returns the last record of the local log that may contain their messages, and whether
-	// the replicas' log may contain some too. done is nil if there is nothing to erase.
+	// Erasure returns the LSN of the last record of the local log that may contain messages to
+	// erase from removed streams. replicated reports whether the log of the replicated streams may
+	// contain some too. done is nil if there is nothing to erase.
 	Erasure() (through storage.LSN, replicated bool, done func())
 }
 
@@ -31,7 +32,8 @@ func (e *Eraser) WakeForOrphans() {
 	}
 }
 
-// eraseOrphans finishes the erasures of removed streams. The local log is erased through upTo.
+// eraseOrphans finishes the erasures of removed streams. upTo is the LSN through which the local
+// log has already been overwritten.
 func (e *Eraser) eraseOrphans(ctx context.Context, upTo storage.LSN) error {
 	if e.o.Orphans == nil {
 		return nil
@@ -46,7 +48,7 @@ func (e *Eraser) eraseOrphans(ctx context.Context, upTo storage.LSN) error {
 	case replicated:
 		log := e.o.ReplicaLog()
 		if log == nil {
-			return nil // Engine.Join wakes the eraser again
+			return nil // the node has not joined its cluster yet; Engine.Join wakes the eraser again
 		}
 		if err := log.EraseRemoved(ctx); err != nil {
 			return fmt.Errorf("a removed stream: %w", err)

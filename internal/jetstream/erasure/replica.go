@@ -18,8 +18,8 @@ type Replica interface {
 	EraseLog(ctx context.Context, upTo storage.LSN) error
 }
 
-// eraseReplicas overwrites the deleted messages of replicated streams. The local log comes
-// first, because it may have messages from before a stream was replicated.
+// eraseReplicas overwrites the deleted messages of replicated streams. The local log must be
+// overwritten first, because it may have messages from before a stream was replicated.
 func (e *Eraser) eraseReplicas(ctx context.Context) error {
 	if e.o.Replicas == nil {
 		return nil

@@ -57,7 +57,8 @@ func parseCopies(b []byte) (list []posCopy, err error) {
 	return list, nil
 }
 
-// newestCopy returns the newest copy whose LSN is at most at.
+// newestCopy returns the newest backup of an export position whose LSN does not exceed the argument
+// at.
 func newestCopy(list []posCopy, at storage.LSN) (best posCopy, ok bool) {
 	for _, c := range list {
 		if c.lsn <= at && (!ok || c.lsn > best.lsn) {
@@ -103,8 +104,8 @@ func CopyPositions(meta *metadb.DB, g storage.GroupID, lsn, applied storage.LSN,
 	return nil
 }
 
-// EachPosition calls fn with the backup of each of a stream's export positions, as of the
-// checkpoint at. It calls damaged for unreadable backups.
+// EachPosition calls fn with the backup of each of a stream's export positions. It uses the backup
+// that matches the checkpoint with the LSN at. It calls damaged for unreadable backups.
 func EachPosition(meta *metadb.DB, g storage.GroupID, at storage.LSN, fn func(export string, value []byte), damaged func(key string, err error)) error {
 	prefix := positionKey(g, "")
 	return meta.ForEachIntact(bucketPositions, prefix, func(key string, value []byte) error {

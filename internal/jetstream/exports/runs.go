@@ -29,15 +29,16 @@ import (
 //	       └───┴────────┘└────────────────────┴───────────────┴──────────────┘
 const bucketRuns = "runs"
 
-// Run describes how far a stream was exported during one run of the server. The incarnation number
-// identifies the run.
+// Run describes how far a stream was exported during one run of the server, from a start to the
+// following stop. The field Incarnation is the number that identifies the run.
 type Run struct {
 	Incarnation uint64
 	Acked       uint64 // a sequence that the hub is known to have reached
-	Last        uint64 // the last sequence that this store can have sent; Running for the current run
+	Last        uint64 // the highest sequence that this store can have sent during that run of the server; the constant Running if the run has not ended
 }
 
-// Running is the value of Run.Last for the current run, which has no end yet.
+// Running is the value of Run.Last for the server's current run, whose last sequence is not known
+// yet.
 const Running = math.MaxUint64
 
 // MaxRuns limits the number of server runs whose export progress is kept for one stream.
@@ -56,7 +57,7 @@ type History struct {
 // runs holds one stream's export progress for each run of the server.
 type runs struct {
 	uid  [16]byte
-	list []Run // in the order of their last update
+	list []Run // one entry for each run of the server, least recently updated first
 	// unsettled is set if the stream has been offline since the server started. Its last sequence
 	// is then unknown, so entries for earlier server runs may still be marked Running.
 	unsettled bool
@@ -144,7 +145,8 @@ func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.G
 	return err
 }
 
-// Reopen is Open for a stream that was offline at the start. last is its last sequence.
+// Reopen does the work of Open for a stream that was offline at the start and has now come online.
+// last is the stream's last sequence.
 func (b *History) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -186,9 +188,9 @@ func (b *History) List(g storage.GroupID, uid [16]byte) []Run {
 }
 
 // Note adds entries to a stream's export history, replacing those with the same incarnation
-// numbers. If durable is set, it also writes them to the meta database. The most recently updated
-// entries are kept longest: the run in which a hub last received messages stays relevant, however
-// many later runs have sent nothing.
+// numbers. If durable is set, it also writes them to the meta database. When the history is too
+// long, the least recently updated entries are dropped, and not the oldest. The server run in which
+// a hub last received messages stays relevant, however many later runs have sent nothing.
 func (b *History) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 // Budget counts the open files of streams, and blocks a goroutine that would open too many. Another
 // goroutine, the evictor, closes files when [Budget.Wanted] signals.
 //
-// The count may exceed the limit by a margin, so that files close in batches. Beyond the margin,
-// opening a file blocks.
+// The count may exceed the limit by a margin, so that the evictor can close several files at a
+// time. Beyond the margin, opening a file blocks.
 type Budget struct {
 	limit  func() int
 	margin int
@@ -19,11 +19,11 @@ type Budget struct {
 	opened atomic.Uint64
 
 	mu      sync.Mutex
-	done    <-chan struct{} // nil until an evictor runs
+	done    <-chan struct{} // once this is closed, Reserve no longer blocks; nil until Enforce is called
 	opening int             // the number of reservations for files being opened
-	changed chan struct{}   // closed when waiters should check again; nil if there are none
-	stuck   int             // the number of times that the evictor could close nothing
-	paused  bool            // see Pause
+	changed chan struct{}   // closed when the goroutines that wait in Reserve should check again; nil if none is waiting
+	stuck   int             // the number of times that the evictor has found no file that it could close
+	paused  bool            // no file may be opened for now; see Pause
 }
 
 // NewBudget returns a budget whose limit may change at any time.
@@ -31,7 +31,8 @@ func NewBudget(limit func() int, margin int) *Budget {
 	return &Budget{limit: limit, margin: margin, wanted: make(chan struct{}, 1)}
 }
 
-// Enforce makes Reserve block from now on, until done is closed. An evictor must be running.
+// Enforce turns the limit on: from now until done is closed, Reserve blocks while too many files
+// are open. A goroutine that closes files (the evictor) must be running.
 func (b *Budget) Enforce(done <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -44,8 +45,9 @@ func (b *Budget) Open() int { return int(b.open.Load()) }
 // Opened returns the total number of times that files have been opened.
 func (b *Budget) Opened() uint64 { return b.opened.Load() }
 
-// Excess returns the number of open files beyond the limit. urgent is set from half of the margin
-// on, or while a goroutine waits: then recently used files have to close too.
+// Excess returns the number of open files beyond the limit. urgent is set if that number has
+// reached half of the allowed margin, or if a goroutine is waiting to open a file. The evictor must
+// then close even recently used files.
 func (b *Budget) Excess() (n int, urgent bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -64,7 +66,7 @@ func (b *Budget) Wake() {
 	}
 }
 
-// count adds n to the open files.
+// count adds n to the number of open files.
 func (b *Budget) count(n int64) {
 	open := b.open.Add(n)
 	if n < 0 {
@@ -74,12 +76,13 @@ func (b *Budget) count(n int64) {
 		return
 	}
 	b.opened.Add(1)
-	if _, urgent := b.Excess(); urgent || open == 1 { // the first open file starts the evictor's timer
+	if _, urgent := b.Excess(); urgent || open == 1 { // also wake the evictor for the first open file, so that it starts its timer for idle files
 		b.Wake()
 	}
 }
 
-// Stuck releases the waiters, because the evictor has found no file that it can close.
+// Stuck lets the goroutines that wait in Reserve continue. The evictor calls it when it has found
+// no file that it can close.
 func (b *Budget) Stuck() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,8 +90,8 @@ func (b *Budget) Stuck() {
 	b.notify()
 }
 
-// Pause blocks all openers until resume is called. The evictor needs the descriptors that it frees
-// for its own checkpoints.
+// Pause blocks all attempts to open a file until resume is called. The evictor uses it to keep the
+// descriptors that it frees for its own checkpoints.
 func (b *Budget) Pause() (resume func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -101,7 +104,8 @@ func (b *Budget) Pause() (resume func()) {
 	}
 }
 
-// full reports whether an opener has to wait. Opening a file takes a second descriptor for a moment.
+// full reports whether a goroutine has to wait before it opens a file. Files that are being opened
+// count twice, because opening takes a second descriptor for a moment.
 func (b *Budget) full() bool { return b.Open()+2*b.opening >= b.limit()+b.margin }
 
 func (b *Budget) notify() {
@@ -111,8 +115,9 @@ func (b *Budget) notify() {
 	}
 }
 
-// reserveWait limits the wait for an evictor that is stalled by a slow disk. The system may still
-// have a free descriptor.
+// reserveWait limits how long Reserve waits for the evictor, which a slow disk may stall. After
+// that the caller tries to open its file anyway, because the system may still have a free
+// descriptor.
 const reserveWait = 5 * time.Second
 
 // Reserve waits until one more file may be open. The caller opens it and then calls release.

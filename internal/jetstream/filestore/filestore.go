@@ -34,29 +34,30 @@ type Store struct {
 	o            Options
 	openedBefore bool                  // this process has opened the files before
 	firstDamage  atomic.Pointer[error] // the first damage found; nil if none
-	bytes        atomic.Int64          // bytes in use in the file; this store's part of Options.Total
+	bytes        atomic.Int64          // bytes in use in the file; included in Options.Total
 
 	repairs atomic.Uint64
 
-	// refs counts the users of the file, minus closedBias while it is closed. used is the time of
-	// the last use, by Options.Now.
+	// refs is the number of current users of the file. While the file is closed, closedBias is
+	// subtracted, which makes refs negative. The field used is the time of the last use, according
+	// to Options.Now.
 	refs atomic.Int64
 	used atomic.Int64
 
 	mu      sync.Mutex // serializes opening and closing
-	st      Backing    // valid while a reference is held; nil if closed
+	st      Backing    // the open store, which may be used only between Acquire and Release; nil while the file is closed
 	closed  bool       // Close has been called
 	state   atomic.Pointer[storage.State]
 	applied atomic.Uint64
 }
 
-// Options configure a Store. All functions but Unopened are required.
+// Options configure a Store. All function fields are required except Unopened.
 type Options struct {
 	Dir    string
 	FS     vfs.FS
 	Create bool // the file may not exist yet
 	Draft  bool // with Create: put off syncing the new file; see msgstore.Options.Draft
-	Accept bool // open the file even if it is a stale copy
+	Accept bool // open the file even if it is older than expected, as after a restore from a backup
 	Open   func(dir string, o msgstore.Options) (Backing, error)
 	// WithRoom calls fn. If the disk was full, it frees space and calls fn again.
 	WithRoom func(fn func() error) error
@@ -65,7 +66,7 @@ type Options struct {
 	// Damaged is called with the sequence of a damaged message, or 0 if the damage is not confined
 	// to one message. It must not block or call the store.
 	Damaged func(f *Store, seq uint64, err error)
-	Stored  func(size uint64) // counts appended messages
+	Stored  func(size uint64) // is called with the size of each appended message
 	Total   *atomic.Int64     // sums the bytes in use in all streams' files; may be nil
 	// Unopened is called when the file fails to open. It must not block or call the store.
 	Unopened func(err error)
@@ -128,11 +129,12 @@ func (f *Store) ensureOpen() error {
 	}
 	o := msgstore.Options{AcceptStale: f.o.Accept, Inherited: !f.openedBefore, Damaged: func(err error) { f.damaged(0, err) }}
 	if f.o.Create {
-		o.WALOldest = 1 // the log has all records of a new stream
+		o.WALOldest = 1 // the stream is new, so the log still has all of its records
 		o.Draft = f.o.Draft
 	} else if _, err := os.Stat(filepath.Join(f.o.Dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		if _, err := msgstore.ReadHighWaterMark(f.o.Dir); errors.Is(err, fs.ErrNotExist) {
-			// Opening would create an empty store, and the loss would go unnoticed.
+			// Report the missing file as damage. Opening would create an empty store, and the loss
+			// would go unnoticed.
 			return f.checkDamage(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
 		}
 	}
@@ -210,8 +212,8 @@ func (f *Store) checkDamage(err error) error {
 	return err
 }
 
-// damageError wraps an error about damage with the file's repair count at that time. Outdated
-// compares the count.
+// damageError wraps an error about damage, and records how often the file had been repaired when
+// the error occurred. Outdated uses that number to tell whether a repair has happened since.
 type damageError struct {
 	error
 	repairs uint64
@@ -222,7 +224,7 @@ func (e *damageError) Unwrap() error { return e.error }
 // Repaired marks all damage found so far as outdated.
 func (f *Store) Repaired() { f.repairs.Add(1) }
 
-// Outdated reports whether the file has been repaired since one of its methods returned err.
+// Outdated reports whether the file has been repaired since a method of the Store returned err.
 func (f *Store) Outdated(err error) bool {
 	e, ok := errors.AsType[*damageError](err)
 	return ok && e.repairs != f.repairs.Load()
@@ -382,7 +384,8 @@ func (f *Store) Gaps(from, to uint64) []storage.Span {
 	return st.Gaps(from, to)
 }
 
-// SeqAtTime implements storage.Store. If the file does not open, no message counts as older.
+// SeqAtTime implements storage.Store. If the file does not open, it returns the first sequence, as
+// if no message were older than t.
 func (f *Store) SeqAtTime(t int64) uint64 {
 	st, err := f.Acquire()
 	if err != nil {
@@ -520,8 +523,8 @@ func (f *Store) Peek(fn func(Maintainable) error) error {
 	return fn(t)
 }
 
-// Install makes a new file permanent if it is open and has never been synced. If the new file turns
-// out to be lost, Install reports that to Options.Damaged.
+// Install makes a new stream's file permanent, if it is open and has never been synced. If the new
+// file turns out to be lost, Install reports that to Options.Damaged.
 func (f *Store) Install() error { return f.checkDamage(f.Peek(Maintainable.Install)) }
 
 // RemoveDir durably removes a directory and its contents. A missing directory is not an error.

@@ -8,11 +8,11 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Expiry removes all messages below the result of SeqAtTime. So if the file does not open, the
-// result must not be too high.
+// Expiry removes all messages below the sequence that SeqAtTime returns. So if the file cannot be
+// opened, that sequence must not be too high, or unexpired messages would be removed.
 func TestSeqAtTimeWithoutFile(t *testing.T) {
 	f := New(Options{
-		Dir: t.TempDir(), Create: true, // the directory stays empty, so the second open fails
+		Dir: t.TempDir(), Create: true, // the fake store creates no file in the directory, so opening the store a second time fails
 		Open:     func(string, msgstore.Options) (Backing, error) { return memstore.New(), nil },
 		WithRoom: func(fn func() error) error { return fn() },
 		Now:      func() int64 { return 0 },

@@ -1,6 +1,7 @@
 // Package journal owns a node's write-ahead log. It opens, replays, scans and trims the log. It
-// also records in the meta database where the log must begin and which rules replay it. It cannot
-// append: records go in only through the [ordering.Log] that Open returns.
+// also records two things in the meta database: the LSN at which the log must begin, and the
+// version of the state machine's rules by which each part of the log is replayed. It cannot append:
+// records go in only through the [ordering.Log] that Open returns.
 package journal
 
 import (
@@ -34,10 +35,10 @@ type Journal struct {
 	lost        loss.Records
 	rulesFrom   ruleStarts
 
-	rulesSaved bool // the starts of the replay rules have been saved; only the caller of SaveRules uses it
+	rulesSaved bool // set once the first LSN of each version of the replay rules is in the meta database; only SaveRules's caller uses this field
 	applied    atomic.Uint64
 
-	trimMu sync.Mutex // held to block trimming; guards start after recovery
+	trimMu sync.Mutex // held to block trimming; after recovery it also guards the field start
 	start  loss.Start
 }
 
@@ -46,7 +47,7 @@ func New(log *slog.Logger, room *space.Space, budget int64, closing func() bool)
 	return &Journal{log: log, space: room, budget: budget, closing: closing}
 }
 
-// Open opens the log. It overrides the options for disk space and trimming.
+// Open opens the log. It overrides the fields of o that concern disk space and trimming.
 func (j *Journal) Open(meta *metadb.DB, o wal.Options) (ordering.Log, error) {
 	j.meta, j.dir, j.segmentSize = meta, o.Dir, o.SegmentSize
 	if err := j.loadRules(); err != nil {
@@ -71,7 +72,7 @@ func (j *Journal) Close() error {
 	return j.wal.Close()
 }
 
-// Oldest returns the first record, or 0 before Open.
+// Oldest returns the LSN of the log's oldest record, or 0 before Open is called.
 func (j *Journal) Oldest() storage.LSN {
 	if j.wal == nil {
 		return 0
@@ -79,7 +80,7 @@ func (j *Journal) Oldest() storage.LSN {
 	return j.wal.Oldest()
 }
 
-// Written returns the last record, or 0 before Open.
+// Written returns the LSN of the log's last record, or 0 before Open is called.
 func (j *Journal) Written() storage.LSN {
 	if j.wal == nil {
 		return 0
@@ -96,13 +97,14 @@ func (j *Journal) Stats() wal.Stats { return j.wal.Stats() }
 // Segments returns the log as the interface through which the eraser overwrites segments.
 func (j *Journal) Segments() erasure.Log { return j.wal }
 
-// Applied returns the last record that the engine has applied.
+// Applied returns the LSN of the last record that the engine has applied.
 func (j *Journal) Applied() storage.LSN { return storage.LSN(j.applied.Load()) }
 
 // SetApplied sets the value that Applied returns.
 func (j *Journal) SetApplied(lsn storage.LSN) { j.applied.Store(uint64(lsn)) }
 
-// Trim recycles the log's records below the LSN that the function needed returns.
+// Trim calls needed to get the oldest LSN that must be kept, and recycles the log's records below
+// it.
 func (j *Journal) Trim(needed func() storage.LSN) error {
 	j.trimMu.Lock()
 	defer j.trimMu.Unlock()
@@ -116,8 +118,8 @@ func (j *Journal) Hold(fn func(oldest storage.LSN)) {
 	fn(j.wal.Oldest())
 }
 
-// Scan reads the log between the LSNs from and upTo. It calls fn for each record of group g, lost
-// for each gap, and note for each segment summary.
+// Scan reads the log between the LSNs from and upTo. It calls fn for each record with the group ID
+// g, the callback lost for each gap, and the callback note for each segment summary.
 func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.SegmentSummary)) error {
 	missing := j.lost.Of(g, from)
 	j.trimMu.Lock()

@@ -8,7 +8,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// Replay reads the whole log during recovery. It adds an estimated size in bytes to each gap.
+// Replay reads the whole log during recovery. For each gap in the log, it estimates how many bytes
+// are missing before it calls lost.
 func (j *Journal) Replay(fn func(wal.Record) error, lost func(wal.Lost) error, note func(*wal.SegmentSummary) error) error {
 	return j.wal.ReplaySummaries(fn, func(l wal.Lost) error { return j.report(l, lost) }, note)
 }
@@ -16,9 +17,9 @@ func (j *Journal) Replay(fn func(wal.Record) error, lost func(wal.Lost) error, n
 func (j *Journal) report(l wal.Lost, lost func(wal.Lost) error) error {
 	switch {
 	case l.Before && j.start.Replaced(j.wal.ID()):
-		return nil // CheckEnd reports the whole log as lost
+		return nil // the log has been replaced by another, so skip this gap: CheckEnd reports the whole old log as lost
 	case l.Before && j.start.From == 0:
-		l.Room = 0 // do not assume lost messages: the records may just have been trimmed
+		l.Room = 0 // the records before the log's start may just have been trimmed, so assume that no message was lost
 	case l.Room == wal.RoomSegment:
 		l.Room = j.segmentSize
 	case l.Room == wal.RoomLog:
@@ -32,7 +33,8 @@ func (j *Journal) Preview(fn func(wal.Record) error) error {
 	return j.wal.ReplayLossy(fn, func(wal.Lost) error { return nil })
 }
 
-// AddLost keeps a gap found by recovery for later calls of Scan.
+// AddLost remembers a gap that recovery has found in the log, so that later calls of Scan report
+// it.
 func (j *Journal) AddLost(l wal.Lost) { j.lost.Add(l) }
 
 // AnyLost reports whether AddLost was called.
@@ -60,7 +62,8 @@ func (j *Journal) Recovered() error {
 	if err := j.SaveRules(); err != nil {
 		return err
 	}
-	// Keep an existing entry, so that the next start finds the same files missing.
+	// If the meta database already says where this log must begin, keep that entry, so that the
+	// next start detects the same missing log files.
 	if j.start.From == 0 || j.start.Replaced(j.wal.ID()) {
 		if err := j.saveStart(j.wal.Oldest()); err != nil && !space.IsFull(err) {
 			return err

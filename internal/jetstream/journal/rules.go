@@ -21,11 +21,12 @@ import (
 // may run next.
 const bucketRules = "rules"
 
-// noRules is the start LSN of a version of the replay rules that has not been used for any record.
+// noRules is the value in ruleStarts for a version of the replay rules by which no record has been
+// applied yet.
 const noRules = ^storage.LSN(0)
 
-// ruleStarts holds the first LSN of each version of the replay rules. The first version has no
-// entry.
+// ruleStarts holds, for each version of the replay rules (see stream.Rules), the LSN of the first
+// record that was applied by that version. The first version has no entry.
 type ruleStarts [stream.RulesCurrent + 1]storage.LSN
 
 // begin sets next as the start LSN of every version of the replay rules that has not been used yet.
@@ -47,8 +48,9 @@ func (j *Journal) loadRules() error {
 			return fmt.Errorf("reading the log's replay rules: %w", err)
 		}
 		from, err := strconv.ParseUint(string(b), 10, 64)
-		// An older program removes only the entries that it knows when it stops cleanly. The entry
-		// of a newer rules version then starts before its predecessor, and is invalid.
+		// When an older program stops cleanly, it removes only the entries of the rules versions
+		// that it knows. The entry of a newer version is then left over. It is recognized by
+		// starting before the previous version does, and is invalid.
 		if j.rulesFrom[r] = storage.LSN(from); err != nil || j.rulesFrom[r] < j.rulesFrom[r-1] {
 			j.rulesFrom[r], j.rulesSaved = noRules, false
 		}

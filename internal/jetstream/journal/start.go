@@ -8,7 +8,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// loadStart reads where the log must begin, so that a replay reports missing files.
+// loadStart reads from the meta database at which LSN the log must begin, so that a replay can
+// detect missing log files.
 func (j *Journal) loadStart() error {
 	b, err := loss.ReadStart(j.meta)
 	if errors.Is(err, storage.ErrCorrupt) {
@@ -23,7 +24,8 @@ func (j *Journal) loadStart() error {
 	return nil
 }
 
-// saveStart records the first needed record. The log calls it before it drops earlier ones.
+// saveStart records in the meta database that the log must begin at the LSN next. The log calls it
+// before it drops earlier records.
 func (j *Journal) saveStart(next storage.LSN) error {
 	b := loss.Start{Log: j.wal.ID(), From: next}
 	if j.closing() && j.start.From == 0 || b == j.start {
@@ -36,9 +38,10 @@ func (j *Journal) saveStart(next storage.LSN) error {
 	return err
 }
 
-// MarkClean is called before a clean stop. If needed reports that no log record is needed,
-// MarkClean saves that fact. anyParked reports whether offline streams have records in spill files,
-// whose versions of the replay rules must then stay recorded.
+// MarkClean is called before a clean stop. If the callback needed reports that no log record has to
+// be kept, MarkClean records that in the meta database. The callback anyParked reports whether
+// offline streams have records in spill files. If so, the meta database must keep the versions of
+// the replay rules that apply to those records.
 func (j *Journal) MarkClean(needed func() storage.LSN, anyParked func() bool) error {
 	j.trimMu.Lock()
 	defer j.trimMu.Unlock()
@@ -53,7 +56,7 @@ func (j *Journal) MarkClean(needed func() storage.LSN, anyParked func() bool) er
 		err = loss.Start{}.Write(j.meta)
 	}
 	if vfs.IsNoSpace(err) {
-		return nil // the old entry is still valid
+		return nil // a full disk is harmless here: the existing entry in the meta database is still valid
 	}
 	if err == nil {
 		j.start = loss.Start{}

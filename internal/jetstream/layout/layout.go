@@ -47,7 +47,8 @@ func (d Dir) StoreFile(g storage.GroupID) string {
 	return filepath.Join(d.Stream(g), msgstore.FileName)
 }
 
-// Orphans returns the directory for the log records of an unknown group.
+// Orphans returns the quarantine directory for log records whose group ID g belongs to no known
+// stream.
 func (d Dir) Orphans(g storage.GroupID) string {
 	return filepath.Join(d.Root, QuarantineDir, catalog.GroupDir(g))
 }
@@ -78,8 +79,9 @@ func (d Dir) putInto(parked, path string) (string, error) {
 	return to, errors.Join(d.FS.SyncDir(parked), d.FS.SyncDir(filepath.Dir(path)))
 }
 
-// GroupsAside returns the group IDs that have quarantined files or records, so that they are not
-// reused. It ignores unreadable directories, because the catalog and the log also record used IDs.
+// GroupsAside returns the group IDs that have quarantined files or records, so that these IDs are
+// not reused. It ignores unreadable directories, because the catalog and the log also record which
+// IDs were used.
 func (d Dir) GroupsAside() []storage.GroupID {
 	var groups []storage.GroupID
 	for _, dir := range []string{filepath.Join(d.Root, QuarantineDir), filepath.Join(d.Streams(), QuarantineDir)} {
@@ -106,8 +108,8 @@ func (d Dir) Write(path string, b []byte) error {
 	return errors.Join(err, f.Close(), d.FS.SyncDir(filepath.Dir(path)))
 }
 
-// OnlyDraft reports whether a stream's directory holds nothing but a new file that was never
-// synced, if that. It changes nothing.
+// OnlyDraft reports whether a stream's directory is empty, or holds only a new file that was never
+// synced. It changes nothing.
 func OnlyDraft(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, msgstore.FileName))
 	return errors.Is(err, fs.ErrNotExist) && NeverUsed(dir)
@@ -122,7 +124,8 @@ func NeverUsed(dir string) bool {
 	}
 	// Ignore a file that was still being created, under its temporary name.
 	entries = slices.DeleteFunc(entries, func(f fs.DirEntry) bool { return f.Name() == msgstore.FileName+".new" })
-	// Also ignore the file of the high-water mark if no checkpoint has written it.
+	// Also ignore the high-water mark file, which records the last checkpoint, if no checkpoint has
+	// written to it.
 	if _, err := msgstore.ReadHighWaterMark(dir); errors.Is(err, fs.ErrNotExist) {
 		entries = slices.DeleteFunc(entries, func(f fs.DirEntry) bool { return f.Name() == msgstore.HighWaterFile })
 	}

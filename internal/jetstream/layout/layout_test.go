@@ -32,7 +32,7 @@ func TestPutAside(t *testing.T) {
 		if apart {
 			d.FS, in = apartFS{vfs.OS, d.Root}, filepath.Join(d.Streams(), QuarantineDir)
 		}
-		for range 2 { // twice within a second, so that the timestamps in the names are the same
+		for range 2 { // quarantine twice within a second, so that both get the same timestamp in their names
 			if err := os.MkdirAll(d.Stream(7), 0o700); err != nil {
 				t.Fatal(err)
 			}

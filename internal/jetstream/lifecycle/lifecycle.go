@@ -13,8 +13,8 @@ import (
 // ErrClosed means that the engine has been closed.
 var ErrClosed = errors.New("JetStream has been closed")
 
-// Group is shared by all parts of one engine. A shutdown calls BeginClose, Cancel, Seal and
-// Wait, in that order.
+// Group tracks the goroutines, the shutdown and the first fatal error of one engine. All parts of
+// the engine share it. A shutdown calls BeginClose, Cancel, Seal and Wait, in that order.
 type Group struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -23,7 +23,7 @@ type Group struct {
 	onFail   func(error)
 	failed   atomic.Bool
 	failOnce sync.Once
-	failure  error // set before broken is closed
+	failure  error // the first fatal error; set before the channel broken is closed
 	broken   chan struct{}
 
 	wg     sync.WaitGroup
@@ -38,7 +38,8 @@ func New(onFail func(error)) *Group {
 	return g
 }
 
-// Go runs fn on a goroutine that Wait waits for. It reports false after Seal.
+// Go runs fn on a new goroutine, and Wait waits for that goroutine. Once Seal has been called, Go
+// does not run fn and reports false.
 func (g *Group) Go(fn func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -49,7 +50,8 @@ func (g *Group) Go(fn func()) bool {
 	return true
 }
 
-// Run is Go for background work whose error is fatal. Errors caused by the shutdown are ignored.
+// Run is like Go, but treats an error from fn as fatal for the engine. Errors caused by the
+// shutdown are ignored.
 func (g *Group) Run(fn func() error) {
 	g.Go(func() {
 		err := fn()

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Queue runs functions in order on one goroutine. Callers that hold a stream's lock use it for
-// work that takes locks or waits for the log.
+// Queue runs functions in order on one goroutine. A caller that holds a stream's lock uses the
+// queue to defer work that would take other locks or wait for the log.
 type Queue struct {
 	mu     sync.Mutex
 	cond   sync.Cond
@@ -45,7 +45,7 @@ func (q *Queue) Await() {
 	}
 }
 
-// Add queues fn, which keeps the given number of bytes in memory.
+// Add queues fn. bytes is the amount of memory that fn holds on to until it has run.
 func (q *Queue) Add(bytes int, fn func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -10,8 +10,9 @@ import (
 	"petiole/storage"
 )
 
-// Prefix starts the keys under which a stream records the messages that it has lost to damage. The
-// first sequence follows, as 16 hexadecimal digits. The value is a span as JSON.
+// Prefix starts the store keys under which a stream records the messages that it has lost to
+// damage. Each key ends with the first sequence of a lost range, as 16 hexadecimal digits. The
+// value is that range (a span) as JSON.
 const Prefix = "x/"
 
 // MaxSpans is the number of spans of lost messages that a stream keeps. The oldest are dropped
@@ -23,15 +24,16 @@ type span struct {
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
 	Time  int64  `json:"time"` // when the loss was found, Unix ns
-	// Until is the stream's first sequence at the first checkpoint after the loss was found, or
-	// Last+1 if that is higher. Once the stream starts above Until, its limits would have removed
-	// the lost messages anyway, so the span is forgotten.
+	// Until decides when this range of lost messages is forgotten. Once the stream's first sequence
+	// is above Until, the stream's limits would have removed the lost messages anyway. Until is the
+	// stream's first sequence at the first checkpoint after the loss was found, or Last+1 if that
+	// is higher.
 	Until uint64 `json:"until"`
 }
 
 // Messages tracks the messages that a stream has lost. The zero value is empty.
 type Messages struct {
-	spans []span   // ascending
+	spans []span   // the ranges of lost sequences, in ascending order
 	dirty bool     // the spans have changed since the last checkpoint
 	gone  []string // keys of dropped spans, which the next checkpoint deletes
 }
@@ -44,7 +46,8 @@ func (m *Messages) Add(s storage.Span, found time.Time) {
 	m.dirty = true
 }
 
-// Restore adds a span from a store's keyed state. Call it in key order.
+// Restore adds a range of lost messages that was saved in the stream's store. Call it in the order
+// of the saved keys.
 func (m *Messages) Restore(value []byte) error {
 	var s span
 	if err := json.Unmarshal(value, &s); err != nil || s.First == 0 || s.Last < s.First {
@@ -64,9 +67,10 @@ func (m *Messages) drop(n int) {
 
 func key(first uint64) string { return fmt.Sprintf("%s%016x", Prefix, first) }
 
-// Changes returns the changes since the last checkpoint. first is the stream's first sequence.
-// Changes drops the spans that the stream's limits would have removed by now. It is not enough that
-// the stream starts after a span, because the damage alone may have caused that.
+// Changes returns the key-value pairs that the next checkpoint has to write. first is the stream's
+// first sequence. Changes also forgets the lost ranges that the stream's limits would have removed
+// by now. A range is not forgotten merely because first lies after it: the loss itself may have
+// moved first there.
 func (m *Messages) Changes(first uint64) (kvs []storage.KV) {
 	passed := 0
 	for i := range m.spans {

@@ -10,8 +10,8 @@ import (
 	"petiole/storage"
 )
 
-// Spans of lost messages are dropped when the stream's limits have passed them, or when there are
-// too many.
+// A stream forgets ranges of lost messages once its limits would have removed those messages
+// anyway, or when there are too many ranges.
 func TestMessages(t *testing.T) {
 	var m Messages
 	kept := map[string]string{}
@@ -45,10 +45,10 @@ func TestMessages(t *testing.T) {
 		{1, storage.Span{}, "20 3 7"},
 		{7, storage.Span{}, "20 7"},
 		{0x25, storage.Span{}, "20"},
-		{0x25, storage.Span{First: 2, Last: 0x24}, "2 20"}, // the stream starts after the span only because of the loss, so the span is kept
+		{0x25, storage.Span{First: 2, Last: 0x24}, "2 20"}, // the stream's first sequence is after this lost range only because of the loss itself, so the range is kept
 		{0x25, storage.Span{}, "2 20"},
 		{0x26, storage.Span{}, "20"},
-		{0x26, storage.Span{First: 7, Last: 0x90}, "20 7"}, // reuses the key of a dropped span
+		{0x26, storage.Span{First: 7, Last: 0x90}, "20 7"}, // this range is saved under the same key as one that was forgotten earlier
 	} {
 		if step.add.First != 0 {
 			add(step.add)

@@ -27,10 +27,12 @@ func (r *Records) Add(l wal.Lost) {
 	*r = append(*r, l)
 }
 
-// Of returns a Reader for the losses that may affect a group, starting at from.
+// Of returns a Reader for the losses that may affect the stream with the group ID g, starting at
+// the LSN from.
 func (r Records) Of(g storage.GroupID, from storage.LSN) *Reader { return &Reader{r, g, from} }
 
-// Reader reports the losses between the records that its caller reads.
+// Reader reports ranges of lost log records in step with a caller that reads the intact records in
+// order.
 type Reader struct {
 	left  Records
 	group storage.GroupID
@@ -48,10 +50,12 @@ func (r *Reader) Through(upTo storage.LSN, lost func(*wal.Lost)) {
 }
 
 const (
-	// maxIngest is the most messages that one Ingest can hold: edges send at most 64 KiB at once.
+	// maxIngest is the most messages that one Ingest record (a batch from an edge) can hold,
+	// because edges send at most 64 KiB at once.
 	maxIngest = 1 << 16
 	// minMessage is the minimum size of a message in the log, in bytes: two timestamps and some
-	// lengths. minRecord adds the header of a record with a single message.
+	// lengths. minRecord is the minimum size of a record with a single message, including its
+	// header.
 	minMessage = 12
 	minRecord  = minMessage + 17
 )
@@ -65,8 +69,8 @@ func StoresMessages(k command.Kind) bool {
 	return false
 }
 
-// MaxMessages returns the most sequences that lost records can have used in a stream with the given
-// configuration.
+// MaxMessages returns an upper bound for the number of sequences that the lost records l can have
+// used in a stream with the given configuration.
 func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 	each := uint64(1)
 	switch {

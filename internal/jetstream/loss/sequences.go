@@ -33,8 +33,9 @@ func (q *Sequences) Open() bool { return q.open }
 // yet.
 func (q *Sequences) Missing() uint64 { return q.skip }
 
-// Lose records a loss. The lost records starting at from may have been the stream's. last is the
-// stream's last sequence, and configs are the configurations that it may have had.
+// Lose records that the log has lost the records l. Those starting at the LSN from may have
+// belonged to this stream. last is the stream's last sequence, and configs are the configurations
+// that it may have had.
 func (q *Sequences) Lose(l *wal.Lost, from storage.LSN, last uint64, configs ...*api.StreamConfig) {
 	if !q.open {
 		q.open, q.from = true, from
@@ -59,7 +60,7 @@ func (q *Sequences) Note(n *wal.SegmentSummary, g storage.GroupID, last uint64) 
 	if then, ok := n.Last(g); ok {
 		q.skip = ahead(then, last)
 	} else if q.from >= n.CompleteFrom {
-		q.skip = 0 // the stream had no record among the lost ones
+		q.skip = 0 // the summary covers the lost records and does not list this stream, so none of them was the stream's
 	}
 }
 
@@ -78,9 +79,10 @@ func (q *Sequences) Before(r *wal.Record, last uint64) uint64 {
 	return skip
 }
 
-// Settle records that a Skip has been applied, which covers the loss.
+// Settle records that a Skip record has been applied. That record has skipped the lost sequences,
+// so none remain to be skipped.
 func (q *Sequences) Settle() { q.skip, q.open = 0, false }
 
-// ahead returns how far a sequence is ahead of last. half is the sequence's low 32 bits, which is
-// all that the log stores.
+// ahead returns how far a sequence is ahead of the sequence last. The log stores only the low 32
+// bits of a sequence, and half holds those bits.
 func ahead(half uint32, last uint64) uint64 { return uint64(max(0, int32(half-uint32(last)))) }

@@ -13,7 +13,8 @@ import (
 
 const group = storage.GroupID(5)
 
-// The stream is at sequence 10 when the log loses records 20 to 22.
+// In each case, the stream's last sequence is 10 when the log loses the records with the LSNs 20 to
+// 22.
 func TestSequences(t *testing.T) {
 	const last = 10
 	plain := &api.StreamConfig{}
@@ -25,8 +26,8 @@ func TestSequences(t *testing.T) {
 		lost []wal.Lost
 		note *wal.SegmentSummary
 		next *wal.Record
-		want uint64 // sequences skipped before the record next
-		left uint64 // sequences still missing after it
+		want uint64 // the number of sequences expected to be skipped before the record in the field next is applied
+		left uint64 // the number of lost sequences expected to remain unskipped after that record
 	}{
 		"nothing lost":                     {next: &wal.Record{Data: publish, Last: 11}},
 		"nothing follows":                  {lost: []wal.Lost{lost}, left: 3},
@@ -96,7 +97,7 @@ func TestMostMessages(t *testing.T) {
 func TestRecords(t *testing.T) {
 	var r Records
 	for _, l := range []wal.Lost{
-		{First: 5, Last: 6}, {First: 7, Last: 7}, // merged into one loss
+		{First: 5, Last: 6}, {First: 7, Last: 7}, // these two adjacent ranges are merged into one
 		{First: 8, Last: 8, Group: group}, {First: 9, Last: 9, Group: group + 1}, {First: 20, Last: 30, Uncertain: true}, {First: 31, Last: 31},
 	} {
 		r.Add(l)

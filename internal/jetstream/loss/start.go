@@ -22,13 +22,14 @@ const (
 	keyBegin  = "begin"
 )
 
-// Start records where a log has to begin. The zero value sets no requirement.
+// Start records at which LSN the log has to begin, so that missing log files are detected. The zero
+// value sets no requirement.
 type Start struct {
 	Log  uint32      // the log's ID
-	From storage.LSN // the first LSN needed; 0: there is no entry
+	From storage.LSN // the oldest LSN that the log must have; 0 if there is no requirement
 }
 
-// ReadStart reads the entry of the meta database.
+// ReadStart reads from the meta database where the log has to begin.
 func ReadStart(meta *metadb.DB) (Start, error) {
 	b, err := meta.Get(bucketLog, keyBegin)
 	if errors.Is(err, storage.ErrNotFound) {
@@ -43,7 +44,7 @@ func ReadStart(meta *metadb.DB) (Start, error) {
 	return Start{binary.LittleEndian.Uint32(b), storage.LSN(binary.LittleEndian.Uint64(b[4:]))}, nil
 }
 
-// Write writes the entry, or removes it if From is 0.
+// Write saves s in the meta database. If From is 0, it removes the saved entry instead.
 func (s Start) Write(meta *metadb.DB) error {
 	if s.From == 0 {
 		return meta.Put(bucketLog, metadb.KV{Key: keyBegin})
@@ -56,8 +57,9 @@ func (s Start) Write(meta *metadb.DB) error {
 // use.
 func (s Start) Replaced(log uint32) bool { return s.From != 0 && s.Log != log }
 
-// Missing returns the range of records that are missing before the log's first segment. Both
-// results are 0 if none are. If the whole log is missing, only last is 0.
+// Missing returns the range of LSNs that are missing before the log's first segment. Both results
+// are 0 if nothing is missing. If the whole log is missing, from is set and last is 0, because the
+// end is unknown.
 func (s Start) Missing(log *wal.Info) (from, last storage.LSN) {
 	switch {
 	case s.From == 0:
@@ -70,9 +72,10 @@ func (s Start) Missing(log *wal.Info) (from, last storage.LSN) {
 	return s.From, log.Segments[0].First - 1
 }
 
-// End returns the loss if the log ends before a record that it is known to have had, or has been
-// replaced. written is the log's last record, newest is the last checkpointed record, and budget is
-// the log's maximum size in bytes.
+// End checks whether the log ends before a record that it is known to have had, or has been
+// replaced by another log. If so, it returns the lost range and true. written is the LSN of the
+// log's last record, newest is the highest checkpointed LSN, and budget is the log's maximum size
+// in bytes.
 func (s Start) End(log uint32, written, newest storage.LSN, budget int64) (l wal.Lost, short bool) {
 	other := s.Replaced(log)
 	if written >= newest && written+1 >= s.From && !other {
@@ -80,12 +83,13 @@ func (s Start) End(log uint32, written, newest storage.LSN, budget int64) (l wal
 	}
 	l = wal.Lost{First: written + 1, Last: newest, Uncertain: true}
 	if s.From == 0 {
-		return l, true // no record was needed after the last stop
+		return l, true // the last stop was clean and needed no log record, so no message is lost
 	}
 	if other {
 		l.First = s.From
 	}
-	// The amount of data after the checkpoints is unknown, so assume a full log.
+	// It is unknown how much was written after the last checkpoints, so assume that the lost log
+	// was full.
 	l.Room, l.Last = wal.RoomLog, max(written, newest, s.From)+storage.LSN(budget/minRecord)
 	return l, true
 }

@@ -8,8 +8,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// Local is the Log of a single node. It wraps the write-ahead log. That log does not carry the
-// proposer's tag for records from ProposeLazy, so Local keeps those tags itself.
+// Local is the Log of a single node, and wraps the write-ahead log. A proposer attaches a tag to
+// each record, to identify who waits for the result. The write-ahead log does not carry the tags of
+// records from ProposeLazy, so Local keeps those itself.
 type Local struct {
 	log     *wal.Log
 	waiting atomic.Int64 // the number of entries in tags; lets Tag skip the lock when it is 0
@@ -40,7 +41,7 @@ func (o *Local) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) error {
 		_, err := o.log.AppendLazy(g, parts...)
 		return err
 	}
-	o.mu.Lock() // makes Tag wait until the tag is stored
+	o.mu.Lock() // hold the lock while proposing, so that Tag cannot look for this record's tag before it is stored
 	defer o.mu.Unlock()
 	o.waiting.Add(1)
 	lsn, err := o.log.AppendLazy(g, parts...)

@@ -1,5 +1,6 @@
-// Package ordering puts the commands of all groups in one order. A proposed command comes back as a
-// record when it is committed, together with the proposer's tag.
+// Package ordering puts the commands of all streams in one order. A proposed command comes back as
+// a record when it is committed, together with the tag by which the proposer identifies who waits
+// for it.
 //
 //	engine ──Propose──► Log ──► storage/wal ──► OnCommit ──► engine: Tag, Apply
 //
@@ -20,11 +21,13 @@ type Proposer interface {
 	Commit() error
 	// Backlog returns the number of records that are proposed but not applied yet.
 	Backlog() uint64
-	// Abandoned is closed when proposers should stop waiting for their outcomes.
+	// Abandoned returns a channel that is closed when proposers should stop waiting for the
+	// outcomes of their proposals.
 	Abandoned() <-chan struct{}
 }
 
-// Log orders the records of groups. All methods may be called from any goroutine.
+// Log puts the records of all streams, and those that create and delete streams, in one order. All
+// methods may be called from any goroutine.
 type Log interface {
 	Proposer
 	// KickOrCommit starts committing the pending proposals, like Kick. It may do the commit on the
@@ -41,13 +44,14 @@ type Log interface {
 	// Sync waits until everything applied so far is durable. The caller may hold locks that
 	// applying needs.
 	Sync() error
-	// Durable returns the last record that is synced to disk.
+	// Durable returns the LSN of the last record that is synced to disk.
 	Durable() storage.LSN
 
-	// SetLast sets the last sequence of a group's stream. None of the group's records may be in
-	// flight. Each later record carries the stream's last sequence, so the records after a damaged
-	// part of the log show which sequences were lost. CorrectLast fixes the count when a record got
-	// a different sequence than expected. ForgetLast is for a removed group.
+	// SetLast tells the log the last sequence of the stream with the group ID g. None of that
+	// stream's records may be in flight. Each later record carries the stream's last sequence, so
+	// the records after a damaged part of the log show which sequences were lost. CorrectLast
+	// corrects that sequence when a record got a different one than the log expected. ForgetLast
+	// forgets the sequence of a removed stream.
 	SetLast(g storage.GroupID, last uint64)
 	CorrectLast(r *wal.Record, last uint64)
 	ForgetLast(g storage.GroupID)

@@ -20,15 +20,16 @@ type Term struct {
 	number uint64
 	kicks  *Kicks
 
-	queued    atomic.Bool // the term has new proposals and is already listed in kicks
+	queued    atomic.Bool // the term has new proposals, and is already on the list of terms that Kicks.Kick will commit
 	ended     atomic.Bool
 	abandoned chan struct{}
 }
 
 var _ Proposer = (*Term)(nil)
 
-// grace is how long proposers wait for their outcomes after a term has ended. A connected node
-// learns the outcomes from the next leader. An isolated node never does.
+// grace is how long proposers still wait for their outcomes after a leadership term has ended. A
+// node that is still connected learns the outcomes from the next leader. An isolated node never
+// does, so the wait must be limited.
 const grace = 2 * time.Second
 
 // NewTerm returns the proposer for a term of log.
@@ -92,7 +93,7 @@ func (t *Term) Abandoned() <-chan struct{} { return t.abandoned }
 // Kicks collects the replicated streams' Terms that have new proposals, so that one call can start
 // all their commits. The zero value is ready for use.
 type Kicks struct {
-	waiting atomic.Bool // terms is not empty
+	waiting atomic.Bool // set while the list terms is not empty; lets Kick skip the lock
 	mu      sync.Mutex
 	terms   []*Term
 }
@@ -100,7 +101,7 @@ type Kicks struct {
 func (k *Kicks) add(t *Term) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.waiting.Store(true) // set this first: a goroutine that sees queued must not skip its Kick
+	k.waiting.Store(true) // set waiting before t.queued: a goroutine that finds t.queued already set must not see waiting unset and skip its Kick
 	if !t.queued.Swap(true) {
 		k.terms = append(k.terms, t)
 	}

@@ -23,14 +23,14 @@ const (
 type batch struct {
 	Batch
 	size int
-	last consumer.AckRef // the last delivery up to the end of this batch
+	last consumer.AckRef // the last delivery that had been received when this batch was last extended
 	flow string          // the subject of a flow control request to answer; may be empty
 
 	blocks []*[blockSize]byte
 	free   []byte // the unused end of the last block
 }
 
-// The buffers are pooled, so that an idle mirror or source keeps none.
+// Batches and their buffers are pooled, so that an idle mirror or source holds no such memory.
 var (
 	batches = sync.Pool{New: func() any { return new(batch) }}
 	blocks  = sync.Pool{New: func() any { return new([blockSize]byte) }}
@@ -51,7 +51,7 @@ func (b *batch) add(m *broker.Msg, ref consumer.AckRef) int {
 	return size
 }
 
-// keep returns a copy of p that is valid until recycle.
+// keep copies p into the batch's memory. The copy is valid until the batch is recycled.
 func (b *batch) keep(p []byte) []byte {
 	switch {
 	case len(p) == 0:

@@ -27,8 +27,8 @@ var (
 	errRerouted     = errors.New("the route to the origin has changed")
 )
 
-// client sends the requests of a mirror or a source to the JetStream API of the stream that it
-// copies, its origin.
+// client sends JetStream API requests on behalf of a mirror or a source. The requests concern the
+// origin, which is the stream that the mirror or source copies.
 type client struct {
 	req      *Request
 	self     *broker.ClientInfo
@@ -53,7 +53,7 @@ func newClient(req *Request) client {
 	return c
 }
 
-// sleep waits for the duration, for a change of the route, or until ctx ends.
+// sleep waits until d has passed, the origin's API gains or loses subscribers, or ctx ends.
 func (c *client) sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -111,12 +111,13 @@ type consumerInfo struct {
 	identity string // the identity of the origin stream
 }
 
-// validIdentity matches an identity that fits into a position and into Nats-Stream-Source.
+// validIdentity matches the stream identities that are short and plain enough to be stored in a
+// command.CopyPosition and in a Nats-Stream-Source header.
 var validIdentity = regexp.MustCompile(`^[!-~]{0,64}$`)
 
-// startConsumer creates a consumer on the origin stream that starts after pos, or resets the
-// existing consumer that the configuration names. The caller must subscribe only afterwards,
-// because a reset restarts the consumer's sequences.
+// startConsumer creates a consumer on the origin stream that starts after pos. If the configuration
+// names an existing consumer, it resets that one instead. The caller must subscribe to the
+// deliveries only after this call, because a reset restarts the consumer's sequences.
 func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (*consumerInfo, error) {
 	var res api.ConsumerInfoResponse
 	var info consumerInfo
@@ -144,7 +145,7 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	info.ConsumerInfo, info.identity = res.ConsumerInfo, cmp.Or(string(identity), pos.Origin)
 	switch {
 	case errors.Is(err, api.ErrConsumerStreamIdentityMismatch) && pos.Origin != "":
-		return nil, &DivergedError{} // the origin was recreated; the response to the next request will have its new identity
+		return nil, &DivergedError{} // the origin stream was deleted and recreated; the response to the next request will have its new identity
 	case err != nil:
 		return nil, err
 	case info.ConsumerInfo == nil || info.Config == nil || !validIdentity.MatchString(info.identity):
@@ -194,7 +195,7 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 		AckPolicy: api.AckNone, FlowControl: true, Heartbeat: heartbeat, Direct: true, Sourcing: true,
 		Metadata: map[string]string{metadata + "stream": c.req.Config.Name, metadata + "acc": c.self.Account},
 	}
-	if c.domain { // in another domain, the subscription to the deliveries may take long to reach the origin's server
+	if c.domain { // the origin is in another domain, so our subscription to the deliveries may take long to reach its server
 		cfg.Heartbeat, cfg.InactiveThreshold = domainHeartbeat, domainHeartbeat
 	}
 	if filters := src.Filters(); len(filters) == 1 {
@@ -213,11 +214,12 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	return cfg
 }
 
-// checkHistory returns [DivergedError] if the origin stream's last sequence is below pos. The request
-// may be denied without any response, so the check is skipped unless a response comes about as fast
-// as the previous one, which took rtt.
+// checkHistory returns [DivergedError] if the origin stream's last sequence is below pos. It asks
+// for the origin's stream info, and a request that permissions deny gets no response at all. So it
+// waits only a few times rtt, the duration of the previous request, and skips the check if no
+// response comes.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
-	unread := pos.Through == 0 || pos.Through+1 == c.req.Source.OptStartSeq // a start may lie beyond the origin's end
+	unread := pos.Through == 0 || pos.Through+1 == c.req.Source.OptStartSeq // nothing was copied yet, and the configured start sequence may legitimately lie beyond the origin's last message
 	if unread || info.NumPending > 0 && info.Delivered.Stream >= pos.Through {
 		return nil
 	}

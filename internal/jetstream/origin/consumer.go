@@ -27,11 +27,11 @@ const (
 	maxTimeout = 16 * time.Second
 )
 
-// Consumers is the [Provider] that reads an origin through a push consumer, with nats-server's
-// protocol. It sends ordinary requests in the copy's account, so it reaches every origin that a
-// client of that account can reach. The zero value is ready to use.
+// Consumers is the [Provider] that reads an origin stream through a push consumer, with
+// nats-server's protocol. It sends ordinary requests in the account of the mirror or source, so it
+// reaches every stream that a client of that account can reach. The zero value is ready to use.
 type Consumers struct {
-	queued atomic.Int64 // bytes that all feeds have received and not yet confirmed
+	queued atomic.Int64 // bytes that all feeds together have received, and that are not yet confirmed as stored
 }
 
 // consumerFeed reads an origin stream through a consumer. After each failure it reports the error
@@ -39,14 +39,15 @@ type Consumers struct {
 type consumerFeed struct {
 	client
 	all     *Consumers
-	pos     command.CopyPosition // the last confirmed position
+	pos     command.CopyPosition // the last position that the mirror or source has confirmed as stored
 	unwatch func()
 
 	session *session // the current consumer's deliveries; nil while there is no consumer
 	current *batch   // the batch that awaits Confirm
 	pause   time.Duration
-	// doubtful is set if the last consumer failed without sending anything. Creating another one
-	// then does not prove that deliveries can arrive, so the reported error is not cleared yet.
+	// doubtful is set if the last consumer failed without sending anything. Successfully creating
+	// another consumer then does not prove that deliveries can arrive, so the error shown in
+	// STREAM.INFO is not cleared yet.
 	doubtful bool
 }
 
@@ -66,7 +67,7 @@ func (c *Consumers) Open(_ context.Context, req *Request) (Feed, error) {
 // when it goes down.
 func (f *consumerFeed) watchRoute() error {
 	rerouted := make(chan struct{}, 1)
-	watcher := f.req.Account.NewLeaf(broker.LeafOptions{Name: f.self.Name}) // this leaf only watches the subscriptions of others, and has none of its own
+	watcher := f.req.Account.NewLeaf(broker.LeafOptions{Name: f.self.Name}) // this broker.Leaf only observes other clients' subscriptions, and has none of its own
 	if _, err := watcher.Watch(f.prefix+".CONSUMER.>", func(in broker.Interest, _ bool) {
 		if strings.HasPrefix(in.Subject, f.prefix) { // ignore wider wildcards such as ">": their subscribers only listen, and do not serve the API
 			notify(rerouted)
@@ -83,8 +84,9 @@ func (f *consumerFeed) watchRoute() error {
 	return nil
 }
 
-// Release implements [Provider]. It deletes the durable consumer that a work queue or an interest
-// stream keeps for the copy, unless the copy's configuration has named that consumer.
+// Release implements [Provider]. It deletes the durable consumer that was created for the mirror or
+// source on a work-queue or interest stream. A consumer that the user named in the configuration is
+// left alone.
 func (c *Consumers) Release(ctx context.Context, req *Request) {
 	if req.Source.Consumer != nil {
 		return
@@ -143,16 +145,17 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 	return err
 }
 
-// start returns the position from which a new consumer continues.
+// start returns the position in the origin stream from which the deliveries of the new consumer c
+// continue.
 func (f *consumerFeed) start(c *consumerInfo) command.CopyPosition {
 	at := command.CopyPosition{Origin: c.identity, Through: f.pos.Through}
-	if c.Delivered.Consumer == 0 { // nothing was delivered yet, so no message before the consumer's start is missing
+	if c.Delivered.Consumer == 0 { // the consumer has delivered nothing yet, so it has skipped only messages that are not wanted
 		at.Through = max(at.Through, c.Delivered.Stream)
 	}
 	return at
 }
 
-// fail ends the session, reports why, and pauses.
+// fail ends the current consumer's session, reports the error, and pauses before the next attempt.
 func (f *consumerFeed) fail(ctx context.Context, err error) {
 	worked := false
 	if s := f.session; s != nil {

@@ -2,5 +2,6 @@
 
 package origin
 
-// answerEarly does nothing. In the mutant it answers flow control before the batch is stored.
+// answerEarly does nothing. In the deliberately faulty build mutant_copy, which tests must detect,
+// it answers a flow control request before the batch is stored.
 func answerEarly(*session, *batch) {}

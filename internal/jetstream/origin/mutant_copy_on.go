@@ -2,7 +2,8 @@
 
 package origin
 
-// AnswerEarly turns the mutant on: a feed answers flow control before the batch is stored.
+// AnswerEarly turns on a deliberate bug that tests must detect: a feed answers a flow control
+// request before the batch is stored.
 var AnswerEarly bool
 
 func answerEarly(s *session, b *batch) {

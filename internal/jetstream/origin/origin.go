@@ -24,21 +24,22 @@ type Request struct {
 	Config  *api.StreamConfig // the configuration of the copying stream when the feed is opened
 	UID     [16]byte          // the UID of the copying stream
 	Source  *api.StreamSource // Config.Mirror, or one of Config.Sources
-	Mirror  bool              // Source is a mirror; in Release, Config may no longer have it
+	Mirror  bool              // set if Source is a mirror's origin; needed because, when Release is called, Config may no longer have that mirror
 	// Position is how far the origin has been copied. The start options of Source apply only while
 	// [command.CopyPosition.Started] is false.
 	Position command.CopyPosition
-	// Report sets the error that STREAM.INFO and the status show until the next batch. A feed calls
-	// it if it has a problem and keeps waiting. It may be called from any goroutine.
+	// Report sets the error that STREAM.INFO and the server's status show for this origin, until
+	// the next batch arrives. A feed calls Report if it has a problem but keeps waiting. Report may
+	// be called from any goroutine.
 	Report func(error)
 }
 
 // Provider opens feeds, through which mirrors, sources and imports read their origin streams.
 type Provider interface {
-	// Open starts reading after the request's position. It may block until the origin is
-	// reachable, but must return when ctx ends. ctx lasts as long as the feed. After an error the
-	// driver calls Open again within a second, so a provider that must not ask so often waits in
-	// Open.
+	// Open starts reading the origin stream after the request's position. It may block until the
+	// origin is reachable, but must return when ctx ends. ctx lasts as long as the feed. After an
+	// error the caller calls Open again within a second. A provider that must not contact the
+	// origin that often has to wait inside Open.
 	Open(ctx context.Context, req *Request) (Feed, error)
 	// Release frees what the origin keeps for the copying stream, such as a durable consumer. It is
 	// called after Close if the copying stream was deleted or no longer has this origin.
@@ -51,8 +52,9 @@ type Feed interface {
 	// shows that the origin is alive, and writes nothing. A feed should return one as soon as it is
 	// open, because the first batch clears the error that STREAM.INFO shows.
 	Next(ctx context.Context) (*Batch, error)
-	// Confirm reports that the copy has stored the last batch and all earlier ones. They are
-	// durable, unless the batch is Repeatable. The feed may then reuse the batch's memory.
+	// Confirm tells the feed that the mirror, source or import has stored the last batch and all
+	// earlier ones. They are durable, unless the batch is Repeatable. The feed may then reuse the
+	// batch's memory.
 	Confirm(command.CopyPosition)
 	// Close ends the feed.
 	Close()
@@ -78,9 +80,9 @@ type Batch struct {
 // read through a consumer instead.
 var ErrNotServed = errors.New("the link does not serve this origin")
 
-// DivergedError is the error of Open or Next if the origin stream no longer has the history that was
-// already copied. A mirror then stops permanently, and a source continues at Resume. The feed of an
-// import must not return it.
+// DivergedError is the error of Open or Next if the origin stream no longer has the history that
+// was already copied. A mirror then stops permanently, and a source continues at the position
+// Resume. A feed that reads for an import must not return this error.
 type DivergedError struct {
 	// Resume has the origin's current identity, and the last sequence that both histories share.
 	// An identity other than the position's means that the origin was recreated. The same identity
@@ -136,14 +138,15 @@ func (f *Feeds) Open(ctx context.Context, req *Request) (Feed, error) {
 			return feed, err
 		}
 	}
-	if req.Config.Import != nil { // only the link serves an import; SetLink ends ctx
+	if req.Config.Import != nil { // an import can only be read over the link, so wait until SetLink installs a provider, which cancels ctx
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
 	return f.Consumer.Open(ctx, req)
 }
 
-// Release implements [Provider]. It calls both providers, because either may have served the copy.
+// Release implements [Provider]. It calls both the link's provider and Consumer, because the origin
+// may have been read through either.
 func (f *Feeds) Release(ctx context.Context, req *Request) {
 	if link := f.currentLink(); link != nil {
 		link.Release(ctx, req)

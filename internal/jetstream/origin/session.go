@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// Flow control lets an origin send 2 MiB ahead at first, and up to 32 MiB later. To bound
-	// memory, once all feeds together have queued maxQueued bytes, a session with more than
-	// ownQueue bytes stops taking messages. The consumer that replaces it starts with a small
-	// window again.
+	// Flow control lets an origin send 2 MiB ahead of what is confirmed at first, and up to 32 MiB
+	// later. To bound memory, once all feeds together have queued maxQueued bytes, a session that
+	// has queued more than ownQueue bytes stops taking messages. The consumer that replaces it
+	// starts at 2 MiB again.
 	maxQueued = 64 << 20
 	ownQueue  = 4 << 20
 	// maxStalls is how often an origin may repeat a flow control request that was already answered,
@@ -36,15 +36,15 @@ var (
 )
 
 // session receives the deliveries of one consumer and queues them in batches. After the first
-// failure it takes nothing more, so the queue never has a gap.
+// failure it accepts no more deliveries, so the queue never has a gap.
 type session struct {
 	*client
 	info    *consumerInfo
 	sub     *broker.Subscription
-	total   *atomic.Int64 // see Consumers.queued
+	total   *atomic.Int64 // the bytes queued by all feeds together; points to Consumers.queued
 	arrived chan struct{} // signals that the queue is no longer empty, or that err is set
 
-	// Owned by the feed's goroutine.
+	// Only the goroutine that calls the feed's methods uses these fields.
 	answered string // the flow control subject that was answered last
 	stalls   int    // how often the origin has repeated that flow control request
 
@@ -53,7 +53,7 @@ type session struct {
 	queued int // bytes in the queue and in the batch that awaits its confirmation
 	at     command.CopyPosition
 	last   consumer.AckRef // the last delivery
-	worked bool            // a new message or a heartbeat has arrived in order
+	worked bool            // set once a new message or a heartbeat has arrived without a gap, which shows that the consumer works
 	err    error
 }
 
@@ -130,8 +130,8 @@ func (s *session) control(m *broker.Msg) error {
 	return nil
 }
 
-// tail returns the batch that takes the next delivery, and extends it to the session's position.
-// The caller holds mu.
+// tail returns the queued batch to which the next delivery is to be added, and starts a new one if
+// necessary. It sets that batch's end to the session's current position. The caller holds mu.
 func (s *session) tail() *batch {
 	if n := len(s.queue); n == 0 || s.queue[n-1].full() {
 		s.queue = append(s.queue, batches.Get().(*batch))
@@ -158,8 +158,8 @@ func (s *session) take() (*batch, error) {
 	return b, nil
 }
 
-// next waits for a batch. It answers repeated flow control requests itself and returns no batch for
-// them, because any batch would clear the reported error.
+// next waits for a batch. It answers a repeated flow control request itself and returns no batch
+// for it, because any batch would clear the error that STREAM.INFO shows.
 func (s *session) next(ctx context.Context) (*batch, error) {
 	for {
 		b, err := s.take()
@@ -181,8 +181,9 @@ func (s *session) next(ctx context.Context) (*batch, error) {
 	}
 }
 
-// wait waits until something arrives. It gives up after three missed heartbeats, or soon after the
-// first if the origin cannot be behind a slow connection.
+// wait waits until something arrives from the consumer. It returns an error after 1.5 heartbeat
+// intervals of silence. For an external origin, whose connection may be slow, it waits 3.5
+// intervals.
 func (s *session) wait(ctx context.Context) error {
 	interval := min(max(s.info.Config.Heartbeat, heartbeat), domainHeartbeat)
 	patience := interval + interval/2
@@ -203,7 +204,8 @@ func (s *session) wait(ctx context.Context) error {
 	}
 }
 
-// confirm answers the flow control request of a batch that the copy has stored, and frees the batch.
+// confirm is called when a batch has been stored. It answers the batch's flow control request, and
+// frees the batch.
 func (s *session) confirm(b *batch) {
 	s.answer(b)
 	s.mu.Lock()
@@ -227,7 +229,8 @@ func (s *session) answer(b *batch) {
 		api.HeaderLastStream, strconv.FormatUint(b.last.Seq, 10)), nil)
 }
 
-// close ends the session, and reports whether its consumer has worked.
+// close ends the session, and reports whether its consumer ever sent a message or a heartbeat in
+// order.
 func (s *session) close() (worked bool) {
 	s.sub.Close()
 	s.mu.Lock()

@@ -6,7 +6,8 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// Answers collects the responses of one commit. Only the applying goroutine uses it.
+// Answers collects the responses to the records of one commit. Only the goroutine that applies the
+// records uses it.
 type Answers struct {
 	Replies tenant.Replies
 	scratch []byte
@@ -65,9 +66,10 @@ func (a *Answers) Reject(tag any, refused *api.Error) {
 	}
 }
 
-// Postpone handles the tag of a committed record that its stream will apply when it is back online.
-// A publish is not refused, because its message will be stored: Postpone reports true, and the
-// caller keeps the tag for [Answers.Applied]. A Call is rejected with reason.
+// Postpone handles the tag of a committed record that its stream will apply only when it is back
+// online. A publish must not be refused, because its message will be stored. For a publish,
+// Postpone therefore reports true, and the caller keeps the tag for a later [Answers.Applied]. A
+// [Call] is rejected with reason.
 func (a *Answers) Postpone(tag any, reason *api.Error) (keep bool) {
 	switch tag.(type) {
 	case *Publish, *Batch:
@@ -80,8 +82,8 @@ func (a *Answers) Postpone(tag any, reason *api.Error) (keep bool) {
 	return false
 }
 
-// Flush sends the responses, and then completes the Calls. So a Call's caller finds its command in
-// the stream's durable state.
+// Flush sends the queued responses to clients, and then passes each [Call] its result. The results
+// are held back until now so that a Call's caller finds its command in the stream's durable state.
 func (a *Answers) Flush() {
 	a.Replies.Flush()
 	batch.Settle(a.fast)

@@ -19,16 +19,17 @@ import (
 	"petiole/storage"
 )
 
-// Publish is attached to the proposal of a published message, and says where to send the PubAck.
-// Usually one CPU core writes it and another reads it.
+// Publish is attached to the proposal of a published message, and says where to send the PubAck. It
+// is usually written on one CPU core (by the publisher) and read on another (by the applier).
 type Publish struct {
 	Account *tenant.Account
 	Reply   []byte
 	room    [48]byte // inline storage for Reply; the inboxes of common clients fit
 }
 
-// tagBlock is a slice of unused tags. The publisher and the applier both access it in order, so the
-// CPU prefetches it. Pooling single tags would cost two cache misses per message.
+// tagBlock is a block of preallocated Publish tags. The publisher and the applier both access its
+// tags in order, so the CPU prefetches them. Pooling single tags would cost two cache misses per
+// message.
 type tagBlock struct{ tags []Publish }
 
 const blockTags = 128
@@ -48,7 +49,8 @@ func NewPublish(a *tenant.Account, reply []byte) *Publish {
 	return p
 }
 
-// AppendAck appends the named stream's response to a publish.
+// AppendAck appends to dst the PubAck, or the error, with which the named stream responds to a
+// publish.
 func AppendAck(dst []byte, name string, r *stream.Result) []byte {
 	if r.Refused != nil {
 		return api.AppendPubErr(dst, name, r.Refused)
@@ -72,8 +74,8 @@ func (b *Batch) AppendAck(dst []byte, name string, r *stream.Result) []byte {
 	return batch.AppendAck(dst, name, b.ID, r.Seq, uint64(b.Msgs), false)
 }
 
-// Ack is attached to the proposal of an acknowledgement. Reply gets an empty message when the
-// record is applied.
+// Ack is attached to the proposal of a consumer's acknowledgement. When the record is applied, an
+// empty message is published to Reply as confirmation.
 type Ack struct{ Reply string }
 
 // Call is attached to the proposal of a command whose caller wants the result. Done may run under
@@ -83,11 +85,11 @@ type Call struct{ Done func(Result) }
 // Result is the outcome of a [Call].
 type Result struct {
 	stream.Result
-	// Replica is the replica that applied the command. After a repair it differs from the one that
-	// proposed it.
+	// Replica is the replica that applied the command. If the stream was repaired meanwhile, this
+	// is not the replica for which the command was proposed.
 	Replica  *replica.Replica
 	Rejected *api.Error // why the command never reached its stream
-	Unknown  error      // ErrUnknown, or nil
+	Unknown  error      // ErrUnknown if the command may or may not take effect; otherwise nil
 	// Removals has a channel for each background removal of messages that the command started (see
 	// Begun), if this node serves the stream. Each channel yields the number of removed messages,
 	// or is closed when the node stops serving.
@@ -112,7 +114,7 @@ func Wait(log ordering.Proposer, life *lifecycle.Group, g storage.GroupID, rec [
 	ch := make(chan Result, 1)
 	propose := log.ProposeUrgent
 	switch command.KindOf(rec) {
-	case command.KindStreamCreate, command.KindStreamOf, command.KindPublish: // these commands must not use the log's reserved space
+	case command.KindStreamCreate, command.KindStreamOf, command.KindPublish: // these commands add data, so they must not use the log space that is reserved for a full disk
 		propose = log.Propose
 	}
 	if err := propose(g, &Call{Done: func(r Result) { ch <- r }}, rec); err != nil {

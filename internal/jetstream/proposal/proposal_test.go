@@ -18,7 +18,7 @@ func TestTagsKeepTheirReplies(t *testing.T) {
 }
 
 func TestTagOfRequestIsNotAllocated(t *testing.T) {
-	reply := []byte("_INBOX.0123456789abcdefghijkl.01234567") // as nats.go's Request makes it
+	reply := []byte("_INBOX.0123456789abcdefghijkl.01234567") // a reply subject of the form that nats.go's Request uses
 	if n := testing.AllocsPerRun(1000, func() { NewPublish(nil, reply) }); n > 0 {
 		t.Errorf("%v allocations for a reply of %d bytes", n, len(reply))
 	}

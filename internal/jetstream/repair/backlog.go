@@ -8,19 +8,19 @@ import (
 	"petiole/storage/wal"
 )
 
-// Backlog tracks the log records that an offline stream has not applied, until they are spilled or
-// applied. Records from before the stream went offline are read from the log. Later ones are also
-// kept in memory, so the log need not be read for them.
+// Backlog tracks the log records that an offline stream has not applied, until they are applied or
+// moved to the stream's spill file. Records from before the stream went offline are read from the
+// log. Later ones are also kept in memory, so the log need not be read for them.
 type Backlog struct {
 	mu      sync.Mutex
-	from    storage.LSN // the first record that the log must keep; 0: none
-	upTo    storage.LSN // the last LSN that must be read from the log; records holds the rest
+	from    storage.LSN // the oldest record that the log must keep for the stream; 0 if there is none
+	upTo    storage.LSN // the last LSN that must be read from the log; later records are in the field records
 	records []wal.Record
 }
 
-// Begin starts the backlog when the stream goes offline. holds is the first record that the stream
-// needs (0: none), last is the last committed record, and rest holds the records that are committed
-// but not applied.
+// Begin starts the backlog when the stream goes offline. The argument holds is the oldest log
+// record that the stream needs, or 0 if it needs none. last is the LSN of the last committed
+// record. rest lists the records that are committed but not applied.
 func (b *Backlog) Begin(holds, last storage.LSN, rest []wal.Record) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -30,7 +30,7 @@ func (b *Backlog) Begin(holds, last storage.LSN, rest []wal.Record) {
 	}
 	b.records = slices.Clone(rest)
 	for i := range b.records {
-		b.records[i].Tag = nil // the applier handles the proposer, which must not get a second response
+		b.records[i].Tag = nil // drop the tag: the applier responds to the proposer, which must not get a second response
 	}
 	b.upTo, b.from = rest[0].LSN-1, storage.Earlier(holds, rest[0].LSN)
 }
@@ -59,7 +59,8 @@ func (b *Backlog) Holds() storage.LSN {
 	return b.from
 }
 
-// InLog records that all records through last must be read from the log.
+// InLog discards the records held in memory, and notes that all records through the LSN last must
+// be read from the log.
 func (b *Backlog) InLog(last storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -73,8 +74,8 @@ func (b *Backlog) All() (from, upTo storage.LSN, records []wal.Record) {
 	return b.from, b.upTo, slices.Clip(b.records)
 }
 
-// Parked records that the log range and the first n records that All returned have been written to
-// the stream's spill file. The log need not keep them any more.
+// Parked is called after a result of All has been written to the stream's spill file: its whole LSN
+// range, and its first n records. The log need not keep those records any more.
 func (b *Backlog) Parked(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

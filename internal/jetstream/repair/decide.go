@@ -35,12 +35,12 @@ func decide(err error, stopping bool) outcome {
 }
 
 const (
-	// retryAfter is the longest that a repair waits after it has found the disk full. It retries
-	// earlier if free space grows by retryRoom bytes.
+	// retryAfter is the longest that a repair waits after it has found the disk full. The repair is
+	// retried earlier if free space grows by retryRoom bytes.
 	retryAfter = 30 * time.Second
 	retryRoom  = 1 << 20
-	// retryMapping replaces retryAfter for a file that could not be mapped into memory. It is
-	// longer because each attempt closes other files.
+	// retryMapping is used instead of retryAfter for a file that could not be mapped into memory.
+	// It is longer because each attempt to map the file makes other files close.
 	retryMapping = 10 * time.Minute
 )
 

@@ -9,8 +9,8 @@ import (
 	"petiole/internal/jetstream/filestore"
 )
 
-// MaxMessages limits the damaged messages that wait to be dropped one by one. Beyond it, their
-// whole files are repaired.
+// MaxMessages limits how many damaged messages may be queued to be dropped one by one. When the
+// queue is full, a file with a further damaged message is repaired as a whole.
 const MaxMessages = 4096
 
 // Message identifies a damaged message.
@@ -41,8 +41,8 @@ func (f *Found) AddFile(s *filestore.Store, err error) {
 	}
 }
 
-// AddMessage records that a message is damaged, and reports whether that is new. If full is set,
-// the queue has no room and the caller should have the whole file repaired.
+// AddMessage records that a message is damaged. added is false if that was already known. full is
+// true if the queue has no room; the caller should then have the whole file repaired.
 func (f *Found) AddMessage(m Message) (added, full bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -35,12 +35,13 @@ func NoRoomForFile(err error) bool {
 		vfs.IsNoSpace(err) && !IsDamage(err) && !errors.Is(err, storage.ErrFailed) && !errors.Is(err, ErrUnopened)
 }
 
-// ErrUnopened wraps the [space.Transient] error of a file that exists. Unlike a file that was never
-// created, it cannot be rebuilt from the log.
+// ErrUnopened wraps the error of an existing file that temporarily cannot be opened; see
+// [space.Transient]. Unlike a file that was never created, such a file cannot be rebuilt from the
+// log.
 var ErrUnopened = errors.New("the stream's file temporarily cannot be opened")
 
-// undamaged reports whether a stream that is offline for this cause needs only disk space, memory
-// or a descriptor.
+// undamaged reports whether a stream that is offline for this cause is intact, and only waits for
+// disk space, memory or a file descriptor.
 func undamaged(cause error) bool {
 	return space.NoAddresses(cause) || NoRoomForFile(cause) || space.Transient(cause)
 }
@@ -52,14 +53,16 @@ type Stream struct {
 	Since  time.Time
 	Backlog
 
-	// The following fields belong to the repair and to the code that rebuilds the stream.
-	Create  bool // the file may be missing: the log has all records, or the stream restarts empty
-	Accept  bool // open the file although it is a stale copy, because there is no other
+	// Only the repair, and the code that rebuilds the stream, use the following fields.
+	Create  bool // create the file if it is missing: either the log has all of the stream's records, or the stream restarts empty
+	Accept  bool // open the file although it is older than expected, because there is no newer one
 	Reports []msgstore.RepairReport
-	// Served calls fn, between checkpoints, with the store that the stream used while it was
-	// online. It is nil if the stream has not been online since the start, or the store is closed.
+	// Served calls fn with the store that the stream used while it was online. No checkpoint runs
+	// during the call. Served is nil if the stream has not been online since the start, or if that
+	// store is closed.
 	Served func(fn func(storage.Store) error) error
-	// Refuses is set once handlers respond to the stream's publishers with an error.
+	// Refuses is set once the stream's subjects have handlers that answer each publish with an
+	// error.
 	Refuses bool
 	// Unanswered identifies, by LSN, the publishers whose messages were committed but not applied.
 	// They get their responses when the stream has caught up.
@@ -68,19 +71,19 @@ type Stream struct {
 	repairing sync.Mutex                         // held during a repair, and while the stream's log records are written to its spill file
 	end       atomic.Pointer[context.CancelFunc] // cancels the repair
 	last      error                              // the error that the next attempt to salvage the files has to fix
-	whole     bool                               // the files form a valid store again
-	logged    bool                               // the lack of disk space has been logged
+	whole     bool                               // the files have been salvaged, and form a valid store again
+	logged    bool                               // a warning about the lack of disk space has been logged
 
 	deleted     atomic.Bool
 	quarantined atomic.Pointer[error] // why the stream cannot be repaired
 	waiting     atomic.Pointer[wait]  // set while the repair waits for disk space
-	ends        []func()              // callbacks of AtEnd
+	ends        []func()              // the callbacks registered with AtEnd
 }
 
 // ID returns the stream's account and name.
 func (d *Stream) ID() catalog.ID { return d.Record.ID() }
 
-// Group returns the stream's group.
+// Group returns the stream's group ID.
 func (d *Stream) Group() storage.GroupID { return storage.GroupID(d.Record.Group) }
 
 // Quarantined reports whether the stream cannot be repaired, and Waiting whether its repair waits
@@ -123,8 +126,8 @@ func (d *Stream) Refusal() *api.Error {
 	return api.ErrStreamOfflineReason.With("err", d.Reason())
 }
 
-// Close closes the store that the stream used while online, unless a repair has done so. It waits
-// for a running repair.
+// Close closes the store that the stream used while online, unless a repair has done so. If a
+// repair is running, Close first waits for it.
 func (d *Stream) Close() error {
 	d.repairing.Lock()
 	defer d.repairing.Unlock()

@@ -12,12 +12,12 @@ import (
 // cancelled. The zero value means that no repair is running.
 type Online struct {
 	running atomic.Bool
-	cancel  atomic.Pointer[context.CancelFunc] // nil unless the repair is long
-	holds   atomic.Uint64                      // the first record that the log must keep; 0: none
+	cancel  atomic.Pointer[context.CancelFunc] // cancels the repair; nil unless the file is so large that the repair counts as long
+	holds   atomic.Uint64                      // the oldest record that the log must keep; 0 if there is none
 }
 
-// Begin records the start of a repair. The repair must stop when the returned context ends, and
-// must call end.
+// Begin records the start of a repair. The repair must stop when the returned context is cancelled,
+// and must call the function end when it is over.
 func (o *Online) Begin(ctx context.Context, long bool) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	if long {
@@ -36,7 +36,8 @@ func (o *Online) Begin(ctx context.Context, long bool) (_ context.Context, end f
 func (o *Online) Running() bool { return o.running.Load() }
 func (o *Online) Long() bool    { return o.cancel.Load() != nil }
 
-// Yield cancels a long repair.
+// Yield cancels the running repair if it is a long one, so that it no longer keeps the log from
+// being trimmed.
 func (o *Online) Yield() {
 	if cancel := o.cancel.Load(); cancel != nil {
 		(*cancel)()
@@ -46,5 +47,5 @@ func (o *Online) Yield() {
 // Hold makes the log keep the stream's records starting at lsn, until the repair ends.
 func (o *Online) Hold(lsn storage.LSN) { o.holds.Store(uint64(lsn)) }
 
-// Holds returns the first record that the log has to keep; 0 if it needs none.
+// Holds returns the oldest record that the log has to keep for the repair, or 0 if there is none.
 func (o *Online) Holds() storage.LSN { return storage.LSN(o.holds.Load()) }

@@ -44,16 +44,16 @@ type Streams interface {
 
 // Log is the interface through which repairs use the log.
 type Log interface {
-	Oldest() storage.LSN  // the oldest record; 0 if the log is not open yet
-	Written() storage.LSN // the last record
+	Oldest() storage.LSN  // returns the LSN of the oldest record, or 0 if the log is not open yet
+	Written() storage.LSN // returns the LSN of the last record
 	// Hold calls fn with the oldest LSN, and blocks trimming until fn returns.
 	Hold(fn func(oldest storage.LSN))
-	// Scan calls fn for a group's records from from through upTo, lost for gaps, and note for
-	// segment summaries.
+	// Scan reads the log between the LSNs from and upTo. It calls fn for each record with the group
+	// ID g, the callback lost for each gap, and the callback note for each segment summary.
 	Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.SegmentSummary)) error
 }
 
-// Options configure Repairs. All but Salvage are required. Functions must not block.
+// Options configure Repairs. All fields are required except Salvage. The functions must not block.
 type Options struct {
 	Dir     layout.Dir
 	Log     *slog.Logger
@@ -63,7 +63,7 @@ type Options struct {
 	// Long is the file size, in bytes, at which a repair takes too long for other streams to wait
 	// for it.
 	Long    int64
-	Salvage func(dir string) (msgstore.RepairReport, error) // replaces the real salvage in tests
+	Salvage func(dir string) (msgstore.RepairReport, error) // if set, tests use it in place of the function that salvages a stream's damaged files
 
 	Ending          context.Context // done when the engine is closing
 	Stopping        func() bool     // reports whether the engine is closing or has failed
@@ -84,12 +84,12 @@ type Repairs struct {
 // New returns a Repairs with no offline streams.
 func New(o Options) *Repairs { return &Repairs{o: o} }
 
-// attempts limits how often the files are salvaged again because rebuilding the stream has found
-// more damage.
+// attempts limits how often a stream's files are salvaged in one repair. They are salvaged again
+// whenever rebuilding the stream finds more damage.
 const attempts = 3
 
-// firstRepairs is the longest that a start waits for repairs. Most finish quickly, and then clients
-// never see the stream offline.
+// firstRepairs is the longest that the server's start waits for repairs. Most repairs finish within
+// that time, and then clients never see the stream offline.
 const firstRepairs = 3 * time.Second
 
 // Start starts repairing the streams that recovery has found damaged, and waits up to firstRepairs.
@@ -129,7 +129,7 @@ func (r *Repairs) Repair(d *Stream) {
 	defer end()
 	d.end.Store(&end)
 	if !r.o.Streams.StillOffline(d) {
-		return // deleted, or repaired already
+		return // the stream has been deleted, or another attempt has already repaired it
 	}
 	d.waiting.Store(nil)
 	freed := r.o.Space.Freed.Load()
@@ -148,7 +148,7 @@ func (r *Repairs) Repair(d *Stream) {
 func (r *Repairs) stopping(d *Stream) bool { return r.o.Stopping() || d.Deleted() }
 
 func (r *Repairs) try(ctx context.Context, d *Stream) error {
-	if d.Served != nil { // keep the whole log: if only an older state of the file is intact, replay must start from there
+	if d.Served != nil { // keep all log records: if only an older state of the file is intact, replay must start from there
 		r.o.Records.Hold(d.Hold)
 	}
 	if long, err := r.TakesLong(d.Group()); err == nil && long {
@@ -192,9 +192,9 @@ func (r *Repairs) restore(ctx context.Context, d *Stream, rebuild func(*Stream) 
 	return err
 }
 
-// repairOpen repairs the file of a formerly online stream while it is still open, because the open
-// store has information that the file lacks. Then it closes the file. If this repair is not
-// possible, restore salvages the closed file.
+// repairOpen repairs the file of a stream that was online, before the file is closed, because the
+// open store knows things that the damaged file no longer has. Then it closes the file. If this
+// kind of repair is not possible, the method restore salvages the closed file.
 func (r *Repairs) repairOpen(ctx context.Context, d *Stream) error {
 	if d.Served == nil {
 		return nil
@@ -218,7 +218,7 @@ func (r *Repairs) repairOpen(ctx context.Context, d *Stream) error {
 				err = nil
 			}
 		}
-		_ = old.Close() // the log has everything that the store had in memory
+		_ = old.Close() // ignore the error: the log has everything that the store had in memory
 		return err
 	})
 }
@@ -227,8 +227,8 @@ func (r *Repairs) canRepairOpen(f *filestore.Store, cause error) bool {
 	return f.IsOpen() && r.o.Salvage == nil && !errors.Is(cause, msgstore.ErrStale) && !NoRoomForFile(cause) && !errors.Is(cause, ErrUnopened)
 }
 
-// Online reports whether a file can be repaired while its stream keeps serving, and whether that
-// repair is long.
+// Online reports whether a file can be repaired while its stream keeps serving, and whether the
+// file is so large that the repair will take long.
 func (r *Repairs) Online(g storage.GroupID, f *filestore.Store, cause error) (can, long bool) {
 	if r.o.Stopping() || !r.canRepairOpen(f, cause) {
 		return false, false
@@ -254,7 +254,7 @@ func (r *Repairs) salvageFile(ctx context.Context, dir string, replicated bool) 
 	}
 	o := msgstore.SalvageOptions{Context: ctx, Log: r.o.Log, LogFrom: r.o.Records.Oldest()}
 	if floor, err := msgstore.ReadHighWaterMark(dir); replicated || err == nil && floor.Applied > r.o.Records.Written() {
-		o.LogFrom = 0 // replay cannot help: the stream is replicated, or the log is new or an older copy
+		o.LogFrom = 0 // replaying the local log cannot restore anything: the stream is replicated, or the log is new or was restored from a backup
 	}
 	return msgstore.Salvage(dir, o)
 }
@@ -271,7 +271,7 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 		return nil
 	}
 	if !errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
-		return err // an I/O error: the file itself may be intact
+		return err // give up on an I/O error, because the file itself may be intact
 	}
 	// Nothing can be salvaged. The stream continues empty, after its last known sequence.
 	fresh := msgstore.RepairReport{File: path, KeysDoubtful: true, Damage: []string{err.Error()}}
@@ -291,9 +291,9 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 	return nil
 }
 
-// accept handles a file that is intact but older than expected: the stream continues with it. If
-// the file belongs to another stream, accept quarantines it, and the stream continues without a
-// file.
+// accept handles a file that is intact but older than expected, by letting the stream continue with
+// it. If the file turns out to belong to another stream, accept quarantines the file, and the
+// stream continues without one.
 func (r *Repairs) accept(d *Stream, stale *msgstore.StaleError) (err error) {
 	d.Accept = true
 	rep := msgstore.RepairReport{File: stale.File, KeysDoubtful: true, Damage: []string{stale.Error()}}
@@ -362,7 +362,8 @@ func (r *Repairs) quarantine(d *Stream, err error) {
 	r.o.WakeHousekeeper() // the housekeeper moves the stream's log records to its spill file
 }
 
-// Report counts, logs and announces a successful repair.
+// Report counts a successful repair, writes it to the server's log output, and publishes an
+// advisory.
 func (r *Repairs) Report(id catalog.ID, cause error, since time.Time, reports []msgstore.RepairReport) {
 	if undamaged(cause) && len(reports) == 0 {
 		r.o.Log.Info("a stream's files have been opened: it serves again", "stream", id.String(), "took", time.Since(since))

@@ -27,7 +27,7 @@ import (
 // engine is a fake engine whose rebuilds have scripted results.
 type engine struct {
 	r        *Repairs
-	rebuilds []error // the results of successive rebuilds; nil after the last
+	rebuilds []error // the results of successive calls of Rebuild; once the list is used up, they succeed
 	salvages []error
 	salvaged int
 	told     []*api.StreamDamagedAdvisory

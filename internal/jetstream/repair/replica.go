@@ -2,8 +2,8 @@ package repair
 
 import "petiole/storage"
 
-// SalvageReplica repairs the closed files of a replicated stream that has no other copy. rebuild
-// restores the stream from them, and may find more damage.
+// SalvageReplica repairs the closed files of a replica whose stream has no other replica left. The
+// callback rebuild restores the stream from the repaired files, and may find more damage.
 func (r *Repairs) SalvageReplica(d *Stream, rebuild func(*Stream) error) error {
 	if err := r.restore(r.o.Ending, d, rebuild); err != nil {
 		return err

@@ -40,7 +40,7 @@ func (r *Repairs) spillIdle(d *Stream) error {
 // space. The caller holds d.repairing.
 func (r *Repairs) spillBacklog(d *Stream) error {
 	if NoRoomForFile(d.Cause) && !d.Quarantined() {
-		return nil // the log must keep the stream's creation, or a start would report the file as lost
+		return nil // do not spill: the stream has no file yet, so the log must keep its creation record, or a start would report the file as lost
 	}
 	from, upTo, records := d.All()
 	err := r.write(d, from, upTo, records)
@@ -55,8 +55,8 @@ func (r *Repairs) spillBacklog(d *Stream) error {
 }
 
 // write copies a stream's log records between the LSNs from and upTo to its spill file, followed by
-// the records in after. Where the log may have lost records, it adds a Skip record with the number
-// of sequences to skip.
+// the records in the slice after. Where the log may have lost records, it adds a Skip record with
+// the number of sequences to skip.
 func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) error {
 	w := &backlogWriter{Writer: spill.NewWriter(r.o.Dir.FS, r.o.Dir.Stream(d.Group())), group: d.Group()}
 	if from <= upTo {
@@ -84,13 +84,13 @@ type backlogWriter struct {
 	*spill.Writer
 	group storage.GroupID
 	skip  uint64      // the number of sequences that lost records may have used
-	at    storage.LSN // the last lost record
+	at    storage.LSN // the LSN of the last lost record
 }
 
 func (w *backlogWriter) add(rec *wal.Record) error {
 	switch kind := command.KindOf(rec.Data); {
 	case kind == command.KindSkip:
-		w.skip = 0 // this Skip already covers the loss
+		w.skip = 0 // the log already has a Skip record for the lost records, so do not add another
 	case loss.StoresMessages(kind):
 		if err := w.leaveOut(); err != nil {
 			return err

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// maxSpare caps the free space, beyond LowWater, that an incoming snapshot must leave for other
-	// streams.
+	// maxSpare is the most free disk space that an incoming snapshot has to leave for other
+	// streams, in addition to LowWater.
 	maxSpare = 64 << 20
 	// emptyStore is enough space for the files of a store without messages.
 	emptyStore = 256 << 10
@@ -22,13 +22,15 @@ type Reservation struct {
 	bytes    int64
 }
 
-// Claim returns an empty reservation for a snapshot that replaces a file of the given length.
+// Claim returns an empty reservation for an incoming snapshot. replaces is the size in bytes of the
+// file that the snapshot will replace.
 func (s *Space) Claim(replaces int64) *Reservation { return &Reservation{s: s, replaces: replaces} }
 
-// Renew reserves more bytes for a snapshot that has already written some. The snapshot must leave
-// as much space free as it takes, up to maxSpare. One that halves the size of its stream's file may
-// use all space, because it may be the way out of a full disk. On failure Renew returns ENOSPC and
-// releases the reservation.
+// Renew reserves disk space for a snapshot's next write. written is the number of bytes that the
+// snapshot has written so far, and more is the number that it is about to write. The snapshot must
+// leave as much space free as it takes itself, up to maxSpare. But a snapshot that is at most half
+// as large as the file that it replaces may use all space, because it may be the way out of a full
+// disk. On failure Renew returns ENOSPC and releases the reservation.
 func (c *Reservation) Renew(written, more int64) error {
 	free, err := c.s.Free()
 	if err != nil {

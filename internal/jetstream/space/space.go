@@ -28,33 +28,33 @@ import (
 const (
 	ballastName = "ballast"
 	// FirstBallast is the initial size of the ballast, the file that reserves disk space for
-	// checkpoints. It applies until the streams have stored that many bytes of messages, because
-	// the ballast only has to cover the data that is not checkpointed.
+	// checkpoints. The ballast keeps this size until the streams have stored that many bytes of
+	// messages, because it only has to cover data that is not checkpointed yet.
 	FirstBallast = 2 << 20
 	maxBallast   = 32 << 20
 	MinBallast   = 1 << 20
-	// LowWater is the space that publishing leaves free. Without it, a purge could not be
-	// checkpointed.
+	// LowWater is the disk space that publishing must leave free. Without that space, a purge could
+	// not be checkpointed.
 	LowWater = 2 << 20
-	// Margin is the free space below which the engine evicts messages that exports allow to be
-	// dropped.
+	// Margin is the free disk space below which the engine starts to evict messages that exports
+	// can do without, such as those that the hub already has.
 	Margin = 16 << 20
 	// The ballast, a file that reserves disk space, takes at most 1/ballastPart of the free space.
 	ballastPart = 16
 	// Retry is the delay before work that found the disk full is retried.
 	Retry = time.Second
-	// ballastRetry is the delay before the housekeeper tries to recreate the file that reserves
-	// disk space, after it was removed.
+	// ballastRetry is how long after the removal of the ballast, the file that reserves disk space,
+	// the housekeeper tries to recreate it.
 	ballastRetry = 15 * time.Second
 )
 
-// Options configure a Space. All but Capacity are required. Functions must not block.
+// Options configure a Space. All fields are required except Capacity. The functions must not block.
 type Options struct {
 	FS              vfs.FS
 	Dir             string
 	Log             *slog.Logger
 	Capacity        int64       // limit of the bytes in use in all streams' files; 0: no limit
-	Stored          func() bool // reports whether enough messages have been stored to reserve more disk space than FirstBallast
+	Stored          func() bool // reports whether the streams have stored enough messages that the disk reserve should grow beyond FirstBallast
 	WakeHousekeeper func()
 	Retry           func() // retries all work that needs disk space
 	Closing         func() bool
@@ -67,21 +67,22 @@ type Space struct {
 
 	LogFull atomic.Bool // the log has no space for another segment
 	Full    atomic.Bool // a checkpoint or a catalog save found the disk full
-	Short   atomic.Bool // less than Margin is free
-	// Unsettled is set if a Skip record, which records the sequences of lost log records, could not
-	// be written because the log was full.
+	Short   atomic.Bool // the disk has less free space than Margin
+	// Unsettled is set if the log was too full to take a Skip record. Such a record keeps a stream
+	// from reusing the sequences of lost log records, and must be written before the stream takes
+	// messages.
 	Unsettled atomic.Bool
 	Freed     atomic.Uint64 // the number of times that space has become available again
 	FileBytes atomic.Int64  // bytes in use in the streams' files; counted only with a Capacity
 	FewFiles  atomic.Bool   // a file could not be opened, so the evictor should close others
-	Serving   atomic.Bool   // the evictor is running and can close files
+	Serving   atomic.Bool   // recovery is over, so the goroutine that closes idle files (the evictor) is running
 
 	ballast  atomic.Int64
 	mu       sync.Mutex
 	since    time.Time // when the disk became full; zero if it is not full
 	err      error
 	retry    *time.Timer
-	reserved int64 // the sum of all reservations
+	reserved int64 // the bytes of disk space that are reserved for all incoming snapshots together
 }
 
 // New returns a Space that assumes that the disk is not full.
@@ -105,7 +106,8 @@ func Transient(err error) bool {
 		(vfs.IsNoFiles(err) || vfs.IsNoSpace(err) || errors.Is(err, syscall.ENOMEM))
 }
 
-// OnLog is the log's callback. full is set if the log has no space for another segment.
+// OnLog is called by the write-ahead log when it runs out of disk space or has space again. full is
+// set if the log has no space for another segment.
 func (s *Space) OnLog(full bool) {
 	s.LogFull.Store(full)
 	if !full {
@@ -133,8 +135,8 @@ func (s *Space) Lacks(err error) {
 // Free returns the number of free bytes on the file system.
 func (s *Space) Free() (int64, error) { return s.o.FS.Free(s.o.Dir) }
 
-// Tight returns an error if publishing must stop, because the little disk space that is left is
-// needed to checkpoint purges and deletions.
+// Tight returns an error if publishing must stop because the disk is nearly full. The remaining
+// space is needed to checkpoint purges and deletions.
 func (s *Space) Tight() error {
 	if free, err := s.o.FS.Free(s.o.Dir); err == nil && free < LowWater {
 		return fmt.Errorf("%w: less than %d bytes are left", syscall.ENOSPC, LowWater)
@@ -145,8 +147,8 @@ func (s *Space) Tight() error {
 	return nil
 }
 
-// Low stops publishing because the disk is nearly full. Unlike Lacks, it does not give up the
-// reserved disk space. why is the error from Tight.
+// Low stops publishing because the disk is nearly full. Unlike Lacks, it does not delete the file
+// that reserves disk space. The argument why is the error that Tight returned.
 func (s *Space) Low(why error) {
 	s.Full.Store(true)
 	s.changed(why)
@@ -164,7 +166,8 @@ func (s *Space) Try() {
 	s.retry.Reset(Retry)
 }
 
-// Found records that the work which found the disk full has succeeded.
+// Found records that the disk has space again: the work that had failed for lack of space has
+// succeeded.
 func (s *Space) Found() {
 	if s.Full.Load() {
 		s.Full.Store(false)
@@ -179,7 +182,8 @@ func (s *Space) Again() {
 	s.o.WakeHousekeeper()
 }
 
-// changed updates the state, and logs when the disk becomes full or has space again.
+// changed updates the record of whether and since when the disk is full. It logs a message when the
+// disk becomes full or has space again.
 func (s *Space) changed(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -268,7 +272,7 @@ func (s *Space) dropBallast() {
 		}
 		return
 	}
-	if err := s.o.FS.SyncDir(s.o.Dir); err != nil && !IsFull(err) { // the sync makes the space available
+	if err := s.o.FS.SyncDir(s.o.Dir); err != nil && !IsFull(err) { // sync the directory, because the deleted file's space becomes available only then
 		s.o.Fail(fmt.Errorf("giving up the ballast: %w", err)) // a failed sync is fatal, because the directory's other entries may be lost
 		return
 	}
@@ -277,8 +281,8 @@ func (s *Space) dropBallast() {
 }
 
 const (
-	// filesWait is how long With waits for the evictor to free a descriptor before it returns the
-	// error.
+	// filesWait is how long the method With keeps retrying while no file descriptor is free. After
+	// that it returns the error.
 	filesWait  = 10 * time.Second
 	FilesRetry = 5 * time.Millisecond
 )
@@ -289,7 +293,7 @@ func (s *Space) With(fn func() error) error {
 	err := fn()
 	wait := filesWait
 	if NoAddresses(err) {
-		wait = Retry // give up sooner: the stream can wait offline
+		wait = Retry // give up sooner on a lack of address space: the stream can go offline and wait there
 	}
 	for begun := time.Now(); (vfs.IsNoFiles(err) || NoAddresses(err)) && s.Serving.Load() && !s.o.Closing() && time.Since(begun) < wait; err = fn() {
 		s.FewFiles.Store(true)

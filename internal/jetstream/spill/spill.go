@@ -67,7 +67,7 @@ func versionOf(b []byte) (version byte, ok bool) {
 type Writer struct {
 	fs    vfs.FS
 	dir   string
-	had   int64 // the file's original size
+	had   int64 // the file's size before this Writer added records
 	end   int64 // the offset of the next write
 	known map[key]struct{}
 	buf   []byte
@@ -86,14 +86,16 @@ type key struct {
 
 func (p *Writer) path() string { return filepath.Join(p.dir, FileName) }
 
-// begin indexes the records that the file already has, once.
+// begin reads which records the file already has, so that Add can skip them. It does so only on its
+// first call.
 func (p *Writer) begin() error {
 	if p.known != nil {
 		return nil
 	}
 	p.known = map[key]struct{}{}
 	var err error
-	// Damaged parts, and the records after them, stay in the file.
+	// New records are appended at the very end. Damaged parts, and the records after them, stay in
+	// the file.
 	p.had, err = Scan(p.path(), func(r *wal.Record, sum uint32) error {
 		p.known[key{r.LSN, sum}] = struct{}{}
 		return nil
@@ -155,7 +157,8 @@ func (p *Writer) Finish() (err error) {
 	return p.Close(err)
 }
 
-// Close closes the file. If err is not nil, Close removes the added records and returns err.
+// Close closes the file. If err is not nil, Close first removes the records that this Writer has
+// added, and returns err.
 func (p *Writer) Close(err error) error {
 	if err != nil && p.open != nil {
 		err = errors.Join(err, p.open.Truncate(p.had))
@@ -173,13 +176,13 @@ func (p *Writer) Close(err error) error {
 // Gap is an unreadable part of a file.
 type Gap struct {
 	Offset        int64
-	After, Before storage.LSN // the records around the gap; 0 if there is none
-	Room          uint64      // the most records that fit in the gap; 0 if the gap is the header
+	After, Before storage.LSN // the gap lies after the record with the LSN After, and before the one with the LSN Before; 0 if there is no such record
+	Room          uint64      // the most records that could fit in the gap; 0 if only the file's header is unreadable
 }
 
-// Scan calls fn for each record in a file, and lost for each gap between the records or after the
-// last one. fn may keep the record's data. Scan returns the file's length. A missing file has no
-// records.
+// Scan calls fn for each record in a spill file. It calls the callback lost for each unreadable
+// part between the records or after the last one. fn may keep the record's data. Scan returns the
+// file's length. A missing file has no records.
 func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap)) (size int64, err error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

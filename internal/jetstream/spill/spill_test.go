@@ -10,7 +10,7 @@ import (
 	"petiole/storage/wal"
 )
 
-// A spill file of another version is neither ignored nor removed.
+// A spill file in an unknown format version is neither ignored nor removed.
 func TestParkedLogOfAnotherVersion(t *testing.T) {
 	path := filepath.Join(t.TempDir(), FileName)
 	if err := os.WriteFile(path, append(Header(Version+1), "........................................"...), 0o600); err != nil {

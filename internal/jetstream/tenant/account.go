@@ -13,14 +13,15 @@ import (
 
 // Limits holds an account's limits. Where a field is zero, only the server's limit applies.
 type Limits struct {
-	MaxMemory, MaxStore             int64 // bytes in all memory streams and all file streams; negative: none allowed
+	MaxMemory, MaxStore             int64 // limits on the bytes in all memory streams and in all file streams; a negative value allows none
 	MaxStreams                      int
-	MaxConsumers                    int // per stream
-	MaxAckPending                   int // per consumer
+	MaxConsumers                    int // the most consumers that each stream may have
+	MaxAckPending                   int // the highest max_ack_pending that a consumer may have
 	MaxMemoryStream, MaxStoreStream int64
 	NeedMaxBytes                    bool // every stream must set max_bytes
 
-	// Tiers, if set, are the limits by number of replicas. The fields above then repeat those of R1.
+	// Tiers, if set, holds separate limits for streams with each number of replicas. The fields
+	// above then repeat the limits for streams with one replica.
 	Tiers map[int]*Limits
 }
 
@@ -36,7 +37,7 @@ type Account struct {
 	limits       atomic.Pointer[Limits] // nil if the account has no JetStream
 	used, remote counters               // usage on this node, and on the other nodes of a cluster
 
-	// Only Replies uses the following fields.
+	// Only the type Replies uses the following fields.
 	replies   *broker.Publisher
 	unflushed bool
 }
@@ -64,7 +65,7 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 		most, each, exceeded = l.MaxMemory, l.MaxMemoryStream, api.ErrMemoryResourcesExceeded
 	}
 	reserved, n := max(cfg.MaxBytes, 0), 1
-	if isNew && l.MaxStreams > 0 || most > 0 && cfg.MaxBytes > 0 { // only these limits depend on the other streams
+	if isNew && l.MaxStreams > 0 || most > 0 && cfg.MaxBytes > 0 { // go through the account's other streams only for the limits that depend on them
 		for other := range others {
 			n++
 			if other.Storage == cfg.Storage {
@@ -105,7 +106,8 @@ func (a *Account) ConsumerLimits(replicas int) consumer.Limits {
 // Domain returns the server's JetStream domain, or "".
 func (a *Account) Domain() string { return a.quota.Domain }
 
-// WithDomain adds the domain, if there is one, to the JSON of an acknowledgement. It changes ack.
+// WithDomain adds the JetStream domain, if there is one, to the JSON of a PubAck. It modifies ack
+// in place.
 func (a *Account) WithDomain(ack []byte) []byte {
 	if a.Domain() == "" {
 		return ack
@@ -149,7 +151,8 @@ func (l *Limits) document() api.AccountLimits {
 	}
 }
 
-// unlimited converts a limit to the API's form: -1 is no limit, and 0 permits nothing.
+// unlimited converts a limit from the form in Limits to the API's form, in which -1 means no limit
+// and 0 means that nothing is allowed.
 func unlimited[T int | int64](limit T) T {
 	if limit == 0 {
 		return -1
@@ -157,11 +160,11 @@ func unlimited[T int | int64](limit T) T {
 	return max(limit, 0)
 }
 
-// Replies buffers the replies of one commit, by account. An engine has one, which only the
-// applying goroutine uses.
+// Replies buffers the replies to the records of one commit, by account. An engine has one, and only
+// the goroutine that applies the records uses it.
 type Replies struct {
 	accounts []*Account
-	own      *broker.Publisher // if set, the only publisher used; see NewReplies
+	own      *broker.Publisher // if set, all replies go through this publisher; see NewReplies
 }
 
 // NewReplies returns a Replies for this account only, for a stream that applies records on its own

@@ -10,16 +10,17 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Settings apply to all accounts of a server, and do not change. 0 is no limit.
+// Settings apply to all accounts of a server, and do not change while it runs. A limit of 0 means
+// no limit.
 type Settings struct {
-	Domain                         string // needs no escaping in JSON
-	MaxAckPending, MaxRequestBatch int    // per consumer
+	Domain                         string // the JetStream domain; must contain no character that needs escaping in JSON
+	MaxAckPending, MaxRequestBatch int    // upper limits for these settings of each consumer
 	MaxHAAssets                    int    // limit of replicated streams on this node
 }
 
 // Quota holds the server's limits, max_mem and max_file, and the usage of all accounts.
 type Quota struct {
-	Settings // set before the first request
+	Settings // must be set before the first API request is served
 
 	log                 *slog.Logger
 	maxMemory, maxStore atomic.Int64 // 0 or less: no limit
@@ -75,7 +76,8 @@ func (q *Quota) Refuse(memory bool, bytes int) {
 	}
 }
 
-// Exceeded names the limit that refuses messages, or returns "".
+// Exceeded returns the configuration key of the server limit that is currently refusing messages,
+// or "".
 func (q *Quota) Exceeded() string {
 	r := q.refused.Load()
 	if r == nil {
@@ -88,7 +90,8 @@ func (q *Quota) Exceeded() string {
 	return r.limit()
 }
 
-// CheckStream refuses a stream whose max_bytes, added to that of the others, exceeds the quota.
+// CheckStream refuses a stream if its max_bytes, added to the max_bytes of all other streams,
+// exceeds the server's limit.
 func (q *Quota) CheckStream(cfg *api.StreamConfig, others iter.Seq[*api.StreamConfig]) error {
 	memory := cfg.Storage == api.MemoryStorage
 	limit := q.maxStore.Load()

@@ -18,7 +18,7 @@ type Registry struct {
 	mu        sync.Mutex                            // guards the fields below
 	accounts  map[string]*Account                   // the accounts used so far
 	limits    map[string]Limits                     // the limits of the accounts that have JetStream
-	subscribe func(*Account) []*broker.Subscription // nil before Serve
+	subscribe func(*Account) []*broker.Subscription // subscribes an account to the JetStream subjects; nil until Serve is called
 	subs      []*broker.Subscription
 }
 
@@ -70,7 +70,8 @@ func (r *Registry) Serve(subscribe func(*Account) []*broker.Subscription) {
 	}
 }
 
-// Close ends the subscriptions made for Serve. Later accounts get none.
+// Close ends the subscriptions that the callback of Serve has made. Accounts that are added later
+// get no subscriptions.
 func (r *Registry) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

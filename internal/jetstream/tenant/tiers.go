@@ -19,8 +19,9 @@ func (l *Limits) For(replicas int) *Limits {
 // Permits reports whether a client may ask for the given number of replicas.
 func (l *Limits) Permits(replicas int) bool { return l.Tiers == nil || l.Tiers[replicas] != nil }
 
-// payer returns the tier whose storage limit a stream counts against. That is R1 if the account has
-// no tier for the stream, as when the cluster has added replicas to a stream that edges fill.
+// payer returns the tier (a number of replicas) against whose storage limit a stream counts. It
+// returns 1 if the account has no limits for the stream's number of replicas. That happens when the
+// cluster itself has added replicas to a stream that edges export to.
 func (l *Limits) payer(replicas int) int {
 	if l.Tiers[replicas] == nil {
 		return 1
@@ -28,7 +29,8 @@ func (l *Limits) payer(replicas int) int {
 	return replicas
 }
 
-// Usage holds the bytes in an account's replicas, by tier.
+// Usage holds the bytes that an account's streams use, with one element for each tier, that is,
+// each number of replicas.
 type Usage [numTiers]struct {
 	Memory, Store int64 `json:",omitempty"`
 }
@@ -79,12 +81,13 @@ func (a *Account) Use(memory bool, replicas int, n int64) {
 }
 
 // Room reports whether the account's limits allow n more bytes in a stream with the given number of
-// replicas. A tier's limit counts a message once. A limit without tiers counts every replica.
+// replicas. If the account has limits per number of replicas (tiers), a message counts once.
+// Otherwise it counts once for each replica.
 func (a *Account) Room(memory bool, replicas, n int) bool {
 	return a.RoomAfter(memory, replicas, int64(n))
 }
 
-// RoomAfter is Room for a change of the usage, which may be negative.
+// RoomAfter is like Room, but n is a change in the number of bytes used, and may be negative.
 func (a *Account) RoomAfter(memory bool, replicas int, n int64) bool {
 	l := a.limits.Load()
 	if l == nil {
