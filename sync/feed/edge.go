@@ -151,6 +151,10 @@ func (e *Edge) Open(ctx context.Context, req *origin.Request) (origin.Feed, erro
 		return f, nil
 	}
 	f.fail(ctx, err)
+	if ctx.Err() != nil { // the copy is ending, and Release may have run while this call held the state
+		f.refused = false
+		state.forget()
+	}
 	f.Close()
 	if denied := frame.CodeOf(err) == frame.CodeDenied || errors.Is(err, errOldHub); denied && !isImport && settings.HubAPI {
 		return nil, origin.ErrNotServed // let the engine read the hub's stream through a consumer instead, which the edge may be permitted to create

@@ -170,6 +170,11 @@ func (e *hubSession) onWant(content []byte) error {
 	if e.feeds[id] != nil {
 		return frame.Errorf(frame.CodeProtocol, "feed %d is already open", id)
 	}
+	if w.Import { // an edge has one import of a stream, so an earlier failure no longer describes it
+		maps.DeleteFunc(e.feeds, func(_ uint64, f *hubFeed) bool {
+			return f.req.Import && f.req.Stream == w.Stream && f.status.Error != ""
+		})
+	}
 	if len(e.feeds) >= maxFeeds || e.running >= 2*maxFeeds {
 		e.s.Send(control(typeEnd, id, appendFailure(nil, frame.Errorf(frame.CodeBusy, "an edge may copy at most %d streams of its hub", maxFeeds))))
 		return nil
