@@ -479,8 +479,8 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (*Manifest
 }
 
 // moveUp moves the contents of tmp into its parent dir, which is a mount point and cannot be
-// replaced. The files by which Open recognizes a store move last, so that a half-moved store is not
-// mistaken for a complete one.
+// replaced. The files by which Open recognizes a store move last, so that all other files are in
+// place before dir looks like a store.
 func moveUp(tmp, dir string) error {
 	entries, err := os.ReadDir(tmp)
 	if err != nil {

@@ -156,7 +156,7 @@ func (s *Store) Stat() (*Stat, error) {
 			st.Damage = append(st.Damage, err.Error())
 		}
 	}
-	if w, err := s.written(); err == nil { // ignore an error: it means that meta.db is damaged, which was reported above
+	if w, err := s.written(); err == nil { // if the write counters in meta.db are unreadable, report them as 0
 		st.Written, st.Amplification = w, w.Amplification()
 	}
 	t := &st.Total

@@ -16,9 +16,9 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// The test kills a process at many points while it erases messages and does other work, and may
-// also destroy the file's newest meta page. The file must then match its last checkpoint or the one
-// before.
+// The test simulates a killed process by copying the store's files at many points while the store
+// erases messages and does other work. Each copy must match the last checkpoint. A copy whose
+// newest meta page is destroyed may match the checkpoint before that instead.
 func TestEraseKilled(t *testing.T) {
 	n := 2
 	if s, err := strconv.Atoi(os.Getenv("ERASE_SEEDS")); err == nil {

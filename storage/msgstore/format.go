@@ -56,8 +56,8 @@ import (
 // A second file holds the store's high-water mark; see highwater.go.
 const (
 	version = 2
-	// firstVersion is the oldest format version of a value that this program reads. Any other
-	// version alters the seed of the value's checksum.
+	// firstVersion is the format version whose checksums use the sealer's seed unchanged. Any
+	// other version alters the seed; see sealer.sum.
 	firstVersion = 2
 	overhead     = 5
 	// identitySize is the length of the content under "identity".

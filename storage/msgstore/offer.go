@@ -68,8 +68,8 @@ func (o *offer) find(base Base) []byte {
 	content := make([]byte, 0, min(o.length, 2*sliceBytes))
 	for want := o.seqs; len(want) > 0; {
 		before := len(want)
-		// Ignore a read error. It leaves the messages incomplete, so the hash check below rejects
-		// them.
+		// Ignore a read error. If it keeps an offered message from being read, the checks below
+		// return nil.
 		_ = base.Range(want[0], func(m storage.Message) bool {
 			if m.Seq == want[0] {
 				content, want = appendMessage(content, &m), want[1:]

@@ -25,9 +25,8 @@ func (l *Log) Trim(below storage.LSN) error {
 	return l.trim(below)
 }
 
-// Horizon returns the highest LSN up to which the log can be trimmed while keeping at least keep
-// bytes. That LSN is the first of a segment. If the log is shorter than keep, Horizon returns
-// Oldest.
+// Horizon returns the first LSN of the newest segment that must stay for the log to keep at least
+// keep bytes. If the log is shorter than keep, Horizon returns Oldest.
 func (l *Log) Horizon(keep int64) storage.LSN {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// tall creates a file with one tree of three levels and two small trees. It returns the path, the
-// page size and the large tree's root.
+// tall creates a file with one large tree of that many keys, and two small trees. It returns the
+// path, the page size and the large tree's root.
 func tall(t *testing.T, keys int) (path string, size int64, root uint64) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "db")
@@ -74,7 +74,7 @@ func check(t *testing.T, path string) (reads int, err error) {
 // CheckBranches reads each branch page once. It reads hardly any leaf pages, which make up most of
 // the file.
 func TestCheckBranchesReadsBranches(t *testing.T) {
-	const keys = 1500 // gives a tree of three levels: two keys per leaf, and about 13 leaves per branch
+	const keys = 1500 // gives three levels of branch pages: two keys per leaf, and about 13 leaves per branch
 	path, size, _ := tall(t, keys)
 	reads, err := check(t, path)
 	if err != nil {
