@@ -89,8 +89,8 @@ func cycleCandidates(edges []*edge) (list []*edge) {
 	return list
 }
 
-// peel marks each vertex that has no incoming edge in the slice gone, and repeats that on the
-// remaining graph until no such vertex is left. A vertex on a cycle is never marked.
+// peel sets gone[i] for each vertex i that has no incoming edge, and repeats that on the remaining
+// graph until no such vertex is left. A vertex on a cycle is never marked.
 func peel(next [][]int, gone []bool) {
 	ways := make([]int, len(next))
 	for i := range next {

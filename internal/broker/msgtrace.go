@@ -204,8 +204,8 @@ func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 		}
 		return ""
 	}
-	// A message with a traceparent header is traced to the account's TraceDest. The client needs no
-	// permission to publish there.
+	// A message with a sampled traceparent header and no Nats-Trace-Dest may be traced to the
+	// account's TraceDest. The client needs no permission to publish there.
 	own := c.acc.set.Load()
 	t := &Trace{dest: first(headerTraceDest), account: c.acc.name}
 	elsewhere := t.dest == "" && hasSampledTraceparent(ev.Header) && rand.IntN(100) < cmp.Or(own.TraceSampling, 100)

@@ -363,7 +363,7 @@ func (s *Server) SetClusterURLs(urls []string) {
 
 // ClientAddrs returns the "host:port" addresses at which remote clients can reach the server. That
 // is the advertised address, or else the listening address. An unspecified listening host, such as
-// 0.0.0.0, yields one address per network interface.
+// 0.0.0.0, yields all global unicast addresses of the machine, or 127.0.0.1 if it has none.
 func (s *Server) ClientAddrs() []string {
 	if a := s.set.Load().Advertise; a != "" {
 		return []string{a}

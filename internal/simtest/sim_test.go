@@ -96,7 +96,7 @@ type sim struct {
 
 	// The simulation keeps two models: base is the state that is durable, and tail is the state
 	// that is acknowledged. They differ only with a sync interval. ops lists the operations that
-	// base does not include, and tail includes the first done of them.
+	// base does not include, and the field done is the number of them that tail includes.
 	base, tail *world
 	ops        []*op
 	done       int

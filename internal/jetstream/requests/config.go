@@ -322,8 +322,8 @@ func CheckUpdate(old, cfg *api.StreamConfig) *api.Error {
 }
 
 // SameConfig reports whether two normalized configurations are equivalent. a is the stored one. The
-// "_nats." keys in its metadata are ignored, because older versions stored them when clients sent
-// them back.
+// version keys in its metadata, such as "_nats.ver", are ignored, because older versions stored
+// them when clients sent them back.
 func SameConfig(a, b *api.StreamConfig) bool {
 	stored := *a
 	stored.Metadata = api.WithoutVersions(a.Metadata)

@@ -168,9 +168,9 @@ func (d *Delivery) changeUnlogged(name string, cmd []byte, lasts *consumer.Lasts
 	return true, proposal.Err(res, err)
 }
 
-// LogConsumers starts writing consumers' state to the log where cfg, the stream's next
-// configuration, requires that and the current one does not. The caller must block consumer changes
-// until cfg is applied.
+// LogConsumers starts writing a consumer's state to the log if the stream configuration cfg
+// requires that and the state is not written there yet. cfg may be the stream's next configuration.
+// The caller must then block consumer changes until cfg is applied.
 func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 	d.r.Lock()
 	defer d.r.Unlock()

@@ -259,8 +259,9 @@ func (m *Machine) cutAged(first, below uint64) uint64 {
 }
 
 // agesUniformly reports whether max_age applies to all messages alike, with none exempt. The result
-// must be the same on a replica that has restarted. So it must not depend on two things that a
-// restart changes: the entries of removed messages in ttls.never, and how far findTTLs has got.
+// must be the same on a replica that has restarted. A restart changes ttls.never in two ways, which
+// must not affect the result: it drops the entries of removed messages, and it adds the messages
+// that an unfinished findTTLs scan has not reached yet.
 func (m *Machine) agesUniformly() bool {
 	if m.cfg.SubjectDeleteMarkerTTL > 0 || m.removing(findTTLs) {
 		return false

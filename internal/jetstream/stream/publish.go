@@ -132,8 +132,8 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 }
 
 // mapped applies the subject transform. places is how far the message's sequence will be beyond the
-// stream's last one. That sequence seeds any random tokens in the transform, so that every replay
-// produces the same subject.
+// stream's last one. That sequence and the message's time seed any random tokens in the transform,
+// so that every replay produces the same subject.
 func (m *Machine) mapped(subject string, at int64, places uint64) string {
 	if m.transform != nil {
 		if to, ok := m.transform.ApplySeeded(subject, uint64(at)^(m.store.State().Last+places)<<40); ok {
