@@ -114,7 +114,8 @@ func (t *Trust) pins() []pin {
 	return t.learned.trusted(t.configured)
 }
 
-// Learn adds the certificate fingerprints that a trusted hub has announced, and stores them.
+// Learn stores the certificate fingerprints that a trusted hub has announced. They replace those
+// that the same hub announced before.
 func (t *Trust) Learn(data []byte) error {
 	var pins []pin
 	for ; len(data) >= sha256.Size && len(pins) < maxPins; data = data[sha256.Size:] {

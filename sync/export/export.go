@@ -93,7 +93,7 @@ type LazyStore interface {
 // State is the edge's stored progress of one export: from one stream instance to one hub stream.
 type State struct {
 	UID         frame.UID
-	Incarnation uint64 // identifies the start of the edge under which messages are being sent; 0 if the export never started
+	Incarnation uint64 // the number under which messages are sent, which changes after a restart of the edge or a divergence from the hub; 0 if the export never started
 	Base        uint64 // first sequence sent under the current incarnation number
 	Origin      uint64 // first sequence that the export ever covered
 	// Adopted says that the edge did not start the incarnation, but continued one that the hub

@@ -38,9 +38,10 @@ func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bo
 }
 
 // shared returns the last sequence up to which the edge's copy and the hub's stream have the same
-// history, or 0 if they share none. An epoch is the period from one start of the hub's stream to
-// the next. shared finds the newest epoch that is in both lists, and returns the lower of the two
-// sequences at which it ends. The edge's last epoch ends at through, and the hub's at last.
+// history, or 0 if they share none. An epoch is a period in which one hub node serves the stream
+// without interruption. shared finds the newest epoch that is in both lists, and returns the lower
+// of the two sequences at which it ends. The edge's last epoch ends at through, and the hub's at
+// last.
 func shared(own []command.Epoch, through uint64, hubs []command.Epoch, last uint64) uint64 {
 	end := func(list []command.Epoch, i int, last uint64) uint64 {
 		if i+1 < len(list) {

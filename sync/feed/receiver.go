@@ -53,7 +53,7 @@ type edgeFeed struct {
 
 	lane      *frame.Reader
 	origin    string
-	epochs    []command.Epoch // the hub's list of the stream's epochs (one for each start of the stream)
+	epochs    []command.Epoch // the hub's list of the stream's epochs (periods in which one node served it without interruption)
 	newEpochs bool            // the list in epochs differs from the stored one, and must be stored with the next batch
 	batch     *changes        // the last batch, without its messages
 	refused   bool            // the hub has ended the feed with an error

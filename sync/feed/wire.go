@@ -79,7 +79,7 @@ type grant struct {
 	Origin string           `json:"origin"`
 	Config api.StreamConfig `json:"config"`
 	Valid  bool             `json:"valid"`
-	// Epochs holds encoded epochs of the stream (one for each start). If More is set, the edge
+	// Epochs holds encoded epochs of the stream; see [command.Epoch]. If More is set, the edge
 	// appends them to its own list. Otherwise they replace that list.
 	Epochs []byte `json:"epochs,omitempty"`
 	More   bool   `json:"more,omitempty"`

@@ -215,11 +215,11 @@ func DecodeOffer(content []byte) (Offer, error) {
 // Position is an export's progress at the hub. The hub stores it atomically with the messages.
 type Position struct {
 	Incarnation uint64
-	Through     uint64       // every sequence up to and including this one is stored, or was reported as missing
+	Through     uint64       // every sequence up to and including this one is stored, was rejected, or was reported as missing
 	Chain       Chain        // the hash chain over this incarnation's messages and gaps up to Through
 	History     []ChainPoint // last sequence and hash of each of the latest batches, oldest first; the last batch ends at Through
-	Gaps        uint64       // number of sequences that the edge has reported as missing so far
-	Msgs        uint64       // number of messages received so far
+	Gaps        uint64       // number of sequences that the edge reported as lost or that the hub's stream rejected
+	Msgs        uint64       // number of messages stored so far
 	// Past lists where earlier incarnations ended, oldest first. Only an Accept carries it. It is
 	// nil from an older hub.
 	Past []IncarnationEnd

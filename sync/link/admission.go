@@ -153,7 +153,7 @@ func (c *edgeConn) close() {
 	explained := carrier.Explain(cause, c.id.Addr, h.silence())
 	reason := explained.Error()
 	if bye.Code == frame.CodeShutdown {
-		reason = bye.Text // the reason that the edge gave is more useful than the context's error
+		reason = bye.Text // the hub's own reason for closing is more useful than the context's error
 	}
 	if bye.Code == frame.CodeProtocol || bye.Code == frame.CodeTooLarge {
 		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)

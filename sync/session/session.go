@@ -17,8 +17,7 @@ const HelloTimeout = 10 * time.Second
 
 // Limits of the content of one frame on the control lane, in bytes.
 const (
-	// ControlLimit applies to every frame, including the hello, to which MaxResponse does not
-	// apply.
+	// ControlLimit applies to the hello, and to all other frames except those that MaxResponse covers.
 	ControlLimit = 64 << 10
 	// MaxResponse applies to frames from a hub that has [frame.FeatureRequests].
 	MaxResponse = 2 << 20
@@ -73,8 +72,8 @@ type Service struct {
 	// Review is called at a hub when the edge's rights may have changed, and once after Start.
 	Review func()
 	// Closed is called when the session's goroutines have ended, even if Start was never called. At
-	// a hub, the same edge's next session waits a few seconds for Closed to return before it calls
-	// Start.
+	// a hub, the same edge's next session waits for Closed to return before it calls Start, but only
+	// for a few seconds.
 	Closed func()
 }
 

@@ -56,8 +56,8 @@ func (s *Session) Wrote() {
 	}
 }
 
-// Written returns a channel that receives a value after each call of Wrote. Only one goroutine may
-// receive from it.
+// Written returns a channel that receives a value after Wrote is called. Several calls may yield
+// one value. Only one goroutine may receive from the channel.
 func (s *Session) Written() <-chan struct{} { return s.written }
 
 // Unanswered reports whether something was written since the count of received packets reached

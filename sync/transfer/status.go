@@ -25,7 +25,7 @@ type ExportStatus struct {
 	First       uint64   `json:"first"`       // first sequence held here
 	Last        uint64   `json:"last"`        // last durable sequence here
 	Through     uint64   `json:"through"`     // hub holds everything up to here
-	Incarnation uint64   `json:"incarnation"` // identifies the start of the edge that the export is sent under; 0 if it has not started
+	Incarnation uint64   `json:"incarnation"` // starts at 1 and rises when the stream diverges from the hub (see frame.Generation); 0 if the export has not started
 	Base        uint64   `json:"base"`
 	Regressions uint64   `json:"regressions"` // number of times that the stream diverged from the hub, because it lost its newest messages or was restored
 	LagMsgs     uint64   `json:"lag_msgs"`    // messages that wait for the hub

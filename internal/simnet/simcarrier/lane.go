@@ -18,7 +18,7 @@ const window = 512 << 10
 type lane struct {
 	c        *conn
 	peer     *lane
-	announce *[]*lane // the peer's accept queue, to which the lane is added when its first bytes arrive
+	announce *[]*lane // the accept queue of this end's connection, to which the lane is added when its first bytes arrive
 
 	arrived         bytes.Buffer
 	unread          int   // bytes written here that the peer has not read
