@@ -92,10 +92,10 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 	return nil
 }
 
-// superseded is called for a record that creates a stream. It reports whether recovery already
-// knows a later stream of the same name. A name is reused only after a deletion, so the stream with
-// the higher group ID is the one that exists. If the known stream is the earlier one, superseded
-// deletes it, because the record of its deletion may be lost.
+// superseded is called before recovery adds a stream, from a creation record or as a replica. It
+// reports whether recovery already knows a later stream of the same name. A name is reused only
+// after a deletion, so the stream with the higher group ID is the one that exists. If the known
+// stream is the earlier one, superseded deletes it, because the record of its deletion may be lost.
 func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record) bool {
 	had := storage.GroupID(0)
 	if s := a.streams.get(id); s != nil {

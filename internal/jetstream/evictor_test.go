@@ -107,7 +107,7 @@ func TestMoreStreamsThanFiles(t *testing.T) {
 		const streams = 30
 		dir, system := t.TempDir(), &descriptors{limit: 16}
 		limited := func(o *Options) { o.MaxOpenStores, o.openStore = 8, system.openStore }
-		n := startInProcess(t, dir) // this first start can keep all files open, so it checkpoints nothing, and the next start has to replay records into every stream
+		n := startInProcess(t, dir) // this first start can keep all files open, so it need not checkpoint the publishes below, and the next start has to replay records into every stream
 		_, js := n.connect()
 		createNumbered(t, js, streams)
 		if err := n.e.Checkpoint(); err != nil {

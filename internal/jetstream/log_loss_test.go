@@ -345,8 +345,8 @@ func TestLossOfOthersAtRest(t *testing.T) {
 	}
 }
 
-// All log records before the only remaining segment are lost. The loss is reported, and the lost
-// sequences are skipped only once.
+// The log's only segment is overwritten with zeros, so all its records are lost. The loss is
+// reported, and the lost sequences are skipped only once.
 func TestLossOfWholeLog(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()

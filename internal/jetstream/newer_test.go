@@ -48,7 +48,7 @@ func TestNewerFormats(t *testing.T) {
 		}
 		return from
 	}
-	// value returns a function that changes the format version of one value in a database.
+	// value changes the format version of one value in a database.
 	value := func(path, bucket, key string, version byte, sum func(content string) uint32) error {
 		db, err := bbolt.Open(path, 0o600, nil)
 		if err != nil {

@@ -139,8 +139,7 @@ func testLostProposals(t *testing.T) {
 		if err := errors.Join(nc.PublishRequest(subject, reply, nil), nc.FlushWithContext(testContext(t))); err != nil {
 			t.Fatal(err)
 		}
-		// If there is a response, it arrives before the response to a later request, so a short
-		// wait is enough.
+		// Some requests get no response, so wait only briefly.
 		m, err := nextMsg(sub, 200*time.Millisecond)
 		if err != nil {
 			return ""

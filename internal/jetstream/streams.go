@@ -27,8 +27,8 @@ type streamSet struct {
 	// reserved holds the names of the replicated streams. Such a stream exists, and its name is
 	// taken, even while it is not online.
 	reserved map[catalog.ID]bool
-	// shared is set once all has returned the online map to a caller. The next change must then
-	// copy the map first.
+	// shared is set once the method snapshot has returned the online map to a caller. The next
+	// change must then copy the map first.
 	shared atomic.Bool
 }
 

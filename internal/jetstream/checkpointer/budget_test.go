@@ -46,8 +46,8 @@ func TestCrowded(t *testing.T) {
 	}
 }
 
-// named returns one load for each memtable size in tables. The streams are called a, b, c and so
-// on.
+// named returns loads with the given memtable sizes and oldest needed log records. Either list may
+// be nil. The streams are called a, b, c and so on.
 func named(tables, holds []int) []load {
 	var all []load
 	for i := range max(len(tables), len(holds)) {

@@ -157,8 +157,7 @@ func TestKeepBudget(t *testing.T) {
 	}
 }
 
-// A long repair is cancelled when it keeps the log from being trimmed to its budget, and not
-// earlier.
+// A long repair is cancelled when it keeps the log above half of its budget, and not earlier.
 func TestLongRepairYields(t *testing.T) {
 	for newest, want := range map[storage.LSN]int{50: 0, 80: 1} {
 		r := newRig(t, newest)

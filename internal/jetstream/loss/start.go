@@ -83,7 +83,7 @@ func (s Start) End(log uint32, written, newest storage.LSN, budget int64) (l wal
 	}
 	l = wal.Lost{First: written + 1, Last: newest, Uncertain: true}
 	if s.From == 0 {
-		return l, true // the last stop was clean and needed no log record, so no message is lost
+		return l, true // no record is known to be needed, as after a clean stop, so assume that no message was lost
 	}
 	if other {
 		l.First = s.From

@@ -216,8 +216,8 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 
 // checkHistory returns [DivergedError] if the origin stream's last sequence is below pos. It asks
 // for the origin's stream info, and a request that permissions deny gets no response at all. So it
-// waits only a few times rtt, the duration of the previous request, and skips the check if no
-// response comes.
+// waits only four times rtt, the duration of the previous request, but at least maxPause. It skips
+// the check if no response comes.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
 	unread := pos.Through == 0 || pos.Through+1 == c.req.Source.OptStartSeq // nothing was copied yet, and the configured start sequence may legitimately lie beyond the origin's last message
 	if unread || info.NumPending > 0 && info.Delivered.Stream >= pos.Through {

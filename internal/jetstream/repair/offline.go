@@ -61,8 +61,8 @@ type Stream struct {
 	// during the call. Served is nil if the stream has not been online since the start, or if that
 	// store is closed.
 	Served func(fn func(storage.Store) error) error
-	// Refuses is set once the stream's subjects have handlers that answer each publish with an
-	// error.
+	// Refuses is set once the stream's subjects have handlers that answer clients' publishes with
+	// an error.
 	Refuses bool
 	// Unanswered identifies, by LSN, the publishers whose messages were committed but not applied.
 	// They get their responses when the stream has caught up.
