@@ -115,9 +115,9 @@ func (g *Group) do(event func()) {
 	g.h.flush()
 }
 
-// drive calls the function event under the mutex, and lets raft process the result. It sends
-// nothing: the caller must call Host.flush after its last call of drive. A panic stops only this
-// replica.
+// drive calls the function event under the mutex, and lets raft process the result. The resulting
+// messages may stay queued, so the caller must call Host.flush after its last call of drive. A
+// panic stops only this replica.
 func (g *Group) drive(event func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

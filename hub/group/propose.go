@@ -26,7 +26,7 @@ const (
 type proposer struct {
 	serving   uint64  // the term in which proposals are accepted, or 0
 	batches   []batch // the batches of commands that are not submitted to raft yet; new commands go into the last one
-	kicked    bool    // the last batch should be submitted to raft now, even if it is not full
+	kicked    bool    // the last batch need not fill up; it is submitted once fewer than pipeline entries are uncommitted
 	owed      int     // how many batches must still be submitted to raft before the leadership is handed over
 	quiet     bool    // the state machine has stopped proposing, because the leadership is being handed over
 	submitted []batch // the batches that were submitted to raft and are not applied yet

@@ -58,7 +58,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		case err == nil && pos.Through >= in.Through:
 			done(position(pos), nil)
 			return nil
-		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // fail unless waiting for space can help; waiting cannot help a batch without messages, which is refused as full only by a sealed stream
+		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // fail unless waiting for space can help; a batch without messages needs no space, although a sealed stream refuses it as full
 			done(position(pos), t.failure(err))
 			return nil
 		}

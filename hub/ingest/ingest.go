@@ -40,7 +40,7 @@ type Options struct {
 	// Cluster is nil on a single hub.
 	Cluster Cluster
 	// Revoked reports whether an invited edge's device key was revoked or replaced. The node that
-	// leads the stream calls it too, because the node that the edge is connected to may have an
+	// leads the stream calls it, because the node that the edge is connected to may have an
 	// outdated registry. The function must not block, and may be nil.
 	Revoked func(edge string) bool
 	// Template is the configuration of streams that are created for exports;

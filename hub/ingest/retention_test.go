@@ -142,8 +142,9 @@ func TestKeepOnClientsStream(t *testing.T) {
 	}
 }
 
-// An exported work queue keeps the messages that the hub has stored for a future consumer, and the
-// export's status says so. With the outbox option, it keeps them only for consumers that exist.
+// An exported work queue keeps its messages for a future consumer even after the hub has stored
+// them, and the export's status says so. With the outbox option, it keeps them only for consumers
+// that exist.
 func TestOutbox(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)

@@ -30,7 +30,7 @@ func (x *export) rewrite(m *command.IngestMsg) {
 // If a stream stores only the first part of a command, it computes that hash itself from the stored
 // messages. So each changed message must be the last of its command.
 func (x *export) writeRewritten(rest command.Ingest, done func(frame.Position, error)) error {
-	var failed atomic.Pointer[error] // the first error of any of the batch's commands; the later commands fail with it too
+	var failed atomic.Pointer[error] // the first error of any of the batch's commands; it is reported as the outcome of the whole batch
 	note := func(_ frame.Position, err error) {
 		if err != nil {
 			failed.CompareAndSwap(nil, &err)

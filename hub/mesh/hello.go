@@ -108,7 +108,8 @@ func (n *node) isAlive() bool {
 // register adds a new session. If two nodes dial each other at once, it decides which session
 // stays: the one that already has all its connections, and otherwise the one that the node with the
 // lower id has dialled. If the node with the lower id finds its own dial accepted, that session
-// always stays, because acceptance proves that the other end has no complete session.
+// replaces even a complete one that the other node has dialled, because the acceptance proves that
+// the other end has no complete session.
 func (m *Mesh) register(n *node) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

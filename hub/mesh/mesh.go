@@ -112,7 +112,7 @@ type Mesh struct {
 	reached map[string]string        // the name of the node that was reached at each address
 	trouble map[string]string        // the last dial error, by address
 
-	unrouted map[string]time.Time // for each node that was disconnected because its route was removed from the configuration, the time when that happened, by name; guarded by mu
+	unrouted map[string]time.Time // for each node that was disconnected because no configured routes connect it to this node any more, the time when that happened, by name; guarded by mu
 
 	dropped sync.Map // maps a node's name to an *atomic.Uint64 that counts the messages dropped in all sessions with that node
 }

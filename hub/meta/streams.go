@@ -12,8 +12,8 @@ import (
 )
 
 // KeyGrow is a key in a stream's metadata. With the value "true", it makes the stream grow to three
-// replicas as nodes become available. [api.MetaIngest] does the same. The growth ends when a client
-// sets the number of replicas explicitly.
+// replicas once there are three suitable nodes. [api.MetaIngest] does the same. The stream no longer
+// grows after a client has changed its number of replicas.
 const KeyGrow = "petiole.grow"
 
 const grownReplicas = 3

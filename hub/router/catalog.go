@@ -21,8 +21,7 @@ const (
 	catalogWait = 3 * time.Second
 )
 
-// catalog keeps the list of this cluster's streams up to date that the gateway announces to other
-// clusters.
+// catalog updates the list of this cluster's streams that the gateway announces to other clusters.
 type catalog struct {
 	ready chan struct{} // closed once all other clusters are connected, or the node has stopped waiting for them
 
