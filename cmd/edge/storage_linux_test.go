@@ -43,8 +43,8 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// await waits until the log matches the regular expression pattern, and returns the first capture
-// group.
+// await waits until the log matches the regular expression pattern, and returns the last capture
+// group, or the whole match if the pattern has no group.
 func (l *logBuffer) await(t *testing.T, pattern string) string {
 	t.Helper()
 	re := regexp.MustCompile(pattern)

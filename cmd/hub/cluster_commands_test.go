@@ -88,8 +88,8 @@ func TestPlanRecovery(t *testing.T) {
 	}
 }
 
-// A drained node is ready to stop only if, for each stream, the replicas on other nodes are up to
-// date, form a majority and include the leader.
+// A drained node is ready to stop only if, for each stream, the up-to-date replicas on other nodes
+// form a majority, and the leader is on another node.
 func TestDrainReport(t *testing.T) {
 	r := drainReport{Node: "a"}
 	add := func(name, leader string, third admin.ReplicaState, settled bool) {

@@ -231,10 +231,10 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 			return nil, Exit(ExitConfig, err)
 		}
 	}
-	if next.HubUnknown != "" && cur.Uplink != nil { // the saved description of the joined hub is unreadable, so keep the link that is working
+	if next.HubUnknown != "" && cur.Uplink != nil { // the saved description of the joined hub is unreadable, so refuse the reload and keep the link that is working
 		return nil, Exit(ExitConfig, errors.New(next.HubUnknown))
 	}
-	if next.PlanUnknown() && cur.Plan != nil { // the hub's plan is unreadable, so keep the current one; without a plan, the imports in it would be deleted
+	if next.PlanUnknown() && cur.Plan != nil { // the hub's plan is unreadable, so refuse the reload; without the plan, the imports in it would be deleted
 		return nil, Exit(ExitConfig, errors.New("cannot read "+config.PlanFile+" in the store: restart the edge, and the hub sends the plan again"))
 	}
 	var refused []*config.Problem

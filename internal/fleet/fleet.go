@@ -144,7 +144,7 @@ type Export struct {
 	Oldest       time.Time `json:"oldest,omitzero"` // time of the oldest waiting message
 	Comes        float64   `json:"comes_per_second"`
 	Leaves       float64   `json:"leaves_per_second"`
-	Lost         uint64    `json:"lost_msgs"` // messages that were lost before the hub stored them
+	Lost         uint64    `json:"lost_msgs"` // messages that the edge acknowledged and that were lost, for any [Cause]
 	// Damaged and Rejected are parts of Lost: messages lost to disk damage, and messages that the
 	// hub's stream refused because of its settings.
 	Damaged  uint64 `json:"damaged_msgs,omitempty"`

@@ -90,7 +90,7 @@ func (l *Ledger) Recent(now time.Time) bool {
 	return l.Refused.Recent(now) || slices.ContainsFunc(l.Lost[:], func(c Count) bool { return c.Recent(now) })
 }
 
-// Shift adds d to all times in the ledger, which converts them from one machine's clock to
+// Shift adds d to the time Last of each count, which converts it from one machine's clock to
 // another's.
 func (l *Ledger) Shift(d time.Duration) {
 	l.Refused.shift(d)

@@ -47,7 +47,8 @@ type Options struct {
 	// may be nil.
 	Fleet func() (fleet.Report, bool)
 	// Guard returns a handler that passes requests with a valid login to full, whose response names
-	// the edges, and other requests to public. If Guard is nil, no login is needed.
+	// the edges. Requests that need a login and have no credentials go to public. If Guard is nil,
+	// no login is needed.
 	Guard func(full, public http.Handler) http.Handler
 	// Page serves all paths other than the endpoints. If it is nil, / lists the endpoints.
 	Page    http.Handler

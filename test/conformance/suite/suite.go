@@ -74,7 +74,7 @@ type test struct {
 
 // Run prepares the suites and runs them in a sandbox.
 func Run(ctx context.Context, o Options) (_ Results, err error) {
-	// The sandbox runs as another user, who must be able to enter this working directory.
+	// The sandbox may run as another user, who must be able to enter this working directory.
 	work, err := os.MkdirTemp("", "petiole-conformance-")
 	if err != nil {
 		return nil, err

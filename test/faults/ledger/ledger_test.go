@@ -69,7 +69,7 @@ func simulate(t *testing.T, seed uint64) (err error) {
 		s.startHub()
 		s.startEdge()
 		r.verify()
-		if seed%3 == 0 { // begin every third seed with a restore of the edge, which few seeds would reach by chance
+		if seed%3 == 0 { // the first call only backs the edge up; without this early backup, few seeds would get to a restore
 			r.restoreEdge()
 		}
 		for range steps {

@@ -39,8 +39,8 @@ type mutant struct {
 	rig     string // the name of the rig that must detect the mutant, or goTest
 	args    []string
 	needs   []string // the intact programs that the rig needs in addition to the mutant: edge, hub
-	// evidence is the text that the rig must print. A failure with another message does not count
-	// as detecting the mutant.
+	// evidence is a regular expression that the rig's output must match. A failure with another
+	// message does not count as detecting the mutant.
 	evidence string
 	// module is the Go module that contains the test to run. If it is empty, that is the module of
 	// edge and hub.

@@ -151,7 +151,7 @@ func subscribe(ctx context.Context, at, other *nats.Conn, below string) error {
 	return nil
 }
 
-// idle measures the traffic of an idle link during one ping interval.
+// idle measures the traffic of an idle link over o.pings whole ping intervals.
 func (o options) idle(ctx context.Context, s *rig.Site) error {
 	s.Permissions = `publish: "alarm.>", subscribe: "cmd.>"`
 	m, edge, stop, err := linked(ctx, s, `live: [{ up: "alarm.>" }, { down: "cmd.>" }]`)

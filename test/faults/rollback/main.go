@@ -435,7 +435,7 @@ func (t *test) both(ctx context.Context) error {
 		}
 	}
 	// Messages published from here on are in no copy of either store, so restoring both stores
-	// loses them. The checks therefore accept them as present or missing.
+	// loses them. They are recorded in a separate ledger, which is discarded at the restore.
 	kept := t.ledger
 	for _, back := range []struct {
 		what       string

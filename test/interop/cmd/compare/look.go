@@ -137,8 +137,8 @@ func (p *peer) lookAtStream(v view, name string) error {
 		p.seen.stream = held
 	}
 	v["messages of "+name] = strings.Join(lines, "\n")
-	// List the fields that are not compared, because nats-server reports varying values for them if
-	// the stream is empty.
+	// List the fields that are not compared. Times always differ between the servers. For an empty
+	// stream, nats-server also reports varying values in the other fields below.
 	gone := []string{"first_ts", "last_ts"}
 	if state.Messages == 0 {
 		gone = append(gone, "first_seq", "deleted", "num_deleted")

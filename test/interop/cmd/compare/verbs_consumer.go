@@ -84,7 +84,8 @@ func pull(p *peer, args object, number int) (string, error) {
 	return p.outcome(b, args)
 }
 
-// outcome waits for the end of a pull request, unless the request has a long expiry.
+// outcome waits for the end of a pull request that has no_wait or expires within a second. It does
+// not wait for other requests.
 func (p *peer) outcome(b *box, request object) (string, error) {
 	r, err := decode[struct {
 		Batch   int
