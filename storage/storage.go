@@ -84,8 +84,8 @@ type Message struct {
 
 // Size returns the number of bytes that the message counts towards a stream's limits.
 func (m *Message) Size() uint64 {
-	// nats-server counts 8 (seq), 8 (time), 2 (subject length), 4 (header length) and 8 (checksum)
-	// bytes in addition to the contents.
+	// nats-server counts 4 (record length), 8 (seq), 8 (time), 2 (subject length) and 8 (checksum)
+	// bytes in addition to the contents, and 4 more for the length of a header.
 	n := len(m.Subject) + len(m.Data) + 22 + 8
 	if len(m.Header) > 0 {
 		n += len(m.Header) + 4

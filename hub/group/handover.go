@@ -16,9 +16,9 @@ const (
 	retryTicks = 30 // how many ticks after a failed hand-over of the leadership the next automatic one may begin
 )
 
-// Transfer hands the leadership to the voter that the argument to names, or to the most suitable
-// voter if that is 0. It returns when another replica leads and this replica's state machine has
-// stopped serving.
+// Transfer hands the leadership to the given voter. If the ID is 0, it chooses the most suitable
+// voter. It returns when another replica leads and this replica's state machine has stopped
+// serving.
 func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
 	// Allow some time to find a successor, because a new leader has had no responses from its
 	// followers yet.

@@ -73,8 +73,8 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 			}
 		}
 
-		// That one edge writes to a stream does not let other edges write to it by wildcard, unless
-		// edges have written all of the stream's messages.
+		// A wildcard right covers an existing stream only if edges have written all of its messages.
+		// One edge's write to the stream is not enough.
 		for _, stream := range []string{"KV_own", "FRESH"} {
 			if target, err = open(stream, stream); err != nil {
 				t.Fatal(err)

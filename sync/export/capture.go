@@ -41,8 +41,7 @@ type Location struct {
 	// Draining says that the export's new messages go to another stream. The stream named here is
 	// offered only for older messages that the hub may lack.
 	Draining bool
-	// Captured says that the edge created the stream for an export (a capture stream). This can be
-	// true even if Only is set.
+	// Captured says that the edge created the stream for an export (a capture stream).
 	Captured bool
 	// Only lists the subjects to export; nil: the whole stream.
 	Only []string

@@ -39,8 +39,8 @@ type record struct {
 	put      time.Time    // when the latest durable write was attempted
 }
 
-// maxStreams bounds how many streams that the export no longer uses keep separate counts in a
-// record, so that the record fits into one page of the file [LazyFileName].
+// maxStreams bounds the number of an export's former streams that have their own counts in a
+// record. The record must fit into one page of the file [LazyFileName].
 const maxStreams = 8
 
 func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }

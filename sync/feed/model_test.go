@@ -33,7 +33,7 @@ type history struct {
 	keys   int
 	filter string
 	puts   int
-	busy   int             // the hub's stream is changed at random after each of this many further batches
+	busy   int             // counts down with each batch; while it is above zero, the test changes the hub's stream after a batch
 	steady map[string]bool // keys that the edge must have: it had them when it was last up to date, and the hub has had them ever since
 	due    map[string]bool // payloads of the hub's messages, all of which the edge's consumer must get
 	seen   map[string]bool // payloads of the messages that the edge's consumer has acknowledged

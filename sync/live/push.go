@@ -17,6 +17,7 @@ import (
 //
 // The client's end treats the deliver subject X like a reply subject: it rewrites X to
 // _PR_.ID.TAG.X in the request that creates the consumer, and the deliveries return like replies.
+// ID names the edge, and TAG is an HMAC that only the client's end can make (see reply.go).
 // So an edge can neither receive nor disturb another edge's deliveries, and neither end has to
 // store anything about a consumer.
 //

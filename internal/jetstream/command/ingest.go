@@ -37,7 +37,7 @@ const (
 type Ingest struct {
 	Edge        string   // the edge's identity
 	UID         [16]byte // UID of the edge's stream
-	Incarnation uint64   // increases when the edge's history may have been truncated
+	Incarnation uint64   // a new number whenever the edge's history may have been truncated, as by a restart
 	Base        uint64   // first sequence that the edge exports under this incarnation number
 	First       uint64   // first sequence covered by the batch
 	Through     uint64   // last sequence covered
