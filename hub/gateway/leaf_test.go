@@ -88,12 +88,12 @@ func TestRequestsToAnEdge(t *testing.T) {
 // request's original reply subject.
 func TestRequestsFromAnEdge(t *testing.T) {
 	simulate(t, leafNodes, func(t *testing.T, w *world) {
-		e := w.nodes["a2"].edge("_PR_.ID.>")
+		e := w.nodes["a2"].edge("_PR_.ABCDEFGHIJKLMNOP.>")
 		for _, at := range leafNodes {
 			for _, user := range []string{"inboxes", "responder"} {
 				w.nodes[at].answer(user, at+"."+user)
 				rest()
-				for _, reply := range []string{"_PR_.ID.TAG._INBOX.x", "_PR_.ID.TAG._PR_.UP.TAG._GR_.c.n._INBOX.x", "_PR_.ID.TAG.other"} {
+				for _, reply := range []string{"_PR_.ABCDEFGHIJKLMNOP.0123456789ab._INBOX.x", "_PR_.ABCDEFGHIJKLMNOP.0123456789ab._PR_.UP.TAG._GR_.c.n._INBOX.x", "_PR_.ABCDEFGHIJKLMNOP.0123456789ab.other"} {
 					equal(t, e.send(at+"."+user, broker.LeafMsg{Reply: []byte(reply), Groups: []string{"q"}, Request: true}), broker.Delivered)
 					rest()
 					if user == "inboxes" && strings.HasSuffix(reply, "other") {

@@ -135,6 +135,18 @@ const LinkReplyPrefix = "_PR_."
 
 func isLinkReply(subj []byte) bool { return bytes.HasPrefix(subj, []byte(LinkReplyPrefix)) }
 
+// madeByLink reports whether subj has the ID and the TAG of a link: "UP" or 16 characters of a
+// device key, and 12 characters. Otherwise a client could put its own tokens there, and reach
+// subscribers of "*.alarm.>" with the permission for an inbox.
+func madeByLink(subj []byte) bool {
+	if !isLinkReply(subj) {
+		return false
+	}
+	id, tag := subject.Token(subj, 1), subject.Token(subj, 2)
+	isKey := len(id) == 16 && len(bytes.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567")) == 0
+	return (string(id) == "UP" || isKey) && len(tag) == 12
+}
+
 // InnerReply returns a reply subject without the prefixes that links and gateways have added. See
 // [LinkReplyPrefix] and [ReplyPrefix]; either may wrap the other.
 func InnerReply(subj []byte) []byte {

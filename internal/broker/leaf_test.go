@@ -347,19 +347,21 @@ func TestLinkReplyPermissions(t *testing.T) {
 	s := run(t, Options{NoAuthUser: "u", Users: []User{
 		{Name: "u", Password: "p", Permissions: &Permissions{Publish: SubjectPermission{Allow: []string{"_INBOX.>", "ask"}}}},
 	}})
-	l := addLeaf(t, s.Account(), LeafOptions{}, "_PR_.ID.>", "ask")
+	l := addLeaf(t, s.Account(), LeafOptions{}, "_PR_.UP.>", "ask", "*.alarm.>")
 	r := rawDial(t, s)
 	r.send(quiet)
 	for _, c := range []struct {
 		subj, reply, refusal string
 	}{
-		{"_PR_.ID.TAG._INBOX.a", "", ""},
-		{"_PR_.ID.TAG._GR_.c.n._PR_.X.TAG._INBOX.a", "", ""},
-		{"ask", "_PR_.ID.TAG._GR_.c.n._R_.a.b", ""},
-		{"_PR_.ID.TAG.other", "", `to "_PR_.ID.TAG.other"`},
-		{"_PR_.ID._INBOX.a", "", `to "_PR_.ID._INBOX.a"`},
-		{"_GR_.c.n._PR_.ID.TAG._INBOX.a", "", `to "_GR_.c.n._PR_.ID.TAG._INBOX.a"`}, // refused: this server has no gateways, so it does not strip a leading _GR_ prefix
-		{"ask", "_PR_.ID.TAG.$JS.FC.x", `with Reply of "_PR_.ID.TAG.$JS.FC.x"`},
+		{"_PR_.UP.0123456789ab._INBOX.a", "", ""},
+		{"_PR_.UP.0123456789ab._GR_.c.n._PR_.X.TAG._INBOX.a", "", ""},
+		{"ask", "_PR_.UP.0123456789ab._GR_.c.n._R_.a.b", ""},
+		{"_PR_.UP.0123456789ab.other", "", `to "_PR_.UP.0123456789ab.other"`},
+		{"_PR_.alarm.0123456789ab._INBOX.a", "", `to "_PR_.alarm.0123456789ab._INBOX.a"`},
+		{"_PR_.UP.fire._INBOX.a", "", `to "_PR_.UP.fire._INBOX.a"`},
+		{"_PR_.UP._INBOX.a", "", `to "_PR_.UP._INBOX.a"`},
+		{"_GR_.c.n._PR_.UP.0123456789ab._INBOX.a", "", `to "_GR_.c.n._PR_.UP.0123456789ab._INBOX.a"`}, // refused: this server has no gateways, so it does not strip a leading _GR_ prefix
+		{"ask", "_PR_.UP.0123456789ab.$JS.FC.x", `with Reply of "_PR_.UP.0123456789ab.$JS.FC.x"`},
 	} {
 		r.send(fmt.Sprintf("PUB %s %s 0\r\n\r\nPING\r\n", c.subj, c.reply))
 		if c.refusal != "" {
