@@ -170,8 +170,9 @@ func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 		return ""
 	}
 	purges := false
-	for key, value := range wire.Headers(m.Header) {
-		purges = purges || string(key) == "Nats-Rollup" && bytes.EqualFold(bytes.TrimSpace(value), []byte("all"))
+	for line := range bytes.SplitSeq(m.Header, []byte("\r\n")) { // a stream reads every line, also the first and those after a blank one
+		value, ok := bytes.CutPrefix(line, []byte("Nats-Rollup:"))
+		purges = purges || ok && bytes.EqualFold(bytes.TrimSpace(value), []byte("all"))
 	}
 	if !purges {
 		return ""

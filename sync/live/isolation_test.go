@@ -109,6 +109,10 @@ func TestShopsAreIsolated(t *testing.T) {
 		r.sendRaw(one.live.Link(), frames...)
 		one.live.Link().s.Send(func(b []byte) []byte { return frame.AppendInterest(b, 0, interest) })
 		contains(t, "a purge by header", thief.ask("$JS.hub.API.$KV.s1.a", "", "Nats-Rollup", "all"), "STREAM.PURGE.KV_s1")
+		for _, block := range []string{"NATS/1.0\r\n\r\nNats-Rollup: all\r\n\r\n", "Nats-Rollup: all\r\n\r\n"} {
+			put := &broker.LeafMsg{Subject: []byte("$KV.s1.a"), Header: []byte(block)}
+			contains(t, "a purge in a malformed header block", node.live.Link("", "s1").refusesEffects(put), "STREAM.PURGE.KV_s1")
+		}
 		contains(t, "a pull", thief.ask("$JS.hub.API.CONSUMER.MSG.NEXT.Js2.C", ""), "does not permit")
 
 		for _, s := range strings.Fields(heardAtHub()) { // the hub's clients must have received nothing: even refusals are sent directly over the link, not published
