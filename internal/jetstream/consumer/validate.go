@@ -94,7 +94,8 @@ func Defaults(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits, ped
 		}
 		cfg.MaxAckPending = l.MaxAckPending
 	}
-	if l := stream.ConsumerLimits; cfg.InactiveThreshold == 0 {
+	// The durable consumer of a mirror or source never expires, or the stream would drop what is not copied yet.
+	if l := stream.ConsumerLimits; cfg.InactiveThreshold == 0 && (!cfg.Sourcing || cfg.Durable == "") {
 		if pedantic && l.InactiveThreshold > 0 {
 			return pedant("inactive_threshold must be set if it's configured in stream limits")
 		}

@@ -11,6 +11,14 @@ import (
 )
 
 func TestDefaults(t *testing.T) {
+	// A stream's inactive threshold does not apply to the durable consumer of a mirror or source.
+	sourcing := &api.ConsumerConfig{Durable: "C", Sourcing: true}
+	limited := &api.StreamConfig{}
+	limited.ConsumerLimits.InactiveThreshold = time.Minute
+	if err := Defaults(sourcing, limited, Limits{}, false); err != nil || sourcing.InactiveThreshold != 0 {
+		t.Errorf("a sourcing consumer expires after %v, %v", sourcing.InactiveThreshold, err)
+	}
+
 	st := &api.StreamConfig{Name: "S"}
 	var c api.ConsumerConfig
 	c.AckPolicy = api.AckExplicit
