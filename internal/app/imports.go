@@ -13,10 +13,9 @@ type importsEdge struct {
 
 // newImports returns the service that maintains the edge's imports (its copies of the hub's
 // streams). The service normally deletes imports that are no longer configured. It keeps them if
-// the edge starts with neither a configuration file nor a plan from the hub, or if the plan is
-// unreadable.
+// the edge starts with neither a configuration file nor a plan from the hub.
 func (n *Node) newImports(c *config.Config) importsEdge {
-	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: n.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil || c.PlanUnknown(), Log: n.Log})}
+	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: n.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Log: n.Log})}
 }
 
 func (i importsEdge) close() {

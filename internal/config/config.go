@@ -124,7 +124,11 @@ type Config struct {
 
 // LinkSettings returns the effective settings of the edge's link: the edge's own, plus those parts
 // of the hub's plan that the edge's configuration permits.
-func (c *Config) LinkSettings() *plan.Settings { return plan.Merge(&c.Link, c.Plan) }
+func (c *Config) LinkSettings() *plan.Settings {
+	s := plan.Merge(&c.Link, c.Plan)
+	s.PlanUnknown = c.PlanUnknown()
+	return s
+}
 
 // position is a place in a file.
 type position struct {

@@ -42,6 +42,8 @@ type Settings struct {
 	Exports        []Export
 	Manage, HubAPI bool
 	Refused        []Refusal // the parts of the plan that are not applied
+	// PlanUnknown means that the hub's plan cannot be read. An import that is not listed may be part of it.
+	PlanUnknown bool
 }
 
 // Refusal names a part of a plan that the edge does not apply.

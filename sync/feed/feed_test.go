@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/plan"
 	"petiole/storage"
 )
 
@@ -225,6 +226,21 @@ func TestRights(t *testing.T) {
 		r.permit("S")
 		r.expect("S", "1=1 3=3")
 		equal(t, "connections", r.edgeLink.Status().Connects, 1)
+	})
+}
+
+// An edge that cannot read its plan keeps the imports that its own file does not list.
+func TestUnknownPlanKeepsImports(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.expect("S", "1=1")
+		r.edgeFeeds.Set(&plan.Settings{Imports: parseImports([]string{"OWN"}), PlanUnknown: true})
+		r.expect("S", "1=1")
+		r.imports("OWN")
+		r.expect("S", "")
 	})
 }
 

@@ -73,7 +73,7 @@ func (e *Edge) manage() {
 func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	ok = true
 	for _, st := range e.o.Engine.Streams() {
-		if _, wanted := listed(s, st); wanted || st.SharedConfig().Import == nil || e.o.KeepUnlisted && len(s.Imports) == 0 {
+		if _, wanted := listed(s, st); wanted || st.SharedConfig().Import == nil || s.PlanUnknown || e.o.KeepUnlisted && len(s.Imports) == 0 {
 			continue
 		}
 		if err := st.Delete(); err != nil {
