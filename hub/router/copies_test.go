@@ -26,27 +26,28 @@ func TestCopies_ThroughChangesOfLeader(t *testing.T) {
 				js, sent := r.js(0), uint64(0)
 				expect(t, js, "STREAM.CREATE.O", `{"name":"O","num_replicas":3,"retention":"`+retention+`"}`, 0)
 				expect(t, js, "STREAM.CREATE.C", `{"name":"C","num_replicas":3,"sources":[{"name":"O"}]}`, 0)
-				step := func(what string) {
+				step := func(what string, outage time.Duration) {
 					r.Leader("O")
 					r.Leader("C")
 					publish(js, "O", 3)
 					sent += 3
+					time.Sleep(outage)
 					equal(t, "copied after "+what, messages(js, "C"), sent)
 					equal(t, "kept after "+what, messages(js, "O"), keeps*sent)
 				}
-				step("the start")
+				step("the start", 0)
 				for _, name := range []string{"O", "C"} {
 					publish(js, "O", 1) // not acknowledged yet
 					sent++
 					expect(t, js, "STREAM.LEADER.STEPDOWN."+name, "", 0)
-					step("a step-down of " + name)
+					step("a step-down of "+name, time.Second) // a request to the old leader may have to time out
 
 					leader := r.Leader(name)
 					js = r.js(leader + 1)
 					publish(js, "O", 1)
 					sent++
 					r.kill(leader)
-					step("a kill of " + name)
+					step("a kill of "+name, 4*time.Second) // the feed first has to miss the dead leader's heartbeat
 					r.Restart(leader)
 					r.Ready()
 				}
