@@ -10,7 +10,12 @@ func (a *Account) Request(c *ClientInfo, subj, reply string, hdr, data []byte) (
 	}
 	p := a.pool.Get().(*Publisher)
 	taken = p.route(p.cache.Lookup(to), &message{source{sender: c, request: true}, to, to, bytesOf(reply), hdr, data})
-	p.FlushRead()
+	if a.srv.started.Load() {
+		p.FlushRead()
+	} else { // Options.AfterRead may use an engine that is still being opened
+		p.handled = false
+		p.Flush()
+	}
 	a.pool.Put(p)
 	return taken
 }

@@ -33,6 +33,8 @@ var ErrServerClosed = errors.New("server closed")
 
 // Server is a NATS server. Create it with [New], then [Server.Start] it.
 type Server struct {
+	started atomic.Bool // Start has been called
+
 	set   atomic.Pointer[settings]
 	id    func() string // returns the server ID, which it computes on the first call
 	key   nkeys.KeyPair // the key pair whose public key is the ID
@@ -123,6 +125,7 @@ const maxMaxPayload = 64 << 20
 
 // Start listens and serves clients in the background until [Server.Shutdown].
 func (s *Server) Start() error {
+	s.started.Store(true)
 	if s.set.Load().NoListen {
 		return nil
 	}
