@@ -4,6 +4,7 @@ import (
 	"petiole/hub/group"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
 	"petiole/storage/replication"
 )
 
@@ -40,6 +41,8 @@ func commandVersion(head []byte) int {
 	case k >= command.KindPublish && k <= command.KindAnnotated,
 		k >= command.KindConsumerCreate && k <= command.KindConsumerState:
 		return 1
+	case k == command.KindRules && len(head) > 1 && stream.Rules(head[1]) >= stream.RulesFourth:
+		return 3
 	case k == command.KindRules, k == command.KindCopy, k == command.KindEpoch, k == command.KindProduced, command.IsSession(k):
 		return 2
 	case k == command.KindFire:

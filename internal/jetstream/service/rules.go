@@ -12,19 +12,21 @@ import (
 const rulesRetry = 10 * time.Second
 
 // raiseRules switches the stream to the newest version of the replay rules. A replicated stream
-// needs a log entry for that, which the cluster refuses until all nodes are upgraded. The caller
-// holds the lock.
+// needs a log entry for that, which the cluster refuses until all nodes are upgraded. Meanwhile
+// the stream gets the newest version that they all know. The caller holds the lock.
 func (t *term) raiseRules() {
 	if !t.r.Replicated {
 		t.r.Machine.SetRules(stream.RulesCurrent)
 		return
 	}
-	if t.r.Machine.Rules() == stream.RulesCurrent || t.rulesProposed {
-		return
+	have := max(t.r.Machine.Rules(), t.rulesProposed)
+	for rules := stream.RulesCurrent; rules > have; rules-- {
+		cmd := command.Rules{Number: uint8(rules)}
+		if t.env.Order.ProposeLazy(t.r.Group, nil, cmd.AppendTo(nil)) == nil {
+			t.rulesProposed, have = rules, rules
+		}
 	}
-	cmd := command.Rules{Number: uint8(stream.RulesCurrent)}
-	t.rulesProposed = t.env.Order.ProposeLazy(t.r.Group, nil, cmd.AppendTo(nil)) == nil
-	if !t.rulesProposed {
+	if have < stream.RulesCurrent {
 		t.arm(t.env.Clock.Moment().Add(rulesRetry))
 	}
 }

@@ -30,7 +30,7 @@ type term struct {
 	timer       *time.Timer
 	timerAt     time.Time // zero: not armed
 
-	rulesProposed bool // see raiseRules
+	rulesProposed stream.Rules // see raiseRules
 	epoch         epoch
 }
 

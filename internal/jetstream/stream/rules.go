@@ -24,9 +24,13 @@ const (
 	// expected sequences. It checks limits only per message of a batch. A replicated stream starts
 	// with this version, because some nodes may not know a newer one.
 	RulesSecond Rules = 2
+	// RulesThird takes the subject of a rollup literally, also if it has wildcards.
+	RulesThird Rules = 3
+	// RulesFourth needs version 3 of the cluster protocol.
+	RulesFourth Rules = 4
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same
 	// entry; see "Rules" in the engine's README.
-	RulesCurrent Rules = 3
+	RulesCurrent = RulesFourth
 )
 
 // SetRules selects the version of the replay rules by which the following records are applied.
