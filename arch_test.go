@@ -25,7 +25,7 @@ const module = "petiole"
 // package or one of its parents counts, so a new sub-package inherits its
 // parent's place.
 var layers = [][]string{
-	{"storage/vfs", "internal/mutant", "internal/simnet", "internal/bubble", "internal/testwait", "internal/pending", "internal/httpproxy", "internal/subject", "internal/secret", "internal/certs", "internal/escape", "internal/varint", "internal/cron", "internal/plan", "internal/fleet", "internal/natsformat"},
+	{"storage/vfs", "internal/mutant", "internal/simnet", "internal/bubble", "internal/testwait", "internal/pending", "internal/httpproxy", "internal/subject", "internal/guard", "internal/secret", "internal/certs", "internal/escape", "internal/varint", "internal/cron", "internal/plan", "internal/fleet", "internal/natsformat"},
 	{"storage", "internal/wire", "internal/websocket", "internal/mqtt/packet", "internal/mqtt/topic", "internal/accounts", "internal/callout", "internal/invite"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/resolver"},
 	{"storage/image"},

@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"time"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject/transform"
 )
 
@@ -191,13 +192,8 @@ type Permissions struct {
 	Responses *ResponsePermission
 }
 
-// SubjectPermission is a pair of subject lists, which may have wildcards. A subject is permitted if
-// Allow is empty or matches it, and Deny does not match it. For subscribing, an entry may have the
-// form "subject queue". It then applies only to subscriptions in matching queue groups.
-type SubjectPermission struct {
-	Allow []string
-	Deny  []string
-}
+// SubjectPermission is an allow list and a deny list.
+type SubjectPermission = guard.Permission
 
 // ResponsePermission bounds publishing to reply subjects.
 type ResponsePermission struct {

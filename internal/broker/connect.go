@@ -40,15 +40,10 @@ type connectArg struct {
 // connectChecked lists fields of CONNECT that this server ignores, but that must have the right
 // type.
 type connectChecked struct {
-	Import        *subjectLists `json:"import"`
-	Export        *subjectLists `json:"export"`
-	RemoteAccount string        `json:"remote_account"`
-	ProxySig      string        `json:"proxy_sig"`
-}
-
-type subjectLists struct {
-	Allow []string `json:"allow"`
-	Deny  []string `json:"deny"`
+	Import        *SubjectPermission `json:"import"`
+	Export        *SubjectPermission `json:"export"`
+	RemoteAccount string             `json:"remote_account"`
+	ProxySig      string             `json:"proxy_sig"`
 }
 
 // loginWithoutConnect handles an unauthenticated client whose input does not begin like CONNECT. If

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -63,7 +64,7 @@ func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bo
 // gateway, such a subject replaces its original reply subject X. Publishing to it is like
 // publishing to X, except that the requester's CLUSTER gets the message even if the requester's
 // subscription to X is not known here yet.
-const ReplyPrefix = "_GR_."
+const ReplyPrefix = guard.GatewayPrefix
 
 // CrossedGateway reports whether a request with this reply subject came from another cluster.
 func CrossedGateway(reply []byte) bool { return bytes.HasPrefix(reply, []byte(ReplyPrefix)) }

@@ -132,16 +132,7 @@ func (a *Account) hasReceiver(subj string, came via, depth int) bool {
 	a.index.Match(subj, &r)
 	return len(r.Queues) > 0 || slices.ContainsFunc(r.Plain, func(d destination) bool {
 		x, ok := d.(*importRoute)
-		next := viaStreamImport
-		switch {
-		case !ok:
-			return true
-		case !came.passes(x) || depth >= maxDepth:
-			return false
-		case x.Service:
-			next = viaServiceImport
-		}
-		return x.into.hasReceiver(x.mapSubject(subj), next, depth+1)
+		return !ok || came.passes(x) && depth < maxDepth && x.into.hasReceiver(x.mapSubject(subj), x.via(), depth+1)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -168,7 +169,7 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 // notifies each watcher from whose point of view the subject gains its first receiver or loses its
 // last.
 func (t *interestTable) add(in receiverInterest, delta int) {
-	if t.imported && in.indirect || !t.imported && !t.counted && isReserved(in.Subject) && beginsWithWildcard(t.filter) {
+	if t.imported && in.indirect || !t.imported && !t.counted && guard.Internal(in.Subject) && beginsWithWildcard(t.filter) {
 		return
 	}
 	holders := t.holders[in.Interest]
@@ -199,8 +200,6 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 		}
 	}
 }
-
-func isReserved(subj string) bool { return subj[0] == '$' || subj[0] == '_' }
 
 func beginsWithWildcard(filter string) bool {
 	first, _, _ := strings.Cut(filter, ".")

@@ -2,8 +2,8 @@ package broker
 
 import (
 	"bytes"
-	"strings"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -140,42 +140,19 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 // _PR_.ID.TAG.X, where X is the original reply subject. The link checks ID and TAG. The broker
 // checks a client's permissions against X. So only subscriptions that spell out the prefix match
 // such a subject. Otherwise the permission for an inbox would reach a subscriber of "*.*.*.>".
-const LinkReplyPrefix = "_PR_."
+const LinkReplyPrefix = guard.LinkPrefix
 
 // The form of ID and TAG in a subject that begins with [LinkReplyPrefix].
 const (
-	LinkHubID     = "UP" // the ID if the request came from the hub
-	LinkEdgeIDLen = 16   // otherwise the ID has this many characters of the edge's device key
-	LinkTagLen    = 12   // in characters
+	LinkHubID     = guard.LinkHubID
+	LinkEdgeIDLen = guard.LinkEdgeIDLen
+	LinkTagLen    = guard.LinkTagLen
 )
 
 func isLinkReply(subj []byte) bool { return bytes.HasPrefix(subj, []byte(LinkReplyPrefix)) }
 
-// MadeByLink reports whether subj has the form _PR_.ID.TAG.X. Any other subject with that prefix is
-// an ordinary one.
-func MadeByLink(subj string) bool {
-	rest, ok := strings.CutPrefix(subj, LinkReplyPrefix)
-	if !ok {
-		return false
-	}
-	id, rest, _ := strings.Cut(rest, ".")
-	tag, _, hasReply := strings.Cut(rest, ".")
-	isKey := len(id) == LinkEdgeIDLen && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
-	return (id == LinkHubID || isKey) && len(tag) == LinkTagLen && hasReply
-}
+// MadeByLink is [guard.MadeByLink].
+func MadeByLink(subj string) bool { return guard.MadeByLink(subj) }
 
-// InnerReply returns a reply subject without the prefixes that links and gateways have added. See
-// [LinkReplyPrefix] and [ReplyPrefix]; either may wrap the other.
-func InnerReply(subj []byte) []byte {
-	for isLinkReply(subj) || CrossedGateway(subj) {
-		rest := subj
-		for range 3 {
-			_, rest, _ = bytes.Cut(rest, []byte("."))
-		}
-		if len(rest) == 0 {
-			break
-		}
-		subj = rest
-	}
-	return subj
-}
+// InnerReply is [guard.Inner].
+func InnerReply(subj []byte) []byte { return guard.Inner(subj) }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"strings"
+
+	"petiole/internal/guard"
 )
 
 // This file holds what a [Leaf] needs in addition if it speaks nats-server's leaf-node protocol.
@@ -11,10 +13,6 @@ import (
 // ConnLeafWS is the connection type of a leaf node on the WebSocket port. On its own port it has the
 // type [ConnEdge].
 const ConnLeafWS = "LEAFNODE_WS"
-
-// LoopPrefix begins the subject to which each server subscribes at its leaf nodes. A server that
-// gets its own subscription back has found a loop.
-const LoopPrefix = "$LDS."
 
 // LeafNode describes a leaf whose other end is a nats-server.
 type LeafNode struct {
@@ -50,7 +48,7 @@ func (l *Leaf) learns(subj string, by *Leaf) bool {
 		return true
 	case by == l, l.sameCluster(by):
 		return false
-	case strings.HasPrefix(subj, LoopPrefix):
+	case strings.HasPrefix(subj, guard.LoopPrefix):
 		return true
 	}
 	toHub := by.o.Uplink || by.o.Node != nil && by.o.Node.Spoke
@@ -84,13 +82,16 @@ func (p *Publisher) holdForLeafNode(n *LeafNode, size int) {
 
 // mayUseReply reports whether the leaf's message may have this reply subject.
 func (l *Leaf) mayUseReply(p *perms, reply []byte) bool {
-	switch s := text(reply); {
-	case strings.HasPrefix(s, string(ackPrefix)):
+	switch guard.Classify(reply) {
+	case guard.Ack:
 		return true
-	case l.o.Node != nil: // a nats-server's imported services have reply subjects like ours
-		return strings.HasPrefix(s, responsePrefix) || p.mayUseReply(reply)
+	case guard.Response: // a nats-server's imported services have reply subjects like ours
+		return l.o.Node != nil
+	case guard.LinkReply:
+		return l.o.Node == nil || p.mayUseReply(reply)
+	default:
+		return p.mayUseReply(reply)
 	}
-	return isLinkReply(reply) || p.mayUseReply(reply)
 }
 
 // LeafLogins are the logins of the port for leaf nodes. They are immutable.

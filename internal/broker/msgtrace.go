@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
 )
@@ -231,7 +232,7 @@ func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 	case !subject.ValidLiteral(t.dest):
 		c.log.Warn("message not traced: "+headerTraceDest+" has to be a subject without wildcards", "cid", info.ID, "dest", t.dest)
 		return nil, untraced
-	case !elsewhere && (serversOnly([]byte(t.dest)) || !c.perms.Load().mayPublish([]byte(t.dest))):
+	case !elsewhere && (guard.Classify(t.dest).ServersOnly() || !c.perms.Load().mayPublish([]byte(t.dest))):
 		return t, deniedTraceDest
 	}
 	if accept := strings.ToLower(first("Accept-Encoding")); accept != "" {

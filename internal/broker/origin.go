@@ -1,6 +1,6 @@
 package broker
 
-import "bytes"
+import "petiole/internal/guard"
 
 // Handlers act on requests: they delete streams, replace accounts and close connections. A message
 // is a request only if its sender chose the subject and has the permission to publish there. Most
@@ -57,31 +57,28 @@ func (p *Publisher) sender() *ClientInfo {
 	return p.src.sender
 }
 
-var (
-	ackPrefix  = []byte("$JS.ACK.")
-	flowPrefix = []byte("$JS.FC.")
-)
+var ackPrefix = []byte(guard.AckPrefix)
 
 // serverReply reports whether subj is a reply subject that a server generates: for a JetStream
 // acknowledgement, for flow control, or for a response to another account. perms.mayUseReply keeps
 // clients from using such a subject as their own reply subject.
 func (s *Server) serverReply(subj []byte) bool {
-	subj = s.originalReply(subj)
-	return bytes.HasPrefix(subj, ackPrefix) || bytes.HasPrefix(subj, flowPrefix) || bytes.HasPrefix(subj, []byte(responsePrefix))
+	return guard.Classify(s.originalReply(subj)).ServerReply()
 }
 
 // mayUseReply reports whether a client may name this reply subject. The subjects of gateways,
 // imported services and acknowledgements are reserved. A flow control subject needs the permission
 // to publish there. A client may pass on a reply subject that came over a link.
 func (p *perms) mayUseReply(reply []byte) bool {
-	switch {
-	case reply[0] != '$' && reply[0] != '_':
-		return true
-	case bytes.HasPrefix(reply, flowPrefix):
+	switch guard.Classify(reply) {
+	case guard.FlowControl:
 		return p.mayPublish(reply)
-	case isLinkReply(reply):
-		inner := InnerReply(reply)
+	case guard.LinkReply:
+		inner := guard.Inner(reply)
 		return inner[0] != '$' || p.mayUseReply(inner)
+	case guard.GatewayReply, guard.Response, guard.Ack:
+		return false
+	default:
+		return true
 	}
-	return !gatewayReply(reply) && !bytes.HasPrefix(reply, []byte(responsePrefix)) && !bytes.HasPrefix(reply, ackPrefix)
 }

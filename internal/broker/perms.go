@@ -1,10 +1,9 @@
 package broker
 
 import (
-	"strings"
 	"time"
 
-	"petiole/internal/subject"
+	"petiole/internal/guard"
 )
 
 // perms holds one client's permissions and the state that they need.
@@ -41,83 +40,20 @@ func (p *perms) mayPublish(subj []byte) bool {
 	if p == nil {
 		return true
 	}
-	if len(p.pub.Allow) > 0 && !anyMatches(p.pub.Allow, subj) {
-		return false
-	}
 	// With a response permission and an empty allow list, only responses are permitted.
-	if len(p.pub.Allow) == 0 && p.responses != nil {
-		return false
-	}
-	return !anyMatches(p.pub.Deny, subj)
-}
-
-func anyMatches(list []string, subj []byte) bool {
-	for _, pattern := range list {
-		if subject.Matches(pattern, subj) {
-			return true
-		}
-	}
-	return false
+	return (len(p.pub.Allow) > 0 || p.responses == nil) && p.pub.Permits(subj, "")
 }
 
 // maySubscribe reports in ok whether the subscription is permitted. filter is true if some matching
-// subjects are denied, so each delivery must be checked. If allow entries of the form "subject
-// queue" cover subj, the subscription's queue group must match one of them. An allow entry without
-// a queue group then does not permit other groups.
+// subjects are denied, so each delivery must be checked.
 func (p *perms) maySubscribe(subj, queue string) (ok, filter bool) {
-	if len(p.sub.Allow) > 0 {
-		grouped := false // set once an allow entry with a queue group has matched; from then on, entries without one are ignored
-		for _, entry := range p.sub.Allow {
-			s, q, hasQ := strings.Cut(entry, " ")
-			switch {
-			case hasQ && queue == "" || !hasQ && grouped || !subject.Subset(subj, s):
-			case !hasQ:
-				ok = true
-			default:
-				ok = grouped && ok || queueMatches(strings.TrimSpace(q), queue)
-				grouped = true
-			}
-		}
-		if !ok {
-			return false, false
-		}
-	}
-	for _, entry := range p.sub.Deny {
-		s, q, hasQ := strings.Cut(entry, " ")
-		q = strings.TrimSpace(q)
-		if hasQ && (queue == "" || !queueMatches(q, queue)) {
-			continue
-		}
-		if subject.Subset(subj, s) {
-			return false, false
-		}
-		if subject.Overlaps(subj, s) {
-			filter = true
-		}
-	}
-	return true, filter
-}
-
-func queueMatches(pattern, queue string) bool {
-	return subject.Valid(pattern) && subject.Valid(queue) && subject.Matches(pattern, queue) || pattern == queue
+	return p.sub.PermitsSubscription(subj, queue)
 }
 
 // denied reports whether a message on subj must be withheld from the client, although a
 // subscription matches.
 func (p *perms) denied(subj []byte, queue string) bool {
-	if p == nil {
-		return false
-	}
-	for _, entry := range p.sub.Deny {
-		s, q, hasQ := strings.Cut(entry, " ")
-		if hasQ && (queue == "" || !queueMatches(strings.TrimSpace(q), queue)) {
-			continue
-		}
-		if subject.Matches(s, subj) {
-			return true
-		}
-	}
-	return false
+	return p != nil && guard.Matches(p.sub.Deny, subj, queue)
 }
 
 // expect permits the client to respond to the reply subject of a message that it is receiving. The

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"strconv"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/internal/subject/transform"
 	"petiole/internal/wire"
@@ -150,7 +151,7 @@ func (p *Publisher) applyMappings(maps *transform.Map, published []byte, t *Trac
 // that has crossed a gateway or a link, the original reply subject decides.
 func (s *Server) mayPublish(p *perms, subj []byte) bool {
 	subj = s.originalReply(subj)
-	return p.mayPublish(subj) && !serversOnly(subj)
+	return p.mayPublish(subj) && !guard.Classify(subj).ServersOnly()
 }
 
 // originalReply removes the prefixes that links and gateways have added to a reply subject. It
@@ -164,17 +165,6 @@ func (s *Server) originalReply(subj []byte) []byte {
 		return InnerReply(subj)
 	}
 	return subj
-}
-
-// serversOnly reports whether subj is reserved for traffic between servers. Clients may never
-// publish there.
-func serversOnly(subj []byte) bool {
-	return len(subj) > 0 && (subj[0] == '$' || subj[0] == '_') && (gatewayReply(subj) || bytes.HasPrefix(subj, []byte("$NRG.")))
-}
-
-// gatewayReply reports whether subj has a prefix that gateways use to route responses.
-func gatewayReply(subj []byte) bool {
-	return CrossedGateway(subj) || bytes.HasPrefix(subj, []byte("$GR."))
 }
 
 // noResponders sends the client a 503 status, if the client itself subscribes to the reply subject.

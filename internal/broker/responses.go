@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/accounts"
+	"petiole/internal/guard"
 )
 
 // responseRouter carries an account's responses back to requesters in other accounts. Each request
@@ -33,7 +34,7 @@ type requestTable struct {
 }
 
 const (
-	responsePrefix = "_R_."
+	responsePrefix = guard.ResponsePrefix
 	// maxPendingResponses is the maximum size of each of the two maps of a requestTable. So the
 	// oldest requests are dropped when the number of unanswered ones is between this limit and
 	// twice this limit.

@@ -121,17 +121,12 @@ func options(m *Msg, to any) *systemError {
 }
 
 type systemPermissions struct {
-	Publish   systemSubjects `json:"publish"`
-	Subscribe systemSubjects `json:"subscribe"`
+	Publish   SubjectPermission `json:"publish"`
+	Subscribe SubjectPermission `json:"subscribe"`
 	Responses *struct {
 		Max int           `json:"max"`
 		TTL time.Duration `json:"ttl"` // in nanoseconds
 	} `json:"responses,omitempty"`
-}
-
-type systemSubjects struct {
-	Allow []string `json:"allow,omitempty"`
-	Deny  []string `json:"deny,omitempty"`
 }
 
 // userInfo returns the client's user, account and permissions.
@@ -150,7 +145,7 @@ func (sys *system) userInfo(m *Msg) (any, *systemError) {
 		}
 	}
 	if p := m.Client.c.perms.Load(); p != nil {
-		doc.Permissions = &systemPermissions{Publish: systemSubjects(p.pub), Subscribe: systemSubjects(p.sub)}
+		doc.Permissions = &systemPermissions{Publish: p.pub, Subscribe: p.sub}
 		if r := p.responses; r != nil {
 			doc.Permissions.Responses = &struct {
 				Max int           `json:"max"`

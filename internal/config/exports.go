@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/accounts"
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )
@@ -115,7 +116,7 @@ func prefixKey(to *string) func(*decoder, value, string) {
 // server's API.
 func (d *decoder) capturable(item value, subjects []string) bool {
 	for i, s := range subjects {
-		for _, space := range []string{"$JS.>", "$JSC.>", "$NRG.>", "$SYS.>"} {
+		for _, space := range guard.ServerSpaces {
 			if subject.Overlaps(s, space) {
 				d.fail(item, fmt.Sprintf("%s would capture requests to the server, such as %s", show(s), show(space)), "", "begin the subject with a word of your own, such as \"pos.>\"")
 				return false

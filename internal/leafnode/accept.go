@@ -129,7 +129,7 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 	answer.Connected, answer.Account = true, c.about.Account
 	answer.System = c.about.Account == c.s.broker.Settings().SystemAccount
 	if p := c.rights.user; p != nil {
-		answer.Import, answer.Export, c.responses.permission = ruleOf(p.Subscribe), ruleOf(p.Publish), p.Responses
+		answer.Import, answer.Export, c.responses.permission = p.Subscribe, p.Publish, p.Responses
 	}
 	greeting := document("INFO", answer)
 	if err := c.checkPeer(said, l); err != nil {
@@ -137,7 +137,7 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 		return err
 	}
 	c.about.Spoke, c.about.Isolated, c.headers = said.Hub, set.Isolate || said.Isolate, said.Headers && hello.Headers
-	c.rights.send, c.rights.receive = answer.Import.denying(said.Deny), answer.Export
+	c.rights.send, c.rights.receive = answer.Import.Denying(said.Deny), answer.Export
 	c.send(greeting) // written only if the peer joins
 	if err := c.s.join(c); err != nil {
 		return err

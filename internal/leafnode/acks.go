@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
 )
@@ -29,8 +30,8 @@ import (
 //   - The peer learns of our interest in a consumer's acknowledgements with its first delivery.
 
 const (
-	ackPrefix  = "$JS.ACK."
-	flowPrefix = "$JS.FC."
+	ackPrefix  = guard.AckPrefix
+	flowPrefix = guard.FlowPrefix
 
 	shortAckTokens = 9
 	longAckTokens  = 11
@@ -240,7 +241,7 @@ func (c *conn) expect(prefix []byte, wildcards string) *expectation {
 }
 
 func (c *conn) announceExpected(e *expectation, delta int) {
-	if passes(c.rights.receive, e.filter, "") {
+	if c.rights.receive.PermitsSome(e.filter, "") {
 		c.announce(broker.Interest{Subject: e.filter}, delta)
 	}
 }

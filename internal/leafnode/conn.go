@@ -44,6 +44,7 @@ type conn struct {
 	log         *slog.Logger
 	tls         *tls.ConnectionState
 	leaf        *broker.Leaf
+	account     *broker.Account
 	rights      rights
 	compression Compression // as configured
 	auto        bool        // the level of compression follows the round-trip time

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
 )
@@ -122,11 +123,11 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 	case len(subj)+len(in.Queue) > c.inbound.maxLine: // a client could not subscribe to it either
 		c.warn("subscription of a leaf node ignored", ev.Subject, "it exceeds max_control_line")
 		return nil
-	case hasPrefix(subj, broker.LoopPrefix):
-	case !subject.Valid(subj), hasPrefix(subj, broker.ReplyPrefix), hasPrefix(subj, "$GR."):
+	case hasPrefix(subj, guard.LoopPrefix):
+	case !subject.Valid(subj), guard.Classify(subj) == guard.GatewayReply:
 		return nil // replies.go routes the replies of gateways
-	case passes(c.rights.send, subj, in.Queue):
-	case c.enforces() && !subject.HasWildcard(subj) && !passes(ruleOf(c.rights.user.Subscribe), subj, ""):
+	case c.rights.send.PermitsSome(subj, in.Queue):
+	case c.enforces() && !subject.HasWildcard(subj) && !c.rights.user.Subscribe.PermitsSome(subj, ""):
 		return &refusal{text: fmt.Sprintf("%s for Subscription to %.256q", textViolation, subj)}
 	default:
 		return nil
@@ -189,6 +190,10 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		state.groups = append(state.groups, string(group))
 	}
 	reply, shown := c.replyHere(ev.Reply)
+	if len(reply) > 0 && !c.account.Answerable(reply) {
+		c.warn("message from a leaf node dropped", ev.Subject, refusedReply)
+		return nil
+	}
 	m := &state.msg
 	*m = broker.LeafMsg{Subject: target, Reply: reply, Header: ev.Header, Data: ev.Data, Groups: state.groups, Request: true}
 	if len(shown) > 0 { // the consumer's owner chose the subjects of a delivery, so no handler may act on them
@@ -206,10 +211,10 @@ func (c *conn) admits(subj []byte) (bool, error) {
 	if hasPrefix(subj, responsePrefix) {
 		return true, nil
 	}
-	permitted := r.carries(subj, "")
-	if hasPrefix(subj, broker.LinkReplyPrefix) && broker.MadeByLink(string(subj)) { // as for a client, the original reply subject can permit and deny the message
-		inner, denials := broker.InnerReply(subj), rule{Deny: r.Deny}
-		permitted = r.carries(inner, "") || permitted && denials.carries(inner, "")
+	permitted := r.Permits(subj, "")
+	if guard.MadeByLink(subj) { // as for a client, the original reply subject can permit and deny the message
+		inner := guard.Inner(subj)
+		permitted = r.Permits(inner, "") || permitted && !guard.Matches(r.Deny, inner, "")
 	}
 	if permitted && (!responds || len(r.Allow) > 0) {
 		return true, nil
@@ -219,7 +224,7 @@ func (c *conn) admits(subj []byte) (bool, error) {
 		defer c.mu.Unlock()
 		return c.responses.take(subj), nil // the peer cannot know which responses are still permitted
 	}
-	if c.enforces() && !hasPrefix(subj, ackPrefix) && !ruleOf(c.rights.user.Publish).carries(subj, "") {
+	if c.enforces() && !hasPrefix(subj, ackPrefix) && !c.rights.user.Publish.Permits(subj, "") {
 		return false, &refusal{text: fmt.Sprintf("%s for Publish to %.256q", textViolation, subj)}
 	}
 	return false, nil

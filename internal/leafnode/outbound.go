@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 )
 
 // This file sends this server's interest and messages to the peer.
@@ -12,7 +13,7 @@ import (
 const (
 	// responsePrefix begins the reply subject of a request that has crossed an import. Its tokens
 	// are random, so the peer's response needs no permission.
-	responsePrefix = "_R_."
+	responsePrefix = guard.ResponsePrefix
 	separators     = " \t\r\n\x00" // no argument of an operation can contain these
 	inboxPrefix    = "_INBOX"
 	// maxSubjects bounds the subjects in one line, in bytes. The peer closes the connection at a line
@@ -43,14 +44,14 @@ func (c *conn) wants(in broker.Interest) bool {
 		return false
 	case subj == "$SYS.REQ.USER.INFO", hasPrefix(subj, broker.ListenerWatchPrefix): // each server serves these itself
 		return false
-	case hasPrefix(subj, broker.LoopPrefix), hasPrefix(subj, responsePrefix) && strings.HasSuffix(subj, ".*"):
+	case hasPrefix(subj, guard.LoopPrefix), hasPrefix(subj, responsePrefix) && strings.HasSuffix(subj, ".*"):
 		return true
 	case hasPrefix(subj, inboxPrefix) && c.responses.permission != nil:
 		return true
 	case c.responses.permission != nil && len(c.rights.receive.Allow) == 0:
 		return false
 	}
-	return passes(c.rights.receive, in.Subject, "")
+	return c.rights.receive.PermitsSome(in.Subject, "")
 }
 
 // announce changes the number of receivers that the peer knows for an interest. The caller holds mu.
@@ -82,7 +83,7 @@ const (
 	refusedDenied   = "the leaf-node connection denies the subject"
 	refusedOwnAck   = "the acknowledgement is for a consumer of this server"
 	refusedNoClient = "only the requests of clients reach the APIs of a leaf node"
-	refusedReply    = "the reply subject belongs to a bucket or an API, so a leaf node may not answer"
+	refusedReply    = "the reply subject leads to a bucket or an API, so the request does not cross a leaf-node connection"
 	refusedTooLong  = "the subject is too long for a leaf node"
 	refusedTooLarge = "the message exceeds max_payload of the peer; raise it there"
 )
@@ -101,11 +102,11 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 		return refusedTooLong
 	case isShortAck(m.Target()):
 		return refusedOwnAck
-	case len(subj) == 0, !c.rights.send.carries(plain, queue):
+	case len(subj) == 0, !c.rights.send.Permits(plain, queue):
 		return refusedDenied
-	case (!m.Request || len(m.To) > 0) && (isAPI(plain) || hasPrefix(plain, ackPrefix)):
+	case (!m.Request || len(m.To) > 0) && (guard.Classify(plain).IsRequest() || hasPrefix(plain, ackPrefix)):
 		return refusedNoClient
-	case len(m.Reply) > 0 && !answerable(m.Reply):
+	case len(m.Reply) > 0 && !c.account.Answerable(m.Reply):
 		return refusedReply
 	}
 	return ""
@@ -117,7 +118,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	hdr := m.Header
 	if !c.headers {
 		hdr = nil
-	} else if isAPI(plain) {
+	} else if guard.Classify(plain).IsRequest() {
 		hdr = broker.WithoutRequester(hdr) // the peer would look for the account that the header names
 	}
 	size := len(hdr) + len(m.Data)

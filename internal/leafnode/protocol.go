@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"petiole/internal/guard"
 	"petiole/internal/wire"
 )
 
@@ -37,11 +38,11 @@ type info struct {
 	InfoOnConnect bool `json:"info_on_connect,omitempty"` // the acceptor answers CONNECT with INFO
 
 	// These fields are set in the answer to CONNECT.
-	Connected bool   `json:"connect_info,omitempty"`
-	Account   string `json:"remote_account,omitempty"`
-	System    bool   `json:"acc_is_sys,omitempty"`
-	Import    *rule  `json:"import,omitempty"` // what the solicitor may subscribe to
-	Export    *rule  `json:"export,omitempty"` // what the solicitor may publish
+	Connected bool             `json:"connect_info,omitempty"`
+	Account   string           `json:"remote_account,omitempty"`
+	System    bool             `json:"acc_is_sys,omitempty"`
+	Import    guard.Permission `json:"import,omitzero"` // what the solicitor may subscribe to
+	Export    guard.Permission `json:"export,omitzero"` // what the solicitor may publish
 }
 
 // connect is the argument of CONNECT.

@@ -297,7 +297,7 @@ func (c *conn) solicit(config *Remote, to address) error {
 		return err
 	}
 	c.discovered(answer.URLs)
-	c.rights.send, c.rights.receive = answer.Export.denying(config.DenyExports), answer.Import.denying(config.DenyImports)
+	c.rights.send, c.rights.receive = answer.Export.Denying(config.DenyExports), answer.Import.Denying(config.DenyImports)
 	return c.s.join(c)
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/secret"
 	"petiole/internal/wire"
 )
@@ -111,7 +112,7 @@ func New(b *broker.Server, o Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		broker: b, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), loop: broker.LoopPrefix + rand.Text(),
+		broker: b, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), loop: guard.LoopPrefix + rand.Text(),
 		members: map[uint64]*member{}, carried: map[string]*leftover{},
 	}
 	s.settings.Store(set)
@@ -300,13 +301,14 @@ func (s *Server) AnnounceURLs() {
 // join ends a handshake: it lists the connection, and gives it a leaf in the broker.
 func (s *Server) join(c *conn) error {
 	set, a := s.broker.Settings(), &c.about
-	denied := ownJetStream
+	denied := guard.OwnJetStream
 	if a.Account == set.SystemAccount {
-		denied = slices.Concat(ownJetStream, ownCluster)
+		denied = slices.Concat(guard.OwnJetStream, guard.OwnCluster)
 	}
-	c.rights.send, c.rights.receive = c.rights.send.denying(denied), c.rights.receive.denying(denied)
+	c.rights.send, c.rights.receive = c.rights.send.Denying(denied), c.rights.receive.Denying(denied)
 	c.replies.wrapper, c.replies.acks = newWrapper(), newAcks(a, set.Domain, cmp.Or(set.Cluster, s.broker.Name()))
 	c.inbound.subs = map[broker.Interest][]*broker.LeafSubscription{}
+	c.account = s.broker.Account().Named(a.Account)
 	c.loop = s.loopSubject(a.Account)
 
 	m := &member{conn: c, left: make(chan struct{})}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt/topic"
@@ -30,8 +31,8 @@ func (s *Server) UseRetained(store RetainedStore) { s.retained.Store(&store) }
 // retain gets each message that asks to be retained, before any subscriber does.
 func (s *Server) retain(m *broker.Msg) {
 	var name [128]byte
-	if _, ok := topic.AppendName(name[:0], m.Subject); !ok || topic.Reserved(m.Subject) {
-		return // a NATS client has published it, and no MQTT client could get it
+	if _, ok := topic.AppendName(name[:0], m.Subject); !ok || !guard.Retainable(m.Subject) {
+		return // no MQTT client could get it, or it is a reply
 	}
 	part, wanted := m.JoinInternal(api.MQTTRetained)
 	switch store := s.retained.Load(); {

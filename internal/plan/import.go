@@ -1,10 +1,11 @@
 package plan
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"strings"
+
+	"petiole/internal/guard"
 )
 
 // Prefixes of the names of the streams behind key-value buckets and object stores.
@@ -58,7 +59,7 @@ func (i Import) Bound() string {
 // Writable reports whether a publish to subj may go to the hub through an import. The subjects of
 // servers and inboxes may not, whatever subjects the hub's stream has.
 func Writable(subj []byte) bool {
-	return !reserved(subj) || bytes.HasPrefix(subj, []byte("$KV.")) || bytes.HasPrefix(subj, []byte("$O."))
+	return !guard.Internal(subj) || guard.Classify(subj) == guard.Bucket && !guard.HasPrefix(subj, "$OBJ")
 }
 
 // Validate checks the import's own fields. It does not look for conflicts with other imports.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -65,9 +66,6 @@ func (l Live) ToEdge(subj string) (local string, ok bool) {
 // String returns the direction and the subject at the edge, such as "up alarm.>".
 func (l Live) String() string { return l.Direction() + " " + l.Subject() }
 
-// neverLive lists the reserved subject prefixes that a [Live] entry may not use.
-var neverLive = []string{"$JS", "$KV", "$OBJ", "$SYS", "$NRG", "_"}
-
 // Validate checks the entry's own fields. It does not look for conflicts with other entries.
 func (l Live) Validate() error {
 	s := l.Subject()
@@ -77,7 +75,7 @@ func (l Live) Validate() error {
 	if err := checkSubject(s); err != nil {
 		return err
 	}
-	for _, start := range neverLive {
+	for _, start := range guard.NeverLive {
 		if strings.HasPrefix(s, start) {
 			return fmt.Errorf("subjects that begin with %s cannot be live; replies cross by themselves, and JetStream through imports, manage and hub_api", start)
 		}
@@ -89,7 +87,7 @@ func (l Live) Validate() error {
 		if err := checkSubject(l.Prefix); err != nil {
 			return fmt.Errorf("prefix: %w", err)
 		}
-		if subject.HasWildcard(l.Prefix) || reserved(l.Prefix) {
+		if subject.HasWildcard(l.Prefix) || guard.Internal(l.Prefix) {
 			return fmt.Errorf("prefix %q must have no wildcard, and must not begin with $ or _", l.Prefix)
 		}
 	}

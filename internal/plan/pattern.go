@@ -6,13 +6,12 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
 // A leading wildcard in a live entry matches no subject that begins with "$" or "_". Otherwise ">"
 // would carry the server's APIs and every client's inbox. The functions here apply that rule.
-
-func reserved[S subject.Chars](s S) bool { return len(s) > 0 && (s[0] == '$' || s[0] == '_') }
 
 func leadingWildcard(pattern string) bool {
 	return pattern == ">" || pattern == "*" || strings.HasPrefix(pattern, "*.")
@@ -20,13 +19,13 @@ func leadingWildcard(pattern string) bool {
 
 // Matches reports whether the pattern of a live entry matches a published subject.
 func Matches[S subject.Chars](pattern string, subj S) bool {
-	return (!reserved(subj) || !leadingWildcard(pattern)) && subject.Matches(pattern, subj)
+	return (!guard.Internal(subj) || !leadingWildcard(pattern)) && subject.Matches(pattern, subj)
 }
 
 // Overlaps reports whether some subject matches both the pattern of a live entry and a
 // subscription's subject.
 func Overlaps(pattern, subscribed string) bool {
-	return (!reserved(subscribed) || !leadingWildcard(pattern)) && subject.Overlaps(pattern, subscribed)
+	return (!guard.Internal(subscribed) || !leadingWildcard(pattern)) && subject.Overlaps(pattern, subscribed)
 }
 
 // entriesOverlap reports whether some subject matches the patterns of two live entries.

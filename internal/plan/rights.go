@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -66,16 +67,15 @@ func (r *Rights) MaySubscribe(pattern, queue string) bool {
 // covers reports whether the permission allows s. s is a subscription's pattern if isPattern is
 // true, and otherwise a published subject.
 func (p *Permission) covers(s, queue string, isPattern bool) bool {
-	within := subject.Matches[string, string]
+	listed := guard.Matches[string]
 	if isPattern {
-		within = func(super, sub string) bool { return subject.Subset(sub, super) }
+		listed = guard.Covers
 	}
-	listed := func(item string) bool {
-		pattern, group, hasGroup := strings.Cut(item, " ")
-		return within(pattern, s) && (!hasGroup || queue != "" && subject.Matches(strings.TrimSpace(group), queue))
+	live := false
+	for i, pattern := range p.Live {
+		live = live || (!guard.Internal(s) || !leadingWildcard(pattern)) && listed(p.Live[i:i+1], s, queue)
 	}
-	live := func(pattern string) bool { return (!reserved(s) || !leadingWildcard(pattern)) && within(pattern, s) }
-	return (slices.ContainsFunc(p.Live, live) || slices.ContainsFunc(p.Allow, listed)) && !slices.ContainsFunc(p.Deny, listed)
+	return (live || listed(p.Allow, s, queue)) && !listed(p.Deny, s, queue)
 }
 
 // CheckLive returns an error unless the rights allow the whole subject pattern of the live entry l.
@@ -126,7 +126,7 @@ func (r *Rights) MayRead(stream, filter string) bool {
 	if filter == "" {
 		all = ReadSubject(stream, ">")
 	}
-	return r.Publish.covers(s, "", true) && !subject.AnyOverlap([]string{all}, r.Publish.Deny)
+	return r.Publish.covers(s, "", true) && !guard.Overlaps(r.Publish.Deny, all, "")
 }
 
 // For returns the rights with their placeholders expanded for the edge with that name. If an item

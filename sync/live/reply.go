@@ -8,7 +8,7 @@ import (
 	"hash"
 
 	"petiole/internal/broker"
-	"petiole/internal/subject"
+	"petiole/internal/guard"
 	"petiole/sync/carrier"
 )
 
@@ -77,23 +77,11 @@ func hasPrefix(s []byte, prefix string) bool {
 	return len(s) >= len(prefix) && string(s[:len(prefix)]) == prefix
 }
 
-// answerable reports whether it is safe to let the peer publish to the reply subject. It is not for
-// subjects of buckets and APIs: a requester could otherwise give the peer access to them by naming
-// one as its reply subject.
-func answerable(reply []byte) bool {
-	x := broker.InnerReply(reply)
-	switch string(subject.Token(x, 0)) {
-	case "$KV", "$O", "$OBJ", "$SYS", "$NRG":
-		return false
-	case "$JS":
-		return string(subject.Token(x, 1)) != "API" && (serverReply(x) || string(subject.Token(x, 2)) != "API")
+// answerable reports whether it is safe to let the peer publish to the reply subject; see
+// [broker.Account.Answerable].
+func (l *Link) answerable(reply []byte) bool {
+	if leaf := l.Leaf(); leaf != nil {
+		return leaf.Account().Answerable(reply)
 	}
-	return true
-}
-
-// serverReply reports whether the reply subject was chosen by a server, such as a JetStream
-// acknowledgement subject. Only answers to such subjects may reach the server's internal handlers.
-func serverReply(reply []byte) bool {
-	x := broker.InnerReply(reply)
-	return hasPrefix(x, "$JS.ACK.") || hasPrefix(x, "$JS.FC.") || hasPrefix(x, "_R_.")
+	return guard.ClassifyReply(reply).Answerable()
 }

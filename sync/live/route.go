@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
@@ -45,7 +46,7 @@ func (l *Link) route(m *broker.LeafMsg) Route {
 	case r.Refused != "":
 	case l.s.Context().Err() != nil:
 		r.Refused = refusedClosed
-	case len(m.Reply) > 0 && !answerable(m.Reply):
+	case len(m.Reply) > 0 && !l.answerable(m.Reply):
 		r.Refused = refusedReply
 	}
 	return r
@@ -178,10 +179,10 @@ func (c *codec) decodeEntry(e *entry, f *frame.Message, m *broker.LeafMsg) (refu
 
 func (c *codec) decodeAnswer(f *frame.Message, m *broker.LeafMsg) (refused string) {
 	tag, x, ok := splitTag(f.Subject)
-	if !ok || !c.tags.Check(tag, x) && !c.l.mutants.uncheckedTag || !answerable(x) {
+	if !ok || !c.tags.Check(tag, x) && !c.l.mutants.uncheckedTag || !c.l.answerable(x) {
 		return refusedTag
 	}
-	m.Subject, m.Answer, m.Request = x, true, f.Request && serverReply(x)
+	m.Subject, m.Answer, m.Request = x, true, f.Request && guard.ClassifyReply(x).ServerReply()
 	if len(f.Shown) == 0 {
 		m.Data = c.unwrapDeliverSubjects(m.Data)
 	}

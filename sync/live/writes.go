@@ -149,7 +149,7 @@ func (l *Link) sendWrite(m *broker.LeafMsg) (refused string) {
 	if hasPrefix(m.Subject, apiPrefix) {
 		r.Channel, r.Strip = channelAPI, len(apiPrefix)
 	}
-	if len(m.Reply) > 0 && !answerable(m.Reply) {
+	if len(m.Reply) > 0 && !l.answerable(m.Reply) {
 		return refusedReply
 	}
 	return l.enqueue(m, r)

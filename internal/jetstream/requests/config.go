@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/subject"
@@ -264,7 +265,7 @@ func checkSubjects(cfg *api.StreamConfig) *api.Error {
 		if subj == ">" {
 			return Invalid("capturing all subjects requires no-ack to be true")
 		}
-		for _, space := range []string{"$JS.>", "$JSC.>", "$NRG.>"} {
+		for _, space := range guard.JetStreamSpaces {
 			if subject.Overlaps(subj, space) && !subject.Subset(subj, "$JS.EVENT.>") {
 				return Invalid("subjects that overlap with jetstream api require no-ack to be true")
 			}

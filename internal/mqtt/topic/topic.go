@@ -17,6 +17,8 @@ import (
 	"bytes"
 	"strings"
 	"unicode/utf8"
+
+	"petiole/internal/guard"
 )
 
 // MaxLen is the most bytes in a topic name or filter.
@@ -151,17 +153,4 @@ func unescape[T Chars](s T) (c byte, n int) {
 // Reserved reports whether a subject, or the subject of a filter, lies in a part of the subject space
 // that controls the server or holds buckets. MQTT clients may not publish there. They may subscribe
 // only where [BrokerStatus] is true.
-func Reserved[T Chars](subject T) bool {
-	if len(subject) == 0 || subject[0] != '$' {
-		return false
-	}
-	end := 1
-	for end < len(subject) && subject[end] != '.' {
-		end++
-	}
-	switch string(subject[:end]) {
-	case "$JS", "$JSC", "$KV", "$O", "$OBJ", "$NRG", "$SYS":
-		return true
-	}
-	return false
-}
+func Reserved[T Chars](subject T) bool { return guard.Classify(subject).Controls() }

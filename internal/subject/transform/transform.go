@@ -583,20 +583,9 @@ func newRoute(mp Mapping, cluster string) (*route, error) {
 // Apply appends the mapped form of subj, a valid subject, to dst, and reports whether a mapping
 // matched. It appends nothing if none matched, or if the mapping drops the message.
 func (m *Map) Apply(dst []byte, subj string) (mapped []byte, ok bool) {
-	if m == nil {
-		return dst, false
-	}
-	r := m.literal[subj]
+	r := m.find(subj)
 	if r == nil {
-		for _, w := range m.wild {
-			if subject.Matches(w.source, subj) {
-				r = w
-				break
-			}
-		}
-		if r == nil {
-			return dst, false
-		}
+		return dst, false
 	}
 	if len(r.choices) == 1 && r.choices[0].upto == 100 {
 		return r.choices[0].t.AppendTo(dst, subj), true
@@ -608,4 +597,30 @@ func (m *Map) Apply(dst []byte, subj string) (mapped []byte, ok bool) {
 		}
 	}
 	return dst, true
+}
+
+// Destinations returns every subject that Apply may turn subj into, or nil if no mapping matches.
+func (m *Map) Destinations(subj string) (all []string) {
+	if r := m.find(subj); r != nil && subject.ValidPublished(subj) {
+		for _, c := range r.choices {
+			all = append(all, string(c.t.AppendTo(nil, subj)))
+		}
+	}
+	return all
+}
+
+// find returns the most specific mapping that matches subj, or nil.
+func (m *Map) find(subj string) *route {
+	if m == nil {
+		return nil
+	}
+	if r := m.literal[subj]; r != nil {
+		return r
+	}
+	for _, w := range m.wild {
+		if subject.Matches(w.source, subj) {
+			return w
+		}
+	}
+	return nil
 }
