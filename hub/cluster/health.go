@@ -46,7 +46,7 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 		return errors.New(h.trouble)
 	case st.Full:
 		return fmt.Errorf("the replica of stream %s stays behind: %s", s.Key(), atLimit("this node", limitKey(&s.Config)))
-	case s.Group == 0 && h.local, st.Self == mine.ID && st.CaughtUp && memberOf(st, st.Self).Voter:
+	case s.Group == 0 && h.local, st.CaughtUp && fullVoter(mine, st):
 		return nil
 	case n.founding(s, mine), n.movingIn(s, mine, st):
 		return nil
@@ -54,6 +54,12 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 		return fmt.Errorf("stream %s has no leader; `hub status` says whether to start nodes or to run `%s`", s.Key(), recoverCommand(s.Key()))
 	}
 	return fmt.Errorf("the replica of stream %s is catching up", s.Key())
+}
+
+// fullVoter reports whether this node's replica votes, and the change of members that added it is
+// complete. Only then does it count towards the failures that the group survives.
+func fullVoter(mine *meta.Replica, st group.Status) bool {
+	return st.Self == mine.ID && memberOf(st, st.Self).Voter && !st.Entering
 }
 
 // founding reports whether mine is one of the first replicas of a stream that was created within
@@ -67,7 +73,7 @@ func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
 // onto this node while the node runs. The Raft group does not depend on such a replica yet. The
 // replacement for a lost replica does not count as moving in, because the group does depend on it.
 func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) bool {
-	arrival, arrived := n.member.arrival.Load(), st.Self == mine.ID && st.EverCaughtUp && memberOf(st, st.Self).Voter
+	arrival, arrived := n.member.arrival.Load(), st.EverCaughtUp && fullVoter(mine, st)
 	if arrival == nil || arrived || s.Group == 0 || slices.Contains(s.Founders, mine.ID) {
 		return false
 	}

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -85,5 +86,27 @@ func TestHealthOutlastsLoadAndChangesElsewhere(t *testing.T) {
 		r.healthy()
 		close(quit)
 		<-done
+	})
+}
+
+// An operator replaces the next disk as soon as the health check passes. So the stream must survive
+// another failure from that moment on. The other nodes stay healthy meanwhile.
+func TestHealthWaitsForTheChangeOfMembers(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3, on("n0"))
+		r.publish("A", 1)
+		r.healthy()
+		r.net.SetDelay(100 * time.Millisecond)
+		r.lose(2, ".")
+		r.Restart(2)
+		for end := time.Now().Add(time.Minute); r.node(2).Health() != nil; time.Sleep(10 * time.Millisecond) {
+			r.must(errors.Join(r.node(0).Health(), r.node(1).Health()))
+			if time.Now().After(end) {
+				r.t.Fatal(r.node(2).Health())
+			}
+		}
+		r.Kill(0)
+		r.net.SetDelay(0)
+		r.publish("A", 2)
 	})
 }

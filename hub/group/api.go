@@ -154,6 +154,9 @@ type Status struct {
 	// Changing means that the group has learners or a joint configuration, or that this leader has
 	// not yet completed [Group.SetMembers].
 	Changing bool
+	// Entering means that the joint configuration which makes this replica a voter has not ended. Until
+	// then, the group still needs a majority of its former voters.
+	Entering bool
 	Members  []Member // sorted by id; empty between Join and the first snapshot
 }
 
