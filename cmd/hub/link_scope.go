@@ -18,7 +18,11 @@ func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return ingest.New(ingest.Options{Engine: n.Engine, Log: n.Log}), invited, nil
+	revoked := func(edge string) bool {
+		_, err := invited.Find(edge)
+		return err != nil
+	}
+	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log}), invited, nil
 }
 
 // openScope returns the [node.EdgeScope] through which the hub keeps track of its edges. The hub

@@ -26,6 +26,12 @@ func (n *Node) RequireMQTT() error { return n.State().Require(mqttVersion) }
 // scheduleVersion is the version of the cluster protocol that introduced message schedules and counters.
 const scheduleVersion = 2
 
+// arrivalVersion is the version of the cluster protocol that introduced [command.Arrival].
+const arrivalVersion = 3
+
+// RequireArrivals returns an error until all nodes can apply a record with a [command.Arrival].
+func (n *Node) RequireArrivals() error { return n.State().Require(arrivalVersion) }
+
 // protocol holds the highest version of the cluster protocol that a program supports, and a
 // function that returns the version that a stream command needs.
 type protocol struct {
@@ -47,6 +53,8 @@ func commandVersion(head []byte) int {
 		return 2
 	case k == command.KindFire:
 		return scheduleVersion
+	case k == command.KindArrived:
+		return arrivalVersion
 	default:
 		return meta.Version + 1
 	}

@@ -38,16 +38,3 @@ func headerValue(s string) string {
 	}, s)
 	return strings.TrimSpace(s[:min(len(s), frame.MaxName)])
 }
-
-// edgeWithSameName returns the public device key of another edge that has the same name as t's edge
-// and writes to the same stream, or "". The caller holds s.mu.
-func (s *Sink) edgeWithSameName(t *target) string {
-	for edge, targets := range s.open {
-		for x := range targets {
-			if edge != t.req.Edge && x.stream == t.stream && x.req.Name == t.req.Name && x.req.Name != "" {
-				return edge
-			}
-		}
-	}
-	return ""
-}

@@ -7,7 +7,6 @@ import (
 	"net"
 	"time"
 
-	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
 )
@@ -25,6 +24,8 @@ type Cluster interface {
 	Elsewhere(ctx context.Context, account, stream string) (cluster string, err error)
 	// Create creates a stream unless one of that name exists, and reports whether it did.
 	Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error)
+	// RequireArrivals returns an error until all nodes can apply a record with a [command.Arrival].
+	RequireArrivals() error
 	// Isolated reports whether this node reaches no majority.
 	Isolated() bool
 	// Dial connects to another node, which passes its end of the connection to [Sink.Serve]. The
@@ -44,14 +45,6 @@ const (
 // errMoved ends an export after the hub's stream has changed its leader. The edge must open the
 // export again, and the response shows which batches were stored.
 var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has another leader; the export goes on"}
-
-// errTakenOver ends an export on an edge's previous connection when a new connection opens the same
-// export. If the previous connection is still alive, it belongs to a clone of the edge. The error
-// code makes the clone wait, or the two would displace each other in a tight loop.
-var errTakenOver = &frame.Error{
-	Code: frame.CodeBusy,
-	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, give each clone a device key of its own",
-}
 
 var errRevoked = &frame.Error{Code: frame.CodeDenied, Text: "the hub has shut out or replaced this edge: have it invited again with `hub invite`"}
 
@@ -127,25 +120,6 @@ func (s *Sink) openLed(ctx context.Context, r *request) (*target, error) {
 	return s.openTarget(ctx, st, r)
 }
 
-// fence waits until no earlier batch can change the export's stored position any more. An edge that
-// has switched nodes may still have batches in flight through the previous node. If those were
-// stored after the position was reported to the edge, the edge would send the same messages again,
-// and they would be stored twice.
-func (t *target) fence(others []*target) error {
-	for _, older := range others {
-		if older == t || older.req.exportKey != t.req.exportKey {
-			continue
-		}
-		older.end(errTakenOver)
-		select {
-		case <-older.stopped:
-		case <-t.ctx.Done():
-			return context.Cause(t.ctx)
-		}
-	}
-	return Confirm(t.ctx, t.stream)
-}
-
 // untilEnd wraps the callback done so that it is called with an error if the export ends before the
 // proposal's outcome is known. That is needed because a deposed leader learns the outcome of its
 // proposals only when it reaches a majority again.
@@ -155,24 +129,5 @@ func (t *target) untilEnd(done func(frame.Position, error)) func(frame.Position,
 		if stop() {
 			done(pos, err)
 		}
-	}
-}
-
-// Confirm waits until a stream has applied all earlier proposals, and a majority has confirmed
-// that this node leads it.
-func Confirm(ctx context.Context, st *jetstream.Stream) error {
-	read := make(chan error, 1)
-	go func() { // this goroutine cannot leak: it returns when this node stops leading the stream, at the latest
-		if err := st.Sync(); err != nil {
-			read <- err
-			return
-		}
-		st.Read(func(err error) { read <- err })
-	}()
-	select {
-	case err := <-read:
-		return err
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }

@@ -136,10 +136,6 @@ func release(in *command.Ingest) {
 	commands.Put(in)
 }
 
-// maxAhead is how far an edge's clock may be ahead of the hub's. Timestamps in a stream never
-// decrease, so one wrong clock would otherwise affect the messages of all other edges.
-const maxAhead = 10 * time.Second
-
 // fill builds the command that stores a batch.
 func (x *export) fill(in *command.Ingest, b *frame.Batch) {
 	*in = command.Ingest{
@@ -149,16 +145,13 @@ func (x *export) fill(in *command.Ingest, b *frame.Batch) {
 	for _, g := range b.Gaps {
 		in.Gaps = append(in.Gaps, command.Gap{First: g.First, Last: g.Last, Reason: uint8(g.Reason)})
 	}
-	latest := time.Now().Add(maxAhead).UnixNano()
+	latest := time.Now().Add(command.MaxAhead).UnixNano()
 	for i := range b.Msgs {
 		m := &b.Msgs[i]
 		if m.Time > latest && !x.ahead {
 			x.ahead = true
 			x.log.Warn("the clock of an edge is ahead of the hub's: its messages get the hub's time; set the clocks",
 				"edge", x.req.Edge, "name", x.req.Name, "stream", x.req.label(), "message_time", time.Unix(0, m.Time).UTC())
-		}
-		if m.Time > latest {
-			m.Time = latest - int64(maxAhead)
 		}
 		in.Msgs = append(in.Msgs, command.IngestMsg{Seq: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
 	}

@@ -87,8 +87,7 @@ func (t *target) put(ctx context.Context, in *command.Ingest) (command.Position,
 	ch := make(chan outcome, 1)
 	applied, cancel := t.applied()
 	defer cancel()
-	t.stream.Ingest(in, func(p command.Position, err error) { ch <- outcome{p, err} })
-	t.sink.o.Engine.Kick()
+	t.propose(in, func(p command.Position, err error) { ch <- outcome{p, err} })
 	for {
 		select {
 		case o := <-ch:

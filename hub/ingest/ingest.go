@@ -41,7 +41,7 @@ type Options struct {
 	Cluster Cluster
 	// Revoked reports whether an invited edge's device key was revoked or replaced. The node that
 	// leads the stream calls it, because the node that the edge is connected to may have an
-	// outdated registry. The function must not block, and may be nil.
+	// outdated registry. Such a device also does not make a stream shared. The function must not block, and may be nil.
 	Revoked func(edge string) bool
 	// Template is the configuration of streams that are created for exports;
 	// Name and Subjects are set for each. The zero value is a file stream
@@ -77,6 +77,8 @@ type Sink struct {
 	mu     sync.Mutex
 	relays map[string]*relay               // the connections that relay exports to other nodes, by node name
 	open   map[string]map[*target]struct{} // the open exports, by the edge's device key
+
+	writers map[*jetstream.Stream]*writers // the same exports by stream; guarded by mu
 }
 
 var _ transfer.Sink = (*Sink)(nil)
@@ -93,6 +95,7 @@ func New(o Options) *Sink {
 		o.Patience = DefaultPatience
 	}
 	s := &Sink{o: o, log: o.Log, total: newBudget(o.Total), open: map[string]map[*target]struct{}{}, relays: map[string]*relay{}}
+	s.writers = map[*jetstream.Stream]*writers{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)

@@ -170,6 +170,9 @@ func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) er
 		x.failPending()
 		return nil
 	}
+	if !x.relay.sink.writesArrivals() { // the leader may be of an older version, which relies on this node
+		limitTimes(in)
+	}
 	content := in.AppendTo(binary.BigEndian.AppendUint32(make([]byte, 0, size), x.id))
 	x.relay.wire.send(func(b []byte) []byte { return frame.Append(b, frame.TypeBatch, content, false) })
 	return nil

@@ -19,6 +19,8 @@ type target struct {
 	opened
 	sink         *Sink
 	stream       *jetstream.Stream
+	writers      *writers // shared by all exports to the stream
+	other        string   // another edge that fills the stream, or ""; guarded by writing
 	own          *budget
 	accountBytes *atomic.Int64 // bytes in flight to the stream's account
 	writing      chan struct{} // a channel used as a lock; it is held during the method write, and forever once the export has ended
@@ -48,9 +50,9 @@ func (t *target) start() error {
 	context.AfterFunc(t.ctx, t.stream.OnDelete(func() { t.end(t.failure(api.ErrStreamNotFound)) }))
 	if t.sink.o.Cluster != nil {
 		context.AfterFunc(t.ctx, t.stream.WatchRole(func() { t.end(errMoved) }))
-		if err := t.fence(used); err != nil {
-			return err
-		}
+	}
+	if err := t.fence(used); err != nil {
+		return err
 	}
 	t.renew(used)
 	p, known, err := t.stream.DurablePosition(t.req.Edge, t.req.UID)
@@ -111,7 +113,11 @@ func (t *target) register() []*target {
 	}
 	s.open[edge][t] = struct{}{}
 	used := slices.Collect(maps.Keys(s.open[edge]))
-	twin := s.edgeWithSameName(t)
+	if s.writers[t.stream] == nil {
+		s.writers[t.stream] = &writers{names: map[string]map[string]int{}}
+	}
+	t.writers = s.writers[t.stream]
+	twin := t.writers.add(t.req)
 	s.mu.Unlock()
 	if twin != "" {
 		s.log.Warn("two edges of one name fill the same stream: give each a server_name of its own, or a stream",
@@ -124,6 +130,10 @@ func (t *target) register() []*target {
 		defer s.mu.Unlock()
 		if delete(s.open[edge], t); len(s.open[edge]) == 0 {
 			delete(s.open, edge)
+		}
+		t.writers.remove(t.req)
+		if len(t.writers.names) == 0 {
+			delete(s.writers, t.stream)
 		}
 	})
 	return used
@@ -158,6 +168,7 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	case t.writing <- struct{}{}:
 		defer func() { <-t.writing }()
 	case <-t.ctx.Done():
+		return context.Cause(t.ctx)
 	}
 	if t.revoked() {
 		t.end(errRevoked)
@@ -181,7 +192,7 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	if t.sink.o.Cluster != nil {
 		done = t.untilEnd(done)
 	}
-	t.stream.Ingest(in, func(p command.Position, err error) {
+	t.propose(in, func(p command.Position, err error) {
 		give()
 		if err != nil {
 			done(position(p), t.failure(err))
@@ -189,7 +200,6 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 		}
 		done(position(p), nil)
 	})
-	t.sink.o.Engine.Kick()
 	return nil
 }
 

@@ -42,6 +42,8 @@ func (l leaders) Create(ctx context.Context, account string, cfg api.StreamConfi
 	return created, err
 }
 
+func (l leaders) RequireArrivals() error { return l.Cluster.RequireArrivals() }
+
 func (l leaders) Isolated() bool { return l.Cluster.MetaLeader() == "" }
 
 func (l leaders) Dial(ctx context.Context, node string) (net.Conn, error) {

@@ -45,13 +45,37 @@ func (s *Stream) Position(edge string, uid [16]byte) (command.Position, bool) {
 	return pos, true
 }
 
-// DurablePosition is [Stream.Position], but waits until the position is durable.
+// Commit waits until all earlier proposals are applied and durable, however long that takes.
+func (s *Stream) Commit() error {
+	if !s.replica.Memory && !s.Replicated() {
+		if err := s.env.order.Commit(); err != nil {
+			return fmt.Errorf("stream %q: %w", s.Name(), err)
+		}
+	}
+	return s.Sync()
+}
+
+// DurablePosition is [Stream.Position], but waits until the position is durable. It may not include
+// batches that are still being written; see [Stream.Commit].
 func (s *Stream) DurablePosition(edge string, uid [16]byte) (command.Position, bool, error) {
 	p, ok := s.Position(edge, uid)
 	if err := s.Sync(); err != nil {
 		return command.Position{}, false, err
 	}
 	return p, ok, nil
+}
+
+// FindSender returns an edge that has exported to the stream and for which match is true, or "".
+// match must not block or call the stream.
+func (s *Stream) FindSender(match func(edge string) bool) string {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	for edge := range s.replica.Machine.Senders() {
+		if match(edge) {
+			return edge
+		}
+	}
+	return ""
 }
 
 // Positions returns the positions of all exports, keyed by "edge/uid in hex".
@@ -76,8 +100,7 @@ func (s *Stream) Own() bool {
 	}
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	var exported uint64
-	s.replica.Machine.Positions(func(_ string, _ [16]byte, p *command.Position) { exported += p.Msgs })
+	exported := s.replica.Machine.Ingested()
 	if exported > 0 {
 		exported += lost
 	}

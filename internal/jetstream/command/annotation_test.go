@@ -32,7 +32,11 @@ func TestAnnotatedRecord(t *testing.T) {
 	if err := got.Decode(b); err != nil || !reflect.DeepEqual(got, c) || Messages(b) != 1 || KindOf(b) != KindAnnotated {
 		t.Errorf("%+v, %v", got, err)
 	}
-	c.Annotation = Annotation{}
+	c.Arrival = Arrival{Time: 7, Shared: true, Offered: IncarnationEnd{Incarnation: 3, Through: 4}}
+	if b := c.AppendTo(nil); got.Decode(b) != nil || !reflect.DeepEqual(got, c) || Messages(b) != 1 || KindOf(b) != KindArrived {
+		t.Errorf("%+v", got)
+	}
+	c.Annotation, c.Arrival = Annotation{}, Arrival{}
 	if b := c.AppendTo(nil); got.Decode(b) != nil || !reflect.DeepEqual(got, c) || KindOf(b) != KindIngest {
 		t.Errorf("%+v", got)
 	}

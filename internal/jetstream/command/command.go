@@ -40,7 +40,8 @@ const (
 	KindCopy      Kind = 16 // stream: append messages that a mirror, source or import has read from another stream
 	KindEpoch     Kind = 17 // stream: a node has started to serve the stream; see Epoch
 	KindProduced  Kind = 18 // stream: store a message whose publisher waits for a receipt; see Produced
-	kindStreamEnd Kind = 19
+	KindArrived   Kind = 19 // stream: like KindAnnotated, with an Arrival
+	kindStreamEnd Kind = 20
 
 	KindStreamCreate Kind = 32 // meta: create a stream
 	KindStreamDelete Kind = 33 // meta: delete a stream
@@ -72,7 +73,7 @@ func Messages(b []byte) int {
 	case KindBatch, KindCopy, KindLoad:
 		r := newReader(b, KindOf(b))
 		return int(r.Uint())
-	case KindIngest, KindAnnotated:
+	case KindIngest, KindAnnotated, KindArrived:
 		return ingested(b)
 	}
 	return 0

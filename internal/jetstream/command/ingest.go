@@ -3,6 +3,7 @@ package command
 import (
 	"encoding/binary"
 	"errors"
+	"time"
 
 	"petiole/internal/varint"
 	"petiole/sync/frame"
@@ -13,7 +14,8 @@ var (
 	// ErrStaleIncarnation reports that the batch carries an older incarnation number than the one
 	// that the hub already has for the edge's stream.
 	ErrStaleIncarnation = errors.New("stale incarnation of the exported stream")
-	// ErrOutOfOrder reports that the batch does not start right after the hub's position.
+	// ErrOutOfOrder reports that the batch does not start right after the hub's position, or begins an
+	// incarnation by a position that is outdated.
 	ErrOutOfOrder = errors.New("batch does not follow the position")
 	// ErrDiverged reports that edge and hub have different hashes of the export's history before
 	// the batch.
@@ -46,6 +48,35 @@ type Ingest struct {
 	Gaps        []Gap    // ranges between First and Through that have no messages, ascending
 	Msgs        []IngestMsg
 	Annotation  Annotation // subject prefix and headers that the hub adds to the messages
+	Arrival     Arrival    // zero in the records of KindIngest and KindAnnotated
+}
+
+// Arrival is what the stream's leader knows when it proposes a batch.
+type Arrival struct {
+	Time   int64 // the leader's wall clock, Unix nanoseconds
+	Shared bool  // the stream also has messages of other edges, or of the hub's clients
+	// Offered is the position that the hub returned when the edge opened the export, or zero if it
+	// had none. The edge chose the start of a new incarnation by it.
+	Offered IncarnationEnd
+}
+
+// MaxAhead is how far an edge's clock may be ahead of the hub's. Timestamps in a stream never
+// decrease, so one wrong clock would otherwise affect all later messages.
+const MaxAhead = 10 * time.Second
+
+// Timestamp returns the time at the hub for a message that an edge stored at the given time. In a
+// shared stream, a late message cannot keep its own time, and would get that of an unrelated one.
+func (a *Arrival) Timestamp(edge int64) int64 {
+	if a.Time != 0 && (a.Shared || edge > a.Time+int64(MaxAhead)) {
+		return a.Time
+	}
+	return edge
+}
+
+// Overtaken reports whether the export's position p has advanced since the hub returned it.
+func (a *Arrival) Overtaken(p *Position) bool {
+	return a.Time != 0 && p != nil &&
+		(p.Incarnation > a.Offered.Incarnation || p.Incarnation == a.Offered.Incarnation && p.Through > a.Offered.Through)
 }
 
 // Gap is a range of sequences without messages.
@@ -142,11 +173,13 @@ func (c *Ingest) ChainAt(through uint64) [16]byte {
 
 // AppendTo appends the record to dst.
 func (c *Ingest) AppendTo(dst []byte) []byte {
-	if c.Annotation == (Annotation{}) {
+	switch {
+	case c.Arrival.Time != 0:
+		dst = c.Annotation.appendTo(c.Arrival.appendTo(append(dst, byte(KindArrived))))
+	case c.Annotation != Annotation{}:
+		dst = c.Annotation.appendTo(append(dst, byte(KindAnnotated)))
+	default:
 		dst = append(dst, byte(KindIngest))
-	} else {
-		dst = append(dst, byte(KindAnnotated))
-		dst = appendBytes(appendBytes(appendBytes(dst, c.Annotation.Prefix), c.Annotation.Edge), c.Annotation.Stream)
 	}
 	dst = appendBytes(dst, c.Edge)
 	dst = append(dst, c.UID[:]...)
@@ -174,12 +207,33 @@ func (c *Ingest) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// open starts decoding a KindIngest or KindAnnotated record.
+func (k *Annotation) appendTo(dst []byte) []byte {
+	return appendBytes(appendBytes(appendBytes(dst, k.Prefix), k.Edge), k.Stream)
+}
+
+func (a *Arrival) appendTo(dst []byte) []byte {
+	shared := byte(0)
+	if a.Shared {
+		shared = 1
+	}
+	dst = append(binary.AppendVarint(dst, a.Time), shared)
+	return binary.AppendUvarint(binary.AppendUvarint(dst, a.Offered.Incarnation), a.Offered.Through)
+}
+
+// open starts decoding a KindIngest, KindAnnotated or KindArrived record.
 func (c *Ingest) open(b []byte) varint.Reader {
-	if c.Annotation = (Annotation{}); KindOf(b) != KindAnnotated {
+	c.Annotation, c.Arrival = Annotation{}, Arrival{}
+	kind := KindOf(b)
+	if kind != KindAnnotated && kind != KindArrived {
 		return newReader(b, KindIngest)
 	}
-	r := newReader(b, KindAnnotated)
+	r := newReader(b, kind)
+	if kind == KindArrived {
+		c.Arrival = Arrival{Time: r.Int(), Shared: r.Byte() != 0, Offered: IncarnationEnd{Incarnation: r.Uint(), Through: r.Uint()}}
+		if c.Arrival.Time == 0 {
+			r.Fail()
+		}
+	}
 	c.Annotation.Prefix, c.Annotation.Edge, c.Annotation.Stream = r.Text(), r.Text(), r.Text()
 	return r
 }

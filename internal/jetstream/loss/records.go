@@ -63,7 +63,7 @@ const (
 // StoresMessages reports whether a record may store messages.
 func StoresMessages(k command.Kind) bool {
 	switch k {
-	case command.KindPublish, command.KindFast, command.KindProduced, command.KindBatch, command.KindIngest, command.KindAnnotated, command.KindCopy, command.KindFire:
+	case command.KindPublish, command.KindFast, command.KindProduced, command.KindBatch, command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindCopy, command.KindFire:
 		return true
 	}
 	return false
@@ -94,7 +94,7 @@ func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 		return n
 	case kind == command.KindBatch:
 		return n * batch.MaxMessages
-	case kind == command.KindIngest, kind == command.KindAnnotated:
+	case kind == command.KindIngest, kind == command.KindAnnotated, kind == command.KindArrived:
 		return n * maxIngest
 	case kind == command.KindCopy:
 		return n * command.MaxCopyMsgs

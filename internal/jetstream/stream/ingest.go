@@ -1,12 +1,9 @@
 package stream
 
 import (
-	"cmp"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -18,58 +15,6 @@ import (
 // ErrFull reports that the stream is full and refuses new messages. The returned position shows how
 // much of the batch was stored.
 var ErrFull = errors.New("stream is full")
-
-// posKey returns the store key, without PrefixPos, under which the hub saves how far it has
-// received an edge's stream.
-func posKey(edge string, uid [16]byte) string { return edge + "/" + hex.EncodeToString(uid[:]) }
-
-// Position returns how far this stream has stored an edge's stream. The position is immutable.
-func (m *Machine) Position(edge string, uid [16]byte) (*command.Position, bool) {
-	p, ok := m.positions[posKey(edge, uid)]
-	return p, ok
-}
-
-// HasPositions reports whether the stream has received a batch from any edge.
-func (m *Machine) HasPositions() bool { return len(m.positions) > 0 }
-
-// Past returns the last sequence received under each of an export's earlier incarnation numbers,
-// oldest first. The slice is immutable.
-func (m *Machine) Past(edge string, uid [16]byte) []command.IncarnationEnd {
-	return m.past[posKey(edge, uid)]
-}
-
-// Positions calls fn for every edge's position, in no particular order.
-func (m *Machine) Positions(fn func(edge string, uid [16]byte, p *command.Position)) {
-	for k, p := range m.positions {
-		i := strings.LastIndexByte(k, '/')
-		var uid [16]byte
-		if _, err := hex.Decode(uid[:], []byte(k[i+1:])); err == nil {
-			fn(k[:i], uid, p)
-		}
-	}
-}
-
-// RestorePosition installs the backup of an export's position if the current position is missing or
-// older, and reports whether it did. key is the position's store key without PrefixPos. Call it
-// only between New and the first record.
-func (m *Machine) RestorePosition(key string, p *command.Position) bool {
-	had := m.positions[key]
-	if had != nil && (had.Incarnation > p.Incarnation || had.Incarnation == p.Incarnation && had.Through >= p.Through) {
-		return false
-	}
-	m.positions[strings.Clone(key)] = p
-	m.dirtyPos[key] = struct{}{}
-	return true
-}
-
-// loadPosition sets the position of an export to that in a stream's backup.
-func (m *Machine) loadPosition(key string, p command.Position) {
-	if len(p.Past) > 0 {
-		m.past[key], m.dirtyPast[key] = p.Past, struct{}{}
-	}
-	p.Past = nil
-	m.positions[key], m.dirtyPos[key] = &p, struct{}{}
-}
 
 func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	key := posKey(c.Edge, c.UID)
@@ -94,7 +39,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			r.Err = command.ErrDiverged
 			return nil
 		}
-	case c.First != c.Base || c.PrevChain != frame.Seed(c.UID, c.Incarnation, c.Base):
+	case c.First != c.Base || c.PrevChain != frame.Seed(c.UID, c.Incarnation, c.Base), c.Arrival.Overtaken(pos):
 		r.Err = command.ErrOutOfOrder
 		return nil
 	}
@@ -125,7 +70,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	}
 	for i := range c.Msgs {
 		msg := c.Annotation.Apply(&c.Msgs[i])
-		stored, err := m.ingestMsg(c.Edge, &msg, len(c.Msgs[i].Header)+len(c.Msgs[i].Data), r)
+		stored, err := m.ingestMsg(c, &msg, len(c.Msgs[i].Header)+len(c.Msgs[i].Data), r)
 		if err != nil {
 			return err
 		}
@@ -162,7 +107,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		m.past[key] = append(slices.Clone(past), command.IncarnationEnd{Incarnation: pos.Incarnation, Through: pos.Through})
 		m.dirtyPast[key] = struct{}{}
 	}
-	m.positions[key] = next
+	m.setPosition(key, next)
 	m.dirtyPos[key] = struct{}{}
 	r.Position = next
 	return nil
@@ -172,8 +117,8 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 // the settings reject the message, and also sets r.Err if the stream is full. sent is the message's
 // size as the edge sent it, so that the subject prefix and headers that the hub adds never make a
 // message too large.
-func (m *Machine) ingestMsg(edge string, in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
-	p := prepared{msg: storage.Message{Time: max(in.Time, m.lastTime), Subject: in.Subject, Header: in.Header, Data: in.Data}}
+func (m *Machine) ingestMsg(c *command.Ingest, in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
+	p := prepared{msg: storage.Message{Time: max(c.Arrival.Timestamp(in.Time), m.lastTime), Subject: in.Subject, Header: in.Header, Data: in.Data}}
 	if !m.firstRules() {
 		if m.cfg.MaxMsgSize >= 0 && sent > int(m.cfg.MaxMsgSize) {
 			return false, nil
@@ -186,9 +131,9 @@ func (m *Machine) ingestMsg(edge string, in *command.IngestMsg, sent int, r *Res
 			p.h.rollup = "sub"
 		}
 		if m.cfg.AllowMsgSchedules {
-			markCopied(&p.msg, edge)
+			markCopied(&p.msg, c.Edge)
 		} else if m.cfg.AllowMsgCounter {
-			if counted, err := m.addShare(&p.msg, edge, in.Subject); !counted {
+			if counted, err := m.addShare(&p.msg, c.Edge, in.Subject); !counted {
 				return false, err
 			}
 		}
@@ -276,74 +221,4 @@ func covers(c *command.Ingest) bool {
 		}
 	}
 	return i == len(c.Msgs) && g == len(c.Gaps) && c.First <= c.Through
-}
-
-// MaxPositions limits how many streams of one edge the hub remembers an export position for. An
-// edge's stream needs a new position each time it is recreated, which for a memory stream is at
-// every restart.
-const MaxPositions = 256
-
-// NumPositions returns the number of an edge's streams for which this stream has saved an export
-// position.
-func (m *Machine) NumPositions(edge string) (n int) {
-	for key := range m.positions {
-		if isPositionOf(key, edge) {
-			n++
-		}
-	}
-	return n
-}
-
-// StoredOf returns the number of messages stored from each of an edge's streams, by UID.
-func (m *Machine) StoredOf(edge string) map[[16]byte]uint64 {
-	stored := map[[16]byte]uint64{}
-	for key, p := range m.positions {
-		if !isPositionOf(key, edge) {
-			continue
-		}
-		if uid, err := hex.DecodeString(key[len(edge)+1:]); err == nil {
-			stored[[16]byte(uid)] = p.Msgs
-		}
-	}
-	return stored
-}
-
-func isPositionOf(key, edge string) bool {
-	return strings.HasPrefix(key, edge) && len(key) == len(edge)+1+2*16
-}
-
-// touchPosition marks an export's position as recently used, so that prunePositions drops it last.
-// An export can be active even if it has sent no new message for a long time.
-func (m *Machine) touchPosition(key string) {
-	if p := m.positions[key]; p.Updated < m.lastTime {
-		again := *p
-		again.Updated = m.lastTime
-		m.positions[key] = &again
-		m.dirtyPos[key] = struct{}{}
-	}
-}
-
-// prunePositions makes room for one more position of an edge by dropping the least recently used
-// ones.
-func (m *Machine) prunePositions(edge string) {
-	var lives []string
-	for key := range m.positions {
-		if isPositionOf(key, edge) {
-			lives = append(lives, key)
-		}
-	}
-	if len(lives) < MaxPositions {
-		return
-	}
-	slices.SortFunc(lives, func(a, b string) int {
-		if c := cmp.Compare(m.positions[a].Updated, m.positions[b].Updated); c != 0 {
-			return c
-		}
-		return strings.Compare(a, b)
-	})
-	for _, key := range lives[:len(lives)-MaxPositions+1] {
-		delete(m.positions, key)
-		delete(m.past, key)
-		m.dirtyPos[key], m.dirtyPast[key] = struct{}{}, struct{}{}
-	}
 }

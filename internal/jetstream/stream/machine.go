@@ -109,6 +109,7 @@ type Machine struct {
 	positions map[string]*command.Position
 	past      map[string][]command.IncarnationEnd // where each export's earlier incarnations ended, under the same keys as positions; the slices are immutable
 
+	senders   senders
 	origins   origins
 	epochs    epochs
 	ids       dedup
@@ -207,7 +208,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 				m.unreadable = append(m.unreadable, key)
 				break
 			}
-			m.positions[strings.Clone(key[len(PrefixPos):])] = p
+			m.setPosition(strings.Clone(key[len(PrefixPos):]), p)
 		case strings.HasPrefix(key, PrefixOrigin):
 			if m.origins.restore(key, value) != nil {
 				m.unreadable = append(m.unreadable, key)
@@ -370,7 +371,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			err = m.raise(&c)
 		}
-	case command.KindIngest, command.KindAnnotated:
+	case command.KindIngest, command.KindAnnotated, command.KindArrived:
 		var c command.Ingest
 		if err = c.Decode(record); err == nil {
 			for i := range c.Msgs {

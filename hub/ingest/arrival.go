@@ -1,0 +1,82 @@
+package ingest
+
+import (
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/command"
+)
+
+// writers describes the open exports to one stream.
+type writers struct {
+	names  map[string]map[string]int // the number of exports by the edge's name and device key; guarded by Sink.mu
+	latest atomic.Pointer[string]    // the edge that proposed the latest batch
+}
+
+// add counts an export. It returns the device key of another edge of the same name, or "".
+func (w *writers) add(r *request) (twin string) {
+	if w.names[r.Name] == nil {
+		w.names[r.Name] = map[string]int{}
+	}
+	w.names[r.Name][r.Edge]++
+	for edge := range w.names[r.Name] {
+		if edge != r.Edge && r.Name != "" {
+			return edge
+		}
+	}
+	return ""
+}
+
+func (w *writers) remove(r *request) {
+	edges := w.names[r.Name]
+	edges[r.Edge]--
+	if edges[r.Edge] == 0 {
+		delete(edges, r.Edge)
+	}
+	if len(edges) == 0 {
+		delete(w.names, r.Name)
+	}
+}
+
+// writesArrivals reports whether records may have a [command.Arrival].
+func (s *Sink) writesArrivals() bool {
+	return s.o.Cluster == nil || s.o.Cluster.RequireArrivals() == nil
+}
+
+// limitTimes replaces the times that are too far ahead, in a record without an arrival. With one,
+// the stream does that, and the origin header keeps the edge's time.
+func limitTimes(in *command.Ingest) {
+	now := command.Arrival{Time: time.Now().UnixNano()}
+	for i := range in.Msgs {
+		in.Msgs[i].Time = now.Timestamp(in.Msgs[i].Time)
+	}
+}
+
+// propose adds the arrival to a batch and proposes it. The caller holds t.writing.
+func (t *target) propose(in *command.Ingest, done func(command.Position, error)) {
+	if t.sink.writesArrivals() {
+		offered := command.IncarnationEnd{Incarnation: t.pos.Incarnation, Through: t.pos.Through}
+		in.Arrival = command.Arrival{Time: time.Now().UnixNano(), Shared: t.shared(), Offered: offered}
+	} else {
+		limitTimes(in)
+	}
+	t.stream.Ingest(in, done)
+	t.sink.o.Engine.Kick()
+}
+
+// shared reports whether another edge or the hub's clients also write to the stream. A revoked or
+// replaced device does not count.
+func (t *target) shared() bool {
+	counts := func(edge string) bool {
+		return edge != "" && edge != t.req.Edge && (t.sink.o.Revoked == nil || !t.sink.o.Revoked(edge))
+	}
+	latest := t.writers.latest.Swap(&t.req.Edge)
+	switch {
+	case counts(t.other):
+	case latest != nil && counts(*latest): // that edge's first batch may not be applied yet
+		t.other = *latest
+	default:
+		t.other = t.stream.FindSender(counts)
+	}
+	return t.other != "" || t.stream.Own()
+}
