@@ -56,7 +56,7 @@ func (m *member) Open(n *app.Node) (err error) {
 	m.app = n
 	c := n.Config()
 	o := node.OptionsFrom(c, n.Log)
-	o.Broker, o.Engine = n.Broker, n.Engine
+	o.Broker, o.Engine, o.Names = n.Broker, n.Engine, n.Names
 	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = vfs.OS, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
 	o.Mesh.Interest, o.Mesh.Software = m.interest, app.Version
 	o.Mesh.Find = func(account string) {

@@ -56,11 +56,14 @@ func startLink(n *app.Node) (app.Link, error) {
 	if err != nil {
 		return nil, app.Exit(app.ExitStorage, err)
 	}
+	if !lc.Clustered {
+		invited.Announce(n.Names)
+	}
 	var countOlder func(link.Seniority) int
 	if lc.Clustered {
 		countOlder = clusterNode(n).Edges.CountOlder
 	}
-	liveHub := node.Live(n.Broker, invited, clusterNode(n), n.Log)
+	liveHub := node.Live(n.Broker, invited, n.Names, clusterNode(n), n.Log)
 	feeds := node.Feeds(n.Engine, clusterNode(n), n.Log)
 	describe := func(id *auth.Identity, e *fleet.Edge) {
 		liveHub.Describe(id, e)
@@ -74,7 +77,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		Config:     lc,
 		Sink:       hubedges.Guard(sink),
 		Login:      credentials,
-		Rights:     node.EdgeRights(n.Config, invited.HasToken),
+		Rights:     node.EdgeRights(n.Config, node.Invited(invited, n.Names)),
 		Devices:    invited.Edges(),
 		Admit:      node.AdmitEdge(n.Engine, n.FindAccount),
 		Describe:   describe,
@@ -104,6 +107,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		hub.Close()
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
 	}
+	n.Names.OnInvited(func(names []string) { go hub.ReviewNamesakes(names...) })
 	e.unwatch, e.untune = node.WatchLogins(n.Broker, hub), tuneGC(hub.Links)
 	return e, nil
 }
@@ -119,6 +123,7 @@ func (e edges) Describe(st *admin.Status) {
 func (e edges) Close(ctx context.Context) error {
 	e.unwatch()
 	e.untune()
+	e.node.Names.OnInvited(nil)
 	return app.CloseWithin(ctx, "link to the edges", func() error {
 		e.scope.Close() // save the edges' state while they are still connected, so that the next start expects them to reconnect
 		defer e.invited.Close()

@@ -31,6 +31,7 @@ type setResult struct {
 	Invitation bool     `json:"invitation,omitempty"`
 	Changed    bool     `json:"changed"`
 	Changes    []string `json:"changes,omitempty"`
+	Notes      []string `json:"notes,omitempty"`
 }
 
 // setCommand returns `hub edges set`.
@@ -115,7 +116,7 @@ func writeResults(out io.Writer, results []setResult) {
 		switch n := edges + invitations; {
 		case n <= maxShown:
 			fmt.Fprintln(out, r.Name)
-			cli.WriteLines(out, "  ", r.Changes)
+			cli.WriteLines(out, "  ", slices.Concat(r.Changes, r.Notes))
 		case n == maxShown+1:
 			fmt.Fprintln(out, "...")
 		}
@@ -141,7 +142,8 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 	}
 	done, err := e.invited.Update(devices.Update{
 		Pattern: req.Pattern, Renew: req.Force,
-		UniqueToken: !req.Edit.Remove && mentions(req.Edit, "{name}"),
+		UniqueToken:   !req.Edit.Remove && mentions(req.Edit, "{name}"),
+		SpelledPrefix: req.Edit.Prefix != nil && !mentions(*req.Edit.Prefix, "{name}"),
 		Edit: func(t devices.Target) (devices.Rights, error) {
 			next, err := req.Edit.Apply(t.Name, t.Rights)
 			if err != nil {
@@ -170,7 +172,11 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 	var review []string
 	for _, u := range done {
 		changes := cli.Changes(slices.Concat(u.Before.Plan.Lines(), u.Before.Lines()), slices.Concat(u.Plan.Lines(), u.Lines()))
-		results = append(results, setResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes})
+		r := setResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes}
+		for _, l := range req.Edit.Leftovers(&u.Before, &u.Rights) {
+			r.Notes = append(r.Notes, fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down))
+		}
+		results = append(results, r)
 		if u.Changed && !slices.Contains(review, u.Account) {
 			review = append(review, u.Account)
 		}

@@ -18,6 +18,7 @@ import (
 	"time"
 	"unicode"
 
+	"petiole/internal/fleet/names"
 	"petiole/internal/invite"
 	"petiole/sync/frame"
 )
@@ -32,8 +33,9 @@ type Store interface {
 
 // Registry holds a hub's invited devices and its invitations. It is safe for concurrent use.
 type Registry struct {
-	store   Store    // set on a single hub
-	replica *replica // set in a cluster
+	store   Store            // set on a single hub
+	replica *replica         // set in a cluster
+	names   *names.Directory // nil before Announce
 	now     func() time.Time
 	writing sync.Mutex // held while a change of the registry is computed and saved
 	closed  bool       // guarded by writing
@@ -87,7 +89,7 @@ func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error))
 	if err := b.store.Save(changes); err != nil {
 		return fmt.Errorf("cannot save the change: %w", err)
 	}
-	b.state.Store(next)
+	b.setState(next)
 	return nil
 }
 
@@ -151,11 +153,18 @@ func (b *Registry) Invite(requests ...Request) ([]Invited, error) {
 // name to get the edge's rights.
 func (b *Registry) InviteMany(prefix string, n int, request func(name string) (Request, error)) ([]Invited, error) {
 	return b.invite(func(s *state, now time.Time) ([]Request, error) {
-		list := make([]Request, n)
-		for i, name := range s.free(prefix, n, now) {
-			var err error
-			if list[i], err = request(name); err != nil {
+		list := make([]Request, 0, n)
+		for k := 1; len(list) < n; k++ {
+			name := fmt.Sprintf("%s-%d", prefix, k)
+			if s.inUse(name, now) {
+				continue
+			}
+			r, err := request(name)
+			if err != nil {
 				return nil, err
+			}
+			if b.checkElsewhere(&r) == nil {
+				list = append(list, r)
 			}
 		}
 		return list, nil
@@ -170,7 +179,7 @@ func (b *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]In
 			return nil, err
 		}
 		for _, r := range requests {
-			if err := s.checkNew(r.Name); err != nil {
+			if err := cmp.Or(s.checkNew(r.Name), b.checkElsewhere(&r)); err != nil {
 				return nil, err
 			}
 		}

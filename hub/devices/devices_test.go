@@ -224,8 +224,9 @@ func TestNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	invited(t, b, "till-4")
-	if got := b.state.Load().free("till", 3, time.Now()); !reflect.DeepEqual(got, []string{"till-1", "till-3", "till-5"}) {
-		t.Error(got)
+	made, err := b.InviteMany("till", 3, func(name string) (Request, error) { return Request{Name: name, Valid: time.Hour}, nil })
+	if err != nil || made[0].Name != "till-1" || made[1].Name != "till-3" || made[2].Name != "till-5" {
+		t.Error(made, err)
 	}
 	for _, name := range []string{"", " a", "a\n", "a\x7f", strings.Repeat("x", 129), "\xff"} {
 		if _, err := b.Invite(Request{Name: name, Valid: time.Hour}); !errors.Is(err, ErrName) {

@@ -2,6 +2,7 @@ package devices
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"petiole/internal/plan"
@@ -78,8 +79,62 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	next.PermitExports()
 	if !next.Same(&r.Plan) {
 		next.Prefix = cmp.Or(r.DefaultPrefix(), given.Prefix)
+		e.rename(&r, &next, &given)
 	}
 	return next, next.Validate()
+}
+
+// rename completes an edit that takes entries away from the edge's prefix.
+//
+// A "down" entry may exist with several prefixes, so a new prefix alone adds one. But an edit that
+// also moves an export or an "up" entry renames the edge, and its "down" entries move too. When the
+// old prefix is left without entries, later ones get the new prefix.
+func (e *Edit) rename(before, next, given *Rights) {
+	old := before.DefaultPrefix()
+	if e.Prefix == nil || old == "" || (given.Prefix == old) != e.Remove {
+		return
+	}
+	sending := func(r *Rights) int { return r.prefixes(plan.Live.IsUp)[old] }
+	if !e.Remove && sending(next) < sending(before) {
+		next.Live = slices.DeleteFunc(next.Live, func(l plan.Live) bool {
+			return l.Down != "" && l.Prefix == old && slices.ContainsFunc(given.Live, func(g plan.Live) bool {
+				return g.Down != "" && subject.Overlaps(g.Down, l.Down)
+			})
+		})
+	}
+	prefixed := func(l plan.Live) bool { return l.Broadcast == "" }
+	switch left := next.prefixes(prefixed); {
+	case left[old] > 0 || before.prefixes(prefixed)[old] == 0:
+	case !e.Remove:
+		next.Prefix = given.Prefix
+	case len(left) == 1:
+		next.Prefix = slices.Collect(maps.Keys(left))[0]
+	}
+}
+
+// prefixes counts the exports and the selected live entries of each prefix.
+func (r *Rights) prefixes(selected func(plan.Live) bool) map[string]int {
+	n := map[string]int{}
+	for _, x := range r.Exports {
+		n[x.Prefix]++
+	}
+	for _, l := range r.Live {
+		if selected(l) {
+			n[l.Prefix]++
+		}
+	}
+	return n
+}
+
+// Leftovers returns the "down" entries that keep the edge's prefix, although the edit has given
+// entries another one.
+func (e *Edit) Leftovers(before, after *Rights) []plan.Live {
+	old := before.DefaultPrefix()
+	another := slices.ContainsFunc(addedLive(before.Live, after.Live), func(l plan.Live) bool { return l.Broadcast == "" && l.Prefix != old })
+	if e.Prefix == nil || old == "" || !another {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(after.Live), func(l plan.Live) bool { return l.Down == "" || l.Prefix != old })
 }
 
 func (e *Edit) add(r, given *Rights) {

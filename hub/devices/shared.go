@@ -142,7 +142,7 @@ func (b *Registry) refresh() (view, error) {
 		return view{}, fmt.Errorf("invited edges: %w", err)
 	}
 	r.entries, r.view = entries, view{next, version, unadopted}
-	b.state.Store(next)
+	b.setState(next)
 	changed := map[string]bool{}
 	for name, was := range before.devices {
 		if !changed[was.Account] && !reflect.DeepEqual(next.devices[name], was) {

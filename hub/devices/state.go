@@ -121,19 +121,6 @@ func set[T any](m map[string]T, key string, value []byte) error {
 	return nil
 }
 
-// free returns n edge names with the prefix that belong to neither a device nor an open invitation.
-func (s *state) free(prefix string, n int, now time.Time) []string {
-	names := make([]string, 0, n)
-	open := func(hash string) bool { return now.Before(s.invitations[hash].Expires) }
-	for k := 1; len(names) < n; k++ {
-		name := fmt.Sprintf("%s-%d", prefix, k)
-		if _, taken := s.devices[name]; !taken && !slices.ContainsFunc(s.unused[name], open) {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
 // invite returns the changes that add an invitation and withdraw earlier ones for the same name.
 func (s *state) invite(hash string, i Invitation) []Entry {
 	return append(s.withdraw(i.Name, i.Made), entry(invitationKey+hash, i))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/invite"
+	"petiole/internal/plan"
 )
 
 // Update describes a change of the rights of several edges.
@@ -27,6 +28,9 @@ type Update struct {
 	// UniqueToken makes the update fail if the placeholder {name} would expand to the same subject
 	// token for two edges of one account, as in [Request].
 	UniqueToken bool
+	// SpelledPrefix says that the operator has spelled out the prefix of the new entries. Such a prefix
+	// may lie within another edge's.
+	SpelledPrefix bool
 }
 
 // Target is what an [Update] can change: an edge that has joined and is not revoked, or an open
@@ -54,12 +58,15 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 		}
 		done = nil
 		all := s.targets(now)
-		tokens := tokensOf(all)
+		tokens, neighbors := tokensOf(all), neighborsOf(all)
 		var changes []Entry
 		for _, t := range matching(all, u.Pattern) {
 			next, err := u.Edit(t)
 			if err == nil && (u.UniqueToken || next.usesToken(t.Name) && !t.usesToken(t.Name)) {
 				err = tokens.check(t.Name, t.Account, true)
+			}
+			if err == nil && !u.SpelledPrefix {
+				err = neighbors.check(&Target{Name: t.Name, Rights: next}, addedLive(t.Live, next.Live))
 			}
 			if err != nil {
 				return nil, fmt.Errorf("edge %q: %w", t.Name, err)
@@ -93,6 +100,13 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 		return nil, err
 	}
 	return done, nil
+}
+
+// addedLive returns the entries of after that carry other subjects than those of before.
+func addedLive(before, after []plan.Live) []plan.Live {
+	return slices.DeleteFunc(slices.Clone(after), func(l plan.Live) bool {
+		return slices.ContainsFunc(before, func(b plan.Live) bool { return b.String() == l.String() && b.Prefix == l.Prefix })
+	})
 }
 
 // Target returns the edge with that name, or else its open invitation.
@@ -153,16 +167,22 @@ func (b *Registry) plansReady() error {
 
 // newInvitations returns the changes that create invitations, and their secrets.
 func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) (changes []Entry, made []Invited, err error) {
-	taken := tokensOf(s.targets(now))
+	all := s.targets(now)
+	taken, neighbors := tokensOf(all), neighborsOf(all)
 	changes = s.forget(now)
 	for _, r := range requests {
 		if !r.ExportsOnly() {
 			err = b.plansReady()
 		}
+		t := &Target{Name: r.Name, Rights: r.Rights}
 		if err == nil {
 			err = taken.check(r.Name, r.Account, r.UniqueToken || r.usesToken(r.Name))
-			taken.add(&Target{Name: r.Name, Rights: r.Rights})
 		}
+		if err == nil && r.UniqueToken {
+			err = neighbors.check(t, r.Live)
+		}
+		taken.add(t)
+		neighbors.add(t)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -55,6 +55,14 @@ func (g *Gateway) Direct(cluster, account string, msg *broker.Msg) bool {
 // OnGone registers fn to be called when an outbound connection ends. Call it before Start.
 func (g *Gateway) OnGone(fn func(cluster string)) { g.onGone = fn }
 
+// OnConnected registers fn to be called when a cluster has been added to [Gateway.Clusters]. fn must
+// not block or call the gateway. Call it before Start.
+func (g *Gateway) OnConnected(fn func()) { g.onConnected = fn }
+
+// SetForeign sets the function that selects the messages from other clusters for
+// [broker.Forwarded.MarkForeign]. Call it before Start.
+func (g *Gateway) SetForeign(fn func(account, cluster string, subject []byte) bool) { g.foreign = fn }
+
 // Serve registers a service for other clusters. Call it before Start.
 func (g *Gateway) Serve(service string, fn func(ctx context.Context, cluster string, req []byte) ([]byte, error)) {
 	g.services[service] = fn

@@ -85,8 +85,10 @@ type Gateway struct {
 	log         *slog.Logger
 	endpoint    *peering.Endpoint
 	replyPrefix string
-	services    peering.Services     // not modified after Start
-	onGone      func(cluster string) // not modified after Start
+	services    peering.Services                                   // not modified after Start
+	onGone      func(cluster string)                               // not modified after Start
+	onConnected func()                                             // likewise
+	foreign     func(account, cluster string, subject []byte) bool // likewise
 	ctx         context.Context
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup

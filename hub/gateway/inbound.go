@@ -123,6 +123,9 @@ func (in *inbound) deliver(_ peering.Type, p *broker.Publisher, m *broker.Forwar
 	if len(m.Note) > 0 {
 		m.Answer = in.answerReceipt
 	}
+	if foreign := in.g.foreign; foreign != nil && len(m.Node) == 0 && foreign(m.Account, in.hello.Cluster, m.Target()) {
+		m.MarkForeign()
+	}
 	if routes := in.g.o.Mesh; len(m.Node) == 0 || routes == nil || !routes.Enter(p, m) {
 		p.RelayGateway(m)
 	}

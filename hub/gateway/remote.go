@@ -143,6 +143,9 @@ func (g *Gateway) markConnected(o *outbound) {
 	slices.SortFunc(list, func(a, b *outbound) int { return strings.Compare(a.hello.Cluster, b.hello.Cluster) })
 	g.connected.Store(&list)
 	g.poke()
+	if g.onConnected != nil {
+		g.onConnected()
+	}
 }
 
 // markGone undoes markConnected.

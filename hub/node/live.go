@@ -1,11 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 
 	"petiole/hub/devices"
+	"petiole/internal/accounts"
 	"petiole/internal/broker"
+	"petiole/internal/fleet/names"
 	"petiole/sync/live"
 )
 
@@ -16,8 +19,8 @@ const liveVersion = 2
 
 // Live returns the hub's end of the live subjects, which forward core NATS messages between edges
 // and hub. member is nil for a single hub.
-func Live(b *broker.Server, invited *devices.Registry, member *Node, log *slog.Logger) *live.Hub {
-	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Invited: invited.HasToken, SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
+func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, member *Node, log *slog.Logger) *live.Hub {
+	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Names: known, Invited: Invited(invited, known), SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
 		if member != nil {
 			if err := member.Cluster.State().Require(liveVersion); err != nil {
 				return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)
@@ -29,4 +32,12 @@ func Live(b *broker.Server, invited *devices.Registry, member *Node, log *slog.L
 		member.live.Store(h)
 	}
 	return h
+}
+
+// Invited returns the function that reports whether a token stands for an invited edge of an account,
+// in this cluster or another.
+func Invited(invited *devices.Registry, known *names.Directory) func(account, token string) bool {
+	return func(account, token string) bool {
+		return known.Invited(cmp.Or(account, accounts.Global), token) || invited.HasToken(account, token)
+	}
 }

@@ -22,6 +22,7 @@ import (
 	"petiole/hub/router"
 	"petiole/hub/sessions"
 	"petiole/internal/broker"
+	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
 	"petiole/sync/live"
 )
@@ -31,6 +32,7 @@ import (
 type Options struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine // nil: the node has no JetStream
+	Names  *names.Directory  // nil: the node makes one
 	Log    *slog.Logger
 
 	// Mesh configures the routes to the other nodes. Its field Interest must be the one that the
@@ -49,11 +51,13 @@ type Node struct {
 	Edges   *links.Member    // nil without JetStream
 	MQTT    *sessions.Relay  // nil without JetStream
 	Leafs   *Leafs
+	Names   *names.Directory
 
 	founded bool // the configuration names the founders, which have JetStream
 
 	router *router.Router
 	conns  *connCounter
+	claims *nameExchange
 	live   atomic.Pointer[live.Hub] // nil until [Live] is called
 }
 
@@ -74,7 +78,7 @@ func New(o Options) (*Node, error) {
 		}
 		return names
 	}
-	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
+	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c, Names: o.Names, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
 	n.Mesh.Watch(func(_ mesh.Peer, up bool) {
 		if h := n.live.Load(); h != nil && !up {
 			h.NodeLost()
@@ -87,6 +91,7 @@ func New(o Options) (*Node, error) {
 		if n.Edges, err = links.NewMember(links.Options{Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, Log: o.Cluster.Log}); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
+		n.Edges.Devices.Announce(n.Names)
 		n.MQTT = sessions.New(sessions.Options{
 			Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Log: o.Cluster.Log,
 			SettleGateways: func(ctx context.Context) { n.router.SettleGateways(ctx) },
@@ -106,6 +111,7 @@ func New(o Options) (*Node, error) {
 		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,
 	})
 	n.conns = startConnCounter(o.Mesh.ID, o.Broker, n.Mesh, n.Gateway)
+	n.claims = startNameExchange(n.Names, n.Mesh, n.Gateway)
 	n.Leafs = newLeafs(n.Mesh)
 	c.Start(n.Mesh)
 	if n.Edges != nil {
@@ -134,6 +140,9 @@ func (o Options) withDefaults() Options {
 		o.Gateway = &g
 	}
 	c.Engine, c.Name, c.Cluster, c.Log = o.Engine, m.Name, m.Cluster, cmp.Or(c.Log, m.Log)
+	if o.Names == nil {
+		o.Names = names.New(m.Cluster)
+	}
 	if m.Listen == "" {
 		c.Nodes = []string{m.Name}
 	}
@@ -175,6 +184,7 @@ func (n *Node) Leave(ctx context.Context) error {
 // the network has failed.
 func (n *Node) Close() error {
 	n.conns.close()
+	n.claims.close()
 	n.Leafs.close()
 	n.router.Stop()
 	if n.Edges != nil {

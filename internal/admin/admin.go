@@ -75,6 +75,8 @@ type Status struct {
 	Replication *Replication `json:"replication,omitempty"`
 	// Gateways describes the connections to other clusters; absent if none are configured.
 	Gateways *Gateways `json:"gateways,omitempty"`
+	// NameConflicts describes the names and domains that two edges or leaf nodes want.
+	NameConflicts []string `json:"name_conflicts,omitempty"`
 	// Attention lists what an operator must do so that exports reach the hub, the most urgent
 	// first.
 	Attention []Attention `json:"attention,omitempty"`

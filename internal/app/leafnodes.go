@@ -80,7 +80,7 @@ func (n *Node) leafOptions(c *config.Config) leafnode.Options {
 	if o.Listener == nil {
 		return o
 	}
-	o.Listener.URLs = n.leafURLs
+	o.Listener.URLs, o.Names = n.leafURLs, n.Names
 	if n.cluster != nil {
 		o.Listener.URLs = func() []string { return slices.Concat(n.leafURLs(), n.cluster.Leafs().URLs()) }
 		o.Claim = func(ctx context.Context, c leafnode.Info) (func(), error) {

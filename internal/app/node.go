@@ -18,6 +18,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/callout/caller"
 	"petiole/internal/config"
+	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
 	"petiole/internal/leafnode"
 	"petiole/internal/monitor"
@@ -59,6 +60,7 @@ type Node struct {
 	Log    *slog.Logger
 	Broker *broker.Server
 	Engine *jetstream.Engine // nil if JetStream is off
+	Names  *names.Directory  // decides which edge or leaf node has a name
 
 	program    Program
 	conf       atomic.Pointer[config.Config] // replaced by Reload
@@ -107,6 +109,7 @@ const (
 // the link has reached the hub. The error carries an exit code.
 func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error) {
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1)}
+	n.Names = names.New(cfg.ClusterName())
 	n.conf.Store(cfg)
 	n.plans.mu.Lock() // hold the lock, so that a plan (settings from the hub) that arrives meanwhile is applied only after Start has finished
 	defer n.plans.mu.Unlock()
@@ -170,6 +173,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 			return n, err
 		}
 		n.Broker.EachAccount(n.Engine.RegisterAccount)
+		n.persistNames()
 	}
 	if n.cluster != nil {
 		if err := n.cluster.Open(n); err != nil {
@@ -402,6 +406,7 @@ func (n *Node) Status() admin.Status {
 	if link := n.currentLink(); link != nil {
 		link.Describe(&st)
 	}
+	st.NameConflicts = n.Names.Conflicts()
 	if r, ok := n.Fleet(); ok {
 		for i := range r.Edges {
 			if e := &r.Edges[i]; e.Act {
@@ -485,6 +490,7 @@ func (n *Node) Stop() error {
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Close())
 	}
+	n.Names.Close()
 	if n.Engine != nil {
 		if err := n.Engine.Close(); err != nil {
 			errs = append(errs, Exit(ExitStorage, fmt.Errorf("close store directory %s: %w", n.Config().JetStream.StoreDir, err)))
@@ -522,6 +528,7 @@ func (n *Node) cleanUpStart() {
 	if n.cluster != nil {
 		_ = n.cluster.Close()
 	}
+	n.Names.Close()
 	if n.Engine != nil {
 		_ = n.Engine.Close()
 	}

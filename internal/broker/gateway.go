@@ -214,3 +214,14 @@ func (p *Publisher) awaitReply(to []byte, r mappedReply, done <-chan struct{}) b
 	}
 	return false
 }
+
+// foreignMark travels in [Forwarded.Groups], because older nodes ignore a group that they do not
+// know. No queue group has this name.
+const foreignMark = "\r"
+
+// MarkForeign says that a message from another cluster names one of that cluster's edges, whose name
+// an edge of this cluster has too. Leaves see the mark as [LeafMsg.Foreign], at every node.
+func (m *Forwarded) MarkForeign() { m.Groups = append(m.Groups, foreignMark) }
+
+// Foreign reports whether the message has the mark of [Forwarded.MarkForeign].
+func (m *Forwarded) Foreign() bool { return slices.Contains(m.Groups, foreignMark) }

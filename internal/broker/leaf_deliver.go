@@ -20,6 +20,8 @@ type LeafMsg struct {
 	// Exported is set if the message was stored at the edge by a stream that is exported to the
 	// hub. No stream at the hub then stores it, because the hub will get it through that export.
 	Exported bool
+	// Foreign is set if the message is marked with [Forwarded.MarkForeign].
+	Foreign bool
 
 	// AllGroups makes [LeafBatch.Publish] deliver to every queue group, whatever Groups says.
 	AllGroups bool
@@ -134,7 +136,7 @@ func (p *Publisher) first() *Publisher {
 // leafMsg returns the current message as leaves see it.
 func (p *Publisher) leafMsg() *LeafMsg {
 	r := p.ensureLeaves()
-	r.msg = LeafMsg{Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data, Request: p.src.request, owner: r}
+	r.msg = LeafMsg{Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data, Request: p.src.request, Foreign: p.src.foreign, owner: r}
 	return &r.msg
 }
 

@@ -248,6 +248,9 @@ func (p *Publisher) forward() {
 				m.Node = nil // only the node at the other end of the gateway can answer
 			}
 		}
+		if p.src.foreign {
+			m.MarkForeign()
+		}
 		pauser, pauses := c.peer.(Pauser)
 		if (!pauses || p.admit(pauser.Paused(m.Account, WholeAccount))) && c.peer.Forward(m) {
 			p.HoldBack(c.peer, m.Size())
@@ -267,7 +270,7 @@ func (p *Publisher) Relay(m *Forwarded) { p.relay(m, viaRoute) }
 func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, viaGateway) }
 
 func (p *Publisher) relay(m *Forwarded, came via) {
-	src := source{via: came, sole: m.Sole, moves: m.Moves}
+	src := source{via: came, sole: m.Sole, moves: m.Moves, foreign: m.Foreign()}
 	if m.Asked {
 		src.sender, src.request = p.acc.elsewhere, true
 	}

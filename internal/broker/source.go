@@ -22,6 +22,7 @@ type source struct {
 	request bool  // handlers may act on the message; see origin.go
 	status  bool  // the message is a status, such as "no responders", that the server sends to the publishing client
 	sole    bool  // this server is the request's only receiver; see Forwarded.Sole
+	foreign bool  // see Forwarded.MarkForeign
 	hops    uint8 // how often handlers have forwarded the message; see Msg.Hops
 	moves   uint8 // how often the message was passed on to another server to find a queue group's members; see Forwarded.Moves
 	// noBackpressure is set when a stream import or a response brought the message into this account.

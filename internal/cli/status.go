@@ -56,6 +56,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	row(st.Program, "%s, version %s, process %d", st.ServerName, st.Version, st.PID)
 	row("up", "%s, ready %s after its start", time.Since(st.Start).Round(time.Second), st.Ready.Round(100*time.Microsecond))
+	for _, text := range st.NameConflicts {
+		row("conflict", "%s", text)
+	}
 	if r := st.Refused; r != nil {
 		for i, reason := range r.Reasons {
 			if i == 0 {

@@ -99,6 +99,9 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 			other("the previous configuration is in force, because the reload failed: %s", reason)
 		}
 	}
+	for _, text := range st.NameConflicts {
+		other("%s", text)
+	}
 	for _, a := range st.Attention {
 		other("edge %s: %s", a.Edge, a.Advice)
 	}

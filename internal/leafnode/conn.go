@@ -46,6 +46,7 @@ type conn struct {
 	leaf        *broker.Leaf
 	account     *broker.Account
 	rights      rights
+	domain      domainClaim
 	compression Compression // as configured
 	auto        bool        // the level of compression follows the round-trip time
 	headers     bool        // the peer understands headers

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/names"
 )
 
 // Defaults of [Options]; they are those of nats-server.
@@ -40,6 +41,8 @@ type Options struct {
 	// duplicate, unless the error is [ErrAccountFull]. Otherwise release is called when the connection
 	// has ended. The owner may end the connection at any time with [Server.Kick]. See [Info.Key].
 	Claim func(ctx context.Context, c Info) (release func(), err error)
+	// Names, if set, decides whether an accepted peer gets the requests for its JetStream domain.
+	Names *names.Directory
 	// OnConnect and OnDisconnect, if set, are called for each connection that completes its
 	// handshake. They must not block.
 	OnConnect    func(Info)

@@ -100,6 +100,8 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 		return refusedClosed
 	case len(m.Subject)+len(m.To)+len(m.Reply) > maxSubjects:
 		return refusedTooLong
+	case c.domain.withholds(m.Target()):
+		return refusedDomain
 	case isShortAck(m.Target()):
 		return refusedOwnAck
 	case len(subj) == 0, !c.rights.send.Permits(plain, queue):

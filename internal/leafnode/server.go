@@ -344,6 +344,7 @@ func (s *Server) join(c *conn) error {
 	if before != nil {
 		c.takeOver(before.expected)
 	}
+	c.domain.acquire(s.options().Names, a)
 	c.log = c.log.With("name", a.Name, "account", a.Account)
 	client := broker.ClientInfo{ID: a.ID, Name: a.Name, User: a.User, Version: a.Version, IP: a.IP, Port: a.Port, Headers: c.headers}
 	if c.login != nil {
@@ -414,6 +415,7 @@ func (s *Server) leave(c *conn, why error) {
 		return
 	}
 	defer close(m.left)
+	c.domain.disconnect()
 	if m.release != nil {
 		m.release()
 	}

@@ -54,10 +54,13 @@ func (h *Hub) reviewReplaced(id *auth.Identity) {
 
 // ReviewNamesakes checks the rights of the connected edges that were not invited but use the name
 // of an invited edge. They lose the rights that come with that name.
-func (h *Hub) ReviewNamesakes(name string) {
-	token := plan.Token(name)
+func (h *Hub) ReviewNamesakes(names ...string) {
+	tokens := map[string]bool{}
+	for _, name := range names {
+		tokens[plan.Token(name)] = true
+	}
 	for _, c := range h.conns() {
-		if !c.id.Invited() && plan.Token(c.id.Name) == token {
+		if !c.id.Invited() && tokens[plan.Token(c.id.Name)] {
 			h.review(c)
 		}
 	}

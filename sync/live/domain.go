@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/names"
 	"petiole/internal/plan"
-	"petiole/internal/subject"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )
@@ -55,7 +54,6 @@ type domains struct {
 	sent, heard domainNotice
 	term        uint64 // at a hub, when the edge connected; if two nodes subscribe for the same edge, the newer connection gets the messages
 	subs        map[string]*broker.LeafSubscription
-	claim       *nameClaim // reserves the edge's domain name; nil unless the edge was not invited and wants a name
 }
 
 // domainPrefixes holds the prefixes of the subjects that are forwarded to the peer's JetStream. D
@@ -219,9 +217,10 @@ func (l *Link) nameEdge() (name, refused string) {
 	if !id.Invited() {
 		name, remedy = cmp.Or(d.heard.Domain, name), "give the edge another `jetstream { domain }`"
 	}
+	wanted := ""
 	switch {
 	case !d.heard.Manage:
-		l.releaseName()
+		l.claim(&l.claims.domain, names.Domain, "")
 		return "", ""
 	case !validDomain(name):
 		refused = "is reserved, or has characters other than letters, digits, - and _"
@@ -233,82 +232,26 @@ func (l *Link) nameEdge() (name, refused string) {
 		refused = "would also belong to another invited edge"
 	case id.Invited():
 		return name, ""
+	case l.hub.o.Invited(id.Account, name): // the claim cannot win; it shows the conflict
+		wanted, refused = name, "belongs to an invited edge"
+		if name == plan.Token(id.Name) {
+			remedy = "give the edge another server_name"
+		}
 	case l.hub.o.Invited(id.Account, plan.Token(id.Name)):
 		refused, remedy = "is not given to an edge with the name of an invited edge", "give the edge another server_name"
-	case l.hub.o.Invited(id.Account, name):
-		refused = "belongs to an invited edge"
 	case !id.Rights().MaySubscribe(apiPrefixOf(name)+">", ""):
 		refused, remedy = fmt.Sprintf("needs the right to subscribe to %q", apiPrefixOf(name)+">"), l.remedy()
-	case l.claimName(name):
+	default:
+		wanted = name
+	}
+	rival := l.claim(&l.claims.domain, names.Domain, wanted)
+	if refused == "" && rival != "" {
+		refused = "belongs to " + rival
+	}
+	if refused == "" {
 		return name, ""
-	default: // another edge has the name; keep watching it, so that this edge gets the name when it becomes free
-		return "", fmt.Sprintf("the domain %q belongs to another linked edge; %s", name, remedy)
 	}
-	l.releaseName()
 	return "", fmt.Sprintf("the domain %.64q %s; %s", name, refused, remedy)
-}
-
-// nameClaim reserves a domain name D for an edge that chose the name itself, so that no two edges
-// have the same one. The link of the edge that has the name subscribes to $JS.D.EDGE.ID. Nothing is
-// published there: the subscription is only a marker that all nodes see.
-type nameClaim struct {
-	name    string
-	unwatch func()
-	marker  *broker.LeafSubscription // the subscription that reserves the name; nil while another edge has the name
-	rivals  map[string]struct{}      // the subjects of other edges' reservations of this name; guarded by the link's mu
-}
-
-// claimName reserves the domain name for the edge if it is free, and reports whether the edge has
-// it. If two nodes reserve a name at the same moment, the edge with the lower ID keeps it.
-func (l *Link) claimName(name string) bool {
-	prefix := "$JS." + name + ".EDGE."
-	own, c := prefix+replyID(l.id.EdgeID), l.domains.claim
-	if c == nil || c.name != name {
-		l.releaseName()
-		c = &nameClaim{name: name, rivals: map[string]struct{}{}}
-		var err error
-		if c.unwatch, err = l.Leaf().Watch(prefix+"*", func(in broker.Interest, present bool) {
-			if in.Subject == own || in.Queue != "" || !strings.HasPrefix(in.Subject, prefix) || subject.HasWildcard(in.Subject) {
-				return
-			}
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			if delete(c.rivals, in.Subject); present {
-				c.rivals[in.Subject] = struct{}{}
-			}
-			l.refreshSoon()
-		}); err != nil {
-			return false
-		}
-		l.domains.claim = c
-	}
-	yields := false
-	l.mu.Lock()
-	for rival := range c.rivals {
-		yields = yields || c.marker == nil || rival < own
-	}
-	l.mu.Unlock()
-	if yields {
-		c.unmark()
-	} else if c.marker == nil {
-		c.marker, _ = l.Leaf().Subscribe(own, "") // fails only if the link has ended
-	}
-	return c.marker != nil
-}
-
-func (c *nameClaim) unmark() {
-	if c.marker != nil {
-		c.marker.Close()
-		c.marker = nil
-	}
-}
-
-func (l *Link) releaseName() {
-	if c := l.domains.claim; c != nil {
-		c.unwatch()
-		c.unmark()
-		l.domains.claim = nil
-	}
 }
 
 // verdict returns the hub's latest notice about the edge's domain name. The caller holds l.work.

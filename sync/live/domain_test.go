@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/bubble"
+	"petiole/internal/fleet/names"
 	"petiole/internal/linktest"
 	"petiole/internal/plan"
 	"petiole/internal/simnet"
@@ -317,11 +318,13 @@ func TestDomainNames(t *testing.T) {
 		first := start("first", "shop")
 		r.nodes = nodes[1:]
 		second := start("second", "shop")
-		contains(t, "a name in use at another node", second.live.Status().DomainRefused, "another linked edge")
+		contains(t, "a name in use at another node", second.live.Status().DomainRefused, `belongs to the edge "first"`)
 		hub := r.client(nodes[1].broker)
 		hub.expect("$JS.shop.API.INFO", "first $JS.API.INFO")
 		r.must(first.link.Close())
 		settle()
+		hub.expect("$JS.shop.API.INFO", noResponders) // the first edge may only be restarting
+		time.Sleep(names.Hold + time.Minute)
 		hub.expect("$JS.shop.API.INFO", "second $JS.API.INFO")
 		hub.expect("$JS.shop.API.$KV.B.denied", noResponders)
 

@@ -207,6 +207,7 @@ func (l *Link) onInterest(content []byte) error {
 			}
 		}
 	}
+	l.claimConnection()
 	if l.advance(version); l.answered != nil {
 		l.answered()
 	}

@@ -126,7 +126,9 @@ func (l *Link) covering(subj string, outbound bool) (c Crossing, found *entry) {
 // All returns the links of the account's edges that are connected to this node, sorted by name. ""
 // is the global account.
 func (h *Hub) All(account string) []*Link {
-	list := slices.DeleteFunc(h.all(), func(l *Link) bool { return l.id.Account != account || l.s.Context().Err() != nil })
+	list := slices.DeleteFunc(h.all(), func(l *Link) bool {
+		return l.id.Account != account || l.s.Context().Err() != nil || l.claims.superseded.Load()
+	})
 	slices.SortFunc(list, func(a, b *Link) int { return cmp.Compare(a.id.Name, b.id.Name) })
 	return list
 }

@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
+	"petiole/internal/fleet/names"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -35,7 +36,9 @@ type HubOptions struct {
 	// SharesToken reports whether [plan.Token] gives the same result for an invited edge's name and
 	// for that of another one in the account. Neither then gets a domain. SharesToken may be nil.
 	SharesToken func(account, name string) bool
-	Log         *slog.Logger
+	// Names decides which edge has a name. If it is nil, the hub has a directory of its own.
+	Names *names.Directory
+	Log   *slog.Logger
 
 	mutants mutants
 }
@@ -59,6 +62,9 @@ func NewHub(o HubOptions) *Hub {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	if o.Invited == nil {
 		o.Invited = func(string, string) bool { return false }
+	}
+	if o.Names == nil {
+		o.Names = names.New("")
 	}
 	if o.SharesToken == nil {
 		o.SharesToken = func(string, string) bool { return false }
@@ -173,10 +179,14 @@ func (l *Link) judge() {
 	if l.Leaf() == nil {
 		return
 	}
+	nameRefused := l.judgeName()
 	for _, e := range l.entries {
 		refused := e.broken
 		if err := l.id.Rights().CheckLive(e.Live); err != nil {
 			refused = err.Error() + "; " + l.remedy()
+		}
+		if nameRefused != "" && l.byName(e) {
+			refused = nameRefused
 		}
 		if refused == e.refused && e.accepted == (refused == "") {
 			continue

@@ -6,6 +6,7 @@
 //	route.go          the checks of each message, on its way out and in
 //	lane.go           writing and reading messages
 //	domain.go         the names under which each end knows the other's JetStream
+//	names.go          the claims by which one name reaches one connection
 //	api.go, push.go   requests, acknowledgements and push consumers of that JetStream
 //	bulk.go           the lane of its deliveries
 //	objects.go        the lane of the objects that clients put
@@ -85,6 +86,7 @@ type Link struct {
 	peerItems int    // number of subscriptions that the peer has announced, under all entries
 	domains   domains
 	pushes    pushes
+	claims    claims
 
 	// mu guards the fields below. Do not call the broker or the session while holding mu: both take
 	// mu while they hold their own locks, so that could deadlock.
@@ -143,8 +145,8 @@ func (l *Link) Settings() *plan.Settings { return l.settings.Load() }
 // both ends have started.
 func (l *Link) Leaf() *broker.Leaf { return l.leaf.Load() }
 
-// Away reports whether the peer has stopped answering.
-func (l *Link) Away() bool { return l.away.Load() }
+// Away reports whether the peer has stopped answering, or has left for a newer connection.
+func (l *Link) Away() bool { return l.away.Load() || l.claims.superseded.Load() }
 
 // open registers the link with the broker's account, and subscribes to replies to the peer's
 // requests. The caller holds l.work, and has set the keys and limits.
@@ -199,6 +201,7 @@ func (l *Link) close() {
 	if leaf := l.Leaf(); leaf != nil {
 		leaf.Close()
 	}
+	l.claims.disconnect()
 	l.work.Unlock()
 	l.mu.Lock()
 	l.closed = true

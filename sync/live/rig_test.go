@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/bubble"
+	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
 	"petiole/internal/linktest"
 	"petiole/internal/plan"
@@ -132,9 +133,11 @@ func (r *rig) hub(n int) *hubNode {
 // hubOf makes the brokers the nodes of the hub, and returns the first.
 func (r *rig) hubOf(brokers ...*broker.Server) *hubNode {
 	invited := func(_, token string) bool { return token == r.invited }
+	known := names.New("")
+	r.t.Cleanup(known.Close)
 	for i, b := range brokers {
 		node := &hubNode{broker: b, addr: fmt.Sprint("127.0.0.1:", 7423+i)}
-		node.live = NewHub(HubOptions{Broker: b, Invited: invited, mutants: r.mutants, Key: func() ([]byte, error) {
+		node.live = NewHub(HubOptions{Broker: b, Invited: invited, Names: known, mutants: r.mutants, Key: func() ([]byte, error) {
 			if err := r.keyErr.Load(); err != nil {
 				return nil, *err
 			}

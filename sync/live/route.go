@@ -27,6 +27,7 @@ const (
 	refusedNoEntry = "no live entry covers the subject"
 	refusedClosed  = "the connection has ended"
 	refusedAway    = "the other end of the link does not answer"
+	refusedForeign = "the message is for another cluster's edge of the same name"
 	refusedReceive = "the hub does not permit the edge to subscribe to the subject"
 	refusedPublish = "the hub does not permit the edge to publish to the subject"
 	refusedReply   = "the reply subject belongs to a bucket or an API, so the other end may not answer"
@@ -46,6 +47,8 @@ func (l *Link) route(m *broker.LeafMsg) Route {
 	case r.Refused != "":
 	case l.s.Context().Err() != nil:
 		r.Refused = refusedClosed
+	case l.isForNamesake(m, &r):
+		r.Refused = refusedForeign
 	case len(m.Reply) > 0 && !l.answerable(m.Reply):
 		r.Refused = refusedReply
 	}

@@ -133,14 +133,17 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 // leader even if that has moved meanwhile.
 func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carried bool) {
 	in.claims = r.AppendLeaderGroups(in.claims[:0], m)
-	queued := *m
+	queued, foreign := *m, m.Foreign()
 	queued.Node, queued.Moves = nil, max(m.Moves, 1) // restrict the queued copy to the stream, because other subscribers have already got the message
 	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsLeaderGroup), m.Sole && len(in.claims) == 0
 	m.Partial = len(in.claims) > 0
 	carried = in.publish(t, r, m)
 	queued.Note = m.Note
 	for i, claim := range in.claims {
-		queued.Groups = in.claims[i : i+1]
+		queued.Groups = in.claims[i : i+1 : i+1]
+		if foreign {
+			queued.MarkForeign()
+		}
 		e := entry{stream: streamID{m.Account, broker.LeaderKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
 		if in.o.Gateway {
 			e.subject = r.LeaderSubject(m, claim)

@@ -1,0 +1,129 @@
+// Package names decides which shop gets the commands and JetStream requests for a name.
+//
+// Within an account, names and domains are one space across routes, gateways and leaf nodes. Each
+// node has a [Directory] of all claims that it knows. Nodes copy each other's claims, and judge them
+// by the same rules. So they agree without a majority, and agree again after a partition.
+//
+//	claim.go       the rules, without state
+//	directory.go   one node's claims, and the leases of its connections
+//	exchange.go    the changes that nodes send each other
+//	saved.go       the claims that outlast a restart
+package names
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+// Kind says what makes a claim.
+type Kind uint8
+
+// The numbers are sent between nodes, and stored.
+const (
+	Invitation Kind = 1 // an open invitation
+	Invited    Kind = 2 // an edge that has joined, linked or not
+	Login      Kind = 3 // an edge that was not invited
+	LeafNode   Kind = 4 // a nats-server, or a cluster of them
+	Connection Kind = 5 // one connection of an edge; its Name is the edge's device key
+)
+
+// Use is a set of the ways in which a name addresses its holder.
+type Use uint8
+
+// The numbers are sent between nodes, and stored.
+const (
+	Commands Use = 1 << iota // a token of the subjects that reach the holder
+	Domain                   // the holder's JetStream domain
+)
+
+// Claim says that a holder wants a name.
+type Claim struct {
+	Account string `json:"account"`
+	Name    string `json:"name"`
+	Kind    Kind   `json:"kind"`
+	Use     Use    `json:"use,omitempty"`
+
+	Holder  string `json:"holder,omitempty"` // an edge's device key, or the key of a leaf node's cluster
+	Label   string `json:"label,omitempty"`  // the holder's own name
+	User    string `json:"user,omitempty"`
+	Cluster string `json:"cluster,omitempty"` // the hub's cluster; the directory sets it
+
+	// Since is when the holder first made the claim, in Unix nanoseconds. For a Connection it is
+	// above that of all earlier ones. Until is when an Invitation expires.
+	Since int64 `json:"since,omitempty"`
+	Until int64 `json:"until,omitempty"`
+	// Offline is set when the holder's connection has ended, or its node or cluster is unreachable.
+	Offline bool `json:"offline,omitempty"`
+}
+
+const (
+	// Hold is how long a claim outlasts its connection.
+	Hold = 15 * time.Minute
+	// holdInvited is how long the invited edges of an unreachable cluster keep their names.
+	holdInvited = 24 * time.Hour
+	// settle is how long after linking an edge has renewed all claims that it still wants.
+	settle = 30 * time.Second
+)
+
+// beats reports whether c must give way to a. Both have the same account and name.
+func beats(a, c *Claim) bool {
+	switch {
+	case a.Kind == Connection || c.Kind == Connection:
+		return a.Kind == c.Kind && !a.Offline && a.Since > c.Since
+	case a.Kind == Invitation || c.Kind == Invitation || a.Holder == c.Holder:
+		return false
+	case c.Kind == Invited:
+		return invitedTwice(a, c) && earlier(a, c)
+	case a.Kind == Invited:
+		return c.Kind == Login || a.Use&Domain != 0
+	case a.Use&c.Use == 0, a.Kind == LeafNode && c.Kind == LeafNode: // leaf nodes share a domain, as they do at a nats-server
+		return false
+	case a.Offline: // a replacement need not wait: other hardware with the same name and login, or the other kind of server
+		return a.Kind == c.Kind && (a.Label != c.Label || a.User != c.User) && earlier(a, c)
+	}
+	return earlier(a, c)
+}
+
+// invitedTwice reports whether two clusters that reach each other have each given out the name.
+// Different names with the same token are a conflict only if an edge uses that token.
+func invitedTwice(a, b *Claim) bool {
+	return a.Kind == Invited && b.Kind == Invited && a.Cluster != b.Cluster && a.Holder != b.Holder &&
+		!a.Offline && !b.Offline && (a.Label == b.Label || a.Use|b.Use != 0)
+}
+
+func earlier(a, b *Claim) bool {
+	return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.Holder, b.Holder)) < 0
+}
+
+// Describe names the holder for an operator of the given cluster.
+func (c *Claim) Describe(cluster string) string {
+	text := fmt.Sprintf("the edge %q (%.8s)", c.Label, c.Holder)
+	switch c.Kind {
+	case Invited, Invitation:
+		text = fmt.Sprintf("the invited edge %q", c.Label)
+	case LeafNode:
+		text = fmt.Sprintf("the leaf node %q", c.Label)
+	}
+	if c.Cluster != cluster {
+		text += fmt.Sprintf(" of cluster %q", c.Cluster)
+	}
+	if c.Offline && c.Kind == Login {
+		text += fmt.Sprintf(", which keeps it for %.0f minutes after its link has ended", Hold.Minutes())
+	}
+	return text
+}
+
+// conflict tells an operator of the given cluster that loser has given way to winner.
+func conflict(winner, loser *Claim, cluster string) string {
+	if loser.Kind == Invited {
+		return fmt.Sprintf("clusters %q and %q have each invited an edge as %q in account %q, and each cluster's commands stay with its own: revoke one, and invite it under another name",
+			winner.Cluster, loser.Cluster, loser.Name, loser.Account)
+	}
+	what, remedy := "commands for", "server_name"
+	if loser.Use&Domain != 0 {
+		what, remedy = "requests for the domain", "`jetstream { domain }`"
+	}
+	return fmt.Sprintf("%s gets no %s %q in account %q: give it another %s. The name belongs to %s",
+		loser.Describe(cluster), what, loser.Name, loser.Account, remedy, winner.Describe(cluster))
+}

@@ -1,0 +1,30 @@
+package leafnode
+
+import (
+	"testing"
+
+	"petiole/internal/broker"
+	"petiole/internal/bubble"
+	"petiole/internal/fleet/names"
+)
+
+func TestDomainOfAnInvitedEdge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		known := names.New("")
+		t.Cleanup(known.Close)
+		hub := newNode(t, broker.Options{}, Options{Listener: &Listener{}, Names: known})
+		p := hub.join("old", `,"domain":"s1"`)
+		p.say("LS+ $JS.s1.API.>", "LS+ cmd")
+		crossing := func() int {
+			hub.publish("$JS.s1.API.INFO", "", "x")
+			hub.publish("cmd", "", "x")
+			return len(p.messages()) / 2
+		}
+		same(t, crossing(), 2)
+		known.SetInvited([]names.Claim{{Account: hub.acc.Name(), Name: "s1", Label: "s1", Kind: names.Invited, Use: names.Domain, Holder: "key"}})
+		same(t, crossing(), 1)
+		same(t, len(known.Conflicts()), 1)
+		known.SetInvited(nil)
+		same(t, crossing(), 2)
+	})
+}
