@@ -3,6 +3,7 @@ package fleet
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"petiole/internal/plan"
@@ -25,6 +26,9 @@ func (b Budget) MarshalJSON() ([]byte, error) {
 
 // Exhausted is the reason shown for an export or an import that the monthly budget has paused.
 const Exhausted = "the monthly budget is used up"
+
+// TooLarge is the reason shown for an export or an import whose next message would exceed the budget.
+const TooLarge = "the next message is larger than the rest of the monthly budget"
 
 // StopsBulk reports whether exports, imports and deliveries without high priority have to wait.
 // They leave a tenth of the month's budget to live messages.
@@ -71,4 +75,14 @@ func (b *Budget) advice() string {
 		return ""
 	}
 	return fmt.Sprintf("Raise its monthly budget, or wait for the next month: %d %% of %v are used, so %s.", b.Percent(), b.Monthly, b.effect())
+}
+
+// budgetAdvice returns advice on a monthly budget that stops traffic or a single message, or "".
+func (e *Edge) budgetAdvice() string {
+	held := slices.ContainsFunc(e.Exports, func(x Export) bool { return x.Paused == TooLarge }) ||
+		slices.ContainsFunc(e.Imports, func(im Import) bool { return im.Paused == TooLarge })
+	if held && !e.Budget.StopsBulk() {
+		return "Raise its monthly budget, or wait for the next month: " + TooLarge + "."
+	}
+	return e.Budget.advice()
 }

@@ -156,7 +156,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if advice := e.lossAdvice(r.Time); advice != "" {
 		return connected(2, "%s", advice)
 	}
-	if advice := e.Budget.advice(); advice != "" {
+	if advice := e.budgetAdvice(); advice != "" {
 		return connected(2, "%s", advice)
 	}
 	if slices.ContainsFunc(behind, func(x *Export) bool { return x.Comes > 0 && x.Leaves <= x.Comes }) {

@@ -47,9 +47,11 @@ type Meter struct {
 	month          month
 	sent, received int64 // since New
 	session        *session.Session
-	asked          bool      // the hub's time has been requested on this session
-	hubTime, heard time.Time // the hub's last answer, and when it arrived
-	limits         window.Limits
+	asked          bool          // the hub's time has been requested on this session
+	hubTime, heard time.Time     // the hub's last answer, and when it arrived
+	stopped        window.Set    // by the count alone
+	limits         window.Limits // of the session
+	applied        plan.Volume   // the monthly budget that limits come from
 }
 
 // New returns a meter that continues the count in store. Close it after the link.
@@ -100,11 +102,9 @@ func (m *Meter) Count(sent, received int) {
 func (m *Meter) Attach(s *session.Session) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.session, m.asked = s, false
+	m.session, m.asked, m.limits = s, false, window.Limits{}
 	m.enableWindow()
-	if m.limits != (window.Limits{}) {
-		s.Window().SetLimits(m.limits)
-	}
+	m.apply()
 	s.Register(session.Service{Welcomed: func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -120,18 +120,32 @@ func (m *Meter) enableWindow() {
 	}
 }
 
-// apply gives the session its limits, if they have changed. The caller holds mu.
+// apply gives the session what is left of the month, and its limits if they have changed. The caller
+// holds mu.
 func (m *Meter) apply() {
-	limits := window.Limits{Rate: int64(m.budget.Rate) / 8, Stopped: m.month.stopped(m.budget.Monthly)}
-	if limits == m.limits {
+	monthly := m.budget.Monthly
+	stopped := m.month.stopped(monthly, 0)
+	if stopped&^m.stopped != 0 {
+		m.log.Warn("the monthly budget stops traffic that has no high priority; raise `monthly`, or wait for the next month",
+			"used", plan.Volume(m.month.used).String(), "monthly", monthly.String())
+	}
+	lifted := m.stopped&^stopped != 0
+	m.stopped = stopped
+	if m.session == nil {
 		return
 	}
-	if limits.Stopped&^m.limits.Stopped != 0 {
-		m.log.Warn("the monthly budget stops traffic that has no high priority; raise `monthly`, or wait for the next month",
-			"used", plan.Volume(m.month.used).String(), "monthly", m.budget.Monthly.String())
+	w := m.session.Window()
+	limits := window.Limits{Rate: int64(m.budget.Rate) / 8, Stopped: stopped, Allowance: allowance(monthly)}
+	if reserved := w.SetLeft(int64(monthly) - m.month.used); reserved > 0 {
+		limits.Stopped = m.month.stopped(monthly, reserved)
+		if !lifted && monthly == m.applied { // the estimate wavers while the message crosses, and the stop must not
+			limits.Stopped |= m.limits.Stopped
+		}
 	}
-	if m.limits = limits; m.session != nil {
-		m.session.Window().SetLimits(limits)
+	m.applied = monthly
+	if limits != m.limits {
+		m.limits = limits
+		w.SetLimits(limits)
 	}
 }
 

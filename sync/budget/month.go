@@ -46,9 +46,18 @@ func (m *month) next(monthly plan.Volume) (r record, due bool) {
 	return r, tooFar || monthly > 0 && (m.name != m.saved.Month || m.used+block > m.saved.Used)
 }
 
-// stopped returns the urgencies that the monthly budget stops.
-func (m *month) stopped(monthly plan.Volume) (s window.Set) {
-	b := fleet.Budget{Budget: plan.Budget{Monthly: monthly}, Used: plan.Volume(m.used)}
+// allowance returns [window.Limits.Allowance]. What both ends have under way, with its headers, stays
+// within 2 % of the budget or 200 kB, whichever is more.
+func allowance(monthly plan.Volume) int64 {
+	if monthly == 0 {
+		return 0
+	}
+	return max(int64(monthly)/50, 200_000) * 3 / 10
+}
+
+// stopped returns the urgencies that the monthly budget stops, if so many more bytes are reserved.
+func (m *month) stopped(monthly plan.Volume, reserved int64) (s window.Set) {
+	b := fleet.Budget{Budget: plan.Budget{Monthly: monthly}, Used: plan.Volume(m.used + reserved)}
 	if b.StopsBulk() {
 		s |= window.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)
 	}

@@ -185,6 +185,7 @@ func (e *hubSession) onWant(content []byte) error {
 		return nil
 	}
 	req := &request{want: *w, Account: cmp.Or(e.id.Account, accounts.Global), Pack: e.s.Has(frame.FeatureS2)}
+	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())
 	f := &hubFeed{id: id, req: req, in: newInbox(), end: end, status: HubStatus{
 		Edge: e.id.EdgeID, Name: e.id.Name, Account: req.Account, Stream: w.Stream, Filters: w.Filters,
@@ -254,13 +255,13 @@ func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 	}
 	var lane carrier.SendLane
 	urgency := carrier.BulkUrgency(f.req.Priority)
+	if err := e.s.Window().Await(ctx, urgency); err != nil { // a feed that fails would be requested again and again
+		return err
+	}
 	return e.hub.route(ctx, f.req, f.in, func(frames []byte, p progress) (err error) {
 		e.note(f, p)
 		if len(frames) == 0 {
 			return nil
-		}
-		if err := e.s.Window().Await(ctx, urgency); err != nil {
-			return err
 		}
 		if lane == nil {
 			if lane, err = e.s.Conn().OpenLane(ctx); err != nil {

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,8 @@ type request struct {
 	want
 	Account string `json:"account"`
 	Pack    bool   `json:"pack,omitempty"` // the edge accepts compressed frames
+	// MaxBatch keeps the batches small enough for the edge's monthly budget, in bytes; 0: no limit.
+	MaxBatch int `json:"max_batch,omitempty"`
 }
 
 // progress says up to which sequence the edge has confirmed a feed's messages, and how many it
@@ -267,7 +270,7 @@ func (s *sender) receive() (answered bool, _ error) {
 		case took > slow:
 			s.query.size = max(s.query.size/2, s.hub.o.minBatch)
 		case took < fast && !b.current:
-			s.query.size = min(s.query.size*2, s.hub.o.maxBatch)
+			s.query.size = min(s.query.size*2, s.hub.o.maxBatch, cmp.Or(s.req.MaxBatch, maxBatch))
 		}
 	}
 	if check == nil {

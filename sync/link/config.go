@@ -19,7 +19,7 @@ const (
 	DefaultIdle      = 10 * time.Second // time without a response after which the link is down
 	DefaultRetryMin  = 5 * time.Second  // back-off after a refusal, doubling
 	DefaultRetryMax  = 60 * time.Second // upper bound of that back-off
-	DefaultPart      = 60 * time.Second // timeout for the next frame (64 KiB) of a large message
+	DefaultPart      = 60 * time.Second // how long an edge may pause in the middle of a large message
 	DefaultPort      = 7423             // the hub's port if a URL names none
 	DefaultMaxMsg    = 64 << 20         // largest message that a hub accepts, in bytes
 )

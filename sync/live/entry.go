@@ -142,6 +142,9 @@ func (l *Link) watch(e *entry) {
 		if changed {
 			l.version++
 		}
+		if changed && e.Priority == plan.High {
+			l.needed = l.version
+		}
 		if a.stale() {
 			l.refreshSoon()
 		}
@@ -161,6 +164,9 @@ func (l *Link) watch(e *entry) {
 	a.succeed(old)
 	l.announcers[e.channel] = a
 	l.version++
+	if old == nil || e.Priority == plan.High {
+		l.needed = l.version
+	}
 	l.mu.Unlock()
 	l.s.Flush()
 	if e.unwatch != nil {
@@ -170,20 +176,25 @@ func (l *Link) watch(e *entry) {
 }
 
 // appendInterest appends frames with the unsent changes of this end's subscriptions. The session
-// calls it just before each write, so changes that cancel out while the connection is busy are
-// never sent.
+// calls it just before each write, so changes that cancel out while the connection is busy, or while its
+// limits postpone them, are never sent.
 func (l *Link) appendInterest(dst []byte) []byte {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.announced == l.version {
+	changed, needed := l.announced != l.version, l.needed > l.announced
+	l.mu.Unlock()
+	if !changed || !needed && l.s.Window().Postponed() {
 		return dst
 	}
+	l.mu.Lock()
 	changes := l.pushes.appendChanges(nil)
 	for _, a := range l.announcers {
 		changes = a.appendChanges(changes)
 	}
 	l.announced = l.version
-	return frame.AppendInterest(dst, l.version, changes)
+	out := frame.AppendInterest(dst, l.version, changes)
+	l.mu.Unlock()
+	l.s.Window().Charge(len(out) - len(dst))
+	return out
 }
 
 // onInterest applies a frame with changes of the peer's subscriptions.

@@ -5,12 +5,14 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/window"
 )
 
 // partSize bounds the bytes of messages that a lane's writer copies into its own buffer at a time.
@@ -41,7 +43,8 @@ func exceeds(m *broker.LeafMsg, answer bool, maxPayload int) bool {
 type lane struct {
 	queue        // guarded by Link.mu, as is the field writing
 	writing bool // a goroutine runs write
-	out     carrier.SendLane
+	out     *window.Lane
+	gated   atomic.Bool   // the writer waits for the monthly budget
 	codec   *codec        // outlives that goroutine, because keying its HMAC costs more than a tag
 	idle    chan struct{} // is closed when that goroutine ends; nil unless [Edge.Flush] waits; guarded by Link.mu
 
@@ -111,13 +114,7 @@ func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 
 // whyOverBudget returns why the edge's budget drops messages of that urgency, or "".
 func (l *Link) whyOverBudget(u carrier.Urgency) string {
-	switch u {
-	case carrier.UrgencyBulk: // deliveries wait instead
-		return ""
-	case objectUrgency: // objects only borrow the urgency of high priority
-		u = carrier.UrgencyBulk
-	}
-	if l.s.Window().Limits().Stopped.Has(u) {
+	if u != carrier.UrgencyBulk && l.s.Window().Limits().Stopped.Has(budgetUrgency(u)) { // deliveries wait instead
 		return dropStopped
 	}
 	return ""
@@ -140,11 +137,12 @@ var writers = sync.Pool{New: func() any { return new(writer) }}
 // write sends the lane's messages until none waits.
 func (l *Link) write(ln *lane) error {
 	if ln.out == nil {
-		out, err := l.s.Conn().OpenLane(l.s.Context())
+		out, err := l.s.Window().Open(l.s.Context())
 		if err != nil {
 			return err
 		}
 		out.SetUrgency(ln.urgency)
+		out.ChargeAs(budgetUrgency(ln.urgency))
 		if _, err := out.Write(frame.Append(nil, frame.TypeLiveLane, []byte{byte(ln.urgency)}, false)); err != nil {
 			return err
 		}
@@ -177,6 +175,10 @@ func (l *Link) write(ln *lane) error {
 		if len(w.batch) == 0 {
 			break
 		}
+		if !w.admit() {
+			continue
+		}
+		l.announce(version)
 		w.part, w.next = binary.AppendUvarint(w.part[:0], version), frame.TypeMessages
 		for i := range w.batch {
 			w.batch[i].route.tally.send()
@@ -187,6 +189,7 @@ func (l *Link) write(ln *lane) error {
 		}
 		clear(w.batch)
 		w.flush(false)
+		ln.out.End()
 	}
 	return w.err
 }

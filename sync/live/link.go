@@ -97,6 +97,7 @@ type Link struct {
 	announcers map[uint64]*announcer
 	version    uint64        // counts the changes of this end's subscriptions
 	announced  uint64        // the value of version when changes were last sent to the peer
+	needed     uint64        // changes up to this version must not wait for the link's rate or budget
 	applied    uint64        // the version number of the peer's latest subscription change that this end has applied
 	progress   chan struct{} // goroutines in await wait on this channel, which is closed when the field applied rises or leaf is set; may be nil
 	refreshing bool          // a goroutine is about to call Refresh
@@ -239,7 +240,7 @@ func (l *Link) tick() {
 	ping := l.presence.tick(stats.Arrivals, stats.RTT)
 	// A writer that waits for the connection makes no further write, although the peer may have
 	// stopped answering since its last packet.
-	if slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.writing && !stopped.Has(ln.urgency) }) {
+	if slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.writing && !ln.gated.Load() && !stopped.Has(ln.urgency) }) {
 		l.presence.wrote(stats.Arrivals)
 	}
 	if away := l.presence.away; l.away.Swap(away) != away {

@@ -28,6 +28,8 @@ func (s *Session) frameHandler(t frame.Type) func([]byte) error {
 		return s.conn.OnSeen
 	case t == frame.TypeWindow && s.Has(frame.FeatureWindow) && s.side == Hub:
 		return s.conn.OnWindow
+	case t == frame.TypeReserve && s.Has(frame.FeatureWindow):
+		return s.conn.OnReserve
 	}
 	return lookup(s, t, func(v *Service) map[frame.Type]func([]byte) error { return v.Frames })
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petiole/storage"
+	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/internal/loglimit"
@@ -308,6 +309,7 @@ func (x *exporter) drive(s *outbound) error {
 		case <-timer.C:
 		}
 		timer.Stop()
+		_ = s.Window().Await(s.Context(), carrier.BulkUrgency(x.conf.Priority)) // repeated offers would use a used-up budget; an error ends the loop
 	}
 	return nil
 }
@@ -364,7 +366,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	x.mu.Unlock()
 	have := src.DurableState()
 	r := &run{x: x, s: s, accept: make(chan frame.Accept, 1), room: make(chan struct{}, 1), acked: make(chan struct{}, 1)}
-	r.large.of = s.large
+	r.large.of = &s.large[r.urgency()-carrier.UrgencyBulkHigh]
 	defer r.large.acked(math.MaxUint64)
 	r.ctx, r.cancel = context.WithCancelCause(s.Context())
 	defer r.cancel(nil)

@@ -173,9 +173,10 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 	stop := context.AfterFunc(in.ctx, rs.Cancel)
 	defer stop()
 
-	// A message larger than a frame holds memory until it is complete, so each of its frames has a
-	// deadline. The whole message has none, because the line may be slow.
+	// A message larger than a frame holds memory until it is complete.
 	var large int64
+	watch := patience{conn: c.s.Window(), lane: rs, timeout: c.opts.PartTimeout}
+	defer watch.stop()
 	release := func() {
 		c.large.give(large)
 		large = 0
@@ -186,7 +187,8 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 			return errLargeMemory
 		}
 		large += frame.MaxFrame
-		return rs.SetReadDeadline(time.Now().Add(c.opts.PartTimeout))
+		watch.start()
+		return nil
 	}
 	r.SetLimit(int(largest(c.opts.MaxMessage)))
 	r.Brief = c.s.Has(frame.FeatureBrief)
@@ -199,6 +201,9 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 		p := batchBuffers.Get().(*batchBuffer)
 		var t frame.Type
 		t, p.buf, err = r.Next(p.buf)
+		if large > 0 {
+			watch.stop()
+		}
 		if err != nil {
 			p.release()
 			if errors.Is(err, errLargeMemory) {
@@ -207,7 +212,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 				return nil
 			}
 			if errors.Is(err, os.ErrDeadlineExceeded) && c.s.Has(frame.FeatureWindow) {
-				fe := largeOvertaken
+				fe := largeStalled
 				in.fail(&fe)
 				return nil
 			}
@@ -248,7 +253,6 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 		}
 		if large > 0 {
 			release()
-			rs.SetReadDeadline(time.Time{})
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 // outbound is a sender's state on one session.
 type outbound struct {
 	*session.Session
-	large *turns
+	large [3]turns // by priority
 
 	mu     sync.Mutex
 	nextID uint32
@@ -21,7 +21,7 @@ type outbound struct {
 
 // Attach registers the sender with a session, on which it then offers its exports.
 func (s *Sender) Attach(to *session.Session) {
-	out := &outbound{Session: to, large: newTurns(), runs: map[uint32]*run{}}
+	out := &outbound{Session: to, runs: map[uint32]*run{}}
 	if slices.ContainsFunc(s.exports, func(x *exporter) bool { return x.conf.Priority != s.exports[0].conf.Priority || x.conf.Schedule != "" }) {
 		to.Window().Enable()
 	}

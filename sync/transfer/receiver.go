@@ -58,7 +58,7 @@ type ReceiverOptions struct {
 	MaxMessage  int           // the hub's limit for one message, in bytes
 	Payload     int           // this edge's limit on a message's header and data, in bytes; 0 means no limit, and a negative value allows nothing
 	Large       *Budget       // shared by all receivers of the hub
-	PartTimeout time.Duration // timeout for the next frame of a large message
+	PartTimeout time.Duration // how long all lanes may pause during a large message
 	KnowsNodes  bool          // the edge has [frame.FeatureNodes]
 	Log         *slog.Logger
 	// Refuse counts a refusal, and logs it unless the peer had one of that kind recently.

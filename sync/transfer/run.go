@@ -14,6 +14,7 @@ import (
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/replay"
+	"petiole/sync/window"
 )
 
 // run is one attempt to send an export on a connection, from its offer until it fails, its stream
@@ -37,7 +38,7 @@ func (r *run) urgency() carrier.Urgency { return carrier.BulkUrgency(r.x.conf.Pr
 
 func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err error) {
 	x := r.x
-	stream, err := r.s.Conn().OpenLane(r.ctx)
+	stream, err := r.s.Window().Open(r.ctx)
 	if err != nil {
 		r.cancel(fmt.Errorf("open export stream: %w", err))
 		return false, context.Cause(r.ctx) // return the hub's reason if the hub has ended the export
@@ -201,7 +202,7 @@ func (r *run) drain(through uint64, err error) error {
 
 // send writes batches as fast as the limit on bytes in flight allows, until this attempt to send
 // the export ends.
-func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*export.Batch) error {
+func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.Batch) error {
 	stop := context.AfterFunc(r.ctx, stream.Cancel)
 	defer stop()
 	for {
@@ -212,10 +213,10 @@ func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*exp
 		case bs = <-in:
 		}
 		for _, b := range bs {
-			if !r.await() {
+			if !r.await(stream, len(b.Frames)) {
 				return nil
 			}
-			if frame.Continued(b.Frames) && !r.large.take(b.End.Through, r.room, r.ctx.Done()) {
+			if frame.Continued(b.Frames) && !r.large.take(b.End.Through, r.weight(b), r.room, r.ctx.Done()) {
 				return nil
 			}
 			it := replay.Item{
@@ -248,9 +249,9 @@ func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*exp
 	}
 }
 
-// await waits until the monthly budget and the export's schedule permit another batch. It returns
+// await waits until the monthly budget and the export's schedule permit a batch of n bytes. It returns
 // false if this attempt to send the export ends first.
-func (r *run) await() bool {
+func (r *run) await(lane *window.Lane, n int) bool {
 	for paused := ""; ; {
 		var minute <-chan time.Time
 		reason, changed := "", r.s.Window().Stopped(r.urgency())
@@ -258,6 +259,9 @@ func (r *run) await() bool {
 			reason = fleet.Exhausted
 		} else if !schedule.Open(time.Now()) {
 			reason, minute = schedule.Paused(), plan.NextMinute()
+			lane.End()
+		} else if changed = lane.Begin(n); changed != nil {
+			reason = fleet.TooLarge
 		}
 		if r.ctx.Err() != nil {
 			reason = ""

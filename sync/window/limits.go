@@ -7,8 +7,11 @@ type Limits struct {
 	// Rate limits each direction, in bytes per second on the wire; 0 means no limit. Control frames
 	// and live messages of high priority never wait, and the other lanes pay their debt.
 	Rate int64
-	// Stopped holds the urgencies that must begin no further batch or message; see [Conn.Stopped].
+	// Stopped holds the urgencies that must begin no further batch or message.
 	Stopped Set
+	// Allowance is the number of bytes that each end may have under way without a reservation. It is 0
+	// if there is no monthly budget.
+	Allowance int64
 }
 
 // Set is a set of urgencies.

@@ -21,6 +21,7 @@ type reporter struct {
 
 	mu       sync.Mutex
 	on       bool
+	open     []*receiveLane
 	changed  []*receiveLane // the lanes of the next report
 	news     int            // bytes read since the last report
 	lastRead time.Time
@@ -52,6 +53,32 @@ func (l *receiveLane) Cancel() {
 	l.r.count(l, step, true)
 }
 
+// add begins to count the bytes of a lane.
+func (r *reporter) add(inner carrier.ReceiveLane) *receiveLane {
+	l := &receiveLane{ReceiveLane: inner, r: r}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.open = append(r.open, l)
+	return l
+}
+
+// offset returns how far an open lane has been read, and 0 for any other.
+func (r *reporter) offset(id uint64) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if i := slices.IndexFunc(r.open, func(l *receiveLane) bool { return l.ID() == id }); i >= 0 {
+		return r.open[i].read
+	}
+	return 0
+}
+
+// LastRead returns when this end last read from any of the peer's lanes.
+func (c *Conn) LastRead() time.Time {
+	c.reporter.mu.Lock()
+	defer c.reporter.mu.Unlock()
+	return c.reporter.lastRead
+}
+
 // enable starts the reports. The first one covers earlier reads: the peer's window has counted
 // those bytes if they have overtaken the frame that turned it on.
 func (r *reporter) enable() {
@@ -70,6 +97,7 @@ func (r *reporter) count(l *receiveLane, n int, ended bool) {
 	open := l.read != frame.LaneEnded
 	if ended {
 		l.read = frame.LaneEnded
+		r.open = slices.DeleteFunc(r.open, func(o *receiveLane) bool { return o == l })
 	} else if open {
 		l.read += uint64(n)
 	}

@@ -17,6 +17,8 @@ const (
 	// turn is how long less urgent lanes leave the room to a bulk writer that has just passed a piece.
 	// The writer needs a moment to return with the next one.
 	turn = 5 * time.Millisecond
+	// stallAfter is the time after which a lane that the peer does not read counts as stalled on any line.
+	stallAfter = 5 * time.Second
 )
 
 // scheduler decides which writer passes how many bytes to the carrier, and when. It does no I/O.

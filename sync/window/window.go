@@ -4,7 +4,10 @@
 // a proxy or a modem's queue, which may hold a minute of a slow line. So a [Conn] bounds the bytes
 // that have left and that the peer has not read. It also enforces the edge's [Limits].
 //
-//	window.go      the connection, and its writers' waits
+//	window.go      the connection
+//	lane.go        its writers' waits
+//	gate.go        the monthly budget, which every write to a lane passes
+//	upkeep.go      the pace of control frames that clients cause
 //	reporter.go    the reading end's reports
 //
 // The decisions have no I/O: scheduler.go (who writes next), flight.go (a lane's unread bytes),
@@ -30,7 +33,11 @@ type Conn struct {
 	mu        sync.Mutex
 	scheduler scheduler
 	timer     *time.Timer // calls dispatch while writers wait
+	gate      gate
+	upkeep    upkeep
 	limits    Limits
+	retries   uint64        // rises when a refused reservation has come to fit
+	edge      bool          // this end sets the limits
 	changed   chan struct{} // closed when limits change; nil if no caller waits for that
 	wanted    bool          // this edge wants the window
 	agreed    bool          // the hub has [frame.FeatureWindow]; set only at an edge
@@ -53,7 +60,12 @@ func (c *Conn) Agree() { c.update(func() { c.agreed = true }) }
 
 // SetLimits replaces the limits. Only an edge calls it. An older hub does not learn of them, so they
 // then apply only to what the edge sends.
-func (c *Conn) SetLimits(l Limits) { c.update(func() { c.setLimits(l) }) }
+func (c *Conn) SetLimits(l Limits) {
+	c.update(func() {
+		c.edge = true
+		c.setLimits(l)
+	})
+}
 
 // update makes a change at an edge, and announces the result to the hub.
 func (c *Conn) update(change func()) {
@@ -72,7 +84,7 @@ func (c *Conn) announcement() frame.Window {
 	if !c.agreed {
 		return frame.Window{}
 	}
-	return frame.Window{On: c.wanted, Rate: c.limits.Rate, Stopped: uint8(c.limits.Stopped)}
+	return frame.Window{On: c.wanted, Rate: c.limits.Rate, Stopped: uint8(c.limits.Stopped), Allowance: c.limits.Allowance, Retries: c.retries}
 }
 
 // setLimits applies new limits. The caller holds mu.
@@ -82,10 +94,7 @@ func (c *Conn) setLimits(l Limits) {
 	}
 	c.limits = l
 	c.scheduler.bucket.setRate(time.Now(), c.Stats().WireSent(), l.Rate)
-	if c.changed != nil {
-		close(c.changed)
-		c.changed = nil
-	}
+	c.wake()
 }
 
 // Limits returns the current limits. At a hub they are those that the edge has announced.
@@ -100,35 +109,6 @@ func (c *Conn) Throttled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.scheduler.waiting) > 0 && c.scheduler.bucket.wait() > 0
-}
-
-// Stopped returns nil if lanes of that urgency may send. Otherwise it returns a channel that is
-// closed when the limits change.
-//
-// A service asks before it begins a batch or a message. Writes do not check it, because a stop may
-// last for weeks, and the peer would hold half a message for that long.
-func (c *Conn) Stopped(u carrier.Urgency) <-chan struct{} {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.limits.Stopped.Has(u) {
-		return nil
-	}
-	if c.changed == nil {
-		c.changed = make(chan struct{})
-	}
-	return c.changed
-}
-
-// Await waits while lanes of that urgency are stopped. It fails only if ctx ends meanwhile.
-func (c *Conn) Await(ctx context.Context, u carrier.Urgency) error {
-	for changed := c.Stopped(u); changed != nil; changed = c.Stopped(u) {
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	return nil
 }
 
 // PerSecond estimates the bytes that the lanes can send in a second. It returns 0 if the
@@ -151,6 +131,7 @@ func (c *Conn) AppendPending(dst []byte) []byte {
 		c.announced, dst = w, w.Append(dst)
 		c.turnOn(w.On)
 	}
+	dst, c.gate.pending = append(dst, c.gate.pending...), nil
 	c.settle(time.Now()) // otherwise the idle time before this write would pay for it
 	c.mu.Unlock()
 	return c.reporter.appendDue(dst)
@@ -173,7 +154,11 @@ func (c *Conn) OnWindow(content []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.turnOn(w.On)
-	c.setLimits(Limits{Rate: w.Rate, Stopped: Set(w.Stopped)})
+	c.setLimits(Limits{Rate: w.Rate, Stopped: Set(w.Stopped), Allowance: w.Allowance})
+	if w.Retries != c.retries {
+		c.retries = w.Retries
+		c.wake()
+	}
 	c.dispatch()
 	return nil
 }
@@ -226,92 +211,5 @@ func (c *Conn) AcceptLane(ctx context.Context) (carrier.ReceiveLane, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &receiveLane{ReceiveLane: l, r: &c.reporter}, nil
-}
-
-// OpenLane implements [carrier.Conn].
-func (c *Conn) OpenLane(ctx context.Context) (carrier.SendLane, error) {
-	inner, err := c.Conn.OpenLane(ctx)
-	if err != nil {
-		return nil, err
-	}
-	l := &sendLane{SendLane: inner, c: c, flight: flight{urgency: carrier.UrgencyBulk}}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.scheduler.lanes == nil {
-		c.scheduler.lanes = map[uint64]*flight{}
-	}
-	c.scheduler.lanes[l.ID()] = &l.flight
-	return l, nil
-}
-
-// sendLane passes writes to the carrier in the pieces that the scheduler grants.
-type sendLane struct {
-	carrier.SendLane
-	c *Conn
-
-	flight  flight // guarded by Conn.mu, as are the fields below
-	request request
-	closed  bool // the lane has failed or was canceled
-}
-
-func (l *sendLane) SetUrgency(u carrier.Urgency) {
-	l.SendLane.SetUrgency(u)
-	l.c.mu.Lock()
-	defer l.c.mu.Unlock()
-	l.flight.urgency = u
-}
-
-func (l *sendLane) Write(p []byte) (written int, err error) {
-	for written < len(p) {
-		n, err := l.SendLane.Write(p[written : written+l.await(len(p)-written)])
-		if written += n; err != nil {
-			l.close()
-			return written, err
-		}
-		l.c.mu.Lock()
-		l.flight.left(time.Now())
-		l.c.mu.Unlock()
-	}
-	return written, nil
-}
-
-// await waits until the lane may pass some of n bytes, and returns how many. If the lane or the
-// connection ends, it returns n, so that the carrier's write reports the cause.
-func (l *sendLane) await(n int) int {
-	c := l.c
-	c.mu.Lock()
-	if l.closed || !c.scheduler.active() {
-		l.flight.skip(n)
-		c.mu.Unlock()
-		return n
-	}
-	r := &l.request
-	if r.bytes, r.waited = n, false; r.granted == nil {
-		r.lane, r.granted = &l.flight, make(chan int, 1)
-	}
-	c.scheduler.enqueue(r)
-	c.dispatch()
-	c.mu.Unlock()
-	select {
-	case granted := <-r.granted:
-		return cmp.Or(granted, n)
-	case <-c.Context().Done():
-		l.close()
-		return n
-	}
-}
-
-func (l *sendLane) Cancel() {
-	l.SendLane.Cancel()
-	l.close()
-}
-
-// close frees the lane's share of the window.
-func (l *sendLane) close() {
-	l.c.mu.Lock()
-	defer l.c.mu.Unlock()
-	l.closed = true
-	l.c.scheduler.remove(l.ID())
-	l.c.dispatch()
+	return c.reporter.add(l), nil
 }
