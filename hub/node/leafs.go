@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,10 @@ const (
 	// leafPoll is how often a node that accepts leaf nodes asks the others for their state. It also
 	// asks when a node comes or goes.
 	leafPoll = 2 * time.Second
+	// excludedFor is how long a refused server counts as excluded. It dials again within 30 s.
+	excludedFor = 90 * time.Second
+	// maxExcluded bounds the refused servers that a node remembers.
+	maxExcluded = 1024
 )
 
 // Leafs makes the nodes of a cluster act as one hub for nats-server's leaf nodes. They announce each
@@ -44,6 +49,13 @@ type Leafs struct {
 	own    func() []string
 	others []string
 	claims map[*leafClaim]struct{}
+	// excluded holds the servers whose last claim in the cluster was refused here.
+	excluded map[claimRequest]exclusion
+}
+
+type exclusion struct {
+	node string // the node that serves the server's cluster
+	at   time.Time
 }
 
 // leafClaim is a connection that serves a remote, or that asks the other nodes whether it may.
@@ -72,7 +84,7 @@ type leafState struct {
 }
 
 func newLeafs(m *mesh.Mesh) *Leafs {
-	l := &Leafs{mesh: m, changed: lifecycle.NewSignal(), claims: map[*leafClaim]struct{}{}}
+	l := &Leafs{mesh: m, changed: lifecycle.NewSignal(), claims: map[*leafClaim]struct{}{}, excluded: map[claimRequest]exclusion{}}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	m.Serve(leafClaimService, func(ctx context.Context, from string, doc []byte) ([]byte, error) {
 		var req claimRequest
@@ -125,12 +137,19 @@ func (l *Leafs) Claim(ctx context.Context, c leafnode.Info, limit int) (release 
 	})
 
 	answers, err := askPeers[claimResponse](ctx, l.mesh, leafClaimService, req)
+	var owner string
 	for node, a := range answers {
 		if count += a.Count; a.Taken {
+			owner = node
 			err = fmt.Errorf("all servers of a cluster must join the same node, which is %s; list its address in the remote", node)
 		}
 	}
 	l.mu.Lock()
+	delete(l.excluded, req)
+	l.forgetExcluded()
+	if owner != "" && len(l.excluded) < maxExcluded {
+		l.excluded[req] = exclusion{owner, time.Now()}
+	}
 	switch {
 	case err != nil:
 	case claim.yielded:
@@ -148,6 +167,26 @@ func (l *Leafs) Claim(ctx context.Context, c leafnode.Info, limit int) (release 
 	return release, nil
 }
 
+// Excluded returns the servers that this node has refused because another serves their cluster, and
+// that have dialed no other node since.
+func (l *Leafs) Excluded() (list []leafnode.Excluded) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.forgetExcluded()
+	for req, x := range l.excluded {
+		list = append(list, leafnode.Excluded{Name: req.Name, Account: req.Account, Node: x.node})
+	}
+	slices.SortFunc(list, func(a, b leafnode.Excluded) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Account, b.Account))
+	})
+	return list
+}
+
+// forgetExcluded drops the servers that have stopped dialing. The caller holds l.mu.
+func (l *Leafs) forgetExcluded() {
+	maps.DeleteFunc(l.excluded, func(_ claimRequest, x exclusion) bool { return time.Since(x.at) > excludedFor })
+}
+
 // count returns the number of claims in req's account, without those that req replaces. The caller
 // holds l.mu.
 func (l *Leafs) count(req claimRequest) (n int) {
@@ -163,6 +202,7 @@ func (l *Leafs) count(req claimRequest) (n int) {
 func (l *Leafs) answer(ctx context.Context, from string, req claimRequest) claimResponse {
 	l.mu.Lock()
 	resp, server := claimResponse{Count: l.count(req)}, l.server
+	delete(l.excluded, req) // the server tries that node now
 	var replaced, pending []*leafClaim
 	for c := range l.claims {
 		switch {

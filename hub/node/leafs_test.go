@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -32,8 +33,17 @@ func TestLeafs_OneNodeTakesACluster(t *testing.T) {
 		}
 		first := granted(1, "shop", "a", 0)
 		refused(0, "shop", "b", 0, "which is n1")
+		excluded := func(want string) {
+			t.Helper()
+			if got := fmt.Sprint(c.Nodes[0].Node.Leafs.Excluded(), c.Nodes[2].Node.Leafs.Excluded()); got != want {
+				t.Fatalf("excluded: %s, want %s", got, want)
+			}
+		}
+		excluded("[{b A n1}] []")
 		refused(2, "shop", "b", 0, "which is n1")
+		excluded("[] [{b A n1}]")
 		second := granted(1, "shop", "b", 2)
+		excluded("[] []")
 		refused(2, "other", "c", 2, leafnode.ErrAccountFull.Error())
 		first()
 		second()

@@ -15,6 +15,10 @@ type LeafNodes struct {
 	OutBytes uint64 `json:"out_bytes"`
 	// Failures counts the connections that ended badly, by cause.
 	Failures map[string]uint64 `json:"failures"`
+	// Dropped counts the messages that were dropped in either direction, by cause.
+	Dropped map[string]uint64 `json:"dropped"`
+	// Excluded lists the servers that cannot join, because another node serves their cluster.
+	Excluded []ExcludedLeaf `json:"excluded,omitempty"`
 }
 
 // LeafConnection is a connection to a nats-server. Name, Version and Domain are what that server says.
@@ -29,6 +33,7 @@ type LeafConnection struct {
 	Compression   string        `json:"compression,omitempty"`
 	InMsgs        uint64        `json:"in_msgs"`
 	OutMsgs       uint64        `json:"out_msgs"`
+	Dropped       uint64        `json:"dropped"`
 	Subscriptions int           `json:"subscriptions"`
 }
 
@@ -39,4 +44,11 @@ type LeafRemote struct {
 	Connected bool      `json:"connected"`
 	Since     time.Time `json:"since,omitzero"`  // when Connected last changed
 	Error     string    `json:"error,omitempty"` // why the last connection or attempt ended
+}
+
+// ExcludedLeaf is a server of a leaf cluster that has dialed the wrong node of a hub, and no other since.
+type ExcludedLeaf struct {
+	Name    string `json:"name"`
+	Account string `json:"account,omitempty"` // absent for the global account
+	Node    string `json:"node"`              // the node that serves its cluster
 }

@@ -27,6 +27,8 @@ type LeafCluster interface {
 	Claim(ctx context.Context, c leafnode.Info, limit int) (release func(), err error)
 	// URLs returns the addresses of the other nodes.
 	URLs() []string
+	// Excluded returns the servers that this node has sent to another one, and that have not arrived.
+	Excluded() []leafnode.Excluded
 }
 
 // leafOptions translates the configuration, without the callbacks of a running node.
@@ -188,11 +190,18 @@ func (n *Node) describeLeafs() *admin.LeafNodes {
 		st.Connections = append(st.Connections, admin.LeafConnection{
 			Name: c.Name, Account: displayAccount(c.Account), Addr: net.JoinHostPort(c.IP, strconv.Itoa(c.Port)), Version: c.Version, Domain: c.Domain,
 			Since: c.Start, RTT: c.RTT, Compression: c.Compression, InMsgs: c.InMsgs, OutMsgs: c.OutMsgs, Subscriptions: c.Subscriptions,
+			Dropped: c.Dropped.Total(),
 		})
 	}
 	s := n.leafs.Stats()
 	st.Total, st.InMsgs, st.OutMsgs, st.InBytes, st.OutBytes = s.Total, s.InMsgs, s.OutMsgs, s.InBytes, s.OutBytes
 	st.Failures = map[string]uint64{"slow": s.Slow, "stale": s.Stale, "login": s.AuthErrors, "loop": s.Loops}
+	st.Dropped = s.Dropped.ByCause()
+	if n.cluster != nil {
+		for _, x := range n.cluster.Leafs().Excluded() {
+			st.Excluded = append(st.Excluded, admin.ExcludedLeaf{Name: x.Name, Account: displayAccount(x.Account), Node: x.Node})
+		}
+	}
 	return st
 }
 

@@ -231,6 +231,7 @@ type ClientInfo struct {
 	c     *client
 	start time.Time     // when a leaf or a client of another server connected; used if c is nil
 	rtt   time.Duration // round-trip time of a client of another server; used if c is nil
+	leaf  bool          // the client is a leaf of this server
 	// unshared is set if the request came through an import that hides the requester's details.
 	unshared  bool
 	responder *requester // describes a responding client on another server, as that server reported it; for latency reports

@@ -74,7 +74,11 @@ func (p *Publisher) skipsGroup(name string) bool {
 	if IsLeaderGroup(name) {
 		return p.skipsStreams()
 	}
-	return p.leaves != nil && p.leaves.limited && !slices.Contains(p.leaves.groups, name)
+	r := p.leaves
+	if first := p.first().leaves; p.src.via == viaStreamImport && first != nil && first.from != nil && first.from.o.Node != nil {
+		r = first // a leaf node knows the groups of importing accounts too
+	}
+	return r != nil && r.limited && !slices.Contains(r.groups, name)
 }
 
 // deliverMember gives the message to one member of g, a queue group whose members are in this
@@ -85,6 +89,8 @@ func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
 		return p.deliverLeader(g.Members)
 	case p.src.trace != nil:
 		return p.deliverOneTraced(g.Members)
+	case g.Name[:1] == leafGroup && len(g.Members) > 1 && p.acc.extraMembers.Load() > 0 && p.deliverWeighted(g.Members):
+		return true
 	}
 	return p.deliverOne(g.Members)
 }

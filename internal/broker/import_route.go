@@ -250,16 +250,19 @@ func (x *importRoute) withRequestInfo(p *Publisher, c *ClientInfo) []byte {
 }
 
 // describeClient describes c for the header Nats-Request-Info. It gives details only if c is a
-// client of this server and its import has Share set.
+// client or a leaf of this server, and its import has Share set.
 func (s *Server) describeClient(c *ClientInfo) *requester {
 	doc := &requester{Account: c.Account}
-	if c.c == nil {
+	if c.c == nil && !c.leaf {
 		return doc
 	}
 	if doc.RTT = c.RTT(); !c.unshared {
 		start := c.Start().UTC()
 		doc.Start, doc.Host, doc.ID, doc.User, doc.Name, doc.Lang, doc.Version = &start, c.IP, c.ID, c.User, c.Name, c.Lang, c.Version
 		doc.Server, doc.Kind, doc.Type = s.Name(), "Client", c.Type()
+	}
+	if c.leaf {
+		doc.Kind, doc.Type = "Leafnode", ""
 	}
 	return doc
 }

@@ -94,6 +94,7 @@ func (a *Account) NewLeaf(o LeafOptions) *Leaf {
 		o.Client.ID = a.srv.NewID() // each leaf needs its own ID, because JetStream keeps state by client ID
 	}
 	o.Client.Account, o.Client.c, o.Client.start = a.name, nil, time.Now()
+	o.Client.leaf = true
 	l := &Leaf{acc: a, o: o, slot: a.srv.leafSlots.take(), done: make(chan struct{})}
 	l.SetPermissions(o.Permissions)
 	if o.Uplink {
@@ -143,13 +144,15 @@ var (
 type LeafSubscription struct {
 	place
 	leaf       *Leaf
+	weight     weight
 	term       uint64 // for SubscribeLeader: the subscription with the highest term gets the message
 	precision  int    // how specific the subject is; see subject.Precision
 	prev, next *LeafSubscription
 }
 
 // Subscribe sends the leaf the messages on subj. A queue group at a leaf gets a message only if no
-// client of this cluster takes it. Each call for a group adds one member.
+// client of this cluster takes it. Each call for a group adds one member; see also
+// [LeafSubscription.SetWeight].
 func (l *Leaf) Subscribe(subj, queue string) (*LeafSubscription, error) {
 	if queue == "" {
 		return l.subscribe(subj, "", 0)

@@ -96,13 +96,14 @@ type leafRouting struct {
 	held     []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
 
 	// The remaining fields apply only in this publisher's own account.
-	limited bool     // only the queue groups listed in the field groups get the message
-	groups  []string // the queue groups that get the message if the field limited is set
-	copies  []leafCopy
-	slots   []int32   // for each Leaf.slot, the index of that leaf's entry in the field copies; see copyFor
-	msg     LeafMsg   // the argument of the leaves' callbacks
-	group   [1]string // backing array for msg.Groups during a call of LeafOptions.Refuses
-	kept    *LeafMsg  // the copy made by LeafMsg.Keep, which all leaves share
+	limited  bool     // only the queue groups listed in the field groups get the message
+	groups   []string // the queue groups that get the message if the field limited is set
+	copies   []leafCopy
+	refusers []*Leaf   // the leaf nodes that have been told of their refusal of the message
+	slots    []int32   // for each Leaf.slot, the index of that leaf's entry in the field copies; see copyFor
+	msg      LeafMsg   // the argument of the leaves' callbacks
+	group    [1]string // backing array for msg.Groups during a call of LeafOptions.Refuses
+	kept     *LeafMsg  // the copy made by LeafMsg.Keep, which all leaves share
 }
 
 // leafCopy records that one leaf is to get the current message, and for which queue groups.
@@ -151,7 +152,8 @@ const (
 func (s *LeafSubscription) refusal(p *Publisher) string {
 	l := s.leaf
 	if r := p.first().leaves; r != nil && r.from != nil && !r.echo {
-		if r.from == l || l.sameCluster(r.from) {
+		// A nats-server has not seen the message in the form that an import has given it.
+		if (r.from == l || l.sameCluster(r.from)) && (p.outer == nil || l.o.Node == nil) {
 			return refusedReturn
 		}
 		if r.from.o.Uplink && l.o.Uplink {
@@ -176,7 +178,11 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 // deliver records that the leaf is to get the message. The message is sent only after routing has
 // finished, so that the leaf gets it once even if several of its subscriptions match.
 func (s *LeafSubscription) deliver(p *Publisher) bool {
-	if s.refusal(p) != "" || p.skipSlow && s.backlog(p.to) != nil {
+	if why := s.refusal(p); why != "" {
+		p.noteRefusal(s.leaf, why)
+		return false
+	}
+	if p.skipSlow && s.backlog(p.to) != nil {
 		return false
 	}
 	if c, queue := p.ensureLeaves().copyFor(s.leaf), QueueName(s.queue); queue != "" {
@@ -233,6 +239,8 @@ func (p *Publisher) sendToLeaves() {
 		r.sendUp(h.leaf, &m)
 	}
 	clear(r.held)
+	clear(r.refusers)
+	r.refusers = r.refusers[:0]
 	r.copies, r.held, r.msg, r.kept = r.copies[:0], r.held[:0], LeafMsg{}, nil
 	r.stored, r.exported, r.claimed = false, false, false
 }

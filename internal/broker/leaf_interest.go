@@ -153,6 +153,8 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 		at = &d.place
 	case *LeafSubscription:
 		at, in.leaf = &d.place, d.leaf
+	case *responseName:
+		at, in.indirect = &d.place, true
 	case *importRoute:
 		if !d.Service { // a stream import counts only while the importer has a receiver; importWatch tracks that
 			return in, false
@@ -171,6 +173,9 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 func (t *interestTable) add(in receiverInterest, delta int) {
 	if t.imported && in.indirect || !t.imported && !t.counted && guard.Internal(in.Subject) && beginsWithWildcard(t.filter) {
 		return
+	}
+	if in.indirect && !t.counted { // only leaf nodes learn the queue groups of importing accounts
+		in.Queue = ""
 	}
 	holders := t.holders[in.Interest]
 	before := audienceOf(holders)
@@ -206,7 +211,7 @@ func beginsWithWildcard(filter string) bool {
 	return first == "*" || first == ">"
 }
 
-// add reports that a receiver of a subject was added (delta 1) or removed (delta -1). It passes
+// add reports that receivers of a subject were added or removed. It passes
 // that to every interestTable whose filter overlaps the subject. The caller holds
 // Server.interestMu.
 func (ws *interestWatches) add(in receiverInterest, delta int) {
@@ -217,8 +222,8 @@ func (ws *interestWatches) add(in receiverInterest, delta int) {
 	})
 }
 
-// indexChanged is called for each change of the account's index, with the index locked.
-func (a *Account) indexChanged(p subject.Place[destination], delta int) {
+// membersChanged reports that a subject has delta more receivers. The caller has locked the index.
+func (a *Account) membersChanged(p subject.Place[destination], delta int) {
 	if a.srv.interest != nil {
 		a.reportInterest(p, delta)
 	}
@@ -268,7 +273,7 @@ func (ws *interestWatches) newTable(key filterKey, present []destination) *inter
 	t := &interestTable{filterKey: key, of: ws, holders: map[Interest][]holder{}}
 	for _, d := range present {
 		if in, ok := interestOf(d); ok {
-			t.add(in, 1)
+			t.add(in, weightOf(d))
 		}
 	}
 	for in, n := range ws.derived {
@@ -329,8 +334,7 @@ func (t *interestTable) dropIfUnused() {
 
 // derive adjusts the reference count of a subject that has interest because of a mapping or a
 // stream import. The caller holds Server.interestMu.
-func (ws *interestWatches) derive(subj string, delta int) {
-	in := Interest{Subject: subj}
+func (ws *interestWatches) derive(in Interest, delta int) {
 	if ws.derived[in] += delta; ws.derived[in] == 0 {
 		delete(ws.derived, in)
 	}
@@ -356,7 +360,7 @@ func (w *importWatch) changed(in Interest, present bool) {
 	if present {
 		delta = 1
 	}
-	w.into.derive(subj, delta)
+	w.into.derive(Interest{subj, in.Queue}, delta)
 }
 
 // deriveInterest updates the account's interest watches after its mappings or import routes have
@@ -383,11 +387,11 @@ func (a *Account) deriveInterest() {
 	defer mu.Unlock()
 	if set := a.set.Load(); set != ws.set {
 		for _, subj := range set.maps.Sources() {
-			ws.derive(subj, 1)
+			ws.derive(Interest{Subject: subj}, 1)
 		}
 		if ws.set != nil {
 			for _, subj := range ws.set.maps.Sources() {
-				ws.derive(subj, -1)
+				ws.derive(Interest{Subject: subj}, -1)
 			}
 		}
 		ws.set = set

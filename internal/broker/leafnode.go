@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"crypto/tls"
+	"slices"
 	"strings"
 
 	"petiole/internal/guard"
@@ -26,6 +27,9 @@ type LeafNode struct {
 	// Crowded is like [LeafOptions.Congested], for a queue that is so long that publishers should
 	// pause too. The field may be nil.
 	Crowded func() <-chan struct{}
+	// Refused is called once for each message that [LeafOptions.Refuses] has kept from the leaf, but not
+	// in dry runs. The field may be nil.
+	Refused func(subj []byte, why string)
 }
 
 // NewID returns an ID that no client or leaf has. [Account.NewLeaf] keeps it for a [LeafNode].
@@ -77,6 +81,17 @@ func (p *Publisher) holdForLeafNode(n *LeafNode, size int) {
 		if short := n.Crowded(); short != nil {
 			p.HoldBack(leafBacklog(short), size)
 		}
+	}
+}
+
+// noteRefusal calls [LeafNode.Refused], unless it has done so for the current message.
+func (p *Publisher) noteRefusal(l *Leaf, why string) {
+	if l.o.Node == nil || l.o.Node.Refused == nil || why == refusedReturn {
+		return
+	}
+	if r := p.ensureLeaves(); !slices.Contains(r.refusers, l) {
+		r.refusers = append(r.refusers, l)
+		l.o.Node.Refused(p.to, why)
 	}
 }
 

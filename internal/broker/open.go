@@ -34,9 +34,6 @@ const recordHandshake = 0x16
 // refusing the client. The client then gets INFO in plain text, or nothing if TLS must precede
 // INFO, as with nats-server.
 func (c *client) open(set *settings, full bool) (pre []byte, err error) {
-	if c.kind == ConnWebSocket {
-		return nil, c.openWebSocket(set)
-	}
 	ln := c.listener(set)
 	to, offered := ln.tlsOptions, ln.tls != nil
 	if full && offered && to.First {

@@ -77,7 +77,7 @@ const MaxMoves = 15
 // InterestChange reports that a subscription or handler was added or removed.
 type InterestChange struct {
 	Account, Subject, Queue string
-	Delta                   int    // 1 or -1
+	Delta                   int    // the change in the number of receivers
 	Term                    uint64 // for SubscribeLeader: the subscription with the highest term gets the message
 }
 
@@ -101,6 +101,7 @@ func (a *Account) reportInterest(p subject.Place[destination], delta int) {
 // PeerSubscription is the interest of a peer in a subject.
 type PeerSubscription struct {
 	place
+	weight    weight
 	peer      Peer
 	gateway   Gateway // the peer, if it is another cluster
 	pauser    Pauser  // the peer, if it implements Pauser

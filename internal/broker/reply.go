@@ -117,7 +117,7 @@ func (c *client) finish(why error, text string) {
 		}
 	}
 	if c.ws != nil {
-		c.queueClose(closeStatus(why))
+		c.queueClose(CloseStatus(why))
 	}
 	o.closed, o.finish = true, true
 	idle := !o.flushing && len(o.segs) == 0

@@ -18,8 +18,16 @@ import (
 type responseRouter struct {
 	mu     sync.Mutex
 	tables map[*Account]*requestTable
-	names  map[tableName]*requestTable
+	names  map[tableName]*responseName
 }
+
+// responseName is the subscription to the reply subjects that begin with one tableName.
+type responseName struct {
+	place
+	table *requestTable
+}
+
+func (n *responseName) deliver(p *Publisher) bool { return n.acc.responses.deliver(p) }
 
 // requestTable holds the unanswered requests of one requesting account. Each account has its own
 // table, so one that floods a service cannot evict the requests of others.
@@ -138,23 +146,20 @@ func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []b
 // lock.
 func (a *Account) addNameLocked(who *requestTable) (name tableName) {
 	fillRandom(name[:])
-	a.responses.names[name] = who
-	name.place(a).enter(a.responses, true)
+	n := &responseName{place{acc: a, subject: responsePrefix + string(name[:]) + ".*"}, who}
+	a.responses.names[name] = n
+	n.enter(n, true)
 	a.own.Add(1)
 	return name
 }
 
 // removeNameLocked undoes addNameLocked. Further calls do nothing.
 func (a *Account) removeNameLocked(name tableName) {
-	if a.responses.names[name] != nil {
+	if n := a.responses.names[name]; n != nil {
 		delete(a.responses.names, name)
-		name.place(a).leave(a.responses, true)
+		n.leave(n, true)
 		a.own.Add(-1)
 	}
-}
-
-func (n tableName) place(a *Account) *place {
-	return &place{acc: a, subject: responsePrefix + string(n[:]) + ".*"}
 }
 
 // keep records an expected response and starts its timeout.
@@ -170,7 +175,7 @@ func (x *requestTable) keep(key responseKey, to pendingResponse, now time.Time) 
 // ensureResponses returns the account's responseRouter, and creates it on first use.
 func (a *Account) ensureResponses() *responseRouter {
 	a.responsesOnce.Do(func() {
-		a.responses = &responseRouter{tables: make(map[*Account]*requestTable), names: make(map[tableName]*requestTable)}
+		a.responses = &responseRouter{tables: make(map[*Account]*requestTable), names: make(map[tableName]*responseName)}
 	})
 	return a.responses
 }
@@ -180,18 +185,20 @@ func (a *Account) forget(key responseKey) {
 	x := a.responses
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if who := x.names[tableName(key[:])]; who != nil {
-		delete(who.open, key)
-		delete(who.older, key)
+	if n := x.names[tableName(key[:])]; n != nil {
+		delete(n.table.open, key)
+		delete(n.table.older, key)
 	}
 }
 
 // find returns the unexpired response that is expected under the key, and its table. The caller
 // holds mu.
 func (x *responseRouter) find(key responseKey, now time.Time) (who *requestTable, to pendingResponse, ok bool) {
-	if who = x.names[tableName(key[:])]; who == nil {
+	n := x.names[tableName(key[:])]
+	if n == nil {
 		return nil, pendingResponse{}, false
 	}
+	who = n.table
 	if to, ok = who.open[key]; !ok {
 		to, ok = who.older[key]
 	}

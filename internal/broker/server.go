@@ -23,6 +23,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/accounts"
+	"petiole/internal/pending"
 	"petiole/internal/secret"
 	"petiole/internal/websocket"
 	"petiole/internal/wire"
@@ -61,14 +62,16 @@ type Server struct {
 
 	awaitInterest atomic.Pointer[func(done <-chan struct{})] // see PaceInterest
 
-	mu      sync.Mutex
-	ports   map[string]net.Listener // by connection type; kept after they are closed
-	closed  bool
-	lame    bool // lame duck mode: no more clients are accepted
-	clients map[uint64]*client
-	refused map[uint64]*client // connections beyond MaxConn that are being sent their error; they do not count towards MaxConn
-	swept   time.Time          // when evictSilent last scanned the connections
-	serving sync.WaitGroup     // counts the goroutines of the accept loop and of the clients
+	mu        sync.Mutex
+	ports     map[string]net.Listener // by connection type; kept after they are closed
+	closed    bool
+	lame      bool // lame duck mode: no more clients are accepted
+	clients   map[uint64]*client
+	refused   map[uint64]*client // connections beyond MaxConn that are being sent their error; they do not count towards MaxConn
+	upgrading map[*client]func() // WebSocket connections before their upgrade, each with its removal from upgrades
+	upgrades  *pending.Set
+	swept     time.Time      // when evictSilent last scanned the connections
+	serving   sync.WaitGroup // counts the goroutines of the accept loop and of the clients
 
 	accMu    sync.Mutex
 	accounts map[string]*Account
@@ -120,6 +123,7 @@ func New(opts Options) (*Server, error) {
 		id: id, key: kp, name: set.ServerName, interest: opts.Interest, beforeAccept: opts.BeforeAccept, log: set.Log, start: time.Now(),
 		clients: make(map[uint64]*client), refused: make(map[uint64]*client), accounts: make(map[string]*Account), importers: make(map[string]map[*Account]bool), cyclic: make(map[*Account]bool),
 		stallFrom: min(stallFrom, set.MaxPending/4), stallMax: stallMax, stuckAfter: stuckAfter,
+		upgrading: make(map[*client]func()), upgrades: newUpgrades(set.MaxConn),
 		handshakes: map[string]*rate{ConnStandard: {}, ConnWebSocket: {}, ConnMQTT: {}},
 	}
 	s.set.Store(set)
@@ -224,9 +228,29 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 		_ = conn.Close()
 		return false
 	}
-	// Load the settings under s.mu, which a reload holds too. So the reload sees every client that
-	// was accepted under the old settings.
-	set := s.set.Load()
+	set, full, ok := s.set.Load(), false, false
+	if kind == ConnWebSocket {
+		ok = s.awaitUpgradeLocked(c)
+	} else {
+		full, ok = s.admitLocked(c, set)
+	}
+	if !ok {
+		s.mu.Unlock()
+		_ = conn.Close()
+		return true
+	}
+	s.serving.Add(1)
+	s.mu.Unlock()
+	go s.serve(c, set, full)
+	return true
+}
+
+// admitLocked lists c as a client, or as one that is refused because the server is full. ok is false
+// if there is no room even for that.
+//
+// The caller holds s.mu, and has loaded set under it. A reload holds that lock too, so it sees every
+// client that was admitted under the old settings.
+func (s *Server) admitLocked(c *client, set *settings) (full, ok bool) {
 	logins := c.listener(set).auth
 	c.awaiting.Store(logins.on())
 	if logins.signs() {
@@ -235,24 +259,19 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 		c.nonce = base64.RawURLEncoding.EncodeToString(b[:])
 	}
 	if len(s.clients) >= set.MaxConn {
-		s.evictSilent(c.start)
+		s.evictSilent(time.Now())
 	}
-	full := len(s.clients) >= set.MaxConn
-	switch {
+	full = len(s.clients) >= set.MaxConn
+	switch id := c.info.Load().ID; {
 	case !full:
-		s.clients[info.ID] = c
+		s.clients[id] = c
 	case len(s.refused) < maxRefused:
-		s.refused[info.ID] = c
+		s.refused[id] = c
 	default:
-		s.mu.Unlock()
-		_ = conn.Close()
-		return true
+		return true, false
 	}
-	s.serving.Add(1)
-	s.mu.Unlock()
 	s.total.Add(1)
-	go s.serve(c, set, full)
-	return true
+	return full, true
 }
 
 // admitted lists the connected clients, without those that are being refused because of MaxConn.
@@ -263,8 +282,13 @@ func (s *Server) admitted() []*client { return slices.Collect(maps.Values(s.clie
 func (s *Server) serve(c *client, set *settings, full bool) {
 	defer s.serving.Done()
 	id := c.info.Load().ID
-	// An MQTT client is refused after its CONNECT, which names the version for the answer.
-	pre, err := c.open(set, full && c.kind != ConnMQTT)
+	var pre []byte
+	var err error
+	if c.kind == ConnWebSocket {
+		full, err = c.openWebSocket(set)
+	} else { // an MQTT client is refused after its CONNECT, which names the version for the answer
+		pre, err = c.open(set, full && c.kind != ConnMQTT)
+	}
 	if errors.Is(err, errHandedOver) {
 		return
 	}
@@ -314,6 +338,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	s.mu.Lock()
 	delete(s.clients, id)
 	delete(s.refused, id)
+	s.endUpgradeLocked(c)
 	s.mu.Unlock()
 	c.left(why) // report the disconnect only after the client's removal, so that CONNZ no longer lists it when the event arrives
 
@@ -509,7 +534,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true
 	closeAll(s.ports)
-	clients := slices.AppendSeq(s.admitted(), maps.Values(s.refused))
+	clients := slices.AppendSeq(slices.AppendSeq(s.admitted(), maps.Values(s.refused)), maps.Keys(s.upgrading))
 	s.mu.Unlock()
 	for _, c := range clients {
 		c.finish(errShutdown, "")
@@ -564,11 +589,12 @@ func (a *Account) addTo(st *Stats) {
 	st.SlowConsumers += a.slow.Load()
 }
 
-// Sockets returns the number of client connections, including those that are being refused.
+// Sockets returns the number of client connections, including those that are being refused
+// or upgraded.
 func (s *Server) Sockets() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.clients) + len(s.refused)
+	return len(s.clients) + len(s.refused) + len(s.upgrading)
 }
 
 // Stats returns the server's counters.

@@ -49,33 +49,61 @@ var errHandedOver = errors.New("the connection is a leaf node's")
 
 // openWebSocket is [client.open] for the WebSocket port. It completes the handshakes even if the
 // server is full, because the client could not read the error otherwise.
-func (c *client) openWebSocket(set *settings) error {
+func (c *client) openWebSocket(set *settings) (full bool, err error) {
+	h, err := c.upgrade(set)
+	if err != nil {
+		return false, err
+	}
+	s, o := c.srv, set.WebSocket
+	s.mu.Lock()
+	s.endUpgradeLocked(c)
+	set = s.set.Load()
+	switch {
+	case s.closed || s.lame:
+		err = errShutdown
+	case h.Leaf:
+		err = errHandedOver
+	default:
+		var ok bool
+		if full, ok = s.admitLocked(c, set); !ok {
+			err = wire.ErrMaxConn
+		}
+	}
+	s.mu.Unlock()
+	if errors.Is(err, errHandedOver) {
+		conn := websocket.Server(c.conn, h)
+		conn.LimitCompressed(maxCompressed(set.MaxPayload)) // until the login
+		go o.ServeLeaf(conn)
+	}
+	if err != nil {
+		return false, err
+	}
+	return full, c.startWebSocket(set, o, h)
+}
+
+// upgrade completes the handshakes of TLS and HTTP.
+func (c *client) upgrade(set *settings) (*websocket.Handshake, error) {
 	ln, o := c.listener(set), set.WebSocket
 	_ = c.sock.SetDeadline(c.start.Add(o.HandshakeTimeout))
 	if ln.tls != nil {
 		if limit := ln.tlsOptions.RateLimit; limit > 0 && !c.srv.handshakes[c.kind].allow(limit, time.Now()) {
-			return wire.ErrThrottled
+			return nil, wire.ErrThrottled
 		}
 		if err := c.handshake(ln, nil); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	upgrade := o.Upgrade
 	upgrade.MQTT, upgrade.Leaf = c.srv.mqtt.Load() != nil, o.ServeLeaf != nil
 	h, err := websocket.Upgrade(c.conn, ln.tls != nil, &upgrade)
-	if err != nil {
-		return err
+	if err == nil {
+		_ = c.sock.SetDeadline(time.Time{})
 	}
-	_ = c.sock.SetDeadline(time.Time{})
-	if h.Leaf {
-		c.srv.mu.Lock()
-		delete(c.srv.clients, c.info.Load().ID)
-		delete(c.srv.refused, c.info.Load().ID)
-		c.srv.mu.Unlock()
-		go o.ServeLeaf(websocket.Server(c.conn, h))
-		return errHandedOver
-	}
+	return h, err
+}
 
+// startWebSocket begins the client's protocol after the upgrade.
+func (c *client) startWebSocket(set *settings, o *WebSocketOptions, h *websocket.Handshake) error {
 	ws := &wsConn{compress: h.Compression}
 	ws.in = websocket.Decoder{Compression: h.Compression, Unmasked: h.Unmasked, BinaryOnly: h.MQTT, Ping: c.onWebSocketPing}
 	for _, cookie := range h.Cookies {
@@ -106,7 +134,7 @@ func (c *client) openWebSocket(set *settings) error {
 		c.authMu.Unlock()
 		return nil
 	}
-	c.text(c.srv.infoLine(c, set, ln.tls != nil, infoOnAccept), false)
+	c.text(c.srv.infoLine(c, set, c.tls.Load(), infoOnAccept), false)
 	c.flush()
 	return nil
 }
@@ -125,10 +153,7 @@ func (c *client) decodeFrames(in *readBuffer, recv func() (int, error)) func() (
 		if c.closing.Load() {
 			return recv() // the read loop discards the input
 		}
-		// A client may compress several messages together. The limit is nats-server's, with room for
-		// one message of the largest size.
-		payload := c.srv.set.Load().MaxPayload
-		d.MaxCompressed = max(min(8*payload, maxMaxPayload), payload+readSize)
+		d.MaxCompressed = maxCompressed(c.srv.set.Load().MaxPayload)
 		if !d.Buffered() {
 			n, err := recv()
 			if n == 0 {
@@ -147,6 +172,10 @@ func (c *client) decodeFrames(in *readBuffer, recv func() (int, error)) func() (
 		return n, err
 	}
 }
+
+// maxCompressed limits one compressed WebSocket message. A client may compress several messages
+// together. The limit is nats-server's, with room for one message of the largest size.
+func maxCompressed(payload int) int { return max(min(8*payload, maxMaxPayload), payload+readSize) }
 
 // maxPongs limits the bytes of pongs that wait for a client. RFC 6455 lets a server answer only the
 // latest ping.
@@ -178,9 +207,9 @@ func (c *client) setControl(frames []byte) {
 	c.out.room(0) // an empty segment, so that the flusher finds work
 }
 
-// closeStatus returns the status and text of the close frame for the cause of a disconnect. They are
+// CloseStatus returns the status and text of the close frame for the cause of a disconnect. They are
 // nats-server's, except for violations of WebSocket itself.
-func closeStatus(why error) (websocket.Status, string) {
+func CloseStatus(why error) (websocket.Status, string) {
 	var violation *websocket.Error
 	if errors.As(why, &violation) {
 		return violation.Status, violation.Reason
@@ -188,7 +217,7 @@ func closeStatus(why error) (websocket.Status, string) {
 	text := reason(why)
 	var refusal *wire.Error
 	switch {
-	case errors.Is(why, errShutdown), errors.Is(why, wire.ErrStale):
+	case errors.Is(why, errShutdown), errors.Is(why, ErrServerClosed), errors.Is(why, wire.ErrStale):
 		return websocket.StatusGoingAway, text
 	case errors.Is(why, wire.ErrMaxPayload):
 		return websocket.StatusTooBig, text

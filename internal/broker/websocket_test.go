@@ -211,3 +211,19 @@ func TestWebSocketPongsAreBounded(t *testing.T) {
 		only(t, s).disconnect(errShutdown)
 	})
 }
+
+func TestSilentWebSocketsAreNoClients(t *testing.T) {
+	s := run(t, Options{MaxConn: 2, WebSocket: webSocketPort(WebSocketOptions{})})
+	for range 5 {
+		conn, err := net.Dial("tcp", s.ListenAddr(ConnWebSocket).String())
+		check(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+	}
+	until(t, "all sockets are accepted", func() bool { return s.Sockets() == 5 })
+	dial(t, s)
+	_, err := dialWebSocket(t, s)
+	check(t, err)
+	if _, err := dialWebSocket(t, s); err == nil || s.Stats().Connections != 2 {
+		t.Errorf("a third client gets %v, and the server has %d", err, s.Stats().Connections)
+	}
+}

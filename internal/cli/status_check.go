@@ -50,6 +50,9 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 		others = append(others, admin.Trouble{Text: fmt.Sprintf(format, args...)})
 	}
 	if l := st.LeafNodes; l != nil {
+		for _, x := range l.Excluded {
+			other("leaf node %s", excludedText(x))
+		}
 		for i := range l.Remotes {
 			if !l.Remotes[i].Connected {
 				other("remote %s", remoteText(&l.Remotes[i]))

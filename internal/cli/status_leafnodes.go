@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"petiole/internal/admin"
@@ -16,6 +18,14 @@ func writeLeafNodes(row func(name, format string, args ...any), l *admin.LeafNod
 	for i := range l.Remotes {
 		row("remote", "%s", remoteText(&l.Remotes[i]))
 	}
+	for _, cause := range slices.Sorted(maps.Keys(l.Dropped)) {
+		if n := l.Dropped[cause]; n > 0 {
+			row("leaf drops", "%d messages dropped as %s; the log names subjects", n, cause)
+		}
+	}
+	for _, x := range l.Excluded[:min(len(l.Excluded), maxLeafRows)] {
+		row("leaf node", "%s", excludedText(x))
+	}
 	if l.URL == "" {
 		return
 	}
@@ -27,6 +37,10 @@ func writeLeafNodes(row func(name, format string, args ...any), l *admin.LeafNod
 	if more := len(l.Connections) - maxLeafRows; more > 0 {
 		row("", "and %d more, which --json lists", more)
 	}
+}
+
+func excludedText(x admin.ExcludedLeaf) string {
+	return fmt.Sprintf("%s is refused: all servers of its cluster must join node %s; list all nodes in its remote", escape.Line(x.Name), x.Node)
 }
 
 func remoteText(r *admin.LeafRemote) string {

@@ -19,14 +19,18 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/secret"
+	"petiole/internal/websocket"
 	"petiole/internal/wire"
 )
 
 // This file accepts leaf nodes.
 
 const (
-	// maxHandshakes bounds the connections that have not logged in yet. Further ones are closed.
+	// maxHandshakes bounds the connections that have not logged in yet, on the port and over
+	// WebSocket each.
 	maxHandshakes = 1024
+	// handshakeGrace is how long such a connection is safe from newer ones of its own address.
+	handshakeGrace = time.Second
 	// maxName bounds each name that the peer gives, in bytes.
 	maxName = 512
 	// maxDenials bounds the entries of a rule that the peer sends, which each message is checked against.
@@ -35,7 +39,10 @@ const (
 	recheckTimeout = 30 * time.Second
 )
 
-var errNotPinned = errors.New("the key of the peer's certificate is not one of pinned_certs")
+var (
+	errNotPinned = errors.New("the key of the peer's certificate is not one of pinned_certs")
+	errCrowded   = errors.New("too many connections wait for their login, and this address has the most; check who opens them")
+)
 
 func (s *Server) acceptLoop(ln net.Listener) {
 	for pause := 5 * time.Millisecond; ; {
@@ -64,15 +71,22 @@ func (s *Server) Serve(nc net.Conn, via Via) { s.accept(nc, &via) }
 // accept serves a connection. via is nil for this server's own port.
 func (s *Server) accept(nc net.Conn, via *Via) {
 	set := s.settings.Load()
-	if set.Listener == nil || s.handshakes.Load() >= maxHandshakes || !s.begin() {
+	if set.Listener == nil || !s.begin() {
 		_ = nc.Close()
 		return
 	}
 	defer s.running.Done()
 	c, joined := s.newConn(s.ctx, nc), false
+	handshakes := s.handshakes
+	if via != nil {
+		handshakes = s.handshakesVia
+	}
 	why := c.run(func() error {
-		s.handshakes.Add(1)
-		defer s.handshakes.Add(-1)
+		remove, ok := handshakes.Add(nc.RemoteAddr(), func() { c.cancel(errCrowded) })
+		if !ok {
+			return errCrowded
+		}
+		defer remove()
 		err := c.accept(set, via)
 		joined = err == nil
 		return err
@@ -125,6 +139,9 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 		return err
 	}
 	stop()
+	if ws, ok := c.sock.Conn.(*websocket.Conn); ok {
+		ws.LimitCompressed(websocket.MaxInflated)
+	}
 	answer := c.s.info(c)
 	answer.Connected, answer.Account = true, c.about.Account
 	answer.System = c.about.Account == c.s.broker.Settings().SystemAccount

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/websocket"
 	"petiole/internal/wire"
 )
 
@@ -25,8 +26,6 @@ const (
 	minControlLine = 64 << 10
 	// lingerTime is how long a connection may take to send its last lines.
 	lingerTime = 500 * time.Millisecond
-	// warnEvery limits the warnings about one connection's dropped messages.
-	warnEvery = time.Minute
 )
 
 // conn is one connection, in either role. Its own goroutine shakes hands and then reads; a second
@@ -58,8 +57,9 @@ type conn struct {
 	inbound inbound
 	replies replies
 
-	busy     atomic.Bool // the read loop is processing input, so the peer's silence is no sign
-	lastWarn atomic.Int64
+	busy     atomic.Bool  // the read loop is processing input, so the peer's silence is no sign
+	lastWarn atomic.Int64 // about a subscription
+	drops    [causes]dropCounter
 	counters counters
 
 	mu        sync.Mutex // the broker calls in with its locks held, so never call the broker under mu
@@ -106,12 +106,23 @@ func (c *conn) run(handshake func() error) error {
 		c.serve()
 	}
 	why := context.Cause(c.ctx)
+	if ws, ok := c.sock.Conn.(*websocket.Conn); ok {
+		ws.SetCloseStatus(closeStatus(why))
+	}
 	c.s.leave(c, why)
 	if line := farewell(why); line != nil && !c.out.torn && c.out.write(line) == nil {
 		c.linger()
 	}
 	_ = c.sock.Close()
 	return why
+}
+
+// closeStatus returns the status and text that end a WebSocket.
+func closeStatus(why error) (websocket.Status, string) {
+	if r, ok := errors.AsType[*refusal](why); ok {
+		return websocket.StatusPolicyViolation, r.text
+	}
+	return broker.CloseStatus(why)
 }
 
 // linger reads until the peer closes the connection. Closing a socket with unread input sends a
@@ -241,18 +252,13 @@ func (c *conn) send(line []byte) {
 	c.enqueue(line)
 }
 
-// warn logs a problem with single messages or subscriptions, unless it has just logged one.
-func (c *conn) warn(msg string, subj []byte, reason any) {
-	now, last := int64(time.Since(c.about.Start)+warnEvery), c.lastWarn.Load()
-	if now-last >= int64(warnEvery) && c.lastWarn.CompareAndSwap(last, now) {
-		c.log.Warn(msg, "subject", string(subj[:min(len(subj), 256)]), "reason", reason)
-	}
-}
-
 // info returns a snapshot of a connection that has joined the server.
 func (c *conn) info() Info {
 	i, n := c.about, &c.counters
 	i.InMsgs, i.InBytes, i.OutMsgs, i.OutBytes = n.inMsgs.Load(), n.inBytes.Load(), n.outMsgs.Load(), n.outBytes.Load()
+	for why := range c.drops {
+		i.Dropped[why] = c.drops[why].n.Load()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i.RTT, i.Compression, i.Pending, i.Subscriptions = c.rtt, c.level, c.queue.size, len(c.inbound.subs)

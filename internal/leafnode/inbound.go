@@ -14,11 +14,10 @@ import (
 // This file processes what the peer sends after the handshake.
 
 const (
-	// maxSubs bounds the subscriptions that one peer has in the broker, where each member of a queue
-	// group is one.
+	// maxSubs bounds the subscriptions that one peer has in the broker.
 	maxSubs = 1 << 20
 	// maxWeight bounds the members that one peer has in a queue group.
-	maxWeight = 1024
+	maxWeight = 1 << 16
 	// freeChanges is the number of changed subscriptions after which the peer waits for other nodes
 	// to learn of them.
 	freeChanges = 256
@@ -27,8 +26,7 @@ const (
 // inbound is the state of the read loop.
 type inbound struct {
 	// subs holds the peer's subscriptions. Only the read loop changes it, under the connection's mu.
-	subs    map[broker.Interest][]*broker.LeafSubscription
-	members int
+	subs    map[broker.Interest]*broker.LeafSubscription
 	changes int
 	maxSubs int // the configured limit for subs; 0 is none
 	maxLine int // max_control_line
@@ -121,7 +119,9 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 	case subj == c.loop:
 		return &refusal{fmt.Sprintf("%s for leafnode account=%q", textLoop, c.about.Account), errLoop}
 	case len(subj)+len(in.Queue) > c.inbound.maxLine: // a client could not subscribe to it either
-		c.warn("subscription of a leaf node ignored", ev.Subject, "it exceeds max_control_line")
+		if c.mayWarn(&c.lastWarn) {
+			c.log.Warn("subscription of a leaf node ignored", "subject", subj[:min(len(subj), 256)], "reason", "it exceeds max_control_line")
+		}
 		return nil
 	case hasPrefix(subj, guard.LoopPrefix):
 	case !subject.Valid(subj), guard.Classify(subj) == guard.GatewayReply:
@@ -141,31 +141,33 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 // enforces reports whether the connection is closed if the peer exceeds its permissions.
 func (c *conn) enforces() bool { return c.rights.user != nil && !c.about.Spoke }
 
-// setMembers gives the peer n subscriptions for an interest.
+// setMembers gives the peer n receivers for an interest.
 func (c *conn) setMembers(in broker.Interest, n int) error {
 	state := &c.inbound
-	subs := state.subs[in]
-	before := len(subs)
-	if state.members+n-before > maxSubs {
-		return errTooManySubs
-	}
-	for len(subs) < n {
-		sub, err := c.leaf.Subscribe(in.Subject, in.Queue)
-		if err != nil { // such as nats-server's own queue group, which no message of this server is for
-			break
-		}
-		subs = append(subs, sub)
-	}
-	for ; len(subs) > n; subs = subs[:len(subs)-1] {
-		subs[len(subs)-1].Close()
-	}
-	c.mu.Lock()
-	if state.subs[in] = subs; len(subs) == 0 {
+	sub := state.subs[in]
+	switch {
+	case sub == nil && n <= 0:
+		return nil
+	case n <= 0:
+		sub.Close()
+		c.mu.Lock()
 		delete(state.subs, in)
+		c.mu.Unlock()
+	case sub != nil:
+		sub.SetWeight(n)
+	case len(state.subs) >= maxSubs:
+		return errTooManySubs
+	default:
+		// The broker refuses nats-server's own queue group, which no message of this server is for.
+		if sub, _ = c.leaf.Subscribe(in.Subject, in.Queue); sub == nil {
+			return nil
+		}
+		sub.SetWeight(n)
+		c.mu.Lock()
+		state.subs[in] = sub
+		c.mu.Unlock()
 	}
-	c.mu.Unlock()
-	state.members += len(subs) - before
-	if state.changes += max(len(subs)-before, before-len(subs)); state.changes >= freeChanges {
+	if state.changes++; state.changes >= freeChanges {
 		state.changes = 0
 		c.leaf.AwaitInterest()
 	}
@@ -181,7 +183,11 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		return wire.ErrMaxPayload
 	}
 	target, plain := c.targetHere(ev.Subject)
-	if ok, err := c.admits(plain); !ok || target == nil {
+	if target == nil { // an acknowledgement for another server's consumer
+		return nil
+	}
+	if ok, err := c.admits(plain); !ok {
+		c.dropInbound(causeDenied, ev.Subject, refusedDenied)
 		return err
 	}
 	state := &c.inbound
@@ -191,7 +197,7 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 	}
 	reply, shown := c.replyHere(ev.Reply)
 	if len(reply) > 0 && !c.account.Answerable(reply) {
-		c.warn("message from a leaf node dropped", ev.Subject, refusedReply)
+		c.dropInbound(causeReserved, ev.Subject, refusedReply)
 		return nil
 	}
 	m := &state.msg
@@ -199,9 +205,7 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 	if len(shown) > 0 { // the consumer's owner chose the subjects of a delivery, so no handler may act on them
 		m.To, m.Subject, m.Request = target, shown, false
 	}
-	if v := state.batch.Publish(m); v > broker.DroppedByMapping {
-		c.warn("message from a leaf node dropped", ev.Subject, v.String())
-	}
+	c.onVerdict(state.batch.Publish(m), ev.Subject)
 	return nil
 }
 

@@ -163,7 +163,7 @@ func TestQueueGroups(t *testing.T) {
 		got := hub.listen("w", "q")
 		a.say("LS+ w q 1", "LS+ w other 1")
 		same(t, a.lines(), "[LS+ w q 1]")
-		same(t, b.lines(), "[LS+ w q 1 LS+ w q 2 LS+ w q 3 LS+ w q 4 LS+ w q 3 LS+ w q 2 LS+ w other 1]")
+		same(t, b.lines(), "[LS+ w q 1 LS+ w q 3 LS+ w q 4 LS+ w q 2 LS+ w other 1]")
 		b.say("LMSG w 1", "x")
 		same(t, got(), "[]")
 		b.say("LMSG w + r q other 1", "x")

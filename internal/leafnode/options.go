@@ -157,6 +157,7 @@ type Info struct {
 	Compression string // the mode in which this side sends
 
 	InMsgs, OutMsgs, InBytes, OutBytes uint64
+	Dropped                            Drops
 	Pending                            int64 // bytes that wait to be written
 	Subscriptions                      int   // subjects that the peer has subscribed to; see [Server.Subjects]
 }
@@ -171,6 +172,9 @@ func (c Info) Key() string {
 	}
 	return c.Account + "\n" + c.User + "\n" + cluster + "\n" + c.RemoteAccount
 }
+
+// Excluded is a server that a node has refused, because Node serves the server's cluster.
+type Excluded struct{ Name, Account, Node string }
 
 // RemoteStatus says how one of [Options.Remotes] is doing.
 type RemoteStatus struct {
@@ -187,4 +191,5 @@ type Stats struct {
 	Total                              uint64
 	InMsgs, OutMsgs, InBytes, OutBytes uint64
 	Slow, Stale, AuthErrors, Loops     uint64
+	Dropped                            Drops
 }

@@ -125,7 +125,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	}
 	size := len(hdr) + len(m.Data)
 	if c.peerPayload > 0 && size > c.peerPayload { // the peer would close the connection
-		c.warn("message for a leaf node dropped", m.Subject, refusedTooLarge)
+		c.dropOutbound(causeTooLarge, m.Subject, refusedTooLarge)
 		return
 	}
 	c.mu.Lock()

@@ -18,6 +18,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/guard"
+	"petiole/internal/pending"
 	"petiole/internal/secret"
 	"petiole/internal/wire"
 )
@@ -40,8 +41,8 @@ type Server struct {
 	settings atomic.Pointer[settings]
 	revision atomic.Uint64 // counts the changes of logins
 
-	handshakes atomic.Int32
-	tlsRate    rate
+	handshakes, handshakesVia *pending.Set // the connections before their login: on the port, and from Serve
+	tlsRate                   rate
 
 	reloading sync.Mutex // held by Start and Reload
 	started   bool
@@ -114,6 +115,7 @@ func New(b *broker.Server, o Options) (*Server, error) {
 	s := &Server{
 		broker: b, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), loop: guard.LoopPrefix + rand.Text(),
 		members: map[uint64]*member{}, carried: map[string]*leftover{},
+		handshakes: pending.NewSet(maxHandshakes, handshakeGrace), handshakesVia: pending.NewSet(maxHandshakes, handshakeGrace),
 	}
 	s.settings.Store(set)
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
@@ -307,7 +309,7 @@ func (s *Server) join(c *conn) error {
 	}
 	c.rights.send, c.rights.receive = c.rights.send.Denying(denied), c.rights.receive.Denying(denied)
 	c.replies.wrapper, c.replies.acks = newWrapper(), newAcks(a, set.Domain, cmp.Or(set.Cluster, s.broker.Name()))
-	c.inbound.subs = map[broker.Interest][]*broker.LeafSubscription{}
+	c.inbound.subs = map[broker.Interest]*broker.LeafSubscription{}
 	c.account = s.broker.Account().Named(a.Account)
 	c.loop = s.loopSubject(a.Account)
 
@@ -350,10 +352,10 @@ func (s *Server) join(c *conn) error {
 	if c.login != nil {
 		client.Admission = c.login.admitted.Load()
 	}
-	c.leaf = s.broker.Account().Named(a.Account).NewLeaf(broker.LeafOptions{
+	c.leaf = c.account.NewLeaf(broker.LeafOptions{
 		Name: a.Name, Client: client, Send: c.forward, Refuses: c.refuses,
 		Congested: func([]byte) <-chan struct{} { return c.queue.congested.long() },
-		Node:      &broker.LeafNode{Cluster: a.Cluster, Spoke: a.Spoke, Isolated: a.Isolated, Crowded: c.queue.crowded.long},
+		Node:      &broker.LeafNode{Cluster: a.Cluster, Spoke: a.Spoke, Isolated: a.Isolated, Crowded: c.queue.crowded.long, Refused: c.onRefused},
 	})
 	_, _ = c.leaf.Subscribe(c.replies.acks.prefix+">", "") // cannot fail: the subject is valid
 	return nil
@@ -455,6 +457,9 @@ func (s *Server) logRefusal(c *conn, why error) {
 func (st *Stats) count(i Info, why error) {
 	st.InMsgs, st.InBytes = st.InMsgs+i.InMsgs, st.InBytes+i.InBytes
 	st.OutMsgs, st.OutBytes = st.OutMsgs+i.OutMsgs, st.OutBytes+i.OutBytes
+	for why, n := range i.Dropped {
+		st.Dropped[why] += n
+	}
 	refused, _ := errors.AsType[*refusal](why)
 	switch {
 	case errors.Is(why, wire.ErrSlowConsumer):

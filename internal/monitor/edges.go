@@ -64,6 +64,8 @@ type leaf struct {
 	Subjects    []string `json:"subscriptions_list,omitempty"`
 	Compression string   `json:"compression,omitempty"`
 	WebSocket   bool     `json:"websocket,omitempty"`
+
+	Dropped map[string]uint64 `json:"dropped,omitempty"` // by cause; absent if nothing was dropped
 }
 
 // leafz lists the edges and nats-servers of the given account, or else of the account in the

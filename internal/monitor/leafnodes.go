@@ -55,6 +55,9 @@ func (d *Documents) natsLeafs(account string, subjects bool) (list []leaf) {
 		if account != "" && account != l.Account {
 			continue
 		}
+		if c.Dropped.Total() > 0 {
+			l.Dropped = c.Dropped.ByCause()
+		}
 		if subjects {
 			l.Subjects = d.o.Leafs.Subjects(c.ID)
 		}

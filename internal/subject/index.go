@@ -240,6 +240,13 @@ func (x *Index[V]) removeLocked(subject, queue string, v V) bool {
 	return true
 }
 
+// Locked calls fn with the Index locked as for a change, and so in order with the calls of Changed.
+func (x *Index[V]) Locked(fn func()) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	fn()
+}
+
 // Place is a subscription with its position in an index. Subject must be valid.
 type Place[V comparable] struct {
 	Subject, Queue string

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// maxInflated limits a compressed message that a [Conn] reads. nats-server may compress all its
+	// MaxInflated limits a compressed message that a [Conn] reads. nats-server may compress all its
 	// pending output as one message, which is 64 MiB by default.
-	maxInflated = 65 << 20
+	MaxInflated = 65 << 20
 	pongTimeout = 10 * time.Second
 	// closeTimeout is how long Close waits to send the close frame.
 	closeTimeout = 50 * time.Millisecond
@@ -28,6 +28,7 @@ type Conn struct {
 
 	deadline atomic.Pointer[time.Time] // the caller's write deadline
 	pong     atomic.Pointer[[]byte]    // the data of a ping that is not answered yet
+	farewell atomic.Pointer[[]byte]    // the close frame, if it is not that of a normal end
 
 	mu    sync.Mutex // held while writing
 	frame []byte
@@ -41,9 +42,17 @@ func Server(conn net.Conn, h *Handshake) *Conn {
 
 func newConn(conn net.Conn, compress, readsUnmasked, mask bool) *Conn {
 	c := &Conn{Conn: conn, compress: compress, mask: mask}
-	c.in = Decoder{Compression: compress, Unmasked: readsUnmasked, MaxCompressed: maxInflated, Ping: c.onPing}
+	c.in = Decoder{Compression: compress, Unmasked: readsUnmasked, MaxCompressed: MaxInflated, Ping: c.onPing}
 	c.deadline.Store(&time.Time{})
 	return c
+}
+
+// LimitCompressed replaces [MaxInflated] for this connection. Do not call it during a Read.
+func (c *Conn) LimitCompressed(n int) { c.in.MaxCompressed = n }
+
+// SetCloseStatus sets what Close reports to the peer.
+func (c *Conn) SetCloseStatus(status Status, reason string) {
+	c.farewell.Store(new(AppendClose(nil, status, reason)))
 }
 
 // TLS returns the state of the TLS connection that carries the WebSocket, or nil.
@@ -145,6 +154,9 @@ func (c *Conn) Close() error {
 	if c.mu.TryLock() {
 		_ = c.Conn.SetWriteDeadline(time.Now().Add(closeTimeout))
 		c.frame = AppendClose(c.frame[:0], StatusNormal, "")
+		if frame := c.farewell.Load(); frame != nil {
+			c.frame = append(c.frame[:0], *frame...)
+		}
 		_ = c.send() // the peer sees the end of the connection in any case
 		c.mu.Unlock()
 	}

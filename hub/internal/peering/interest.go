@@ -127,6 +127,22 @@ func (s *Subscriptions) Set(k Key, weight int) error {
 	if s.byKey == nil {
 		s.byKey = make(map[Key][]*broker.PeerSubscription)
 	}
+	if broker.AtLeaves(k.Queue) {
+		return s.setWeight(k, weight)
+	}
+	return s.setMembers(k, weight)
+}
+
+// setWeight is Set for a group at leaves. A leaf node names its weight freely, so it must cost nothing.
+func (s *Subscriptions) setWeight(k Key, weight int) error {
+	if err := s.setMembers(k, min(weight, 1)); err != nil || weight == 0 {
+		return err
+	}
+	s.byKey[k][0].SetWeight(weight)
+	return nil
+}
+
+func (s *Subscriptions) setMembers(k Key, weight int) error {
 	for len(s.byKey[k]) < weight {
 		sub, err := s.Subscribe(k)
 		if err != nil {

@@ -67,6 +67,9 @@ func (s *scrape) leafNodes(l *admin.LeafNodes) {
 	for cause, n := range l.Failures {
 		s.put("leafnode_failures_total", float64(n), cause)
 	}
+	for cause, n := range l.Dropped {
+		s.put("leafnode_dropped_messages_total", float64(n), cause)
+	}
 }
 
 // jetstream reports the store, its streams and their consumers.

@@ -34,6 +34,7 @@ var definitions = []definition{
 	{"leafnode_remotes_down", "", "Remotes that are not connected; the status says why."},
 	{"leafnode_messages_total", "direction", "Messages from nats-servers (in) and to them (out)."},
 	{"leafnode_message_bytes_total", "direction", "Bytes of messages from nats-servers (in) and to them (out)."},
+	{"leafnode_dropped_messages_total", "cause", "Messages from and to nats-servers that were dropped."},
 	{"leafnode_failures_total", "cause", "Connections to nats-servers that failed."},
 
 	{"store_free_bytes", "", "Free space on the store's file system."},
