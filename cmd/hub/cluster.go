@@ -91,13 +91,12 @@ func (m *member) Start() error {
 	}
 	m.started.Store(true)
 	if c.Cluster != nil {
+		m.app.Log.Info("Listening for route connections on " + app.BoundAddr(c.Cluster.Host, m.node.Mesh.Addr()))
 		m.app.Log.Info("this hub is part of a cluster", "name", c.ClusterName(), "listen", m.node.Mesh.Addr().String(), "routes", len(c.Cluster.Routes))
 	}
 	if c.Gateway != nil {
+		m.app.Log.Info("Listening for gateways connections on " + app.BoundAddr(c.Gateway.Host, m.node.Gateway.Addr()))
 		m.app.Log.Info("this hub connects to other clusters", "name", c.ClusterName(), "listen", m.node.Gateway.Addr().String(), "gateways", len(c.Gateway.Remotes))
-	}
-	for _, warning := range c.Exposure() {
-		m.app.Log.Warn(warning)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/cli"
+	"petiole/internal/input"
 )
 
 const doDrain = "drain"
@@ -62,7 +63,8 @@ The exit code is 0 if the node can stop without interrupting a stream.`,
 		},
 	}
 	c.Flags().BoolVar(&req.Undo, "undo", false, "let the node take streams again")
-	c.Flags().DurationVar(&req.Wait, "wait", 10*time.Minute, "how long to wait; draining continues afterwards")
+	req.Wait = 10 * time.Minute
+	c.Flags().Var((*input.DurationFlag)(&req.Wait), "wait", "how long to wait; draining continues afterwards")
 	return c
 }
 

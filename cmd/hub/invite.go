@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
@@ -14,6 +12,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
+	"petiole/internal/input"
 	"petiole/internal/invite"
 )
 
@@ -115,13 +114,14 @@ func (i *invitation) flags(c *cobra.Command) {
 	fl := c.Flags()
 	fl.StringVar(&i.Account, "account", "", "hub `account` that owns the streams")
 	i.Valid = 24 * time.Hour
-	fl.Var((*days)(&i.Valid), "expires", "`duration` for which the invitation is valid, such as 2h or 30d")
+	fl.Var((*input.DurationFlag)(&i.Valid), "expires", "`duration` for which the invitation is valid, such as 2h or 30d")
 	fl.StringSliceVar(&i.URLs, "url", nil, "`address` at which edges reach the hub, host or host:port; may be repeated (default: this machine's addresses)")
 	fl.Bool("json", false, "print JSON")
 }
 
 // send sends the request to the running hub and prints the issued invitations.
 func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
+	i.given.warn(cmd)
 	rights, err := i.given.invitation()
 	if err != nil {
 		return err
@@ -212,26 +212,4 @@ func (x *exportFlag) Set(text string) error {
 		*x = append(*x, one)
 	}
 	return err
-}
-
-// days is a duration flag that also accepts days, such as "7d".
-type days time.Duration
-
-func (d *days) Type() string { return "duration" }
-
-func (d *days) String() string { return time.Duration(*d).String() }
-
-func (d *days) Set(text string) error {
-	if n, ok := strings.CutSuffix(text, "d"); ok {
-		if n, err := strconv.ParseUint(n, 10, 16); err == nil {
-			*d = days(time.Duration(n) * 24 * time.Hour)
-			return nil
-		}
-	}
-	v, err := time.ParseDuration(text)
-	if err != nil {
-		return errors.New("accepted: a duration such as 90m, 24h or 7d")
-	}
-	*d = days(v)
-	return nil
 }

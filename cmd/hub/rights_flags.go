@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"encoding/json"
-	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -29,11 +28,11 @@ type rightsFlags struct {
 func (r *rightsFlags) define(c *cobra.Command) {
 	fl := c.Flags()
 	fl.SortFlags = false
-	fl.StringSliceVar(&r.streams, "streams", nil, "`streams` of the hub that the edge may fill; * matches any characters")
+	fl.Var((*listFlag)(&r.streams), "streams", "`streams` of the hub that the edge may fill; * matches any characters")
 	fl.Var(&r.exports, "export", "`source=stream`: export the edge's subjects, or one of its streams, to a stream of the hub; may be repeated")
-	fl.StringSliceVar(&r.up, "up", nil, "`subjects` whose messages go from the edge to the hub as they are published")
-	fl.StringSliceVar(&r.down, "down", nil, "`subjects` whose messages go from the hub to the edge as they are published")
-	fl.StringSliceVar(&r.broadcast, "broadcast", nil, "like --down, for `subjects` that have no prefix and reach every edge")
+	fl.Var((*listFlag)(&r.up), "up", "`subjects` whose messages go from the edge to the hub as they are published")
+	fl.Var((*listFlag)(&r.down), "down", "`subjects` whose messages go from the hub to the edge as they are published")
+	fl.Var((*listFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
 	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
 	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
 	r.priority.define(c, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
@@ -46,8 +45,8 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.BoolVar(&r.outbox, "outbox", false, "make the edge remove delivered messages from an exported work queue that has no consumer")
 	fl.BoolVar(&r.manage, "manage", false, "let the hub's clients use the edge's JetStream, with the edge's name as the domain")
 	fl.BoolVar(&r.hubAPI, "hub-api", false, "let the edge's clients use the hub's JetStream as the domain hub, as far as --publish permits")
-	fl.StringSliceVar(&r.publish, "publish", nil, "further `subjects` of the hub that the edge may publish to")
-	fl.StringSliceVar(&r.subscribe, "subscribe", nil, "further `subjects` of the hub that the edge may subscribe to")
+	fl.Var((*listFlag)(&r.publish), "publish", "further `subjects` of the hub that the edge may publish to")
+	fl.Var((*listFlag)(&r.subscribe), "subscribe", "further `subjects` of the hub that the edge may subscribe to")
 	fl.StringArrayVar(&r.read, "read", nil, "further `stream[:filter]` that the edge may import; may be repeated")
 }
 
@@ -153,15 +152,12 @@ func mentions(request any, placeholder string) bool {
 	return bytes.Contains(text, []byte(placeholder))
 }
 
-// bracedWord matches what looks like a placeholder. It matches none of JSON's own braces.
-var bracedWord = regexp.MustCompile(`\{ *(\w+) *\}`)
-
 // checkPlaceholders returns an error if a request has an unknown placeholder. Taken literally, it
 // would give all edges the same subjects. An invitation with nothing but exports may have other words
 // in braces, as in earlier releases, but no other spelling of {name} or {n}.
 func checkPlaceholders(request any, exportsOnly bool) error {
 	text, _ := json.Marshal(request) // cannot fail: the request was decoded from JSON
-	for _, m := range bracedWord.FindAllStringSubmatch(string(text), -1) {
+	for _, m := range plan.BracedWord.FindAllStringSubmatch(string(text), -1) {
 		misspelled := plan.HasPlaceholder("{" + strings.ToLower(m[1]) + "}")
 		if !plan.HasPlaceholder(m[0]) && (misspelled || !exportsOnly) {
 			return usage("%.64s is no placeholder: write {name} for the edge's name, or {n} for its number", m[0])

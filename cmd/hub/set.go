@@ -58,6 +58,9 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			e := &req.Edit
+			if !e.Remove {
+				flags.warn(cmd)
+			}
 			if e.Entries, err = flags.entries(); err != nil {
 				return err
 			}

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/cli"
+	"petiole/internal/input"
 )
 
 const doVerify = "verify"
@@ -80,7 +81,8 @@ or behind, or a stream changed too fast ("busy"); 2 if replicas differ.
 		},
 	}
 	req.flag(c)
-	c.Flags().DurationVar(&req.Wait, "wait", 5*time.Second, "how long to wait for missing replicas, and to try busy streams again")
+	req.Wait = 5 * time.Second
+	c.Flags().Var((*input.DurationFlag)(&req.Wait), "wait", "how long to wait for missing replicas, and to try busy streams again")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }

@@ -55,6 +55,9 @@ type Status struct {
 	WebSocket  *WebSocket    `json:"websocket,omitempty"` // absent without such a port
 	MQTT       *MQTT         `json:"mqtt,omitempty"`      // absent if MQTT is off
 	LeafNodes  *LeafNodes    `json:"leafnodes,omitempty"` // absent without a port for leaf nodes or remotes
+	// Listen holds the address that each listener is bound to: clients, websocket, mqtt, leafnodes
+	// and http. The URLs say how this machine reaches them.
+	Listen map[string]string `json:"listen,omitempty"`
 
 	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // at an edge: its link to the hub; absent if none is configured
 	Edges *link.HubStatus  `json:"edges,omitempty"` // at a hub: the connected edges

@@ -39,6 +39,9 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 	if name == admin.SessionsCommand || name == admin.RemoveSessionCommand {
 		return n.sessionCommand(ctx, name, request)
 	}
+	if name == ReloadCommand {
+		return n.reloadCommand()
+	}
 	if name == admin.WhyCommand {
 		return n.why(request)
 	}

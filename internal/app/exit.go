@@ -74,8 +74,8 @@ func StoreError(dir string, err error) error {
 		return Exit(ExitCannotStore, fmt.Errorf("cannot write to store directory %s: let this user write there, or choose another directory with -sd (%w)", dir, err))
 	case errors.Is(err, fs.ErrNotExist):
 		return Exit(ExitCannotStore, fmt.Errorf("store directory %s cannot be created: choose another one with -sd (%w)", dir, err))
-	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
-		return Exit(ExitCannotStore, fmt.Errorf("store directory %s is not a directory: choose another one with -sd (%w)", dir, err))
+	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist): // launchers look for these words of nats-server
+		return Exit(ExitCannotStore, fmt.Errorf("%s: storage directory is not a directory: choose another one with -sd (%w)", dir, err))
 	case errors.Is(err, storage.ErrFormat):
 		return Exit(ExitCannotStore, fmt.Errorf("store directory %s has been used by another version of the program, and is left as it is (%w), or choose another directory with -sd", dir, err))
 	case errors.Is(err, storage.ErrCorrupt):

@@ -81,5 +81,9 @@ func (n *Node) describePorts(st *admin.Status) {
 	if url := n.Broker.URL(broker.ConnWebSocket); url != "" {
 		st.WebSocket = &admin.WebSocket{URL: url, Connections: conns[broker.ConnWebSocket] + conns[broker.ConnMQTTWS]}
 	}
+	st.Listen = map[string]string{}
+	for _, l := range n.listeners() {
+		st.Listen[l.name] = l.addr
+	}
 	st.MQTT, st.LeafNodes = n.describeMQTT(), n.describeLeafs()
 }

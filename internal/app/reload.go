@@ -240,6 +240,36 @@ var settings = []setting{
 	{"ports_file_dir", applied, func(c *config.Config) any { return c.PortsDir }},
 }
 
+// otherKeys lists the further keys of a file that a setting covers. One that ends in a dot stands for
+// the keys of that block.
+var otherKeys = map[string][]string{
+	"listen":              {"host", "port"},
+	"http":                {"http_port", "https", "https_port", "http_login", "http_base_path"},
+	"websocket.listen":    {"websocket", "websocket.host", "websocket.port", "websocket.advertise"},
+	"mqtt.listen":         {"mqtt", "mqtt.host", "mqtt.port"},
+	"leafnodes.listen":    {"leafnodes", "leafnodes.host", "leafnodes.port"},
+	"jetstream.store_dir": {"store_dir"},
+	"operator": {
+		"trusted_keys", "system_account", "default_sentinel", "resolver", "resolver.", "resolver_pinned_accounts", "resolver_tls", "resolver_tls.",
+	},
+}
+
+// changedKeys returns the keys to name for a change of the setting. written lists all keys that have
+// changed in the file.
+func (s setting) changedKeys(written []string) []string {
+	keys := slices.DeleteFunc(slices.Clone(written), func(key string) bool {
+		own := func(other string) bool {
+			return key == other || strings.HasSuffix(other, ".") && strings.HasPrefix(key, other)
+		}
+		inner := func(o setting) bool { return len(o.key) > len(s.key) && strings.HasPrefix(key+".", o.key+".") }
+		return !slices.ContainsFunc(otherKeys[s.key], own) && (!strings.HasPrefix(key+".", s.key+".") || slices.ContainsFunc(settings, inner))
+	})
+	if len(keys) == 0 {
+		return []string{s.key}
+	}
+	return keys
+}
+
 // withoutContents returns t without the data that was read from its certificate and key files. Each
 // new connection between hubs rereads those files, so a reload must not treat a renewed certificate
 // as a changed setting.
@@ -277,18 +307,20 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		return nil, Exit(ExitConfig, errors.New("cannot read "+config.PlanFile+" in the store: restart the edge, and the hub sends the plan again"))
 	}
 	var refused []*config.Problem
-	relink := false
+	relink, written := false, config.ChangedKeys(cur, next)
 	for _, s := range settings {
 		if reflect.DeepEqual(s.of(cur), s.of(next)) {
 			continue
 		}
 		if s.how == restarts {
-			p := next.At(s.key)
-			if p.Line == 0 && slices.ContainsFunc(refused, func(o *config.Problem) bool { return strings.HasPrefix(p.Key, o.Key+".") }) {
-				continue // the key is not in the file, and its enclosing block is already reported
+			for _, key := range s.changedKeys(written) {
+				p := next.At(key)
+				if slices.ContainsFunc(refused, func(o *config.Problem) bool { return key == o.Key || p.Line == 0 && strings.HasPrefix(key, o.Key+".") }) {
+					continue // the key is reported already, or is not in the file and its enclosing block is reported
+				}
+				p.What, p.Remedy = "cannot change while the program runs", "restart it, or restore the previous value; nothing is reloaded"
+				refused = append(refused, p)
 			}
-			p.What, p.Remedy = "cannot change while the program runs", "restart it, or restore the previous value; nothing is reloaded"
-			refused = append(refused, p)
 			continue
 		}
 		changed = append(changed, s.key)

@@ -3,20 +3,18 @@ package app
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"os/signal"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"petiole/internal/admin"
-	"petiole/internal/broker"
 	"petiole/internal/config"
 )
 
@@ -34,9 +32,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	if err != nil {
 		return err
 	}
-	for _, w := range cfg.Warnings {
-		log.Warn("configuration warning", "at", w.String())
-	}
+	logWarnings(log.Logger, cfg)
 	relaxTimers() // do this early, because the call has to run on every thread, and would wait for a thread that is blocked on the disk
 	// The signal handlers are never removed. Otherwise a signal that arrives while the program is
 	// exiting for another reason would replace its exit code.
@@ -56,6 +52,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 		return err
 	}
 	n.log = log
+	n.load.Store(&o.Load)
 	n.announce()
 	n.supervisor = cmp.Or(o.Supervisor, systemdSupervisor())
 	// The watchdog checks only that the broker is not deadlocked. A slow disk is no reason for a
@@ -63,11 +60,20 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	if err := n.supervisor.ready(func() { n.Broker.Stats() }); err != nil {
 		log.Warn("cannot notify the service manager that the program is ready; it may kill the program", "error", err)
 	}
-	n.load.Store(&o.Load)
 	joining, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go n.joinAtStart(joining)
 	return n.run(n.supervisor.mergeRequests(signals), o.Load)
+}
+
+// logWarnings logs what `check` prints about a valid configuration.
+func logWarnings(log *slog.Logger, cfg *config.Config) {
+	for _, w := range cfg.Warnings {
+		log.Warn("configuration warning", "at", w.String())
+	}
+	for _, w := range cfg.ListenerWarnings() {
+		log.Warn(w)
+	}
 }
 
 // notifySignals returns a channel that delivers the given kinds of signals. Each kind has its own
@@ -185,6 +191,36 @@ func (n *Node) storageFailed(err error) error {
 
 // reload rereads and applies the configuration, and logs the outcome.
 func (n *Node) reload(load func() (*config.Config, error)) error {
+	_, err := n.reloadWithResult(load)
+	return err
+}
+
+// ReloadCommand is the admin command that reloads the configuration. It returns a [ReloadResult].
+const ReloadCommand = "reload"
+
+// ReloadResult describes a reload that has succeeded.
+type ReloadResult struct {
+	Changed  []string `json:"changed"`
+	Warnings []string `json:"warnings"`
+}
+
+func (n *Node) reloadCommand() (any, error) {
+	load := n.load.Load()
+	if load == nil {
+		return nil, Exit(ExitUnavailable, errors.New("the program is still starting, or is embedded in another one, which must restart it"))
+	}
+	result, err := n.reloadWithResult(*load)
+	if err != nil {
+		code := ExitCode(err)
+		if errors.Is(err, ErrNoFile) {
+			code = ExitConfig
+		}
+		return nil, Exit(code, errors.New(strings.Join(ErrorLines(err), "\n")))
+	}
+	return result, nil
+}
+
+func (n *Node) reloadWithResult(load func() (*config.Config, error)) (*ReloadResult, error) {
 	n.plans.mu.Lock()
 	defer n.plans.mu.Unlock()
 	defer n.reviewPlan() // check again whether to apply the hub's plan, because the new configuration may permit more or less of it
@@ -198,32 +234,26 @@ func (n *Node) reload(load func() (*config.Config, error)) error {
 		for _, line := range ErrorLines(err) {
 			n.Log.Error("configuration not reloaded", "error", line)
 		}
-		return err
+		return nil, err
 	}
 	n.refused.Store(nil)
-	for _, w := range next.Warnings {
-		n.Log.Warn("configuration warning", "at", w.String())
-	}
+	logWarnings(n.Log, next)
 	n.Log.Info("configuration reloaded", "changed", strings.Join(changed, " "))
-	return nil
+	result := &ReloadResult{Changed: append([]string{}, changed...), Warnings: []string{}}
+	for _, w := range next.Warnings {
+		result.Warnings = append(result.Warnings, w.String())
+	}
+	result.Warnings = append(result.Warnings, next.ListenerWarnings()...)
+	return result, nil
 }
 
-// announce logs that the program is ready for clients. It also logs two lines with the wording of
+// announce logs that the program is ready for clients. It also logs lines with the wording of
 // nats-server, because test launchers and containers wait for them.
 func (n *Node) announce() {
 	attrs := []slog.Attr{
 		slog.String("version", Version),
 		slog.String("name", n.Broker.Name()),
 		slog.String("clients", n.Broker.ClientURL()),
-	}
-	var listen []slog.Attr
-	if a, ok := n.Broker.Addr().(*net.TCPAddr); ok {
-		addr := a.String()
-		if a.IP.IsUnspecified() { // Go shows both 0.0.0.0 and :: as "::", so use the configured host
-			addr = net.JoinHostPort(cmp.Or(n.Config().Host, "0.0.0.0"), strconv.Itoa(a.Port))
-		}
-		n.Log.Info("Listening for client connections on " + addr)
-		listen = append(listen, slog.String("listen", addr))
 	}
 	if n.Engine != nil {
 		sync := "always"
@@ -246,14 +276,15 @@ func (n *Node) announce() {
 			attrs = append(attrs, slog.String("edges", "quic://"+st.Edges.Addr), slog.String("certificate", st.Edges.Fingerprint))
 		}
 	}
-	if url := n.Broker.URL(broker.ConnWebSocket); url != "" {
-		attrs = append(attrs, slog.String("websocket", url))
-	}
-	if url := n.Broker.URL(broker.ConnMQTT); url != "" {
-		attrs = append(attrs, slog.String("mqtt", url))
-	}
-	if n.web != nil {
-		attrs = append(attrs, slog.String("http", n.web.URL()))
+	var listen []slog.Attr
+	for _, l := range n.listeners() {
+		n.Log.Info(l.announcement)
+		if l.name == "clients" {
+			listen = append(listen, slog.String("listen", l.addr))
+		} else {
+			attrs = append(attrs, slog.Any(l.name, l))
+			listen = append(listen, slog.String(l.name+"_listen", l.addr))
+		}
 	}
 	attrs = append(attrs, slog.String("ready", n.Ready().Round(100*time.Microsecond).String()))
 	n.Log.LogAttrs(context.Background(), slog.LevelInfo, n.program.Program.String()+" is ready", append(attrs, listen...)...)

@@ -102,6 +102,9 @@ func Uplink(n *Node) (Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("device key: %w", err)
 	}
+	for i := range exports {
+		exports[i].Prefix = config.ExpandPrefix(exports[i].Prefix, n.nameAtHub(id))
+	}
 	lc := link.EdgeConfig{
 		URLs:    c.Uplink.URLs,
 		Carrier: c.Link.Carrier,

@@ -17,8 +17,14 @@ import (
 // client and "->>" for a line to the client.
 func (c *client) trace(dir string, line []byte) {
 	c.log.LogAttrs(context.Background(), LevelTrace, dir,
-		slog.Uint64("cid", c.info.Load().ID), slog.String("op", string(bytes.TrimRight(line, "\r\n"))))
+		slog.Uint64("cid", c.info.Load().ID), slog.Any("op", tracedLine(bytes.TrimRight(line, "\r\n"))))
 }
+
+// tracedLine is a line of the protocol. A text log shows it in square brackets, as nats-server's does.
+type tracedLine string
+
+func (l tracedLine) MarshalText() ([]byte, error) { return []byte("[" + l + "]"), nil }
+func (l tracedLine) MarshalJSON() ([]byte, error) { return json.Marshal(string(l)) }
 
 // connectShown lists the fields of CONNECT that hold no secrets. All others are redacted, because
 // an unknown field may be a password under a mistyped name.

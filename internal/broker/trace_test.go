@@ -42,17 +42,17 @@ func TestTrace(t *testing.T) {
 	r.send("PUB off 0\r\n\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	want := strings.Join([]string{
-		`msg=<<- cid=1 op="CONNECT {\"auth_token\":\"[REDACTED]\",\"headers\":true,\"pass\":\"[REDACTED]\",\"user\":\"u\",\"verbose\":false}"`,
-		`msg=<<- cid=1 op="SUB a q 1"`,
-		`msg=<<- cid=1 op="PUB a r 5"`,
-		`msg=->> cid=1 op="MSG a 1 r 5"`,
-		`msg=<<- cid=1 op="HPUB a 12 17"`,
-		`msg=->> cid=1 op="HMSG a 1 12 17"`,
-		`msg=<<- cid=1 op="UNSUB 1 7"`,
-		`msg=<<- cid=1 op="PUB a..b 0"`,
-		`msg=->> cid=1 op="-ERR 'Invalid Publish Subject'"`,
-		`msg=<<- cid=1 op=PING`,
-		`msg=->> cid=1 op=PONG`,
+		`msg=<<- cid=1 op="[CONNECT {\"auth_token\":\"[REDACTED]\",\"headers\":true,\"pass\":\"[REDACTED]\",\"user\":\"u\",\"verbose\":false}]"`,
+		`msg=<<- cid=1 op="[SUB a q 1]"`,
+		`msg=<<- cid=1 op="[PUB a r 5]"`,
+		`msg=->> cid=1 op="[MSG a 1 r 5]"`,
+		`msg=<<- cid=1 op="[HPUB a 12 17]"`,
+		`msg=->> cid=1 op="[HMSG a 1 12 17]"`,
+		`msg=<<- cid=1 op="[UNSUB 1 7]"`,
+		`msg=<<- cid=1 op="[PUB a..b 0]"`,
+		`msg=->> cid=1 op="[-ERR 'Invalid Publish Subject']"`,
+		`msg=<<- cid=1 op=[PING]`,
+		`msg=->> cid=1 op=[PONG]`,
 		"",
 	}, "\n")
 	if got := out.String(); got != want {

@@ -40,15 +40,12 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	for _, w := range cfg.Warnings {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
-	for _, w := range cfg.Exposure() {
+	for _, w := range cfg.ListenerWarnings() {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
 	if c := cfg.Cluster; c != nil && cfg.JetStream.Enabled && len(c.Nodes) == 0 && len(c.Routes) == 1 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: JetStream cannot form a cluster of more than two nodes from a single route: "+
 			"add the server names of all nodes to every node's `cluster` block, as in `nodes: [%s, NAME, NAME]`\n", f.kind(), cmp.Or(cfg.ServerName, "NAME"))
-	}
-	if cfg.Open() {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: anyone who reaches port %d of this machine may connect without a login: add `authorization`, or listen on 127.0.0.1 only\n", f.kind(), cfg.Port)
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "configuration of %s is valid\n", f.kind())
 	return nil

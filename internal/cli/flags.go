@@ -195,7 +195,7 @@ func (f *Flags) listenHTTP(cfg *config.Config) error {
 // addJoinedHub adds the hub that an edge has joined to its configuration, unless the configuration
 // names a hub. It also turns JetStream on, unless that was explicitly turned off.
 func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
-	if f.kind() != config.Edge || cfg.Uplink != nil {
+	if f.kind() != config.Edge {
 		return
 	}
 	dir, err := app.StoreDir(f.kind(), cfg)
@@ -203,7 +203,17 @@ func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 		return // without a store directory, no join can have been saved
 	}
 	file := filepath.Join(dir, config.JoinedFile)
-	if _, err := os.Lstat(file); err != nil && os.Getenv(app.JoinVariable) == "" { // if the variable is set, the edge will join a hub after it has started
+	_, err = os.Lstat(file)
+	if cfg.Uplink != nil {
+		if err == nil {
+			p := cfg.At("hub")
+			p.What = "hides the invitation in " + file + ", so the edge ignores the hub that it has joined, and that hub's plan"
+			p.Remedy = "remove the `hub` block, or that file"
+			cfg.Warnings = append(cfg.Warnings, p)
+		}
+		return
+	}
+	if err != nil && os.Getenv(app.JoinVariable) == "" { // if the variable is set, the edge will join a hub after it has started
 		return
 	}
 	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {

@@ -20,6 +20,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/httpproxy"
+	"petiole/internal/input"
 	"petiole/internal/invite"
 	"petiole/internal/plan"
 )
@@ -27,7 +28,7 @@ import (
 // JoinCommand returns `edge join`.
 func JoinCommand(f *Flags) *cobra.Command {
 	var file string
-	var patience time.Duration
+	patience := 30 * time.Second
 	var choices config.Choices
 	var ask bool
 	c := &cobra.Command{
@@ -50,9 +51,14 @@ link.conf in the store, as is --proxy. Where UDP is blocked, the command uses TC
 			if err != nil {
 				return err
 			}
-			for _, s := range choices.Deny {
-				if _, err := config.ParseChoices("", config.Choices{Plan: plan.Ask, Deny: []string{s}}.Text()); err != nil {
+			for i, s := range choices.Deny {
+				choices.Deny[i] = strings.TrimSpace(s)
+				read, err := config.ParseChoices("", config.Choices{Plan: plan.Ask, Deny: choices.Deny[i : i+1]}.Text())
+				if err != nil {
 					return app.Exit(app.ExitUsage, fmt.Errorf("--deny %q: accepted: a subject such as 'hr.>'", s))
+				}
+				for _, w := range read.Warnings {
+					fmt.Fprintf(cmd.ErrOrStderr(), "edge: --deny: %s; %s\n", w.What, w.Remedy)
 				}
 			}
 			if _, err := httpproxy.Parse(choices.Proxy); err != nil && choices.Proxy != "" {
@@ -68,7 +74,7 @@ link.conf in the store, as is --proxy. Where UDP is blocked, the command uses TC
 	c.Flags().StringSliceVar(&choices.Deny, "deny", nil, "`subjects` that no plan of the hub may touch, such as 'hr.>'")
 	c.Flags().BoolVar(&ask, "ask", false, "make later plans wait for \"edge plan accept\"")
 	c.Flags().StringVar(&choices.Proxy, "proxy", "", "`URL` of an HTTP proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
-	c.Flags().DurationVar(&patience, "timeout", 30*time.Second, "how long to try to reach the hub")
+	c.Flags().Var((*input.DurationFlag)(&patience), "timeout", "how long to try to reach the hub")
 	return c
 }
 

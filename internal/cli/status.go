@@ -52,6 +52,7 @@ other problems, such as a silent edge.`,
 
 // writeStatus prints a status as text.
 func writeStatus(out io.Writer, st *admin.Status) error {
+	st = withBoundURLs(st)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	row(st.Program, "%s, version %s, process %d", st.ServerName, st.Version, st.PID)

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/accounts"
+	"petiole/internal/input"
 	"petiole/internal/subject"
 	"petiole/internal/subject/transform"
 )
@@ -422,6 +423,7 @@ func subjectKey(to *string) func(*decoder, value, string) {
 			d.wrong(v, accepts)
 			return
 		}
+		d.warnSlip(v, input.CheckSubject(s), "")
 		*to = s
 	}
 }

@@ -136,8 +136,9 @@ func (c *Config) LinkSettings() *plan.Settings {
 
 // position is a place in a file.
 type position struct {
-	file string
-	line int
+	file   string
+	line   int
+	digest uint64 // of the value there
 }
 
 // At returns a Problem that has the file and line of the given key, such as "jetstream.store_dir".

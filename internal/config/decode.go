@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/input"
 	"petiole/internal/secret"
 )
 
@@ -55,6 +56,8 @@ type decoder struct {
 	warnings []*Problem
 	where    map[string]position
 	vars     map[string]string // the values of variables, as written
+
+	keepCommas bool // a comma never separates subjects
 }
 
 func (d *decoder) fail(v value, what, accepts, remedy string) {
@@ -172,7 +175,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		if d.where == nil {
 			d.where = make(map[string]position)
 		}
-		d.where[c.path] = position{c.file, c.line}
+		d.where[c.path] = position{c.file, c.line, digest(c.raw)}
 		if k.ignored {
 			d.warnings = append(d.warnings, &Problem{File: c.file, Line: c.line, Key: c.key, What: "has no effect", Remedy: k.accepts})
 			continue
@@ -300,6 +303,15 @@ func nonEmpty(to *string) func(*decoder, value, string) {
 	}
 }
 
+// optional returns a function that takes an empty string as no value, as nats-server does.
+func optional(set func(*decoder, value, string)) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		if v.raw != "" {
+			set(d, v, accepts)
+		}
+	}
+}
+
 func boolKey(to *bool) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		b, ok := v.raw.(bool)
@@ -377,6 +389,17 @@ func durationKey(to *time.Duration, lo time.Duration) func(*decoder, value, stri
 	}
 }
 
+// ownDurationKey is durationKey for a key that nats-server lacks. A number of seconds is no
+// convention there, so it gets a warning.
+func ownDurationKey(to *time.Duration, lo time.Duration) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		durationKey(to, lo)(d, v, accepts)
+		if _, isText := v.raw.(string); !isText && *to != 0 {
+			d.warn(v, fmt.Sprintf("%v has no unit, so it means %[1]v seconds", v.raw), fmt.Sprintf(`write "%vs", or another unit: ms, m, h or d`, v.raw))
+		}
+	}
+}
+
 func duration(raw any) (time.Duration, bool) {
 	const most = math.MaxInt64 / int64(time.Second)
 	switch raw := raw.(type) {
@@ -391,7 +414,7 @@ func duration(raw any) (time.Duration, bool) {
 		}
 		return time.Duration(raw * float64(time.Second)), true
 	case string:
-		got, err := time.ParseDuration(raw)
+		got, err := input.Duration(raw)
 		return got, err == nil
 	}
 	return 0, false

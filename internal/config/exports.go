@@ -2,12 +2,12 @@ package config
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"petiole/internal/accounts"
 	"petiole/internal/guard"
+	"petiole/internal/input"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )
@@ -26,10 +26,10 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 		if name, ok := d.text(item); ok { // the short form, such as exports: [READINGS]
 			e.Stream = name
 		} else if !d.block(item, []key{
-			{names: []string{"subjects", "subject"}, accepts: acceptsSubjects, set: stringsKey(&e.Subjects, validSubject)},
+			{names: []string{"subjects", "subject"}, accepts: acceptsSubjects, set: exportSubjectsKey(&e.Subjects)},
 			{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&e.Stream)},
 			{names: []string{"to"}, accepts: acceptsStream, set: nonEmpty(&e.To)},
-			{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: keepKey(&e.Keep)},
+			{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: ownDurationKey(&e.Keep, time.Second)},
 			{names: []string{"on_full"}, accepts: "reject or drop_oldest", set: enumKey(&e.OnFull, "reject", "drop_oldest")},
 			{names: []string{"outbox"}, accepts: "true or false", set: boolKey(&e.Outbox)},
 			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&e.Prefix)},
@@ -40,6 +40,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 		}) {
 			return
 		}
+		d.checkPlaceholders(item, &e)
 		own := e.To != ""
 		if !own {
 			e.To = e.Stream
@@ -82,24 +83,6 @@ func (d *decoder) export(item value, e *Export) bool {
 	return false
 }
 
-// keepKey returns a function that decodes and stores a duration, which may be given in days.
-func keepKey(to *time.Duration) func(*decoder, value, string) {
-	return func(d *decoder, v value, accepts string) {
-		if text, ok := d.text(v); ok {
-			if n, isDays := strings.CutSuffix(text, "d"); isDays {
-				days, err := strconv.ParseUint(n, 10, 16)
-				if err != nil || days == 0 {
-					d.wrong(v, accepts)
-					return
-				}
-				*to = time.Duration(days) * 24 * time.Hour
-				return
-			}
-		}
-		durationKey(to, time.Second)(d, v, accepts)
-	}
-}
-
 // prefixKey returns a function that decodes and stores a subject prefix.
 func prefixKey(to *string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
@@ -108,6 +91,7 @@ func prefixKey(to *string) func(*decoder, value, string) {
 			d.wrong(v, accepts)
 			return
 		}
+		d.warnSlip(v, input.CheckPrefix(text), "")
 		*to = text
 	}
 }

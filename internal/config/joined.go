@@ -23,7 +23,7 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	}
 	c := Default()
 	var edge string
-	d := &decoder{program: Edge}
+	d := &decoder{program: Edge, keepCommas: true}
 	top := value{raw: tree, file: name}
 	d.block(top, []key{
 		{names: []string{"name"}, accepts: "the edge's name at the hub", set: nonEmpty(&edge)},
@@ -46,6 +46,11 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 // that are disabled for that reason, wholly or in part.
 func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Refusal) {
 	c.Uplink = up
+	for i := range c.Exports {
+		if up != nil && up.Name != "" {
+			c.Exports[i].Prefix = ExpandPrefix(c.Exports[i].Prefix, up.Name)
+		}
+	}
 	own := slices.Clone(c.Exports)
 	warn := func(what, remedy string) {
 		c.Warnings = append(c.Warnings, &Problem{File: file, Key: "exports", What: what, Remedy: remedy})

@@ -169,6 +169,11 @@ func compressionKey(to *Compression) key {
 // checkLeafNodes validates the leafnodes block against the program and the other settings.
 func (d *decoder) checkLeafNodes(c *Config, at func(string) value) {
 	l := &c.LeafNodes
+	if l.Port != 0 && len(l.Remotes) > 0 {
+		d.fail(at("leafnodes"), "has both a port and remotes, so neither edge nor hub runs this file: a hub only accepts leaf nodes, and an edge only joins remotes", "",
+			"remove one of them, or keep nats-server at this place")
+		return
+	}
 	if d.program == Edge && l.Port != 0 {
 		key := "leafnodes.port"
 		if _, set := d.where[key]; !set {

@@ -77,8 +77,8 @@ func (l *LeafNodes) remote(d *decoder, v value) {
 			}
 		}},
 		{names: []string{"tls"}, accepts: "a block { ca_file, cert_file, key_file, ... }", set: dialTLSKey(&r.TLS)},
-		{names: []string{"deny_imports", "deny_import"}, accepts: subjects, set: stringsKey(&r.DenyImports, validSubject)},
-		{names: []string{"deny_exports", "deny_export"}, accepts: subjects, set: stringsKey(&r.DenyExports, validSubject)},
+		{names: []string{"deny_imports", "deny_import"}, accepts: subjects, set: subjectListKey(&r.DenyImports, validSubject)},
+		{names: []string{"deny_exports", "deny_export"}, accepts: subjects, set: subjectListKey(&r.DenyExports, validSubject)},
 		{names: []string{"hub"}, accepts: yesNo, set: boolKey(&r.Hub)},
 		{names: []string{"isolate_leafnode_interest", "isolate"}, accepts: yesNo, set: boolKey(&r.Isolate)},
 		{names: []string{"request_isolation"}, accepts: yesNo, set: boolKey(&r.RequestIsolation)},

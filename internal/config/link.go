@@ -19,7 +19,7 @@ const (
 // link between an edge and its hub.
 func linkKeys(c *Config) []key {
 	return []key{
-		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: c.live, only: only(Edge)},
+		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: commaLists(&c.Link.Live, c.live), only: only(Edge)},
 		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: c.imports, only: only(Edge)},
 		{names: []string{"link"}, accepts: "a block { account, deny, plan, manage, hub_api, rate, monthly, carrier, proxy }", set: c.link, only: only(Edge)},
 	}
@@ -31,16 +31,33 @@ func (c *Config) live(d *decoder, v value, _ string) {
 	const acceptsSubject = `a subject such as "alarm.>"`
 	d.list(v, func(item value) {
 		var l plan.Live
-		if d.cleanBlock(item, []key{
-			{names: []string{"up"}, accepts: acceptsSubject, set: nonEmpty(&l.Up)},
-			{names: []string{"down"}, accepts: acceptsSubject, set: nonEmpty(&l.Down)},
-			{names: []string{"broadcast"}, accepts: acceptsSubject, set: nonEmpty(&l.Broadcast)},
+		var subjects []string
+		if !d.cleanBlock(item, []key{
+			{names: []string{"up"}, accepts: acceptsSubject, set: liveSubjectsKey(&l.Up, &subjects)},
+			{names: []string{"down"}, accepts: acceptsSubject, set: liveSubjectsKey(&l.Down, &subjects)},
+			{names: []string{"broadcast"}, accepts: acceptsSubject, set: liveSubjectsKey(&l.Broadcast, &subjects)},
 			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&l.Prefix)},
 			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&l.Priority)},
 		}) {
-			addEntry(d, item, &c.Link.Live, l)
+			return
+		}
+		if len(subjects) == 0 {
+			subjects = []string{""} // Validate names the mistake
+		}
+		for _, s := range subjects {
+			addEntry(d, item, &c.Link.Live, withSubject(l, s))
 		}
 	})
+}
+
+// withSubject returns l with another subject.
+func withSubject(l plan.Live, s string) plan.Live {
+	for _, field := range []*string{&l.Up, &l.Down, &l.Broadcast} {
+		if *field != "" {
+			*field = s
+		}
+	}
+	return l
 }
 
 // imports decodes the edge's imports.
@@ -66,6 +83,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 		if bucket != "" {
 			i.Stream = plan.BucketPrefix + bucket
 		}
+		d.warnSlip(item, FilterSlip(i), "")
 		addEntry(d, item, &c.Link.Imports, i)
 	})
 }
@@ -95,7 +113,7 @@ func (c *Config) link(d *decoder, v value, _ string) {
 	l := &c.Link
 	d.block(v, []key{
 		{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&l.Account)},
-		{names: []string{"deny"}, accepts: acceptsSubjects, set: stringsKey(&l.Deny, validSubject)},
+		{names: []string{"deny"}, accepts: acceptsSubjects, set: denyKey(&l.Deny)},
 		{names: []string{"plan"}, accepts: "accept or ask", set: enumKey((*string)(&l.Plan), string(plan.Accept), string(plan.Ask))},
 		{names: []string{"manage"}, accepts: "true or false", set: optionalBoolKey(&l.Manage)},
 		{names: []string{"hub_api"}, accepts: "true or false", set: optionalBoolKey(&l.HubAPI)},
@@ -147,7 +165,9 @@ func rightsKeys(r *plan.Rights) []key {
 					d.wrong(item, accepts)
 					return
 				}
-				r.Read = append(r.Read, plan.ParseImport(text))
+				i := plan.ParseImport(text)
+				d.warnSlip(item, FilterSlip(i), "")
+				r.Read = append(r.Read, i)
 			})
 		}},
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 	"petiole/internal/accounts"
+	"petiole/internal/input"
 
 	"petiole/internal/plan"
 	"petiole/internal/secret"
@@ -25,11 +26,12 @@ import (
 func Load(path string, p Program, with ...func(*Config)) (*Config, error) {
 	cfg := Default()
 	cfg.Path = path
-	tree, problem := parse(path)
+	tree, text, problem := parse(path)
 	if problem != nil {
 		return nil, &Error{Problems: []*Problem{problem}}
 	}
 	d := decodeTree(tree, path, p, cfg)
+	cfg.Link.Deny = input.Denied(append(d.checkRepeats(path, text), cfg.Link.Deny...))
 	if len(d.problems) == 0 {
 		for _, f := range with {
 			f(cfg)
@@ -54,7 +56,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"listen"}, accepts: `"host:port" or a port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&c.Host, &c.Port)},
 		{names: []string{"host", "net"}, accepts: "a host name or address", set: nonEmpty(&c.Host)},
 		{names: []string{"port"}, accepts: "1 to 65535, or -1 for one the system chooses", set: portKey(&c.Port)},
-		{names: []string{"server_name"}, accepts: "a name without blanks", set: nameKey(&c.ServerName)},
+		{names: []string{"server_name"}, accepts: "a name without blanks", set: optional(nameKey(&c.ServerName))},
 		{names: []string{"max_payload"}, accepts: "bytes, 1 to 64MB", set: intKey(&c.MaxPayload, 1, 64<<20)},
 		{names: []string{"max_control_line"}, accepts: "bytes, 64 to 64MB", set: intKey(&c.MaxControlLine, 64, 64<<20)},
 		{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients; 0 or -1 for none", set: func(d *decoder, v value, accepts string) {
@@ -76,9 +78,9 @@ func topKeys(c *Config) []key {
 		{names: []string{"ping_max"}, accepts: "a number of pings, at least 1", set: intKey(&c.PingMax, 1, math.MaxInt32)},
 		{names: []string{"write_deadline"}, accepts: `a duration such as "10s", or seconds`, set: durationKey(&c.WriteDeadline, time.Millisecond)},
 		{names: []string{"authorization"}, accepts: "a block { user, password } or { token } or { users: [...] }", set: c.authorization},
-		{names: []string{"no_auth_user"}, accepts: "a name from authorization.users or of an account", set: loginKey(&c.Auth.NoAuthUser)},
+		{names: []string{"no_auth_user"}, accepts: "a name from authorization.users or of an account", set: optional(loginKey(&c.Auth.NoAuthUser))},
 		{names: []string{"accounts"}, accepts: "a block { NAME { users: [...], exports: [...], imports: [...] }, ... }", set: c.accounts},
-		{names: []string{"system_account", "system"}, accepts: "the name of an account", set: loginKey(&c.SystemAccount)},
+		{names: []string{"system_account", "system"}, accepts: "the name of an account", set: optional(loginKey(&c.SystemAccount))},
 		{names: []string{"mappings", "maps"}, accepts: mappingsAccepted, set: mappingsKey(&c.Mappings)},
 		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file, ... }", set: serverTLSKey(&c.TLS, clientTLSKeys)},
 		{names: []string{"websocket", "ws"}, accepts: "a block { port, tls, no_tls, allowed_origins, ... }", set: c.webSocket},
@@ -115,14 +117,14 @@ func topKeys(c *Config) []key {
 		{names: []string{"trace"}, accepts: "true or false", set: boolKey(&c.Log.Trace)},
 		{names: []string{"logtime"}, accepts: "true or false", set: boolKey(&c.Log.Time)},
 		{names: []string{"logtime_utc"}, accepts: "true or false", set: boolKey(&c.Log.UTC)},
-		{names: []string{"log_file", "logfile"}, accepts: "a file name", set: nonEmpty(&c.Log.File)},
+		{names: []string{"log_file", "logfile"}, accepts: "a file name", set: optional(nonEmpty(&c.Log.File))},
 		{names: []string{"logfile_size_limit", "log_size_limit"}, accepts: "bytes, such as 100MB; 0 for no limit", set: intKey(&c.Log.SizeLimit, 0, math.MaxInt64)},
 		{names: []string{"logfile_max_num", "log_max_num"}, accepts: "a number of files, the current one included; 0 for no limit", set: intKey(&c.Log.MaxFiles, 0, math.MaxInt32)},
 		{names: []string{"log_format"}, accepts: "text or json", set: enumKey(&c.Log.Format, "text", "json")},
-		{names: []string{"pid_file", "pidfile"}, accepts: "a file name", set: nonEmpty(&c.PIDFile)},
-		{names: []string{"ports_file_dir"}, accepts: "a directory", set: nonEmpty(&c.PortsDir)},
+		{names: []string{"pid_file", "pidfile"}, accepts: "a file name", set: optional(nonEmpty(&c.PIDFile))},
+		{names: []string{"ports_file_dir"}, accepts: "a directory", set: optional(nonEmpty(&c.PortsDir))},
 		{names: []string{"hub"}, accepts: "a block { urls, user, password, nkey_seed_file, credentials, linger, tls }", set: c.uplink, only: only(Edge)},
-		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: c.exports, only: only(Edge)},
+		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: commaLists(&c.Exports, c.exports), only: only(Edge)},
 		{names: []string{"edges"}, accepts: "a block { listen, tls, users }", set: c.edges, only: only(Hub)},
 		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: only(Hub)},
 		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
@@ -320,12 +322,12 @@ func subjectsKey(to *Subjects, valid func(string) bool) func(*decoder, value, st
 	return func(d *decoder, v value, _ string) {
 		if _, ok := v.raw.(map[string]any); ok {
 			d.block(v, []key{
-				{names: []string{"allow"}, accepts: accepts, set: stringsKey(&to.Allow, valid)},
-				{names: []string{"deny"}, accepts: accepts, set: stringsKey(&to.Deny, valid)},
+				{names: []string{"allow"}, accepts: accepts, set: subjectListKey(&to.Allow, valid)},
+				{names: []string{"deny"}, accepts: accepts, set: subjectListKey(&to.Deny, valid)},
 			})
 			return
 		}
-		stringsKey(&to.Allow, valid)(d, v, accepts)
+		subjectListKey(&to.Allow, valid)(d, v, accepts)
 	}
 }
 
@@ -444,7 +446,7 @@ func (c *Config) uplink(d *decoder, v value, _ string) {
 		{names: []string{"password", "pass"}, accepts: "a password", hidden: true, set: loginKey(&u.Password)},
 		{names: []string{"nkey_seed_file"}, accepts: "a file that holds a user nkey seed (SU...)", set: nonEmpty(&u.NkeySeedFile)},
 		{names: []string{"credentials", "creds"}, accepts: "a credentials file, with a user's JWT and seed", set: nonEmpty(&u.Credentials)},
-		{names: []string{"linger"}, accepts: `a duration such as "5s"`, set: durationKey(&u.Linger, 0)},
+		{names: []string{"linger"}, accepts: `a duration such as "5s"`, set: ownDurationKey(&u.Linger, 0)},
 		{names: []string{"tls"}, accepts: "a block { ca_file, server_name, pinned }", set: func(d *decoder, v value, _ string) {
 			d.block(v, []key{
 				{names: []string{"ca_file"}, accepts: "a PEM file", set: nonEmpty(&u.CAFile)},

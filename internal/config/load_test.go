@@ -476,8 +476,8 @@ func TestIncludesThatAreWrong(t *testing.T) {
 		"missing":            {"port: 4222\n\ninclude \"gone.conf\"\n", "", "main.conf:3: cannot read the included file gone.conf: "},
 		"missing further on": {main, "\ninclude gone.conf", "more.conf:2: cannot read the included file gone.conf: "},
 		"blank in the name":  {main, "include 'far gone.conf'", "more.conf:1: cannot read the included file far gone.conf: "},
-		"unclosed":           {main, "\n\nauthorization { user: a\n", "more.conf:4: syntax error: the file ends within a block"},
-		"syntax":             {main, "\n]", "more.conf:2: syntax error: "},
+		"unclosed":           {main, "\n\nauthorization { user: a\n", "more.conf:4: Parse error: the file ends within a block"},
+		"syntax":             {main, "\n]", "more.conf:2: Parse error: "},
 		"variable":           {main, "\n\ndebug: $NO_SUCH_VARIABLE\n", "more.conf:3: variable reference for 'NO_SUCH_VARIABLE'"},
 		"itself":             {"debug: true\nInclude 'main.conf'\n", "", "main.conf:2: include: the file includes itself; remove it"},
 		"each other":         {main, "debug: true\ntls { include \"./main.conf\" }", "more.conf:2: include: ./main.conf includes this file, directly or through others; remove it here or there"},
@@ -494,7 +494,7 @@ func TestIncludesThatAreWrong(t *testing.T) {
 			continue
 		}
 		want := filepath.Join(dir, c.want)
-		if err == nil || c.want == "" || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "braces") != strings.Contains(want, "syntax") {
+		if err == nil || c.want == "" || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "braces") != strings.Contains(want, "Parse error") {
 			t.Errorf("%s: got %v, want it to start with %q", name, err, want)
 		}
 	}

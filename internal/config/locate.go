@@ -13,7 +13,7 @@ var located = regexp.MustCompile(`(?im)^[^#\n]*?\b(store_?dir|pid_?file)["']?[ \
 func Locate(path string, p Program) *Config {
 	c := Default()
 	c.Path = path
-	if tree, problem := parse(path); problem == nil {
+	if tree, _, problem := parse(path); problem == nil {
 		decodeTree(tree, path, p, c)
 	} else {
 		text, err := os.ReadFile(path)

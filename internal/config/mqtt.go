@@ -50,7 +50,7 @@ func (c *Config) mqtt(d *decoder, v value, _ string) {
 				m.MaxTopicAliases = -1
 			}
 		}},
-		{names: []string{"max_keepalive"}, accepts: `a duration of at least "1s"`, set: durationKey(&m.MaxKeepAlive, time.Second)},
+		{names: []string{"max_keepalive"}, accepts: `a duration of at least "1s"`, set: ownDurationKey(&m.MaxKeepAlive, time.Second)},
 		{names: []string{"js_api_timeout", "api_timeout"}, accepts: period, set: durationKey(&m.Timeout, 0)},
 		{names: []string{"consumer_inactive_threshold", "consumer_auto_cleanup"}, accepts: period, set: durationKey(&m.SessionExpiry, 0)},
 		{names: []string{"reject_qos2_publish"}, accepts: "true or false", set: boolKey(&m.RejectQoS2)},

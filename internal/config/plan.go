@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/conf"
 
+	"petiole/internal/input"
 	"petiole/internal/invite"
 	"petiole/internal/plan"
 )
@@ -24,8 +26,10 @@ const (
 // accept them without asking, and which subjects they must not touch.
 type Choices struct {
 	Plan  plan.Consent
-	Deny  []string
-	Proxy string // the proxy through which the edge has joined
+	Deny  []string // as typed
+	Proxy string   // the proxy through which the edge has joined
+
+	Warnings []*Problem // about the file that the choices were read from
 }
 
 // ParseChoices parses the contents of [LinkFile]. name is the file name for error messages.
@@ -38,13 +42,15 @@ func ParseChoices(name string, text []byte) (c Choices, _ error) {
 	d.block(value{raw: tree, file: name}, []key{{names: []string{"link"}, accepts: "a block { plan, deny, proxy }", set: func(d *decoder, v value, _ string) {
 		d.block(v, []key{
 			{names: []string{"plan"}, accepts: "accept or ask", set: enumKey((*string)(&c.Plan), string(plan.Accept), string(plan.Ask))},
-			{names: []string{"deny"}, accepts: acceptsSubjects, set: stringsKey(&c.Deny, validSubject)},
+			{names: []string{"deny"}, accepts: acceptsSubjects, set: denyKey(&c.Deny)},
 			proxyKey(&c.Proxy),
 		})
 	}}})
 	if len(d.problems) > 0 {
 		return Choices{}, (&Error{Problems: d.problems}).sorted()
 	}
+	c.Deny = append(d.checkRepeats(name, text), c.Deny...)
+	c.Warnings = d.warnings
 	return c, nil
 }
 
@@ -66,7 +72,7 @@ func (c Choices) Text() []byte {
 // neither own nor the choices say how to treat a new plan from the hub, the edge asks its owner
 // first. So upgrading an older edge does not let its hub reconfigure it.
 func (c Choices) AddTo(own plan.Local) plan.Local {
-	own.Deny, own.Proxy = slices.Concat(own.Deny, c.Deny), cmp.Or(own.Proxy, c.Proxy)
+	own.Deny, own.Proxy = slices.Concat(own.Deny, input.Denied(c.Deny)), cmp.Or(own.Proxy, c.Proxy)
 	for _, consent := range []plan.Consent{c.Plan, plan.Ask} {
 		if own.Plan == "" {
 			own.Plan = consent
@@ -82,7 +88,7 @@ func ParseExports(list []plan.Export) ([]Export, error) {
 	if err != nil {
 		return nil, &Error{Problems: []*Problem{syntax("", err)}}
 	}
-	c, d := &Config{}, &decoder{program: Edge}
+	c, d := &Config{}, &decoder{program: Edge, keepCommas: true}
 	d.block(value{raw: tree}, []key{{names: []string{"exports"}, set: c.exports}})
 	if len(d.problems) > 0 {
 		return nil, (&Error{Problems: d.problems}).sorted()
@@ -152,7 +158,20 @@ func (c *Config) SetJoined(h *JoinedHub) {
 		own = *c.joined
 	}
 	c.Exports, c.Link, c.Plan = slices.Clone(own.exports), h.Choices.AddTo(own.link), h.Plan
-	c.Warnings = slices.DeleteFunc(slices.Clone(c.Warnings), func(p *Problem) bool { return p.File == h.File })
+	c.Warnings = slices.DeleteFunc(slices.Clone(c.Warnings), func(p *Problem) bool {
+		return p.File == h.File || p.File == filepath.Join(filepath.Dir(h.File), LinkFile)
+	})
+	c.Warnings = append(c.Warnings, h.Choices.Warnings...)
+	for _, e := range h.Exports {
+		for _, s := range e.Subjects {
+			c.warnOfPlan(h.File, "exports", s)
+		}
+	}
+	if h.Plan != nil {
+		for _, l := range h.Plan.Live {
+			c.warnOfPlan(h.File, "live", l.Subject())
+		}
+	}
 	var permitted []Export
 	for i, e := range h.Exports {
 		if len(plan.Merge(&c.Link, PlanOf(h.Exports[i:i+1])).Exports) == 0 {
@@ -165,6 +184,13 @@ func (c *Config) SetJoined(h *JoinedHub) {
 	}
 	own.refused = c.Join(h.File, h.Uplink, permitted)
 	c.joined = &own
+}
+
+// warnOfPlan adds a warning if a subject of the hub's plan is a slip.
+func (c *Config) warnOfPlan(file, key, subj string) {
+	if slip := input.CheckSubject(subj); slip != nil {
+		c.Warnings = append(c.Warnings, &Problem{File: file, Key: key, What: slip.What(), Remedy: slip.Remedy() + " at the hub, with `hub edges set`"})
+	}
 }
 
 // Joined reports whether the edge got its hub from `edge join`, and not from its configuration

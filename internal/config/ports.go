@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -32,7 +33,7 @@ func (p *ClientPort) keys() []key {
 			return append(ignored(map[string]string{"handshake_first": "connections to this port always begin with TLS"}), clientTLSKeys(t)...)
 		})},
 		{names: []string{"authorization", "authentication"}, accepts: "a block { user, password } or { token }", set: p.authorization},
-		{names: []string{"no_auth_user"}, accepts: "a name from authorization.users or of an account", set: loginKey(&p.NoAuthUser)},
+		{names: []string{"no_auth_user"}, accepts: "a name from authorization.users or of an account", set: optional(loginKey(&p.NoAuthUser))},
 	}
 }
 
@@ -138,13 +139,33 @@ func (c *Config) connTypes() []string {
 // openPorts returns a warning for each port to which any client on the network can connect without a
 // login.
 func (c *Config) openPorts() (warnings []string) {
+	warn := func(port int, remedy string) { warnings = append(warnings, openPort(port, remedy)) }
 	for _, p := range c.clientPorts() {
 		if !loopback(p.Host) && !c.needsLogin() && p.User == "" && p.Token == "" && (p.TLS == nil || !p.TLS.Verify) {
-			warnings = append(warnings, fmt.Sprintf("anyone who reaches port %d of this machine may connect without a login: add `authorization`, or `host: 127.0.0.1` in `%s`", p.Port, p.block))
+			warn(p.Port, "add `authorization`, or `host: 127.0.0.1` in `"+p.block+"`")
 		}
 	}
 	if l := &c.LeafNodes; l.Port != 0 && !loopback(l.Host) && !c.leafNeedsLogin() && (l.TLS == nil || !l.TLS.Verify) {
-		warnings = append(warnings, fmt.Sprintf("anyone who reaches port %d of this machine may connect without a login: add `authorization`, or `host: 127.0.0.1` in `leafnodes`", l.Port))
+		warn(l.Port, "add `authorization`, or `host: 127.0.0.1` in `leafnodes`")
+	}
+	if h := &c.HTTP; h.On() && h.Login == LoginNever && !loopback(cmp.Or(h.Host, c.Host)) {
+		warn(cmp.Or(h.Port, h.TLSPort), "remove `http_login: never`, or listen on 127.0.0.1 only")
 	}
 	return warnings
+}
+
+func openPort(port int, remedy string) string {
+	name := fmt.Sprintf("port %d", port)
+	if port < 0 {
+		name = "the chosen port"
+	}
+	return fmt.Sprintf("anyone who reaches %s of this machine may connect without a login: %s", name, remedy)
+}
+
+// ListenerWarnings is [Config.Exposure] with the port for NATS clients.
+func (c *Config) ListenerWarnings() []string {
+	if c.Open() {
+		return append(c.Exposure(), openPort(c.Port, "add `authorization`, or listen on 127.0.0.1 only"))
+	}
+	return c.Exposure()
 }

@@ -33,7 +33,7 @@ func TestWebSocket(t *testing.T) {
 func TestMQTT(t *testing.T) {
 	cfg, err := Load(write(t, "x.conf", `mqtt {
 		port: 1883, authentication { username: plc, pass: p }, ackwait: "1m", max_inflight: 10, receive_maximum: 20, max_topic_aliases: 0
-		max_keepalive: 60, api_timeout: "2s", consumer_auto_cleanup: "24h", reject_qos2_publish: true, downgrade_qos2_subscribe: true
+		max_keepalive: "60s", api_timeout: "2s", consumer_auto_cleanup: "24h", reject_qos2_publish: true, downgrade_qos2_subscribe: true
 		max_sessions: 30, max_queued: 40, max_queue_store: 1MB, max_retained_store: 2MB, stream_replicas: 1
 	}`), Edge)
 	if err != nil || len(cfg.Warnings) > 0 || !cfg.JetStream.Enabled {

@@ -91,6 +91,8 @@ func (d *decoder) sameScalar(a, b value) bool {
 // straight quotes.
 const typographicQuotes = "“”„‟‘’‚‛«»‹›"
 
+const hasTypographicQuotes = "is enclosed in typographic quotes, which count as part of the value"
+
 // checkQuotes warns about a value between curly quotes, which the parser treats as part of the
 // value. The warning omits the value, because it may be a password.
 func (d *decoder) checkQuotes(v value) {
@@ -98,7 +100,7 @@ func (d *decoder) checkQuotes(v value) {
 	first, n := utf8.DecodeRuneInString(text)
 	last, _ := utf8.DecodeLastRuneInString(text[n:])
 	if strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last) {
-		d.warn(v, "is enclosed in typographic quotes, which count as part of the value", `replace them with straight quotes (")`)
+		d.warn(v, hasTypographicQuotes, `replace them with straight quotes (")`)
 	}
 }
 

@@ -15,30 +15,31 @@ const byteOrderMark = "\ufeff"
 
 // parse reads the file at path and the files that it includes. It first checks for input that would
 // crash or confuse the parser.
-func parse(path string) (map[string]any, *Problem) {
+func parse(path string) (tree map[string]any, text []byte, _ *Problem) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil, syntax(path, err)
+		return nil, nil, syntax(path, err)
 	}
 	if p := checkSource(path, text, nil); p != nil {
-		return nil, p
+		return nil, nil, p
 	}
-	var tree map[string]any
 	if rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark)); marked {
 		if in := includes(rest); len(in) > 0 {
 			// Refuse a file with both a byte-order mark and includes. The mark cannot be stripped
 			// first, because the parser resolves includes only when it reads the file itself.
-			return nil, bomProblem(path)
+			return nil, nil, bomProblem(path)
 		}
 		tree, err = conf.ParseWithChecks(string(rest))
 	} else {
 		tree, err = conf.ParseFileWithChecks(path)
 	}
 	if err != nil {
-		return nil, syntax(path, err)
+		return nil, nil, syntax(path, err)
 	}
-	return tree, nil
+	return tree, text, nil
 }
+
+const remedyForEmpty = "put its contents back; if it is meant to configure nothing, write a comment into it"
 
 func bomProblem(path string) *Problem {
 	return &Problem{File: path, Line: 1, What: "the file begins with a byte-order mark", Remedy: `save it as UTF-8 without one ("without BOM")`}
@@ -50,8 +51,8 @@ func checkSource(path string, text []byte, from []string) *Problem {
 	switch {
 	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")), len(text) > 1 && (text[0] == 0) != (text[1] == 0):
 		return &Problem{File: path, What: "the file is in UTF-16", Remedy: "save it as UTF-8: iconv -f UTF-16 -t UTF-8"}
-	case len(bytes.Trim(text, "\x00 \t\r\n")) == 0 && regular(path):
-		return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: "put its contents back; if it is meant to configure nothing, write a comment into it"}
+	case len(bytes.Trim(text, "\x00 \t\r\n")) == 0 && regular(path) && (len(from) == 0 || bytes.IndexByte(text, 0) >= 0): // an empty include gets a warning later
+		return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty}
 	case len(from) > 0 && bytes.HasPrefix(text, []byte(byteOrderMark)):
 		return bomProblem(path)
 	}

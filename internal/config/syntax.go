@@ -24,7 +24,8 @@ var inInclude = regexp.MustCompile(`(?s)^error parsing include file '([^']*)', (
 // missing matches the parser's error for an included file that cannot be opened.
 var missing = regexp.MustCompile(`^open .*: ([^:]*?)\.?$`)
 
-// syntax turns an error of the parser, or of opening the file, into a Problem.
+// syntax turns an error of the parser, or of opening the file, into a Problem. Launchers look
+// for nats-server's words "Parse error".
 func syntax(path string, err error) *Problem {
 	p := &Problem{File: path}
 	var pathErr *fs.PathError
@@ -60,23 +61,23 @@ func syntax(path string, err error) *Problem {
 		}
 		switch {
 		case strings.HasPrefix(m[2], "Unexpected EOF"):
-			p.What = "syntax error: the file ends within a block or a value"
+			p.What = "Parse error: the file ends within a block or a value"
 		case strings.HasPrefix(m[2], "Invalid escape character 'u'"):
-			p.What = `syntax error: \u is not known here`
+			p.What = `Parse error: \u is not known here`
 			p.Remedy = "write the character itself, such as & for \\u0026"
 		case strings.Contains(m[2], "ISO8601"):
-			p.What = "syntax error: this begins like a date"
+			p.What = "Parse error: this begins like a date"
 			p.Remedy = "put it in quotes if it is not a date"
 		case m[2] != "":
-			p.What = "syntax error: " + strings.TrimSuffix(m[2], ".")
+			p.What = "Parse error: " + strings.TrimSuffix(m[2], ".")
 		case m[3] != "":
-			p.What = "syntax error: the file ends within a block or after a key without a value"
+			p.What = "Parse error: the file ends within a block or after a key without a value"
 		}
 	} else if line := unclosedLine(path); line > 0 {
 		p.Line = line
 	}
 	if line, remedy := findUnquotedAmount(path, p.Line); line > 0 {
-		p.Line, p.What, p.Remedy = line, "syntax error: "+needsQuotes, remedy
+		p.Line, p.What, p.Remedy = line, "Parse error: "+needsQuotes, remedy
 	}
 	return p
 }

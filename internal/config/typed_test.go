@@ -134,13 +134,13 @@ func TestWhatPeopleType(t *testing.T) {
 		"\nauthorization { token: $2b$11$abc }":    "FILE:2: a value that begins with $ refers to a variable, and there is none of that name; put it in quotes",
 		"authorization { token: $ecret }":          "FILE:1: a value that begins with $ refers to a variable",
 		"authorization { token: $BROKEN }":         `FILE:1: the value that BROKEN has in the environment cannot be read; put it in quotes there, as in BROKEN='"..."'`,
-		"authorization { token: 555-1234 }":        "FILE:1: syntax error: this begins like a date; put it in quotes",
+		"authorization { token: 555-1234 }":        "FILE:1: Parse error: this begins like a date; put it in quotes",
 		"\n\nserver_name: 98765432109876543210":    "FILE:3: a number is too large, or a date is invalid; put it in quotes",
-		`authorization { token: "a\u0026b" }`:      `FILE:1: syntax error: \u is not known here; write the character itself, such as & for \u0026`,
+		`authorization { token: "a\u0026b" }`:      `FILE:1: Parse error: \u is not known here; write the character itself, such as & for \u0026`,
 		"jetstream { sync_interval: 2m }":          "FILE:1: jetstream.sync_interval: 2m is read as a size here, not as a duration; accepted: always, or a duration such as \"100ms\"; put it in quotes",
-		"\nlink { monthly: 1.5GB }":                `FILE:2: syntax error: a value with a point, a comma or a blank needs quotes; write monthly: "1.5GB"`,
+		"\nlink { monthly: 1.5GB }":                `FILE:2: Parse error: a value with a point, a comma or a blank needs quotes; write monthly: "1.5GB"`,
 		"link {\nmonthly: 1,5GB\n}\n":              `FILE:2: a value with a point, a comma or a blank needs quotes; write monthly: "1,5GB"`,
-		"link { rate: 64 kbps }":                   `FILE:1: syntax error: a value with a point, a comma or a blank needs quotes; write rate: "64 kbps"`,
+		"link { rate: 64 kbps }":                   `FILE:1: Parse error: a value with a point, a comma or a blank needs quotes; write rate: "64 kbps"`,
 		"link { monthly: 1,5GB }":                  `FILE:1: a value with a point, a comma or a blank needs quotes; write monthly: "1,5GB"`,
 		"D: 1m\nping_interval: $D":                 "FILE:2: ping_interval: 1m is read as a size",
 		string(utf16le):                            "FILE: the file is in UTF-16; save it as UTF-8",
@@ -166,7 +166,7 @@ func TestWhatPeopleType(t *testing.T) {
 	}
 }
 
-// An empty included file is refused: a power cut may have emptied the file that held the logins.
+// An empty included file gets a warning: a power cut may have emptied the file that held the logins.
 func TestIncludeThatIsEmpty(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{"main.conf": "port: 4222\ninclude logins.conf\n", "logins.conf": "\n"} {
@@ -174,9 +174,12 @@ func TestIncludeThatIsEmpty(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, err := Load(filepath.Join(dir, "main.conf"), Edge)
-	if want := filepath.Join(dir, "logins.conf") + ": the file is empty"; err == nil || !strings.HasPrefix(err.Error(), want) {
-		t.Errorf("got %v, want it to start with %s", err, want)
+	cfg, err := Load(filepath.Join(dir, "main.conf"), Edge)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := "main.conf:2: include: logins.conf is empty"; len(cfg.Warnings) != 1 || !strings.Contains(cfg.Warnings[0].String(), want) {
+		t.Errorf("got %v, want %s", cfg.Warnings, want)
 	}
 }
 

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -22,6 +23,9 @@ func Token(name string) string {
 	}
 	return b.String()
 }
+
+// BracedWord matches what looks like a placeholder. It matches none of JSON's own braces.
+var BracedWord = regexp.MustCompile(`\{ *(\w+) *\}`)
 
 // HasPlaceholder reports whether text has {name} or {n}.
 func HasPlaceholder(text string) bool {

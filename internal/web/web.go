@@ -102,6 +102,9 @@ func (s *Server) URL() string {
 	return scheme + broker.DialAddr(s.ln.Addr().String()) + s.o.BasePath
 }
 
+// Addr returns the address that the server is bound to.
+func (s *Server) Addr() net.Addr { return s.ln.Addr() }
+
 // Requests returns the number of requests so far, by endpoint.
 func (s *Server) Requests() map[string]uint64 {
 	all := make(map[string]uint64)

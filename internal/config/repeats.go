@@ -1,0 +1,244 @@
+package config
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/nats-io/nats-server/v2/conf"
+)
+
+// nats-server's parser keeps only the last value of a repeated key. So this file scans the text,
+// after the parser has accepted it.
+
+// node is a value in the text of a configuration.
+type node struct {
+	key      string // empty in a list
+	file     string
+	line     int
+	offset   int
+	text     string  // a scalar as written; empty for a block or a list
+	items    []*node // of a block or a list
+	variable bool    // a $reference uses it
+}
+
+// scanner reads one file.
+type scanner struct {
+	d      *decoder
+	file   string
+	text   string
+	pos    int
+	scopes []*node // the open blocks
+	depth  int     // of includes
+
+	counted, lines int // text[:counted] has that many line breaks
+}
+
+const maxIncludeDepth = 64
+
+// scan returns the top-level block of a text, with the keys of the files that it includes.
+func (d *decoder) scan(file string, text []byte, depth int) *node {
+	s := &scanner{d: d, file: file, text: strings.TrimPrefix(string(text), byteOrderMark), depth: depth}
+	top := &node{}
+	s.block(top, true)
+	return top
+}
+
+func (s *scanner) node() *node {
+	s.lines += strings.Count(s.text[s.counted:s.pos], "\n")
+	s.counted = s.pos
+	return &node{file: s.file, line: s.lines + 1, offset: s.pos}
+}
+
+// skip passes over blanks, comments and the characters in also. It reports whether text is left.
+func (s *scanner) skip(also string) bool {
+	for {
+		rest := strings.TrimLeftFunc(s.text[s.pos:], func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(also, r) })
+		s.pos = len(s.text) - len(rest)
+		if !strings.HasPrefix(rest, "#") && !strings.HasPrefix(rest, "//") {
+			return rest != ""
+		}
+		s.until("\r\n")
+	}
+}
+
+// until consumes at least one byte, and all before the next one of stops.
+func (s *scanner) until(stops string) string {
+	start := s.pos
+	for s.pos++; s.pos < len(s.text) && strings.IndexByte(stops, s.text[s.pos]) < 0; {
+		s.pos++
+	}
+	return s.text[start:s.pos]
+}
+
+// word consumes a string with its quotes, or else all before the next one of stops.
+func (s *scanner) word(stops string) string {
+	start, quote := s.pos, s.text[s.pos]
+	if quote != '"' && quote != '\'' {
+		return s.until(stops)
+	}
+	for s.pos++; s.pos < len(s.text) && s.text[s.pos] != quote; s.pos++ {
+		if s.text[s.pos] == '\\' && quote == '"' {
+			s.pos++
+		}
+	}
+	s.pos = min(s.pos+1, len(s.text))
+	return s.text[start:s.pos]
+}
+
+func (s *scanner) block(b *node, top bool) {
+	s.scopes = append(s.scopes, b)
+	defer func() { s.scopes = s.scopes[:len(s.scopes)-1] }()
+	between := ",;"
+	if top {
+		between += "{}" // as in JSON, braces may enclose the file
+	}
+	for s.skip(between) {
+		if s.text[s.pos] == '}' {
+			s.pos++
+			return
+		}
+		n := s.node()
+		key := s.word(" \t\r\n:=")
+		s.pos = len(s.text) - len(strings.TrimLeft(s.text[s.pos:], " \t\r\n:="))
+		switch {
+		case s.pos == len(s.text):
+		case strings.EqualFold(key, "include"):
+			b.items = append(b.items, s.include(n)...)
+		default:
+			n.key = strings.Trim(key, `"'`)
+			if s.text[s.pos] != '}' {
+				s.value(n)
+			}
+			b.items = append(b.items, n)
+		}
+	}
+}
+
+func (s *scanner) include(at *node) []*node {
+	name := strings.Trim(s.word(" \t\r\n;}"), `"'`)
+	path := includedPath(s.file, name)
+	if !regular(path) || s.depth == maxIncludeDepth {
+		return nil
+	}
+	text, err := os.ReadFile(path)
+	if err == nil && len(bytes.TrimSpace(text)) == 0 {
+		s.d.warn(value{file: at.file, line: at.line, key: "include"}, name+" is empty, as a power cut or a full disk may leave it", remedyForEmpty)
+	}
+	return s.d.scan(path, text, s.depth+1).items
+}
+
+func (s *scanner) value(n *node) {
+	switch s.text[s.pos] {
+	case '{':
+		s.pos++
+		s.block(n, false)
+	case '[':
+		for s.pos++; s.skip(",") && s.text[s.pos] != ']'; {
+			item := s.node()
+			s.value(item)
+			n.items = append(n.items, item)
+		}
+		s.pos = min(s.pos+1, len(s.text))
+	case '(': // text up to a line with only ")"
+		text, _, _ := strings.Cut(s.text[s.pos:], "\n)\n")
+		n.text, s.pos = text+"\n)", min(s.pos+len(text)+len("\n)"), len(s.text))
+	default:
+		n.text = s.word(" \t\r\n,;]}")
+		if name, ok := strings.CutPrefix(n.text, "$"); ok {
+			s.resolve(n, name)
+		}
+	}
+}
+
+// resolve gives n the value of a variable, unless that comes from the environment.
+func (s *scanner) resolve(n *node, name string) {
+	for _, scope := range slices.Backward(s.scopes) {
+		for _, def := range slices.Backward(scope.items) {
+			if def.key == name {
+				def.variable, n.text, n.items = true, def.text, def.items
+				return
+			}
+		}
+	}
+}
+
+// checkRepeats warns of each key in a text that a later one replaces. It returns the replaced
+// values of `link { deny }`, which still count.
+func (d *decoder) checkRepeats(file string, text []byte) (denied []string) {
+	top := d.scan(file, text, 0)
+	d.warnRepeats(top, "", map[*node]bool{})
+	var links, denials []*node
+	for _, link := range top.items {
+		if strings.EqualFold(link.key, "link") {
+			links = append(links, link)
+		}
+	}
+	for i, link := range links {
+		own := slices.DeleteFunc(slices.Clone(link.items), func(n *node) bool { return !strings.EqualFold(n.key, "deny") })
+		if i == len(links)-1 && len(own) > 0 {
+			own = own[:len(own)-1] // the parser has kept this one
+		}
+		denials = append(denials, own...)
+	}
+	for _, deny := range denials {
+		for _, n := range append([]*node{deny}, deny.items...) {
+			if n.text != "" {
+				d.addDenial(&denied, n)
+			}
+		}
+	}
+	return denied
+}
+
+// addDenial adds a replaced value of `link { deny }` to a list. A mistake in it is only a warning,
+// because earlier releases did not read the value.
+func (d *decoder) addDenial(to *[]string, n *node) {
+	tree, _ := conf.ParseWithChecks("deny: " + n.text + "\n") // the parser has accepted the value before
+	v, own := value{file: n.file, key: "link.deny"}, &decoder{}
+	denyKey(to)(own, child(v, "", tree["deny"]), acceptsSubjects)
+	for _, p := range slices.Concat(own.problems, own.warnings) {
+		p.File, p.Line = n.file, n.line
+		d.warnings = append(d.warnings, p)
+	}
+}
+
+func (d *decoder) warnRepeats(b *node, path string, visited map[*node]bool) {
+	last := map[string]*node{}
+	for _, n := range b.items {
+		last[n.key] = n
+	}
+	for _, n := range b.items {
+		if visited[n] { // variables share their items
+			continue
+		}
+		visited[n] = true
+		key, kept := strings.Trim(path+"."+n.key, "."), last[n.key]
+		switch scalars := n.text != "" && kept.text != ""; {
+		case n.key == "" || n == kept:
+			d.warnRepeats(n, key, visited)
+		case n.variable, n.file == kept.file && n.offset == kept.offset: // a variable is redefined, or a file included twice
+		case scalars && (n.text == kept.text || n.file != kept.file && !strings.EqualFold(n.key, "deny")): // overriding an included value is common
+		default:
+			d.warnRepeat(key, n, kept)
+		}
+	}
+}
+
+func (d *decoder) warnRepeat(key string, replaced, kept *node) {
+	earlier := fmt.Sprintf("line %d", replaced.line)
+	if replaced.file != kept.file {
+		earlier += " of " + replaced.file
+	}
+	what := fmt.Sprintf("is set on %s and again on line %d, and only the last counts", earlier, kept.line)
+	switch strings.ToLower(key) {
+	case "link":
+		what += ", except that `deny` adds up"
+	case "link.deny":
+		what = fmt.Sprintf("is set on %s and again on line %d, and both count", earlier, kept.line)
+	}
+	d.warn(value{file: kept.file, line: kept.line, key: key}, what, "write it once, with all that it should hold")
+}

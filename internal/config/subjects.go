@@ -1,0 +1,155 @@
+package config
+
+import (
+	"slices"
+	"strings"
+
+	"petiole/internal/input"
+	"petiole/internal/plan"
+	"petiole/internal/secret"
+)
+
+// warnSlip reports a slip, which may be nil.
+func (d *decoder) warnSlip(v value, slip *input.Slip, consequence string) {
+	if slip == nil {
+		return
+	}
+	d.warnings = slices.DeleteFunc(d.warnings, func(p *Problem) bool { // this warning says more
+		return p.What == hasTypographicQuotes && p.File == v.file && p.Line == v.line && p.Key == v.key
+	})
+	d.warn(v, secret.MaskKeys(slip.What())+consequence, secret.MaskKeys(slip.Remedy()))
+}
+
+// subjectListKey is like stringsKey, and warns of slips. An item may end in a queue group.
+func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		d.list(v, func(item value) {
+			text, ok := d.text(item)
+			if !ok || !valid(text) {
+				d.wrong(item, accepts)
+				return
+			}
+			subj, _, _ := strings.Cut(text, " ")
+			d.warnSlip(item, input.CheckSubject(subj), "")
+			*to = append(*to, text)
+		})
+	}
+}
+
+// split returns the subjects in a value of an export or a live entry.
+func (d *decoder) split(v value, text string) []string {
+	subjects := []string{text}
+	if !d.keepCommas {
+		subjects = input.Subjects(text)
+	}
+	for _, s := range subjects {
+		d.warnSlip(v, input.CheckSubject(s), "")
+	}
+	return subjects
+}
+
+// exportSubjectsKey returns a function that stores the subjects of an export.
+func exportSubjectsKey(to *[]string) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		d.list(v, func(item value) {
+			text, ok := d.text(item)
+			subjects := d.split(item, text)
+			if !ok || !allValid(subjects) {
+				d.wrong(item, accepts)
+				return
+			}
+			*to = append(*to, subjects...)
+		})
+	}
+}
+
+// liveSubjectsKey returns a function that stores a live entry's value as typed in to, and its
+// subjects in list.
+func liveSubjectsKey(to *string, list *[]string) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		nonEmpty(to)(d, v, accepts)
+		*list = d.split(v, *to)
+	}
+}
+
+func allValid(subjects []string) bool {
+	return len(subjects) > 0 && !slices.ContainsFunc(subjects, func(s string) bool { return !validSubject(s) })
+}
+
+// denyKey returns a function that adds the values of `link { deny }`, as typed, to a list. Pass
+// that through [input.Denied].
+func denyKey(to *[]string) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		d.list(v, func(item value) {
+			text, ok := d.text(item)
+			subjects := input.Subjects(text)
+			if !ok || !allValid(subjects) {
+				d.wrong(item, accepts)
+				return
+			}
+			for _, s := range subjects {
+				d.warnSlip(item, input.CheckSubject(s), ", so both readings are denied")
+			}
+			*to = append(*to, text)
+		})
+	}
+}
+
+// commaLists returns a function that decodes a list of entries into to. Earlier releases read
+// "a.>,b.>" as one subject. If a file is valid only in that reading, it keeps it, with a warning.
+func commaLists[E any](to *[]E, decode func(*decoder, value, string)) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		attempt := func(keepCommas bool) (decoder, []E) {
+			trial := *d
+			trial.problems, trial.warnings, trial.keepCommas, *to = nil, nil, keepCommas, nil
+			decode(&trial, v, accepts)
+			return trial, *to
+		}
+		result, entries := attempt(false)
+		if conflicts := result.problems; len(conflicts) > 0 {
+			if old, oldEntries := attempt(true); len(old.problems) == 0 {
+				result, entries = old, oldEntries
+				for _, p := range conflicts {
+					p.What = "commas here separate no subjects, because as a list " + p.What
+				}
+				result.warnings = append(result.warnings, conflicts...)
+			}
+		}
+		*to, d.problems, d.warnings = entries, append(d.problems, result.problems...), append(d.warnings, result.warnings...)
+	}
+}
+
+// FilterSlip returns the slip in the filter of an import, or nil.
+func FilterSlip(i plan.Import) *input.Slip {
+	slip := input.CheckSubject(i.Filter)
+	if strings.HasPrefix(i.Stream, plan.BucketPrefix) && !strings.ContainsAny(i.Filter, "#+*>,'\"") {
+		return nil // a key may have slashes
+	}
+	if slip != nil && len(slip.Meant) > 1 {
+		slip.Why, slip.Meant = "is one filter, and an import cannot have several", slip.Meant[:1]
+	}
+	return slip
+}
+
+// checkPlaceholders warns of words in braces in an export. Only its prefix may have {name} and {n}.
+func (d *decoder) checkPlaceholders(v value, e *Export) {
+	prefix, _ := plan.Expand(e.Prefix, "edge-1") // cannot fail for this name
+	for _, text := range append([]string{prefix, e.To, e.Stream}, e.Subjects...) {
+		if word := plan.BracedWord.FindString(text); plan.HasPlaceholder(strings.ToLower(word)) {
+			d.warn(v, word+" is used as typed", "only `prefix` takes {name} and {n}, in lower case")
+		}
+	}
+}
+
+// ExpandPrefix returns the prefix of an export in the configuration of the named edge, without
+// placeholders. {n} is the whole name if that does not end with a number.
+func ExpandPrefix(prefix, name string) string {
+	for _, text := range []string{prefix, strings.ReplaceAll(prefix, "{n}", "{name}")} {
+		for _, name := range []string{name, plan.Spell(name)} {
+			if expanded, err := plan.Expand(text, name); err == nil {
+				return expanded
+			}
+		}
+	}
+	return prefix
+}

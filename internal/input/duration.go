@@ -1,0 +1,41 @@
+package input
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+)
+
+var errDuration = errors.New("accepted: a duration with its unit, such as 30s, 90m, 24h or 7d")
+
+// Duration parses a duration such as "90m", or whole days such as "7d".
+func Duration(text string) (time.Duration, error) {
+	if n, ok := strings.CutSuffix(text, "d"); ok {
+		days, err := strconv.ParseUint(n, 10, 16)
+		if err != nil {
+			return 0, errDuration
+		}
+		return time.Duration(days) * 24 * time.Hour, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, errDuration
+	}
+	return d, nil
+}
+
+// DurationFlag is the value of a flag that [Duration] parses.
+type DurationFlag time.Duration
+
+// Type names the value in the help.
+func (d *DurationFlag) Type() string { return "duration" }
+
+func (d *DurationFlag) String() string { return time.Duration(*d).String() }
+
+// Set parses text.
+func (d *DurationFlag) Set(text string) error {
+	v, err := Duration(text)
+	*d = DurationFlag(v)
+	return err
+}

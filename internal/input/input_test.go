@@ -1,0 +1,91 @@
+package input
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"petiole/internal/subject"
+)
+
+func TestSubjects(t *testing.T) {
+	for text, want := range map[string]string{
+		"pos.>":           "pos.>",
+		"pos.>,stock.>":   "pos.> stock.>",
+		"pos.>, stock.>,": "pos.> stock.>",
+		"pos.a,*.b":       "pos.a *.b",
+		"pos.a, pos.b":    "pos.a pos.b",
+		"pos.a,pos.b":     "pos.a,pos.b",
+		"a.*,b.1,5":       "a.* b.1,5",
+		"pos>,stock":      "pos>,stock",
+	} {
+		if got := Subjects(text); !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%q: %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestSlips(t *testing.T) {
+	for typed, want := range map[string]string{
+		"plant/#":         "plant.>",
+		"plant/+/temp":    "plant.*.temp",
+		"plant/press/7":   "plant.press.7",
+		"plant/>":         "plant.>",
+		"plant.#":         "plant.>",
+		"x.+.y":           "x.*.y",
+		"#":               ">",
+		"spBv1.0.>":       "spBv1//0.>",
+		"spBv1.0/g/#":     "spBv1//0.g.>",
+		"spBv1.0/g/NDATA": "spBv1//0.g.NDATA",
+		"pos>":            "pos.>",
+		"pos*":            "pos.>",
+		"pos.**":          "pos.>",
+		"store-*.sale":    "*.sale",
+		"pos.till-*":      "pos.*",
+		"'pos.>'":         "pos.>",
+		"'pos.>":          "pos.>",
+		"“plant/#”":       "plant.>",
+		"pos.>\u200b":     "pos.>",
+		"a.b,c.d":         "a.b c.d",
+		"a/#,b/#":         "a.> b.>",
+		"a.>;b.>":         "a.> b.>",
+
+		"pos.>": "", "*.a": "", "{name}.cmd.>": "", "spBv1//0.>": "", "spBv1//0": "", "/.a.>": "", "a./20b": "",
+		"$KV.b.dir/key": "", "files.a/b": "", "lang.C#": "", "lang.C++": "", "_INBOX.>": "", "o'clock": "", "a->b": "",
+	} {
+		var got []string
+		if slip := CheckSubject(typed); slip != nil {
+			got = slip.Meant
+		}
+		if !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%q: %q, want %q", typed, got, want)
+		}
+		for _, s := range got {
+			if again := CheckSubject(s); again != nil {
+				t.Errorf("the advice for %q is a slip: %v", typed, again)
+			}
+		}
+	}
+}
+
+func TestDenied(t *testing.T) {
+	for typed, covered := range map[string]string{
+		"hr.>,pay.>":  "hr.a pay.a hr.>,pay.a",
+		"hr.a,pay.b":  "hr.a pay.b hr.a,pay.b",
+		"hr/#":        "hr hr.a.b hr/#",
+		"hr.pay/#":    "hr.pay.a hr//pay.a",
+		"hr>":         "hr.a hr>",
+		"'hr.>,b.#'":  "hr.a b.c",
+		"hr.>, pay.>": "hr.a pay.a",
+	} {
+		denied := Denied([]string{typed})
+		for _, s := range strings.Fields(covered) {
+			if !subject.AnyOverlap([]string{s}, denied) {
+				t.Errorf("%q denies %q, but not %q", typed, denied, s)
+			}
+		}
+		if subject.AnyOverlap([]string{"pos.>"}, denied) {
+			t.Errorf("%q denies too much: %q", typed, denied)
+		}
+	}
+}

@@ -1,0 +1,226 @@
+// Package input reads the values that people type. Configuration files and flags share it, so that
+// a value means the same in both.
+package input
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"petiole/internal/mqtt/topic"
+	"petiole/internal/subject"
+)
+
+// splitAll splits text at all commas, and trims the items.
+func splitAll(text string) (items []string) {
+	for item := range strings.SplitSeq(text, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// Subjects splits a value of a file into subjects. A subject may contain a comma, so only a comma
+// beside a wildcard or a blank separates two.
+func Subjects(text string) (subjects []string) {
+	pieces := strings.Split(text, ",")
+	separates := func(token string) bool { return token == ">" || token == "*" || strings.TrimSpace(token) != token }
+	current := pieces[0]
+	for i, next := range pieces[1:] {
+		before := pieces[i][strings.LastIndexByte(pieces[i], '.')+1:]
+		after, _, _ := strings.Cut(next, ".")
+		if separates(before) || separates(after) {
+			subjects, current = append(subjects, current), next
+		} else {
+			current += "," + next
+		}
+	}
+	if len(subjects) == 0 {
+		return []string{text}
+	}
+	subjects = append(subjects, current)
+	for i := range subjects {
+		subjects[i] = strings.TrimSpace(subjects[i])
+	}
+	return slices.DeleteFunc(subjects, func(s string) bool { return s == "" })
+}
+
+// Slip describes a valid subject that is almost surely not what its author meant.
+type Slip struct {
+	Typed string
+	Why   string   // completes a sentence that begins with Typed
+	Meant []string // the subjects to write
+}
+
+// What names the slip.
+func (s *Slip) What() string { return fmt.Sprintf("%q %s", s.Typed, s.Why) }
+
+// Remedy names the subjects to write.
+func (s *Slip) Remedy() string {
+	quoted := make([]string, len(s.Meant))
+	for i, m := range s.Meant {
+		quoted[i] = strconv.Quote(m)
+	}
+	if len(quoted) == 1 {
+		return "write " + quoted[0]
+	}
+	return "write a list: [" + strings.Join(quoted, ", ") + "]"
+}
+
+func (s *Slip) String() string { return s.What() + "; " + s.Remedy() }
+
+// listSeparator matches a comma, and a semicolon or a bar after a wildcard.
+var listSeparator = regexp.MustCompile(`,|([>*#])[;|]`)
+
+// CheckSubject returns the slip in a subject, or nil.
+func CheckSubject(typed string) *Slip {
+	items := splitAll(listSeparator.ReplaceAllString(typed, "$1,"))
+	if len(items) == 1 && items[0] == typed {
+		return CheckPrefix(typed)
+	}
+	s := &Slip{Typed: typed, Why: "is one subject, not a list"}
+	for _, item := range items {
+		if inner := CheckPrefix(item); inner != nil {
+			item = inner.Meant[0]
+		}
+		if subject.Valid(item) {
+			s.Meant = append(s.Meant, item)
+		}
+	}
+	if len(s.Meant) == 0 {
+		return nil
+	}
+	return s
+}
+
+// CheckPrefix is like [CheckSubject] for a value that cannot be a list.
+func CheckPrefix(typed string) *Slip {
+	meant, why := typed, ""
+	for _, rule := range rules {
+		if next := rule.correct(meant); next != meant {
+			meant, why = next, rule.why
+		}
+	}
+	if why == "" || !subject.Valid(meant) {
+		return nil
+	}
+	return &Slip{Typed: typed, Why: why, Meant: []string{meant}}
+}
+
+// rules are applied in this order. Each returns its argument if it finds nothing to correct.
+var rules = []struct {
+	why     string
+	correct func(string) string
+}{
+	{"has invisible characters, which count as part of the subject", withoutInvisible},
+	{"has quotes, which count as part of the subject", Unquote},
+	{"looks like an MQTT topic, but is read as a NATS subject", fromTopic},
+	{"has a wildcard that is no token of its own, and so matches only itself", fromGlob},
+}
+
+// Unquote removes the quotes that a shell or a word processor has left at either end of a value.
+func Unquote(s string) string { return strings.Trim(s, "\"'`“”„‟‘’‚‛«»‹›") }
+
+func withoutInvisible(s string) string {
+	return strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
+}
+
+// sparkplug matches the first level of Sparkplug's topics, whose dot does not separate tokens.
+var sparkplug = regexp.MustCompile(`^(sp[AB]v\d)\.(\d(?:\.|$))`)
+
+// fromTopic converts an MQTT topic or filter, with slashes or with dots, to its subject.
+func fromTopic(s string) string {
+	if levels := strings.Split(s, "/"); isTopic(s, levels) {
+		for i, level := range levels {
+			switch level {
+			case ">":
+				levels[i] = "#"
+			case "*":
+				levels[i] = "+"
+			}
+		}
+		if f, err := topic.ParseFilter(strings.Join(levels, "/")); err == nil {
+			return f.Subject
+		}
+	}
+	tokens := strings.Split(sparkplug.ReplaceAllString(s, "$1//$2"), ".")
+	for i, token := range tokens {
+		switch token {
+		case "+":
+			tokens[i] = "*"
+		case "#":
+			return strings.Join(append(tokens[:i], ">"), ".")
+		}
+	}
+	return strings.Join(tokens, ".")
+}
+
+// isTopic reports whether the slashes of s separate levels. They do not in the keys of a bucket, in
+// the escapes of package topic, or in a subject such as "files.a/b".
+func isTopic(s string, levels []string) bool {
+	if len(levels) == 1 || strings.HasPrefix(s, "$KV.") || strings.HasPrefix(s, "$O.") {
+		return false
+	}
+	if slices.ContainsFunc(levels, func(l string) bool { return l == "#" || l == "+" || l == ">" || l == "*" }) {
+		return true
+	}
+	if sparkplug.MatchString(levels[0]) {
+		return true
+	}
+	_, escaped := topic.AppendName(nil, s)
+	return !escaped && !strings.Contains(s, ".")
+}
+
+// fromGlob makes a token of its own of each wildcard, as in "pos>" or "store-*.sale".
+func fromGlob(s string) string {
+	tokens := strings.Split(s, ".")
+	for i, token := range tokens {
+		stem := strings.TrimRight(token, "*>#")
+		last := i == len(tokens)-1
+		switch {
+		case len(token) == 1 || !strings.ContainsAny(token, "*>"): // "C#" is an ordinary token
+		case last && stem == "":
+			tokens[i] = ">"
+		case last && stem != token && !strings.ContainsAny(stem, "*>") && !strings.ContainsAny(stem[len(stem)-1:], "-_/"):
+			tokens[i] = stem + ".>"
+		case last && strings.HasSuffix(token, ">"):
+			tokens[i] = "*.>"
+		case strings.Contains(token, "*"):
+			tokens[i] = "*"
+		}
+	}
+	return strings.Join(tokens, ".")
+}
+
+// Denied returns the subjects that a list of denials covers: each value as it is typed, and every
+// other reading of it. A denial that is misread must not fail open.
+func Denied(typed []string) (all []string) {
+	seen := map[string]bool{}
+	add := func(s string) {
+		if subject.Valid(s) && !seen[s] {
+			seen[s], all = true, append(all, s)
+		}
+	}
+	for _, text := range typed {
+		for _, s := range Subjects(text) {
+			add(s)
+			slip := CheckSubject(s)
+			if slip == nil {
+				continue
+			}
+			for _, meant := range slip.Meant {
+				add(meant)
+				add(strings.ReplaceAll(meant, "//", ".")) // a dot in a topic may be meant as a separator
+				if parent, ok := strings.CutSuffix(meant, ".>"); ok && !strings.Contains(s, meant) {
+					add(parent) // "hr/#" and "hr*" also match "hr"
+				}
+			}
+		}
+		add(text)
+	}
+	return all
+}
