@@ -28,7 +28,13 @@ func (c *client) reply(text []byte) {
 
 // text queues protocol text for this client. If batch is true, the caller must be the client's read
 // loop, and the text is sent once the input from the current socket read has been processed.
+//
+// Every line of the NATS protocol passes here, except messages and the -ERR in client.finish. A
+// connection that speaks MQTT gets none.
 func (c *client) text(text []byte, batch bool) {
+	if c.foreign.Load() != nil {
+		return
+	}
 	o := &c.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -49,11 +55,8 @@ func (c *client) ok() {
 	}
 }
 
-// sendErr sends -ERR to the client at once. The connection stays open. MQTT has no such packet.
+// sendErr sends -ERR to the client at once. The connection stays open.
 func (c *client) sendErr(text string) {
-	if c.foreign.Load() != nil {
-		return
-	}
 	line := make([]byte, 0, len(text)+10)
 	line = append(append(append(line, "-ERR '"...), text...), "'\r\n"...)
 	c.text(line, false)

@@ -9,7 +9,7 @@ import (
 type MQTT struct {
 	ClientPort
 
-	AckWait         time.Duration // ack_wait: time until a delivery to an MQTT 3 client is sent again
+	AckWait         time.Duration // ack_wait: time until a QoS 1 delivery to an MQTT 3 client is sent again; 0: never
 	MaxAckPending   int           // max_ack_pending: unacknowledged deliveries to one client
 	ReceiveMaximum  int           // receive_maximum: unacknowledged messages from one client
 	MaxTopicAliases int           // max_topic_aliases of one client; negative: none

@@ -33,7 +33,8 @@ type conn struct {
 	acc        *account // nil until the client has logged in
 	id         string   // the client ID
 	version    packet.Version
-	maxPacket  int // the largest packet that the client takes
+	bridge     bool // the client is another broker; see bridge.go
+	maxPacket  int  // the largest packet that the client takes
 	session    session.Conn
 	persistent bool    // the session outlives the connection, or was resumed
 	stored     *stored // drives the session if it is persistent
@@ -158,6 +159,10 @@ func (c *conn) handle(p *packet.Packet, rest []byte) error {
 }
 
 var pingresp = packet.AppendPingresp(nil)
+
+// resends reports whether unacknowledged messages at QoS 1 are sent again on this connection. TCP loses
+// none, so that only helps a client that discards messages.
+func (c *conn) resends() bool { return c.opts.AckWait > 0 && c.version != packet.V5 }
 
 // breach returns an error that closes the connection with the given reason code.
 func breach(reason packet.Reason, format string, args ...any) error {

@@ -17,7 +17,7 @@ import (
 // onConnect logs the client in, opens its session and sends CONNACK. rest is the input after CONNECT.
 func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	fields := p.Connect
-	c.version, c.id = fields.Version, string(fields.ClientID)
+	c.version, c.id, c.bridge = fields.Version, string(fields.ClientID), fields.Bridge
 	if _, ok := p.Properties.Bytes(packet.AuthenticationMethod); ok {
 		return breach(packet.BadAuthenticationMethod, "enhanced authentication is not supported; log in with a password or a certificate")
 	}
@@ -119,13 +119,22 @@ func (c *conn) openSession(req *session.Connect) (state *session.State, err erro
 	return state, nil
 }
 
+// announcedSize returns the server's Maximum Packet Size. It leaves room for the headers that stand for
+// a message's flags, so that the message stays within max_payload.
+func announcedSize(maxPayload int) int {
+	const (
+		flagHeaders = 64
+		smallest    = 128 // room for packets other than PUBLISH, even if no payload is allowed
+	)
+	return max(maxPayload-flagHeaders, smallest)
+}
+
 // accept sends the CONNACK that admits the client.
 func (c *conn) accept(fields *packet.ConnectFields, sessionPresent bool) {
-	const smallest = 128 // room for packets other than PUBLISH, even if no payload is allowed
 	props := packet.Properties(nil).
 		AppendInt(packet.ReceiveMaximum, uint32(c.opts.ReceiveMaximum)).
 		AppendInt(packet.TopicAliasMaximum, uint32(c.opts.MaxTopicAliases)).
-		AppendInt(packet.MaximumPacketSize, uint32(max(c.client.Limits().Payload, smallest)))
+		AppendInt(packet.MaximumPacketSize, uint32(announcedSize(c.client.Limits().Payload)))
 	if c.opts.RejectQoS2 {
 		props = props.AppendInt(packet.MaximumQoS, 1)
 	}

@@ -59,14 +59,14 @@ func TestSharedSubscriptionsAreNamedByGroupAndFilter(t *testing.T) {
 var atQoS1 = wire.AppendHeader(nil, headerPub, "1")
 
 func TestWindowAndResends(t *testing.T) {
-	inEachVersion(t, broker.Options{}, Options{MaxAckPending: 2}, func(t *testing.T, r *rig, v packet.Version) {
+	inEachVersion(t, broker.Options{}, Options{MaxAckPending: 2, AckWait: time.Minute}, func(t *testing.T, r *rig, v packet.Version) {
 		c := r.dial(v, mqtttest.Connect{})
 		c.Subscribe("a", 1)
 		for _, payload := range []string{"1", "2", "3"} {
 			r.broker.Account().Publish("a", "", atQoS1, []byte(payload))
 		}
 		first, second := c.Next().Message, c.Next().Message
-		c.Quiet(DefaultAckWait - time.Second)
+		c.Quiet(59 * time.Second)
 		if v == packet.V5 {
 			c.Quiet(time.Hour)
 		} else {
@@ -115,4 +115,54 @@ func TestQoS0DoesNotAllocate(t *testing.T) {
 	if allocs := testing.AllocsPerRun(20, func() { exchange(out, in) }); allocs > n/10 {
 		t.Errorf("%v allocations for %d messages", allocs, n)
 	}
+}
+
+func TestNoResendOnLiveConnection(t *testing.T) {
+	for wait, qos := range map[time.Duration][]uint8{0: {1, 2}, time.Second: {2}} {
+		inEachVersion(t, broker.Options{}, Options{AckWait: wait}, func(t *testing.T, r *rig, v packet.Version) {
+			for _, qos := range qos {
+				r.UseSessions(noSessions{r.Server})
+				clean := r.dial(v, mqtttest.Connect{})
+				clean.Subscribe("a", packet.Options(qos))
+				r.broker.Account().Publish("a", "", wire.AppendHeader(nil, headerPub, "2"), nil)
+				persistent, _ := r.resume(v, mqtttest.Connect{}, nil, queued(1, qos))
+				for _, c := range []*mqtttest.Client{clean, persistent} {
+					c.Expect(packet.Publish)
+					c.Quiet(10 * time.Minute)
+				}
+			}
+		})
+	}
+}
+
+func TestPacketOfTheAnnouncedSizeIsAccepted(t *testing.T) {
+	inRig(t, broker.Options{MaxPayload: 1000}, Options{}, func(t *testing.T, r *rig) {
+		heard := r.listen("a")
+		c := mqtttest.New(t, r.pipe(), packet.V5)
+		size, _ := c.Connect(mqtttest.Connect{}).Properties.Int(packet.MaximumPacketSize)
+		for _, props := range []packet.Properties{nil, mqtttest.Text(packet.CorrelationData, strings.Repeat("\x01", 200))} {
+			m := mqtttest.Message{Topic: "a", QoS: 1, Properties: props}
+			for len(m.Encode(packet.V5)) < int(size) {
+				m.Payload += "x"
+			}
+			equal(t, "PUBACK", c.Publish(m), packet.Success)
+			got := heard()[0]
+			equal(t, "the message is within max_payload", len(got.header)+len(got.data) <= 1000, props == nil)
+		}
+	})
+}
+
+func TestNoNATSTextReachesTheClient(t *testing.T) {
+	inEachVersion(t, broker.Options{}, Options{}, func(t *testing.T, r *rig, v packet.Version) {
+		if _, err := r.broker.Account().Handle("a", func(m *broker.Msg) {
+			m.Deny()
+			m.Client.Error("text")
+		}); err != nil {
+			t.Fatal(err)
+		}
+		c := r.dial(v, mqtttest.Connect{})
+		c.Publish(mqtttest.Message{Topic: "a"})
+		c.Ping()
+		c.Quiet(time.Second)
+	})
 }

@@ -28,7 +28,7 @@ type outbox struct {
 	flightBytes int64
 	lastID      uint16
 	sent        uint64      // the number of messages that were put in flight
-	resend      *time.Timer // set while an MQTT 3 client may have messages in flight
+	resend      *time.Timer // set while messages in flight may need a resend
 	changed     signal      // the window has room, or fewer messages wait
 	closed      bool
 }
@@ -42,9 +42,9 @@ type waiter struct {
 // flight is a message at QoS 1 or 2 that the client has not fully acknowledged.
 type flight struct {
 	awaits packet.Type // PUBACK, PUBREC or PUBCOMP
-	// The other fields serve resends, which only MQTT 3 allows, and shared subscriptions.
-	msg    *message // nil after PUBREC
-	queue  string   // see delivery
+	// The other fields serve resends and shared subscriptions, at QoS 1.
+	msg    *message
+	queue  string // see delivery
 	waited time.Duration
 	retain bool
 	order  uint64
@@ -110,7 +110,7 @@ func (o *outbox) assignID(d *delivery) {
 
 // keeps reports whether the message of d is needed after it was sent.
 func (o *outbox) keeps(d *delivery) bool {
-	return d.qos > 0 && o.c.version != packet.V5 || d.qos == 1 && d.queue != ""
+	return d.qos == 1 && (o.c.resends() || d.queue != "")
 }
 
 // track records that d was sent, and may keep d.message. The caller holds o.mu.
@@ -126,7 +126,7 @@ func (o *outbox) track(d *delivery) {
 		o.sent++
 		f.queue, f.waited = d.queue, d.waited
 		f.msg, f.retain, f.order, f.sent = d.message, d.retain, o.sent, time.Now()
-		if o.flightBytes += d.size(); o.resend == nil && o.c.version != packet.V5 {
+		if o.flightBytes += d.size(); o.resend == nil && o.c.resends() {
 			o.resend = time.AfterFunc(o.c.opts.AckWait, o.resendOverdue)
 		}
 	}
@@ -180,7 +180,7 @@ func (o *outbox) onAck(p *packet.Packet) error {
 		o.flightBytes -= f.msg.size()
 	}
 	if p.Type == packet.Pubrec && !p.Reason.Failed() {
-		o.flights[p.ID] = flight{awaits: packet.Pubcomp, order: f.order, sent: time.Now()}
+		o.flights[p.ID] = flight{awaits: packet.Pubcomp}
 		o.c.sendAck(packet.Pubrel, p.ID, packet.Success)
 	} else {
 		delete(o.flights, p.ID)
@@ -189,7 +189,7 @@ func (o *outbox) onAck(p *packet.Packet) error {
 	return nil
 }
 
-// resendOverdue repeats the packets that an MQTT 3 client has not acknowledged within ack_wait.
+// resendOverdue repeats the QoS 1 messages that an MQTT 3 client has not acknowledged within ack_wait.
 func (o *outbox) resendOverdue() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -202,14 +202,12 @@ func (o *outbox) resendOverdue() {
 	for _, id := range o.inOrder() {
 		f := o.flights[id]
 		switch left := wait - now.Sub(f.sent); {
+		case f.awaits != packet.Puback:
+			continue
 		case left > 0:
 			next = min(next, max(left, wait/8))
 			continue
 		case congested:
-		case f.awaits == packet.Pubcomp:
-			o.c.sendAck(packet.Pubrel, id, packet.Success)
-		case f.awaits == packet.Pubrec:
-			o.c.send(&delivery{message: f.msg, qos: 2, retain: f.retain, dup: true, id: id})
 		default:
 			o.c.send(&delivery{message: f.msg, qos: 1, retain: f.retain, dup: true, id: id})
 		}

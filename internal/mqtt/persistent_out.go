@@ -24,7 +24,7 @@ type outbound struct {
 	again   bool                    // pump has to look once more
 	full    bool                    // pump has stopped because the window is full
 	overdue []uint16                // the messages that pump has to send again
-	resend  *time.Timer             // set while an MQTT 3 client may have packets in flight
+	resend  *time.Timer             // set while packets in flight may need a resend
 	changed signal                  // pump has stopped
 }
 
@@ -188,7 +188,7 @@ func (o *outbound) prepare(d *session.Delivery) (out *delivery, declined bool) {
 func (o *outbound) track(id uint16, awaits packet.Type) {
 	o.sent++
 	f := storedFlight{awaits: awaits, order: o.sent}
-	if o.c.version != packet.V5 {
+	if awaits == packet.Puback && o.c.resends() {
 		if f.sent = time.Now(); o.resend == nil {
 			o.resend = time.AfterFunc(o.c.opts.AckWait, o.findOverdue)
 		}
@@ -234,7 +234,7 @@ func (o *outbound) sendPubrel(ids []uint16) {
 	}
 }
 
-// findOverdue repeats the packets that an MQTT 3 client has not acknowledged within ack_wait.
+// findOverdue repeats the QoS 1 messages that an MQTT 3 client has not acknowledged within ack_wait.
 func (o *outbound) findOverdue() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -245,27 +245,24 @@ func (o *outbound) findOverdue() {
 	next := wait
 	var due []uint16
 	for id, f := range o.flights {
+		if f.awaits != packet.Puback {
+			continue
+		}
 		if left := wait - time.Since(f.sent); left > 0 {
 			next = min(next, max(left, wait/8))
-		} else if !congested && f.awaits != packet.Pubrel {
+		} else if !congested {
 			due = append(due, id)
 		}
 	}
 	o.resend = time.AfterFunc(next, o.findOverdue)
 	slices.SortFunc(due, func(a, b uint16) int { return cmp.Compare(o.flights[a].order, o.flights[b].order) })
-	o.overdue = nil
-	for _, id := range due {
-		if o.flights[id].awaits == packet.Pubcomp {
-			o.track(id, packet.Pubcomp)
-			o.c.sendAck(packet.Pubrel, id, packet.Success)
-		} else {
-			o.overdue = append(o.overdue, id)
-			o.wakeLocked()
-		}
+	o.overdue = due
+	if len(due) > 0 {
+		o.wakeLocked()
 	}
 }
 
-// sendAgain repeats the PUBLISH of each flight that still awaits its first acknowledgement.
+// sendAgain repeats the PUBLISH of each flight that still awaits its PUBACK.
 func (o *outbound) sendAgain(ids []uint16) error {
 	for _, id := range ids {
 		list, err := o.c.session.Refetch([]uint16{id})
@@ -279,11 +276,11 @@ func (o *outbound) sendAgain(ids []uint16) error {
 		var u session.Update
 		o.mu.Lock()
 		switch f := o.flights[id]; {
-		case f.awaits != packet.Puback && f.awaits != packet.Pubrec:
+		case f.awaits != packet.Puback:
 		case out != nil && o.c.send(out):
 			o.track(id, f.awaits)
 		default:
-			if declined && f.awaits == packet.Puback { // at QoS 2 the first copy is the only one
+			if declined {
 				u.Declined = append(u.Declined, id)
 			}
 			o.skip(&list[0], &u)

@@ -194,7 +194,6 @@ func TestPersistentSessionResendsOnlyToMQTT3(t *testing.T) {
 		c.Quiet(59 * time.Second)
 		if v != packet.V5 {
 			equal(t, "DUP", c.Answer(packet.Publish, 1).Dup, true)
-			c.Answer(packet.Pubrel, 2)
 		}
 		c.Quiet(30 * time.Second)
 	})

@@ -83,17 +83,29 @@ func (c *conn) compose(p *packet.Packet) (*wire.Event, error) {
 	if n := max(len(d.Subject), len(d.Reply)); n > limits.ControlLine {
 		return nil, breach(packet.TopicNameInvalid, "a topic maps to a subject of %d bytes; raise max_control_line from %d", n, limits.ControlLine)
 	}
-	if n := len(d.Header) + len(d.Data); n > limits.Payload {
+	if n := len(d.Header) + len(d.Data); n > limits.Payload && !c.withinAnnounced(p, n) {
 		return nil, breach(packet.PacketTooLarge, "a message has %d bytes with its headers; raise max_payload from %d", n, limits.Payload)
 	}
 	return &d.Event, nil
+}
+
+// maxHeaderExcess is how far headers may take a message beyond max_payload. Routes and streams have
+// that much room for the headers that servers add.
+const maxHeaderExcess = 64 << 10
+
+// withinAnnounced reports whether the client has obeyed the Maximum Packet Size. Its message has n bytes,
+// because properties grow when they become headers.
+func (c *conn) withinAnnounced(p *packet.Packet, n int) bool {
+	most := c.client.Limits().Payload
+	return c.version == packet.V5 && len(p.Payload) <= most && n <= most+maxHeaderExcess &&
+		len(p.Properties)+len(p.Payload) <= announcedSize(most)
 }
 
 // reserved denies a message whose topic or Response Topic would control the server, or whose topic
 // belongs to Sparkplug's certificates. For any other message it returns Delivered.
 func reserved(m *wire.Event) broker.Verdict {
 	switch {
-	case topic.Reserved(m.Subject), bytes.HasPrefix(m.Subject, []byte(certificates)):
+	case topic.Reserved(m.Subject) && !isBridgeState(m.Subject), bytes.HasPrefix(m.Subject, []byte(certificates)):
 		return broker.DeniedSubject
 	case len(m.Reply) > 0 && topic.Reserved(m.Reply):
 		return broker.DeniedReply
@@ -112,7 +124,7 @@ func (c *conn) route(m *wire.Event, r *broker.Receipt) broker.Verdict {
 	default:
 		verdict = c.client.PublishWithReceipt(m, r)
 	}
-	if denied(verdict) {
+	if denied(verdict) && !isBridgeState(m.Subject) {
 		c.srv.dropped(DropDenied, c.refusal(m.Subject, "", verdict.String())...)
 	}
 	if verdict == broker.Delivered && isBirth(m.Subject) && (r == nil || !r.StreamsOnly) {

@@ -31,7 +31,7 @@ func (s *Server) UseRetained(store RetainedStore) { s.retained.Store(&store) }
 // retain gets each message that asks to be retained, before any subscriber does.
 func (s *Server) retain(m *broker.Msg) {
 	var name [128]byte
-	if _, ok := topic.AppendName(name[:0], m.Subject); !ok || !guard.Retainable(m.Subject) {
+	if _, ok := topic.AppendName(name[:0], m.Subject); !ok || !guard.Retainable(m.Subject) && !isBridgeState(m.Subject) {
 		return // no MQTT client could get it, or it is a reply
 	}
 	part, wanted := m.JoinInternal(api.MQTTRetained)

@@ -18,7 +18,6 @@ import (
 
 // Defaults of [Options].
 const (
-	DefaultAckWait         = 30 * time.Second
 	DefaultMaxAckPending   = 1024
 	DefaultReceiveMaximum  = 1024
 	DefaultMaxTopicAliases = 64
@@ -27,7 +26,8 @@ const (
 
 // Options configures a [Server]. A zero field takes its default.
 type Options struct {
-	// AckWait is the time after which a delivery to an MQTT 3 client is sent again.
+	// AckWait is the time after which a QoS 1 delivery to an MQTT 3 client is sent again on the same
+	// connection; 0 is never.
 	AckWait time.Duration
 	// MaxAckPending limits the unacknowledged deliveries to one client; at most 65535.
 	MaxAckPending int
@@ -91,7 +91,6 @@ func (s *Server) UseSessions(service session.Service) { s.sessions.Store(&servic
 // its client some of them.
 func (s *Server) Reload(o Options) {
 	const most = 1<<16 - 1
-	o.AckWait = cmp.Or(o.AckWait, DefaultAckWait)
 	o.MaxAckPending = min(cmp.Or(o.MaxAckPending, DefaultMaxAckPending), most)
 	o.ReceiveMaximum = min(cmp.Or(o.ReceiveMaximum, DefaultReceiveMaximum), most)
 	o.MaxTopicAliases = min(max(cmp.Or(o.MaxTopicAliases, DefaultMaxTopicAliases), 0), most)

@@ -9,7 +9,8 @@ import (
 
 // This file answers subscriptions to $SYS/broker/, which dashboards for MQTT brokers expect. The
 // messages go straight to the subscriber. They are never routed or stored, so the subscription hears
-// none of the system account's events, and NATS clients cannot forge them.
+// none of the system account's events, and NATS clients cannot forge them. Only the states of bridges come
+// from retained messages.
 
 // statusEvery is the time between two updates for a subscriber.
 const statusEvery = 10 * time.Second
@@ -17,7 +18,7 @@ const statusEvery = 10 * time.Second
 // status holds the values of one account at one time. It does not change.
 type status struct {
 	taken  time.Time
-	values []statusValue // always the same subjects, in the same order
+	values []statusValue
 }
 
 type statusValue struct{ subject, text string }
@@ -41,6 +42,7 @@ func (c *conn) currentStatus() *status {
 		{"$SYS.broker.publish.bytes.received", number(stat.Received.Bytes)},
 		{"$SYS.broker.publish.bytes.sent", number(stat.Sent.Bytes)},
 	}}
+	st.values = append(st.values, c.bridgeStatus()...)
 	c.acc.status.Store(st)
 	return st
 }
@@ -65,7 +67,7 @@ func (c *conn) sendStatus(sub *subscription) {
 
 // refreshStatus sends the subscription the values that have changed, at each interval until it ends.
 // sent has the values of the previous update, and is nil before the first.
-func (c *conn) refreshStatus(sub *subscription, sent *status) {
+func (c *conn) refreshStatus(sub *subscription, sent []statusValue) {
 	time.AfterFunc(statusEvery, func() {
 		if sub.ended.Load() {
 			return
@@ -76,12 +78,16 @@ func (c *conn) refreshStatus(sub *subscription, sent *status) {
 		}
 		st := c.currentStatus()
 		options, _ := sub.terms()
-		for i, v := range st.values {
-			if d := c.statusDelivery(sub, v); d != nil && (sent == nil || sent.values[i] != v) {
+		known := make(map[statusValue]bool, len(sent))
+		for _, v := range sent {
+			known[v] = true
+		}
+		for _, v := range st.values {
+			if d := c.statusDelivery(sub, v); d != nil && !known[v] {
 				d.retain = options.RetainAsPublished()
 				c.send(d)
 			}
 		}
-		c.refreshStatus(sub, st)
+		c.refreshStatus(sub, st.values)
 	})
 }

@@ -66,6 +66,7 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 	c.outbox.hold()
 	defer c.outbox.release()
 	for text, options := range p.Filters() {
+		options = c.bridgeOptions(text, options)
 		if options.QoS() == 2 && c.opts.DowngradeQoS2 {
 			options-- // the QoS is in the lowest bits
 		}

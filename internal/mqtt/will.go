@@ -32,9 +32,9 @@ func (c *conn) checkWill(w *packet.Will) (*session.Will, error) {
 	if verdict == broker.Delivered {
 		verdict = c.client.Check(m)
 	}
-	switch verdict {
-	case broker.Delivered:
-	case broker.DroppedByMapping:
+	switch {
+	case verdict == broker.Delivered:
+	case verdict == broker.DroppedByMapping, isBridgeState(m.Subject): // a bridge works without its state
 		return nil, nil
 	default:
 		return nil, breach(packet.NotAuthorized, "the client may not publish its will to %q: %v", m.Subject, verdict)

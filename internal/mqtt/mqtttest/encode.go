@@ -51,6 +51,7 @@ type Connect struct {
 	// Resume clears the flag Clean Start, or Clean Session. In MQTT 5 the session outlives the
 	// connection only if Properties has a session expiry.
 	Resume    bool
+	Bridge    bool // sets the highest bit of the protocol level
 	KeepAlive uint16
 	// Username and Password are sent unless they are empty.
 	Username, Password string
@@ -74,7 +75,7 @@ func (c Connect) Encode(v packet.Version) []byte {
 	if c.Password != "" {
 		flags, payload = flags|0x40, append(payload, String(c.Password)...)
 	}
-	return Raw(0x10, String(name), []byte{byte(v), flags}, Uint16(c.KeepAlive), List(v, c.Properties), payload)
+	return Raw(0x10, String(name), []byte{byte(v) | bit(c.Bridge, 0x80), flags}, Uint16(c.KeepAlive), List(v, c.Properties), payload)
 }
 
 // Message is a PUBLISH in either direction, or a will.

@@ -159,12 +159,12 @@ const (
 )
 
 func (r *reader) connect(p *Packet) {
-	v := r.version()
+	v, bridge := r.version()
 	if r.err != nil {
 		return
 	}
 	flags := r.byte()
-	c := &ConnectFields{Version: v, CleanStart: flags&connectCleanStart != 0, KeepAlive: r.uint16()}
+	c := &ConnectFields{Version: v, Bridge: bridge, CleanStart: flags&connectCleanStart != 0, KeepAlive: r.uint16()}
 	p.Connect = c
 	r.fail(checkConnectFlags(flags, v))
 	if v == V5 {
@@ -187,15 +187,17 @@ func (r *reader) connect(p *Packet) {
 }
 
 // version reads the protocol's name and level.
-func (r *reader) version() Version {
-	name, v := r.binary(), Version(r.byte())
+func (r *reader) version() (v Version, bridge bool) {
+	const bridgeBit = 0x80
+	name, level := r.binary(), r.byte()
+	v = Version(level &^ bridgeBit)
 	switch old := string(name) == "MQIsdp"; {
 	case !old && string(name) != "MQTT":
 		r.fail(&Error{ProtocolError, "the CONNECT names a protocol other than MQTT"})
 	case old && v != V31, !old && v != V311 && v != V5:
-		r.fail(errorf(UnsupportedVersion, "protocol level %d is not supported; use MQTT 3.1, 3.1.1 or 5", uint8(v)))
+		r.fail(errorf(UnsupportedVersion, "protocol level %d is not supported; use MQTT 3.1, 3.1.1 or 5", level))
 	}
-	return v
+	return v, level&bridgeBit != 0
 }
 
 func checkConnectFlags(flags byte, v Version) *Error {

@@ -106,6 +106,9 @@ type Packet struct {
 // ConnectFields is the content of a CONNECT, apart from its properties.
 type ConnectFields struct {
 	Version Version
+	// Bridge is set if the client has declared itself a broker, by the highest bit of the protocol
+	// level. That is mosquitto's extension.
+	Bridge bool
 	// CleanStart is called Clean Session before MQTT 5.
 	CleanStart bool
 	// KeepAlive is in seconds. Zero turns it off.

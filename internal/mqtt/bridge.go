@@ -1,0 +1,42 @@
+package mqtt
+
+import (
+	"petiole/internal/jetstream/session"
+	"petiole/internal/mqtt/packet"
+	"petiole/internal/mqtt/topic"
+	"petiole/internal/subject"
+)
+
+// This file serves the bridges of mosquitto.
+
+// bridgeStates matches the subjects on which bridges retain 1 when they connect, and 0 by their will.
+// Clients may publish nowhere else below $SYS.
+const bridgeStates = "$SYS.broker.connection.*.state"
+
+func isBridgeState(subj []byte) bool { return subject.Matches(bridgeStates, subj) }
+
+// bridgeOptions adds the options that an MQTT 3 bridge needs and cannot ask for. Without No Local it
+// would get its own messages back.
+func (c *conn) bridgeOptions(filter []byte, options packet.Options) packet.Options {
+	if !c.bridge || c.version == packet.V5 {
+		return options
+	}
+	if f, _ := topic.ParseFilter(filter); f.Share == "" { // the caller has checked the filter
+		options |= optionNoLocal
+	}
+	return options | optionRetainAsPublished
+}
+
+// bridgeStatus returns the retained states of the account's bridges. It may block.
+func (c *conn) bridgeStatus() (values []statusValue) {
+	const most = 10_000
+	store := c.srv.retained.Load()
+	if store == nil {
+		return nil
+	}
+	page, _ := (*store).ReadRetained(c.acc.Name(), session.RetainedQuery{Subjects: []string{bridgeStates}, Max: most}) // the next update tries again
+	for _, m := range page.Messages {
+		values = append(values, statusValue{m.Subject, string(m.Data)})
+	}
+	return values
+}
