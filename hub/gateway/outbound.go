@@ -41,7 +41,7 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 	})
 	// Accept subscriptions even for an unknown account, because a reload may add that account.
 	o.subs.Subscribe = func(k peering.Key) (*broker.PeerSubscription, error) {
-		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, mutateGroup(k.Queue, r.Name))
+		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, mutateGroup(k.Queue, r.Name), k.Term)
 	}
 	o.subs.Changed = r.captures.onInterest
 	return o

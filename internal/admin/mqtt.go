@@ -1,6 +1,10 @@
 package admin
 
-import "time"
+import (
+	"time"
+
+	"petiole/internal/fleet"
+)
 
 // The commands for MQTT sessions. Both take a [SessionRequest].
 const (
@@ -37,9 +41,11 @@ type MQTT struct {
 	Held        int    `json:"held_messages"` // unacknowledged messages that wait until a stream accepts them
 	Refused     uint64 `json:"refused"`       // messages that were held since the start
 	// Dropped counts the lost messages by cause, since the start.
-	Dropped     map[string]uint64 `json:"dropped"`
-	LastRefusal *MQTTRefusal      `json:"last_refusal,omitempty"`
-	Longest     []Session         `json:"longest_queues,omitempty"` // the longest first
+	Dropped map[string]uint64 `json:"dropped"`
+	// Loss counts those that were acknowledged, also before the start. It is absent after a day without one.
+	Loss        *fleet.MQTTLoss `json:"loss,omitempty"`
+	LastRefusal *MQTTRefusal    `json:"last_refusal,omitempty"`
+	Longest     []Session       `json:"longest_queues,omitempty"` // the longest first
 	// Cluster is absent on a single node, and while the leader of a queue does not answer.
 	Cluster *MQTTTotals `json:"cluster,omitempty"`
 }

@@ -97,6 +97,7 @@ func (u noUplink) Fleet() fleet.Report {
 
 // edgeReport builds the report in which an edge describes itself.
 func (n *Node) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
+	e.MQTTLoss = n.mqttLoss()
 	e.Name, e.Version, e.Plan = n.nameAtHub(st.EdgeID), Version, n.planStatus()
 	return fleet.Report{
 		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},

@@ -21,6 +21,7 @@ import (
 type mqttService struct {
 	server   *mqtt.Server
 	sessions session.Service
+	losses   *mqttLosses
 	wills    chan struct{} // is closed when the stored wills may be published
 }
 
@@ -82,13 +83,14 @@ func (n *Node) startMQTT(c *config.MQTT) {
 	if c == nil {
 		return
 	}
-	server := mqtt.New(n.Broker, n.mqttOptions(c))
+	losses := openMQTTLosses(n.Engine.Meta(), n.Log)
+	server := mqtt.New(n.Broker, n.mqttOptions(c, losses))
 	if n.cluster != nil {
 		server.UseRetained(n.cluster.MQTT())
 	} else {
 		server.UseRetained(n.Engine)
 	}
-	m := &mqttService{server: server, wills: make(chan struct{})}
+	m := &mqttService{server: server, losses: losses, wills: make(chan struct{})}
 	m.sessions = n.limitMQTT(c, m)
 	n.mqtt = m
 	server.UseSessions(m.sessions)
@@ -97,16 +99,16 @@ func (n *Node) startMQTT(c *config.MQTT) {
 // reloadMQTT applies changed limits.
 func (n *Node) reloadMQTT(c *config.MQTT) {
 	if n.mqtt != nil {
-		n.mqtt.server.Reload(n.mqttOptions(c))
+		n.mqtt.server.Reload(n.mqttOptions(c, n.mqtt.losses))
 		n.limitMQTT(c, n.mqtt)
 	}
 }
 
-func (n *Node) mqttOptions(c *config.MQTT) mqtt.Options {
+func (n *Node) mqttOptions(c *config.MQTT, losses *mqttLosses) mqtt.Options {
 	o := mqtt.Options{
 		AckWait: c.AckWait, MaxAckPending: c.MaxAckPending, ReceiveMaximum: c.ReceiveMaximum, MaxTopicAliases: c.MaxTopicAliases,
 		MaxKeepAlive: c.MaxKeepAlive, Timeout: c.Timeout, SessionExpiry: c.SessionExpiry, RejectQoS2: c.RejectQoS2, DowngradeQoS2: c.DowngradeQoS2,
-		Version: "petiole version " + Version, Log: n.Log,
+		Version: "petiole version " + Version, Lost: losses.add, Log: n.Log,
 	}
 	if n.cluster != nil {
 		o.Settle = n.cluster.MQTT().Settle
@@ -116,10 +118,8 @@ func (n *Node) mqttOptions(c *config.MQTT) mqtt.Options {
 
 // limitMQTT passes the limits on stored data to the engine, and returns the session service.
 func (n *Node) limitMQTT(c *config.MQTT, m *mqttService) session.Service {
-	o := session.Options{
-		Limits:      session.Limits{MaxSessions: c.MaxSessions, MaxQueued: c.MaxQueued, MaxStore: c.MaxQueueStore},
-		PublishWill: m.server.PublishWill, HoldWills: m.wills,
-	}
+	o := m.server.SessionOptions(session.Limits{MaxSessions: c.MaxSessions, MaxQueued: c.MaxQueued, MaxStore: c.MaxQueueStore})
+	o.HoldWills = m.wills
 	if n.cluster != nil {
 		n.cluster.MQTT().Serve(o, c.MaxRetainedStore, c.Replicas)
 		return n.cluster.MQTT()
@@ -128,8 +128,7 @@ func (n *Node) limitMQTT(c *config.MQTT, m *mqttService) session.Service {
 	return n.Engine.ServeSessions(o)
 }
 
-// dropQueueFull is the cause under which the messages count that a full queue has dropped.
-const dropQueueFull = "queue_full"
+const dropQueueFull = string(mqtt.DropQueueFull)
 
 // mqttTotals returns the counters of MQTT, or nil if it is off. Its cost does not grow with the number
 // of sessions.
@@ -140,7 +139,7 @@ func (n *Node) mqttTotals() *admin.MQTT {
 	st := n.mqtt.server.Stats()
 	doc := &admin.MQTT{
 		URL: n.Broker.URL(broker.ConnMQTT), Connections: st.Connections, Held: st.Held, Refused: st.Refused,
-		Dropped: map[string]uint64{dropQueueFull: 0},
+		Dropped: map[string]uint64{dropQueueFull: 0}, Loss: n.mqttLoss(),
 	}
 	for cause, count := range st.Dropped {
 		doc.Dropped[string(cause)] = count

@@ -226,3 +226,23 @@ func TestWillsWaitForLinkAndPrecedeItsClose(t *testing.T) {
 	must(<-stopped)
 	expect("will.stop", "flush", "close")
 }
+
+func TestMQTTLossSurvivesRestart(t *testing.T) {
+	conf := portsConf(t.TempDir(), "", "max_queued: 1")
+	n, _, _ := startNode(t, conf)
+	c := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{ClientID: "gone", Properties: mqtttest.Int(packet.SessionExpiry, 3600)})
+	c.Subscribe("t", 1)
+	c.Disconnect()
+	c = connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{})
+	for range 4 {
+		c.Publish(mqtttest.Message{Topic: "t", QoS: 1})
+	}
+	c.Disconnect()
+	if err := n.Stop(); err != nil {
+		t.Fatal(err)
+	}
+	n, _, _ = startNode(t, conf)
+	if loss := n.Status().MQTT.Loss; loss == nil || loss.Msgs != 3 || loss.Cause != "queue_full" {
+		t.Errorf("the loss after a restart is %+v, want 3 messages of a full queue", loss)
+	}
+}

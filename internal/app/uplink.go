@@ -139,6 +139,7 @@ func Uplink(n *Node) (Link, error) {
 		Budget:   meter.Fleet,
 		Carrier:  &quic.Carrier{Log: n.Log, Count: meter.Count},
 		Disk:     n.Disk,
+		MQTTLoss: n.mqttLoss,
 		TCP:      &tcp.Carrier{Count: meter.Count},
 		Log:      n.Log,
 	})

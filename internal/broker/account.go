@@ -21,6 +21,7 @@ type Account struct {
 	// servers.
 	elsewhere *ClientInfo
 	own       atomic.Int64 // number of subscriptions in the index that do not belong to a client
+	setSubs   atomic.Int64 // those of them that belong to a HandlerSet, on any server
 	set       atomic.Pointer[accountSettings]
 	pool      sync.Pool // idle *Publisher values, which Account.Publish reuses
 
@@ -211,7 +212,8 @@ func (a *Account) publish(subject, reply, hdr, data []byte, wantsStatus bool) (t
 }
 
 // HasInterest reports whether any subscription or handler matches the literal subject. For the
-// reply subject of a request from another account, it checks the requester's account.
+// reply subject of a request from another account, it checks the requester's account. A [HandlerSet] does
+// not count.
 func (a *Account) HasInterest(subject string) bool {
 	if r, ok := a.srv.parseReply(bytesOf(subject)); ok {
 		return a.replyHasInterest(r)
@@ -219,7 +221,7 @@ func (a *Account) HasInterest(subject string) bool {
 	if to, reply, ours := a.resolveResponse(subject); ours {
 		return to != nil && to.HasInterest(reply)
 	}
-	if a.outRoutes.Load() == nil {
+	if a.outRoutes.Load() == nil && a.setSubs.Load() == 0 {
 		return a.index.Any(subject)
 	}
 	return a.hasReceiver(subject, viaPublish, 0)

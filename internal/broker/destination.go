@@ -23,6 +23,9 @@ type place struct {
 // of [Account.WatchListeners] run on another goroutine, so the caller may hold locks that they
 // take.
 func (at *place) enter(d destination, async bool) {
+	if setTerm(d) != 0 {
+		at.acc.setSubs.Add(1)
+	}
 	_ = at.acc.index.Insert(at.subject, at.queue, d)
 	if at.closed.Load() { // another goroutine closed the destination meanwhile, so remove it from the index again
 		at.acc.index.Remove(at.subject, at.queue, d)
@@ -34,5 +37,8 @@ func (at *place) enter(d destination, async bool) {
 // [Account.WatchListeners] run on another goroutine.
 func (at *place) leave(d destination, async bool) {
 	at.acc.index.Remove(at.subject, at.queue, d)
+	if setTerm(d) != 0 {
+		at.acc.setSubs.Add(-1)
+	}
 	at.acc.changed(at.subject, async)
 }

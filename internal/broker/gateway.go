@@ -25,13 +25,15 @@ const remoteGroup = "\t"
 
 // SubscribeGateway forwards messages on subj to another cluster. A queue group there gets a message
 // only if no member in this cluster takes it.
-func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscription, error) {
+func (a *Account) SubscribeGateway(g Gateway, subj, queue string, term uint64) (*PeerSubscription, error) {
 	s := &PeerSubscription{place: place{acc: a, subject: subj}, peer: g, gateway: g, group: queue}
 	if queue != "" {
 		s.queue = remoteGroup + queue
 	}
 	if IsLeaderGroup(queue) {
 		s.key = AnyLeader + subj
+	} else {
+		s.setTerm = term
 	}
 	defer a.recent.remove(subj)
 	return s.open()

@@ -113,7 +113,8 @@ func (p *Publisher) deliverOne(members []destination) bool {
 	p.skipSlow = true
 	taken := members[rand.Uint32N(uint32(len(members)))].deliver(p)
 	p.skipSlow = false
-	return taken || p.offerAll(len(members), func(i int) bool { return members[i].deliver(p) })
+	return taken || p.offerAll(len(members), func(i int) bool { return !isStandby(members[i]) && members[i].deliver(p) }) ||
+		slices.ContainsFunc(members, func(d destination) bool { return isStandby(d) && d.deliver(p) })
 }
 
 // offerAll offers the message to the n members of a queue group until one takes it. The first round

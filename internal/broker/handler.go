@@ -132,8 +132,11 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		return false
 	}
 	if s.set != nil {
-		s.set.record(p, s.queue)
-		return true
+		takes := p.setTakes(s.term, s.term == setConnectedTerm)
+		if takes {
+			s.set.record(p, s.queue)
+		}
+		return takes
 	}
 	if s.forStream && string(p.subj) == callout.Subject {
 		return false // streams must not store auth callout requests: they contain passwords, and any user of the account could read them

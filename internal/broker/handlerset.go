@@ -1,9 +1,18 @@
 package broker
 
-import "slices"
+import (
+	"bytes"
+	"slices"
+
+	"petiole/internal/subject"
+	"petiole/internal/wire"
+)
 
 // HandlerSet is a handler with many subscriptions. It gets one copy of a message, however many of
 // them match. The handler runs after the message's other receivers, and cannot decline it.
+//
+// A set stands for persistent MQTT sessions, which may be away. So it takes only the messages that a
+// session keeps, and it is no listener for which a consumer delivers.
 type HandlerSet struct {
 	all Subscription // holds the handler; it is not in the index
 }
@@ -13,14 +22,106 @@ func (a *Account) NewHandlerSet(h Handler) *HandlerSet {
 	return &HandlerSet{all: Subscription{place: place{acc: a}, handler: h}}
 }
 
-// setMemberTerm is the term of a set's subscriptions. By it, other nodes and clusters tell them from
-// those of clients, whose term is 0.
-const setMemberTerm = 1
+// The terms of a set's subscriptions. By them, other nodes and clusters tell these from those of clients,
+// whose term is 0.
+const (
+	setMemberTerm    = 1 // see HandlerSet.Handle
+	setConnectedTerm = 2 // see HandlerSet.HandleConnected
+)
 
-// Handle adds a subscription. queue may be empty. It fails only if subj is invalid.
+// Handle adds a subscription for publications at QoS 1 and 2. queue may be empty. A queue group's other
+// members go first. Handle fails only if subj is invalid.
 func (s *HandlerSet) Handle(subj, queue string) (*Subscription, error) {
-	sub := &Subscription{place: place{acc: s.all.acc, subject: subj, queue: queue}, set: s, term: setMemberTerm}
+	return s.handle(subj, queue, setMemberTerm)
+}
+
+// HandleConnected adds a member to a queue group for the sessions that are connected. It ranks with the
+// group's clients, and takes QoS 0 too.
+func (s *HandlerSet) HandleConnected(subj, queue string) (*Subscription, error) {
+	return s.handle(subj, queue, setConnectedTerm)
+}
+
+func (s *HandlerSet) handle(subj, queue string, term uint64) (*Subscription, error) {
+	sub := &Subscription{place: place{acc: s.all.acc, subject: subj, queue: queue}, set: s, term: term}
 	return sub.open()
+}
+
+// setTerm returns the term of a set's subscription on any server, and 0 for any other destination.
+func setTerm(d destination) uint64 {
+	switch s := d.(type) {
+	case *Subscription:
+		if s.set != nil {
+			return s.term
+		}
+	case *PeerSubscription:
+		return s.setTerm
+	}
+	return 0
+}
+
+// isStandby reports whether d is the member of a queue group that gets what no other member takes.
+func isStandby(d destination) bool { return setTerm(d) == setMemberTerm }
+
+// setTakes reports whether a set's subscription takes the current message. anyQoS is set if a connected
+// session may be behind it.
+func (p *Publisher) setTakes(term uint64, anyQoS bool) bool {
+	if p.skipSlow && term == setMemberTerm {
+		return false
+	}
+	return (anyQoS || p.src.receipt != nil || hasQoS(p.hdr)) && p.isPublication()
+}
+
+// headerQoS holds the QoS of an MQTT message, unless that is 0.
+const headerQoS = "Nmqtt-Pub"
+
+func hasQoS(hdr []byte) bool {
+	if len(hdr) == 0 {
+		return false
+	}
+	v, _ := wire.HeaderValue(hdr, headerQoS)
+	return string(v) == "1" || string(v) == "2"
+}
+
+// isPublication reports whether the current message is new. It is false for a stored message that a
+// consumer delivers or a direct get returns, which still has the headers of its publication.
+func (p *Publisher) isPublication() bool {
+	switch {
+	case !bytes.Equal(p.to, p.subj):
+		return false
+	case p.src.receipt != nil, p.src.request, p.first().src.request:
+		return true
+	}
+	return !bytes.HasPrefix(InnerReply(p.reply), ackPrefix) && !answersDirectGet(p.hdr)
+}
+
+// answersDirectGet reports whether hdr ends in the headers of a direct get's answer. Routes and links carry
+// no other sign of one. A republished message has the same headers and Nats-Last-Sequence, which an
+// answer has only after Nats-Num-Pending.
+func answersDirectGet(hdr []byte) bool {
+	i := bytes.LastIndex(hdr, []byte("\nNats-Stream: "))
+	has := func(line string) bool { return bytes.Contains(hdr[i:], []byte(line)) }
+	return i >= 0 && has("\nNats-Time-Stamp: ") && (has("\nNats-Num-Pending: ") || !has("\nNats-Last-Sequence: "))
+}
+
+// exactSets counts the subscriptions of sets that have exactly this literal subject and queue group.
+func (a *Account) exactSets(subj, queue string) (n int) {
+	if a.setSubs.Load() == 0 {
+		return 0
+	}
+	count := func(list []destination) {
+		for _, d := range list {
+			if in, _ := interestOf(d); setTerm(d) != 0 && in.Interest == (Interest{subj, queue}) {
+				n++
+			}
+		}
+	}
+	var r subject.Result[destination]
+	a.index.Match(subj, &r)
+	count(r.Plain)
+	for _, g := range r.Queues {
+		count(g.Members)
+	}
+	return n
 }
 
 // setCopy records that a set is to get the current message, and why.
@@ -62,7 +163,3 @@ func (m *Msg) Groups() (groups []string, plain bool) {
 	sets := m.pub.parent.gathered.sets
 	return sets[len(sets)-1].groups, sets[len(sets)-1].plain
 }
-
-// RoutedTo returns the subject that the handler's subscription matched. It differs from m.Subject if
-// a consumer delivers the message.
-func (m *Msg) RoutedTo() []byte { return m.pub.parent.to }

@@ -130,9 +130,14 @@ func (a *Account) streamRoutes(subj string) (list []*importRoute) {
 func (a *Account) hasReceiver(subj string, came via, depth int) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
-	return len(r.Queues) > 0 || slices.ContainsFunc(r.Plain, func(d destination) bool {
+	listens := func(d destination) bool { return setTerm(d) == 0 }
+	hasMember := func(g subject.Group[destination]) bool { return slices.ContainsFunc(g.Members, listens) }
+	return slices.ContainsFunc(r.Queues, hasMember) || slices.ContainsFunc(r.Plain, func(d destination) bool {
 		x, ok := d.(*importRoute)
-		return !ok || came.passes(x) && depth < maxDepth && x.into.hasReceiver(x.mapSubject(subj), x.via(), depth+1)
+		if !ok {
+			return listens(d)
+		}
+		return came.passes(x) && depth < maxDepth && x.into.hasReceiver(x.mapSubject(subj), x.via(), depth+1)
 	})
 }
 

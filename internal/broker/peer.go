@@ -108,6 +108,7 @@ type PeerSubscription struct {
 	key       string  // the key given to SubscribeLeader at the peer; passed to pauser.Paused
 	group     string  // the queue group as the peer knows it
 	term      uint64  // for SubscribeLeader: the subscription with the highest term gets the message
+	setTerm   uint64  // the term, if the subscription belongs to a HandlerSet at the peer
 	precision int     // how specific the subject is; see subject.Precision
 }
 
@@ -125,6 +126,8 @@ func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) 
 	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
 	if IsLeaderGroup(queue) {
 		s.key = LeaderKey(queue)
+	} else {
+		s.setTerm = term
 	}
 	return s.open()
 }
@@ -196,6 +199,9 @@ func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
 // finished, so that the peer gets it once even if several of its subscriptions match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
 	if !p.src.via.reachesPeer(s) || !s.live() || p.skipSlow && s.backlog(p.to) != nil {
+		return false
+	}
+	if s.setTerm != 0 && !p.setTakes(s.setTerm, s.group != "") { // older servers do not announce connected sessions
 		return false
 	}
 	if p.src.receipt != nil && s.formerQueue(p) {

@@ -38,8 +38,8 @@ type Protocol interface {
 	// says whether [Conn.Accept] was called. Farewell runs under the lock of the outbound queue, so
 	// it must take no lock and must not call the connection.
 	Farewell(why error, accepted bool) []byte
-	// PermissionsChanged is called on a goroutine of its own, after the broker has ended the
-	// subscriptions that the new permissions forbid.
+	// PermissionsChanged is called on a goroutine of its own, after the broker has applied the
+	// new permissions to the subscriptions.
 	PermissionsChanged()
 	// Closed is the read loop's last call. The subscriptions have ended.
 	Closed(why error)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"petiole/internal/subject"
 	"petiole/internal/wire"
@@ -25,6 +26,9 @@ type ConnSubscription struct {
 	conn  *Conn
 	id    uint64 // the client's ID
 	group string // the queue group's name as permissions see it
+	// denied is set while the permissions forbid the subscription. MQTT cannot tell a client that its
+	// subscription has ended, so it stays, and gets nothing.
+	denied atomic.Bool
 }
 
 // MaySubscribe returns an error if the client may not subscribe to subj as a member of group, which
@@ -56,10 +60,11 @@ func (k *Conn) MayReceive(subj, group string) bool {
 func (k *Conn) MaxSubscriptions() int { return k.c.maxSubs() }
 
 // Subscribe adds a subscription, on the read loop. queue names its queue group in the subject index,
-// and group is the name that permissions see. Both are empty for a plain subscription.
+// and group is the name that permissions see. Both are empty for a plain subscription. It gets
+// nothing while the permissions forbid it; see [Conn.MaySubscribe].
 func (k *Conn) Subscribe(subj, queue, group string, owner any) (*ConnSubscription, error) {
 	c := k.c
-	if err := k.MaySubscribe(subj, group); err != nil {
+	if err := k.MaySubscribe(subj, group); err != nil && (!errors.Is(err, ErrSubscriptionDenied) || !subject.Valid(subj)) {
 		return nil, err
 	}
 	k.lastSID++
@@ -90,9 +95,6 @@ func (s *ConnSubscription) Close() {
 
 // Queue returns the subscription's queue group, or "".
 func (s *ConnSubscription) Queue() string { return s.sub.queue }
-
-// Closed reports whether the subscription has ended. New permissions can end it.
-func (s *ConnSubscription) Closed() bool { return s.sub.closed.Load() }
 
 // Delivery is a message on its way to MQTT clients. It is valid only during [Protocol.Deliver].
 type Delivery struct {
@@ -136,7 +138,7 @@ func (s *ConnSubscription) deliver(p *Publisher) bool {
 		return false
 	}
 	if sub.filter.Load() {
-		if perms := sub.c.perms.Load(); perms.denied(p.to, s.group) || perms.denied(p.subj, s.group) {
+		if perms := sub.c.perms.Load(); s.denied.Load() || perms.denied(p.to, s.group) || perms.denied(p.subj, s.group) {
 			return false
 		}
 	}
@@ -192,6 +194,10 @@ func (p *Publisher) deliverGathered() {
 		g.delivery, g.one[0], g.begun = Delivery{Memo: g.delivery.Memo}, nil, false
 	}
 }
+
+// Publication reports whether the message is new. Otherwise a consumer or a direct get has read it from
+// a stream, and no session queues it.
+func (d *Delivery) Publication() bool { return d.p.isPublication() }
 
 // Own reports whether the receiving client has published the message.
 func (d *Delivery) Own() bool { return d.p.first().client == d.conn.c }

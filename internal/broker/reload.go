@@ -207,11 +207,17 @@ func (p *perms) same(o *perms) bool {
 	return reflect.DeepEqual(p.pub, o.pub) && reflect.DeepEqual(p.sub, o.sub) && reflect.DeepEqual(p.responses, o.responses)
 }
 
-// recheck ends sub if the client's current permissions do not allow it.
+// recheck ends sub if the client's current permissions do not allow it. An MQTT client's subscription
+// only pauses.
 func (c *client) recheck(sub *clientSub) {
 	ok, filter := true, false
 	if p := c.perms.Load(); p != nil {
 		ok, filter = p.maySubscribe(sub.subject, sub.group())
+	}
+	if sub.foreign != nil {
+		sub.foreign.denied.Store(!ok)
+		sub.filter.Store(filter || !ok)
+		return
 	}
 	sub.filter.Store(filter)
 	if ok || sub.closed.Load() {

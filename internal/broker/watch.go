@@ -27,9 +27,9 @@ func (a *Account) Listens(subject, queue string) bool {
 
 // exact counts the subscriptions with exactly this subject and queue group, in all clusters.
 // Competing subscriptions made with [Account.SubscribeLeader] count as one handler without a queue
-// group.
+// group. A [HandlerSet] does not count.
 func (a *Account) exact(subject, queue string) int {
-	n := a.index.Exact(subject, queue)
+	n := a.index.Exact(subject, queue) - a.exactSets(subject, queue)
 	switch {
 	case queue != "":
 		n += a.index.Exact(subject, leafGroup+queue) + a.index.Exact(subject, remoteGroup+queue)

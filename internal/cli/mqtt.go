@@ -120,6 +120,9 @@ func writeMQTT(row func(name, format string, args ...any), m *admin.MQTT, inClus
 	if len(drops) > 0 {
 		row("mqtt drops", "%s", strings.Join(drops, ", "))
 	}
+	if l := m.Loss; l != nil {
+		row("mqtt loss", "%s The last was %s ago", l.Advice(l.Last), time.Since(l.Last).Round(time.Second))
+	}
 	if m.Held > 0 {
 		row("mqtt held", "%s", heldText(m))
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"petiole/internal/admin"
@@ -61,6 +62,11 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 	}
 	if m := st.MQTT; m != nil && m.Held > 0 {
 		other("%s; `status` names the last refusal", heldText(m))
+	}
+	if m := st.MQTT; m != nil && m.Loss != nil {
+		if advice := m.Loss.Advice(m.Loss.Last); !slices.ContainsFunc(st.Attention, func(a admin.Attention) bool { return a.Advice == advice }) {
+			other("mqtt: %s", advice)
+		}
 	}
 	if js := st.JetStream; js != nil {
 		if js.Log.Stalled > 0 {

@@ -118,6 +118,8 @@ type Edge struct {
 	Domain        string `json:"domain,omitempty"`
 	DomainRefused string `json:"domain_refused,omitempty"`
 
+	MQTTLoss *MQTTLoss `json:"mqtt_loss,omitempty"` // nil if there was none in the last day
+
 	Disk Disk `json:"disk"`
 	// Clock is how far the edge's clock is ahead of the hub's.
 	Clock  time.Duration `json:"clock_ns"`

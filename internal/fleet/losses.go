@@ -45,7 +45,7 @@ func (e *Edge) lossAdvice(now time.Time) string {
 			return advice
 		}
 	}
-	return ""
+	return e.MQTTLoss.Advice(now)
 }
 
 // lossAdvice returns what to do about the export's latest loss or refusal of the last day, or "".

@@ -95,6 +95,9 @@ func (e *Engine) ReadRetained(account string, q session.RetainedQuery) (page ses
 			return page, err
 		}
 		q.Through = s.State().Last
+		if q.Fence {
+			svc.Retainer.Fence.Store(q.Through)
+		}
 	}
 	release, err := s.replica.Pin()
 	if err != nil {

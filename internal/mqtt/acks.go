@@ -24,6 +24,7 @@ type publication struct {
 	// Guarded by ackQueue.mu.
 	msg       *wire.Event   // a copy for later attempts, with the mapped subject; nil while it is routed
 	reason    packet.Reason // for the acknowledgement
+	dropped   Drop          // why a receiver lacks the message for good, or empty
 	open      bool          // an attempt awaits its outcome
 	began     time.Time     // when that attempt was routed; zero until then
 	lacks     []broker.Lack // the outcome of the last attempt; the message is held if one remains
@@ -140,8 +141,12 @@ func (q *ackQueue) publish(p *publication, m *wire.Event) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if verdict != broker.Delivered {
-		if q.endAttempt(p); denied(verdict) {
-			p.reason = packet.NotAuthorized
+		q.endAttempt(p)
+	}
+	if denied(verdict) {
+		p.reason = packet.NotAuthorized
+		if !isBridgeState(m.Subject) {
+			p.dropped = DropDenied
 		}
 	}
 	q.keep(p, m)
@@ -261,7 +266,7 @@ func (q *ackQueue) judge(p *publication) {
 		case broker.RetryLater:
 			later = append(later, l)
 		case broker.Rejected:
-			p.reason = packet.ImplementationError
+			p.reason, p.dropped = packet.ImplementationError, DropRejected
 			q.c.srv.dropped(DropRejected, q.c.refusal(p.msg.Subject, l.Stream.Name, l.Reason)...)
 		case broker.OutcomeUnknown:
 			q.giveUp(p, l.Stream.Name, l.Reason)
@@ -287,6 +292,9 @@ func (q *ackQueue) sendDue() {
 // send sends the acknowledgement of p. The caller holds q.mu.
 func (q *ackQueue) send(p *publication) {
 	// An MQTT 3 client does not learn of a failure, and so goes on to PUBREL.
+	if p.dropped != "" && q.c.version != packet.V5 {
+		q.c.srv.lost(p.dropped)
+	}
 	if p.ack == packet.Pubrec && (!p.reason.Failed() || q.c.version != packet.V5) {
 		if q.received == nil {
 			q.received = make(map[uint16]struct{})

@@ -235,7 +235,7 @@ func (c *conn) Farewell(why error, accepted bool) []byte {
 	return packet.AppendConnack(nil, v, false, reason, nil)
 }
 
-// PermissionsChanged implements [broker.Protocol]. The broker has already ended the subscriptions that
+// PermissionsChanged implements [broker.Protocol]. The broker has already paused the subscriptions that
 // the client may no longer have.
 func (c *conn) PermissionsChanged() {
 	if c.resumed.Load() {

@@ -62,10 +62,15 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 	switch {
 	case !wanted:
 		return false
-	case d.qos > 0 && c.persistent:
+	case d.qos > 0 && c.persistent && in.Publication():
 		return true // the session's queue delivers the message
+	case c.persistent: // only the queue has packet identifiers
+		d.qos = 0
+	}
+	switch {
 	case subs[0].Queue() != "" && !c.fits(&d, len(in.Data)): // refuse it before it waits, so that another member gets it
-		in.IfUnclaimed(func() { c.dropTooLarge(l.topic) })
+		qos := d.qos
+		in.IfUnclaimed(func() { c.dropTooLarge(l.topic, qos > 0) })
 		return false
 	case d.qos > 0 && subs[0].Queue() != "":
 		d.queue = subs[0].Queue()

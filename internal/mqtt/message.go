@@ -74,12 +74,13 @@ func (c *conn) storedMessage(subject, group string, reply, header, data []byte) 
 // delivery is a message for one client.
 type delivery struct {
 	*message
-	qos         uint8
-	retain, dup bool
-	id          uint16        // the packet identifier
-	subIDs      []uint32      // the identifiers of the matching subscriptions
-	waited      time.Duration // since the message was published
-	queue       string        // the queue group, if a shared subscription gets it live at QoS 1 or 2
+	qos          uint8
+	retain, dup  bool
+	fromRetained bool          // a new subscription gets it from the retained messages
+	id           uint16        // the packet identifier
+	subIDs       []uint32      // the identifiers of the matching subscriptions
+	waited       time.Duration // since the message was published
+	queue        string        // the queue group, if a shared subscription gets it live at QoS 1 or 2
 }
 
 // expired reports whether the message has waited for longer than its publisher allowed.
@@ -114,8 +115,12 @@ func (c *conn) fits(d *delivery, size int) bool {
 	return h.Size(c.version, size) <= c.maxPacket
 }
 
-// dropTooLarge counts a message that exceeds the client's Maximum Packet Size.
-func (c *conn) dropTooLarge(name []byte) {
+// dropTooLarge counts a message that exceeds the client's Maximum Packet Size. lost says whether
+// its publisher had a promise of its delivery.
+func (c *conn) dropTooLarge(name []byte, lost bool) {
+	if lost {
+		c.srv.lost(DropTooLarge)
+	}
 	c.srv.dropped(DropTooLarge, "account", c.acc.Name(), "mqtt_client", c.id, "topic", string(name))
 }
 
@@ -125,7 +130,7 @@ func (c *conn) appendHead(dst []byte, d *delivery, size int) (_ []byte, ok bool)
 	var buf [128]byte
 	h := c.head(d, buf[:0])
 	if h.Size(c.version, size) > c.maxPacket {
-		c.dropTooLarge(d.topic)
+		c.dropTooLarge(d.topic, d.qos > 0 && !d.fromRetained)
 		return dst, false
 	}
 	return h.Append(dst, c.version, size), true

@@ -23,6 +23,10 @@ type node struct {
 	disk *simfs.FS
 	more []broker.User // further users, from the next start or reload
 
+	limits    session.Limits
+	holdWills chan struct{}
+	losses    chan mqtt.Drop
+
 	broker *broker.Server
 	engine *jetstream.Engine
 	server *mqtt.Server
@@ -30,6 +34,13 @@ type node struct {
 
 func startNode(t testing.TB, opts mqtt.Options) *node {
 	n := &node{t: t, opts: opts, dir: t.TempDir(), disk: simfs.New(1)}
+	n.losses = make(chan mqtt.Drop, 1000)
+	n.opts.Lost = func(cause mqtt.Drop) {
+		select {
+		case n.losses <- cause:
+		default:
+		}
+	}
 	n.start()
 	t.Cleanup(n.stop)
 	return n
@@ -65,8 +76,28 @@ func (n *node) start() {
 	engine.Store(n.engine)
 	n.server = mqtt.New(n.broker, n.opts)
 	n.server.UseRetained(n.engine)
-	n.server.UseSessions(n.engine.ServeSessions(session.Options{PublishWill: n.server.PublishWill}))
+	n.server.UseSessions(n.engine.ServeSessions(n.sessionOptions()))
 	n.check(n.broker.Start())
+}
+
+func (n *node) sessionOptions() session.Options {
+	o := n.server.SessionOptions(n.limits)
+	o.HoldWills = n.holdWills
+	return o
+}
+
+// reload applies the field more.
+func (n *node) reload() {
+	n.check(n.broker.Reload(n.options()))
+	n.server.Reload(n.opts)
+}
+
+// takeLosses returns the causes of the losses since the last call.
+func (n *node) takeLosses() (list []mqtt.Drop) {
+	for len(n.losses) > 0 {
+		list = append(list, <-n.losses)
+	}
+	return list
 }
 
 func (n *node) stop() {

@@ -170,13 +170,16 @@ func (o *outbound) prepare(d *session.Delivery) (out *delivery, declined bool) {
 			return nil, true
 		}
 	}
+	if d.Share == "" && !d.Retained && c.withholds(d) {
+		return nil, false
+	}
 	m := c.storedMessage(d.Subject, group, []byte(d.Reply), d.Header, d.Data)
 	if m == nil {
 		return nil, false
 	}
 	out = &delivery{
 		message: m, qos: d.QoS, id: d.Packet, dup: d.Dup, subIDs: d.IDs, waited: d.Waited,
-		retain: d.Retained || d.RetainAsPublished && m.retain,
+		fromRetained: d.Retained, retain: d.Retained || d.RetainAsPublished && m.retain,
 	}
 	if d.Share != "" && !out.expired() && !c.fits(out, len(out.data)) {
 		return nil, true

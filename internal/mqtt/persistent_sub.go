@@ -29,8 +29,8 @@ const (
 	optionRetainAsPublished packet.Options = 0x08
 )
 
-// resume restores the subscriptions that the client may still have, and returns those that wait for
-// retained messages. Live messages must be on hold.
+// resume restores the subscriptions, and returns those that wait for retained messages. One that the
+// permissions forbid stays, and gets nothing. Live messages must be on hold.
 func (s *stored) resume(list []session.Subscription) (catchUp []*subscription) {
 	t := &s.subs
 	t.mu.Lock()
@@ -46,7 +46,7 @@ func (s *stored) resume(list []session.Subscription) (catchUp []*subscription) {
 		if have.RetainAsPublished {
 			options |= optionRetainAsPublished
 		}
-		sub, err := s.c.subscribe(have.Filter, options, have.ID)
+		sub, err := s.c.subscribe(have.Filter, options, have.ID, len(have.Subjects))
 		if err != nil {
 			s.c.srv.warn("stored MQTT subscription removed", "account", s.c.acc.Name(), "mqtt_client", s.c.id, "filter", have.Filter, "reason", err)
 			t.remove(have.Filter, &u)
@@ -152,17 +152,15 @@ func (s *stored) store(list []request) bool {
 	return true
 }
 
-// recheck ends the stored subscriptions that new permissions forbid. It renews the shared ones, so that
-// the session offers them the messages again that the connection has declined.
+// recheck renews the shared subscriptions after a change of permissions, so that the session offers them
+// the messages again that the connection has declined.
 func (s *stored) recheck() {
 	t := &s.subs
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var u session.Update
-	for text, have := range t.byFilter {
-		if f, _ := topic.ParseFilter(text); s.c.client.MaySubscribe(f.Subject, f.Share) != nil { // it was valid when it was stored
-			t.remove(text, &u)
-		} else if have.Group != "" {
+	for _, have := range t.byFilter {
+		if have.Group != "" {
 			u.Subscribed = append(u.Subscribed, have)
 		}
 	}

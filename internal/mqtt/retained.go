@@ -122,7 +122,7 @@ func (c *conn) sendOneRetained(sub *subscription, stored *session.RetainedMessag
 // retainedDelivery returns the delivery of a retained message that matches the subscription.
 func (s *subscription) retainedDelivery(m *message) *delivery {
 	options, id := s.terms()
-	d := &delivery{message: m, qos: min(m.qos, options.QoS()), retain: true}
+	d := &delivery{message: m, qos: min(m.qos, options.QoS()), retain: true, fromRetained: true}
 	if id != 0 {
 		d.subIDs = []uint32{id}
 	}

@@ -49,6 +49,8 @@ type Options struct {
 	Version string
 	// Settle, if set, waits until the other nodes of a cluster know a client's new subscriptions.
 	Settle func(ctx context.Context, account string, persistent bool)
+	// Lost, if set, is called for each message that was acknowledged and then dropped. It must not block.
+	Lost func(cause Drop)
 
 	Log *slog.Logger // nil discards; a reload does not change it
 }
@@ -63,6 +65,7 @@ type Server struct {
 	retained atomic.Pointer[RetainedStore]
 	accounts sync.Map // *account by *broker.Account
 	counters counters
+	rights   rightsHistory
 }
 
 // account is what the connections of one account share.
@@ -88,7 +91,7 @@ func New(b *broker.Server, opts Options) *Server {
 func (s *Server) UseSessions(service session.Service) { s.sessions.Store(&service) }
 
 // Reload replaces the options. A connection keeps those that it began with, because CONNACK has told
-// its client some of them.
+// its client some of them. Call it after each reload of the broker.
 func (s *Server) Reload(o Options) {
 	const most = 1<<16 - 1
 	o.MaxAckPending = min(cmp.Or(o.MaxAckPending, DefaultMaxAckPending), most)
@@ -97,6 +100,22 @@ func (s *Server) Reload(o Options) {
 	o.MaxKeepAlive = min(o.MaxKeepAlive, most*time.Second)
 	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
 	s.opts.Store(&o)
+	s.rights.add(s.broker.Settings(), time.Now())
+}
+
+// SessionOptions returns the options with which the sessions serve s. Call it after [Server.UseRetained].
+func (s *Server) SessionOptions(limits session.Limits) session.Options {
+	o := session.Options{
+		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
+		Denied: func(user, subject string, age time.Duration) bool {
+			permitted, _ := s.rights.permitted(user, subject, age)
+			return !permitted
+		},
+	}
+	if store := s.retained.Load(); store != nil {
+		o.Retained = (*store).ReadRetained
+	}
+	return o
 }
 
 // account returns the state of a, and creates it on first use.

@@ -36,8 +36,12 @@ const (
 	DropWill     Drop = "will"      // a stream has not confirmed a will, which gets one attempt
 	DropNoTopic  Drop = "no_topic"  // no topic maps to the message's subject
 	DropTooLarge Drop = "too_large" // the message exceeds the subscriber's Maximum Packet Size
+	DropRevoked  Drop = "revoked"   // the subscriber has lost the permission for a message that was queued for it
 	DropShared   Drop = "shared"    // no persistent member of a shared subscription can get a message at QoS 0
 )
+
+// DropQueueFull is the cause for the messages that a full queue has dropped. The queues count these.
+const DropQueueFull Drop = "queue_full"
 
 // dropTexts has the log line for each cause.
 var dropTexts = map[Drop]string{
@@ -46,6 +50,7 @@ var dropTexts = map[Drop]string{
 	DropWill:     "a stream has not confirmed an MQTT will; check the stream's limits and state",
 	DropNoTopic:  "message not sent to MQTT subscribers: no topic maps to its subject; avoid /, + and # in the subject",
 	DropTooLarge: "message not sent to an MQTT subscriber: it exceeds the client's Maximum Packet Size",
+	DropRevoked:  "queued MQTT message dropped: the subscriber has lost the permission for it; check the user's permissions",
 	DropShared:   "QoS 0 message of a shared MQTT subscription dropped: no member can receive it; check their permissions and Maximum Packet Size",
 }
 
@@ -106,6 +111,13 @@ func (s *Server) dropped(cause Drop, args ...any) {
 	n.dropped[cause]++
 	n.mu.Unlock()
 	s.warn(dropTexts[cause], args...)
+}
+
+// lost reports the drop of a message that was acknowledged to its publisher.
+func (s *Server) lost(cause Drop) {
+	if report := s.opts.Load().Lost; report != nil {
+		report(cause)
+	}
 }
 
 // countHeld records that delta more messages are held.

@@ -71,7 +71,7 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 			options-- // the QoS is in the lowest bits
 		}
 		existed := c.subs[string(text)] != nil
-		sub, err := c.subscribe(string(text), c.stored.interim(string(text), options), id)
+		sub, err := c.subscribe(string(text), c.stored.interim(string(text), options), id, 0)
 		if err != nil {
 			if c.subs[string(text)] == nil { // it may have ended
 				changes = append(changes, request{text: string(text)})
@@ -121,9 +121,17 @@ func subackReason(err error) packet.Reason {
 	return packet.TopicFilterInvalid
 }
 
-// subscribe adds a subscription or replaces its terms. It sends nothing.
-func (c *conn) subscribe(text string, options packet.Options, id uint32) (*subscription, error) {
+// subscribe adds a subscription or replaces its terms. It sends nothing. stored is the number of the
+// subscription's subjects in a resumed session, or 0. It keeps them whatever the permissions.
+func (c *conn) subscribe(text string, options packet.Options, id uint32, stored int) (*subscription, error) {
 	f, err := c.permittedFilter(text)
+	if stored > 0 && errors.Is(err, broker.ErrSubscriptionDenied) {
+		c.srv.warn("stored MQTT subscription gets nothing until the permissions allow it again", "account", c.acc.Name(), "mqtt_client", c.id, "filter", text)
+		err = nil
+	}
+	if stored > 1 && err == nil {
+		f, err = topic.ParseFilter(text)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -172,24 +180,15 @@ func (c *conn) permittedFilter(text string) (topic.Filter, error) {
 	return f, err
 }
 
-// enterIndex adds the subscription's subjects to the account's index. It keeps those that are there.
-// Others may be gone because of a change of permissions.
+// enterIndex adds the subscription's subjects to the account's index, unless they are there.
 func (c *conn) enterIndex(sub *subscription) error {
 	f := sub.filter
-	for i, subject := range f.Subjects() {
-		if i < len(sub.places) && !sub.places[i].Closed() {
-			continue
-		}
+	for _, subject := range f.Subjects()[len(sub.places):] {
 		place, err := c.client.Subscribe(subject, f.Queue(), f.Share, sub)
-		switch {
-		case i > 0 && errors.Is(err, broker.ErrSubscriptionDenied):
-		case err != nil:
+		if err != nil {
 			return err
-		case i < len(sub.places):
-			sub.places[i] = place
-		default:
-			sub.places = append(sub.places, place)
 		}
+		sub.places = append(sub.places, place)
 	}
 	return nil
 }

@@ -121,9 +121,13 @@ func (s *Server) PublishWill(ctx context.Context, account string, w *session.Wil
 	select {
 	case lacks := <-done:
 		for _, l := range lacks {
+			s.lost(DropWill)
 			s.dropped(DropWill, "account", account, "subject", w.Subject, "stream", l.Stream.Name, "reason", l.Reason)
 		}
 	case <-ctx.Done():
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) { // after a stop the next start publishes a stored will
+			s.lost(DropWill)
+		}
 		s.dropped(DropWill, "account", account, "subject", w.Subject, "reason", reasonTimeout)
 	}
 }

@@ -265,7 +265,7 @@ func TestMQTTStoredFiltersObeyNewPermissions(t *testing.T) {
 		n.restart()
 		c = n.dial(lasting("c", 600), true)
 		n.gets(c, "allowed")
-		n.equal("UNSUBACK", c.Unsubscribe("r", "q/+"), []packet.Reason{packet.NoSubscriptionExisted, packet.Success})
+		n.equal("UNSUBACK", c.Unsubscribe("r", "q/+"), []packet.Reason{packet.Success, packet.Success})
 		n.equal("messages in the queue", len(n.stored(api.MQTTQueue)), 0)
 	})
 }

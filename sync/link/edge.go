@@ -45,6 +45,8 @@ type EdgeOptions struct {
 	Services []func(*session.Session)
 	// Disk returns the state of the streams' disk, for reports to the hub (nil: not reported).
 	Disk func() fleet.Disk
+	// MQTTLoss returns the recent losses of MQTT or nil, for reports to the hub. It may be nil.
+	MQTTLoss func() *fleet.MQTTLoss
 	// Live describes the live entries, for the status and for reports. It may be nil.
 	Live func() []fleet.Live
 	// Imports describes the imports, for the status and for reports. It may be nil.
@@ -139,7 +141,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, fmt.Errorf("link: %w", err)
 	}
 	e.observer = report.NewObserver(report.Options{
-		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
+		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
 		Step: c.Timing.Idle / session.WatchTicks, Ping: c.Timing.Ping, Linger: c.Linger,
 	})
 	return e, nil

@@ -24,6 +24,7 @@ type Collector struct {
 	live    []fleet.Live
 	imports []importReport
 	budget  *fleet.Budget
+	mqtt    *fleet.MQTTLoss
 	exports []*document // by export number minus 1; nil: not reported
 	clock   time.Time   // the edge's clock in its last report
 	at      time.Time   // when that report arrived
@@ -59,6 +60,7 @@ func (t *Collector) onReport(rest []byte) error {
 		}
 		t.disk, t.errors, t.clock, t.at = r.Disk, r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
 		t.live, t.imports, t.budget = acceptLive(r.Live), acceptImports(r.Imports), acceptBudget(r.Budget)
+		t.mqtt = r.MQTTLoss
 		return nil
 	}
 	x := r.Status
@@ -111,6 +113,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		e.Errors = append(e.Errors, fleet.Error{Time: here(err.Time), Text: err.Text})
 	}
 	addLive(e, t.live, now)
+	addMQTTLoss(e, t.mqtt, now)
 	addImports(e, t.imports)
 	e.Exports = make([]fleet.Export, 0, len(t.exports))
 	for _, r := range t.exports {

@@ -48,15 +48,16 @@ func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 // Options configure an [Observer].
 type Options struct {
 	Sender    *transfer.Sender
-	Exports   int                   // number of configured exports
-	Disk      func() fleet.Disk     // nil: the disk is not reported
-	Live      func() []fleet.Live   // the live entries; may be nil
-	Imports   func() []fleet.Import // may be nil
-	Budget    func() *fleet.Budget  // may be nil
-	LinkError func() fleet.Error    // the link's latest error; its text is empty if there was none
-	Step      time.Duration         // interval between observations
-	Ping      time.Duration         // interval between pings of an idle link
-	Linger    time.Duration         // see [transfer.SenderOptions]
+	Exports   int                    // number of configured exports
+	Disk      func() fleet.Disk      // nil: the disk is not reported
+	Live      func() []fleet.Live    // the live entries; may be nil
+	Imports   func() []fleet.Import  // may be nil
+	Budget    func() *fleet.Budget   // may be nil
+	MQTTLoss  func() *fleet.MQTTLoss // may be nil
+	LinkError func() fleet.Error     // the link's latest error; its text is empty if there was none
+	Step      time.Duration          // interval between observations
+	Ping      time.Duration          // interval between pings of an idle link
+	Linger    time.Duration          // see [transfer.SenderOptions]
 }
 
 // Observer watches the edge's exports, and keeps its hub informed.
@@ -154,6 +155,9 @@ func (o *Observer) state(now time.Time) []*document {
 	list := []*document{{Disk: &disk, Clock: now, Errors: Errors(o.opts.LinkError(), exports)}}
 	if o.opts.Live != nil {
 		list[0].Live = troubled(o.opts.Live())
+	}
+	if o.opts.MQTTLoss != nil {
+		list[0].MQTTLoss = o.opts.MQTTLoss()
 	}
 	if o.opts.Budget != nil {
 		list[0].Budget = o.opts.Budget()

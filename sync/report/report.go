@@ -33,6 +33,8 @@ type document struct {
 
 	Imports []importReport `json:"imports,omitempty"`
 	Budget  *fleet.Budget  `json:"budget,omitempty"`
+
+	MQTTLoss *fleet.MQTTLoss `json:"mqtt_loss,omitempty"`
 }
 
 // Limits of a report.
@@ -74,7 +76,7 @@ func (r *document) changeSince(r0 *document) int {
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
-	entries := max(liveChange(r0.Live, r.Live), importsChange(r0.Imports, r.Imports), budgetChange(r0.Budget, r.Budget))
+	entries := max(liveChange(r0.Live, r.Live), importsChange(r0.Imports, r.Imports), budgetChange(r0.Budget, r.Budget), mqttChange(r0.MQTTLoss, r.MQTTLoss))
 	switch {
 	case r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
 		return urgent

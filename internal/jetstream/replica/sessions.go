@@ -16,6 +16,7 @@ func (r *Replica) restoreSessions() error {
 	m, unreadable, err := session.Restore(session.Env{
 		Store: r.Store, Remove: r.Machine.Remove, Batch: r.env.SweepSlice,
 		MaxQueued: func() int { return session.MaxQueued(r.Machine.Config()) },
+		MaxBytes:  r.Machine.SessionsMaxBytes,
 	})
 	if len(unreadable) > 0 {
 		r.env.Log.Error("the state of MQTT sessions cannot be read and is quarantined; their clients get new sessions", "stream", r.ID.String(), "entries", len(unreadable))

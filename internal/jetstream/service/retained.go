@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strconv"
 	"sync"
+	"sync/atomic"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/command"
@@ -24,6 +25,8 @@ const maxLazy = 1 << 20
 // retained message at each connection or in each cycle, so it writes only what changes the stream.
 type Retainer struct {
 	in *Intake
+	// Fence is the sequence up to which a stored message is written again if it is repeated.
+	Fence atomic.Uint64
 
 	mu      sync.Mutex
 	pending map[string]int // the number of proposals without a result, by subject
@@ -108,7 +111,7 @@ func (r *Retainer) has(subject string, header, data []byte) bool {
 	if len(data) == 0 {
 		return errors.Is(err, storage.ErrNotFound)
 	}
-	return err == nil && bytes.Equal(old.Data, data) && bytes.Equal(old.Header, header)
+	return err == nil && old.Seq > r.Fence.Load() && bytes.Equal(old.Data, data) && bytes.Equal(old.Header, header)
 }
 
 // Await waits until the stream has applied the messages that were put before the call.

@@ -18,13 +18,16 @@ import (
 //
 //	sessions_connect.go   decides CONNECT
 //	sessions_conn.go      serves one connection
-//	sessions_timers.go    publishes wills and ends sessions
+//	sessions_timers.go    starts what is due: wills, and the ends of sessions
 //	sessions_queue.go     stores the messages that sessions subscribe to
+//	sessions_drops.go     counts and reports the messages that limits drop
+//	sessions_wills.go     publishes wills
 type Sessions struct {
 	*term
 	intake *Intake
 	ended  chan struct{} // closed with the service
 	began  time.Time
+	start  sessionsStart
 
 	// Guarded by the lock.
 	m        *session.Machine
@@ -53,6 +56,7 @@ func startSessions(t *term, in *Intake) *Sessions {
 		interest: map[interestKey]*interest{},
 	}
 	q.handlers = t.acc.NewHandlerSet(q.onPublish)
+	q.noteStart()
 	q.closeOrphans() // before any message, which would go in flight to a connection that is gone
 	q.m.Observe(q)
 	q.withdraw = q.handlers.ServeQueue(api.MQTTQueue, t.env.Leading)

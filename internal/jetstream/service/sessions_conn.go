@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"petiole/internal/jetstream/command"
@@ -187,7 +188,10 @@ func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]sess
 	for _, f := range flights {
 		d := session.Delivery{Step: session.StepRelease, Packet: f.Packet, QoS: f.QoS, Dup: f.Number <= c.resends, Retained: f.Retained}
 		if f.Seq != 0 {
-			msg, err := q.r.Store.Load(f.Seq)
+			msg, err := storage.Message{}, storage.ErrNotFound
+			if f.Seq != session.DroppedSeq {
+				msg, err = q.r.Store.Load(f.Seq)
+			}
 			_, damaged := storage.Damaged(err)
 			switch {
 			case errors.Is(err, storage.ErrNotFound), damaged && !q.r.Replicated, d.Dup && d.QoS == 0:
@@ -197,7 +201,10 @@ func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]sess
 			default:
 				e, _ := session.ReadEnvelope(msg.Header)
 				d.Message = session.Message{Subject: msg.Subject, Reply: e.Reply, Header: session.Unwrap(msg.Header), Data: msg.Data}
-				d.Step, d.Waited = session.StepPublish, max(time.Duration(now)-time.Duration(e.Millis)*time.Millisecond, 0).Truncate(time.Millisecond)
+				d.Step, d.Waited = session.StepPublish, waited(&e, now)
+				if strings.HasPrefix(e.Reply, "$JS.ACK.") { // older versions queued the deliveries of consumers
+					d.Step = session.StepSkip
+				}
 				if s.Mark(&d, f.Via); !f.Retained {
 					d.Share = f.Via
 				}
@@ -209,6 +216,11 @@ func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]sess
 		}
 	}
 	return list, nil
+}
+
+// waited returns how long a message has been queued at the time now, on the age clock.
+func waited(e *session.Envelope, now int64) time.Duration {
+	return max(time.Duration(now)-time.Duration(e.Millis)*time.Millisecond, 0).Truncate(time.Millisecond)
 }
 
 // Close implements [session.Conn].
@@ -239,7 +251,7 @@ func (c *sessionConn) Close(how session.Close) {
 		return
 	}
 	if due && (record.Epoch == 0 || q.confirm(context.Background()) == nil) { // a successor has the stored will
-		q.publishWill(c.will)
+		q.publishWill(c.will, 0)
 		if record.DropWill = true; record.Epoch != 0 {
 			_ = q.closeSession(record) // the will may then be repeated, as after a crash
 		}

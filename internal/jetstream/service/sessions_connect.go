@@ -85,7 +85,9 @@ type predecessor struct {
 	epoch   uint64        // of the stored session; 0: none
 	resumed bool          // the session continues
 	will    *session.Will // is due now
-	adds    bool          // the CONNECT adds a persistent session, and counts in Sessions.creating
+	// willEpoch is that of the will's connection, or 0 if that was still open.
+	willEpoch uint64
+	adds      bool // the CONNECT adds a persistent session, and counts in Sessions.creating
 }
 
 // Connect implements [session.Service.Connect] for the queue's account.
@@ -99,7 +101,7 @@ func (q *Sessions) Connect(ctx context.Context, req *session.Connect, client ses
 	if err != nil {
 		return nil, nil, err
 	}
-	q.publishWill(old.will) // before the record that forgets it
+	q.publishWill(old.will, old.willEpoch) // before the record that forgets it
 	c := &sessionConn{q: q, client: client, id: req.ClientID, owner: req.Owner, will: req.Will, persistent: old.resumed || req.Expiry > 0}
 	if c.persistent {
 		err = q.storeSession(c, req, old)
@@ -142,11 +144,11 @@ func (q *Sessions) takeOver(req *session.Connect) (old predecessor, err error) {
 	now := q.now()
 	if s != nil {
 		end, ends := sessionEnd(s)
-		old.epoch, old.will = s.Epoch, s.Will
+		old.epoch, old.will, old.willEpoch = s.Epoch, s.Will, s.Epoch
 		old.resumed = stored && !req.Clean && s.Expiry > 0 && (!ends || end > now)
 	}
 	if c != nil {
-		old.epoch, old.will = cmp.Or(c.epoch, old.epoch), c.will
+		old.epoch, old.will, old.willEpoch = cmp.Or(c.epoch, old.epoch), c.will, 0
 		c.end(session.ErrTakenOver)
 	}
 	if w := old.will; req.Again || old.resumed && w != nil && w.Delay > 0 && (s.Connected || willDue(s) > now) {
@@ -238,6 +240,6 @@ func (q *Sessions) Remove(ctx context.Context, id string) error {
 	}
 	epoch, will := s.Epoch, s.Will
 	q.r.Unlock()
-	q.publishWill(will)
+	q.publishWill(will, epoch)
 	return q.closeSession(&command.SessionClose{Epoch: epoch, DropWill: true})
 }

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -14,7 +13,10 @@ import (
 // maxDirect is the most bytes of shared QoS 0 messages that wait for one connection.
 const maxDirect = 1 << 20
 
-type interestKey struct{ subject, group string }
+type interestKey struct {
+	subject, group string
+	connected      bool // the sessions are connected members of the group
+}
 
 // interest is one subscription in the broker, for any number of sessions.
 type interest struct {
@@ -23,12 +25,21 @@ type interest struct {
 }
 
 // Subscribed implements [session.Observer].
-func (q *Sessions) Subscribed(sub *session.Subscription, delta int) {
+func (q *Sessions) Subscribed(sub *session.Subscription, delta int) { q.addInterest(sub, false, delta) }
+
+// Connected implements [session.Observer].
+func (q *Sessions) Connected(sub *session.Subscription, delta int) { q.addInterest(sub, true, delta) }
+
+func (q *Sessions) addInterest(sub *session.Subscription, connected bool, delta int) {
+	subscribe := q.handlers.Handle
+	if connected {
+		subscribe = q.handlers.HandleConnected
+	}
 	for _, subject := range sub.Subjects {
-		key := interestKey{subject, sub.Group}
+		key := interestKey{subject, sub.Group, connected}
 		in := q.interest[key]
 		if in == nil {
-			handle, err := q.handlers.Handle(subject, sub.Group)
+			handle, err := subscribe(subject, sub.Group)
 			if err != nil { // an invalid subject matches nothing
 				continue
 			}
@@ -42,10 +53,10 @@ func (q *Sessions) Subscribed(sub *session.Subscription, delta int) {
 	}
 }
 
-// onPublish handles a message that sessions subscribe to.
+// onPublish handles a publication that sessions subscribe to.
 func (q *Sessions) onPublish(m *broker.Msg) {
 	groups, plain := m.Groups()
-	subject, qos := m.RoutedTo(), session.QoS(m.Header)
+	subject, qos := m.Subject, session.QoS(m.Header)
 	if qos == 0 && len(groups) == 0 || session.Wrapped(m.Header) { // a consumer of the queue must not feed it
 		return
 	}
@@ -163,64 +174,5 @@ func (q *Sessions) sweep() {
 	if !q.sweeping && q.m.Sweeping() {
 		q.sweeping = q.env.Order.ProposeLazy(q.r.Group, nil, new(command.SessionSweep).AppendTo(nil)) == nil
 		q.kick()
-	}
-}
-
-// The reasons for a drop: the limit that it names, and the remedy.
-var (
-	fullSubscription = dropReason{"max_queued", "reconnect the client, remove its session, or raise mqtt.max_queued"}
-	fullQueue        = dropReason{"max_queue_store", "remove the sessions of clients that are gone, raise mqtt.max_queue_store, or free disk space"}
-	slowMembers      = dropReason{"slow_consumer", "add members to the shared subscription, or publish at QoS 1"}
-)
-
-type dropReason struct{ limit, remedy string }
-
-// dropReportEvery is the least time between two reports of drops.
-const dropReportEvery = time.Minute
-
-// drops collects dropped messages for the next report.
-type drops struct {
-	total   uint64
-	pending map[dropReason]*api.MQTTDropped
-	timer   *time.Timer
-	next    time.Time // no report before this time
-}
-
-func (d *drops) stop() {
-	if d.timer != nil {
-		d.timer.Stop()
-	}
-}
-
-// Dropped implements [session.Observer].
-func (q *Sessions) Dropped(filter string) {
-	if filter == "" {
-		q.dropped(fullQueue, "")
-	} else {
-		q.dropped(fullSubscription, filter)
-	}
-}
-
-func (q *Sessions) dropped(why dropReason, filter string) {
-	d := &q.drops
-	if d.total++; d.pending == nil {
-		d.pending = map[dropReason]*api.MQTTDropped{}
-		d.timer = time.AfterFunc(max(time.Until(d.next), time.Second), q.reportDrops)
-	}
-	if d.pending[why] == nil {
-		d.pending[why] = &api.MQTTDropped{Limit: why.limit, Filter: filter}
-	}
-	d.pending[why].Messages++
-}
-
-func (q *Sessions) reportDrops() {
-	q.r.Lock()
-	pending := q.drops.pending
-	q.drops.pending, q.drops.next = nil, time.Now().Add(dropReportEvery)
-	q.r.Unlock()
-	for why, doc := range pending {
-		q.env.Log.Warn(fmt.Sprintf("messages for MQTT sessions were dropped; %s", why.remedy),
-			"account", q.acc.Name(), "limit", doc.Limit, "filter", doc.Filter, "messages", doc.Messages)
-		q.acc.Announce(api.MQTTDroppedType, api.MQTTDroppedSubject, doc)
 	}
 }

@@ -54,6 +54,7 @@ func (q *Sessions) Closed(s *session.Session) {
 
 // Wake starts the timers that waited for the engine to serve MQTT.
 func (q *Sessions) Wake() {
+	q.findRetainedStart()
 	q.r.Lock()
 	defer q.r.Unlock()
 	for s := range q.m.All() {
@@ -104,7 +105,7 @@ func (q *Sessions) settle(id string) {
 	if record == nil {
 		return
 	}
-	q.publishWill(will)
+	q.publishWill(will, record.Epoch)
 	for errors.Is(q.closeSession(record), session.ErrUnavailable) && q.pause() { // keep the claim, or the will would be published again
 	}
 }
@@ -139,11 +140,4 @@ func (q *Sessions) due(id string) (*command.SessionClose, *session.Will) {
 		return &command.SessionClose{Epoch: s.Epoch, At: s.ClosedAt, Expiry: s.Expiry, DropWill: true}, s.Will
 	}
 	return nil, nil
-}
-
-// publishWill makes one attempt to publish w, which may be nil. The caller holds no lock.
-func (q *Sessions) publishWill(w *session.Will) {
-	if publish := q.options().PublishWill; w != nil && publish != nil {
-		publish(q.env.Life.Context(), q.acc.Name(), w)
-	}
 }

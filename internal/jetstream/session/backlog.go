@@ -18,7 +18,11 @@ type backlog struct {
 	group    string
 	floor    uint64 // messages below this sequence were dropped, or taken by a member of the group
 
+	owner    string // the user of all members, if oneOwner is set
+	oneOwner bool
+
 	entries  []entry // ascending
+	bytes    uint64  // the size of their messages
 	returned []offer // ascending, and below the floor; see shared.go
 	caughtUp int32   // cursors after the last entry
 	members  int
@@ -27,6 +31,7 @@ type backlog struct {
 
 type entry struct {
 	seq     uint64
+	size    uint32
 	cursors int32 // subscriptions that take this message next
 	qos     byte
 }
@@ -69,7 +74,7 @@ func (m *Machine) join(sub *subscription) (created bool) {
 	}
 	b := m.backlogs[key]
 	if created = b == nil; created {
-		b = &backlog{key: key, filter: sub.Filter, group: sub.Group}
+		b = &backlog{key: key, filter: sub.Filter, group: sub.Group, owner: sub.session.Owner, oneOwner: sub.Group == ""}
 		if m.backlogs[key] = b; b.group == "" {
 			b.subjects = sub.Subjects
 		}
@@ -78,6 +83,7 @@ func (m *Machine) join(sub *subscription) (created bool) {
 		}
 	}
 	b.members++
+	b.oneOwner = b.oneOwner && b.owner == sub.session.Owner
 	sub.backlog = b
 	m.announce(sub, 1)
 	return created
@@ -116,6 +122,7 @@ func (m *Machine) leave(sub *subscription) {
 func (m *Machine) pop(b *backlog) {
 	e := b.entries[0]
 	b.entries = removeAt(b.entries, 0)
+	b.bytes -= uint64(e.size)
 	*b.cursors(0) += e.cursors
 	m.release(e.seq)
 }
@@ -163,9 +170,10 @@ func (m *Machine) backlogsOf(subj string, e *Envelope) []*backlog {
 // push appends a message, unless it is the last entry already.
 func (m *Machine) push(b *backlog, seq uint64, qos byte) {
 	if n := len(b.entries); n == 0 || b.entries[n-1].seq != seq {
-		b.entries = append(b.entries, entry{seq: seq, cursors: b.caughtUp, qos: qos})
+		size := m.retain(seq)
+		b.entries = append(b.entries, entry{seq: seq, size: size, cursors: b.caughtUp, qos: qos})
 		b.caughtUp = 0
-		m.refs[seq]++
+		b.bytes += uint64(size)
 	}
 }
 
@@ -200,13 +208,7 @@ func (m *Machine) enqueue(msg *storage.Message) {
 			m.share(b, msg.Seq)
 		}
 		for most := m.env.MaxQueued(); len(b.returned)+len(b.entries) > most; {
-			if len(b.returned) > 0 {
-				m.removeReturned(b, 0)
-			} else {
-				m.setFloor(b, b.entries[0].seq+1)
-				m.pop(b)
-			}
-			m.dropped(b.filter)
+			m.dropOldest(b, false)
 		}
 	}
 }
@@ -224,7 +226,7 @@ func (m *Machine) enqueueRetained(seq uint64, e *Envelope) {
 }
 
 func (m *Machine) launch(s *Session, f flight) {
-	m.refs[f.seq]++
+	m.retain(f.seq)
 	s.launch(f)
 	m.touch(s)
 }
@@ -295,8 +297,8 @@ func (m *Machine) takeAll(sub *subscription) {
 	s := sub.session
 	for seq := m.oldestWaiting(s); sub.waiting; seq = m.oldestWaiting(s) {
 		if b := sub.backlog; len(s.flights) >= maxInFlight-MaxPush {
-			for range b.entries[b.find(sub.next):] {
-				m.dropped(sub.Filter)
+			for _, e := range b.entries[b.find(sub.next):] {
+				m.dropped(Drop{Seq: e.seq, Filter: sub.Filter, Owner: s.Owner, OneOwner: true})
 			}
 			return
 		}

@@ -204,4 +204,15 @@ type Options struct {
 	// HoldWills, if set, delays the wills of stored sessions until it is closed. A CONNECT still publishes
 	// the will of its client ID at once.
 	HoldWills <-chan struct{}
+	// Retained, if set, reads the retained messages, whichever node leads them. With it, the will of a
+	// connection from before the service's start never replaces a message that was retained since.
+	Retained func(account string, q RetainedQuery) (RetainedPage, error)
+
+	// The following functions may be nil. They run under the queue's lock, and must not block.
+
+	// Denied reports whether the user is known to have lacked the permission for a message when that was
+	// published, age ago. Dropping such a message is no loss.
+	Denied func(user, subject string, age time.Duration) bool
+	// Lost is called for each acknowledged message that a limit has dropped.
+	Lost func()
 }

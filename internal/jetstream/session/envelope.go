@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"strconv"
+	"time"
 
 	"petiole/internal/wire"
 )
@@ -15,6 +16,8 @@ const (
 	HeaderQoS = "Nmqtt-Pub"
 	// HeaderOrigin holds the [Origin] of a publisher that has a No Local subscription.
 	HeaderOrigin = "Nmqtt-From"
+	// HeaderExpiry holds the seconds after which a message expires.
+	HeaderExpiry = "Nmqtt-Expiry"
 )
 
 // QoS returns the QoS with which a message was published.
@@ -23,6 +26,13 @@ func QoS(header []byte) byte {
 		return v[0] - '0'
 	}
 	return 0
+}
+
+// Expired reports whether a message has expired at the given age.
+func Expired(header []byte, age time.Duration) bool {
+	v, _ := wire.HeaderValue(header, HeaderExpiry)
+	seconds, err := strconv.ParseUint(string(v), 10, 32)
+	return err == nil && age/time.Second >= max(time.Duration(seconds), 1)
 }
 
 // Origin returns the value of [HeaderOrigin] for a client ID.

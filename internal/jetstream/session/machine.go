@@ -25,9 +25,21 @@ type Observer interface {
 	Closed(s *Session)
 	// Subscribed reports that a subscription which needs the queue was added (1) or removed (-1).
 	Subscribed(sub *Subscription, delta int)
-	// Dropped reports that a limit has dropped a message which a session needed. filter is that of
-	// the full subscription, or empty if the whole queue was full.
-	Dropped(filter string)
+	// Connected reports that a shared subscription of a connected session was added (1) or removed (-1), or
+	// that its session has connected or left.
+	Connected(sub *Subscription, delta int)
+	// Dropped reports that a limit has dropped a message for which a session waited.
+	Dropped(d Drop)
+}
+
+// Drop describes a message that a limit has dropped.
+type Drop struct {
+	Seq    uint64 // the message is still stored during the call, unless this is 0
+	Filter string // of the subscription that has lost the message; may be empty
+	Full   bool   // the whole queue was full, and not only the subscription's backlog
+	// Owner is the user of the sessions that have lost the message, if OneOwner is set.
+	Owner    string
+	OneOwner bool
 }
 
 // Env is what a machine needs from its stream.
@@ -39,6 +51,9 @@ type Env struct {
 	Batch int
 	// MaxQueued returns [Limits.MaxQueued]. Its result must depend only on the log.
 	MaxQueued func() int
+	// MaxBytes returns [Limits.MaxStore], or 0 while the stream itself removes its oldest messages at that
+	// limit. Its result must depend only on the log.
+	MaxBytes func() uint64
 }
 
 // Machine holds the sessions of one queue. It is not safe for concurrent use.
@@ -76,6 +91,20 @@ func (m *Machine) Observe(o Observer) {
 func (m *Machine) announce(sub *subscription, delta int) {
 	if m.obs != nil && sub.backlog != nil {
 		m.obs.Subscribed(&sub.Subscription, delta)
+		if sub.Group != "" && sub.session.Connected {
+			m.obs.Connected(&sub.Subscription, delta)
+		}
+	}
+}
+
+func (m *Machine) setConnected(s *Session, connected bool) {
+	delta := int(bit(connected)) - int(bit(s.Connected))
+	s.setConnected(connected)
+	if m.obs == nil || delta == 0 {
+		return
+	}
+	for _, sub := range s.shared {
+		m.obs.Connected(&sub.Subscription, delta)
 	}
 }
 
@@ -134,20 +163,20 @@ func (m *Machine) Changed(stored uint64) error {
 	}
 	switch msg, err := m.env.Store.Load(stored); {
 	case errors.Is(err, storage.ErrNotFound): // it is larger than the whole queue
-		m.dropped("")
+		m.dropped(Drop{Full: true})
 	case err != nil:
 		return fmt.Errorf("reading the new message %d: %w", stored, err)
 	default:
-		m.refs[stored] = 1
+		m.refs[stored] = ref{1, uint32(msg.Size())}
 		m.enqueue(&msg)
 		m.release(stored)
 	}
 	return m.collect()
 }
 
-func (m *Machine) dropped(filter string) {
+func (m *Machine) dropped(d Drop) {
 	if m.obs != nil {
-		m.obs.Dropped(filter)
+		m.obs.Dropped(d)
 	}
 }
 
@@ -172,7 +201,7 @@ func (m *Machine) connect(c *command.SessionConnect) bool {
 	s.window = min(int(c.Window), maxInFlight-MaxPush)
 	m.byEpoch[s.Epoch] = s
 	m.touch(s)
-	s.setConnected(true)
+	m.setConnected(s, true)
 	m.fill(s)
 	return true
 }
@@ -197,7 +226,7 @@ func (m *Machine) close(c *command.SessionClose) bool {
 		s.Will = nil
 	}
 	s.Expiry, s.ClosedAt = c.Expiry, c.At
-	s.setConnected(false)
+	m.setConnected(s, false)
 	if m.touch(s); m.obs != nil {
 		m.obs.Closed(s)
 	}

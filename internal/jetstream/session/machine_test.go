@@ -38,6 +38,7 @@ type queue struct {
 	t                  *testing.T
 	store              *keyed
 	maxQueued, maxMsgs int
+	maxBytes           uint64
 	interest           int
 	drops              []string
 }
@@ -51,7 +52,8 @@ func newQueue(t *testing.T, maxQueued, maxMsgs int) *queue {
 func (q *queue) Ready(*Session)                        {}
 func (q *queue) Closed(*Session)                       {}
 func (q *queue) Subscribed(_ *Subscription, delta int) { q.interest += delta }
-func (q *queue) Dropped(filter string)                 { q.drops = append(q.drops, filter) }
+func (q *queue) Connected(_ *Subscription, delta int)  { q.interest += delta << 16 }
+func (q *queue) Dropped(d Drop)                        { q.drops = append(q.drops, d.Filter) }
 
 func (q *queue) check(err error) {
 	q.t.Helper()
@@ -69,7 +71,8 @@ func (q *queue) restore() {
 			}
 		}
 	}
-	m, unreadable, err := Restore(Env{Store: q.store, Batch: 3, MaxQueued: func() int { return q.maxQueued }, Remove: func(seq uint64) error {
+	maxBytes := func() uint64 { return q.maxBytes }
+	m, unreadable, err := Restore(Env{Store: q.store, Batch: 3, MaxBytes: maxBytes, MaxQueued: func() int { return q.maxQueued }, Remove: func(seq uint64) error {
 		_, err := q.store.Remove(seq)
 		return err
 	}})
@@ -139,6 +142,9 @@ func walk(t *testing.T, seed uint64) {
 		maxQueued, maxMsgs = 4+r.IntN(8), 8+r.IntN(16)
 	}
 	live, twin := newQueue(t, maxQueued, maxMsgs), newQueue(t, maxQueued, maxMsgs)
+	if seed%4 == 3 {
+		live.maxBytes, twin.maxBytes = uint64(40*maxMsgs), uint64(40*maxMsgs)
+	}
 	both := func(fn func(*queue)) { fn(live); fn(twin) }
 	apply := func(c interface{ AppendTo([]byte) []byte }) { both(func(q *queue) { q.apply(c) }) }
 	filters := []Subscription{
@@ -297,6 +303,27 @@ func TestLimitsDropTheOldestAndSaySo(t *testing.T) {
 	q.apply(&Update{Epoch: epoch, Completed: []uint16{1}})
 	q.connect("c", 9)
 	equal(t, "in flight", q.seqs("c"), []uint64{3, 4, 5, 6})
+}
+
+func TestLargestBacklogGivesWay(t *testing.T) {
+	for name, window := range map[string]uint16{"in its backlog": 1, "in flight": 99} {
+		t.Run(name, func(t *testing.T) {
+			q := newQueue(t, 99, 99)
+			q.apply(&command.SessionClose{Epoch: q.connect("valve", 9, sub(1, "cmd")), Expiry: Never})
+			q.connect("laptop", window, sub(1, ">"))
+			q.publish("cmd", Envelope{QoS: 1})
+			q.maxBytes = 8 * q.store.State().Bytes
+			for range 30 {
+				q.publish("cam", Envelope{QoS: 1})
+				equal(t, "the queue is within its limit", q.store.State().Bytes <= q.maxBytes, true)
+			}
+			q.restore()
+			q.connect("valve", 9)
+			equal(t, "the command waits", []any{q.seqs("valve"), q.store.Has(1), q.store.Has(31)}, []any{[]uint64{1}, true, true})
+			equal(t, "the laptop's drops and messages", len(q.drops)+int(q.store.State().Msgs) >= 31, true)
+			equal(t, "the valve has a drop", slices.Contains(q.drops, "cmd"), false)
+		})
+	}
 }
 
 func TestLowerQoSKeepsQueuedMessages(t *testing.T) {

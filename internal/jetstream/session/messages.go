@@ -7,60 +7,93 @@ import (
 
 // messages counts the references to the stream's messages.
 type messages struct {
-	// refs has, for each stored message, the number of backlogs and flights that refer to it.
-	refs    map[uint64]int32
-	garbage []uint64 // messages without references; some may be gone already
-	first   uint64   // the stream's first sequence
-	gone    int      // messages that the stream has removed from its front since all backlogs were trimmed
+	refs    map[uint64]ref // has each stored message
+	garbage []uint64       // messages without references; some may be gone already
+	first   uint64         // the stream's first sequence
+	gone    int            // messages that the stream has removed from its front since all backlogs were trimmed
+}
+
+type ref struct {
+	n    int32 // the backlogs and flights that refer to the message
+	size uint32
+}
+
+// retain adds a reference to a stored message, and returns its size.
+func (m *Machine) retain(seq uint64) (size uint32) {
+	r := m.refs[seq]
+	r.n++
+	m.refs[seq] = r
+	return r.size
 }
 
 // release drops a reference. The message may be gone already.
 func (m *Machine) release(seq uint64) {
-	n, ok := m.refs[seq]
+	r, ok := m.refs[seq]
 	if !ok {
 		return
 	}
-	if m.refs[seq] = n - 1; n == 1 {
+	r.n--
+	m.refs[seq] = r
+	if r.n == 0 {
 		m.garbage = append(m.garbage, seq)
 	}
 }
 
-// Sweeping reports whether messages remain that no session needs. Each record removes some.
-func (m *Machine) Sweeping() bool { return len(m.garbage) > 0 }
+// Sweeping reports whether messages remain that no session needs, or that exceed the queue's limit. Each
+// record removes some.
+func (m *Machine) Sweeping() bool { return len(m.garbage) > 0 || m.overfull() }
 
-// collect removes the oldest messages without references, up to the limit for one record.
+// collect removes the messages without references, and then those beyond the queue's limit, up to the
+// limit for one record.
 func (m *Machine) collect() error {
-	if len(m.garbage) > m.env.Batch && !slices.IsSorted(m.garbage) {
+	left, err := m.removeGarbage(m.env.Batch)
+	if err != nil || !m.overfull() {
+		return err
+	}
+	most := m.env.MaxBytes()
+	return m.evict(most-most/evictSlack, left)
+}
+
+// removeGarbage removes the oldest messages without references, at most n. It returns what is left of n.
+func (m *Machine) removeGarbage(n int) (left int, err error) {
+	if len(m.garbage) > n && !slices.IsSorted(m.garbage) {
 		slices.Sort(m.garbage) // a restored machine must choose the same messages
 	}
-	n := 0
-	for left := m.env.Batch; n < len(m.garbage) && left > 0; n++ {
-		seq := m.garbage[n]
+	i := 0
+	for left = n; i < len(m.garbage) && left > 0; i++ {
+		seq := m.garbage[i]
 		if _, stored := m.refs[seq]; !stored {
 			continue
 		}
 		if err := m.env.Remove(seq); err != nil {
-			return err
+			return 0, err
 		}
 		delete(m.refs, seq)
 		left--
 	}
-	if n < len(m.garbage) {
-		m.garbage = m.garbage[n:]
+	if i < len(m.garbage) {
+		m.garbage = m.garbage[i:]
 	} else {
 		m.garbage = m.garbage[:0]
 	}
 	m.first = m.env.Store.State().First
-	return nil
+	return left, nil
 }
 
 // minQueue is the size in bytes up to which a queue may grow on a full disk.
 const minQueue = 1 << 20
 
-// free drops the oldest messages until n bytes are free, within the limit for one record.
+// free drops messages until n bytes are free, within the limit for one record.
 func (m *Machine) free(n uint64) error {
 	st := m.env.Store.State()
 	most := max(st.Bytes-min(n, st.Bytes), minQueue)
+	if m.env.MaxBytes() > 0 {
+		left, err := m.removeGarbage(m.env.Batch)
+		if err != nil {
+			return err
+		}
+		return m.evict(most, left)
+	}
 	for left := m.env.Batch; st.Bytes > most && left > 0; left-- {
 		if err := m.env.Remove(st.First); err != nil {
 			return err
@@ -85,21 +118,21 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 	if m.first = st.First; len(m.refs) == want {
 		return
 	}
-	forget := func(seq uint64, refs int32) {
-		if delete(m.refs, seq); refs > 0 && full {
-			m.dropped("")
+	forget := func(seq uint64, r ref) {
+		if delete(m.refs, seq); r.n > 0 && full {
+			m.dropped(Drop{Full: true})
 		}
 		m.gone++
 	}
 	if st.First-from <= uint64(len(m.refs)) || full {
 		for seq := from; seq < st.First && len(m.refs) > want; seq++ {
-			if refs, ok := m.refs[seq]; ok {
-				forget(seq, refs)
+			if r, ok := m.refs[seq]; ok {
+				forget(seq, r)
 			}
 		}
 	}
 	if len(m.refs) != want {
-		maps.DeleteFunc(m.refs, func(seq uint64, _ int32) bool { return !m.env.Store.Has(seq) })
+		maps.DeleteFunc(m.refs, func(seq uint64, _ ref) bool { return !m.env.Store.Has(seq) })
 		for _, b := range m.backlogs {
 			m.prune(b)
 		}
@@ -115,12 +148,14 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 func (m *Machine) prune(b *backlog) {
 	kept, moved := b.entries[:0], int32(0)
 	for _, e := range b.entries {
-		if moved += e.cursors; m.refs[e.seq] > 0 {
+		if moved += e.cursors; m.refs[e.seq].n > 0 {
 			e.cursors, moved = moved, 0
 			kept = append(kept, e)
+		} else {
+			b.bytes -= uint64(e.size)
 		}
 	}
 	b.entries = kept
 	b.caughtUp += moved
-	b.returned = slices.DeleteFunc(b.returned, func(o offer) bool { return m.refs[o.seq] == 0 })
+	b.returned = slices.DeleteFunc(b.returned, func(o offer) bool { return m.refs[o.seq].n == 0 })
 }

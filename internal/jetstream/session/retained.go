@@ -40,6 +40,8 @@ type RetainedQuery struct {
 	// Max is the most messages in the page. A page also ends after about a megabyte. With 0 the query only finds
 	// Through, and has no next page if the stream never had a message.
 	Max int
+	// Fence makes each later message get a place after Through, even if it repeats the stored one.
+	Fence bool
 }
 
 // RetainedPage is the answer to a [RetainedQuery].

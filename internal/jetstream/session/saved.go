@@ -33,7 +33,7 @@ func Restore(env Env) (m *Machine, unreadable []storage.KV, err error) {
 		env: env, sessions: map[string]*Session{}, byEpoch: map[uint64]*Session{}, backlogs: map[string]*backlog{},
 		dirty: map[string]struct{}{}, dirtyFloors: map[string]struct{}{},
 	}
-	m.refs, m.first = map[uint64]int32{}, env.Store.State().First
+	m.refs, m.first = map[uint64]ref{}, env.Store.State().First
 	saved := map[string]backlog{}
 	err = env.Store.KVs(prefix, func(key string, value []byte) error {
 		r := varint.NewReader(value)
@@ -68,7 +68,7 @@ func (m *Machine) rebuild() error {
 	from := map[*backlog]uint64{} // the lowest cursor of each unshared backlog
 	m.eachCursor(func(sub *subscription) { from[sub.backlog] = min(sub.next, cmp.Or(from[sub.backlog], math.MaxUint64)) })
 	visit := func(msg storage.Message) bool {
-		m.refs[msg.Seq] = 0
+		m.refs[msg.Seq] = ref{size: uint32(msg.Size())}
 		if e, ok := ReadEnvelope(msg.Header); ok && e.Epoch == 0 {
 			for _, b := range m.backlogsOf(msg.Subject, &e) {
 				if msg.Seq >= max(b.floor, from[b]) {
@@ -81,7 +81,7 @@ func (m *Machine) rebuild() error {
 	for next := m.first; m.env.Store.State().Msgs > 0; {
 		err := m.env.Store.Range(next, visit)
 		if seq, damaged := storage.Damaged(err); damaged && seq >= next { // the store reports the damage
-			m.refs[seq], next = 0, seq+1
+			m.refs[seq], next = ref{}, seq+1
 			continue
 		}
 		if err != nil {
@@ -93,18 +93,18 @@ func (m *Machine) rebuild() error {
 	for _, s := range m.sessions {
 		for _, f := range s.flights {
 			if _, stored := m.refs[f.seq]; stored {
-				m.refs[f.seq]++
+				m.retain(f.seq)
 			}
 		}
 	}
 	for _, b := range m.backlogs {
 		b.returned = slices.DeleteFunc(b.returned, m.isGone)
 		for _, o := range b.returned {
-			m.refs[o.seq]++
+			m.retain(o.seq)
 		}
 	}
-	for seq, n := range m.refs {
-		if n == 0 {
+	for seq, r := range m.refs {
+		if r.n == 0 {
 			m.garbage = append(m.garbage, seq)
 		}
 	}

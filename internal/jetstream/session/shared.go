@@ -113,7 +113,7 @@ func (m *Machine) giveBack(f *flight, changed []*backlog) []*backlog {
 	}
 	l.declined = slices.DeleteFunc(l.declined, func(epoch uint64) bool { return m.byEpoch[epoch] == nil })
 	b.returned = slices.Insert(b.returned, b.findReturned(l.seq), l.offer)
-	m.refs[l.seq]++
+	m.retain(l.seq)
 	m.dirtyFloors[b.key] = struct{}{}
 	for _, sub := range b.online {
 		sub.unseen = min(sub.unseen, l.seq)

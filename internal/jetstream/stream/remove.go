@@ -65,7 +65,16 @@ func (m *Machine) exceeds(st *storage.State, msgs, bytes uint64) bool {
 		return false // with discard new, even lowered limits remove nothing
 	}
 	return cfg.MaxMsgs > 0 && st.Msgs > max(uint64(cfg.MaxMsgs), msgs) ||
-		cfg.MaxBytes > 0 && st.Bytes > max(uint64(cfg.MaxBytes), bytes)
+		cfg.MaxBytes > 0 && st.Bytes > max(uint64(cfg.MaxBytes), bytes) && m.SessionsMaxBytes() == 0
+}
+
+// SessionsMaxBytes returns max_bytes if the stream is a queue whose MQTT sessions enforce that limit, and
+// otherwise 0. They know which messages to drop. Under older rules the stream removes its oldest ones.
+func (m *Machine) SessionsMaxBytes() uint64 {
+	if m.rules < RulesFourth || m.cfg.Name != api.MQTTQueue || !m.cfg.IsMQTT() {
+		return 0
+	}
+	return uint64(max(m.cfg.MaxBytes, 0))
 }
 
 // enforceTotals removes the oldest messages above the stream's limits. size is the size of the

@@ -1,0 +1,118 @@
+package app
+
+import (
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/mqtt"
+	"petiole/storage"
+	"petiole/storage/metadb"
+)
+
+// The place of the record in the meta database.
+const (
+	mqttBucket  = "mqtt"
+	mqttLossKey = "loss"
+)
+
+// maxLossPause is the longest time between two writes of the record. The first loss is written at once. The
+// pauses then double, so that a queue which stays full does not wear the flash.
+const maxLossPause = time.Minute
+
+// mqttLosses counts the acknowledged MQTT messages that this node has dropped, also across restarts.
+type mqttLosses struct {
+	meta *metadb.DB
+	log  *slog.Logger
+
+	saving sync.Mutex // orders the writes; taken before mu
+
+	mu    sync.Mutex
+	loss  fleet.MQTTLoss
+	dirty bool
+	timer *time.Timer // set while writes must pause
+	pause time.Duration
+}
+
+func openMQTTLosses(meta *metadb.DB, log *slog.Logger) *mqttLosses {
+	l := &mqttLosses{meta: meta, log: log}
+	doc, err := meta.Get(mqttBucket, mqttLossKey)
+	if err == nil {
+		err = json.Unmarshal(doc, &l.loss)
+	}
+	if err != nil && !errors.Is(err, storage.ErrNotFound) {
+		log.Warn("the count of dropped MQTT messages cannot be read, and starts from zero", "err", err)
+	}
+	return l
+}
+
+// add counts one message. It does not block.
+func (l *mqttLosses) add(cause mqtt.Drop) {
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.loss.Recent(now) {
+		l.loss.Msgs = 0
+	}
+	l.loss, l.dirty = fleet.MQTTLoss{Msgs: l.loss.Msgs + 1, Last: now.UTC().Truncate(time.Second), Cause: string(cause)}, true
+	if l.timer == nil {
+		l.pause, l.timer = 100*time.Millisecond, time.AfterFunc(0, l.tick)
+	}
+}
+
+func (l *mqttLosses) tick() {
+	wrote := l.save()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !wrote && !l.dirty {
+		l.timer = nil
+		return
+	}
+	l.timer.Reset(l.pause)
+	l.pause = min(2*l.pause, maxLossPause)
+}
+
+// save writes the record if it has changed, and reports whether it had.
+func (l *mqttLosses) save() bool {
+	l.saving.Lock()
+	defer l.saving.Unlock()
+	l.mu.Lock()
+	loss, dirty := l.loss, l.dirty
+	l.dirty = false
+	l.mu.Unlock()
+	if !dirty {
+		return false
+	}
+	doc, _ := json.Marshal(loss) // cannot fail: the time is the present
+	if err := l.meta.Put(mqttBucket, metadb.KV{Key: mqttLossKey, Value: doc}); err != nil && !errors.Is(err, storage.ErrClosed) {
+		l.log.Warn("the count of dropped MQTT messages is not saved yet", "err", err)
+		l.mu.Lock()
+		l.dirty = true
+		l.mu.Unlock()
+	}
+	return true
+}
+
+// mqttLoss returns the losses of MQTT, or nil if there was none in the last day.
+func (n *Node) mqttLoss() *fleet.MQTTLoss {
+	if n.mqtt == nil {
+		return nil
+	}
+	l := n.mqtt.losses
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if loss := l.loss; loss.Recent(time.Now()) {
+		return &loss
+	}
+	return nil
+}
+
+// saveMQTTLosses is called at a stop, before the engine closes.
+func (n *Node) saveMQTTLosses() {
+	if n.mqtt != nil {
+		n.mqtt.losses.save()
+	}
+}

@@ -1,0 +1,47 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+// MQTTLoss counts the MQTT messages that a server has acknowledged and then dropped. The count begins again
+// after a day without a loss.
+type MQTTLoss struct {
+	Msgs  uint64    `json:"msgs"`
+	Last  time.Time `json:"last"`
+	Cause string    `json:"cause"` // of the last loss, as in the metric mqtt_dropped_total
+}
+
+// Recent reports whether the loss still needs an operator's attention. l may be nil.
+func (l *MQTTLoss) Recent(now time.Time) bool {
+	return l != nil && l.Msgs > 0 && now.Sub(l.Last) < recentLoss
+}
+
+// Alike reports whether next adds little to l. Both may be nil.
+func (l *MQTTLoss) Alike(next *MQTTLoss) bool {
+	if l == nil || next == nil {
+		return l == next
+	}
+	return next.Last.Sub(l.Last).Abs() <= time.Minute && next.Msgs >= l.Msgs && next.Msgs-l.Msgs <= l.Msgs/8
+}
+
+// mqttRemedies has what to do for each cause.
+var mqttRemedies = map[string]string{
+	"queue_full": "Remove the MQTT sessions of clients that are gone, or raise mqtt.max_queued or mqtt.max_queue_store",
+	"denied":     "Check the permissions of the MQTT publishers",
+	"revoked":    "Check the permissions of the MQTT subscribers",
+	"rejected":   "Check the limits of the streams that store MQTT messages",
+	"will":       "Check the streams that store MQTT wills",
+	"too_large":  "Raise the Maximum Packet Size of the MQTT subscribers",
+}
+
+// Advice returns what to do about a loss of the last day, or "". l may be nil.
+func (l *MQTTLoss) Advice(now time.Time) string {
+	if !l.Recent(now) {
+		return ""
+	}
+	return fmt.Sprintf("%s: %s dropped.", cmp.Or(mqttRemedies[l.Cause], "Look for MQTT in its log"),
+		plural(l.Msgs, "acknowledged message was", "acknowledged messages were"))
+}

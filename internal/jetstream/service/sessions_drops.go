@@ -1,0 +1,86 @@
+package service
+
+import (
+	"fmt"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/session"
+)
+
+// The reasons for a drop: the limit that it names, and the remedy.
+var (
+	fullSubscription = dropReason{"max_queued", "reconnect the client, remove its session, or raise mqtt.max_queued"}
+	fullQueue        = dropReason{"max_queue_store", "remove the sessions of clients that are gone, raise mqtt.max_queue_store, or free disk space"}
+	slowMembers      = dropReason{"slow_consumer", "add members to the shared subscription, or publish at QoS 1"}
+)
+
+type dropReason struct{ limit, remedy string }
+
+// dropReportEvery is the least time between two reports of drops.
+const dropReportEvery = time.Minute
+
+// drops collects dropped messages for the next report.
+type drops struct {
+	total   uint64
+	pending map[dropReason]*api.MQTTDropped
+	timer   *time.Timer
+	next    time.Time // no report before this time
+}
+
+func (d *drops) stop() {
+	if d.timer != nil {
+		d.timer.Stop()
+	}
+}
+
+// Dropped implements [session.Observer].
+func (q *Sessions) Dropped(d session.Drop) {
+	o := q.options()
+	if d.Seq != 0 && q.undeliverable(&d, &o) {
+		return
+	}
+	why := fullSubscription
+	if d.Full {
+		why = fullQueue
+	}
+	q.dropped(why, d.Filter)
+	if o.Lost != nil {
+		o.Lost()
+	}
+}
+
+// undeliverable reports whether the sessions would not have got a dropped message anyway.
+func (q *Sessions) undeliverable(d *session.Drop, o *session.Options) bool {
+	msg, err := q.r.Store.Load(d.Seq)
+	if err != nil {
+		return false
+	}
+	e, _ := session.ReadEnvelope(msg.Header)
+	age := waited(&e, q.now())
+	return session.Expired(msg.Header, age) || d.OneOwner && o.Denied != nil && o.Denied(d.Owner, msg.Subject, age)
+}
+
+func (q *Sessions) dropped(why dropReason, filter string) {
+	d := &q.drops
+	if d.total++; d.pending == nil {
+		d.pending = map[dropReason]*api.MQTTDropped{}
+		d.timer = time.AfterFunc(max(time.Until(d.next), time.Second), q.reportDrops)
+	}
+	if d.pending[why] == nil {
+		d.pending[why] = &api.MQTTDropped{Limit: why.limit, Filter: filter}
+	}
+	d.pending[why].Messages++
+}
+
+func (q *Sessions) reportDrops() {
+	q.r.Lock()
+	pending := q.drops.pending
+	q.drops.pending, q.drops.next = nil, time.Now().Add(dropReportEvery)
+	q.r.Unlock()
+	for why, doc := range pending {
+		q.env.Log.Warn(fmt.Sprintf("messages for MQTT sessions were dropped; %s", why.remedy),
+			"account", q.acc.Name(), "limit", doc.Limit, "filter", doc.Filter, "messages", doc.Messages)
+		q.acc.Announce(api.MQTTDroppedType, api.MQTTDroppedSubject, doc)
+	}
+}
