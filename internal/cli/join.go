@@ -73,7 +73,7 @@ link.conf in the store, as is --proxy. Where UDP is blocked, the command uses TC
 	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
 	c.Flags().StringSliceVar(&choices.Deny, "deny", nil, "`subjects` that no plan of the hub may touch, such as 'hr.>'")
 	c.Flags().BoolVar(&ask, "ask", false, "make later plans wait for \"edge plan accept\"")
-	c.Flags().StringVar(&choices.Proxy, "proxy", "", "`URL` of an HTTP proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
+	c.Flags().StringVar(&choices.Proxy, "proxy", "", "`URL` of an HTTP or SOCKS5 proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
 	c.Flags().Var((*input.DurationFlag)(&patience), "timeout", "how long to try to reach the hub")
 	return c
 }
@@ -120,6 +120,9 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 		return app.Exit(app.ExitConfig, err)
 	}
 	cfg.JetStream.StoreDir = dir
+	if _, err := httpproxy.Choose(cmp.Or(choices.Proxy, cfg.Link.Proxy)); err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "edge: the variable is ignored: %v\n", err)
+	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
 	w, err := app.JoinHub(ctx, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))

@@ -20,7 +20,7 @@ func carrierKey(to *string) key {
 	}}
 }
 
-// proxyKey returns the key of `link` that names an HTTP proxy.
+// proxyKey returns the key of `link` that names a proxy.
 func proxyKey(to *string) key {
 	return key{names: []string{"proxy"}, accepts: httpproxy.Form, hidden: true, set: func(d *decoder, v value, accepts string) {
 		text, _ := v.raw.(string)

@@ -2,10 +2,13 @@ package httpproxy
 
 import (
 	"bufio"
+	"crypto/x509"
 	"errors"
 	"io"
+	"log"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -13,7 +16,7 @@ import (
 func TestParse(t *testing.T) {
 	for text, addr := range map[string]string{
 		"http://proxy:3128": "proxy:3128", "proxy:3128": "proxy:3128", "http://u:hidden@proxy/": "proxy:80", "http://[2001:db8::1]:8": "[2001:db8::1]:8",
-		"socks5://u:hidden@proxy": "", "https://proxy": "", "http://u:hid#den@proxy": "", "http://u:hidden@proxy:0": "", "http://u:hidden@proxy/path": "", "http://": "",
+		"socks5://u:hidden@proxy": "proxy:1080", "https://proxy": "proxy:443", "socks4://u:hidden@proxy": "", "http://u:hid#den@proxy": "", "http://u:hidden@proxy:0": "", "http://u:hidden@proxy/path": "", "http://": "",
 	} {
 		switch p, err := Parse(text); {
 		case err != nil && (addr != "" || strings.Contains(err.Error(), "hid")):
@@ -58,6 +61,15 @@ func TestTunnel(t *testing.T) {
 		{"proxy:1", "HTTP/1.1 407 No", "needs a login", true},
 		{"proxy:1", "HTTP/1.1 403 No", "forbids connections to hub:7423", true},
 		{"proxy:1", "HTTP/1.1 503 No", "cannot reach hub:7423", false},
+		{"proxy:1", "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Hints\r\nLink: x\r\n\r\nHTTP/1.1 200 OK", "", false},
+		{"proxy:1", "HTTP/1.1 200 OK\r\nTransfer-Encoding: identity\r\nContent-Length: -1", "", false},
+		{"proxy:1", "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 403 No", "forbids", true},
+		{"proxy:1", strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", 1000), "does not answer like an HTTP proxy", true},
+		{"proxy:1", "HTTP/1.1 302 Found", "redirects to a web page", true},
+		{"proxy:1", "HTTP/1.1 400 No", "does not accept the request", true},
+		{"proxy:1", "HTTP/1.1 405 No", "opens no tunnels", true},
+		{"proxy:1", "HTTP/1.1 408 No", "in time", false},
+		{"proxy:1", "HTTP/1.1 429 No", "limits the number of requests", true},
 		{"proxy:1", "SSH-2.0", "does not answer like an HTTP proxy", true},
 		{"proxy:1", "HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", maxAnswer), "does not answer like an HTTP proxy", true},
 	} {
@@ -77,5 +89,71 @@ func TestTunnel(t *testing.T) {
 		if r := <-requests; r.Method != http.MethodConnect || r.Host != "hub:7423" || (r.Header.Get("Proxy-Authorization") == "Basic dTpwQA==") != (p.login != nil) {
 			t.Errorf("request %+v", r)
 		}
+	}
+}
+
+func TestSOCKS(t *testing.T) {
+	const login, connect = "\x01\x01u\x01p", "\x05\x01\x00\x03\x03hub\x1c\xff"
+	reply := func(code string) string { return "\x05" + code + "\x00\x01\x00\x00\x00\x00\x00\x00" }
+	for _, c := range []struct {
+		proxy, want      string
+		lasting, general bool
+		dialogue         []string // what the proxy reads and writes, in turns
+	}{
+		{"u:p@", "", false, false, []string{"\x05\x02\x00\x02", "\x05\x02", login, "\x01\x00", connect, reply("\x00")}},
+		{"u:p@", "refuses the login", true, true, []string{"\x05\x02\x00\x02", "\x05\x02", login, "\x01\x01"}},
+		{"", "needs a login", true, true, []string{"\x05\x01\x00", "\x05\xff"}},
+		{"", "forbids connections to hub:7423", true, false, []string{"\x05\x01\x00", "\x05\x00", connect, reply("\x02")}},
+		{"", "cannot reach hub:7423 (connection refused)", false, false, []string{"\x05\x01\x00", "\x05\x00", connect, reply("\x05")}},
+		{"", "does not answer like a SOCKS5 proxy", true, false, []string{"\x05\x01\x00", "HT"}},
+	} {
+		p, _ := Parse("socks5://" + c.proxy + "proxy")
+		near, far := net.Pipe()
+		go func() {
+			defer far.Close()
+			for i := 0; i < len(c.dialogue); i += 2 {
+				got := make([]byte, len(c.dialogue[i]))
+				if _, err := io.ReadFull(far, got); err != nil || string(got) != c.dialogue[i] {
+					return
+				}
+				io.WriteString(far, c.dialogue[i+1])
+			}
+		}()
+		_, err := p.Open(t.Context(), near, "hub:7423")
+		near.Close()
+		if e, refused := errors.AsType[*Error](err); refused != (c.want != "") || refused && (e.Lasting != c.lasting || e.General != c.general || !strings.Contains(e.Error(), c.want)) {
+			t.Errorf("%q: %v", c.want, err)
+		}
+	}
+}
+
+func TestHTTPS(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if sock, _, err := http.NewResponseController(w).Hijack(); err == nil {
+			io.WriteString(sock, "HTTP/1.1 200 OK\r\n\r\n"+r.Host)
+			sock.Close()
+		}
+	}))
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	p, _ := Parse(server.URL)
+	p.roots = x509.NewCertPool()
+	for _, want := range []string{"does not trust", "hub:7423"} {
+		sock, err := net.Dial("tcp", p.Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []byte
+		if tunnel, err := p.Open(t.Context(), sock, "hub:7423"); err != nil {
+			got = []byte(err.Error())
+		} else {
+			got, _ = io.ReadAll(tunnel)
+		}
+		sock.Close()
+		if !strings.Contains(string(got), want) {
+			t.Errorf("%q, want %q", got, want)
+		}
+		p.roots.AddCert(server.Certificate())
 	}
 }

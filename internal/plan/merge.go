@@ -31,7 +31,7 @@ type Local struct {
 	// nil.
 	Manage, HubAPI *bool
 	Budget         Budget
-	// Carrier is "quic" or "tcp" to use only that one. Proxy is the URL of an HTTP proxy, and may
+	// Carrier is "quic" or "tcp" to use only that one. Proxy is the URL of a proxy, and may
 	// contain a password.
 	Carrier, Proxy string
 	// HasRemote says that the account joins a nats-server as a leaf node. That excludes live entries.
