@@ -137,6 +137,7 @@ func Uplink(n *Node) (Link, error) {
 		Live:     live.Fleet,
 		Imports:  imports.Fleet,
 		Budget:   meter.Fleet,
+		Traffic:  meter.Traffic,
 		Carrier:  &quic.Carrier{Log: n.Log, Count: meter.Count},
 		Disk:     n.Disk,
 		MQTTLoss: n.mqttLoss,

@@ -53,6 +53,8 @@ type Options struct {
 	// Answered is used only by Dial, which calls it when the first packet from the peer arrives. If
 	// it returns false, Dial gives up.
 	Answered func() bool
+	// Sparing is used only by a Dial over UDP. It then sends a single packet until the peer answers.
+	Sparing bool
 	// Key is used only by Listen. It returns a secret that is the same after a restart and on all
 	// nodes of a hub.
 	Key func(purpose string) ([32]byte, error)

@@ -40,9 +40,11 @@ type site struct {
 	line *simnet.Network
 
 	dropUDP, dropKnocks, refuseTCP atomic.Bool
-	udpLimit                       atomic.Int32 // if not 0, a socket passes only so many packets
-	bytes                          atomic.Int64 // the edge's traffic with headers
-	tunnels                        atomic.Int32 // requests to the proxy
+	udpLimit                       atomic.Int32       // if not 0, a socket passes only so many packets
+	bytes                          atomic.Int64       // the edge's traffic with headers
+	tunnels                        atomic.Int32       // requests to the proxy
+	mtu                            atomic.Int32       // if not 0, larger UDP payloads are dropped in both directions
+	options                        func(*EdgeOptions) // adjusts the edges; may be nil
 }
 
 func simulateSite(t *testing.T, rtt time.Duration, test func(*site)) {
@@ -80,8 +82,12 @@ func (s *site) runEdge(mod func(*EdgeConfig)) *Edge {
 			}
 			return host.Dial(ctx, addr)
 		}}
+		o.Traffic = func() (sent, received int64) { return s.bytes.Load(), 0 }
 		if o.Config.Timing = (Timing{}); mod != nil {
 			mod(&o.Config)
+		}
+		if s.options != nil {
+			s.options(o)
 		}
 	})
 }
@@ -96,10 +102,28 @@ type filtered struct {
 func (f *filtered) WriteTo(p []byte, to net.Addr) (int, error) {
 	f.s.bytes.Add(int64(len(p) + 28))
 	n, limit := f.sent.Add(1), f.s.udpLimit.Load()
-	if knock := len(p) == 43 && n <= quickKnocks; f.s.dropUDP.Load() || knock && f.s.dropKnocks.Load() || limit > 0 && n > limit {
+	if knock := len(p) == 43 && n <= quickKnocks; f.s.dropUDP.Load() || knock && f.s.dropKnocks.Load() || limit > 0 && n > limit || f.s.exceedsMTU(len(p)) {
 		return len(p), nil
 	}
 	return f.PacketConn.WriteTo(p, to)
+}
+
+func (f *filtered) ReadFrom(p []byte) (int, net.Addr, error) {
+	for {
+		n, from, err := f.PacketConn.ReadFrom(p)
+		if err != nil {
+			return n, from, err
+		}
+		if !f.s.exceedsMTU(n) {
+			f.s.bytes.Add(int64(n + 28))
+			return n, from, nil
+		}
+	}
+}
+
+func (s *site) exceedsMTU(n int) bool {
+	mtu := int(s.mtu.Load())
+	return mtu > 0 && n > mtu
 }
 
 // setRefuseTCP refuses new connections and resets the open ones, or permits TCP again.
@@ -318,6 +342,13 @@ func TestQUICBreaks(t *testing.T) {
 		if time.Sleep(5 * time.Minute); e.Status().Connects != before.Connects || !strings.Contains(before.CarrierReason, "fall silent") {
 			s.t.Errorf("%+v, then %+v", before, e.Status())
 		}
+		s.hub.Close()
+		time.Sleep(4 * time.Second)
+		s.runHub(nil)
+		s.stream.AddN(1000, 100)
+		if s.sink.WaitCount(s.t, "PLANT", 2000); e.Status().Connects != before.Connects+1 || e.Status().Carrier != carrier.TCP {
+			s.t.Errorf("after the hub's restart: %+v", e.Status())
+		}
 	})
 }
 
@@ -415,6 +446,22 @@ func TestProxy(t *testing.T) {
 	}
 }
 
+// A wrong login pauses the proxy for all URLs and ports.
+func TestProxyLoginIsNotRepeated(t *testing.T) {
+	simulateSite(t, 2*time.Millisecond, func(s *site) {
+		s.runProxy(false)
+		s.runEdge(func(c *EdgeConfig) {
+			through("u:expired@proxy:3128")(c)
+			c.URLs = append(c.URLs, "quic://198.18.9.1", "quic://198.18.9.2")
+		})
+		for _, want := range []int32{1, 2, 2, 3} { // pauses of 5 and 10 s
+			if time.Sleep(4500 * time.Millisecond); s.tunnels.Load() != want {
+				s.t.Fatalf("%d logins, want %d", s.tunnels.Load(), want)
+			}
+		}
+	})
+}
+
 // The hub leaves a TCP port to another of its listeners, and runs without one that is taken. Only a
 // port that its operator has listed is required.
 func TestTCPPorts(t *testing.T) {
@@ -443,13 +490,12 @@ func TestRounds(t *testing.T) {
 		0:                {length: time.Second, quic: true, dial: true, knocks: 4, connects: 4},
 		time.Minute:      {length: time.Second, quic: true, knocks: 4, connects: 4},
 		10 * time.Minute: {length: time.Second, quic: true, knocks: 1, connects: 1},
-		2 * time.Hour:    {length: 15 * time.Second, quic: true, knocks: 1, connects: 1},
 	} {
 		if got := e.nextRound(to, 1, down); got != want {
 			t.Errorf("after %v: %+v, want %+v", down, got, want)
 		}
 	}
-	if to.dialedAt = time.Now().Add(-30 * time.Second); !e.nextRound(to, 1, 2*time.Hour).dial {
+	if to.dialedAt = time.Now().Add(-30 * time.Second); !e.nextRound(to, 1, 10*time.Minute).dial {
 		t.Error("no dial after 30 s")
 	}
 }

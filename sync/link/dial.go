@@ -21,16 +21,19 @@ import (
 
 // target is one URL of the hub.
 type target struct {
-	url, addr string
-	tls       *tls.Config
-	next      time.Time     // earliest next attempt
-	backoff   time.Duration // current delay after a refusal; 0 if the hub has not refused
-	refusedAt time.Time     // the last refusal
-	race      dialRace
-	learned   bool        // the URL came from the hub, not from the configuration
-	dialedAt  time.Time   // the last round that dialed at once
-	deaf      atomic.Bool // knocks got no answer while QUIC worked
-	routes    []*route    // the ways over TCP
+	url, addr   string
+	tls         *tls.Config
+	next        time.Time     // earliest next attempt
+	backoff     time.Duration // current delay after a refusal; 0 if the hub has not refused
+	refusedAt   time.Time     // the last refusal
+	race        dialRace
+	learned     bool                           // the URL came from the hub, not from the configuration
+	dialedAt    time.Time                      // the last round that dialed at once
+	deaf        atomic.Bool                    // knocks got no answer while QUIC worked
+	good        atomic.Pointer[netip.AddrPort] // where QUIC last had an answer
+	lures       lures
+	connectedAt time.Time // the last round that tried all routes
+	routes      []*route  // the ways over TCP
 
 	// Tests replace these.
 	resolve func(context.Context, string) (netip.AddrPort, error)
@@ -84,6 +87,14 @@ func (t *target) port() string {
 	return port
 }
 
+// lastAddr returns the address at which QUIC last had an answer, or the zero value.
+func (t *target) lastAddr() (addr netip.AddrPort) {
+	if good := t.good.Load(); good != nil {
+		addr = *good
+	}
+	return addr
+}
+
 type attempt struct {
 	d     *dialed
 	t     *target
@@ -105,7 +116,10 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 	actx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results, ended := make(chan attempt), make(chan *target)
-	targets, since := e.allTargets(), time.Now()
+	targets := e.allTargets()
+	for _, t := range targets {
+		t.lures.reset()
+	}
 	running, runningTo := 0, map[*target]int{}
 	for {
 		var t *target
@@ -114,21 +128,27 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 				t = c
 			}
 		}
-		set, wait := time.Now(), max(time.Until(t.next), 0)
+		set, wait, slow := time.Now(), max(time.Until(t.next), 0), e.slowedDown()
+		if slow {
+			wait = max(time.Until(e.outage.next), 0)
+		}
 		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
 			timer.Stop()
 			return nil, ctx.Err()
 		case <-timer.C:
-			if runningTo[t] > 0 && time.Since(set) > wait+t.starved {
+			if !slow && runningTo[t] > 0 && time.Since(set) > wait+t.starved {
 				t.next = time.Now().Add(e.conf.Timing.Reconnect)
 				continue
 			}
 			began := time.Now()
-			r := e.nextRound(t, len(targets), began.Sub(since))
-			if t.next = began.Add(r.length*9/10 + time.Duration(rand.Int64N(int64(r.length/5)+1))); r.dial {
-				t.dialedAt = began
+			var r round
+			if !slow {
+				r = e.nextRound(t, len(targets), began.Sub(e.outage.began))
+				t.begin(&r, began)
+			} else if t, r = e.slowRound(targets, began); t == nil {
+				continue
 			}
 			if running++; running > quietAttempts && !t.learned {
 				e.setWaiting(e.noAnswerYet(t))
@@ -241,11 +261,12 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 // dial connects to one URL of the hub by QUIC. It returns errOvertaken if it gives up because the hub has
 // answered another attempt first.
 func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
-	return e.dialAt(ctx, t, netip.AddrPort{})
+	return e.dialAt(ctx, t, netip.AddrPort{}, false)
 }
 
-// dialAt is dial with a given address of the URL. It chooses one if addr is zero.
-func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort) (_ *dialed, err error) {
+// dialAt is dial with a given address of the URL. It chooses one if addr is zero. For sparing see
+// [carrier.Options].
+func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort, sparing bool) (_ *dialed, err error) {
 	// The hub's first packet cancels the attempt's timeout, so that the handshake can finish
 	// however busy both ends are. Starting over would only add to their load.
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -270,11 +291,12 @@ func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort) (_ *d
 		if err != nil {
 			refused = err
 		}
+		t.good.Store(&addr)
 		return err
 	}
 	timing := &e.conf.Timing
 	conn, err := e.carrier.Dial(ctx, addr, carrier.Options{
-		TLS: tc, Idle: timing.silence(), KeepAlive: timing.Ping,
+		TLS: tc, Idle: timing.silence(), KeepAlive: timing.Ping, Sparing: sparing,
 		Handshake: 3 * timing.Attempt, // this applies only once the hub has answered; until then the attempt's own timer expires first
 		Answered: func() bool {
 			if t.race.win(ctx) != nil {
@@ -325,7 +347,22 @@ func resolve(ctx context.Context, addr string) (netip.AddrPort, error) {
 	if len(ips) == 0 {
 		return netip.AddrPort{}, fmt.Errorf("%s has no address", host)
 	}
-	// A name may have several addresses: attempts go through them at random.
-	ip := ips[rand.IntN(len(ips))]
-	return (&net.UDPAddr{IP: ip.IP, Port: p, Zone: ip.Zone}).AddrPort(), nil
+	// A name may have several addresses: attempts go through them at random. They skip those to which
+	// this machine has no route, such as IPv6 on most mobile lines.
+	var chosen *net.UDPAddr
+	for _, i := range rand.Perm(len(ips)) {
+		if chosen = (&net.UDPAddr{IP: ips[i].IP, Port: p, Zone: ips[i].Zone}); len(ips) == 1 || routable(chosen) {
+			break
+		}
+	}
+	return chosen.AddrPort(), nil
+}
+
+// routable reports whether the system has a route to addr. It sends nothing.
+func routable(addr *net.UDPAddr) bool {
+	sock, err := net.DialUDP("udp", nil, addr)
+	if err == nil {
+		sock.Close()
+	}
+	return err == nil
 }

@@ -52,7 +52,10 @@ type EdgeOptions struct {
 	// Imports describes the imports, for the status and for reports. It may be nil.
 	Imports func() []fleet.Import
 	// Budget describes the link's budget, for the status and for reports. It may be nil.
-	Budget  func() *fleet.Budget
+	Budget func() *fleet.Budget
+	// Traffic returns the bytes that the carriers have counted, which pace the attempts of a long
+	// outage. It may be nil.
+	Traffic func() (sent, received int64)
 	Carrier carrier.Carrier // nil: QUIC
 	TCP     *tcp.Carrier    // nil: no TCP
 	Log     *slog.Logger
@@ -71,6 +74,7 @@ type Edge struct {
 	live     func() []fleet.Live
 	imports  func() []fleet.Import
 	budget   func() *fleet.Budget
+	traffic  func() (sent, received int64)
 	carrier  carrier.Carrier
 	tcp      *tcp.Carrier
 	log      *slog.Logger
@@ -81,10 +85,12 @@ type Edge struct {
 	failed    func(failure)     // called for each failed attempt; set it before Start
 	latest    *auth.Credentials // the credentials loaded for the last connection; only the method run uses them
 	alarms    falseAlarms
-	clustered bool // the last session was with a node of a cluster; the method run sets this between sessions
+	outage    outage // only the method run uses it
+	clustered bool   // the last session was with a node of a cluster; the method run sets this between sessions
 
-	lastRoute  atomic.Pointer[route] // the route of the latest connection; nil if that used QUIC
-	quicBreaks atomic.Bool           // TCP goes first; see breaks
+	lastRoute atomic.Pointer[route]     // the route of the latest connection; nil if that used QUIC
+	tcpUntil  atomic.Pointer[time.Time] // until then TCP goes first; see breaks
+	proxyGate proxyGate
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -107,7 +113,8 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e := &Edge{
 		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
-		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget,
+		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
+		proxyGate: proxyGate{turn: make(chan struct{}, 1)},
 	}
 	if e.carrier == nil {
 		e.carrier = &quic.Carrier{Log: e.log}
@@ -182,6 +189,7 @@ func (e *Edge) run(ctx context.Context) {
 	var jitter time.Duration
 	var d *dialed
 	var broken breaks
+	e.outage = outage{began: time.Now()}
 	// Delay the URLs learned from the hub, so that a configured URL has time to answer. A second
 	// handshake would waste bandwidth on a slow connection.
 	e.schedule(e.allTargets()[len(e.targets):], time.Now().Add(e.conf.Timing.Reconnect))
@@ -210,10 +218,13 @@ func (e *Edge) run(ctx context.Context) {
 		if d = s.successor.Load(); ctx.Err() != nil {
 			break
 		}
-		e.quicBreaks.Store(broken.ended(s))
+		if broken.ended(s) {
+			e.tcpUntil.Store(new(time.Now().Add(slowAfter * e.conf.Timing.Reconnect)))
+		}
 		if !errors.Is(err, errMoving) && !errors.Is(err, errToQUIC) {
 			e.sessionEnded(s.d.t, s.IsReady(), s.began, err)
 		}
+		e.outage.after(s)
 		if e.clustered = s.clustered(); e.clustered {
 			targets = e.rotation(s.d.t)
 		} else {

@@ -9,26 +9,30 @@ import (
 	"petiole/sync/frame"
 )
 
-// knock sends n knocks to an address of t, one per interval, and reports whether the hub answered.
-func (e *Edge) knock(ctx context.Context, t *target, n int, interval time.Duration) (_ netip.AddrPort, answered bool) {
+// knock sends n knocks to an address of t, one per interval, and reports whether the hub answered. It
+// chooses an address if addr is zero.
+func (e *Edge) knock(ctx context.Context, t *target, addr netip.AddrPort, n int, interval time.Duration) (_ netip.AddrPort, answered bool) {
 	k, ok := e.carrier.(carrier.Knocker)
 	if !ok {
 		return netip.AddrPort{}, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(n-1)*interval+e.conf.Timing.Attempt/3)
 	defer cancel()
-	addr, err := t.resolve(ctx, t.addr)
+	var err error
+	if !addr.IsValid() {
+		addr, err = t.resolve(ctx, t.addr)
+	}
 	if answered = err == nil && k.Knock(ctx, addr, n, interval); answered {
 		t.deaf.Store(false)
 	}
 	return addr, answered
 }
 
-// checkKnocks finds out whether knocks reach the hub while QUIC does. Some firewalls pass only
+// checkKnocks finds out whether knocks reach the address at which QUIC works. Some firewalls pass only
 // packets that follow a handshake.
 func (s *uplink) checkKnocks() error {
 	const knocks = 3
-	if _, answered := s.e.knock(s.Context(), s.d.t, knocks, s.e.conf.Timing.Reconnect); !answered && s.Context().Err() == nil {
+	if _, answered := s.e.knock(s.Context(), s.d.t, s.d.t.lastAddr(), knocks, s.e.conf.Timing.Reconnect); !answered && s.Context().Err() == nil {
 		s.d.t.deaf.Store(true)
 	}
 	return nil
@@ -42,18 +46,15 @@ var errToQUIC = &frame.Error{Text: "the edge changes from TCP to QUIC"}
 func (s *uplink) returnToQUIC() error {
 	e, t, ctx := s.e, s.d.t, s.Context()
 	every, long := e.conf.Timing.tcpPing(), slowAfter*e.conf.Timing.Reconnect
-	pause, dialedAt := every, time.Now()
-	if e.quicBreaks.Load() {
-		pause = long
-	}
+	pause, dialedAt := max(every, e.avoidsQUIC()), time.Now()
 	for sleep(ctx, pause) {
 		pause = every
-		addr, answered := e.knock(ctx, t, 1, 0)
+		addr, answered := e.knock(ctx, t, netip.AddrPort{}, 1, 0)
 		if !answered && (!t.deaf.Load() || time.Since(dialedAt) < long) {
 			continue
 		}
 		dialedAt = time.Now()
-		d, err := e.dialAt(ctx, t, addr)
+		d, err := e.dialAt(ctx, t, addr, !answered)
 		if err != nil {
 			e.log.Debug("QUIC does not work yet; the link stays on TCP", "url", t.url, "error", err)
 			pause = long
@@ -82,6 +83,14 @@ func (s *uplink) drain() {
 			return
 		}
 	}
+}
+
+// avoidsQUIC returns for how much longer TCP goes first. The result is not positive if QUIC does.
+func (e *Edge) avoidsQUIC() time.Duration {
+	if until := e.tcpUntil.Load(); until != nil {
+		return time.Until(*until)
+	}
+	return 0
 }
 
 // breaks detects a path that passes QUIC's handshake and then drops its packets, as some firewalls

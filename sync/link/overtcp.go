@@ -79,7 +79,7 @@ type routeError struct{ error }
 
 // dialTCP connects to t by one route. If patient is set, QUIC has precedence, and dialTCP calls
 // dialQUIC once the hub is known to listen. It returns errOvertaken if it makes no attempt.
-func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patient bool, dialQUIC func()) (*dialed, error) {
+func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.Duration, patient bool, dialQUIC func()) (*dialed, error) {
 	r.mu.Lock()
 	paused := time.Until(r.next) > 0
 	r.mu.Unlock()
@@ -90,7 +90,7 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patient bool, d
 		e.countAttempt()
 	}
 	began, timing := time.Now(), &e.conf.Timing
-	sock, err := e.openRoute(ctx, t, r)
+	sock, err := e.openRoute(ctx, t, r, patience)
 	if err != nil {
 		return nil, r.failed(ctx, timing, err)
 	}
@@ -123,38 +123,28 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patient bool, d
 	return nil, r.failed(ctx, timing, err)
 }
 
-// openRoute returns a socket that leads to the hub.
-func (e *Edge) openRoute(ctx context.Context, t *target, r *route) (net.Conn, error) {
+// openRoute returns a socket that leads to the hub. A direct connect gives up after patience.
+func (e *Edge) openRoute(ctx context.Context, t *target, r *route, patience time.Duration) (net.Conn, error) {
+	hub := net.JoinHostPort(t.host(), r.port)
+	if r.proxy != nil {
+		return e.tunnel(ctx, r, hub)
+	}
 	ctx, cancel := context.WithTimeout(ctx, e.conf.Timing.Attempt)
 	defer cancel()
-	hub := net.JoinHostPort(t.host(), r.port)
-	if r.proxy == nil {
-		addr, err := t.resolve(ctx, hub)
-		useless := r.port != t.port() && (err != nil || httpproxy.Local(addr.Addr())) // no firewall lies between two programs of one machine
-		r.mu.Lock()
-		r.useless = useless
-		r.mu.Unlock()
-		if useless {
-			return nil, errOvertaken
-		}
-		if err != nil {
-			return nil, err
-		}
-		return e.tcp.Open(ctx, net.JoinHostPort(addr.Addr().Unmap().String(), r.port))
-	}
-	sock, err := e.tcp.Open(ctx, r.proxy.Addr) // the proxy resolves the hub's name, which the site's DNS may not know
-	if err != nil {
-		return nil, fmt.Errorf("%w %s (%s); check its address, and that it runs", errNoProxy, r.proxy.Addr, briefly(err))
-	}
-	if err = errOvertaken; acquire(r.tunnels) {
-		err = r.proxy.Tunnel(ctx, sock, hub)
-		<-r.tunnels
+	addr, err := t.resolve(ctx, hub)
+	useless := r.port != t.port() && (err != nil || httpproxy.Local(addr.Addr())) // no firewall lies between two programs of one machine
+	r.mu.Lock()
+	r.useless = useless
+	r.mu.Unlock()
+	if useless {
+		return nil, errOvertaken
 	}
 	if err != nil {
-		sock.Close()
 		return nil, err
 	}
-	return sock, nil
+	ctx, cancel = context.WithTimeout(ctx, patience)
+	defer cancel()
+	return e.tcp.Open(ctx, net.JoinHostPort(addr.Addr().Unmap().String(), r.port))
 }
 
 // briefly returns the cause of a socket's error without the addresses, which change.
@@ -176,8 +166,7 @@ func (r *route) worked() {
 	r.problem, r.backoff = "", 0
 }
 
-// failed records the failure of an attempt. It pauses the route if that is a refusal, because
-// repeated wrong logins may lock the proxy's account.
+// failed records the failure of an attempt. It pauses the route if that is a refusal.
 func (r *route) failed(ctx context.Context, timing *Timing, err error) error {
 	if ctx.Err() != nil || errors.Is(err, errOvertaken) {
 		return errOvertaken
@@ -186,6 +175,8 @@ func (r *route) failed(ctx context.Context, timing *Timing, err error) error {
 	defer r.mu.Unlock()
 	lasting := errors.Is(err, tcp.ErrForeign)
 	switch refusal, refused := errors.AsType[*httpproxy.Error](err); {
+	case refused && refusal.General: // the proxyGate keeps the pause
+		r.problem, r.backoff = err.Error(), timing.RetryMin
 	case refused:
 		lasting, r.problem = refusal.Lasting, err.Error()
 		r.next = time.Now().Add(timing.Reconnect / 2)
@@ -204,9 +195,6 @@ func (r *route) failed(ctx context.Context, timing *Timing, err error) error {
 	}
 	return &routeError{err}
 }
-
-// errNoProxy says that the proxy itself is not reached.
-var errNoProxy = errors.New("cannot reach proxy")
 
 // tcpOutlook reports whether some route has not failed, and so may still link. lasting says that a
 // failure will not pass by itself: a proxy forbids a route, or another server answers.
@@ -247,7 +235,7 @@ func (s *uplink) carrierReason() string {
 		return ""
 	case s.e.conf.Carrier == carrier.TCP:
 		return fmt.Sprintf("%s, as link { carrier } says", r)
-	case s.e.quicBreaks.Load():
+	case s.e.avoidsQUIC() > 0:
 		return fmt.Sprintf("%s, because QUIC connections fall silent after their handshake", r)
 	}
 	return fmt.Sprintf("%s, because QUIC to UDP port %s got no answer", r, s.d.t.port())

@@ -1,7 +1,10 @@
 package link
 
 import (
+	"cmp"
 	"context"
+	"math/rand/v2"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -16,9 +19,10 @@ const (
 	dialFirst  = quietAttempts + 1 // for so long every round dials
 	dialEvery  = 30                // later one round in this time does
 	quickUntil = 120               // for so long a round has quickKnocks knocks, later one
-	slowAfter  = 3600              // after this time, rounds are slowEvery apart
+	slowAfter  = 3600              // after this time, rounds are slowEvery apart; see outage.go
 	slowEvery  = 15
-	tcpLead    = 2 // the head start of TCP where QUIC connections break
+	rareEvery  = 14 * 60 // then, and always under a monthly budget, unanswered dials are so far apart
+	tcpLead    = 2       // the head start of TCP where QUIC connections break
 
 	quickKnocks = 4
 )
@@ -32,19 +36,37 @@ type round struct {
 	// connects is how often the route that the last link used is tried, spread over length. Other
 	// routes are tried once.
 	connects int
+
+	addr    netip.AddrPort // for the dial at once; zero: any address of the URL
+	sparing bool           // that dial sends a single packet until it is answered
+	wary    bool           // answered knocks whose dials fail are followed more and more rarely
+	lead    time.Duration  // the head start of TCP
+	narrow  bool           // the round tries no route but only, which may be nil
+	only    *route
+	// patience is how long a connect waits; 0: Timing.Attempt. The system repeats its packet meanwhile.
+	patience time.Duration
 }
 
 // single returns a round that tries each carrier once.
 func (e *Edge) single() round {
 	quic := e.conf.Carrier != carrier.TCP
-	return round{length: e.conf.Timing.Reconnect, quic: quic, dial: quic, connects: 1}
+	r := round{length: e.conf.Timing.Reconnect, quic: quic, dial: quic, connects: 1}
+	if e.avoidsQUIC() > 0 {
+		r.lead = tcpLead * r.length
+	}
+	return r
+}
+
+// canKnock reports whether the carrier has knocks, and they are not known to miss t.
+func (e *Edge) canKnock(t *target) bool {
+	_, ok := e.carrier.(carrier.Knocker)
+	return ok && !t.deaf.Load()
 }
 
 // nextRound returns the round for t, one of the given number of targets, after the edge has been
-// without a link for the time down.
+// without a link for the time down. Later rounds come from slowRound.
 func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 	r, unit := e.single(), e.conf.Timing.Reconnect
-	_, canKnock := e.carrier.(carrier.Knocker)
 	if t.learned { // URLs learned from the hub are tried less often, so that in an outage they together cost as much traffic as one configured URL
 		r.length *= time.Duration(max(targets-len(e.targets), 1))
 	}
@@ -52,22 +74,64 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 		r.length = max(r.length, t.backoff)
 		return r
 	}
-	thrifty := canKnock && !t.deaf.Load()
 	if r.knocks = 1; down < quickUntil*unit {
 		r.knocks, r.connects = quickKnocks, quickKnocks
-	} else if down >= slowAfter*unit && thrifty {
-		r.length *= slowEvery
 	}
-	if e.quicBreaks.Load() && down < tcpLead*unit {
-		r.quic, r.dial = false, false
-	}
-	if !canKnock || !r.quic {
+	if _, ok := e.carrier.(carrier.Knocker); !ok || !r.quic {
 		r.knocks = 0
 	}
-	if thrifty && down >= dialFirst*unit && time.Since(t.dialedAt) < dialEvery*unit {
+	switch since := time.Since(t.dialedAt); {
+	case r.lead > 0 && e.canKnock(t): // a dial that is under way would win when the hub returns
+		r.dial = false
+	case e.metered():
+		first := since > down
+		r.dial, r.sparing = r.dial && (first || since >= rareEvery*unit/time.Duration(e.dialSlots(t))), !first || t.learned
+	case e.canKnock(t) && down >= dialFirst*unit && since < dialEvery*unit:
 		r.dial = false
 	}
+	r.wary = e.metered()
+	if r.wary && down >= quickUntil*unit {
+		r.narrow, r.only, r.patience = time.Since(t.connectedAt) < slowEvery*unit, e.lastRoute.Load(), e.briefConnect()
+	}
 	return r
+}
+
+// begin records that a round begins.
+func (t *target) begin(r *round, now time.Time) {
+	if t.next = now.Add(jittered(r.length)); r.dial {
+		t.dialedAt = now
+	}
+	if !r.narrow {
+		t.connectedAt = now
+	}
+}
+
+// jittered returns d, changed at random by up to a tenth.
+func jittered(d time.Duration) time.Duration { return d*9/10 + rand.N(d/5+1) }
+
+// lures counts the dials that answered knocks have caused in vain. That happens on a path that drops
+// large packets.
+type lures struct {
+	mu    sync.Mutex
+	count int
+	last  time.Time
+}
+
+func (l *lures) reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.count = 0
+}
+
+// follow reports whether another such dial is due. The pause doubles from unit to that of rare dials.
+func (l *lures) follow(unit time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.count > 0 && time.Since(l.last) < min(unit<<min(l.count, 10), rareEvery*unit) {
+		return false
+	}
+	l.count, l.last = l.count+1, time.Now()
+	return true
 }
 
 // try runs a round, and returns when all its attempts have ended. It passes each one's result to
@@ -75,9 +139,14 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed, error)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	dialAt := func(addr netip.AddrPort, sparing bool) {
+		if r.lead == 0 || sleep(ctx, r.lead) {
+			report(e.dialAt(ctx, t, addr, sparing))
+		}
+	}
 	dial := sync.OnceFunc(func() {
 		if r.quic {
-			wg.Go(func() { report(e.dial(ctx, t)) })
+			wg.Go(func() { dialAt(r.addr, r.sparing) })
 		}
 	})
 	if r.dial {
@@ -91,24 +160,27 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 					return
 				}
 			}
-			if addr, answered := e.knock(ctx, t, n, interval); answered {
-				report(e.dialAt(ctx, t, addr))
+			if addr, answered := e.knock(ctx, t, netip.AddrPort{}, n, interval); answered && (!r.wary || t.lures.follow(e.conf.Timing.Reconnect)) {
+				dialAt(addr, false)
 			}
 		})
 	}
 	last := e.lastRoute.Load()
-	patient := r.quic && last == nil
+	patient := r.quic && last == nil && r.lead == 0
 	for _, rt := range t.routes {
 		n, delay := 1, time.Duration(0)
-		if rt == last {
+		switch {
+		case r.narrow && rt != r.only:
+			continue
+		case rt == last:
 			n = r.connects
-		} else if patient || last != nil && last.port != rt.port {
+		case patient, last != nil && last.port != rt.port:
 			delay = e.conf.Timing.quicLead()
 		}
 		for i := range n {
 			wg.Go(func() {
 				if sleep(ctx, delay+r.length*time.Duration(i)/time.Duration(n)) {
-					report(e.dialTCP(ctx, t, rt, patient, dial))
+					report(e.dialTCP(ctx, t, rt, cmp.Or(r.patience, e.conf.Timing.Attempt), patient, dial))
 				}
 			})
 		}

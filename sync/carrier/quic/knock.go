@@ -3,9 +3,12 @@ package quic
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"net"
 	"net/netip"
 	"time"
+
+	"petiole/sync/carrier"
 )
 
 // A knock looks like a packet of a connection that the listener does not know. The listener answers
@@ -13,26 +16,49 @@ import (
 const (
 	knockSize = 43 // the smallest packet that gets a reset
 	resetSize = 42
+	icmpSize  = 2*(20+8) + knockSize // on the wire: the error that quotes a knock
 )
+
+// knockSocket opens a socket for knocks. The system's is connected, so that it reports ICMP errors,
+// which cost more than the knocks do.
+func (c *Carrier) knockSocket(addr netip.AddrPort) (net.PacketConn, error) {
+	if c.Socket != nil {
+		return c.Socket(networkOf(addr), &net.UDPAddr{})
+	}
+	sock, err := net.DialUDP(networkOf(addr), nil, net.UDPAddrFromAddrPort(addr))
+	return connected{sock}, err
+}
+
+// connected is a connected UDP socket.
+type connected struct{ *net.UDPConn }
+
+// WriteTo implements [net.PacketConn].
+func (c connected) WriteTo(p []byte, _ net.Addr) (int, error) { return c.Write(p) }
 
 // Knock implements [carrier.Knocker].
 func (c *Carrier) Knock(ctx context.Context, addr netip.AddrPort, n int, interval time.Duration) bool {
-	t, err := c.transport(networkOf(addr), &net.UDPAddr{})
+	sock, err := c.knockSocket(addr)
 	if err != nil {
 		return false
 	}
-	sock := c.watch(t.Conn, addr, nil)
+	sock = c.watch(sock, addr, &carrier.Options{})
 	defer func() { _ = sock.Close() }() // ignore the error: nothing is lost
-	answered := make(chan struct{})
+	answered, errorsLeft := make(chan struct{}), n
 	go func() {
 		for buf := make([]byte, knockSize); ; {
 			size, _, err := sock.ReadFrom(buf)
-			if err != nil {
-				return
-			}
-			if size == resetSize {
+			switch {
+			case err == nil && size == resetSize:
 				close(answered)
 				return
+			case err == nil:
+			case errors.Is(err, net.ErrClosed), errorsLeft == 0:
+				return
+			case c.Count != nil:
+				c.Count(0, icmpSize)
+				fallthrough
+			default:
+				errorsLeft--
 			}
 		}
 	}()

@@ -93,7 +93,7 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 		return nil, err
 	}
 	sock := t.Conn
-	t.Conn = c.watch(sock, addr, o.Answered)
+	t.Conn = c.watch(sock, addr, &o)
 	conf := config(&o)
 	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = edgeStreamWindow, edgeStreamWindow
 	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = edgeConnWindow, edgeConnWindow

@@ -8,8 +8,11 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/net/ipv4"
+
+	"petiole/sync/carrier"
 )
 
 // wantBuffer is the desired size of a socket's receive and send buffers, in bytes. It is the size
@@ -39,17 +42,20 @@ func logBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
 		"remedy", fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d", wantBuffer))
 }
 
-// watch returns a socket that counts its traffic, and that calls first before it hands over its first
-// packet. If first returns false, reading fails. first may be nil, and simulated sockets ignore it.
-func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, first func() bool) net.PacketConn {
+// watch returns a socket that counts its traffic, and that applies o.Sparing and o.Answered.
+// Simulated sockets ignore o.Answered.
+func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *carrier.Options) net.PacketConn {
 	w := watcher{count: c.Count, header: 20 + 8, first: func() bool { return true }}
 	if networkOf(peer) == "udp6" {
 		w.header = 40 + 8
 	}
 	udp, isUDP := sock.(*net.UDPConn)
-	if isUDP && first != nil {
-		w.first = sync.OnceValue(first)
-	} else if c.Count == nil {
+	if o.Sparing {
+		w.sparing = new(sparing)
+	}
+	if isUDP && o.Answered != nil {
+		w.first = sync.OnceValue(o.Answered)
+	} else if c.Count == nil && !o.Sparing {
 		return sock
 	}
 	if !isUDP {
@@ -60,10 +66,18 @@ func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, first func() b
 
 // watcher is told of each read and write of a socket.
 type watcher struct {
-	count  func(sent, received int) // may be nil
-	header int                      // bytes of a datagram's IP and UDP headers
-	first  func() bool
+	count   func(sent, received int) // may be nil
+	header  int                      // bytes of a datagram's IP and UDP headers
+	first   func() bool
+	sparing *sparing // may be nil
 }
+
+// sparing holds back all packets but the first, until one arrives. The peer acknowledges even a part of
+// TLS's first message, and QUIC then repeats the rest.
+type sparing struct{ wrote, answered atomic.Bool }
+
+// withholds reports whether the next packet must not leave.
+func (s *sparing) withholds() bool { return s != nil && !s.answered.Load() && s.wrote.Swap(true) }
 
 // wrote counts a write. With segmentation offload, one write holds several datagrams.
 func (w *watcher) wrote(n int) {
@@ -76,6 +90,9 @@ func (w *watcher) wrote(n int) {
 func (w *watcher) read(n, datagrams int) error {
 	if w.count != nil {
 		w.count(0, n+datagrams*w.header)
+	}
+	if w.sparing != nil {
+		w.sparing.answered.Store(true)
 	}
 	if !w.first() {
 		return net.ErrClosed
@@ -100,6 +117,9 @@ func (s *watchedSocket) ReadFrom(p []byte) (int, net.Addr, error) {
 
 // WriteTo implements [net.PacketConn].
 func (s *watchedSocket) WriteTo(p []byte, addr net.Addr) (int, error) {
+	if s.sparing.withholds() {
+		return len(p), nil
+	}
 	n, err := s.PacketConn.WriteTo(p, addr)
 	s.wrote(n)
 	return n, err
@@ -136,6 +156,9 @@ func (s *watchedUDP) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 
 // WriteMsgUDP writes one packet, or several with segmentation offload.
 func (s *watchedUDP) WriteMsgUDP(p, oob []byte, addr *net.UDPAddr) (n, oobn int, err error) {
+	if s.plain.sparing.withholds() {
+		return len(p), len(oob), nil
+	}
 	n, oobn, err = s.UDPConn.WriteMsgUDP(p, oob, addr)
 	s.plain.wrote(n)
 	return n, oobn, err

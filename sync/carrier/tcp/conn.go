@@ -155,7 +155,7 @@ func (c *conn) Stats() carrier.Stats {
 	return carrier.Stats{
 		RTT: c.rtt, RTTDeviation: c.deviation,
 		Arrivals: c.wire.arrivals.Load(), BytesReceived: c.wire.received.Load(), BytesSent: c.wire.sent.Load(),
-		HeadersSent: c.wire.packets.Load() * uint64(headerSize(c.wire.Conn)),
+		HeadersSent: c.wire.overhead(),
 	}
 }
 

@@ -56,6 +56,15 @@ func (w *wire) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// overhead estimates the bytes that TCP and IP have added to those sent.
+func (w *wire) overhead() uint64 {
+	n := w.packets.Load() * uint64(headerSize(w.Conn))
+	if m, ok := w.Conn.(*metered); ok {
+		n += m.repeated.Load()
+	}
+	return n
+}
+
 // silence returns the time since the latest arrival.
 func (w *wire) silence() time.Duration { return time.Since(w.born) - time.Duration(w.heard.Load()) }
 
@@ -82,12 +91,16 @@ func openingCost(took time.Duration, err error) (sent, received int) {
 }
 
 // metered reports an estimate of a socket's traffic. It assumes that every second packet is
-// acknowledged by one without data.
+// acknowledged by one without data. It adds the packets that the system has repeated, if that tells them.
 type metered struct {
 	net.Conn
 	count  func(sent, received int)
 	header int
 	closed sync.Once
+
+	mu       sync.Mutex
+	asked    time.Time     // when the system was last asked for repeated packets
+	repeated atomic.Uint64 // their bytes so far, with headers
 }
 
 func newMetered(sock net.Conn, count func(sent, received int)) *metered {
@@ -108,20 +121,38 @@ func (m *metered) cost(n int) (along, back int) {
 	return n + packets*m.header, packets * m.header / 2
 }
 
+// askEvery is the least time between two questions for repeated packets, because each is a system call.
+const askEvery = 20 * time.Millisecond
+
+// newRepeats returns the bytes that the system has repeated since it was last asked, if that is at least
+// pause ago.
+func (m *metered) newRepeats(pause time.Duration) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.asked) < pause {
+		return 0
+	}
+	m.asked = time.Now()
+	bytes, packets := repeats(m.Conn)
+	total := max(bytes+packets*uint64(m.header), m.repeated.Load())
+	return int(total - m.repeated.Swap(total))
+}
+
 func (m *metered) Read(p []byte) (int, error) {
 	n, err := m.Conn.Read(p)
 	received, sent := m.cost(n)
-	m.count(sent, received)
+	m.count(sent+m.newRepeats(askEvery), received)
 	return n, err
 }
 
 func (m *metered) Write(p []byte) (int, error) {
 	n, err := m.Conn.Write(p)
-	m.count(m.cost(n))
+	sent, received := m.cost(n)
+	m.count(sent+m.newRepeats(askEvery), received)
 	return n, err
 }
 
 func (m *metered) Close() error {
-	m.closed.Do(func() { m.count(2*m.header, m.header) })
+	m.closed.Do(func() { m.count(2*m.header+m.newRepeats(0), m.header) })
 	return m.Conn.Close()
 }

@@ -1,0 +1,38 @@
+package tcp
+
+import (
+	"net"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// limitUnsent keeps the system from queuing megabytes that it cannot send yet. An urgent segment
+// would have to wait behind them.
+func limitUnsent(sock net.Conn) {
+	withDescriptor(sock, func(fd int) { // ignore errors: the link works without the option
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 4*maxRecord)
+	})
+}
+
+// repeats returns the payload and the number of the packets that the system has sent again.
+func repeats(sock net.Conn) (bytes, packets uint64) {
+	withDescriptor(sock, func(fd int) {
+		if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			packets = uint64(info.Total_retrans)
+			if bytes = info.Bytes_retrans; info.Bytes_sent == 0 { // Linux counts bytes since 4.19
+				bytes = packets * uint64(info.Snd_mss)
+			}
+		}
+	})
+	return bytes, packets
+}
+
+// withDescriptor calls fn if sock is an open socket of the system.
+func withDescriptor(sock net.Conn, fn func(fd int)) {
+	if c, ok := sock.(syscall.Conn); ok {
+		if raw, err := c.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { fn(int(fd)) }) // it fails only for a closed socket
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"petiole/internal/httpproxy"
+)
+
+// errNoProxy says that the proxy itself is not reached.
+var errNoProxy = errors.New("cannot reach proxy")
+
+// proxyGate paces the requests of all routes to the edge's proxy, because a few wrong logins may lock
+// its account. Requests take turns, so that a refusal stops those that follow.
+type proxyGate struct {
+	turn chan struct{}
+
+	mu      sync.Mutex
+	refusal error // the latest refusal that holds for every route
+	backoff time.Duration
+	next    time.Time // the end of the pause after it
+}
+
+// maxProxyPause bounds the pause that a proxy may ask for.
+const maxProxyPause = 10 * time.Minute
+
+// tunnel returns a connection to hub through the proxy. During a pause it repeats the refusal.
+func (e *Edge) tunnel(ctx context.Context, r *route, hub string) (net.Conn, error) {
+	if !acquire(r.tunnels) {
+		return nil, errOvertaken
+	}
+	defer func() { <-r.tunnels }()
+	g, timing := &e.proxyGate, &e.conf.Timing
+	select {
+	case g.turn <- struct{}{}:
+	case <-ctx.Done():
+		return nil, errOvertaken
+	}
+	// A proxy refuses a login quickly. If it takes longer, it waits for a node that is down.
+	pass := sync.OnceFunc(func() { <-g.turn })
+	defer pass()
+	defer time.AfterFunc(2*timing.Reconnect, pass).Stop()
+	if refusal := g.paused(); refusal != nil {
+		return nil, refusal
+	}
+	ctx, cancel := context.WithTimeout(ctx, timing.Attempt)
+	defer cancel()
+	sock, err := e.tcp.Open(ctx, r.proxy.Addr) // the proxy resolves the hub's name, which the site's DNS may not know
+	if err != nil {
+		return nil, fmt.Errorf("%w %s (%s); check its address, and that it runs", errNoProxy, r.proxy.Addr, briefly(err))
+	}
+	conn, err := r.proxy.Open(ctx, sock, hub)
+	g.record(timing, err)
+	if err != nil {
+		sock.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (g *proxyGate) paused() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if time.Until(g.next) > 0 {
+		return g.refusal
+	}
+	return nil
+}
+
+// record notes the proxy's answer.
+func (g *proxyGate) record(timing *Timing, err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if refusal, ok := errors.AsType[*httpproxy.Error](err); ok && refusal.General {
+		g.refusal, g.backoff = err, min(max(2*g.backoff, timing.RetryMin), timing.RetryMax)
+		g.next = time.Now().Add(max(g.backoff, min(refusal.RetryAfter, maxProxyPause)))
+	} else if err == nil {
+		g.backoff = 0
+	}
+}
