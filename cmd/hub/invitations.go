@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"net/url"
@@ -33,7 +34,8 @@ type invitation struct {
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 
-	given rightsFlags // the rights as given on the command line; the method send converts them into Rights
+	given  rightsFlags   // the rights as given on the command line; the method send converts them into Rights
+	tokens *tokenChooser // set by the hub
 }
 
 // issued is the response to an invitation request.
@@ -45,9 +47,10 @@ type issued struct {
 
 // token describes one issued invitation.
 type token struct {
-	Name    string    `json:"name"`
-	Token   string    `json:"token"`
-	Expires time.Time `json:"expires"`
+	Name      string    `json:"name"`
+	Token     string    `json:"token"`
+	Expires   time.Time `json:"expires"`
+	NameToken string    `json:"name_token,omitempty"` // what {name} stands for, if that is not the name
 }
 
 // maxInvited is the maximum number of edges in one request.
@@ -84,6 +87,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 			}
 		}
 	}
+	i.tokens = e.newTokenChooser(i.Manage || mentions(i.Rights, "{name}"), i.ExportsOnly(), i.account(), append(slices.Clone(i.Names), invite.Name{Name: i.Name}))
 	var made []devices.Invited
 	switch {
 	case i.Replace:
@@ -103,10 +107,18 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 			urls = beginWith(urls, nodes[(first+k)%len(nodes)])
 		}
 		t := invite.Token{URLs: urls, Pins: e.Pins(), Secret: m.Secret}
-		out.Tokens = append(out.Tokens, token{m.Name, t.String(), m.Expires})
+		out.Tokens = append(out.Tokens, token{m.Name, t.String(), m.Expires, i.tokens.chosen[m.Name]})
 	}
 	e.node.Log.Info("edges invited", "name", cmp.Or(i.Name, made[0].Name), "count", len(made), "until", made[0].Expires.UTC().Format(time.DateTime+" MST"))
 	return out, nil
+}
+
+// account returns the invitation's account as the registry stores it.
+func (i *invitation) account() string {
+	if i.Account == accounts.Global {
+		return ""
+	}
+	return i.Account
 }
 
 // beginWith returns urls with the URL first at the front, where it is moved or inserted. The result
@@ -119,7 +131,7 @@ func beginWith(urls []string, first string) []string {
 // request returns the request that makes the device registry invite a new edge. An edge that was
 // revoked gets its former rights back, unless the invitation specifies others.
 func (e edges) request(i *invitation, name string) (devices.Request, error) {
-	r, err := i.expandRights(name)
+	r, err := i.tokens.expand(name, &devices.Rights{Account: i.account()}, i.expandRights)
 	if d, unknown := e.invited.Device(name); unknown == nil && r.Empty() {
 		account := cmp.Or(r.Account, d.Account)
 		r = d.Rights
@@ -172,11 +184,12 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	if err != nil {
 		return nil, err
 	}
-	given, err := i.expandRights(i.Name)
+	given, err := i.tokens.expand(i.Name, &d.Rights, i.expandRights)
 	if err != nil {
 		return nil, err
 	}
 	r := d.Rights
+	r.Token = given.Token
 	if r.Prefix = d.DefaultPrefix(); given.Prefix != "" {
 		r.Prefix = given.Prefix
 	}
@@ -216,7 +229,7 @@ func (i *invitation) expandRights(name string) (devices.Rights, error) {
 	// For an invitation that has only exports, replace {name} with the edge's name unchanged,
 	// instead of first converting the name into a subject token. Existing installations have
 	// streams and subjects that were named this way.
-	put := strings.NewReplacer("{name}", name, "{n}", strings.TrimPrefix(name, i.Name+"-"))
+	put := strings.NewReplacer("{name}", name, "{n}", name[strings.LastIndexByte(name, '-')+1:])
 	r := devices.Rights{Account: i.Account, Prefix: put.Replace(i.Prefix)}
 	for _, s := range i.Streams {
 		r.Streams = append(r.Streams, put.Replace(s))
@@ -261,7 +274,7 @@ func (e edges) check(name string, r *devices.Rights) error {
 		return err
 	}
 	if r.Manage {
-		if err := e.checkDomain(name); err != nil {
+		if err := e.checkDomain(r.TokenOf(name)); err != nil {
 			return err
 		}
 	}
@@ -297,18 +310,46 @@ func (e edges) device(name string) (devices.Device, error) {
 
 // revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
 // its invitation.
-func (e edges) revoke(name string) error {
+func (e edges) revoke(name string) (*revocation, error) {
+	done := &revocation{}
+	for _, t := range e.invited.Targets() {
+		if t.Name == name {
+			done.Edge, done.Invitation = done.Edge || t.Key != "", done.Invitation || t.Key == ""
+		}
+	}
 	if err := e.invited.Revoke(name); errors.Is(err, devices.ErrUnknown) {
 		_, err = e.device(name)
-		return err
+		return nil, err
 	} else if err != nil {
-		return err
+		return nil, err
 	}
 	e.node.Log.Info("edge revoked", "name", name)
 	if d, err := e.invited.Device(name); err == nil {
+		done.Before = !done.Edge
 		e.Review(d.Account)
+	} else {
+		done.Invitation = true // it may have expired
 	}
-	return nil
+	return done, nil
+}
+
+// revocation says what `hub edges revoke` has done. An older hub leaves it empty.
+type revocation struct {
+	Edge       bool `json:"edge,omitempty"`       // the edge is now revoked
+	Before     bool `json:"before,omitempty"`     // the edge was revoked before
+	Invitation bool `json:"invitation,omitempty"` // an invitation is withdrawn
+}
+
+func (r *revocation) write(out io.Writer, name string) {
+	switch {
+	case r.Before:
+		fmt.Fprintf(out, "%q was revoked before\n", name)
+	case r.Edge || !r.Invitation:
+		fmt.Fprintf(out, "revoked %q: the hub closes its link and refuses the device; the messages at the hub stay\n", name)
+	}
+	if r.Invitation {
+		fmt.Fprintf(out, "withdrew the invitation for %q\n", name)
+	}
 }
 
 // urls returns the URLs at which edges reach this node: the given ones, else the advertised ones,

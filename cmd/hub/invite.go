@@ -95,8 +95,12 @@ joined yet. Its link closes at once. The edge keeps serving its clients and keep
 messages; "hub invite NAME" admits it again.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var done struct{}
-			return f.Do(cmd, doRevoke, args[0], &done)
+			var done revocation
+			if err := f.Do(cmd, doRevoke, args[0], &done); err != nil {
+				return err
+			}
+			done.write(cmd.OutOrStdout(), args[0])
+			return nil
 		},
 	}
 }
@@ -141,6 +145,9 @@ func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 	}
 	if got.Guess {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: edges will look for this hub at %s; if they reach it elsewhere, say where with --url\n", strings.Join(got.URLs, ", "))
+	}
+	for _, t := range got.Tokens {
+		writeToken(cmd.ErrOrStderr(), t.Name, t.NameToken)
 	}
 	return got.write(cmd.OutOrStdout(), i.Count > 0 || len(i.Names) > 0)
 }
@@ -189,7 +196,7 @@ func (e edges) Command(ctx context.Context, name string, request []byte) (any, e
 		if err := decodeRequest(request, &edge); err != nil {
 			return nil, err
 		}
-		return struct{}{}, e.revoke(edge)
+		return e.revoke(edge)
 	case doForget:
 		var edge string
 		if err := decodeRequest(request, &edge); err != nil {

@@ -46,7 +46,7 @@ func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 		return nil, app.Exit(app.ExitData, fmt.Errorf("--names %s: %w", path, err))
 	}
 	if above > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: rows skipped above the header `name`: %d\n", cmd.Root().Name(), above)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: rows skipped above the header `name`, or as a heading: %d\n", cmd.Root().Name(), above)
 	}
 	return names, nil
 }

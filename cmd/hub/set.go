@@ -31,6 +31,7 @@ type setResult struct {
 	Invitation bool     `json:"invitation,omitempty"`
 	Changed    bool     `json:"changed"`
 	Changes    []string `json:"changes,omitempty"`
+	NameToken  string   `json:"name_token,omitempty"` // what {name} stands for, if that is not the name
 	Notes      []string `json:"notes,omitempty"`
 }
 
@@ -81,6 +82,9 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			}
 			if asJSON {
 				return cli.WriteJSON(cmd.OutOrStdout(), results)
+			}
+			for _, r := range results {
+				writeToken(cmd.ErrOrStderr(), r.Name, r.NameToken)
 			}
 			writeResults(cmd.OutOrStdout(), results)
 			return nil
@@ -143,12 +147,14 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 			reports[r.Edges[i].ID] = &r.Edges[i]
 		}
 	}
+	adds := !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage)
+	tokens := e.newTokenChooser(adds, false, "", nil)
 	done, err := e.invited.Update(devices.Update{
 		Pattern: req.Pattern, Renew: req.Force,
 		UniqueToken:   !req.Edit.Remove && mentions(req.Edit, "{name}"),
 		SpelledPrefix: req.Edit.Prefix != nil && !mentions(*req.Edit.Prefix, "{name}"),
 		Edit: func(t devices.Target) (devices.Rights, error) {
-			next, err := req.Edit.Apply(t.Name, t.Rights)
+			next, err := tokens.expand(t.Name, &t.Rights, func(word string) (devices.Rights, error) { return req.Edit.Apply(word, t.Rights) })
 			if err != nil {
 				return next, usage("%v; nothing is changed", err)
 			}
@@ -156,7 +162,7 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 				return next, fmt.Errorf("%w; nothing is changed", err)
 			}
 			if next.Manage && !t.Manage {
-				if err := e.checkDomain(t.Name); err != nil {
+				if err := e.checkDomain(next.TokenOf(t.Name)); err != nil {
 					return next, fmt.Errorf("%w; nothing is changed", err)
 				}
 			}
@@ -175,7 +181,7 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 	var review []string
 	for _, u := range done {
 		changes := cli.Changes(slices.Concat(u.Before.Plan.Lines(), u.Before.Lines()), slices.Concat(u.Plan.Lines(), u.Lines()))
-		r := setResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes}
+		r := setResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes, NameToken: tokens.chosen[u.Name]}
 		for _, l := range req.Edit.Leftovers(&u.Before, &u.Rights) {
 			r.Notes = append(r.Notes, fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down))
 		}

@@ -27,7 +27,7 @@ func (e edges) planOf(name string) *planView {
 	if !ok {
 		return nil
 	}
-	return &planView{Target: t, Domain: plan.Token(name)}
+	return &planView{Target: t, Domain: t.TokenOf(name)}
 }
 
 // markPending marks the edges that have not yet responded to the latest version of their plan, the

@@ -29,7 +29,7 @@ func (e edges) Find(key string) (*auth.Invited, error) {
 		return nil, err
 	}
 	return &auth.Invited{
-		Name: d.Name, Account: d.Account, Streams: d.Streams, Exports: d.Exports,
+		Name: d.Name, Token: d.Token, Account: d.Account, Streams: d.Streams, Exports: d.Exports,
 		Rights: d.Plan.Rights(d.Extra), Plan: new(d.Plan), Outdated: d.Outdated(),
 	}, nil
 }

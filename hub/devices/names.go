@@ -48,8 +48,8 @@ func (b *Registry) setState(s *state) {
 
 // claim returns the claim of the named edge with these rights, without its kind and holder.
 func (r *Rights) claim(name string) names.Claim {
-	c := names.Claim{Account: cmp.Or(r.Account, accounts.Global), Name: plan.Token(name), Label: name}
-	if r.usesToken(name) {
+	c := names.Claim{Account: cmp.Or(r.Account, accounts.Global), Name: r.TokenOf(name), Label: name}
+	if r.UsesToken(name) {
 		c.Use |= names.Commands
 	}
 	if r.Manage {

@@ -18,6 +18,8 @@ type Rights struct {
 	plan.Plan
 	Extra  plan.Rights `json:"extra,omitzero"`   // further rights, beyond those that the edge needs to carry out Plan
 	Prefix string      `json:"prefix,omitempty"` // the default subject prefix for exports and live subjects that are added to these rights later
+	// Token is what {name} stands for, if the edge's name does not give a usable token by itself.
+	Token string `json:"token,omitempty"`
 }
 
 // ExportsOnly reports whether the rights have nothing beyond exports and writable streams, so that

@@ -1,6 +1,7 @@
 package devices
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,11 +9,14 @@ import (
 	"petiole/internal/plan"
 )
 
+// TokenOf returns the subject token of the named edge, which has these rights.
+func (r *Rights) TokenOf(name string) string { return plan.Token(cmp.Or(r.Token, name)) }
+
 // HasToken reports whether the account has a joined edge whose name gives this subject token when
 // the placeholder {name} is expanded.
 func (b *Registry) HasToken(account, token string) bool {
 	for name, d := range b.state.Load().devices {
-		if d.Account == account && plan.Token(name) == token {
+		if d.Account == account && d.TokenOf(name) == token {
 			return true
 		}
 	}
@@ -22,19 +26,24 @@ func (b *Registry) HasToken(account, token string) bool {
 // SharesToken reports whether the account has another joined edge, not revoked, whose name gives the
 // same subject token as name. That is possible while no plan uses the token.
 func (b *Registry) SharesToken(account, name string) bool {
-	token := plan.Token(name)
-	for other, d := range b.state.Load().devices {
-		if other != name && d.Account == account && d.Revoked.IsZero() && plan.Token(other) == token {
+	all := b.state.Load().devices
+	own := all[name]
+	token := own.TokenOf(name)
+	for other, d := range all {
+		if other != name && d.Account == account && d.Revoked.IsZero() && d.TokenOf(other) == token {
 			return true
 		}
 	}
 	return false
 }
 
-// usesToken reports whether the rights address the named edge by the subject token of its name: as
+// UsesToken reports whether the rights address the named edge by the subject token of its name: as
 // a JetStream domain, or in a live entry, an import or a further right. Placeholders are expanded
 // before rights are stored, so it looks for the token itself.
-func (r *Rights) usesToken(name string) bool {
+func (r *Rights) UsesToken(name string) bool {
+	if r.Token != "" {
+		return true
+	}
 	token := plan.Token(name)
 	if r.Manage || strings.Trim(token, "_") == "" { // a name in another script has no token to look for
 		return r.Manage
@@ -61,17 +70,17 @@ func tokensOf(all []Target) tokens {
 }
 
 func (t tokens) add(edge *Target) {
-	key := [2]string{edge.Account, plan.Token(edge.Name)}
+	key := [2]string{edge.Account, edge.TokenOf(edge.Name)}
 	t[key] = append(t[key], edge)
 }
 
 // check returns an error if another edge of the account has the same token as the named one, and
 // either of them uses it. The two would get each other's messages. uses says whether the named
 // edge does.
-func (t tokens) check(name, account string, uses bool) error {
-	token := plan.Token(name)
-	for _, other := range t[[2]string{account, token}] {
-		if other.Name != name && (uses || other.usesToken(other.Name)) {
+func (t tokens) check(name string, r *Rights, uses bool) error {
+	token := r.TokenOf(name)
+	for _, other := range t[[2]string{r.Account, token}] {
+		if other.Name != name && (uses || other.UsesToken(other.Name)) {
 			return fmt.Errorf("%q and %q would both be %s in subjects and as a JetStream domain: give one of them another name", name, other.Name, token)
 		}
 	}

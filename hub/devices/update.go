@@ -62,8 +62,11 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 		var changes []Entry
 		for _, t := range matching(all, u.Pattern) {
 			next, err := u.Edit(t)
-			if err == nil && (u.UniqueToken || next.usesToken(t.Name) && !t.usesToken(t.Name)) {
-				err = tokens.check(t.Name, t.Account, true)
+			if err == nil && (u.UniqueToken || next.UsesToken(t.Name) && !t.UsesToken(t.Name)) {
+				err = tokens.check(t.Name, &next, true)
+			}
+			if next.Token != t.Token {
+				tokens.add(&Target{Name: t.Name, Rights: next})
 			}
 			if err == nil && !u.SpelledPrefix {
 				err = neighbors.check(&Target{Name: t.Name, Rights: next}, addedLive(t.Live, next.Live))
@@ -118,6 +121,9 @@ func (b *Registry) Target(name string) (Target, bool) {
 	}
 	return Target{}, false
 }
+
+// Targets returns all edges that are not revoked, and all open invitations.
+func (b *Registry) Targets() []Target { return b.state.Load().targets(b.now()) }
 
 // targets returns all edges and open invitations that can be updated, sorted by name. A device
 // comes before the invitation for its replacement.
@@ -176,7 +182,7 @@ func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) 
 		}
 		t := &Target{Name: r.Name, Rights: r.Rights}
 		if err == nil {
-			err = taken.check(r.Name, r.Account, r.UniqueToken || r.usesToken(r.Name))
+			err = taken.check(r.Name, &r.Rights, r.UniqueToken || r.UsesToken(r.Name))
 		}
 		if err == nil && r.UniqueToken {
 			err = neighbors.check(t, r.Live)

@@ -132,7 +132,7 @@ func TestLoginsOfMQTT(t *testing.T) {
 	if err == nil {
 		_, err = n.Reload(next)
 	}
-	if text := fmt.Sprint(err); !strings.Contains(text, "mqtt.listen: cannot change") || !strings.Contains(text, "websocket.listen: cannot change") {
+	if text := fmt.Sprint(err); !strings.Contains(text, "mqtt: cannot change") || !strings.Contains(text, "websocket: cannot change") {
 		t.Errorf("a reload without the ports: %v", err)
 	}
 }

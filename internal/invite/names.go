@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf16"
@@ -31,7 +32,8 @@ type row struct {
 
 // ReadNames reads edge names from a file with one name per line, or from a CSV file as spreadsheets
 // save it. A cell "name" marks the header row and selects the column; otherwise the first column is
-// used. above is the number of rows skipped before that header. ReadNames does not validate the
+// used. above is the number of rows skipped before that header, or 1 for a heading such as "Store".
+// ReadNames does not validate the
 // names.
 func ReadNames(file []byte) (names []Name, above int, err error) {
 	text, err := plainText(file)
@@ -45,6 +47,8 @@ func ReadNames(file []byte) (names []Name, above int, err error) {
 	column, columns := 0, false
 	if at, col := header(rows); at >= 0 {
 		column, columns, above, rows = col, len(rows[at].cells) > 1, at, rows[at+1:]
+	} else if len(rows) > 1 && isHeading(rows[0].cells[0]) && (rows[0].filled() > 1 || rows[1].filled() == 1) {
+		columns, above, rows = len(rows[0].cells) > 1, 1, rows[1:]
 	}
 	if !columns {
 		if err := ambiguous(rows, separator); err != nil {
@@ -182,3 +186,8 @@ func header(rows []row) (at, column int) {
 }
 
 func isHeader(cell string) bool { return strings.EqualFold(strings.TrimSpace(cell), "name") }
+
+var heading = regexp.MustCompile(`(?i)^(?:(?:store|shop|site|edge|branch|location|plant|outlet)(?:s|es|[ _-]?name)?|names)$`)
+
+// isHeading reports whether the first cell of a list names its column, and no edge.
+func isHeading(cell string) bool { return heading.MatchString(strings.TrimSpace(cell)) }

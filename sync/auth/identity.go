@@ -39,6 +39,14 @@ type Identity struct {
 // if the edge's rights come from the hub's configuration file instead.
 func (id *Identity) Grant() *Grant { return id.grant.Load() }
 
+// Token returns the edge's name as one subject token.
+func (id *Identity) Token() string {
+	if g := id.grant.Load(); g != nil && g.Token != "" {
+		return g.Token
+	}
+	return plan.Token(id.Name)
+}
+
 // Joined returns the hub's message to an edge that has just joined, and nil for any other edge.
 func (id *Identity) Joined() []byte { return id.welcome }
 
@@ -114,6 +122,7 @@ type Grant struct {
 	Remedy func(stream string) string
 	// Rights are the rights for live subjects, imports and the JetStream API; nil: none.
 	Rights *plan.Rights
+	Token  string // as in [Invited]
 	// Plan and Outdated are as in [Invited]. Plan is nil for an edge that logs in with a JWT.
 	Plan     *plan.Plan
 	Outdated bool
@@ -124,6 +133,7 @@ type Grant struct {
 // Invited is an edge's entry in the hub's registry.
 type Invited struct {
 	Name    string
+	Token   string   // what {name} stands for; empty: the token of Name
 	Account string   // hub account that it writes to; empty: the global account
 	Streams []string // hub streams that it may write; "*" matches any run of characters
 	// Exports lists the invitation's exports. The hub enforces their prefix and origin.
@@ -140,7 +150,7 @@ type Invited struct {
 func (i *Invited) grant() *Grant {
 	may := &Identity{Streams: i.Streams}
 	return &Grant{
-		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Outdated: i.Outdated,
+		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Outdated: i.Outdated, Token: i.Token,
 		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.MayWriteByName(stream) },
 		Remedy: func(stream string) string {
 			return fmt.Sprintf("permit it at the hub with `hub edges set '%s' --streams '%s'`", i.Name, stream)

@@ -57,7 +57,7 @@ func (h *Hub) reviewReplaced(id *auth.Identity) {
 func (h *Hub) ReviewNamesakes(names ...string) {
 	tokens := map[string]bool{}
 	for _, name := range names {
-		tokens[plan.Token(name)] = true
+		tokens[plan.Token(name)], tokens[plan.Spell(name)] = true, true
 	}
 	for _, c := range h.conns() {
 		if !c.id.Invited() && tokens[plan.Token(c.id.Name)] {

@@ -213,7 +213,7 @@ func (l *Link) subscribeDomains(names, open []string) {
 // invited chooses the name itself, so it needs the right to the requests for that domain.
 func (l *Link) nameEdge() (name, refused string) {
 	d, id := &l.domains, l.id
-	name, remedy := plan.Token(id.Name), "invite the edge under another name"
+	name, remedy := id.Token(), "invite the edge under another name"
 	if !id.Invited() {
 		name, remedy = cmp.Or(d.heard.Domain, name), "give the edge another `jetstream { domain }`"
 	}
@@ -234,10 +234,10 @@ func (l *Link) nameEdge() (name, refused string) {
 		return name, ""
 	case l.hub.o.Invited(id.Account, name): // the claim cannot win; it shows the conflict
 		wanted, refused = name, "belongs to an invited edge"
-		if name == plan.Token(id.Name) {
+		if name == id.Token() {
 			remedy = "give the edge another server_name"
 		}
-	case l.hub.o.Invited(id.Account, plan.Token(id.Name)):
+	case l.hub.o.Invited(id.Account, id.Token()):
 		refused, remedy = "is not given to an edge with the name of an invited edge", "give the edge another server_name"
 	case !id.Rights().MaySubscribe(apiPrefixOf(name)+">", ""):
 		refused, remedy = fmt.Sprintf("needs the right to subscribe to %q", apiPrefixOf(name)+">"), l.remedy()

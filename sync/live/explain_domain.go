@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )
@@ -43,7 +42,7 @@ func (l *Link) toDomain(subj string) (c Crossing, ok bool) {
 	case routed:
 		c.Stopped = r.Refused
 	case l.id == nil && (domain == d.own || domain != hubDomain && domain != d.heard.Domain),
-		l.id != nil && domain != plan.Token(l.id.Name) && domain != d.heard.Domain:
+		l.id != nil && domain != l.id.Token() && domain != d.heard.Domain:
 		return Crossing{}, false
 	case l.Leaf() == nil && l.waiting != "":
 		c.Stopped = l.waiting

@@ -9,7 +9,6 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
-	"petiole/internal/plan"
 )
 
 // This file makes a link's claims at the hub, so that one name reaches one connection of one shop.
@@ -78,8 +77,8 @@ func (l *Link) judgeName() (refused string) {
 	wanted := ""
 	for _, e := range l.entries {
 		// The claim of an invited edge's namesake cannot win. It shows the conflict.
-		if !id.Invited() && l.byName(e) && (id.Rights().CheckLive(e.Live) == nil || l.hub.o.Invited(id.Account, plan.Token(id.Name))) {
-			wanted = plan.Token(id.Name)
+		if !id.Invited() && l.byName(e) && (id.Rights().CheckLive(e.Live) == nil || l.hub.o.Invited(id.Account, id.Token())) {
+			wanted = id.Token()
 		}
 	}
 	if rival := l.claim(&c.commands, names.Commands, wanted); rival != "" {
@@ -92,7 +91,7 @@ func (l *Link) judgeName() (refused string) {
 func (l *Link) byName(e *entry) bool { return e.Down != "" && l.isNamedIn([]byte(e.HubSubject())) }
 
 func (l *Link) isNamedIn(subj []byte) bool {
-	name := plan.Token(l.id.Name)
+	name := l.id.Token()
 	for token := range bytes.SplitSeq(subj, []byte(".")) {
 		if string(token) == name {
 			return true
