@@ -154,8 +154,8 @@ func liveCells(l *fleet.Live) string {
 	if l.Waiting > 0 {
 		behind = fleet.Number(l.Waiting)
 	}
-	if l.Dropped > 0 {
-		lost = fleet.Number(l.Dropped)
+	if l.Dropped > 0 || l.AtLeast {
+		lost = l.DroppedText()
 	}
 	return strings.Join([]string{name, behind, "-", "-", "-", lost}, "\t")
 }

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/plan"
+	"petiole/internal/subject"
 )
 
 // mergeLive adds the hub's counts of live messages from the edge's earlier connections to those of
@@ -15,10 +16,17 @@ func (e *entry) mergeLive(is *fleet.Edge) {
 		is.EarlierLive = hubCounts(&e.edge)
 	}
 	is.Live = slices.Clone(is.Live)
-	for _, earlier := range is.EarlierLive {
+	is.EarlierLive = slices.Clone(is.EarlierLive)
+	for k, earlier := range is.EarlierLive {
 		i := slices.IndexFunc(is.Live, func(l fleet.Live) bool { return l.Is(&earlier) })
+		if i < 0 && earlier.Subject != "" { // an edit may have widened or narrowed the entry
+			i = slices.IndexFunc(is.Live, func(l fleet.Live) bool {
+				return l.Direction == earlier.Direction && subject.Overlaps(l.HubSubject(), earlier.HubSubject())
+			})
+		}
 		if i >= 0 {
 			is.Live[i].Add(&earlier)
+			is.EarlierLive[k].Subject, is.EarlierLive[k].Prefix = is.Live[i].Subject, is.Live[i].Prefix
 		} else if earlier.Subject == "" { // a connection lists replies only after the first one
 			is.Live = append(is.Live, earlier)
 		}
@@ -30,6 +38,8 @@ func (e *entry) mergeLive(is *fleet.Edge) {
 func hubCounts(e *fleet.Edge) (list []fleet.Live) {
 	for _, l := range slices.Concat(e.Live, e.EarlierLive) {
 		l.Dropped, l.DroppedAtEdge, l.Refused, l.Waiting = l.Dropped-min(l.DroppedAtEdge, l.Dropped), 0, "", 0
+		l.AtLeast = l.AtLeast && !l.AtLeastAtEdge
+		l.AtLeastAtEdge = false
 		listed := slices.ContainsFunc(list, func(other fleet.Live) bool { return other.Is(&l) })
 		if l.Msgs+l.Dropped > 0 && !listed && len(list) <= plan.MaxEntries {
 			list = append(list, l)

@@ -25,6 +25,7 @@ import (
 	"petiole/internal/storagetool"
 	"petiole/internal/web"
 	"petiole/sync/auth"
+	"petiole/sync/live"
 )
 
 // Program holds the parts that make a [Node] an edge or a hub.
@@ -63,6 +64,7 @@ type Node struct {
 	Names  *names.Directory  // decides which edge or leaf node has a name
 
 	program    Program
+	live       atomic.Pointer[live.Edge]     // see newLive
 	conf       atomic.Pointer[config.Config] // replaced by Reload
 	settled    atomic.Pointer[config.Config] // the configuration for which Start has prepared the exported streams, so that the link does not prepare them again when it first starts
 	log        *logger                       // nil if the caller of Start supplied the logger

@@ -24,7 +24,8 @@ func (a *Account) NewProbe(gateway bool) *Publisher {
 // A long queue to another server always counts, because all traffic shares that connection. So do
 // the slow readers that such a server reports. Among clients and leaves, only the most specific
 // matching subscriptions count, so a monitor that subscribes with a wider wildcard does not affect
-// the result. A queue group is congested only if all its members are.
+// the result. The link to an edge counts only if it is the one receiver, so that a slow line does not
+// hold up a broadcast. A queue group is congested only if all its members are.
 func (p *Publisher) Congested(to string) bool {
 	if r, ok := p.acc.srv.parseReply(bytesOf(to)); ok {
 		g := p.acc.srv.gatewayOf(r)
@@ -106,7 +107,7 @@ func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*cli
 				return s.c, nil
 			}
 		case *LeafSubscription:
-			if b := s.backlog(to); b != nil && s.precision == best {
+			if b := s.backlog(to); b != nil && s.precision == best && (s.leaf.o.Node != nil || isLinkReply(to) || hasOneReceiver(e)) {
 				return nil, b
 			}
 		case *PeerSubscription:
@@ -160,6 +161,23 @@ func best(e *subject.Entry[destination]) int {
 		best = max(best, precision(e.Queues[i].Members))
 	}
 	return best
+}
+
+// hasOneReceiver reports whether at most one of the most specific subscriptions and queue groups in e
+// gets a message.
+func hasOneReceiver(e *subject.Entry[destination]) bool {
+	best, n := best(e), 0
+	for i := range e.Plain {
+		if precision(e.Plain[i:i+1]) == best {
+			n++
+		}
+	}
+	for i := range e.Queues {
+		if precision(e.Queues[i].Members) == best {
+			n++
+		}
+	}
+	return n <= 1
 }
 
 // precision returns how specific the most specific subscription in list is, as ranked by

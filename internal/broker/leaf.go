@@ -38,9 +38,12 @@ type LeafOptions struct {
 	// [Account.Explain] call it too, so it must have no side effects. The field may be nil.
 	Refuses func(m *LeafMsg) (why string)
 	// Congested returns nil if the leaf's queue for the subject is short. Otherwise it returns a
-	// channel that is closed when the queue is short again. JetStream consumers pause meanwhile,
-	// but publishers never wait. The field may be nil.
+	// channel that is closed when the queue is short again. JetStream consumers pause meanwhile.
+	// The field may be nil.
 	Congested func(to []byte) <-chan struct{}
+	// Crowded is like Congested, for a queue that a short wait makes shorter. A client waits for it
+	// as for a slow client, after a message that has gone to no other leaf. The field may be nil.
+	Crowded func() <-chan struct{}
 }
 
 // Leaf represents a server outside the cluster that is connected to this node alone. On a hub it

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -22,6 +23,8 @@ type LeafMsg struct {
 	Exported bool
 	// Foreign is set if the message is marked with [Forwarded.MarkForeign].
 	Foreign bool
+	// Paced is set for a delivery whose consumer pauses while the leaf is congested.
+	Paced bool
 
 	// AllGroups makes [LeafBatch.Publish] deliver to every queue group, whatever Groups says.
 	AllGroups bool
@@ -30,7 +33,8 @@ type LeafMsg struct {
 	// group.
 	Answer bool
 
-	owner *leafRouting // the sending publisher's state; set only while the broker is sending the message to leaves
+	holders *atomic.Int32 // see Hold; set only in a kept message
+	owner   *leafRouting  // the sending publisher's state; set only while the broker is sending the message to leaves
 }
 
 // Target returns the subject whose subscribers get the message.
@@ -68,7 +72,11 @@ func (m *LeafMsg) Keep() *LeafMsg {
 
 // clone copies the message, except for the field Groups. One allocation holds all bytes.
 func (m *LeafMsg) clone() *LeafMsg {
-	c, buf := *m, make([]byte, 0, m.Size())
+	kept := &struct {
+		LeafMsg
+		n atomic.Int32
+	}{LeafMsg: *m}
+	c, buf := &kept.LeafMsg, make([]byte, 0, m.Size())
 	for _, field := range [...]*[]byte{&c.Subject, &c.To, &c.Reply, &c.Header, &c.Data} {
 		if len(*field) == 0 {
 			*field = nil // even an empty slice would keep the publisher's buffer from being freed
@@ -77,9 +85,15 @@ func (m *LeafMsg) clone() *LeafMsg {
 		buf = append(buf, *field...)
 		*field = buf[len(buf)-len(*field) : len(buf) : len(buf)]
 	}
-	c.Groups, c.owner = nil, nil
-	return &c
+	c.Groups, c.owner, c.holders = nil, nil, &kept.n
+	return c
 }
+
+// Hold counts a queue that holds the bytes of a kept message. It reports whether no other does.
+func (m *LeafMsg) Hold() (first bool) { return m.holders.Add(1) == 1 }
+
+// Release undoes Hold. It reports whether no queue holds the bytes any more.
+func (m *LeafMsg) Release() (last bool) { return m.holders.Add(-1) == 0 }
 
 // leafRouting is the state that a publisher needs for leaves. It is allocated on first use, so
 // publishers that never meet a leaf pay only a nil check.
@@ -220,6 +234,7 @@ func (p *Publisher) sendToLeaves() {
 	r := p.leaves
 	for i, c := range r.copies {
 		m := p.leafMsg()
+		m.Paced = len(m.To) > 0 && len(r.copies) == 1 && hasOneReceiver(p.cache.Lookup(m.To))
 		switch m.Groups = c.groups; {
 		case c.leaf.o.Node != nil:
 			c.leaf.o.Send(m)
@@ -231,6 +246,11 @@ func (p *Publisher) sendToLeaves() {
 			first.held = append(first.held, heldForHub{c.leaf, m.Keep()})
 		default:
 			r.sendUp(c.leaf, m)
+		}
+		if crowded := c.leaf.o.Crowded; crowded != nil && len(r.copies) == 1 && p.root.client != nil {
+			if short := crowded(); short != nil {
+				p.HoldBack(leafBacklog(short), m.Size())
+			}
 		}
 		r.copies[i] = leafCopy{groups: c.groups[:0]}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -175,6 +176,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		if st.Live != nil && st.Live.State == live.StateAway {
 			row("live", "the hub does not answer, so requests to it get \"no responders\"")
 		}
+		if st.Live != nil && st.Live.Upgrade != "" {
+			row("live", "%s", st.Live.Upgrade)
+		}
 		if st.Live != nil && st.Live.DomainRefused != "" {
 			row("domain", "the hub's clients cannot reach this JetStream: %s", st.Live.DomainRefused)
 		} else if st.Live != nil && st.Live.Domain != "" {
@@ -183,6 +187,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		for _, l := range h.Live {
 			row("live "+l.Label(), "%s", liveText(&l, time.Now()))
 		}
+	}
+	if older := slices.DeleteFunc(slices.Clone(st.LiveEdges), func(l live.LinkStatus) bool { return l.Upgrade == "" }); len(older) > 0 {
+		row("live", "%s, such as %q: %s", count(uint64(len(older)), "edge"), older[0].Name, older[0].Upgrade)
 	}
 	if c := st.Cluster; c != nil {
 		row("cluster", "%s at %s, %s connected", cmp.Or(c.Name, "unnamed"), c.Addr, count(uint64(len(c.Nodes)), "other node"))
@@ -307,7 +314,9 @@ func liveText(l *fleet.Live, now time.Time) string {
 		text += fmt.Sprintf(", %d waiting", l.Waiting)
 	}
 	if l.Dropped > 0 {
-		text += fmt.Sprintf(", %d dropped, the last %s ago (%s)", l.Dropped, now.Sub(l.DroppedLast).Round(time.Second), l.DropReason)
+		text += fmt.Sprintf(", %s dropped, the last %s ago (%s)", l.DroppedText(), now.Sub(l.DroppedLast).Round(time.Second), l.DropReason)
+	} else if l.AtLeast {
+		text += ", at least 0 dropped (a connection may have lost some)"
 	}
 	if l.Refused != "" {
 		text += ", off: " + l.Refused

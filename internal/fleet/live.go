@@ -26,6 +26,10 @@ type Live struct {
 	Dropped     uint64    `json:"dropped_msgs,omitempty"`
 	DroppedLast time.Time `json:"dropped_last,omitzero"`
 	DropReason  string    `json:"drop_reason,omitempty"` // the cause of the last drop
+	// AtLeast says that a connection has ended, and may have lost more than Dropped counts.
+	AtLeast bool `json:"dropped_at_least,omitempty"`
+	// AtLeastAtEdge says that only the edge has reported AtLeast. It may learn the exact count later.
+	AtLeastAtEdge bool `json:"dropped_at_least_at_edge,omitempty"`
 	// DroppedAtEdge is the part of Dropped that the edge has reported. It is zero at an edge.
 	DroppedAtEdge uint64 `json:"dropped_at_edge_msgs,omitempty"`
 }
@@ -33,6 +37,9 @@ type Live struct {
 // Add adds the counts of other to l, and keeps the later of their last drops.
 func (l *Live) Add(other *Live) {
 	l.Msgs, l.Dropped, l.DroppedAtEdge = l.Msgs+other.Msgs, l.Dropped+other.Dropped, l.DroppedAtEdge+other.DroppedAtEdge
+	if other.AtLeast {
+		l.AtLeast, l.AtLeastAtEdge = true, other.AtLeastAtEdge && (l.AtLeastAtEdge || !l.AtLeast)
+	}
 	if other.DroppedLast.After(l.DroppedLast) {
 		l.DroppedLast, l.DropReason = other.DroppedLast, other.DropReason
 	}
@@ -54,6 +61,14 @@ func (l *Live) Is(other *Live) bool {
 	return l.Direction == other.Direction && l.Subject == other.Subject && l.Prefix == other.Prefix
 }
 
+// DroppedText returns the number of dropped messages for people.
+func (l *Live) DroppedText() string {
+	if l.AtLeast {
+		return "at least " + Number(l.Dropped)
+	}
+	return Number(l.Dropped)
+}
+
 // Dropping reports whether the entry has dropped a message recently.
 func (l *Live) Dropping(now time.Time) bool {
 	return l.Dropped > 0 && now.Sub(l.DroppedLast) < recentDrop
@@ -72,7 +87,7 @@ func (e *Edge) liveAdvice(now time.Time) string {
 	}
 	for i := range e.Live {
 		if l := &e.Live[i]; l.Dropping(now) {
-			return fmt.Sprintf("Look at its live traffic (%s): %s dropped: %s.", l.Label(), Number(l.Dropped), strings.TrimSuffix(l.DropReason, "."))
+			return fmt.Sprintf("Look at its live traffic (%s): %s dropped: %s.", l.Label(), l.DroppedText(), strings.TrimSuffix(l.DropReason, "."))
 		}
 	}
 	return ""

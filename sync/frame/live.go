@@ -21,6 +21,10 @@ const (
 	TypeLiveLane Type = 0x22 // live lane: the first frame
 )
 
+// FeatureLiveChanges says that an end changes its live entries, its max_payload and its connection
+// without loss, counts what a connection has lost, and reports the subscribers of pulls.
+const FeatureLiveChanges uint64 = 1 << 20
+
 // InterestOp says how an [Interest] changes the set of subscriptions that one end has announced.
 type InterestOp uint8
 

@@ -24,10 +24,8 @@ func (e *Edge) AwaitInterest(ctx context.Context) {
 // checkInterest ends the wait of [Edge.AwaitInterest] if the hub has answered for each entry that goes
 // up. The caller holds l.work.
 func (e *Edge) checkInterest(l *Link) {
-	for _, en := range l.entries {
-		if en.outbound && !en.peerKnown && en.refused == "" && en.broken == "" {
-			return
-		}
+	if !l.knowsInterest() {
+		return
 	}
 	e.interestOnce.Do(func() { close(e.interested) })
 }
@@ -58,10 +56,7 @@ func (l *Link) whileWriting() <-chan struct{} {
 	defer l.mu.Unlock()
 	for _, ln := range l.lanes {
 		if ln != nil && ln.writing && !isBulk(ln.urgency) {
-			if ln.idle == nil {
-				ln.idle = make(chan struct{})
-			}
-			return ln.idle
+			return ln.idle.wait()
 		}
 	}
 	return nil

@@ -4,17 +4,19 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/broker"
+	"petiole/internal/subject"
 	"petiole/sync/carrier"
 )
 
 // The bulk lane is the low-priority lane that carries consumers' deliveries and status messages.
 // Unlike other live messages, these are not dropped when they have waited too long. Instead the
-// consumers pause while the lane's queue is long.
+// consumers pause while the lane's queue is long. A consumer that delivers through a live entry
+// pauses for that entry's lane in the same way.
 
 // Limits, in bytes, of the queues in which consumers' deliveries wait to be sent.
 const (
-	maxBulkQueued = 8 << 20   // for the queue of one link; a larger message is accepted if the queue is empty
-	maxBulkTotal  = 256 << 20 // for the queues of all links of one hub node together
+	maxBulkQueued = 8 << 20 // for the queue of one link; a larger message is accepted if the queue is empty
 	minPauseAt    = 32 << 10
 	maxPauseAt    = 2 << 20
 )
@@ -23,10 +25,7 @@ const (
 // sent.
 const bulkWait = 2 * time.Second
 
-const (
-	dropBulkFull  = "more than 8 MiB of deliveries were waiting for the line; use flow control or smaller batches"
-	dropBulkTotal = "more than 256 MiB of deliveries and objects were waiting for all edges, and most of them for this one"
-)
+const dropBulkFull = "more than 8 MiB of deliveries were waiting for the line; use flow control or smaller batches"
 
 // nextPauseAt adapts the queue size at which consumers pause to the speed of the network, and
 // returns the new value. waited is how long the oldest message has been in the queue, and queued is
@@ -45,48 +44,81 @@ func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 // to must pause, it returns a channel that is closed when the consumer may continue. Otherwise it
 // returns nil.
 func (l *Link) congested(to []byte) <-chan struct{} {
-	if len(to) <= len(l.replyPrefix) || !hasPrefix(to, l.replyPrefix) || answerUrgency(to[len(l.replyPrefix):]) != carrier.UrgencyBulk {
+	r := l.routeBySubject(&broker.LeafMsg{Subject: to})
+	if r.Refused != "" || r.entry == nil && r.Urgency != carrier.UrgencyBulk {
 		return nil
 	}
-	if changed := l.s.Window().Stopped(carrier.UrgencyBulk); changed != nil {
+	if changed := l.s.Window().Stopped(r.Urgency); changed != nil {
 		return changed
 	}
-	return l.bulkBacklog()
+	return l.backlog(r.Urgency)
 }
 
-// bulkBacklog returns nil if the bulk lane's queue is short. Otherwise it returns a channel that is
-// closed when the queue is short again.
-func (l *Link) bulkBacklog() <-chan struct{} {
+// backlog returns nil if the lane's queue is short. Otherwise it returns a channel that is closed
+// when the queue is short again.
+func (l *Link) backlog(u carrier.Urgency) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	ln := l.lanes[carrier.UrgencyBulk]
+	ln := l.lanes[u]
 	if ln == nil || ln.bytes <= ln.pauseAt {
 		return nil
 	}
-	if ln.short == nil {
-		ln.short = make(chan struct{})
+	return ln.consumers.wait()
+}
+
+// crowded implements [broker.LeafOptions.Crowded].
+func (l *Link) crowded() <-chan struct{} {
+	ln := l.crowdedLane.Load()
+	if ln == nil {
+		return nil
 	}
-	return ln.short
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !ln.isCrowded(time.Now()) {
+		l.crowdedLane.Store(nil)
+		return nil
+	}
+	return ln.publishers.wait()
 }
 
 // pace updates the queue size at which consumers pause. The lane's writer calls it before it takes
 // messages from the queue. The caller holds the link's mu.
 func (ln *lane) pace(now time.Time) {
-	if ln.urgency == carrier.UrgencyBulk && len(ln.items) > 0 {
+	if len(ln.items) > 0 {
 		ln.pauseAt = nextPauseAt(ln.pauseAt, ln.bytes, now.Sub(ln.items[0].since))
 	}
 }
 
-// resume wakes the consumers if the queue is short again. The caller holds the link's mu.
+// resume wakes the consumers and publishers if the queue is short again. The caller holds the link's mu.
 func (ln *lane) resume() {
-	if ln.short != nil && ln.bytes <= ln.pauseAt {
-		close(ln.short)
-		ln.short = nil
+	if ln.bytes <= ln.pauseAt {
+		ln.consumers.wake()
+	}
+	if ln.bytes <= crowdedAt {
+		ln.publishers.wake()
 	}
 }
 
-// discardDeliveries removes the queued deliveries for a deliver subject whose subscriber at the
-// peer is gone.
+// signal wakes the goroutines that wait for a change. The lock of the changing state guards it.
+type signal struct{ c chan struct{} }
+
+// wait returns a channel that the next call of wake closes.
+func (s *signal) wait() <-chan struct{} {
+	if s.c == nil {
+		s.c = make(chan struct{})
+	}
+	return s.c
+}
+
+func (s *signal) wake() {
+	if s.c != nil {
+		close(s.c)
+		s.c = nil
+	}
+}
+
+// discardDeliveries removes the queued deliveries for a subject, which may have wildcards. The peer
+// has no subscriber for them any more, or no right to them.
 func (l *Link) discardDeliveries(to string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,41 +127,12 @@ func (l *Link) discardDeliveries(to string) {
 		return
 	}
 	ln.items = slices.DeleteFunc(ln.items, func(m queued) bool {
-		gone := string(m.msg.Target()) == to
+		gone := subject.Matches(to, m.msg.Target())
 		if gone {
-			ln.count(-m.size())
+			ln.release(&m)
+			m.route.tally.unwanted()
 		}
 		return gone
 	})
 	ln.resume()
-}
-
-// shed discards the longest queues of deliveries and objects, until those of all links together
-// are within the node's limit.
-func (h *Hub) shed() {
-	if h.bulk.Load() <= h.maxBulk || !h.shedding.TryLock() {
-		return
-	}
-	defer h.shedding.Unlock()
-	for links := h.all(); h.bulk.Load() > h.maxBulk; {
-		var owner *Link
-		var longest *lane
-		most := 0
-		for _, l := range links {
-			l.mu.Lock()
-			for _, ln := range l.lanes {
-				if ln != nil && isBulk(ln.urgency) && ln.bytes > most {
-					owner, longest, most = l, ln, ln.bytes
-				}
-			}
-			l.mu.Unlock()
-		}
-		if longest == nil {
-			return
-		}
-		owner.mu.Lock()
-		longest.discard(dropBulkTotal, time.Now())
-		longest.resume()
-		owner.mu.Unlock()
-	}
 }

@@ -141,7 +141,7 @@ func TestObjects(t *testing.T) {
 		r.rights.Store(permit("$JS.API.> $O.UP.>", "$O.DOWN.>"))
 		node := r.single()
 		hub, shop := r.client(node.broker), r.client(r.opened("s1", plan.Live{Up: "$O.UP.>"}, plan.Live{Down: "$O.DOWN.>"}).broker)
-		data := make([]byte, 3*maxQueued)
+		data := make([]byte, 3*minQueued)
 		rand.Read(data)
 		var store jetstream.ObjectStore
 		for _, c := range []struct {
@@ -154,11 +154,11 @@ func TestObjects(t *testing.T) {
 			equal(t, "intact in "+c.bucket, bytes.Equal(must(store.GetBytes(ctx, "a")), data), true)
 		}
 
-		node.live.maxBulk = maxQueued
+		node.live.memory.limit = minQueued
 		_, err := store.Put(ctx, jetstream.ObjectMeta{Name: "a"}, bubble.Object(data))
 		equal(t, "the put fails", err != nil, true)
 		equal(t, "reason", node.live.Link("", "s1").status().DropReason, dropObjectLost)
-		node.live.maxBulk = maxBulkTotal
+		node.live.memory.limit = hubMemory
 		equal(t, "the earlier object is intact", bytes.Equal(must(store.GetBytes(ctx, "a")), data), true)
 	})
 }
@@ -349,12 +349,12 @@ func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 		must(e.broker.Account().Handle("_INBOX.slow", func(*broker.Msg) { <-stuck; got++ }))
 		must(r.client(e.broker).js("hub").CreatePushConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", DeliverSubject: "_INBOX.slow", AckPolicy: jetstream.AckNonePolicy}))
 		time.Sleep(2 * maxWait)
-		if left := must(must(s.PushConsumer(ctx, "C")).Info(ctx)).NumPending; left == 0 || node.live.bulk.Load() > maxPauseAt+1<<20 {
-			t.Errorf("%d messages wait in the stream, and %d bytes for the line", left, node.live.bulk.Load())
+		if left := must(must(s.PushConsumer(ctx, "C")).Info(ctx)).NumPending; left == 0 || node.live.memory.used.Load() > maxPauseAt+1<<20 {
+			t.Errorf("%d messages wait in the stream, and %d bytes for the line", left, node.live.memory.used.Load())
 		}
 		close(stuck)
 		testwait.Until(t, "all deliveries", func() bool { return e.live.Status().Received > messages })
-		equal(t, "delivered, dropped and waiting", fmt.Sprint(got, node.live.Totals().Dropped, node.live.bulk.Load()), "200 0 0")
+		equal(t, "delivered, dropped and waiting", fmt.Sprint(got, node.live.Totals().Dropped, node.live.memory.used.Load()), "200 0 0")
 
 		r.opened("s2")
 		r.net.SetBlackhole(true)
@@ -370,9 +370,9 @@ func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 		}
 		long := flood("s1", 12)
 		equal(t, "one edge's limit", long.status().DropReason, dropBulkFull)
-		node.live.maxBulk = 9 << 20
+		node.live.memory.limit = 9 << 20
 		equal(t, "the shorter queue", flood("s2", 4).status().DropReason, "")
-		equal(t, "the longest queue", long.status().DropReason, dropBulkTotal)
+		equal(t, "the longest queue", long.status().DropReason, dropMemory)
 		r.net.SetBlackhole(false)
 	})
 }

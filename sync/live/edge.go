@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"sync"
 
@@ -35,12 +36,16 @@ type Edge struct {
 	total tally
 	other tally // counts the messages that belong to no configured live subject, such as replies
 
+	memory memory
+
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
 
 	mu       sync.Mutex // never call a Link's methods while holding mu
 	settings *plan.Settings
-	tallies  map[plan.Live]*tally
+	tallies  map[plan.Live]*tally // of the entries in the settings; the map is immutable
+	counted  tallies
+	past     *past                  // the last connection, until the hub has said what it got; may be nil
 	writes   []*broker.Subscription // handlers that refuse writes to imported buckets while the hub cannot be reached
 	lost     lostObjects            // the objects of which a write to an import has lost a chunk
 	link     *Link                  // nil without a connection that the hub has welcomed
@@ -58,8 +63,20 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	e := &Edge{o: o, seed: slices.Clone(seed), id: replyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
-	e.other.parent = &e.total
+	e.other.parent, e.counted = &e.total, tallies{}
+	e.memory.limit, e.memory.links = edgeMemory, func() []*Link {
+		if l := e.Link(); l != nil {
+			return []*Link{l}
+		}
+		return nil
+	}
 	return e, nil
+}
+
+// Serves reports whether the edge was made for that device key.
+func (e *Edge) Serves(device nkeys.KeyPair) bool {
+	seed, err := device.Seed()
+	return err == nil && slices.Equal(seed, e.seed)
 }
 
 // Set replaces the settings, also on an open link. It does not wait for the hub.
@@ -67,11 +84,16 @@ func (e *Edge) Set(s *plan.Settings) {
 	e.mu.Lock()
 	tallies := map[plan.Live]*tally{}
 	for _, live := range s.Live {
-		tallies[live] = cmp.Or(e.tallies[live], &tally{parent: &e.total})
+		tallies[live] = e.counted.of(live, s.Live, &e.total)
 	}
 	e.settings, e.tallies = s, tallies
 	e.mu.Unlock()
 	e.handleWrites(s)
+	e.Refresh()
+}
+
+// Refresh applies a reload of the broker's settings to an open link.
+func (e *Edge) Refresh() {
 	if l := e.Link(); l != nil {
 		l.Refresh()
 	}
@@ -90,6 +112,13 @@ func (e *Edge) setLink(l *Link) {
 	e.link = l
 }
 
+func (e *Edge) swapPast(p *past) (before *past) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	before, e.past = e.past, p
+	return before
+}
+
 func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -100,6 +129,7 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
 func (e *Edge) Attach(s *session.Session) {
 	l := &Link{s: s, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
 	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
+	l.memory, l.payloadLimit = &e.memory, func() int { return e.o.Broker.Settings().MaxPayload }
 	l.answered = func() { e.checkInterest(l) }
 	settings, _ := e.current()
 	l.settings.Store(settings)
@@ -111,7 +141,9 @@ func (e *Edge) Attach(s *session.Session) {
 	}
 	service.Closed = func() {
 		e.setLink(nil)
-		l.close()
+		if p := l.close(); p != nil {
+			e.swapPast(p)
+		}
 	}
 	s.Register(service)
 }
@@ -134,21 +166,44 @@ func (e *Edge) offer(l *Link) {
 		return
 	}
 	if !l.started {
-		l.started, l.maxPayload = true, e.o.Broker.Settings().MaxPayload
+		l.started, l.connection = true, rand.Uint64()
+		l.setLimit(l.payloadLimit())
 		l.s.Window().Enable()
-		l.notify(notice{MaxPayload: l.maxPayload})
+		e.mu.Lock()
+		earlier := e.past.arrivals()
+		e.mu.Unlock()
+		l.notify(notice{MaxPayload: int(l.maxPayload.Load()), Connection: l.connection, Earlier: earlier})
 	}
+	var edits []notice
+	var replaced []plan.Live // the removed entries that carried messages
 	offered := map[plan.Live]bool{}
 	for _, en := range l.entries {
-		if offered[en.Live] = en.tally == tallies[en.Live]; !offered[en.Live] {
-			l.remove(en)
-			l.notify(notice{Channel: en.channel})
+		if offered[en.Live] = en.tally == tallies[en.Live]; offered[en.Live] {
+			continue
 		}
+		if en.isActive() {
+			replaced = append(replaced, en.Live)
+		}
+		l.remove(en)
+		edits = append(edits, notice{Channel: en.channel})
 	}
 	for _, live := range settings.Live {
 		if !offered[live] {
-			l.notify(notice{Channel: l.newEntry(l.last+1, live, tallies[live]).channel, Entry: &live})
+			en := l.newEntry(l.last+1, live, tallies[live])
+			en.accepted = slices.ContainsFunc(replaced, func(old plan.Live) bool { return succeeds(live, old) })
+			edits = append(edits, notice{Channel: en.channel, Entry: &live})
 		}
+	}
+	for i, n := range edits {
+		n.More = i < len(edits)-1
+		l.notify(n)
+	}
+	if len(replaced) > 0 { // messages wait at the hub for their version, and so for the notices before it
+		l.mu.Lock()
+		l.version++
+		l.needed = l.version
+		l.mu.Unlock()
+		l.s.Flush()
 	}
 }
 
@@ -163,7 +218,9 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		l.log.Warn("live subjects wait for the hub", "reason", l.waiting)
 	case n.MaxPayload > 0 && l.Leaf() == nil:
 		account := cmp.Or(l.Settings().Account, accounts.Global)
-		l.key, l.peerLimit = deriveKey(e.seed, "", account), n.MaxPayload
+		l.key = deriveKey(e.seed, "", account)
+		l.peerLimit.Store(int64(n.MaxPayload))
+		e.swapPast(nil).settle(n.Earlier, func(pastFlow, uint64, bool) {})
 		o := broker.LeafOptions{Name: "hub", Uplink: true, Client: broker.ClientInfo{Name: "hub", Headers: true}}
 		if err := l.open(e.o.Broker.Account().Named(account), o, broker.LinkHubID, e.id); err != nil {
 			return err

@@ -1,6 +1,10 @@
 package live
 
 import (
+	"context"
+	"sync/atomic"
+	"time"
+
 	"petiole/internal/broker"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
@@ -31,6 +35,7 @@ type entry struct {
 	outbound bool   // this end sends the entry's messages
 	prefix   string // prefix that this end adds to received subjects and strips from sent ones; empty, or ends with a dot
 	tally    *tally
+	crossed  atomic.Uint64 // the messages that this end has sent or received on the channel
 
 	// The mutex Link.work guards these fields.
 	accepted      bool
@@ -39,7 +44,8 @@ type entry struct {
 	unwatch       func()
 	peer          map[broker.Interest]*broker.LeafSubscription // maps each of the peer's subscriptions to its counterpart in the local broker, which is nil while the peer does not answer or may not subscribe
 	peerOverflows bool
-	peerKnown     bool // the peer has announced its subscriptions
+	peerKnown     bool      // the peer has announced its subscriptions
+	graceEnds     time.Time // at a hub, when an entry that the plan has replaced stops; zero for other entries
 }
 
 func (l *Link) newEntry(channel uint64, live plan.Live, t *tally) *entry {
@@ -50,7 +56,7 @@ func (l *Link) newEntry(channel uint64, live plan.Live, t *tally) *entry {
 	if l.entries == nil {
 		l.entries = map[uint64]*entry{}
 	}
-	l.entries[channel], l.last = e, channel
+	l.entries[channel], l.last = e, max(l.last, channel)
 	return e
 }
 
@@ -66,8 +72,9 @@ func (e *entry) urgency() carrier.Urgency {
 // table holds the live subjects that currently carry messages. It is immutable, so that messages
 // are checked without a lock.
 type table struct {
-	outbound []*entry
-	inbound  map[uint64]*entry
+	outbound  []*entry
+	inbound   map[uint64]*entry
+	receiving map[uint64]*entry // all entries towards this end, including those that are off or removed
 }
 
 var noEntries table
@@ -83,8 +90,11 @@ func (l *Link) table() *table {
 // subscribes for the peer where this end sends, and watches local subscriptions where this end
 // receives. The caller holds l.work.
 func (l *Link) applyEntries() {
-	t := &table{inbound: map[uint64]*entry{}}
-	for _, e := range l.entries {
+	t := &table{inbound: map[uint64]*entry{}, receiving: map[uint64]*entry{}}
+	for _, e := range l.allEntries() {
+		if !e.outbound {
+			t.receiving[e.channel] = e
+		}
 		if e.isActive() && e.outbound {
 			t.outbound = append(t.outbound, e)
 		} else if e.isActive() {
@@ -104,6 +114,7 @@ func (l *Link) applyEntries() {
 			l.watch(e)
 		}
 	}
+	l.releaseLingering()
 }
 
 // stop cancels the subscriptions made for the peer under this entry, and stops announcing this
@@ -119,12 +130,6 @@ func (l *Link) stop(e *entry) {
 	}
 }
 
-// remove stops a configured live subject and deletes it from the link.
-func (l *Link) remove(e *entry) {
-	l.stop(e)
-	delete(l.entries, e.channel)
-}
-
 // watch starts telling the peer about this end's subscriptions on the subjects of an entry that
 // this end receives. It does nothing if that is already set up.
 func (l *Link) watch(e *entry) {
@@ -135,7 +140,10 @@ func (l *Link) watch(e *entry) {
 	if current {
 		return
 	}
-	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != ""}
+	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != "", maxMembers: maxMembers}
+	if !l.s.Has(frame.FeatureLiveChanges) {
+		a.maxMembers = maxSubjects
+	}
 	unwatch, err := l.Leaf().Watch(a.prefix+a.pattern, func(in broker.Interest, present bool) {
 		l.mu.Lock()
 		changed := a.change(in, present) && l.announcers[a.channel] == a
@@ -219,7 +227,11 @@ func (l *Link) onInterest(content []byte) error {
 		}
 	}
 	l.claimConnection()
-	if l.advance(version); l.answered != nil {
+	if l.advance(version); version == 0 { // more frames of this version follow
+		return nil
+	}
+	l.releaseLingering()
+	if l.answered != nil {
 		l.answered()
 	}
 	return nil
@@ -255,7 +267,7 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 // while the peer does not answer, or the edge lacks the right to subscribe.
 func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
-	switch wanted := !l.Away() && (l.id == nil || l.id.Rights().MaySubscribe(subj, item.Queue)); {
+	switch wanted := !l.Away() && (l.id == nil || !e.graceEnds.IsZero() || l.id.Rights().MaySubscribe(subj, item.Queue)); {
 	case wanted && sub == nil:
 		sub, _ = l.Leaf().Subscribe(subj, item.Queue) // ignore the error: a queue group with a reserved name simply gets no messages
 	case !wanted && sub != nil:
@@ -289,30 +301,30 @@ func (l *Link) advance(version uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.applied = max(l.applied, version)
-	if l.progress != nil {
-		close(l.progress)
-		l.progress = nil
-	}
+	l.progress.wake()
 }
 
 // await waits until the link is registered with the broker, and the peer's subscription changes up
 // to version have been applied. So a client that subscribes and then publishes receives the
 // messages that its publish triggers. await reports false if the session ends first.
 func (l *Link) await(version uint64) bool {
+	return l.until(l.s.Context(), func() bool { return l.applied >= version && l.Leaf() != nil })
+}
+
+// until waits until done returns true. It calls done with mu held, after each wake of l.progress. It
+// reports false if ctx ends first.
+func (l *Link) until(ctx context.Context, done func() bool) bool {
 	for {
 		l.mu.Lock()
-		if l.applied >= version && l.Leaf() != nil {
+		if done() {
 			l.mu.Unlock()
 			return true
 		}
-		if l.progress == nil {
-			l.progress = make(chan struct{})
-		}
-		progress := l.progress
+		progress := l.progress.wait()
 		l.mu.Unlock()
 		select {
 		case <-progress:
-		case <-l.s.Context().Done():
+		case <-ctx.Done():
 			return false
 		}
 	}

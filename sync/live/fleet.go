@@ -45,12 +45,12 @@ func (st Status) fleet() (list []fleet.Live) {
 		l.Refused, l.Waiting = cmp.Or(e.Refused, st.Reason), uint64(e.Backlog)
 		list = append(list, l)
 	}
-	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 {
+	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 || other.AtLeast {
 		list = append(list, other)
 	}
 	return list
 }
 
 func (c Counters) fleet() fleet.Live {
-	return fleet.Live{Msgs: c.Sent + c.Received, Dropped: c.Dropped, DroppedLast: c.LastDrop.Round(0), DropReason: c.DropReason}
+	return fleet.Live{Msgs: c.Sent + c.Lost + c.Received, Dropped: c.Dropped, AtLeast: c.AtLeast, DroppedLast: c.LastDrop.Round(0), DropReason: c.DropReason}
 }

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
+	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -49,12 +50,12 @@ type Hub struct {
 	total     tally
 	nodesLost atomic.Uint64 // number of calls of NodeLost
 
-	bulk     atomic.Int64 // total bytes of consumers' deliveries and of objects that are queued for all links
-	maxBulk  int64
-	shedding sync.Mutex // lets only one goroutine at a time run shed
+	memory memory
 
-	mu    sync.Mutex
-	links map[*auth.Identity]*Link
+	mu     sync.Mutex
+	links  map[*auth.Identity]*Link
+	past   map[device]*past
+	pruned time.Time // when the field past was last pruned
 }
 
 // NewHub returns a hub without edges.
@@ -69,13 +70,22 @@ func NewHub(o HubOptions) *Hub {
 	if o.SharesToken == nil {
 		o.SharesToken = func(string, string) bool { return false }
 	}
-	return &Hub{o: o, maxBulk: maxBulkTotal, links: map[*auth.Identity]*Link{}}
+	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}}
+	h.memory.limit, h.memory.links = hubMemory, h.all
+	return h
 }
 
 // Attach registers the service with the session of an edge that has logged in.
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l := &Link{s: s, id: id, tally: &tally{parent: &tally{parent: &h.total}}, log: h.o.Log, mutants: h.o.mutants, last: FirstEntry - 1}
-	l.hub, l.decide = h, l.judge
+	l.hub, l.decide, l.memory, l.tallies = h, l.judge, &h.memory, tallies{}
+	l.payloadLimit = func() int {
+		limit := h.o.Broker.Settings().MaxPayload
+		if g := id.Grant(); g != nil && g.Payload != 0 {
+			return min(limit, max(g.Payload, 0))
+		}
+		return limit
+	}
 	l.domains.own, l.domains.term = h.o.Broker.Settings().Domain, uint64(time.Now().UnixNano())
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
@@ -85,10 +95,11 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		h.links[id] = l
 	}
 	service.Closed = func() {
+		p := l.close()
 		h.mu.Lock()
+		defer h.mu.Unlock()
 		delete(h.links, id)
-		h.mu.Unlock()
-		l.close()
+		h.keepPast(id, p)
 	}
 	s.Register(service)
 }
@@ -98,37 +109,57 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 func (h *Hub) onNotice(l *Link, n *notice) error {
 	switch {
 	case n.MaxPayload > 0 && !l.started:
-		l.started, l.peerLimit = true, n.MaxPayload
-		l.s.Go(func() error { return h.start(l) })
+		l.started, l.connection = true, n.Connection
+		l.peerLimit.Store(int64(n.MaxPayload))
+		p := h.takePast(l.id)
+		l.settleAtHub(p, n.Earlier)
+		l.s.Go(func() error { return h.start(l, p.arrivals()) })
 		return nil
 	case !l.started:
 		return frame.Errorf(frame.CodeProtocol, "a live entry came before the start")
-	case n.Entry == nil:
-		if e := l.entries[n.Channel]; e != nil {
-			l.remove(e)
-		}
-	case n.Channel <= l.last:
-		return frame.Errorf(frame.CodeProtocol, "live entry %d comes after %d", n.Channel, l.last)
-	default:
-		l.last = n.Channel
-		if err := l.checkNew(n); err != nil { // refuse the live subject without storing it, because an invalid one may be large
-			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
-			return nil
-		}
-		l.newEntry(n.Channel, *n.Entry, &tally{parent: l.tally.parent})
 	}
-	l.refresh()
+	edit := notice{Channel: n.Channel, Entry: n.Entry}
+	if n.Entry != nil {
+		if n.Channel <= l.last {
+			return frame.Errorf(frame.CodeProtocol, "live entry %d comes after %d", n.Channel, l.last)
+		}
+		l.last = n.Channel
+		if err := n.Entry.Validate(); err != nil { // refuse the live subject without storing it, because an invalid one may be large
+			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
+			edit.Entry = nil
+		}
+	}
+	if l.edits = append(l.edits, edit); !n.More || len(l.edits) >= 2*maxEntries {
+		l.applyEdits()
+	}
 	return nil
 }
 
-// checkNew validates a live subject that the edge has announced. It does not check the edge's
-// rights.
+// applyEdits adds and removes the entries that the edge has named. The caller holds l.work.
+func (l *Link) applyEdits() {
+	for _, n := range l.edits {
+		if n.Entry == nil {
+			if e := l.entries[n.Channel]; e != nil {
+				l.remove(e)
+			}
+		} else if err := l.checkNew(&n); err != nil {
+			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
+		} else {
+			var others []plan.Live
+			for _, e := range l.entries {
+				others = append(others, e.Live)
+			}
+			l.newEntry(n.Channel, *n.Entry, l.tallies.of(*n.Entry, others, l.tally.parent))
+		}
+	}
+	l.edits = nil
+	l.refresh()
+}
+
+// checkNew checks that a valid entry fits the link's other entries.
 func (l *Link) checkNew(n *notice) error {
 	if len(l.entries) >= maxEntries {
 		return fmt.Errorf("an edge may have at most %d live entries; use fewer, with wildcards", maxEntries)
-	}
-	if err := n.Entry.Validate(); err != nil {
-		return err
 	}
 	for _, e := range l.entries {
 		if e.Conflicts(*n.Entry) {
@@ -140,7 +171,7 @@ func (l *Link) checkNew(n *notice) error {
 
 // start registers the link with the broker as soon as the hub has the secret for authenticating
 // reply subjects.
-func (h *Hub) start(l *Link) error {
+func (h *Hub) start(l *Link, earlier *arrivals) error {
 	key, err := h.o.Key()
 	for ; err != nil; key, err = h.o.Key() {
 		l.work.Lock()
@@ -159,16 +190,14 @@ func (h *Hub) start(l *Link) error {
 	defer l.work.Unlock()
 	id := l.id
 	account := cmp.Or(id.Account, accounts.Global)
-	l.key, l.maxPayload = deriveKey(key, id.EdgeID, account), h.o.Broker.Settings().MaxPayload
-	if g := id.Grant(); g != nil && g.Payload != 0 {
-		l.maxPayload = min(l.maxPayload, max(g.Payload, 0))
-	}
+	l.key = deriveKey(key, id.EdgeID, account)
+	l.setLimit(l.payloadLimit())
 	host, _, _ := net.SplitHostPort(id.Addr)
 	o := broker.LeafOptions{Name: id.Name, Client: broker.ClientInfo{Name: id.Name, User: id.User, IP: host, Headers: true}}
 	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID), broker.LinkHubID); err != nil {
 		return err
 	}
-	l.notify(notice{MaxPayload: max(l.maxPayload, 1)})
+	l.notify(notice{MaxPayload: max(int(l.maxPayload.Load()), 1), Earlier: earlier})
 	l.refresh()
 	return nil
 }
@@ -182,7 +211,9 @@ func (l *Link) judge() {
 	nameRefused := l.judgeName()
 	for _, e := range l.entries {
 		refused := e.broken
-		if err := l.id.Rights().CheckLive(e.Live); err != nil {
+		if err := l.id.Rights().CheckLive(e.Live); err == nil {
+			e.graceEnds = time.Time{}
+		} else if !l.inGrace(e) {
 			refused = err.Error() + "; " + l.remedy()
 		}
 		if nameRefused != "" && l.byName(e) {

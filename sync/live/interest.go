@@ -12,14 +12,15 @@ import (
 // Limits on the subscriptions that one end announces to its peer. An entry is one configured live
 // subject.
 const (
-	maxSubjects = 256 // subjects without a queue group under one entry; beyond that the entry's whole pattern is announced instead
-	maxGroups   = 256 // queue groups under one entry; beyond that the entry is refused
-	maxInterest = 512 // limit in bytes on the length of one subscription's subject and queue group together
+	maxSubjects = 256  // subjects without a queue group under one entry; beyond that the entry's whole pattern is announced instead
+	maxGroups   = 256  // queue groups under one entry; beyond that the entry is refused
+	maxMembers  = 2048 // pairs of subject and queue group under one entry; beyond that each group is announced with the entry's pattern
+	maxInterest = 512  // limit in bytes on the length of one subscription's subject and queue group together
 
 	// An end announces new subscriptions before it withdraws old ones, so the peer must briefly
 	// hold twice the limit for one entry.
-	maxPeerInterest = 2 * (maxSubjects + maxGroups)
-	maxLinkInterest = 16 << 10 // limit on the subscriptions that the peer may announce under all live subjects together
+	maxPeerInterest = 2 * (maxSubjects + maxMembers)
+	maxLinkInterest = 32 << 10 // limit on the subscriptions that the peer may announce under all live subjects together
 )
 
 // announcer decides which of this end's subscriptions under one configured live subject to announce
@@ -30,7 +31,10 @@ type announcer struct {
 	pattern   string
 	broadcast bool
 
-	plain, groups interestSet
+	maxMembers int // older peers take fewer
+
+	plain, members interestSet
+	groups         interestSet // each queue group with the entry's pattern
 
 	sent     map[broker.Interest]struct{} // the subscriptions announced to the peer so far; nil before the first announcement
 	overflow bool                         // the peer has been told that there are too many queue groups to announce
@@ -92,7 +96,8 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	if a.broadcast || item.Queue == "" {
 		changed = a.plain.change(broker.Interest{Subject: item.Subject}, delta, maxSubjects)
 	} else {
-		changed = a.groups.change(item, delta, maxGroups)
+		changed = a.members.change(item, delta, a.maxMembers)
+		changed = a.groups.change(broker.Interest{Subject: a.pattern, Queue: item.Queue}, delta, maxGroups) || changed
 	}
 	a.dirty = a.dirty || changed
 	return changed
@@ -102,8 +107,13 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 // exceeded a limit and stopped tracking single subscriptions, but so many have ended since that
 // they may fit again.
 func (a *announcer) stale() bool {
-	return a.plain.overAt > 0 && a.plain.count <= a.plain.overAt/2 || a.groups.count < a.groups.overAt
+	return a.plain.halved() || a.members.halved() || a.groups.count < a.groups.overAt
 }
+
+func (s *interestSet) halved() bool { return s.overAt > 0 && s.count <= s.overAt/2 }
+
+// hasInterest reports whether the peer has been told of a subscription. a may be nil.
+func (a *announcer) hasInterest() bool { return a != nil && len(a.sent) > 0 }
 
 // overflows reports whether the entry has too many queue groups.
 func (a *announcer) overflows() bool { return a.groups.over() }
@@ -141,7 +151,11 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	if a.plain.over() {
 		plain = map[broker.Interest]int{{Subject: a.pattern}: 1}
 	}
-	for _, items := range []map[broker.Interest]int{plain, a.groups.items} {
+	members := a.members.items
+	if a.members.over() {
+		members = a.groups.items
+	}
+	for _, items := range []map[broker.Interest]int{plain, members} {
 		for item := range items {
 			if _, known := a.sent[item]; !known {
 				a.sent[item] = struct{}{}
@@ -150,7 +164,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 		}
 	}
 	for item := range a.sent { // send removals after additions, so that the peer keeps forwarding a subject while one announced pattern replaces another
-		if plain[item]+a.groups.items[item] == 0 {
+		if plain[item]+members[item] == 0 {
 			delete(a.sent, item)
 			emit(frame.InterestRemove, item)
 		}

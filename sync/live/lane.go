@@ -44,14 +44,23 @@ type lane struct {
 	queue        // guarded by Link.mu, as is the field writing
 	writing bool // a goroutine runs write
 	out     *window.Lane
-	gated   atomic.Bool   // the writer waits for the monthly budget
-	codec   *codec        // outlives that goroutine, because keying its HMAC costs more than a tag
-	idle    chan struct{} // is closed when that goroutine ends; nil unless [Edge.Flush] waits; guarded by Link.mu
+	gated   atomic.Bool // the writer waits for the monthly budget
+	codec   *codec      // outlives that goroutine, because keying its HMAC costs more than a tag
+	idle    signal      // wakes when that goroutine ends; guarded by Link.mu, as are the fields below
 
-	// These fields are used only by the lane for consumers' deliveries, and are guarded by the
-	// link's mu.
-	pauseAt int           // consumers pause while the queue holds more bytes than this
-	short   chan struct{} // paused consumers wait on this channel, which is closed when the queue has shrunk to pauseAt; nil if none waits
+	pauseAt               int    // consumers pause while the queue holds more bytes than this
+	consumers, publishers signal // wake when the queue has shrunk to pauseAt and to crowdedAt
+}
+
+// eachLane calls fn for each lane, with mu held.
+func (l *Link) eachLane(fn func(*lane)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, ln := range l.lanes {
+		if ln != nil {
+			fn(ln)
+		}
+	}
 }
 
 // send queues a message that the broker has routed to the link. It never blocks.
@@ -69,8 +78,8 @@ func (l *Link) send(m *broker.LeafMsg) {
 // instead, or "".
 func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 	now := time.Now()
-	if r.Refused == "" && exceeds(m, r.Channel == ChannelAnswer, l.peerLimit) {
-		r.Refused = dropTooLarge
+	if r.Refused == "" && exceeds(m, r.Channel == ChannelAnswer, int(l.peerLimit.Load())) {
+		r.Refused = l.tooLarge()
 	}
 	if r.Refused == "" {
 		r.Refused = l.whyOverBudget(r.Urgency)
@@ -79,30 +88,32 @@ func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 	if r.Refused == "" { // otherwise the message is too large, or the link's state has changed since the broker chose this link for it
 		kept = m.Keep()
 	}
-	if isBulk(r.Urgency) && l.hub != nil {
-		defer l.hub.shed()
-	}
+	defer l.memory.shed()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	ln := l.lanes[r.Urgency]
 	if ln == nil {
-		ln = &lane{queue: queue{urgency: r.Urgency}, pauseAt: minPauseAt}
-		if isBulk(r.Urgency) && l.hub != nil {
-			ln.total = &l.hub.bulk
-		}
+		ln = &lane{queue: queue{urgency: r.Urgency, memory: l.memory, moved: now}, pauseAt: minPauseAt}
 		l.lanes[r.Urgency] = ln
 	}
 	if l.closed {
 		r.Refused = dropClosed
 	}
+	if ln.writing && now.Sub(ln.moved) >= maxWait {
+		ln.overloaded = true
+	}
 	ln.expire(now)
-	if refused := cmp.Or(r.Refused, ln.refuses(kept)); refused != "" {
+	if refused := cmp.Or(r.Refused, ln.refuses(kept, now)); refused != "" {
 		ln.drop(queued{kept, r, now}, refused, now)
 		return refused
 	}
 	ln.push(queued{kept, r, now})
+	if ln.isCrowded(now) {
+		l.crowdedLane.Store(ln)
+	}
 	if !ln.writing {
 		ln.writing = true
+		ln.carried(0, now)
 		l.running.Go(func() {
 			if err := l.write(ln); err != nil {
 				l.s.Cancel(fmt.Errorf("write live messages: %w", err))
@@ -110,6 +121,14 @@ func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 		})
 	}
 	return ""
+}
+
+// tooLarge returns the reason to drop a message that exceeds the peer's max_payload.
+func (l *Link) tooLarge() string {
+	if l.s.Has(frame.FeatureLiveChanges) {
+		return dropTooLarge
+	}
+	return dropTooLarge + ", and restart that end"
 }
 
 // whyOverBudget returns why the edge's budget drops messages of that urgency, or "".
@@ -143,6 +162,9 @@ func (l *Link) write(ln *lane) error {
 		}
 		out.SetUrgency(ln.urgency)
 		out.ChargeAs(budgetUrgency(ln.urgency))
+		if ln.urgency == carrier.UrgencyBulk {
+			out.Share()
+		}
 		if _, err := out.Write(frame.Append(nil, frame.TypeLiveLane, []byte{byte(ln.urgency)}, false)); err != nil {
 			return err
 		}
@@ -162,14 +184,16 @@ func (l *Link) write(ln *lane) error {
 			}
 		}
 		l.mu.Lock()
-		ln.expire(time.Now())
-		ln.pace(time.Now())
-		w.batch = ln.take(w.batch[:0], partSize)
+		now := time.Now()
+		ln.pace(now)
+		if w.batch = w.batch[:0]; !l.closed {
+			w.batch = ln.take(w.batch, partSize, now)
+		}
 		ln.resume()
 		version := l.version
-		if ln.writing = len(w.batch) > 0; !ln.writing && ln.idle != nil {
-			close(ln.idle)
-			ln.idle = nil
+		if ln.writing = len(w.batch) > 0; !ln.writing {
+			ln.overloaded = false
+			ln.idle.wake()
 		}
 		l.mu.Unlock()
 		if len(w.batch) == 0 {
@@ -179,9 +203,10 @@ func (l *Link) write(ln *lane) error {
 			continue
 		}
 		l.announce(version)
+		l.sent.Add(uint64(len(w.batch)))
 		w.part, w.next = binary.AppendUvarint(w.part[:0], version), frame.TypeMessages
 		for i := range w.batch {
-			w.batch[i].route.tally.send()
+			w.batch[i].route.countSent()
 			ln.codec.encode(&w.batch[i], &f)
 			w.head = f.AppendHead(w.head[:0])
 			w.add(w.head)
@@ -210,6 +235,9 @@ func (w *writer) flush(more bool) {
 		w.wire = frame.AppendPart(w.wire[:0], w.next, w.part, more, w.l.s.Has(frame.FeatureS2))
 		w.l.wrote()
 		_, w.err = w.ln.out.Write(w.wire)
+		w.l.mu.Lock()
+		w.ln.carried(len(w.part), time.Now())
+		w.l.mu.Unlock()
 	}
 	w.part, w.next = w.part[:0], frame.TypeContinue
 }
@@ -231,12 +259,12 @@ func (l *Link) read(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error 
 	if !l.await(0) {
 		return nil
 	}
-	r.SetLimit(l.maxPayload + maxEnvelope)
 	r.Handles = func(t frame.Type) bool { return t == frame.TypeMessages }
 	for c := l.newCodec(); ; {
 		if err := r.Wait(); err != nil { // wait before taking a buffer, so that an idle lane holds none
 			return l.s.LaneError(err)
 		}
+		r.SetLimit(int(l.frameLimit.Load()))
 		buf := readBuffers.Get().(*[]byte)
 		t, content, err := r.Next(*buf)
 		if err != nil {
@@ -263,12 +291,15 @@ func (l *Link) publish(c *codec, content []byte) error {
 	defer b.Flush()
 	var f frame.Message
 	var m broker.LeafMsg
-	for in.Len() > 0 {
+	n := uint64(0)
+	defer func() { l.arrived(n) }()
+	for ; in.Len() > 0; n++ {
 		if err := f.Decode(&in); err != nil {
 			return err
 		}
+		l.countArrival(f.Channel)
 		t, refused := c.decode(&f, &m)
-		if refused == "" && exceeds(&m, m.Answer, l.maxPayload) {
+		if refused == "" && exceeds(&m, m.Answer, int(l.maxPayload.Load())) {
 			refused = "a message exceeds this end's max_payload"
 		}
 		if refused != "" {

@@ -3,6 +3,8 @@
 //
 //	edge.go, hub.go   the edge names its entries, and the hub accepts or refuses each
 //	entry.go          an accepted entry's subscriptions and watch in the broker
+//	edit.go           changes of entries and limits on an open link
+//	losses.go         what an ended connection has lost
 //	route.go          the checks of each message, on its way out and in
 //	lane.go           writing and reading messages
 //	domain.go         the names under which each end knows the other's JetStream
@@ -39,9 +41,13 @@ const topic = "live"
 // each configured live subject (entry). The hub answers with its own start notice, and accepts or
 // refuses each entry. Later changes take the same form.
 type notice struct {
-	MaxPayload int    `json:"max_payload,omitempty"` // set in a start notice: the sender's limit for header and data, in bytes
-	Waiting    string `json:"waiting,omitempty"`     // why the hub cannot start yet
+	MaxPayload int       `json:"max_payload,omitempty"` // set in a start notice: the sender's limit for header and data, in bytes
+	Waiting    string    `json:"waiting,omitempty"`     // why the hub cannot start yet
+	Limit      int       `json:"limit,omitempty"`       // the sender's max_payload after a change
+	Connection uint64    `json:"connection,omitempty"`  // in the edge's start notice: a random number for this connection
+	Earlier    *arrivals `json:"earlier,omitempty"`     // in a start notice: what the sender got on its last connection
 
+	More    bool       `json:"more,omitempty"`    // from the edge: the next notice belongs to the same edit
 	Channel uint64     `json:"channel,omitempty"` // the number that identifies the live subject; it is never reused on a connection
 	Entry   *plan.Live `json:"entry,omitempty"`   // from the edge: the live subject to add; nil withdraws the one with this Channel
 	Refused string     `json:"refused,omitempty"` // from the hub: why it refuses the live subject; empty if it accepts it
@@ -52,22 +58,28 @@ type mutants struct{ statusFromLink, uncheckedTag bool }
 
 // Link is one end of the live subjects on one connection.
 type Link struct {
-	s        *session.Session
-	id       *auth.Identity                // at a hub, the connected edge's identity; nil at an edge
-	settings atomic.Pointer[plan.Settings] // nil at a hub
-	tally    *tally                        // counts the messages that belong to no configured live subject; its parent counts all messages
-	hub      *Hub                          // nil at an edge
-	log      *slog.Logger
-	mutants  mutants
-	decide   func() // updates the link's live subjects from the settings or rights; the caller holds the mutex Link.work
-	answered func() // at an edge, is called under that mutex after the hub has announced subscriptions
+	s            *session.Session
+	id           *auth.Identity                // at a hub, the connected edge's identity; nil at an edge
+	settings     atomic.Pointer[plan.Settings] // nil at a hub
+	tally        *tally                        // counts the messages that belong to no configured live subject; its parent counts all messages
+	hub          *Hub                          // nil at an edge
+	log          *slog.Logger
+	memory       *memory
+	mutants      mutants
+	payloadLimit func() int // returns the current max_payload of this end
+	decide       func()     // updates the link's live subjects from the settings or rights; the caller holds the mutex Link.work
+	answered     func()     // at an edge, is called under that mutex after the hub has announced subscriptions
 
 	// These fields are set before the field leaf is, and do not change afterwards.
-	key                   []byte
-	replyPrefix           string // "_PR_.ID.", which precedes the reply subjects of the peer's requests
-	peerPrefix            string // the prefix that the peer puts before the reply subjects of this end's requests
-	account               *broker.Account
-	maxPayload, peerLimit int // max_payload of this end and of the peer, in bytes
+	key         []byte
+	replyPrefix string // "_PR_.ID.", which precedes the reply subjects of the peer's requests
+	peerPrefix  string // the prefix that the peer puts before the reply subjects of this end's requests
+	account     *broker.Account
+
+	maxPayload, peerLimit atomic.Int64         // max_payload of this end and of the peer, in bytes
+	frameLimit            atomic.Int64         // for the peer's frames; it never falls, because larger ones may be on the way
+	sent                  atomic.Uint64        // the messages that were written to this connection
+	crowdedLane           atomic.Pointer[lane] // the lane for which publishers may have to wait, or nil
 
 	leaf     atomic.Pointer[broker.Leaf] // nil until both ends have started
 	active   atomic.Pointer[table]
@@ -78,15 +90,20 @@ type Link struct {
 
 	// work is the mutex that serializes the link's changes to the broker. Callbacks from the broker
 	// never take it.
-	work      sync.Mutex
-	started   bool   // the edge has sent the notice that starts live traffic
-	waiting   string // why the hub cannot start live traffic yet
-	entries   map[uint64]*entry
-	last      uint64 // the highest channel number given to a live subject so far
-	peerItems int    // number of subscriptions that the peer has announced, under all entries
-	domains   domains
-	pushes    pushes
-	claims    claims
+	work       sync.Mutex
+	started    bool   // the edge has sent the notice that starts live traffic
+	waiting    string // why the hub cannot start live traffic yet
+	entries    map[uint64]*entry
+	connection uint64                     // see notice.Connection
+	removed    []*entry                   // the latest entries that were removed, oldest first
+	lingering  []*broker.LeafSubscription // the subscriptions of removed entries; see edit.go
+	edits      []notice                   // at a hub, the notices of an edit that is not complete
+	tallies    tallies                    // nil at an edge
+	last       uint64                     // the highest channel number given to a live subject so far
+	peerItems  int                        // number of subscriptions that the peer has announced, under all entries
+	domains    domains
+	pushes     pushes
+	claims     claims
 
 	// mu guards the fields below. Do not call the broker or the session while holding mu: both take
 	// mu while they hold their own locks, so that could deadlock.
@@ -95,12 +112,13 @@ type Link struct {
 	lanes      [carrier.UrgencyBulkLow + 1]*lane
 	reading    [carrier.UrgencyBulkLow + 1]bool // for each priority, whether the peer has opened a lane
 	announcers map[uint64]*announcer
-	version    uint64        // counts the changes of this end's subscriptions
-	announced  uint64        // the value of version when changes were last sent to the peer
-	needed     uint64        // changes up to this version must not wait for the link's rate or budget
-	applied    uint64        // the version number of the peer's latest subscription change that this end has applied
-	progress   chan struct{} // goroutines in await wait on this channel, which is closed when the field applied rises or leaf is set; may be nil
-	refreshing bool          // a goroutine is about to call Refresh
+	version    uint64 // counts the changes of this end's subscriptions
+	announced  uint64 // the value of version when changes were last sent to the peer
+	needed     uint64 // changes up to this version must not wait for the link's rate or budget
+	applied    uint64 // the version number of the peer's latest subscription change that this end has applied
+	received   uint64 // the messages that have arrived on this connection
+	progress   signal // wakes when the field applied or received rises, or leaf is set
+	refreshing bool   // a goroutine is about to call Refresh
 	presence   presence
 	ticker     *time.Timer // runs while a write waits for the peer's acknowledgement
 	running    sync.WaitGroup
@@ -110,12 +128,17 @@ type Link struct {
 func (l *Link) service(onNotice func(*notice) error) session.Service {
 	return session.Service{
 		Feature: frame.FeatureLive,
+		Options: frame.FeatureLiveChanges,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
 		Notices: map[string]func([]byte){domainTopic: l.onDomainNotice, topic: func(data []byte) {
 			var n notice
 			if err := json.Unmarshal(data, &n); err != nil {
 				l.s.Cancel(frame.Errorf(frame.CodeProtocol, "a notice about live subjects is malformed"))
+				return
+			}
+			if n.Limit > 0 {
+				l.peerLimit.Store(int64(n.Limit))
 				return
 			}
 			l.work.Lock()
@@ -153,7 +176,7 @@ func (l *Link) Away() bool { return l.away.Load() || l.claims.superseded.Load() 
 // requests. The caller holds l.work, and has set the keys and limits.
 func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID string) error {
 	l.replyPrefix, l.peerPrefix = broker.LinkReplyPrefix+id+".", broker.LinkReplyPrefix+peerID+"."
-	l.account, o.Congested = account, l.congested
+	l.account, o.Congested, o.Crowded = account, l.congested, l.crowded
 	o.Send, o.Refuses = l.send, func(m *broker.LeafMsg) string { return l.route(m).Refused }
 	leaf := account.NewLeaf(o)
 	_, err := leaf.Subscribe(l.replyPrefix+">", "")
@@ -177,6 +200,7 @@ func (l *Link) refresh() {
 	if l.decide(); l.Leaf() == nil {
 		return
 	}
+	l.announceLimit()
 	l.applyEntries()
 	l.applyDomains()
 }
@@ -196,8 +220,8 @@ func (l *Link) refreshSoon() {
 }
 
 // close unregisters the link from the broker, and drops the queued messages. It is called after the
-// session has ended.
-func (l *Link) close() {
+// session has ended. It returns what the next connection must know, or nil.
+func (l *Link) close() *past {
 	l.work.Lock()
 	if leaf := l.Leaf(); leaf != nil {
 		leaf.Close()
@@ -209,14 +233,14 @@ func (l *Link) close() {
 	if l.ticker != nil {
 		l.ticker.Stop()
 	}
-	for _, ln := range l.lanes {
-		if ln != nil {
-			ln.discard(dropClosed, time.Now())
-			ln.resume()
-		}
-	}
 	l.mu.Unlock()
 	l.running.Wait()
+	p := l.remember()
+	l.eachLane(func(ln *lane) {
+		ln.trim(0, dropClosed, time.Now())
+		ln.resume()
+	})
+	return p
 }
 
 // wrote records a write, and starts the timer that checks whether the peer's transport acknowledges
@@ -236,6 +260,10 @@ func (l *Link) wrote() {
 // timer does not run on an idle link, which therefore sends nothing.
 func (l *Link) tick() {
 	stats, stopped := l.s.Conn().Stats(), l.s.Window().Limits().Stopped
+	l.eachLane(func(ln *lane) { // frees the queue of a writer that is stuck
+		ln.expire(time.Now())
+		ln.resume()
+	})
 	l.mu.Lock()
 	ping := l.presence.tick(stats.Arrivals, stats.RTT)
 	// A writer that waits for the connection makes no further write, although the peer may have

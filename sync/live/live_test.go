@@ -207,10 +207,21 @@ func TestManySubscriptions(t *testing.T) {
 		hub.expect("s1.cmd.x", noResponders)
 		resize(0, "")
 
-		equal(t, "groups over the limit", resize(maxGroups+1, "q").Refused, tooManyGroups)
+		equal(t, "one group with many subjects", resize(maxGroups+1, "q").Interest, maxGroups+1)
+		hub.expect("s1.cmd.256", "shop cmd.256")
+		hub.expect("s1.cmd.x", noResponders)
+		equal(t, "one group with too many", resize(maxMembers+1, "q").Interest, 1)
+		hub.expect("s1.cmd.2048", "shop cmd.2048")
+		equal(t, "one group with few", resize(100, "q").Interest, 100)
+		resize(0, "")
+
+		for i := range maxGroups + 1 {
+			resize(i+1, fmt.Sprint("q", i))
+		}
+		equal(t, "groups over the limit", resize(maxGroups+1, "").Refused, tooManyGroups)
 		equal(t, "at the edge", e.live.Status().Entries[1].Refused, tooManyGroups)
 		hub.expect("s1.cmd.0", noResponders)
-		equal(t, "groups at the limit", resize(maxGroups, "q").Refused, "")
+		equal(t, "groups at the limit", resize(maxGroups, "").Refused, "")
 		hub.expect("s1.cmd.255", "shop cmd.255")
 		resize(0, "")
 
@@ -414,13 +425,13 @@ func TestEdgesThatReadNothing(t *testing.T) {
 		time.Sleep(2 * maxWait) // wait until the connections accept no more data and the queued messages have expired
 		before := heapInUse()
 		flood(count - count/8)
-		if grown := heapInUse() - before; grown > 2*maxQueued {
+		if grown := heapInUse() - before; grown > 2*minQueued {
 			t.Errorf("the heap has grown by %d bytes", grown)
 		}
 		for _, l := range node.live.Links() {
 			news := l.Entries[2]
 			equal(t, "sent, waiting and dropped", news.Sent+uint64(news.Backlog)+news.Dropped, count)
-			equal(t, "backlog", news.Backlog, maxQueued/(size+len("news.a")+queuedOverhead))
+			equal(t, "backlog", news.Backlog, minQueued/(size+len("news.a")+queuedOverhead))
 			equal(t, "reason", news.DropReason, dropFull)
 		}
 		time.Sleep(maxWait)

@@ -1,24 +1,35 @@
 package live
 
 import (
-	"sync/atomic"
+	"math"
 	"time"
 
 	"petiole/internal/broker"
 	"petiole/sync/carrier"
 )
 
-// Limits of the queue of one lane.
+// A queue does not guess what its line can carry. It takes a burst, and drops what has not left in
+// time. Only a line that has failed in that way gets a queue that fits its measured speed.
+
+// Limits of the queue of one lane. Sizes are in bytes. An empty queue accepts a message of any size.
 const (
 	maxWait   = 5 * time.Second
-	maxQueued = 1 << 20 // in bytes; a larger message is accepted if the queue is empty
+	maxQueued = 64 << 20
+	minQueued = 1 << 20 // the limit on the slowest line
 
 	queuedOverhead = 32 // bytes that each message counts in addition to its size
 )
 
+// A client that has filled a queue beyond crowdedAt bytes waits briefly, if the line is fast.
+const (
+	crowdedAt = 4 << 20
+	fastLine  = 8 << 20               // bytes per second
+	fastPause = 50 * time.Millisecond // a fast line takes bytes at least this often
+)
+
 // Reasons for dropping a queued message.
 const (
-	dropFull    = "more than 1 MiB was waiting for the line; publish less, or to fewer live subjects"
+	dropFull    = "more was waiting than the line carries in 5 s; publish less, or to fewer live subjects"
 	dropExpired = "it waited 5 s for the line; export the subject if its messages must not be lost"
 	dropStopped = "the link's monthly budget is used up; raise `monthly`, or give the entry `priority: high`"
 	dropClosed  = "the connection ended; export the subject if its messages must not be lost"
@@ -33,38 +44,71 @@ type queued struct {
 
 func (m *queued) size() int { return m.msg.Size() + queuedOverhead }
 
+// speed is a moving average of the bytes that a lane sends in a second.
+type speed float64
+
+// The periods over which a queue averages its speed.
+const (
+	shortPeriod = 250 * time.Millisecond
+	longPeriod  = maxWait / 2
+)
+
+// after returns the average after a pause in which nothing was sent.
+func (s speed) after(pause, period time.Duration) speed {
+	return s * speed(math.Exp(-float64(pause)/float64(period)))
+}
+
 // queue holds the messages that wait for one lane, oldest first. It does no I/O.
 type queue struct {
 	items   []queued
 	bytes   int
 	urgency carrier.Urgency
 	lost    lostObjects
-	total   *atomic.Int64 // running total of the bytes in this and other queues; may be nil
-}
+	memory  *memory
 
-func (q *queue) count(bytes int) {
-	if q.bytes += bytes; q.total != nil {
-		q.total.Add(int64(bytes))
-	}
+	moved       time.Time // when the line last took bytes, or was first offered some
+	short, long speed     // as of the time in the field moved
+	overloaded  bool      // the line has been too slow, and the queue has not been empty since
 }
 
 // isBulk reports whether lanes of that urgency carry consumers' deliveries or objects. Those have
 // other limits; see bulk.go and objects.go.
 func isBulk(u carrier.Urgency) bool { return u > carrier.UrgencyLive }
 
-// refuses returns why the message may not join the queue, or "".
-func (q *queue) refuses(m *broker.LeafMsg) string {
-	limit, full := maxQueued, dropFull
-	switch q.urgency {
-	case carrier.UrgencyBulk:
-		limit, full = maxBulkQueued, dropBulkFull
-	case objectUrgency:
-		limit, full = maxObjectsQueued, dropObjectsFull
-	}
+// carried records that the line has taken n more bytes.
+func (q *queue) carried(n int, now time.Time) {
+	pause := now.Sub(q.moved)
+	q.short = q.short.after(pause, shortPeriod) + speed(float64(n)/shortPeriod.Seconds())
+	q.long = q.long.after(pause, longPeriod) + speed(float64(n)/longPeriod.Seconds())
+	q.moved = now
+}
+
+// isCrowded reports whether the queue is long although its line is fast. A short wait of the
+// publisher then makes room.
+func (q *queue) isCrowded(now time.Time) bool {
+	return q.bytes > crowdedAt && q.short >= fastLine && now.Sub(q.moved) < fastPause
+}
+
+// limit returns how many bytes may wait, and the reason to drop a message beyond that.
+func (q *queue) limit(m *broker.LeafMsg, now time.Time) (bytes int, full string) {
 	switch {
-	case q.lost.has(m.Target(), m.Data):
+	case q.urgency == carrier.UrgencyBulk:
+		return maxBulkQueued, dropBulkFull
+	case q.urgency == objectUrgency:
+		return maxObjectsQueued, dropObjectsFull
+	case !q.overloaded || m.Paced:
+		return maxQueued, dropFull
+	}
+	carries := float64(q.long.after(now.Sub(q.moved), longPeriod)) * maxWait.Seconds()
+	return int(min(max(2*carries, minQueued), maxQueued)), dropFull // twice as much, because the average lags
+}
+
+// refuses returns why the message may not join the queue, or "".
+func (q *queue) refuses(m *broker.LeafMsg, now time.Time) string {
+	if q.lost.has(m.Target(), m.Data) {
 		return dropObjectLost
-	case len(q.items) > 0 && q.bytes+m.Size()+queuedOverhead > limit:
+	}
+	if limit, full := q.limit(m, now); len(q.items) > 0 && q.bytes+m.Size()+queuedOverhead > limit {
 		return full
 	}
 	return ""
@@ -78,40 +122,59 @@ func (q *queue) drop(m queued, reason string, now time.Time) {
 
 func (q *queue) push(m queued) {
 	q.items = append(q.items, m)
-	q.count(m.size())
+	q.bytes += m.size()
+	q.memory.hold(m.msg)
+}
+
+// release stops counting a message that has left the queue.
+func (q *queue) release(m *queued) {
+	q.bytes -= m.size()
+	q.memory.release(m.msg)
 }
 
 func (q *queue) pop() queued {
 	m := q.items[0]
 	q.items[0] = queued{}
-	q.count(-m.size())
+	q.release(&m)
 	if q.items = q.items[1:]; len(q.items) == 0 {
 		q.items = nil
 	}
 	return m
 }
 
-// expire drops and counts the messages that have waited too long.
+// expire drops and counts the oldest messages if they have waited too long. The deliveries of a
+// consumer that pauses for this queue may wait for any time.
 func (q *queue) expire(now time.Time) {
 	for !isBulk(q.urgency) && len(q.items) > 0 && now.Sub(q.items[0].since) >= maxWait {
+		q.overloaded = true
+		if q.items[0].msg.Paced {
+			return
+		}
 		q.drop(q.pop(), dropExpired, now)
 	}
 }
 
-// discard drops and counts all messages.
-func (q *queue) discard(reason string, now time.Time) {
-	for len(q.items) > 0 {
-		q.drop(q.pop(), reason, now)
+// trim drops and counts the newest messages, until at most limit bytes wait.
+func (q *queue) trim(limit int, reason string, now time.Time) {
+	for q.bytes > limit {
+		last := &q.items[len(q.items)-1]
+		q.release(last)
+		q.drop(*last, reason, now)
+		*last = queued{}
+		q.items = q.items[:len(q.items)-1]
 	}
 }
 
-// take moves the oldest messages to dst: as many as fit into limit bytes, but at least one.
-func (q *queue) take(dst []queued, limit int) []queued {
-	for first := true; len(q.items) > 0; first = false {
+// take moves the oldest messages that have not expired to dst: as many as fit into limit bytes, but
+// at least one.
+func (q *queue) take(dst []queued, limit int, now time.Time) []queued {
+	for first := true; ; first = false {
+		if q.expire(now); len(q.items) == 0 {
+			return dst
+		}
 		if limit -= q.items[0].size(); limit < 0 && !first {
-			break
+			return dst
 		}
 		dst = append(dst, q.pop())
 	}
-	return dst
 }

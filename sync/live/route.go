@@ -19,7 +19,8 @@ type Route struct {
 	Refused string // why the message is not sent to the peer; empty if it is sent
 
 	tally *tally
-	ack   bool // the message acknowledges a delivery from one of the peer's consumers, and is sent like a reply
+	entry *entry // nil unless a live entry carries the message
+	ack   bool   // the message acknowledges a delivery from one of the peer's consumers, and is sent like a reply
 }
 
 // Reasons for which a message is not passed over the link.
@@ -69,7 +70,7 @@ func (l *Link) routeBySubject(m *broker.LeafMsg) Route {
 		if !hasPrefix(to, e.prefix) || !plan.Matches(e.Subject(), to[len(e.prefix):]) {
 			continue
 		}
-		r := Route{Channel: e.channel, Strip: len(e.prefix), Urgency: e.urgency(), tally: e.tally}
+		r := Route{Channel: e.channel, Strip: len(e.prefix), Urgency: e.urgency(), tally: e.tally, entry: e}
 		if hasPrefix(to, objectPrefix) {
 			r.Urgency = objectUrgency
 		}
@@ -133,7 +134,7 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 	l := c.l
 	*m = broker.LeafMsg{Header: f.Header, Data: f.Data, Groups: f.Groups, Request: f.Request}
 	t, prefix := l.tally, ""
-	if e := l.table().inbound[f.Channel]; e != nil {
+	if e := l.table().entryOf(f); e != nil {
 		t, prefix, refused = e.tally, e.prefix, c.decodeEntry(e, f, m)
 	} else if f.Channel == ChannelAnswer {
 		refused = c.decodeAnswer(f, m)

@@ -2,13 +2,13 @@ package live
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"petiole/internal/plan"
+	"petiole/sync/frame"
 )
 
 // State says whether live messages cross a link.
@@ -32,6 +32,9 @@ type Status struct {
 	Other    Counters      `json:"other"` // the messages that belong to no configured live subject, such as replies
 	Entries  []EntryStatus `json:"entries,omitempty"`
 
+	// Upgrade says what the link cannot do because the other end is older, and what to upgrade.
+	Upgrade string `json:"upgrade,omitempty"`
+
 	// Domain is the name under which the hub's clients reach the edge's JetStream. DomainRefused
 	// says why the edge has no such name although its setting `manage` is on.
 	Domain        string `json:"domain,omitempty"`
@@ -47,63 +50,16 @@ type EntryStatus struct {
 	Counters
 }
 
-// Counters count messages at one end: at an edge since the link was started, and at a hub since the
-// edge has connected.
-type Counters struct {
-	Sent     uint64 `json:"sent"`
-	Received uint64 `json:"received"`
-	// NoReceiver counts the received messages that found no subscriber.
-	NoReceiver uint64 `json:"no_receiver,omitempty"`
-	// Dropped counts messages that could not be sent, and those that arrived and failed a check.
-	Dropped    uint64    `json:"dropped"`
-	LastDrop   time.Time `json:"last_drop,omitzero"`
-	DropReason string    `json:"drop_reason,omitempty"` // for the last drop
-}
-
-// tally holds [Counters] that are safe for concurrent use. Each count is also added to the parent
-// tally, and to that one's parents.
-type tally struct {
-	parent                     *tally
-	sent, received, noReceiver atomic.Uint64
-
-	mu       sync.Mutex
-	dropped  uint64
-	lastDrop time.Time
-	reason   string
-}
-
-func (t *tally) send() {
-	for ; t != nil; t = t.parent {
-		t.sent.Add(1)
-	}
-}
-
-func (t *tally) receive(delivered bool) {
-	for ; t != nil; t = t.parent {
-		if t.received.Add(1); !delivered {
-			t.noReceiver.Add(1)
-		}
-	}
-}
-
-func (t *tally) drop(reason string, now time.Time) {
-	for ; t != nil; t = t.parent {
-		t.mu.Lock()
-		t.dropped, t.lastDrop, t.reason = t.dropped+1, now, reason
-		t.mu.Unlock()
-	}
-}
-
-func (t *tally) counters() Counters {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return Counters{
-		Sent: t.sent.Load(), Received: t.received.Load(), NoReceiver: t.noReceiver.Load(),
-		Dropped: t.dropped, LastDrop: t.lastDrop, DropReason: t.reason,
-	}
-}
-
 const tooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes; split the entry, or use fewer groups"
+
+const olderPeer = "the %s is older: pulls outlive their clients, a change of entries or of the connection may lose messages, and such losses are not counted; upgrade it"
+
+func (l *Link) peerName() string {
+	if l.id == nil {
+		return "hub"
+	}
+	return "edge"
+}
 
 // status returns the state of the link and of its configured live subjects.
 func (l *Link) status() Status {
@@ -118,21 +74,24 @@ func (l *Link) status() Status {
 	case l.Away():
 		st.State = StateAway
 	}
+	if l.started && !l.s.Has(frame.FeatureLiveChanges) {
+		st.Upgrade = fmt.Sprintf(olderPeer, l.peerName())
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	backlog := map[uint64]int{}
+	backlog := map[*tally]int{}
 	for _, ln := range l.lanes {
 		if ln != nil {
 			ln.expire(time.Now())
 			for i := range ln.items {
-				backlog[ln.items[i].route.Channel]++
+				backlog[ln.items[i].route.tally]++
 			}
 		}
 	}
 	st.Counters, st.Other = l.tally.parent.counters(), l.tally.counters()
 	for _, id := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[id]
-		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[id], Counters: e.tally.counters()}
+		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[e.tally], Counters: e.tally.counters()}
 		if a := l.announcers[id]; a != nil {
 			es.Interest = len(a.sent)
 			if a.overflows() {

@@ -22,7 +22,7 @@ import (
 // no reply subject.
 //
 // Clients see an imported bucket as a mirror, so they send its writes to the hub's JetStream API.
-// The link routes those like any request to that API. Other writes come to [Edge.Write].
+// [Edge.writeBucket] takes those. Other writes come to [Edge.Write].
 
 const refusedUnreachable = "it is an import, whose writes go to the hub, and the hub cannot be reached; try again later"
 
@@ -42,13 +42,12 @@ func refusedWrite(reason string) []byte {
 	return b
 }
 
-// handleWrites replaces the broker handlers that answer writes to imported buckets with an error
-// while the link cannot or may not forward them to the hub.
+// handleWrites replaces the broker handlers that take the writes to imported buckets.
 func (e *Edge) handleWrites(s *plan.Settings) {
 	var subs []*broker.Subscription
 	for _, prefix := range bucketWrites(s) {
 		account := e.o.Broker.Account().Named(cmp.Or(s.Account, accounts.Global))
-		if sub, err := account.Handle(prefix+">", broker.Requests(e.checkBucketWrite)); err == nil { // the subject is valid, because the import's name was validated
+		if sub, err := account.Handle(prefix+">", broker.Requests(e.writeBucket)); err == nil { // the subject is valid, because the import's name was validated
 			subs = append(subs, sub)
 		}
 	}
@@ -60,17 +59,20 @@ func (e *Edge) handleWrites(s *plan.Settings) {
 	}
 }
 
-// checkBucketWrite refuses a write to an imported bucket that the link cannot or may not forward.
-func (e *Edge) checkBucketWrite(m *broker.Msg) {
-	l, reason := e.Link(), refusedUnreachable
-	if l != nil && l.Why(string(m.Subject)) == "" {
-		reason = l.refusesWrite(m.Subject[len(api.HubAPIPrefix+"."):])
-	}
-	if reason == "" || !m.ClaimForHub() {
+// writeBucket passes a write to an imported bucket on to the hub, or refuses it. Like [Edge.Write],
+// it blocks while the line is busy.
+func (e *Edge) writeBucket(m *broker.Msg) {
+	if !m.ClaimForHub() {
 		m.Decline()
 		return
 	}
-	e.refuseWrite(m, reason)
+	l, reason := e.Link(), refusedUnreachable
+	if l != nil && l.Why(string(m.Subject)) == "" {
+		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true})
+	}
+	if reason != "" {
+		e.refuseWrite(m, reason)
+	}
 }
 
 // refuseWrite tells the client that its write has not gone to the hub. A client that wants no reply
@@ -132,11 +134,18 @@ func (l *Link) WhyNoWrite(subj string) string {
 // sendWrite queues a write in the bulk lane, whose messages never expire. It returns why it could
 // not, or "".
 func (l *Link) sendWrite(m *broker.LeafMsg) (refused string) {
+	r, subj := Route{Channel: channelWrite, Urgency: carrier.UrgencyBulk, tally: l.tally}, m.Subject
+	if hasPrefix(subj, apiPrefix) {
+		r.Channel, r.Strip = channelAPI, len(apiPrefix)
+	} else if hasPrefix(subj, api.HubAPIPrefix+".") {
+		r.Channel, r.Strip = channelAPI, len(api.HubAPIPrefix+".")
+		subj = subj[r.Strip:]
+	}
 	for {
-		if refused = l.refusesWrite(m.Subject); refused != "" {
+		if refused = l.refusesWrite(subj); refused != "" {
 			return refused
 		}
-		short := l.bulkBacklog()
+		short := l.backlog(carrier.UrgencyBulk)
 		if short == nil {
 			break
 		}
@@ -144,10 +153,6 @@ func (l *Link) sendWrite(m *broker.LeafMsg) (refused string) {
 		case <-short:
 		case <-time.After(presenceTick): // the hub may have stopped answering
 		}
-	}
-	r := Route{Channel: channelWrite, Urgency: carrier.UrgencyBulk, tally: l.tally}
-	if hasPrefix(m.Subject, apiPrefix) {
-		r.Channel, r.Strip = channelAPI, len(apiPrefix)
 	}
 	if len(m.Reply) > 0 && !l.answerable(m.Reply) {
 		return refusedReply
@@ -194,5 +199,5 @@ func (l *Link) answerWrite(reply []byte, reason string) {
 	}
 }
 
-// Close removes the edge's handlers from the broker. It does not end a connection.
+// Close removes the edge's handlers from the broker, until the next call of [Edge.Set]. It does not end a connection.
 func (e *Edge) Close() { e.handleWrites(&plan.Settings{}) }

@@ -15,6 +15,7 @@ type flight struct {
 	sent, seen uint64
 	pieces     []piece   // those that end after seen, oldest first
 	progress   time.Time // when the peer last read, or first had enough to report
+	shares     bool      // see [Lane.Share]
 	ended      bool      // the peer has canceled the lane
 }
 

@@ -38,6 +38,7 @@ type request struct {
 	lane    *flight
 	bytes   int
 	waited  bool
+	raised  bool     // see raiseSharing
 	granted chan int // gets the number of bytes that may pass; it has room for one value
 }
 
@@ -72,10 +73,12 @@ func (s *scheduler) active() bool { return s.on || s.bucket.rate > 0 }
 // enqueue adds a request after those that are at least as urgent.
 func (s *scheduler) enqueue(r *request) {
 	i := len(s.waiting)
-	for i > 0 && s.waiting[i-1].lane.urgency > r.lane.urgency {
+	r.raised = false
+	for i > 0 && s.waiting[i-1].rank() > r.rank() {
 		i--
 	}
 	s.waiting = slices.Insert(s.waiting, i, r)
+	s.raiseSharing()
 }
 
 // remove forgets a lane. Its writer, if one waits, gets a grant of 0 bytes.
@@ -115,7 +118,7 @@ func (s *scheduler) dispatch(now time.Time, rtt time.Duration) (again time.Durat
 	}
 	s.waiting = slices.DeleteFunc(s.waiting, func(r *request) bool {
 		f := r.lane
-		n := min(r.bytes, s.allowance(now, f, l.fits(f.urgency, window), now.Sub(f.progress) >= patience))
+		n := min(r.bytes, s.allowance(now, r, l.fits(f.urgency, window), now.Sub(f.progress) >= patience))
 		if n == 0 {
 			r.waited = true
 			return false
@@ -133,7 +136,8 @@ func (s *scheduler) dispatch(now time.Time, rtt time.Duration) (again time.Durat
 
 // allowance returns how many bytes a lane may pass now. fits says that the window has room for it,
 // and stalled that the peer has stopped reading it.
-func (s *scheduler) allowance(now time.Time, f *flight, fits, stalled bool) int {
+func (s *scheduler) allowance(now time.Time, r *request, fits, stalled bool) int {
+	f := r.lane
 	windowed := s.on && !f.ended
 	switch {
 	case f.urgency == carrier.UrgencyLiveHigh:
@@ -142,7 +146,7 @@ func (s *scheduler) allowance(now time.Time, f *flight, fits, stalled bool) int 
 		}
 	case windowed && (!fits || stalled && f.unread() >= step):
 	case s.bucket.wait() > 0:
-	case f.urgency > s.turnOf && now.Before(s.turnEnds):
+	case r.rank() > s.turnOf && now.Before(s.turnEnds):
 	case windowed:
 		return min(s.size.piece(), s.bucket.piece())
 	default:

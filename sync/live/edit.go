@@ -1,0 +1,113 @@
+package live
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/plan"
+	"petiole/internal/subject"
+	"petiole/sync/frame"
+)
+
+// An edit replaces an entry by one with a new channel. It loses no message that both carry:
+//
+//   - The edge uses the new entry at once, and the hub applies all notices of an edit together.
+//   - The sender keeps the old entry's subscriptions until it knows those of the new one. The current
+//     entries decide about each message, so that passes nothing else.
+//   - The receiver gives a message on an old channel to the entry that has its subject now.
+//   - The hub changes an edge's rights before the edge has the plan. It keeps a narrowed entry for a
+//     while, because it checks the rights for each message too.
+
+// editGrace is how long a hub keeps an entry that the edge's plan has narrowed.
+const editGrace = 10 * time.Second
+
+// allEntries returns the removed entries that the link remembers, and the current ones.
+func (l *Link) allEntries() []*entry {
+	return slices.AppendSeq(slices.Clone(l.removed), maps.Values(l.entries))
+}
+
+// remove deletes an entry from the link. The caller holds l.work.
+func (l *Link) remove(e *entry) {
+	if len(l.lingering) < maxLinkInterest {
+		for item, sub := range e.peer {
+			if sub != nil {
+				l.lingering, e.peer[item] = append(l.lingering, sub), nil
+			}
+		}
+	}
+	l.stop(e)
+	delete(l.entries, e.channel)
+	e.accepted = false
+	l.removed = append(slices.Delete(l.removed, 0, max(len(l.removed)+1-maxEntries, 0)), e)
+}
+
+// knowsInterest reports whether the peer has answered for each entry that this end sends. The caller
+// holds l.work.
+func (l *Link) knowsInterest() bool {
+	for _, e := range l.entries {
+		if e.outbound && !e.peerKnown && e.refused == "" && e.broken == "" {
+			return false
+		}
+	}
+	return true
+}
+
+// releaseLingering ends the subscriptions of removed entries, if their successors have their own. The
+// caller holds l.work.
+func (l *Link) releaseLingering() {
+	if len(l.lingering) == 0 || !l.knowsInterest() {
+		return
+	}
+	for _, sub := range l.lingering {
+		sub.Close()
+	}
+	l.lingering = nil
+}
+
+// entryOf returns the entry that takes a message from the peer, or nil.
+func (t *table) entryOf(f *frame.Message) (found *entry) {
+	if e := t.inbound[f.Channel]; e != nil || f.Channel < FirstEntry {
+		return e
+	}
+	old := t.receiving[f.Channel]
+	if old == nil {
+		return nil
+	}
+	for _, e := range t.inbound {
+		if e.channel > old.channel && plan.Matches(e.Subject(), f.Subject) && (found == nil || e.Conflicts(old.Live)) {
+			found = e
+		}
+	}
+	return found
+}
+
+// inGrace reports whether the hub keeps an entry that the edge's rights no longer cover. The caller
+// holds l.work.
+func (l *Link) inGrace(e *entry) bool {
+	planned := l.id.Rights().Subscribe.Live
+	if e.IsUp() {
+		planned = l.id.Rights().Publish.Live
+	}
+	if !e.accepted || !subject.AnyOverlap([]string{e.HubSubject()}, planned) {
+		return false
+	}
+	if e.graceEnds.IsZero() {
+		e.graceEnds = time.Now().Add(editGrace)
+		time.AfterFunc(editGrace, l.Refresh)
+	}
+	return time.Now().Before(e.graceEnds)
+}
+
+// announceLimit tells the peer this end's max_payload, if a reload has changed it. The caller holds l.work.
+func (l *Link) announceLimit() {
+	if n := l.payloadLimit(); l.setLimit(n) && l.s.Has(frame.FeatureLiveChanges) {
+		l.notify(notice{Limit: max(n, 1)})
+	}
+}
+
+// setLimit sets this end's max_payload, and reports whether it has changed. The caller holds l.work.
+func (l *Link) setLimit(n int) (changed bool) {
+	l.frameLimit.Store(max(l.frameLimit.Load(), int64(n+maxEnvelope)))
+	return l.maxPayload.Swap(int64(n)) != int64(n)
+}

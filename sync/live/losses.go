@@ -1,0 +1,206 @@
+package live
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"petiole/internal/plan"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// Live messages are not acknowledged. Instead each end counts the messages of a connection, and
+// tells the other end on the next connection how many have arrived. The difference was lost. Until
+// then, and for good if the other end has forgotten the connection, the counts are "at least".
+
+// keepPast is how long a hub remembers the last connection of an edge.
+const keepPast = 24 * time.Hour
+
+// arrivals says how many messages have arrived on a connection that has ended.
+type arrivals struct {
+	Connection uint64            `json:"connection"`
+	All        uint64            `json:"all"`
+	Entries    map[uint64]uint64 `json:"entries,omitempty"` // by channel
+}
+
+// past is what one end remembers of its last connection.
+type past struct {
+	ended   time.Time
+	got     arrivals
+	other   pastFlow            // the sent messages that belong to no entry
+	entries map[uint64]pastFlow // the entries that have sent or dropped messages, by channel
+	inbound []*tally            // at an edge, the entries whose messages the hub may have sent in vain
+}
+
+// pastFlow holds the counts of one entry on a connection that has ended.
+type pastFlow struct {
+	live      plan.Live
+	tally     *tally
+	sent      uint64
+	discarded uint64 // messages that were still queued at the end
+}
+
+// countSent counts a message that a writer has taken.
+func (r *Route) countSent() {
+	r.tally.send()
+	if r.entry != nil {
+		r.entry.crossed.Add(1)
+	}
+}
+
+// countArrival counts a message for the entry that its channel names.
+func (l *Link) countArrival(channel uint64) {
+	if channel < FirstEntry {
+		return
+	}
+	e := l.table().receiving[channel]
+	if e == nil { // an edge offers an entry a moment before it has stored the table with it
+		l.work.Lock()
+		e = l.table().receiving[channel]
+		l.work.Unlock()
+	}
+	if e != nil {
+		e.crossed.Add(1)
+	}
+}
+
+// arrived adds to the number of all messages that have arrived on the connection.
+func (l *Link) arrived(n uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.received += n
+	l.progress.wake()
+}
+
+// remember returns the counts of a connection whose goroutines have ended, and marks the tallies
+// that may miss a loss. It returns nil if no message can have crossed. Call it before the queues are
+// emptied.
+func (l *Link) remember() *past {
+	l.work.Lock()
+	defer l.work.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.Leaf() == nil {
+		return nil
+	}
+	p := &past{
+		ended: time.Now(), got: arrivals{l.connection, l.received, map[uint64]uint64{}},
+		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{},
+	}
+	queued := map[*entry]uint64{}
+	for _, ln := range l.lanes {
+		for i := 0; ln != nil && i < len(ln.items); i++ {
+			queued[ln.items[i].route.entry]++
+		}
+	}
+	p.other.discarded = queued[nil]
+	clean := frame.CodeOf(carrier.Explain(context.Cause(l.s.Context()), "", 0)) == frame.CodeShutdown
+	for _, e := range l.allEntries() {
+		switch n := e.crossed.Load(); {
+		case e.outbound && n+queued[e] > 0:
+			p.entries[e.channel] = pastFlow{e.Live, e.tally, n, queued[e]}
+			p.other.sent -= n
+		case !e.outbound && n > 0:
+			p.got.Entries[e.channel] = n
+		}
+		if l.id == nil && !e.outbound && !clean && l.announcers[e.channel].hasInterest() {
+			p.inbound = append(p.inbound, e.tally)
+		}
+	}
+	p.doubt(1)
+	return p
+}
+
+func (p *past) doubt(delta int64) {
+	for _, t := range p.inbound {
+		t.doubt(delta)
+	}
+	for _, f := range p.entries {
+		f.doubt(delta)
+	}
+	p.other.doubt(delta)
+}
+
+func (f pastFlow) doubt(delta int64) {
+	if f.sent > 0 {
+		f.tally.doubt(delta)
+	}
+}
+
+// arrivals returns what the peer must learn of the connection. p may be nil.
+func (p *past) arrivals() *arrivals {
+	if p == nil {
+		return nil
+	}
+	return &p.got
+}
+
+// settle counts what the connection has lost, if got is the peer's count for it. It calls report for
+// each entry, and for the other messages, with the number that were lost. p and got may be nil.
+func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known bool)) {
+	if p == nil {
+		return
+	}
+	known := got != nil && got.Connection == p.got.Connection
+	if known {
+		p.doubt(-1)
+	} else {
+		got = &arrivals{}
+	}
+	count := func(f pastFlow, arrived uint64) {
+		lost := uint64(0)
+		if known {
+			lost = f.sent - min(arrived, f.sent)
+		}
+		f.tally.lose(lost, p.ended)
+		report(f, lost, known)
+	}
+	rest := got.All
+	for channel, f := range p.entries {
+		count(f, got.Entries[channel])
+		rest -= min(got.Entries[channel], rest)
+	}
+	count(p.other, rest)
+}
+
+// settleAtHub counts what the edge's last connection to this node has lost. The fleet view has only
+// the counts of open connections, so the new one takes over those that were made after the end.
+func (l *Link) settleAtHub(p *past, got *arrivals) {
+	p.settle(got, func(f pastFlow, lost uint64, known bool) {
+		t := l.tally
+		if f.live != (plan.Live{}) {
+			t = l.tallies.of(f.live, nil, l.tally.parent)
+		}
+		c := Counters{Dropped: lost + f.discarded, Lost: lost, AtLeast: !known && f.sent > 0, LastDrop: p.ended, DropReason: dropClosed}
+		t.add(c)
+		t.parent.add(c)
+	})
+}
+
+// keepPast remembers the last connection of an edge. The caller holds h.mu.
+func (h *Hub) keepPast(id *auth.Identity, p *past) {
+	if p == nil {
+		return
+	}
+	if p.ended.Sub(h.pruned) > keepPast {
+		h.pruned = p.ended
+		maps.DeleteFunc(h.past, func(_ device, old *past) bool { return p.ended.Sub(old.ended) > keepPast })
+	}
+	h.past[deviceOf(id)] = p
+}
+
+// takePast returns and forgets the last connection of an edge, or nil.
+func (h *Hub) takePast(id *auth.Identity) *past {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := h.past[deviceOf(id)]
+	delete(h.past, deviceOf(id))
+	return p
+}
+
+// device identifies an edge across its connections.
+type device struct{ account, key string }
+
+func deviceOf(id *auth.Identity) device { return device{id.Account, id.EdgeID} }
