@@ -1,0 +1,141 @@
+package storagetool
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// A backup is compressed and untrusted. These limits bound the memory of a restore, whatever the
+// backup claims.
+const (
+	maxHead     = 64 << 10  // bytes of backup.json
+	maxManifest = 256 << 20 // bytes of manifest.json, which is never in memory as a whole
+	maxEntry    = 32 << 10  // bytes of one file's entry in the manifest
+	maxFields   = 4 << 20   // bytes of the manifest's other fields
+	maxFiles    = 1 << 18
+	maxName     = 4096
+	maxNames    = 32 << 20 // bytes of the names of all files and of their directories
+)
+
+// fileBudget counts the files of a backup.
+type fileBudget struct{ files, names int }
+
+func (b *fileBudget) add(name string) error {
+	b.files, b.names = b.files+1, b.names+len(name)*(1+strings.Count(name, "/"))
+	switch {
+	case len(name) > maxName:
+		return fmt.Errorf("the name %.80q… has more than %d bytes", name, maxName)
+	case b.files > maxFiles:
+		return fmt.Errorf("it holds more than %d files", maxFiles)
+	case b.names > maxNames:
+		return fmt.Errorf("the names of its files and directories exceed %d MiB", maxNames>>20)
+	}
+	return nil
+}
+
+// checkLimits returns an error if a restore would refuse the backup for its files.
+func (m *Manifest) checkLimits() error {
+	var budget fileBudget
+	for _, f := range m.Files {
+		if err := budget.add(f.Name); err != nil {
+			return fmt.Errorf("the backup could not be restored: %w", err)
+		}
+	}
+	return nil
+}
+
+// rationed is a reader that fails when it has yielded left bytes. Its user sets left for each value.
+type rationed struct {
+	r    io.Reader
+	left int
+}
+
+func (r *rationed) Read(p []byte) (int, error) {
+	if r.left <= 0 {
+		return 0, errors.New("a value is too long")
+	}
+	n, err := r.r.Read(p[:min(len(p), r.left, maxEntry/2)])
+	r.left -= n
+	return n, err
+}
+
+// readManifest reads a manifest, and compares each entry at once with the files that were found. It
+// removes those from found.
+func readManifest(data io.Reader, found map[string]BackupFile) (*Manifest, error) {
+	in := &rationed{r: data, left: maxFields}
+	d, fields, files, held := json.NewDecoder(in), map[string]json.RawMessage{}, []BackupFile{}, len(found)
+	expect := func(want json.Delim) error {
+		t, err := d.Token()
+		if err == nil && t != want {
+			err = fmt.Errorf("%v is missing", want)
+		}
+		return err
+	}
+	readFiles := func() error {
+		defer func(left int) { in.left = left }(in.left)
+		err := expect('[')
+		for in.left = maxEntry; err == nil && d.More(); in.left = maxEntry {
+			var f BackupFile
+			if err := d.Decode(&f); err != nil {
+				return err
+			}
+			g, ok := found[f.Name]
+			if !ok || g.Size != f.Size || g.SHA256 != "" && g.SHA256 != f.SHA256 || len(f.SHA256) != 64 {
+				return &mismatchError{f.Name}
+			}
+			delete(found, f.Name)
+			files = append(files, f)
+		}
+		if err != nil {
+			return err
+		}
+		return expect(']')
+	}
+	err := expect('{')
+	for err == nil && d.More() {
+		var key json.Token
+		if key, err = d.Token(); err != nil {
+			break
+		}
+		name, _ := key.(string)
+		if in.left -= 256; strings.EqualFold(name, "files") { // a key needs more memory than its bytes
+			err = readFiles()
+			continue
+		}
+		var value json.RawMessage
+		err = d.Decode(&value)
+		fields[name] = value
+	}
+	if err == nil {
+		err = expect('}')
+	}
+	m := &Manifest{}
+	if err == nil {
+		b, marshalErr := json.Marshal(fields)
+		err = cmp.Or(marshalErr, json.Unmarshal(b, m))
+	}
+	m.Files = files
+	switch mismatch, _ := errors.AsType[*mismatchError](err); {
+	case mismatch != nil:
+		return nil, mismatch
+	case early(err):
+		return nil, errEarly
+	case err != nil:
+		return nil, fmt.Errorf("its manifest makes no sense: %.200s", err.Error())
+	case m.Format != backupFormat:
+		return nil, fmt.Errorf("its manifest is of format %d", m.Format)
+	case len(files) != held:
+		return nil, fmt.Errorf("it holds %d files, its manifest names %d", held, len(files))
+	}
+	return m, nil
+}
+
+type mismatchError struct{ name string }
+
+func (e *mismatchError) Error() string {
+	return fmt.Sprintf("%.200q is not what its manifest says", e.name)
+}
