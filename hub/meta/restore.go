@@ -13,7 +13,7 @@ func (s *State) PlaceRestore(v View, account string, cfg *api.StreamConfig, limi
 	if s.Stream(account, cfg.Name) != nil {
 		return "", requests.RestoreNameTaken(cfg)
 	}
-	if err := requests.CheckOrigins(cfg, s.Configs(account)); err != nil {
+	if err := requests.CheckRestoredOrigins(cfg, s.Configs(account)); err != nil {
 		return "", err
 	}
 	for other := range s.Streams(account) {

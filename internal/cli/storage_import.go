@@ -21,7 +21,7 @@ import (
 
 func storageImport(f *Flags) *cobra.Command {
 	var from string
-	var asJSON bool
+	var asJSON, skipInvalid bool
 	c := &cobra.Command{
 		Use:   "import --from-nats DIR",
 		Short: "Copy the streams of a stopped nats-server into an empty store",
@@ -49,9 +49,15 @@ before it is put in place, so a failed import leaves nothing behind.`,
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
 			r, err := storagetool.ImportNATS(ctx, from, dir, storagetool.ImportOptions{
+				Domain: cfg.JetStream.Domain, SkipInvalid: skipInvalid,
 				Progress:  importProgress(cmd.ErrOrStderr()),
 				Verifying: func() { fmt.Fprintln(cmd.ErrOrStderr(), "verifying the new store") },
 			})
+			if invalid, ok := errors.AsType[*storagetool.InvalidError](err); ok {
+				for _, entry := range invalid.Entries {
+					fmt.Fprintln(cmd.ErrOrStderr(), "invalid:", escape.Line(entry))
+				}
+			}
 			switch {
 			case errors.Is(err, storagetool.ErrNotImported):
 				return app.Exit(app.ExitFailure, errors.New(escape.Line(err.Error()))) // the text has names from foreign files
@@ -68,6 +74,7 @@ before it is put in place, so a failed import leaves nothing behind.`,
 		},
 	}
 	c.Flags().StringVar(&from, "from-nats", "", "the store `directory` of nats-server")
+	c.Flags().BoolVar(&skipInvalid, "skip-invalid", false, "leave out the messages and consumers that cannot be imported, and name them")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -112,6 +119,9 @@ func writeImported(out io.Writer, r *storagetool.ImportReport) error {
 		messages, consumers = messages+s.Stored.Messages, consumers+uint64(s.Stored.Consumers)
 	}
 	p := &printer{out: out, err: w.Flush()}
+	for _, entry := range r.Skipped {
+		p.line("skipped: %s", escape.Line(entry))
+	}
 	for _, n := range r.Notes {
 		p.line("note: %s", escape.Line(n))
 	}

@@ -61,6 +61,11 @@ func (r *request) streamSnapshot() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Edges that begin to read the stream later then share an epoch with its backup. Without one
+	// they only read more again after a restore, so a failure does no harm.
+	if c := r.front.admin.cluster(); c == nil || c.RequireCopies() == nil {
+		_, _ = s.Epochs()
+	}
 	b, err := beginBackup(r.front.streams, s, !req.NoConsumers)
 	if err != nil {
 		return nil, err
@@ -125,15 +130,20 @@ func (r *request) beginRestore(cfg *api.StreamConfig, size uint64, adopt Adopter
 	if !r.admitTransfer() {
 		return nil, api.ErrStreamRestore.With("err", errTransfers)
 	}
+	budget := r.front.restorer.budget
+	if !budget.admit() {
+		r.endTransfer()
+		return nil, api.ErrStreamRestore.With("err", errRestores)
+	}
 	job, err := r.front.restorer.begin(r.acc, cfg, time.Now(), size)
 	if err != nil {
-		r.endTransfer()
+		r.endRestore()
 		return nil, err
 	}
-	from, err := transfer.NewReceiver(r.front.life.Context(), r.acc.Account, cfg.Name)
+	from, err := transfer.NewReceiver(r.front.life.Context(), r.acc.Account, cfg.Name, &budget.queued)
 	if err != nil {
 		job.discard()
-		r.endTransfer()
+		r.endRestore()
 		return nil, api.ErrStreamRestore.With("err", err)
 	}
 	r.announceTransfer(api.RestoreCreateType, api.RestoreCreateSubject, api.BackupEvent{})
@@ -141,8 +151,13 @@ func (r *request) beginRestore(cfg *api.StreamConfig, size uint64, adopt Adopter
 	return &api.RestoreResponse{DeliverSubject: from.Subject()}, nil
 }
 
+func (r *request) endRestore() {
+	r.front.restorer.budget.leave()
+	r.endTransfer()
+}
+
 func (r *request) receiveBackup(job *restore, from *transfer.Receiver, adopt Adopter) {
-	defer r.endTransfer()
+	defer r.endRestore()
 	ctx, id, start := r.front.life.Context(), job.id(job.cfg.Name), time.Now().UTC()
 	res := &api.StreamCreateResponse{}
 	s, err := job.unpack(ctx, from)
@@ -163,8 +178,8 @@ func (r *request) receiveBackup(job *restore, from *transfer.Receiver, adopt Ado
 
 // unpack restores the stream from a backup in either of nats-server's formats.
 func (r *restore) unpack(ctx context.Context, from io.Reader) (*Stream, error) {
-	tmp := &scratch{r: r}
-	contents, err := natsformat.NewSnapshotReader(from, tmp.create)
+	shared := &room{ctx: ctx, r: r, files: map[*scratch]bool{}}
+	contents, err := natsformat.NewSnapshotReader(from, shared)
 	switch {
 	case err != nil:
 	case r.cfg.IsMQTT():
@@ -172,7 +187,8 @@ func (r *restore) unpack(ctx context.Context, from io.Reader) (*Stream, error) {
 	default:
 		err = r.load(ctx, contents)
 	}
-	if tmp.remove(); err == nil {
+	shared.close()
+	if err == nil {
 		_, err = io.Copy(io.Discard, from) // only the client's last chunk commits the restore
 	}
 	if err != nil {

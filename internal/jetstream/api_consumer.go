@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"encoding/json"
+	"math"
 	"strconv"
 	"time"
 
@@ -102,18 +103,19 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	if !cfg.ForCopy() {
 		return nil
 	}
-	if err := r.identify(s); err != nil {
+	identity, mismatch := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), requests.CopiedThrough(cfg))
+	if err := r.identify(s, identity); err != nil {
 		return err
 	}
 	old, _ := s.consumerConfig(cfg.Name)
 	requests.AdaptToOrigin(cfg, old, s.replica.Config())
-	return requests.CheckIdentity(r.header, s.Identity())
+	return mismatch
 }
 
 // identify adds headers to a successful response, by which a mirror or a source detects that the
 // stream was recreated or restored.
-func (r *request) identify(s *Stream) error {
-	r.responseHeader = wire.AppendHeader(nil, api.HeaderStreamIdentity, s.Identity())
+func (r *request) identify(s *Stream, identity string) error {
+	r.responseHeader = wire.AppendHeader(nil, api.HeaderStreamIdentity, identity)
 	newest, asked := wire.HeaderValue(r.header, api.HeaderNewestCopied)
 	if !asked {
 		return nil
@@ -123,7 +125,7 @@ func (r *request) identify(s *Stream) error {
 		return api.ErrInsufficientResources
 	}
 	defer release()
-	if shared, restored := requests.Restored(newest, s.replica.Store); restored {
+	if shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored {
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderSharedThrough, strconv.FormatUint(shared, 10))
 	}
 	return nil
@@ -331,7 +333,8 @@ func (r *request) consumerReset() (any, error) {
 	s.consumersMu.Lock()
 	defer s.consumersMu.Unlock()
 	if _, asked := wire.HeaderValue(r.header, api.HeaderStreamIdentity); asked {
-		if err := r.identify(s); err != nil {
+		identity, _ := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), math.MaxUint64) // the requester compares it
+		if err := r.identify(s, identity); err != nil {
 			return nil, err
 		}
 	}

@@ -1,11 +1,14 @@
 package jetstream
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math"
+	"slices"
+	"sync"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -42,6 +45,8 @@ type backup struct {
 	// exports has the edges' positions at the backup's last sequence. With earlier ones the edges
 	// would send messages twice after a restore, and with later ones they would skip some.
 	exports []command.LoadedExport
+	// other has the rest of the state at that sequence.
+	other *command.LoadedState
 
 	next  uint64 // the sequence to read next
 	batch []storage.Message
@@ -60,7 +65,7 @@ func beginBackup(streams *streamSet, s *Stream, withConsumers bool) (*backup, er
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	b := &backup{streams: streams, s: s, state: s.replica.Store.State(), copied: s.replica.Machine.CopiedThrough(), exports: positionsOf(s.replica.Machine)}
-	b.next = b.state.First
+	b.next, b.other = b.state.First, stateOf(s)
 	if !withConsumers {
 		return b, nil
 	}
@@ -95,14 +100,30 @@ func (b *backup) writeTo(to io.Writer) error {
 	if err := b.writeMessages(w); err != nil {
 		return err
 	}
-	positions, err := encodePositions(b.exports)
-	if err == nil {
-		err = w.WriteExtra(positions)
-	}
-	if err != nil {
+	if err := b.writeExtra(w); err != nil {
 		return err
 	}
 	return w.Close()
+}
+
+func (b *backup) writeExtra(w *natsformat.SnapshotWriter) error {
+	// A restore finds the IDs of the messages that the backup has.
+	err := b.s.View(func(store storage.Store, _ sync.Locker) error {
+		b.other.IDs = slices.DeleteFunc(b.other.IDs, func(e command.LoadedID) bool { return store.Has(e.Seq) })
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	positions, err := encodePositions(b.exports)
+	if err != nil {
+		return err
+	}
+	state, err := encodeState(b.s.Name(), b.s.env.o.Server.Domain, b.other)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(w.WriteExtra(natsformat.ExtraExports, positions), w.WriteExtra(natsformat.ExtraState, state))
 }
 
 func (b *backup) writeMessages(w *natsformat.SnapshotWriter) error {
@@ -168,7 +189,7 @@ func (b *backup) read(last uint64) (done bool, bytes uint64, err error) {
 		err = errors.New(repairingText)
 	}
 	if done && last > b.state.Last {
-		b.exports = positionsOf(r.Machine)
+		b.exports, b.other = positionsOf(r.Machine), stateOf(b.s)
 	}
 	return done, bytes, err
 }

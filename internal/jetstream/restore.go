@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
 	"petiole/internal/natsformat"
@@ -24,7 +25,7 @@ import (
 // A backup is restored as an import is built:
 //
 //	1. A hidden stream with no subjects and no origins takes the messages, through the log.
-//	2. It stops serving, gets the consumers and the real configuration, and is checkpointed.
+//	2. It gets the state beside them, stops serving, gets the consumers and the real configuration, and is checkpointed.
 //	3. One record gives it the real name.
 //
 // A start deletes every stream that has not reached step 3.
@@ -32,6 +33,7 @@ import (
 // restorer creates streams from backups.
 type restorer struct {
 	*admin
+	budget *restoreBudget
 	// lockName keeps a cluster from placing a stream of that name on this node.
 	lockName func(catalog.ID) (unlock func())
 }
@@ -54,7 +56,7 @@ func (e *Engine) Restore(ctx context.Context, account string, cfg *api.StreamCon
 	if e.admin.cluster() != nil {
 		return nil, api.ErrClusterNotLeader
 	}
-	if api.IsMQTTName(cfg.Name) {
+	if api.IsMQTTName(cfg.Name) && !cfg.IsMQTTRetained() {
 		return nil, api.ErrStreamRestore.With("err", "the server keeps this name for MQTT")
 	}
 	if err := requests.CheckRestore(cfg); err != nil {
@@ -140,7 +142,7 @@ func (r *restore) check() (*handover, error) {
 	if r.cluster() != nil {
 		return &handover{}, nil // the cluster checks the rest when it adopts the stream
 	}
-	if refused := requests.CheckOrigins(r.cfg, r.streams.configOf(r.acc.Name())); refused != nil {
+	if refused := requests.CheckRestoredOrigins(r.cfg, r.streams.configOf(r.acc.Name())); refused != nil {
 		return nil, refused
 	}
 	return r.planHandover(r.acc, r.cfg, r.plan)
@@ -157,58 +159,92 @@ func (r *restore) fitsOnDisk(n int64) bool {
 	return err != nil || n+space.LowWater <= free
 }
 
-// load fills the hidden stream with the messages and the consumers, and stops it.
+// load fills the hidden stream with the messages, their state and the consumers, and stops it.
 func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
-	s, consumers := r.hidden, from.Stream().Consumers
-	configs, err := requests.RestoredConsumers(r.cfg, consumers, r.acc.ConsumerLimits(r.cfg.Replicas),
-		func(n int) bool { return r.acc.ConsumersFull(r.cfg.Replicas, n) })
-	if err != nil {
-		return err
-	}
-	svc := s.serving()
+	svc := r.hidden.serving()
 	if svc == nil {
-		return r.interruption(s)
+		return r.interruption(r.hidden)
 	}
 	loader := svc.Intake.NewLoader(r.cfg)
-	for {
-		m, err := from.Next()
-		if err == io.EOF { //nolint:errorlint // an error that wraps io.EOF means that the input is cut short
-			break
-		}
-		if err == nil {
-			err = loader.Add(ctx, &storage.Message{Seq: m.Sequence, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
-		}
-		if err != nil {
-			return err
-		}
+	if err := r.loadMessages(ctx, loader, from); err != nil {
+		return err
 	}
-	exports, err := decodePositions(from.Stream().Extra)
+	saved := from.Stream()
+	exports, err := decodePositions(saved.Extra[natsformat.ExtraExports])
 	if err != nil {
 		return err
 	}
 	if r.cfg.Name == "KV_"+api.EdgesBucket { // positions would make the hub take the client's records for its own
 		exports = nil
 	}
-	if err := loader.Finish(ctx, from.Stream().State.LastSeq, from.Stream().State.CopiedThrough, exports); err != nil {
+	if err := loader.Finish(ctx, saved.State.LastSeq, saved.State.CopiedThrough, exports); err != nil {
 		return err
 	}
-	s.Suspend()
+	if err := r.loadState(ctx, loader, &saved); err != nil {
+		return err
+	}
+	r.hidden.Suspend()
 	if err := r.order.Commit(); err != nil {
 		return err
 	}
-	for i, cfg := range configs {
-		if cfg == nil {
-			continue
+	// Check all consumers before the stream holds any of them in memory.
+	if err := r.eachConsumer(ctx, from, func(*api.ConsumerConfig, *natsformat.Consumer) error { return nil }); err != nil {
+		return err
+	}
+	if err := r.eachConsumer(ctx, from, r.loadConsumer); err != nil {
+		return err
+	}
+	return r.save() // write most of the data now, before changes to other streams have to wait
+}
+
+func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from natsformat.Reader) error {
+	for {
+		m, err := from.Next()
+		if err == io.EOF { //nolint:errorlint // an error that wraps io.EOF means that the input is cut short
+			return nil
 		}
-		now := time.Now().UTC()
-		s.replica.Lock()
-		state := s.replica.Consumers.FromBackup(cfg, cmp.Or(consumers[i].Created, now), now, &consumers[i].State)
-		s.replica.Unlock()
-		if err := r.order.Propose(s.replica.Group, nil, (&command.ConsumerState{Name: cfg.Name, State: state}).Append(nil)); err != nil {
+		if err == nil {
+			err = requests.CheckRestoredMessage(m)
+		}
+		if err == nil {
+			err = loader.Add(ctx, &storage.Message{Seq: m.Sequence, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
+		}
+		if err == nil && m.Size() > natsformat.MediumMessage { // empty the memtable before the next one is read
+			err = r.save()
+		}
+		if err != nil {
 			return err
 		}
 	}
-	return r.save() // write most of the data now, before changes to other streams have to wait
+}
+
+// eachConsumer checks the consumers, and calls fn for those that are to be restored.
+func (r *restore) eachConsumer(ctx context.Context, from natsformat.Reader, fn func(*api.ConsumerConfig, *natsformat.Consumer) error) error {
+	checked := requests.RestoredConsumers{
+		Stream: r.cfg, Limits: r.acc.ConsumerLimits(r.cfg.Replicas),
+		Full: func(n int) bool { return r.acc.ConsumersFull(r.cfg.Replicas, n) },
+	}
+	for saved, err := range from.Consumers() {
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		cfg, err := checked.Add(saved)
+		if cfg != nil {
+			err = fn(cfg, saved)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *restore) loadConsumer(cfg *api.ConsumerConfig, saved *natsformat.Consumer) error {
+	to := r.hidden.replica
+	to.Lock()
+	state := to.Consumers.FromBackup(cfg, saved, r.cfg.Mirror != nil, time.Now().UTC())
+	to.Unlock()
+	return r.order.Propose(to.Group, nil, (&command.ConsumerState{Name: cfg.Name, State: state}).Append(nil))
 }
 
 // save checkpoints everything that was proposed for the hidden stream.

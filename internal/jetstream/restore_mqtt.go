@@ -2,12 +2,16 @@ package jetstream
 
 import (
 	"context"
+	"encoding/json"
+	"iter"
+	"strconv"
 	"strings"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/session"
 	"petiole/internal/natsformat"
+	"petiole/internal/wire"
 )
 
 // The backup of an account includes its MQTT streams, and the nats tool stops at the first stream
@@ -39,14 +43,14 @@ func (f *frontend) restoreRequest(name string, body []byte) (*api.StreamConfig, 
 
 // loadMQTT is like load, for an MQTT stream.
 func (r *restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
-	b := &mqttBackup{Reader: from, queue: session.IsQueue(r.cfg)}
+	b := &MQTTBackup{Reader: from, queue: session.IsQueue(r.cfg)}
 	if err := r.load(ctx, b); err != nil {
 		return err
 	}
 	if id := r.id(r.cfg.Name).String(); b.queue {
-		r.log.Warn("a stream's backup has no MQTT sessions, so clients start new ones without their queued messages; `storage backup` keeps both", "stream", id, "messages", b.skipped)
-	} else if b.skipped > 0 {
-		r.log.Warn("nats-server's retained MQTT messages are not restored: publish them again", "stream", id, "messages", b.skipped)
+		r.log.Warn("a stream's backup has no MQTT sessions, so clients start new ones without their queued messages; `storage backup` keeps both", "stream", id, "messages", b.Skipped)
+	} else if b.Skipped > 0 {
+		r.log.Warn("some retained MQTT messages of nats-server are invalid, and are not restored", "stream", id, "messages", b.Skipped)
 	}
 	return nil
 }
@@ -54,24 +58,64 @@ func (r *restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
 // natsRetainedPrefix begins the subjects of nats-server's retained messages, which have another form.
 const natsRetainedPrefix = "$MQTT.rmsgs."
 
-// mqttBackup yields the retained messages in the backup of an MQTT stream, and nothing else.
-type mqttBackup struct {
+// MQTTBackup yields the retained messages in the backup of an MQTT stream, and nothing else. It
+// converts those of nats-server.
+type MQTTBackup struct {
 	natsformat.Reader
-	queue   bool
-	skipped uint64
+	queue bool
+	// Skipped counts the messages that are left out, and Cleared those of nats-server that only
+	// say that a topic has no retained message.
+	Skipped, Cleared uint64
 }
 
 // Stream implements [natsformat.Reader].
-func (b *mqttBackup) Stream() natsformat.Stream {
+func (b *MQTTBackup) Stream() natsformat.Stream {
 	return natsformat.Stream{State: b.Reader.Stream().State}
 }
 
+// Consumers implements [natsformat.Reader].
+func (b *MQTTBackup) Consumers() iter.Seq2[*natsformat.Consumer, error] {
+	return func(func(*natsformat.Consumer, error) bool) {}
+}
+
 // Next implements [natsformat.Reader].
-func (b *mqttBackup) Next() (*natsformat.Message, error) {
-	for ; ; b.skipped++ {
+func (b *MQTTBackup) Next() (*natsformat.Message, error) {
+	for {
 		m, err := b.Reader.Next()
 		if err != nil || !b.queue && !strings.HasPrefix(m.Subject, natsRetainedPrefix) {
 			return m, err
 		}
+		switch converted := convertRetained(m); {
+		case b.queue || converted == nil:
+			b.Skipped++
+		case len(converted.Data) == 0:
+			b.Cleared++
+		default:
+			return converted, nil
+		}
+	}
+}
+
+// convertRetained returns a retained message of nats-server as the engine stores it, or nil if it is
+// invalid. nats-server keeps the flags of the PUBLISH packet in a header, or in older messages in JSON.
+func convertRetained(m *natsformat.Message) *natsformat.Message {
+	saved := struct {
+		Flags uint64 `json:"flags"`
+		Data  []byte `json:"msg"`
+	}{}
+	var err error
+	if flags, ok := wire.HeaderValue(m.Header, "Nmqtt-RFlags"); ok {
+		saved.Data = m.Data
+		saved.Flags, err = strconv.ParseUint(strings.TrimPrefix(string(flags), "-"), 16, 4)
+	} else {
+		err = json.Unmarshal(m.Data, &saved)
+	}
+	qos := saved.Flags >> 1 & 3
+	if err != nil || qos > 2 {
+		return nil
+	}
+	return &natsformat.Message{
+		Sequence: m.Sequence, Time: m.Time, Subject: strings.TrimPrefix(m.Subject, natsRetainedPrefix), Data: saved.Data,
+		Header: wire.AppendHeader(nil, session.HeaderQoS, strconv.FormatUint(qos, 10)),
 	}
 }

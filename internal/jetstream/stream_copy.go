@@ -30,9 +30,11 @@ func (e *Engine) Domain() string { return e.o.Server.Domain }
 // BrokerAccount returns the broker's account with that name.
 func (e *Engine) BrokerAccount(name string) *broker.Account { return e.accounts.Get(name).Account }
 
-// Identity returns a hash of the stream's UID. Mirrors and sources use it to tell this stream from
-// an earlier one of the same name.
-func (s *Stream) Identity() string { return api.ShortHash(string(s.replica.UID[:])) }
+// Identity returns the name by which mirrors and sources tell this stream from an earlier one of the
+// same name. A restored or imported stream inherits it.
+func (s *Stream) Identity() string { return cmp.Or(s.replica.Lineage.Identity, s.ownIdentity()) }
+
+func (s *Stream) ownIdentity() string { return api.ShortHash(string(s.replica.UID[:])) }
 
 // CopyStatus describes the progress of a mirror or a source.
 type CopyStatus = service.CopyStatus

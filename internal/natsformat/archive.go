@@ -2,11 +2,13 @@ package natsformat
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"strings"
 
 	"github.com/klauspost/compress/s2"
@@ -42,62 +44,8 @@ type entryHead struct {
 	header, data uint64
 }
 
-type archiveReader struct {
-	in      *bufio.Reader
-	extra   *extra // reading from in fills it
-	stream  Stream
-	buf     []byte
-	message Message
-	tally   tally
-	err     error
-}
-
-func openArchive(in *bufio.Reader, more *extra) (Reader, error) {
-	if _, err := in.Discard(len(archiveMagic)); err != nil {
-		return nil, inFile("", err)
-	}
-	a := &archiveReader{in: in, extra: more}
-	var state archivedState
-	name, err := a.readDocument(maxConfig, &state)
-	switch {
-	case err != nil:
-		return nil, err
-	case name != stateEntry:
-		return nil, inFile(name, fmt.Errorf("the snapshot must begin with %s", stateEntry))
-	case state.LastSeq > maxSequence || state.FirstSeq > state.LastSeq+1 || state.Consumers < 0:
-		return nil, inFile(name, errors.New("its sequences or counts are impossible"))
-	}
-	a.stream.State = state.State
-	var budget consumerBudget
-	for range state.Consumers {
-		var doc archivedConsumer
-		name, err := a.readDocument(maxState, &doc)
-		if err != nil {
-			return nil, err
-		}
-		if err := a.addConsumer(name, doc, &budget); err != nil {
-			return nil, inFile(name, err)
-		}
-	}
-	fitConsumers(a.stream.Consumers, state.LastSeq)
-	return a, nil
-}
-
-func (a *archiveReader) addConsumer(entry string, doc archivedConsumer, budget *consumerBudget) error {
-	name, ok := strings.CutPrefix(entry, consumerPrefix)
-	if !ok || doc.State == nil || len(doc.Config) == 0 || doc.Config[0] != '{' || len(doc.Config) > maxConfig {
-		return errors.New("it is not a consumer with a configuration and a state")
-	}
-	c := Consumer{Name: name, Config: doc.Config, State: *doc.State}
-	if err := budget.add(&c); err != nil {
-		return err
-	}
-	a.stream.Consumers = append(a.stream.Consumers, c)
-	return budget.takeEntries(uint64(len(c.State.Pending) + len(c.State.Redelivered)))
-}
-
-func (a *archiveReader) readHead() (entryHead, error) {
-	n := numbers{r: a.in}
+func readHead(in *bufio.Reader) (entryHead, error) {
+	n := numbers{r: in}
 	h := entryHead{name: n.uint(), time: n.int(), sequence: n.uint(), header: n.uint(), data: n.uint()}
 	if n.err == nil && h.name > maxSubject {
 		n.err = fmt.Errorf("a name has %d bytes, and the limit is %d", h.name, maxSubject)
@@ -105,21 +53,144 @@ func (a *archiveReader) readHead() (entryHead, error) {
 	return h, n.err
 }
 
-// readDocument reads an entry with JSON, and returns its name.
-func (a *archiveReader) readDocument(limit int64, doc any) (string, error) {
-	h, err := a.readHead()
-	if err == nil {
-		a.buf, err = readN(a.in, a.buf, int(h.name))
+func (h *entryHead) appendTo(b []byte) []byte {
+	b = binary.AppendVarint(binary.AppendUvarint(b, h.name), h.time)
+	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, h.sequence), h.header), h.data)
+}
+
+// size returns the bytes that follow the head.
+func (h *entryHead) size() uint64 { return h.name + h.header + h.data }
+
+type archiveReader struct {
+	in     *bufio.Reader
+	room   Room
+	extras *[extraKinds]extra // reading from in fills them
+	// spooled is set once in reads from a file, in the long turn.
+	spooled bool
+
+	consumers     part // their entries
+	consumerCount int
+
+	stream  Stream
+	buf     []byte
+	message Message
+	tally   tally
+	err     error
+}
+
+func openArchive(in *bufio.Reader, extras *[extraKinds]extra, room Room) (Reader, error) {
+	if _, err := in.Discard(len(archiveMagic)); err != nil {
+		return nil, inFile("", err)
+	}
+	a := &archiveReader{in: in, room: room, extras: extras, consumers: part{room: room}}
+	var state archivedState
+	h, name, err := readName(in, maxConfig)
+	if err != nil {
+		return nil, err
+	}
+	data, err := readN(in, nil, int(h.data))
+	switch {
+	case err != nil:
+	case json.Unmarshal(data, &state) != nil:
+		err = errDocument
+	case name != stateEntry:
+		err = fmt.Errorf("the snapshot must begin with %s", stateEntry)
+	case state.LastSeq > maxSequence || state.FirstSeq > state.LastSeq+1 || state.Consumers < 0:
+		err = errors.New("its sequences or counts are impossible")
+	default:
+		err = new(consumerBudget).take(min(uint64(state.Consumers), maxConsumers) * consumerOverhead)
 	}
 	if err != nil {
-		return "", inFile("", err)
+		return nil, inFile(name, err)
 	}
-	name := string(a.buf)
-	data, err := readFile(a.in, int64(h.data), limit)
-	if err == nil && (h.header != 0 || json.Unmarshal(data, doc) != nil) {
-		err = errors.New("it is not the expected JSON document")
+	a.stream.State, a.consumerCount = state.State, state.Consumers
+	for range a.consumerCount {
+		if err := a.keepConsumer(); err != nil {
+			return nil, err
+		}
 	}
-	return name, inFile(name, err)
+	return a, nil
+}
+
+var errDocument = errors.New("it is not the expected JSON document")
+
+// readName reads an entry with JSON up to its data.
+func readName(in *bufio.Reader, limit int64) (h entryHead, name string, err error) {
+	var b []byte
+	if h, err = readHead(in); err == nil {
+		b, err = readN(in, nil, int(h.name))
+	}
+	if name = string(b); err == nil && h.header != 0 {
+		err = errDocument
+	}
+	return h, name, inFile(name, cmp.Or(err, checkSize(int64(h.data), limit)))
+}
+
+// keepConsumer copies a consumer's entry for later. It is parsed after the messages.
+func (a *archiveReader) keepConsumer() error {
+	h, name, err := readName(a.in, maxState)
+	switch {
+	case err != nil:
+		return err
+	case !strings.HasPrefix(name, consumerPrefix):
+		return inFile(name, errNoConsumer)
+	case a.consumers.size+int64(h.size()) > maxDocuments:
+		return inFile(name, errDocuments)
+	}
+	if _, err := a.consumers.Write(append(h.appendTo(nil), name...)); err != nil {
+		return inFile(name, err)
+	}
+	return inFile(name, copyN(&a.consumers, a.in, h.data))
+}
+
+var (
+	errNoConsumer = errors.New("it is not a consumer with a configuration and a state")
+	errDocuments  = fmt.Errorf("the stream's consumers have more than %d MiB", maxDocuments>>20)
+)
+
+func (a *archiveReader) Consumers() iter.Seq2[*Consumer, error] {
+	return consumerWalk(a.walkConsumers).fitted(a.stream.State.LastSeq)
+}
+
+func (a *archiveReader) walkConsumers(each func(*Consumer) bool) error {
+	r, err := a.consumers.open()
+	if err != nil {
+		return err
+	}
+	var budget consumerBudget
+	var data []byte
+	in := bufio.NewReader(r)
+	for range a.consumerCount {
+		h, name, err := readName(in, maxState)
+		if err != nil {
+			return err
+		}
+		if data, err = readExactly(in, data, int(h.data)); err != nil {
+			return inFile(name, err)
+		}
+		if c, err := budget.parseArchived(strings.TrimPrefix(name, consumerPrefix), data); err != nil || !each(c) {
+			return inFile(name, err)
+		}
+	}
+	return nil
+}
+
+func (b *consumerBudget) parseArchived(name string, data []byte) (*Consumer, error) {
+	if err := b.takeDocument(data); err != nil {
+		return nil, err
+	}
+	var doc archivedConsumer
+	switch {
+	case json.Unmarshal(data, &doc) != nil:
+		return nil, errDocument
+	case doc.State == nil || len(doc.Config) == 0 || doc.Config[0] != '{' || len(doc.Config) > maxConfig:
+		return nil, errNoConsumer
+	}
+	c := &Consumer{Name: name, Config: doc.Config, State: *doc.State}
+	if x := c.State.Exact; x != nil {
+		c.Created = timeOf(x.Created)
+	}
+	return c, b.add(c)
 }
 
 func (a *archiveReader) Stream() Stream { return a.stream }
@@ -127,6 +198,10 @@ func (a *archiveReader) Stream() Stream { return a.stream }
 func (a *archiveReader) Next() (*Message, error) {
 	if a.err != nil {
 		return nil, a.err
+	}
+	if cap(a.buf) > SmallMessage {
+		a.buf, a.message = nil, Message{}
+		a.room.EndShortTurn()
 	}
 	more, err := a.advance()
 	switch {
@@ -136,40 +211,103 @@ func (a *archiveReader) Next() (*Message, error) {
 		return &a.message, nil
 	default:
 		a.tally.settle(&a.stream.State)
-		a.stream.Extra, a.err = a.extra.data, io.EOF
+		a.err = cmp.Or(inFile("", a.readExtras()), io.EOF)
 	}
 	return nil, a.err
 }
 
-func (a *archiveReader) advance() (more bool, err error) {
-	h, err := a.readHead()
-	switch {
+func (a *archiveReader) readExtras() (err error) {
+	for kind := 0; kind < extraKinds && err == nil; kind++ {
+		a.stream.Extra[kind], err = a.extras[kind].bytes()
+	}
+	return err
+}
+
+// nextHead reads the head of the message after the sequence last. It returns false at the snapshot's end.
+func (a *archiveReader) nextHead(last uint64) (h entryHead, more bool, err error) {
+	switch h, err = readHead(a.in); {
 	case err != nil:
-		return false, err
 	case h == entryHead{}:
-		return false, checkEnd(a.in)
-	case h.sequence <= a.tally.last || h.sequence < a.stream.State.FirstSeq || h.sequence > maxSequence:
-		return false, fmt.Errorf("the sequence %d is out of order", h.sequence)
+		err = checkEnd(a.in)
+	case h.sequence <= last || h.sequence < a.stream.State.FirstSeq || h.sequence > maxSequence:
+		err = fmt.Errorf("the sequence %d is out of order", h.sequence)
 	case h.header > maxMessage || h.data > maxMessage-h.header:
-		return false, fmt.Errorf("message %d has more than %d MiB", h.sequence, maxMessage>>20)
+		err = fmt.Errorf("message %d has more than %d MiB", h.sequence, maxMessage>>20)
+	default:
+		more = true
 	}
-	if a.buf, err = readN(a.in, a.buf, int(h.name+h.header+h.data)); err != nil {
+	return h, more, err
+}
+
+func (a *archiveReader) advance() (bool, error) {
+	h, more, err := a.nextHead(a.tally.last)
+	switch size := int(h.size()); {
+	case !more:
+		return false, err
+	case size <= SmallMessage || a.spooled:
+		a.buf, err = readExactly(a.in, a.buf, size)
+	case size <= MediumMessage:
+		err = a.readMedium(size)
+	default:
+		if err = a.spool(h); err == nil {
+			return a.advance()
+		}
+	}
+	if err != nil {
 		return false, err
 	}
-	m, subject, content := &a.message, a.buf[:h.name], a.buf[h.name:]
-	if err := m.setSubject(h.sequence, subject); err != nil {
-		return false, err
-	}
+	m, content := &a.message, a.buf[h.name:]
+	m.setSubject(a.buf[:h.name])
 	m.Sequence, m.Time, m.Header, m.Data = h.sequence, h.time, content[:h.header], content[h.header:]
 	a.tally.add(m)
 	return true, nil
 }
 
+// readMedium receives a message in a file, and reads it in a short turn.
+func (a *archiveReader) readMedium(size int) error {
+	f, err := a.room.Scratch()
+	if err != nil {
+		return err
+	}
+	if err = copyN(f, a.in, uint64(size)); err == nil {
+		err = a.room.ShortTurn()
+	}
+	if err == nil {
+		a.buf, err = readExactly(io.NewSectionReader(f, 0, int64(size)), nil, size)
+	}
+	return cmp.Or(err, f.Close())
+}
+
+// spool copies the message that h begins and all later ones to a file. If the snapshot is complete, the reader
+// continues there in its long turn.
+func (a *archiveReader) spool(h entryHead) (err error) {
+	rest := &part{room: a.room}
+	out := bufio.NewWriterSize(rest, 64<<10)
+	for more := true; more; {
+		_, _ = out.Write(h.appendTo(out.AvailableBuffer())) // the next write returns the error
+		if err := copyN(out, a.in, h.size()); err != nil {
+			return err
+		}
+		if h, more, err = a.nextHead(h.sequence); err != nil {
+			return err
+		}
+	}
+	_, _ = out.Write(h.appendTo(nil)) // Flush returns the error
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	r, err := rest.open()
+	a.in.Reset(r)
+	a.spooled = true
+	return err
+}
+
 // SnapshotWriter writes a snapshot of version 2. It starts no goroutine, so a caller may abandon it.
 type SnapshotWriter struct {
-	out  *s2.Writer
-	head []byte
-	last uint64
+	out   *s2.Writer
+	head  []byte
+	last  uint64
+	extra int // bytes of extra data
 }
 
 // NewSnapshotWriter writes the beginning of a snapshot. The messages need not match the counts of state,
@@ -182,33 +320,38 @@ func NewSnapshotWriter(w io.Writer, state State, consumers []Consumer) (*Snapsho
 	if _, err := s.out.Write([]byte(archiveMagic)); err != nil {
 		return nil, err
 	}
-	if err := s.writeDocument(stateEntry, archivedState{State: state, Consumers: len(consumers)}); err != nil {
+	data, err := json.Marshal(archivedState{State: state, Consumers: len(consumers)})
+	if err != nil {
 		return nil, err
 	}
-	fitConsumers(consumers, state.LastSeq)
-	for _, c := range consumers {
-		if err := s.writeDocument(consumerPrefix+c.Name, archivedConsumer{Config: c.Config, State: &c.State}); err != nil {
+	if err := s.writeEntry(&Message{Subject: stateEntry, Data: data}); err != nil {
+		return nil, err
+	}
+	var budget consumerBudget
+	for i, total := 0, 0; i < len(consumers); i++ {
+		c, name := &consumers[i], consumerPrefix+consumers[i].Name
+		c.State.fit(state.LastSeq)
+		if data, err = json.Marshal(archivedConsumer{Config: c.Config, State: &c.State}); err != nil {
+			return nil, err
+		}
+		// Apply the reader's limits, so that no snapshot fails only when it is needed.
+		err = cmp.Or(checkSize(int64(len(data)), maxState), checkSize(int64(len(c.Config)), maxConfig), budget.takeDocument(data), budget.add(c))
+		if total += len(name) + len(data) + binary.MaxVarintLen64; total > maxDocuments {
+			err = errDocuments
+		}
+		if err != nil {
+			return nil, fmt.Errorf("consumer %q could not be restored: %w; back up without consumers, or use `storage backup`", c.Name, err)
+		}
+		if err := s.writeEntry(&Message{Subject: name, Data: data}); err != nil {
 			return nil, err
 		}
 	}
 	return s, nil
 }
 
-func (s *SnapshotWriter) writeDocument(name string, doc any) error {
-	data, err := json.Marshal(doc)
-	if err != nil {
-		return err
-	}
-	return s.writeEntry(&Message{Subject: name, Data: data})
-}
-
 func (s *SnapshotWriter) writeEntry(m *Message) error {
-	b := binary.AppendUvarint(s.head[:0], uint64(len(m.Subject)))
-	b = binary.AppendVarint(b, m.Time)
-	b = binary.AppendUvarint(b, m.Sequence)
-	b = binary.AppendUvarint(b, uint64(len(m.Header)))
-	b = binary.AppendUvarint(b, uint64(len(m.Data)))
-	s.head = append(b, m.Subject...)
+	h := entryHead{uint64(len(m.Subject)), m.Time, m.Sequence, uint64(len(m.Header)), uint64(len(m.Data))}
+	s.head = append(h.appendTo(s.head[:0]), m.Subject...)
 	for _, part := range [...][]byte{s.head, m.Header, m.Data} {
 		if _, err := s.out.Write(part); err != nil {
 			return err

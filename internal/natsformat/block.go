@@ -140,22 +140,46 @@ func (s *scanner) close() {
 	}
 }
 
-// next returns the block's next record, or nil at its end.
-func (s *scanner) next() (*record, error) {
+// readHead reads the fixed fields of the next record, and returns the record's length. That is 0 at the block's end.
+// The record's content begins contentAt bytes after those fields.
+func (s *scanner) readHead() (length, contentAt int, _ error) {
 	if _, err := io.ReadFull(s.in, s.head[:]); errors.Is(err, io.EOF) {
-		return nil, nil
+		return 0, 0, nil
 	} else if err != nil {
-		return nil, s.damaged(err)
+		return 0, 0, s.damaged(err)
 	}
-	word, subjectLen := le.Uint32(s.head[:]), int(le.Uint16(s.head[20:]))
-	length, contentAt := int(word&^hasHeader), subjectLen
+	word := le.Uint32(s.head[:])
+	length, contentAt = int(word&^hasHeader), int(le.Uint16(s.head[20:]))
 	if word&hasHeader != 0 {
 		contentAt += 4
 	}
 	if length > maxRecord || length < recordHead+contentAt+checksumSize {
-		return nil, s.damaged(fmt.Errorf("the length %d is impossible", length))
+		return 0, 0, s.damaged(fmt.Errorf("the length %d is impossible", length))
 	}
-	var err error
+	return length, contentAt, nil
+}
+
+// skim checks the lengths of the block's records, and keeps none of them in memory.
+func (s *scanner) skim() error {
+	for {
+		length, _, err := s.readHead()
+		if length == 0 {
+			return err
+		}
+		if _, err := s.in.Discard(length - recordHead); err != nil {
+			return s.damaged(noEOF(err))
+		}
+		s.offset += int64(length)
+	}
+}
+
+// next returns the block's next record, or nil at its end.
+func (s *scanner) next() (*record, error) {
+	length, contentAt, err := s.readHead()
+	if length == 0 {
+		return nil, err
+	}
+	word, subjectLen := le.Uint32(s.head[:]), int(le.Uint16(s.head[20:]))
 	if s.body, err = readN(s.in, s.body, length-recordHead); err != nil {
 		return nil, s.damaged(err)
 	}

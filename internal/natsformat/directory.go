@@ -1,10 +1,12 @@
 package natsformat
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"path"
 	"slices"
 	"strings"
@@ -78,7 +80,8 @@ func (s *StreamReader) openDirectory(d directory, dir string) error {
 	if err := s.setMeta(meta, sum); err != nil {
 		return inFile(path.Join(dir, metaFile), err)
 	}
-	if s.stream.Consumers, err = d.readConsumers(s.config.Name, path.Join(dir, consumersDir)); err != nil {
+	s.consumers, s.stream.Current = d.consumers(s.config.Name, dir), true
+	if err := s.stream.readSources(d, dir); err != nil {
 		return err
 	}
 	if err := s.listMessages(d, dir); err != nil {
@@ -103,6 +106,9 @@ func (s *StreamReader) listMessages(d directory, stream string) error {
 		if entries, err = fs.ReadDir(d.FS, dir); err != nil {
 			return inFile(dir, err)
 		}
+	}
+	if err := s.stream.readSchedules(d, dir); err != nil {
+		return err
 	}
 	for _, e := range entries {
 		number, isBlock := blockNumber(e.Name())
@@ -219,38 +225,47 @@ func (d directory) readMeta(dir string) (meta, sum []byte, err error) {
 	return meta, sum, err
 }
 
-func (d directory) readConsumers(stream, dir string) ([]Consumer, error) {
-	names, err := subdirectories(d.FS, dir)
+// consumers reads the consumers of the stream in dir.
+func (d directory) consumers(stream, dir string) consumerWalk {
+	return func(each func(*Consumer) bool) error {
+		names, err := subdirectories(d.FS, path.Join(dir, consumersDir))
+		if err != nil {
+			return err
+		}
+		var budget consumerBudget
+		for _, name := range names {
+			own := path.Join(dir, consumersDir, name)
+			// A server that is killed while it creates or deletes a consumer can leave an empty directory.
+			if entries, err := fs.ReadDir(d.FS, own); err == nil && len(entries) == 0 {
+				continue
+			}
+			meta, sum, err := d.readMeta(own)
+			if err != nil {
+				return err
+			}
+			state, err := d.read(path.Join(own, stateFile), maxState)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+			if c, err := budget.parseStored(stream, own, meta, sum, state); err != nil || !each(c) {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// ReadConsumers reads the consumers of the stream in dir, and none of its messages.
+func ReadConsumers(fsys fs.FS, dir string) iter.Seq2[*Consumer, error] {
+	return directory{fsys}.consumers(path.Base(dir), dir).fitted(maxSequence)
+}
+
+// ReadConfig reads the configuration of the stream in dir; see [Stream.Config].
+func ReadConfig(fsys fs.FS, dir string) (json.RawMessage, error) {
+	meta, _, err := directory{fsys}.readMeta(dir)
 	if err != nil {
 		return nil, err
 	}
-	var all []Consumer
-	var budget consumerBudget
-	for _, name := range names {
-		// A server that is killed while it creates or deletes a consumer can leave an empty directory.
-		if entries, err := fs.ReadDir(d.FS, path.Join(dir, name)); err == nil && len(entries) == 0 {
-			continue
-		}
-		meta, sum, err := d.readMeta(path.Join(dir, name))
-		if err != nil {
-			return nil, err
-		}
-		c, err := parseConsumer(stream, name, meta, sum)
-		if err == nil {
-			err = budget.add(&c)
-		}
-		if err != nil {
-			return nil, inFile(path.Join(dir, name, metaFile), err)
-		}
-		statePath := path.Join(dir, name, stateFile)
-		state, err := d.read(statePath, maxState)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-		if c.State, err = parseConsumerState(state, &budget); err != nil {
-			return nil, inFile(statePath, err)
-		}
-		all = append(all, c)
-	}
-	return all, nil
+	config, _, err := parseMeta(meta)
+	return config, inFile(path.Join(dir, metaFile), err)
 }

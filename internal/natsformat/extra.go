@@ -1,7 +1,6 @@
 package natsformat
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,52 +11,68 @@ import (
 
 // A snapshot of version 2 may have extra data, for which nats-server's format has no place. That data is cut
 // into skippable blocks of the S2 stream, which other readers pass over. S2 gives such blocks no checksum, so
-// each has the CRC-32 of the extra data up to its own end:
+// each has the CRC-32 of the extra data of its kind up to its own end:
 //
 //	extraMagic checksum data
 //
 // The blocks come before the last entry, because nats-server stops reading there.
 const (
-	extraBlockID   = 0xb1
+	extraBlockID   = 0xb1 // plus the kind
 	extraMagic     = "PETIOLE1"
 	extraBlockSize = 1 << 20
-	maxExtra       = 128 << 20
+	// MaxExtra limits the extra data of all kinds together.
+	MaxExtra = 128 << 20
 )
 
-// WriteExtra adds data that a Reader returns as [Stream.Extra]. Call it at most once, before Close.
-func (s *SnapshotWriter) WriteExtra(data []byte) error {
+// The kinds of extra data. A program skips those that it does not know.
+const (
+	ExtraExports = iota // the positions of the edges that fill the stream
+	ExtraState          // the stream's other state
+	extraKinds
+)
+
+// WriteExtra adds data that a Reader returns in [Stream.Extra]. Call it at most once for each kind, before Close.
+func (s *SnapshotWriter) WriteExtra(kind uint8, data []byte) error {
+	if s.extra += len(data); s.extra > MaxExtra {
+		return errExtraLarge
+	}
 	var sum uint32
 	for part := range slices.Chunk(data, extraBlockSize) {
 		sum = crc32.Update(sum, crc32.IEEETable, part)
-		if err := s.out.AddSkippableBlock(extraBlockID, append(binary.LittleEndian.AppendUint32([]byte(extraMagic), sum), part...)); err != nil {
+		if err := s.out.AddSkippableBlock(extraBlockID+kind, append(binary.LittleEndian.AppendUint32([]byte(extraMagic), sum), part...)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// extra collects a snapshot's extra data.
+var errExtraLarge = fmt.Errorf("the stream's state beside its messages exceeds %d MiB", MaxExtra>>20)
+
+// extra collects one kind of a snapshot's extra data.
 type extra struct {
-	data []byte
-	sum  uint32
+	part
+	sum   uint32
+	total *int // the bytes of all kinds
+}
+
+func (e *extra) Write(b []byte) (int, error) {
+	if *e.total += len(b); *e.total > MaxExtra {
+		return 0, errExtraLarge
+	}
+	e.sum = crc32.Update(e.sum, crc32.IEEETable, b)
+	return e.part.Write(b)
 }
 
 func (e *extra) readBlock(r io.Reader) error {
-	block, err := io.ReadAll(r) // S2 limits a block to 16 MiB
-	if err != nil {
-		return err
-	}
-	block, ok := bytes.CutPrefix(block, []byte(extraMagic))
-	if !ok || len(block) < crc32.Size {
+	var head [len(extraMagic) + crc32.Size]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil || string(head[:len(extraMagic)]) != extraMagic {
 		return errors.New("a block of extra data is damaged")
 	}
-	sum, part := binary.LittleEndian.Uint32(block), block[crc32.Size:]
-	if len(e.data)+len(part) > maxExtra {
-		return fmt.Errorf("the extra data exceeds %d MiB", maxExtra>>20)
+	if _, err := io.Copy(e, r); err != nil {
+		return err
 	}
-	if e.sum = crc32.Update(e.sum, crc32.IEEETable, part); e.sum != sum {
+	if e.sum != le.Uint32(head[len(extraMagic):]) {
 		return errChecksum
 	}
-	e.data = append(e.data, part...)
 	return nil
 }

@@ -2,13 +2,13 @@ package natsformat
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
-	"slices"
+	"path"
 	"strings"
 	"time"
 )
@@ -116,14 +116,18 @@ func parseConsumerState(data []byte, budget *consumerBudget) (s ConsumerState, e
 	return s, n.err
 }
 
+const consumerOverhead = 512
+
 // consumerBudget counts the memory that a stream's consumers take, and refuses a name that comes twice.
 type consumerBudget struct {
-	used  uint64
-	names map[string]bool
+	used    uint64
+	entries uint64 // of the current consumer
+	names   map[string]bool
 }
 
-// add counts a consumer without its state.
+// add counts a consumer without its state, which takeEntries must have counted.
 func (b *consumerBudget) add(c *Consumer) error {
+	b.entries = 0
 	if c.Name == "" || len(c.Name) > 255 || strings.ContainsAny(c.Name, " \t\r\n\f.*>/\\") {
 		return errors.New("the consumer's name is invalid")
 	}
@@ -134,11 +138,30 @@ func (b *consumerBudget) add(c *Consumer) error {
 		b.names = map[string]bool{}
 	}
 	b.names[c.Name] = true
-	return b.take(512 + uint64(len(c.Config)))
+	return b.take(consumerOverhead + uint64(len(c.Config)))
 }
 
 // takeEntries counts pending or redelivered messages.
-func (b *consumerBudget) takeEntries(n uint64) error { return b.take(min(n, maxConsumers) * 64) }
+func (b *consumerBudget) takeEntries(n uint64) error {
+	if err := b.take(min(n, maxConsumers) * 64); err != nil {
+		return err
+	}
+	if b.entries += n; b.entries > maxEntries {
+		return fmt.Errorf("the consumer has more than %d unacknowledged or redelivered messages", maxEntries)
+	}
+	return nil
+}
+
+// takeDocument is takeEntries for a consumer's JSON, before it is parsed. The key of each entry ends with a digit.
+func (b *consumerBudget) takeDocument(doc []byte) error {
+	var n uint64
+	for i := 1; i < len(doc); i++ {
+		if doc[i] == '"' && doc[i-1]-'0' < 10 {
+			n++
+		}
+	}
+	return b.takeEntries(n)
+}
 
 func (b *consumerBudget) take(bytes uint64) error {
 	if b.used += bytes; b.used > maxConsumers {
@@ -147,14 +170,37 @@ func (b *consumerBudget) take(bytes uint64) error {
 	return nil
 }
 
-// fitConsumers sorts the consumers, and moves them back to the stream's last sequence. A busy server saves a
-// consumer later than the messages. Such a consumer would skip new messages, which get those sequences again.
-func fitConsumers(consumers []Consumer, last uint64) {
-	slices.SortFunc(consumers, func(a, b Consumer) int { return cmp.Compare(a.Name, b.Name) })
-	for i := range consumers {
-		s := &consumers[i].State
-		s.Delivered.Stream, s.AckFloor.Stream = min(s.Delivered.Stream, last), min(s.AckFloor.Stream, last)
-		maps.DeleteFunc(s.Pending, func(seq uint64, _ Pending) bool { return seq == 0 || seq > last })
-		maps.DeleteFunc(s.Redelivered, func(seq, count uint64) bool { return seq == 0 || seq > last || count == 0 })
+// parseStored takes the files of a consumer. dir is their directory.
+func (b *consumerBudget) parseStored(stream, dir string, meta, sum, state []byte) (*Consumer, error) {
+	c, err := parseConsumer(stream, path.Base(dir), meta, sum)
+	if err != nil {
+		return nil, inFile(path.Join(dir, metaFile), err)
+	}
+	if c.State, err = parseConsumerState(state, b); err != nil {
+		return nil, inFile(path.Join(dir, stateFile), err)
+	}
+	return &c, inFile(path.Join(dir, metaFile), b.add(&c))
+}
+
+// fit moves a consumer back to the stream's last sequence. A busy server saves a consumer later than the
+// messages. Such a consumer would skip new messages, which get those sequences again.
+func (s *ConsumerState) fit(last uint64) {
+	s.Delivered.Stream, s.AckFloor.Stream = min(s.Delivered.Stream, last), min(s.AckFloor.Stream, last)
+	maps.DeleteFunc(s.Pending, func(seq uint64, _ Pending) bool { return seq == 0 || seq > last })
+	maps.DeleteFunc(s.Redelivered, func(seq, count uint64) bool { return seq == 0 || seq > last || count == 0 })
+}
+
+// consumerWalk calls each for one consumer after another, until it returns false.
+type consumerWalk func(each func(*Consumer) bool) error
+
+// fitted returns the consumers of a stream whose last sequence is last.
+func (walk consumerWalk) fitted(last uint64) iter.Seq2[*Consumer, error] {
+	return func(yield func(*Consumer, error) bool) {
+		if err := walk(func(c *Consumer) bool {
+			c.State.fit(last)
+			return yield(c, nil)
+		}); err != nil {
+			yield(nil, err)
+		}
 	}
 }

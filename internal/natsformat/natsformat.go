@@ -3,13 +3,13 @@
 package natsformat
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"slices"
 	"time"
 )
@@ -55,6 +55,24 @@ type ConsumerState struct {
 	Pending   map[uint64]Pending `json:"pending,omitempty"`
 	// Redelivered counts the deliveries after the first.
 	Redelivered map[uint64]uint64 `json:"redelivered,omitempty"`
+	// Exact is nil in the files of nats-server, which ignores it.
+	Exact *ExactState `json:"petiole,omitempty"`
+}
+
+// ExactState is the part of a consumer's state for which nats-server's format has no place. Times are
+// nanoseconds since 1970. A list has the differences between its ascending sequences, as varints.
+type ExactState struct {
+	Created      int64 `json:"created"`
+	LastDelivery int64 `json:"last_delivery,omitempty"`
+	LastAck      int64 `json:"last_ack,omitempty"`
+	// Last and Floor replace the stream's sequences in Delivered and AckFloor.
+	Last  uint64 `json:"last"`
+	Floor uint64 `json:"floor"`
+	// Due lists the pending messages that wait for redelivery.
+	Due []byte `json:"due,omitempty"`
+	// Lasts lists what a last-per-subject consumer still delivers before it continues at Resume.
+	Lasts  []byte `json:"lasts,omitempty"`
+	Resume uint64 `json:"resume,omitempty"`
 }
 
 // Consumer is a stored consumer.
@@ -65,18 +83,27 @@ type Consumer struct {
 	State   ConsumerState
 }
 
-// Stream is everything about a stream except its messages.
+// Stream is everything about a stream except its messages and consumers.
 type Stream struct {
 	// Config is as in the JetStream API, and not validated. A snapshot of version 2 has none, and no Created.
-	Config    json.RawMessage
-	Created   time.Time
-	State     State
-	Consumers []Consumer
-	// Extra is the data of [SnapshotWriter.WriteExtra]. It is set when Next has returned io.EOF.
-	Extra []byte
+	Config  json.RawMessage
+	Created time.Time
+	State   State
+	// Extra is the data of [SnapshotWriter.WriteExtra], by kind. It is set when Next has returned io.EOF.
+	Extra [extraKinds][]byte
+
+	// Current is set for the stream in a store. A snapshot is an older state, and lacks the fields below.
+	Current bool
+	// Sources has the positions of the sources, by their name, filters and destinations, with spaces between.
+	// It lacks the effect of the messages from SourcesFrom on.
+	Sources     map[string]Source
+	SourcesFrom uint64
+	// Schedules lists the schedules that will fire. It lacks the effect of the messages from SchedulesFrom on.
+	Schedules     []Schedule
+	SchedulesFrom uint64
 }
 
-// Reader yields one stream. Its messages may exceed the stream's limits, or have expired.
+// Reader yields one stream. Its messages may exceed the stream's limits, have expired, or have invalid subjects.
 type Reader interface {
 	// Next returns the next message, in the order of sequences. The message and its slices are valid until the
 	// next call. Next returns io.EOF only after it has read and checked the whole input.
@@ -84,6 +111,9 @@ type Reader interface {
 	// Stream describes the stream. Its State is an estimate until Next has returned io.EOF. Then it counts
 	// exactly the messages that Next has returned. LastSeq never decreases.
 	Stream() Stream
+	// Consumers reads one consumer after another, and ends after an error. Call it when Next has returned
+	// io.EOF. It may be called again.
+	Consumers() iter.Seq2[*Consumer, error]
 }
 
 // Error reports a file that is damaged, or that cannot be read.
@@ -126,10 +156,13 @@ func inFile(name string, err error) error {
 const (
 	maxMessage   = 64 << 20 // header and data; the highest max_payload of nats-server
 	maxSubject   = 1<<16 - 1
-	maxConfig    = 1 << 20   // of a stream or a consumer
+	maxConfig    = 1 << 20 // of a stream or a consumer
+	maxSum       = 1 << 10
 	maxState     = 64 << 20  // of a consumer
 	maxConsumers = 256 << 20 // all consumers of a stream, as consumerBudget counts them
-	maxBlocks    = 1 << 20
+	maxEntries   = 1 << 21   // the pending and the redelivered messages of one consumer
+	maxDocuments = 1 << 30   // all consumers of a stream, as JSON
+	maxBlocks    = 1 << 18
 	maxSequence  = 1<<62 - 1 // a block uses the two highest bits as flags
 )
 
@@ -142,16 +175,10 @@ func (m *Message) Size() uint64 {
 	return uint64(n)
 }
 
-// setSubject refuses a subject that would break the line of the protocol that delivers it.
-func (m *Message) setSubject(seq uint64, subject []byte) error {
-	if len(subject) > 0 && m.Subject == string(subject) {
-		return nil
+func (m *Message) setSubject(subject []byte) {
+	if m.Subject != string(subject) {
+		m.Subject = string(subject)
 	}
-	if len(subject) == 0 || bytes.ContainsAny(subject, " \t\r\n") {
-		return fmt.Errorf("message %d has the invalid subject %.80q", seq, subject)
-	}
-	m.Subject = string(subject)
-	return nil
 }
 
 // tally counts the messages that a Reader returns.
@@ -208,10 +235,17 @@ func readN(r io.Reader, buf []byte, n int) ([]byte, error) {
 
 // readFile reads a whole file of the given size, unless it exceeds limit.
 func readFile(r io.Reader, size, limit int64) ([]byte, error) {
-	if size < 0 || size > limit {
-		return nil, fmt.Errorf("it has %d bytes, and the limit is %d", uint64(size), limit)
+	if err := checkSize(size, limit); err != nil {
+		return nil, err
 	}
 	return readN(r, nil, int(size))
+}
+
+func checkSize(size, limit int64) error {
+	if size < 0 || size > limit {
+		return fmt.Errorf("it has %d bytes, and the limit is %d", uint64(size), limit)
+	}
+	return nil
 }
 
 // noEOF is for places at which the input must not end.

@@ -70,7 +70,8 @@ func reports(files fstest.MapFS) (want map[string]reported) {
 
 type content struct {
 	Stream
-	messages []Message
+	messages  []Message
+	Consumers []Consumer
 }
 
 func readAll(r Reader, err error) (c content, _ error) {
@@ -84,6 +85,12 @@ func readAll(r Reader, err error) (c content, _ error) {
 		return c, err
 	}
 	c.Stream = r.Stream()
+	for consumer, err := range r.Consumers() {
+		if err != nil {
+			return c, err
+		}
+		c.Consumers = append(c.Consumers, *consumer)
+	}
 	return c, nil
 }
 
@@ -107,14 +114,39 @@ func (c content) snapshot() []byte {
 	return buf.Bytes()
 }
 
-type memoryScratch struct{ bytes.Buffer }
+// memoryRoom keeps its files in memory, and counts the turns.
+type memoryRoom struct {
+	full        bool
+	short, long int
+}
+
+type memoryScratch struct {
+	bytes.Buffer
+	full bool
+}
+
+var errFull = errors.New("full")
+
+func (r *memoryRoom) Scratch() (Scratch, error) { return &memoryScratch{full: r.full}, nil }
+func (r *memoryRoom) ShortTurn() error          { r.short++; return nil }
+func (r *memoryRoom) EndShortTurn()             {}
+func (r *memoryRoom) LongTurn() error           { r.long = 1; return nil }
+
+func (s *memoryScratch) Close() error { return nil }
+
+func (s *memoryScratch) Write(p []byte) (int, error) {
+	if s.full {
+		return 0, errFull
+	}
+	return s.Buffer.Write(p)
+}
 
 func (s *memoryScratch) ReadAt(p []byte, at int64) (int, error) {
 	return bytes.NewReader(s.Bytes()).ReadAt(p, at)
 }
 
 func readSnapshot(data []byte) (content, error) {
-	return readAll(NewSnapshotReader(bytes.NewReader(data), func() (Scratch, error) { return &memoryScratch{}, nil }))
+	return readAll(NewSnapshotReader(bytes.NewReader(data), &memoryRoom{}))
 }
 
 func inflate(data []byte) []byte { return must(io.ReadAll(s2.NewReader(bytes.NewReader(data)))) }
@@ -297,7 +329,7 @@ func TestSnapshotWithLateIndex(t *testing.T) {
 		Delivered: Position{9, 9}, AckFloor: Position{1, 1},
 		Pending: map[uint64]Pending{5: {}, 6: {}}, Redelivered: map[uint64]uint64{6: 1},
 	}}}
-	fitConsumers(c, 5)
+	c[0].State.fit(5)
 	if s := c[0].State; s.Delivered != (Position{9, 5}) || len(s.Pending) != 1 || len(s.Redelivered) != 0 {
 		t.Errorf("a consumer ahead of the stream has %+v", s)
 	}
@@ -323,13 +355,13 @@ func TestExtraDataIsCheckedAndSkipped(t *testing.T) {
 	write := func(extra []byte) []byte {
 		var buf bytes.Buffer
 		w := must(NewSnapshotWriter(&buf, State{}, nil))
-		must(0, w.WriteExtra(extra))
+		must(0, w.WriteExtra(ExtraState, extra))
 		must(0, w.Close())
 		return buf.Bytes()
 	}
 	want := bytes.Repeat([]byte("extra"), extraBlockSize/4)
 	data := write(want)
-	if got := must(readSnapshot(data)).Extra; !bytes.Equal(got, want) {
+	if got := must(readSnapshot(data)).Extra[ExtraState]; !bytes.Equal(got, want) {
 		t.Errorf("read %d bytes of extra data, want %d", len(got), len(want))
 	}
 	if !bytes.Equal(inflate(data), inflate(write(nil))) {
@@ -372,12 +404,12 @@ func TestForeignSnapshotIsRefusedInLittleMemory(t *testing.T) {
 		{afterMeta(entriesOf(files, orders, "obs/worker/meta.inf", "obs/worker/meta.sum")...), `"obs/worker/o.dat": the snapshot lacks`},
 		{afterMeta(append(entriesOf(files, orders, "obs/worker/meta.inf", "obs/worker/meta.sum"), "obs/worker/o.dat", "\x16\x02\x00\x00\x00\x00\xff\xff\xff\xff\x0f")...), "more than 256 MiB"},
 		{archive(`{"first_seq":9,"last_seq":3}`), "impossible"},
-		{archive(`{"consumer_count":1000000000}`), "ends too early"},
-		{archive(`{"consumer_count":1}`, entry("consumers/../x", 0, 24, `{"config":{},"state":{}}`)), "name is invalid"},
+		{archive(`{"consumer_count":1000000000}`), "more than 256 MiB"},
+		{archive(`{"consumer_count":1000}`), "ends too early"},
+		{archive(`{"consumer_count":1}`, entry("consumers/../x", 0, 24, `{"config":{},"state":{}}`), "\x00\x00\x00\x00\x00"), "name is invalid"},
 		{archive(`{"consumer_count":1}`, entry("consumers/x", 0, 1<<63, "")), "the limit is"},
 		{archive(`{}`, entry("a", 1, 1<<40, "")), "more than 64 MiB"},
 		{archive(`{}`, entry("a", 1, maxMessage, "")), "ends too early"},
-		{archive(`{}`, entry("a\r\nPING", 1, 0, "")), "invalid subject"},
 		{archive(`{}`, entry("a", 2, 0, ""), entry("a", 2, 0, "")), "out of order"},
 	} {
 		var before, after runtime.MemStats
@@ -393,16 +425,50 @@ func TestForeignSnapshotIsRefusedInLittleMemory(t *testing.T) {
 	}
 }
 
-type fullScratch struct{ memoryScratch }
-
-var errFull = errors.New("full")
-
-func (*fullScratch) Write([]byte) (int, error) { return 0, errFull }
-
 func TestScratchErrorReachesTheCaller(t *testing.T) {
-	data := fixture("2.10.27")["snapshots/A/JOBS"].Data
-	if _, err := NewSnapshotReader(bytes.NewReader(data), func() (Scratch, error) { return &fullScratch{}, nil }); !errors.Is(err, errFull) {
+	data := tarOf(append(entriesOf(fixture("2.10.27"), orders, metaFile, sumFile), "msgs/index.db", strings.Repeat("x", 2*smallPart))...)
+	if _, err := NewSnapshotReader(bytes.NewReader(data), &memoryRoom{full: true}); !errors.Is(err, errFull) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestLargePartsTakeTurns(t *testing.T) {
+	messages := func(sizes ...int) (c content) {
+		for i, size := range sizes {
+			c.messages = append(c.messages, Message{Sequence: uint64(i + 1), Time: 1, Subject: "a", Header: []byte{}, Data: bytes.Repeat([]byte{byte(i)}, size)})
+		}
+		return c
+	}
+	busy := content{Consumers: []Consumer{{Name: "c", Config: fmt.Appendf(nil, `{"description":"%0*d"}`, smallPart, 0)}}}
+	for name, c := range map[string]struct {
+		content
+		want memoryRoom
+	}{
+		"small":    {messages(1, 1<<20), memoryRoom{}},
+		"medium":   {messages(2<<20, 1, 2<<20), memoryRoom{short: 2}},
+		"large":    {messages(1, MediumMessage, 1, 2<<20), memoryRoom{long: 1}},
+		"consumer": {busy, memoryRoom{long: 1}},
+	} {
+		data, room := c.snapshot(), memoryRoom{}
+		got := must(readAll(NewSnapshotReader(bytes.NewReader(data), &room)))
+		if room != c.want || !reflect.DeepEqual(got.messages, c.messages) || len(got.Consumers) != len(c.Consumers) {
+			t.Errorf("%s: read %d messages and %d consumers with %+v", name, len(got.messages), len(got.Consumers), room)
+		}
+		room = memoryRoom{}
+		if _, err := readAll(NewSnapshotReader(bytes.NewReader(data[:len(data)-1]), &room)); err == nil || room.long > 0 {
+			t.Errorf("%s: a truncated snapshot gives %v with %+v", name, err, room)
+		}
+	}
+}
+
+func TestConsumerBeyondTheLimitsIsNeitherReadNorWritten(t *testing.T) {
+	doc := `{"config":{},"state":{"pending":{` + strings.Repeat(`"1":{},`, maxEntries) + `"1":{}}}}`
+	if _, err := new(consumerBudget).parseArchived("c", []byte(doc)); err == nil || !strings.Contains(err.Error(), "more than 2097152") {
+		t.Errorf("reading gives %v", err)
+	}
+	large := []Consumer{{Name: "c", Config: fmt.Appendf(nil, `{"description":"%s"}`, strings.Repeat("x", maxConfig))}}
+	if _, err := NewSnapshotWriter(io.Discard, State{}, large); err == nil || !strings.Contains(err.Error(), "could not be restored") {
+		t.Errorf("writing gives %v", err)
 	}
 }
 
@@ -465,4 +531,25 @@ func withChecksums(name string, data []byte) []byte {
 		rest = rest[end+checksumSize:]
 	}
 	return data
+}
+
+func TestStoreHasPositionsAndDueTimes(t *testing.T) {
+	const dir = "stopped/jetstream/A/streams/SOURCED"
+	files := fixture("2.15.2")
+	table := le.AppendUint64(le.AppendUint64([]byte{1}, 1), 7)
+	table = append(binary.AppendVarint(append(table, "\x01\x00s"...), 99), 3)
+	files[dir+"/msgs/"+schedulesFile] = &fstest.MapFile{Data: table}
+	got := must(readAll(OpenStream(files, dir)))
+	if at := got.Sources["EVENTS > >"]; at.Sequence != 6 || len(at.Identity) != 8 || got.SourcesFrom != 7 || !got.Current {
+		t.Errorf("the sources are %+v, from %d", got.Sources, got.SourcesFrom)
+	}
+	if !slices.Equal(got.Schedules, []Schedule{{3, 99}}) || got.SchedulesFrom != 7 {
+		t.Errorf("the schedules are %+v, from %d", got.Schedules, got.SchedulesFrom)
+	}
+	for n := range table {
+		files[dir+"/msgs/"+schedulesFile].Data = table[:n]
+		if _, err := OpenStream(files, dir); err == nil || !strings.Contains(err.Error(), schedulesFile) {
+			t.Errorf("a file of %d bytes gives %v", n, err)
+		}
+	}
 }

@@ -11,21 +11,22 @@ import (
 // s2Identifier begins an S2 stream.
 const s2Identifier = "\xff\x06\x00\x00S2sTwO"
 
-// Scratch is an empty temporary file. Its owner bounds it by failing a Write, and removes it.
-type Scratch interface {
-	io.Writer
-	io.ReaderAt
-}
-
 var errForeign = errors.New("the data is incomplete, or not a stream snapshot of nats-server 2.10 to 2.15")
+
+// maxS2Block is the size of the blocks that nats-server, its tools and SnapshotWriter write.
+const maxS2Block = 1 << 20
 
 // NewSnapshotReader reads a snapshot of either version from r.
 //
-// Version 1 says only after its messages which of them are deleted. For that version the function calls
-// scratch once, and copies all of r to the result, uncompressed. The Reader then reads from there.
-func NewSnapshotReader(r io.Reader, scratch func() (Scratch, error)) (Reader, error) {
-	more := new(extra)
-	in := bufio.NewReaderSize(s2.NewReader(r, s2.ReaderSkippableCB(extraBlockID, more.readBlock)), 64<<10)
+// Version 1 says only after its messages which of them are deleted. So the function copies all of r to a
+// file, uncompressed, and the Reader reads from there in its long turn.
+func NewSnapshotReader(r io.Reader, room Room) (Reader, error) {
+	extras, total, options := new([extraKinds]extra), new(int), []s2.ReaderOption{s2.ReaderMaxBlockSize(maxS2Block)}
+	for kind := range extras {
+		extras[kind] = extra{part: part{room: room}, total: total}
+		options = append(options, s2.ReaderSkippableCB(extraBlockID+uint8(kind), extras[kind].readBlock))
+	}
+	in := bufio.NewReaderSize(s2.NewReader(r, options...), 64<<10)
 	head, err := in.Peek(len(archiveMagic))
 	switch {
 	case errors.Is(err, s2.ErrCorrupt) || errors.Is(err, s2.ErrUnsupported) || errors.Is(err, io.EOF):
@@ -33,9 +34,9 @@ func NewSnapshotReader(r io.Reader, scratch func() (Scratch, error)) (Reader, er
 	case err != nil:
 		return nil, inFile("", err)
 	case string(head) == archiveMagic:
-		return openArchive(in, more)
+		return openArchive(in, extras, room)
 	}
-	return openTar(in, scratch)
+	return openTar(in, room)
 }
 
 // checkEnd reads the rest of the S2 stream, which must be empty.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"iter"
 	"path"
 	"slices"
 )
@@ -13,6 +14,8 @@ type StreamReader struct {
 	stream Stream
 	config streamConfig
 	blocks []block // ascending
+
+	consumers consumerWalk
 
 	index *index // nil if there is none, or if it must not be used
 	// exact says that the index describes the blocks as they are. Otherwise tombstones complete it.
@@ -38,6 +41,11 @@ func (s *StreamReader) Name() string { return s.config.Name }
 
 // Stream implements Reader.
 func (s *StreamReader) Stream() Stream { return s.stream }
+
+// Consumers implements Reader.
+func (s *StreamReader) Consumers() iter.Seq2[*Consumer, error] {
+	return s.consumers.fitted(s.stream.State.LastSeq)
+}
 
 // Uncertain reports whether the stream has blocks that its index does not describe, as after a kill. Then the reader
 // returns messages that were removed without a record: by a limit, or in 2.10 by a purge. nats-server would too.
@@ -88,7 +96,7 @@ func (s *StreamReader) indexIsExact() bool {
 	return last.number == s.index.lastBlock && last.lastChecksum == s.index.lastChecksum
 }
 
-// prepare sets the state, and fits the consumers to it. Unless the index is exact, the blocks must have been surveyed.
+// prepare sets the state. Unless the index is exact, the blocks must have been surveyed.
 func (s *StreamReader) prepare() {
 	state := &s.stream.State
 	if s.index != nil {
@@ -103,7 +111,6 @@ func (s *StreamReader) prepare() {
 	if first := s.config.FirstSeq; state.LastSeq == 0 && first > 0 && first <= maxSequence {
 		state.FirstSeq, state.LastSeq = first, first-1
 	}
-	fitConsumers(s.stream.Consumers, state.LastSeq)
 }
 
 // Next implements Reader.
@@ -135,9 +142,7 @@ func (s *StreamReader) advance() error {
 			continue
 		}
 		m := &s.message
-		if err := m.setSubject(r.sequence, r.subject); err != nil {
-			return inFile(s.scanner.name, err)
-		}
+		m.setSubject(r.subject)
 		m.Sequence, m.Time, m.Header, m.Data = r.sequence, r.time, r.header, r.data
 		s.tally.add(m)
 		return nil

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -15,17 +16,20 @@ import (
 // meta.sum, the uncompressed blocks and index.db, and then meta.inf, meta.sum and o.dat of each consumer.
 // No name from the snapshot reaches the file system.
 type tarReader struct {
-	in      zeroCounter
-	tar     *tar.Reader
-	scratch Scratch
-	used    int64 // of scratch
-	budget  consumerBudget
-	result  StreamReader
+	in  zeroCounter
+	tar *tar.Reader
 }
 
-// zeroCounter counts the zeros at the end of what it has read.
+func newTarReader(r io.Reader) *tarReader {
+	t := &tarReader{in: zeroCounter{r: r}}
+	t.tar = tar.NewReader(&t.in)
+	return t
+}
+
+// zeroCounter counts the bytes that it has read, and the zeros at their end.
 type zeroCounter struct {
 	r     io.Reader
+	read  int64
 	zeros int
 }
 
@@ -36,45 +40,36 @@ func (c *zeroCounter) Read(p []byte) (int, error) {
 		c.zeros = 0
 	}
 	c.zeros += n - other
+	c.read += int64(n)
 	return n, err
 }
 
-func openTar(in *bufio.Reader, scratch func() (Scratch, error)) (Reader, error) {
-	t := &tarReader{in: zeroCounter{r: in}}
-	t.tar = tar.NewReader(&t.in)
-	s := &t.result
-
-	first, err := t.tar.Next()
-	if errors.Is(err, tar.ErrHeader) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || err == nil && first.Name != metaFile {
-		err = errForeign
-	}
-	if err != nil {
-		return nil, inFile("", err)
-	}
-	meta, sum, err := t.readMeta(first)
+// openTar copies the snapshot to a file while it checks the names and the sizes. It then reads that file.
+func openTar(in *bufio.Reader, room Room) (Reader, error) {
+	copied, s := &part{room: room}, &StreamReader{}
+	out := bufio.NewWriterSize(copied, 64<<10)
+	consumersAt, err := newTarReader(io.TeeReader(in, out)).check(s)
 	if err == nil {
-		err = s.setMeta(meta, sum)
+		err = cmp.Or(checkEnd(in), inFile("", out.Flush()))
 	}
 	if err != nil {
-		return nil, inFile(metaFile, err)
-	}
-	if t.scratch, err = scratch(); err != nil {
 		return nil, err
 	}
-	for {
-		h, err := t.next()
-		if err != nil {
-			return nil, err
-		}
-		if h == nil {
-			break
-		}
-		if err := t.readEntry(h); err != nil {
-			return nil, inFile(h.Name, err)
-		}
+	var data io.ReaderAt = copied.file
+	if copied.file == nil {
+		data = bytes.NewReader(copied.memory)
 	}
-	if err := checkEnd(in); err != nil {
+	if err := room.LongTurn(); err != nil {
 		return nil, err
+	}
+	if err := newTarReader(io.NewSectionReader(data, 0, copied.size)).readMessages(s, data); err != nil {
+		return nil, err
+	}
+	s.consumers = func(each func(*Consumer) bool) error {
+		if consumersAt == 0 {
+			return nil
+		}
+		return newTarReader(io.NewSectionReader(data, consumersAt, copied.size-consumersAt)).readConsumers(s.config.Name, each)
 	}
 	if err := s.sortBlocks(); err != nil {
 		return nil, err
@@ -115,14 +110,20 @@ func (t *tarReader) next() (*tar.Header, error) {
 	return h, nil
 }
 
+// find moves to the next entry, which must have the given name.
+func (t *tarReader) find(name string) (*tar.Header, error) {
+	h, err := t.next()
+	if err == nil && (h == nil || h.Name != name) {
+		err = inFile(name, errors.New("the snapshot lacks this file"))
+	}
+	return h, err
+}
+
 // expect reads the next entry, which must have the given name.
 func (t *tarReader) expect(name string, limit int64) ([]byte, error) {
-	h, err := t.next()
+	h, err := t.find(name)
 	if err != nil {
 		return nil, err
-	}
-	if h == nil || h.Name != name {
-		return nil, inFile(name, errors.New("the snapshot lacks this file"))
 	}
 	data, err := readFile(t.tar, h.Size, limit)
 	return data, inFile(name, err)
@@ -133,77 +134,152 @@ func (t *tarReader) readMeta(h *tar.Header) (meta, sum []byte, err error) {
 	if meta, err = readFile(t.tar, h.Size, maxConfig); err != nil {
 		return nil, nil, err
 	}
-	sum, err = t.expect(path.Join(path.Dir(h.Name), sumFile), maxConfig)
+	sum, err = t.expect(path.Join(path.Dir(h.Name), sumFile), maxSum)
 	return meta, sum, err
 }
 
-func (t *tarReader) readEntry(h *tar.Header) error {
-	switch parts := strings.SplitN(h.Name, "/", 4); {
-	case len(parts) == 2 && parts[0] == messagesDir && parts[1] == indexFile && t.result.index == nil:
-		return t.readIndex(h)
+// The kinds of entries after the stream's meta.sum.
+const (
+	otherEntry = iota
+	indexFileEntry
+	blockEntry
+	consumerEntry // a meta.inf, which the consumer's other files follow
+)
+
+// kindOf returns the kind of an entry, and a block's number.
+func kindOf(name string) (kind int, number uint32) {
+	switch parts := strings.SplitN(name, "/", 4); {
+	case len(parts) == 2 && parts[0] == messagesDir && parts[1] == indexFile:
+		return indexFileEntry, 0
 	case len(parts) == 2 && parts[0] == messagesDir:
 		if number, ok := blockNumber(parts[1]); ok {
-			return t.readBlock(h, number)
+			return blockEntry, number
 		}
-	case len(parts) == 3 && parts[0] == consumersDir && parts[2] == metaFile:
-		return t.readConsumer(h, parts[1])
+	case len(parts) == 3 && parts[0] == consumersDir && parts[2] == metaFile && name == path.Clean(name):
+		return consumerEntry, 0
 	}
-	return errors.New("a snapshot has no such file")
+	return otherEntry, 0
 }
 
-// place returns the part of the scratch file to which the caller copies the entry.
-func (t *tarReader) place(h *tar.Header) file {
-	part := io.NewSectionReader(t.scratch, t.used, h.Size)
-	t.used += h.Size
-	return file{name: h.Name, size: h.Size, open: func() (io.ReaderAt, func(), error) { return part, func() {}, nil }}
-}
-
-// readBlock verifies a block while it copies it, so that damage ends the restore at once.
-func (t *tarReader) readBlock(h *tar.Header, number uint32) error {
-	s := &t.result
-	if len(s.blocks) == maxBlocks {
-		return fmt.Errorf("the snapshot has more than %d blocks", maxBlocks)
+// check reads the whole snapshot in little memory, and gives s its configuration. It returns the offset of the
+// first consumer, or 0.
+func (t *tarReader) check(s *StreamReader) (consumersAt int64, _ error) {
+	first, err := t.tar.Next()
+	if errors.Is(err, tar.ErrHeader) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || err == nil && first.Name != metaFile {
+		err = errForeign
 	}
-	b := block{file: t.place(h), number: number}
-	s.scanner.start(s.config.Name, &b, io.TeeReader(t.tar, t.scratch))
-	err := s.survey(&b)
-	s.blocks = append(s.blocks, b)
-	return err
-}
-
-func (t *tarReader) readIndex(h *tar.Header) error {
-	// An index has the subjects of the messages in the blocks, and those that a busy server has stored since.
-	if limit := 2*t.used + 256<<20; h.Size > limit {
-		return fmt.Errorf("it has %d bytes, and the limit is %d", h.Size, limit)
+	if err != nil {
+		return 0, inFile("", err)
 	}
-	f := t.place(h)
-	_, err := io.Copy(t.scratch, t.tar)
+	meta, sum, err := t.readMeta(first)
 	if err == nil {
-		t.result.index, err = openIndex(t.result.config.Name, f)
+		err = s.setMeta(meta, sum)
 	}
+	if err != nil {
+		return 0, inFile(metaFile, err)
+	}
+	var budget consumerBudget
+	for blocks, indexed := 0, false; ; {
+		const tarBlock = 512
+		at := (t.in.read + tarBlock - 1) / tarBlock * tarBlock
+		h, err := t.next()
+		if h == nil {
+			return consumersAt, err
+		}
+		switch kind, _ := kindOf(h.Name); {
+		case kind == blockEntry && blocks == maxBlocks:
+			err = fmt.Errorf("the snapshot has more than %d blocks", maxBlocks)
+		case kind == blockEntry:
+			blocks++
+			s.scanner.start(s.config.Name, &block{file: file{name: h.Name}}, t.tar)
+			err = s.scanner.skim()
+		case kind == indexFileEntry && !indexed:
+			// An index has the subjects of the messages in the blocks, and those that a busy server has stored since.
+			indexed = true
+			err = skip(t.tar, h.Size, 2*at+256<<20)
+		case kind == consumerEntry:
+			consumersAt = cmp.Or(consumersAt, at)
+			err = t.skipConsumer(h, &budget)
+		default:
+			err = errors.New("a snapshot has no such file")
+		}
+		if err != nil {
+			return 0, inFile(h.Name, err)
+		}
+	}
+}
+
+// skip reads a file of the given size, unless it exceeds limit.
+func skip(r io.Reader, size, limit int64) error {
+	if err := checkSize(size, limit); err != nil {
+		return err
+	}
+	_, err := io.Copy(io.Discard, r)
 	return err
 }
 
-func (t *tarReader) readConsumer(h *tar.Header, name string) error {
+func (t *tarReader) skipConsumer(h *tar.Header, budget *consumerBudget) error {
 	meta, sum, err := t.readMeta(h)
 	if err != nil {
 		return err
 	}
-	c, err := parseConsumer(t.result.config.Name, name, meta, sum)
+	state, err := t.find(path.Join(path.Dir(h.Name), stateFile))
 	if err != nil {
 		return err
 	}
-	if err := t.budget.add(&c); err != nil {
-		return err
+	// An entry needs more memory than it has bytes in the file, so this is less than readConsumers counts.
+	err = cmp.Or(checkSize(state.Size, maxState), budget.take(consumerOverhead+uint64(len(meta)+len(sum))/2+uint64(state.Size)))
+	if err == nil {
+		err = skip(t.tar, state.Size, maxState)
 	}
-	statePath := path.Join(consumersDir, name, stateFile)
-	state, err := t.expect(statePath, maxState)
-	if err != nil {
-		return err
+	return inFile(state.Name, err)
+}
+
+// readMessages verifies the blocks and the index of a snapshot that has passed check. data has the snapshot.
+func (t *tarReader) readMessages(s *StreamReader, data io.ReaderAt) error {
+	for {
+		h, err := t.next()
+		if h == nil {
+			return err
+		}
+		part := io.NewSectionReader(data, t.in.read, h.Size)
+		f := file{name: h.Name, size: h.Size, open: func() (io.ReaderAt, func(), error) { return part, func() {}, nil }}
+		switch kind, number := kindOf(h.Name); kind {
+		case blockEntry:
+			b := block{file: f, number: number}
+			s.scanner.start(s.config.Name, &b, t.tar)
+			err = s.survey(&b)
+			s.blocks = append(s.blocks, b)
+		case indexFileEntry:
+			s.index, err = openIndex(s.config.Name, f)
+		}
+		if err != nil {
+			return inFile(h.Name, err)
+		}
 	}
-	if c.State, err = parseConsumerState(state, &t.budget); err != nil {
-		return inFile(statePath, err)
+}
+
+func (t *tarReader) readConsumers(stream string, each func(*Consumer) bool) error {
+	var budget consumerBudget
+	for {
+		h, err := t.next()
+		if h == nil {
+			return err
+		}
+		if kind, _ := kindOf(h.Name); kind != consumerEntry {
+			continue
+		}
+		meta, sum, err := t.readMeta(h)
+		if err != nil {
+			return inFile(h.Name, err)
+		}
+		dir := path.Dir(h.Name)
+		state, err := t.expect(path.Join(dir, stateFile), maxState)
+		if err != nil {
+			return err
+		}
+		if c, err := budget.parseStored(stream, dir, meta, sum, state); err != nil || !each(c) {
+			return err
+		}
 	}
-	t.result.stream.Consumers = append(t.result.stream.Consumers, c)
-	return nil
 }

@@ -15,6 +15,8 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/session"
+	"petiole/internal/natsformat"
 	"petiole/storage/vfs"
 	"petiole/storage/wal"
 )
@@ -22,8 +24,25 @@ import (
 // ErrNotImported says that the store of nats-server is the reason why an import has failed.
 var ErrNotImported = errors.New("nothing has been imported")
 
+// InvalidError names what nats-server holds, and the engine cannot. It matches [ErrNotImported].
+type InvalidError struct{ Entries []string }
+
+func (e *InvalidError) Error() string {
+	text := e.Entries[0]
+	if len(e.Entries) > 1 {
+		text += ", and there is more that cannot be imported"
+	}
+	return fmt.Sprintf("%s; %v: delete such entries with nats-server, or leave them out with --skip-invalid", text, ErrNotImported)
+}
+
+func (e *InvalidError) Unwrap() error { return ErrNotImported }
+
 // ImportOptions configures [ImportNATS].
 type ImportOptions struct {
+	// Domain is the JetStream domain of the server that will use the store.
+	Domain string
+	// SkipInvalid leaves out the messages and the consumers that the engine cannot hold. Without it they end the import.
+	SkipInvalid bool
 	// Progress, if set, is called before each stream and for each megabyte of its messages.
 	Progress func(ImportProgress)
 	// Verifying, if set, is called when all streams are copied.
@@ -52,6 +71,7 @@ type Imported struct {
 	Found   Counts `json:"found"`
 	Stored  Counts `json:"stored"`
 
+	skipped Counts
 	limited bool // limits or TTLs can remove messages during the import
 }
 
@@ -60,6 +80,8 @@ type ImportReport struct {
 	StoreDir string     `json:"store_dir"`
 	Streams  []Imported `json:"streams"`
 	Notes    []string   `json:"notes"`
+	// Skipped names the messages and the consumers that are left out.
+	Skipped []string `json:"skipped,omitempty"`
 }
 
 // ImportNATS copies the streams of a stopped nats-server into the store in dir. from is the server's store_dir,
@@ -75,6 +97,9 @@ func ImportNATS(ctx context.Context, from, dir string, o ImportOptions) (*Import
 	fill := func(tmp string) error {
 		if err := load(ctx, source, tmp, report, o); err != nil {
 			return explainFullDisk(err)
+		}
+		if len(report.Skipped) > 0 && !o.SkipInvalid {
+			return &InvalidError{report.Skipped}
 		}
 		if o.Verifying != nil {
 			o.Verifying()
@@ -238,7 +263,9 @@ func load(ctx context.Context, source *natsStore, dir string, report *ImportRepo
 	for _, at := range source.streams {
 		accounts[at.Account] = jetstream.AccountLimits{}
 	}
-	e, err := jetstream.Open(jetstream.Options{Account: b.Account(), Dir: dir, Accounts: accounts, MaxPayload: maxNATSPayload, RestoreOnly: true})
+	options := jetstream.Options{Account: b.Account(), Dir: dir, Accounts: accounts, MaxPayload: maxNATSPayload, RestoreOnly: true}
+	options.Server.Domain = source.domain(o.Domain)
+	e, err := jetstream.Open(options)
 	if err != nil {
 		return err
 	}
@@ -268,18 +295,26 @@ func (r *ImportReport) note(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 }
 
-// natsMQTTStreams hold the MQTT state of nats-server, in a form that the engine does not use.
-var natsMQTTStreams = []string{"$MQTT_msgs", "$MQTT_rmsgs", "$MQTT_sess", "$MQTT_qos2in", "$MQTT_out"}
+// natsSessionStreams hold the MQTT sessions of nats-server, in a form that the engine does not use.
+var natsSessionStreams = []string{"$MQTT_msgs", "$MQTT_sess", "$MQTT_qos2in", "$MQTT_out"}
 
 // add copies one stream.
 func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account string, from *natsStream) error {
 	id, cfg := catalog.ID{Account: account, Name: from.Name()}, from.config
-	if slices.Contains(natsMQTTStreams, id.Name) {
-		r.note("stream %s is left out: the MQTT sessions and retained messages of nats-server cannot be imported", id)
+	if slices.Contains(natsSessionStreams, id.Name) {
+		r.note("stream %s is left out: the MQTT sessions of nats-server cannot be imported", id)
 		return nil
 	}
+	var contents natsformat.Reader = from
+	retained := &jetstream.MQTTBackup{Reader: from}
+	if id.Name == api.MQTTRetained {
+		// The stream gets the configured limit with its next message.
+		cfg, contents = new(session.RetainedConfig(int64(min(max(2*from.Stream().State.Bytes, session.DefaultMaxRetained), 1<<60)))), retained
+	} else if err := from.checkConsumers(); err != nil {
+		return err
+	}
 	from.reportProgress()
-	s, err := e.Restore(ctx, account, cfg, from.Stream().Created, from)
+	s, err := e.Restore(ctx, account, cfg, from.Stream().Created, contents)
 	switch refused, _ := errors.AsType[*api.Error](err); {
 	case from.failed != nil:
 		return from.store.unreadable(from.failed)
@@ -291,10 +326,20 @@ func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account str
 	if from.Uncertain() {
 		r.note("stream %s was not stopped cleanly: messages that a limit or a purge had removed may be back", id)
 	}
+	for _, why := range from.reasons {
+		r.Skipped = append(r.Skipped, fmt.Sprintf("stream %s: %v", id, why))
+	}
+	if n := from.skipped.Messages; n > maxReasons {
+		r.Skipped = append(r.Skipped, fmt.Sprintf("stream %s: %d more messages have invalid subjects", id, n-maxReasons))
+	}
+	if n := retained.Skipped; n > 0 {
+		from.skipped.Messages += n
+		r.Skipped = append(r.Skipped, fmt.Sprintf("stream %s: %d retained messages have invalid flags", id, n))
+	}
 	found := from.Stream()
 	r.Streams = append(r.Streams, Imported{
-		Account: account, Stream: id.Name,
-		Found:   Counts{Messages: found.State.Messages, Last: found.State.LastSeq, Consumers: len(found.Consumers)},
+		Account: account, Stream: id.Name, skipped: from.skipped,
+		Found:   Counts{Messages: found.State.Messages - retained.Cleared, Last: found.State.LastSeq, Consumers: from.consumers},
 		Stored:  Counts{Consumers: s.NumConsumers()},
 		limited: cfg.MaxMsgs > 0 || cfg.MaxBytes > 0 || cfg.MaxMsgsPer > 0 || cfg.AllowMsgTTL,
 	})
@@ -329,6 +374,7 @@ func (r *ImportReport) compare(dir string) error {
 		st, exists := stored[id.String()]
 		c.Stored.Messages, c.Stored.Last = st.Messages, st.Last
 		want := c.Found
+		want.Messages, want.Consumers = want.Messages-c.skipped.Messages, want.Consumers-c.skipped.Consumers
 		if c.limited && st.Messages < want.Messages {
 			r.note("stream %s: its limits or TTLs removed %d of the messages", id, want.Messages-st.Messages)
 			want.Messages = st.Messages

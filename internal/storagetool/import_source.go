@@ -1,16 +1,20 @@
 package storagetool
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"os"
+	"path"
 	"path/filepath"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/natsformat"
 )
@@ -98,64 +102,135 @@ func (s *natsStore) unreadable(err error) error {
 	return fmt.Errorf("%q: %w; %w: %s", name, err, ErrNotImported, remedy)
 }
 
+// domain returns the JetStream domain that nats-server had, as the consumers of its mirrors and sources
+// show. Their names depend on it. Without such a consumer, it returns assumed.
+func (s *natsStore) domain(assumed string) string {
+	found := assumed
+	for _, at := range s.streams {
+		// Ignore errors here: the import reports them when it reaches the stream.
+		cfg, err := s.config(at)
+		if err != nil {
+			continue
+		}
+		for _, src := range cfg.Origins() {
+			if src.External != nil || !requests.ValidName(src.Name) {
+				continue
+			}
+			for c := range natsformat.ReadConsumers(s.files, path.Join(path.Dir(at.Dir), src.Name)) {
+				var saved struct{ Metadata map[string]string }
+				if c == nil || json.Unmarshal(c.Config, &saved) != nil {
+					continue
+				}
+				domain := cmp.Or(saved.Metadata["_nats.src.domain"], saved.Metadata["_nats.mirror.domain"])
+				if c.Name != origin.NATSConsumerName(cfg, src, at.Account, domain) {
+					continue
+				}
+				if found = domain; domain == assumed { // others may belong to a leaf node's stream of the same name
+					return domain
+				}
+			}
+		}
+	}
+	return found
+}
+
+func (s *natsStore) config(at natsformat.Location) (*api.StreamConfig, error) {
+	raw, err := natsformat.ReadConfig(s.files, at.Dir)
+	if err != nil {
+		return nil, s.unreadable(err)
+	}
+	cfg, err := requests.RestoredConfig(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%q: %w; %w: change or delete the stream with nats-server, and import again", filepath.Join(s.root, filepath.FromSlash(at.Dir), "meta.inf"), err, ErrNotImported)
+	}
+	cfg.Replicas, cfg.Placement = 1, nil
+	return cfg, nil
+}
+
 // natsStream reads one stream of a natsStore as a stream of a single server, and reports its progress.
+// It leaves out the messages and the consumers that the engine would refuse.
 type natsStream struct {
 	*natsformat.StreamReader
-	store     *natsStore
-	dir       string
-	config    *api.StreamConfig
-	consumers []natsformat.Consumer
-	failed    error // the reader's error
+	store  *natsStore
+	dir    string
+	config *api.StreamConfig
+	failed error // the reader's error
+
+	consumers int             // the number that are to be imported, with the skipped ones
+	skipped   Counts          // Last is unused
+	reasons   []error         // of the first maxReasons skipped messages, and of all skipped consumers
+	left      map[string]bool // the names of the consumers that are left out
 
 	report     func(ImportProgress)
 	progress   ImportProgress
 	unreported uint64 // bytes since the last report
 }
 
+const maxReasons = 20
+
 func (s *natsStore) open(at natsformat.Location) (*natsStream, error) {
 	r, err := natsformat.OpenStream(s.files, at.Dir)
 	if err != nil {
 		return nil, s.unreadable(err)
 	}
-	n := &natsStream{StreamReader: r, store: s, dir: filepath.Join(s.root, filepath.FromSlash(at.Dir))}
-	if n.config, err = requests.RestoredConfig(r.Stream().Config); err != nil {
+	n := &natsStream{StreamReader: r, store: s, dir: filepath.Join(s.root, filepath.FromSlash(at.Dir)), left: map[string]bool{}}
+	if n.config, err = s.config(at); err != nil {
 		r.Close()
-		return nil, fmt.Errorf("%q: %w; %w: change or delete the stream with nats-server, and import again", filepath.Join(n.dir, "meta.inf"), err, ErrNotImported)
-	}
-	n.config.Replicas, n.config.Placement = 1, nil
-	for _, c := range r.Stream().Consumers {
-		var fields map[string]json.RawMessage
-		if json.Unmarshal(c.Config, &fields) == nil { // the engine reports an invalid configuration
-			if string(fields["direct"]) == "true" {
-				continue // the mirror or source that used it creates another
-			}
-			delete(fields, "num_replicas")
-			c.Config, _ = json.Marshal(fields) // the values were just parsed
-		}
-		n.consumers = append(n.consumers, c)
+		return nil, err
 	}
 	return n, nil
 }
 
-func (n *natsStream) Stream() natsformat.Stream {
-	s := n.StreamReader.Stream()
-	s.Consumers = n.consumers
-	return s
+// checkConsumers finds the consumers that are left out.
+func (n *natsStream) checkConsumers() error {
+	checked := requests.RestoredConsumers{Stream: n.config}
+	for c, err := range n.StreamReader.Consumers() {
+		if err != nil {
+			return n.store.unreadable(err)
+		}
+		cfg, err := checked.Add(c)
+		if err != nil {
+			n.skipped.Consumers++
+			n.reasons, n.left[c.Name] = append(n.reasons, err), true
+		}
+		if cfg != nil || err != nil {
+			n.consumers++
+		}
+	}
+	return nil
+}
+
+func (n *natsStream) Consumers() iter.Seq2[*natsformat.Consumer, error] {
+	return func(yield func(*natsformat.Consumer, error) bool) {
+		for c, err := range n.StreamReader.Consumers() {
+			n.failed = cmp.Or(n.failed, err)
+			if (err != nil || !n.left[c.Name]) && !yield(c, err) {
+				return
+			}
+		}
+	}
 }
 
 func (n *natsStream) Next() (*natsformat.Message, error) {
-	m, err := n.StreamReader.Next()
-	if err != nil {
-		if !errors.Is(err, io.EOF) {
-			n.failed = err
+	for {
+		m, err := n.StreamReader.Next()
+		if err != nil {
+			if !errors.Is(err, io.EOF) {
+				n.failed = err
+			}
+			return nil, err
 		}
-		return nil, err
+		n.progress.Messages++
+		if n.unreported += m.Size(); n.unreported >= 1<<20 {
+			n.reportProgress()
+		}
+		if err = requests.CheckRestoredMessage(m); err == nil {
+			return m, nil
+		}
+		if n.skipped.Messages++; n.skipped.Messages <= maxReasons {
+			n.reasons = append(n.reasons, err)
+		}
 	}
-	n.progress.Messages++
-	if n.unreported += m.Size(); n.unreported >= 1<<20 {
-		n.reportProgress()
-	}
-	return m, nil
 }
 
 func (n *natsStream) reportProgress() {

@@ -20,7 +20,7 @@ const (
 	HeaderLastConsumer = "Nats-Last-Consumer"
 	HeaderLastStream   = "Nats-Last-Stream"
 	// HeaderNewestCopied is in a request to create or reset a consumer. It carries the sequence and
-	// the timestamp of the last message that was copied. If the origin's history contradicts it,
+	// the timestamp of the last message that was copied, or zeros. If the origin's history contradicts it,
 	// the response has HeaderSharedThrough, with the last sequence that is not newer than that
 	// message. nats-server knows neither header.
 	HeaderNewestCopied  = "Petiole-Newest-Copied"

@@ -2,6 +2,7 @@ package command
 
 import (
 	"encoding/binary"
+	"math"
 
 	"petiole/internal/varint"
 	"petiole/storage"
@@ -57,8 +58,11 @@ const (
 // that was restored from a backup uses sequences again.
 type CopyMark struct {
 	Seq  uint64
-	Time int64 // the message's timestamp in Unix nanoseconds
+	Time int64 // the message's timestamp in Unix nanoseconds, or UnknownTime
 }
+
+// UnknownTime is the timestamp in the position of a copy that comes from nats-server, which keeps none.
+const UnknownTime = math.MaxInt64
 
 // CopyPosition records how far a mirror, a source or an import has copied its origin stream.
 type CopyPosition struct {

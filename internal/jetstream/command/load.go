@@ -23,6 +23,8 @@ type Load struct {
 	// Exports says how far the stream had stored the exports of edges.
 	Exports []LoadedExport
 	Msgs    []storage.Message // ascending; headers and data alias the record after Decode
+	// State may be nil. It ends the record.
+	State *LoadedState
 }
 
 // LoadedOrigin is the last sequence that a stream in a backup had copied from one origin.
@@ -65,7 +67,7 @@ func ReadLoadedExport(r *varint.Reader) (x LoadedExport) {
 	return x
 }
 
-// AppendHead appends the record without c.Msgs. The caller then appends n messages with
+// AppendHead appends the record without c.Msgs and c.State. The caller then appends n messages with
 // [AppendLoaded].
 func (c *Load) AppendHead(dst []byte, n int) []byte {
 	dst = appendUints(append(dst, byte(KindLoad)), uint64(n))
@@ -83,8 +85,13 @@ func (c *Load) AppendHead(dst []byte, n int) []byte {
 
 // AppendLoaded appends one message of a [Load] record.
 func AppendLoaded(dst []byte, m *storage.Message) []byte {
+	return append(AppendLoadedHead(dst, m), m.Data...)
+}
+
+// AppendLoadedHead is AppendLoaded without the message's data, which must follow.
+func AppendLoadedHead(dst []byte, m *storage.Message) []byte {
 	dst = binary.AppendVarint(binary.AppendUvarint(dst, m.Seq), m.Time)
-	return appendBytes(appendBytes(appendBytes(dst, m.Subject), m.Header), m.Data)
+	return appendUints(appendBytes(appendBytes(dst, m.Subject), m.Header), uint64(len(m.Data)))
 }
 
 // AppendTo appends the whole record to dst.
@@ -92,6 +99,9 @@ func (c *Load) AppendTo(dst []byte) []byte {
 	dst = c.AppendHead(dst, len(c.Msgs))
 	for i := range c.Msgs {
 		dst = AppendLoaded(dst, &c.Msgs[i])
+	}
+	if c.State != nil {
+		dst = c.State.AppendTo(dst)
 	}
 	return dst
 }
@@ -125,6 +135,9 @@ func (c *Load) Decode(b []byte) error {
 			m.Header = nil
 		}
 		m.Data = r.Bytes()
+	}
+	if r.Len() > 0 {
+		c.State = ReadLoadedState(&r)
 	}
 	return checkEnd(&r, KindLoad)
 }

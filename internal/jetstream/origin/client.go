@@ -120,9 +120,11 @@ type consumerInfo struct {
 	selection uint64 // see command.CopyPosition.Selection
 }
 
-// validIdentity matches the stream identities that are short and plain enough to be stored in a
+// ValidIdentity reports whether a stream's identity is short and plain enough to be stored in a
 // command.CopyPosition and in a Nats-Stream-Source header.
-var validIdentity = regexp.MustCompile(`^[!-~]{0,64}$`)
+func ValidIdentity(s string) bool {
+	return len(s) <= 64 && !strings.ContainsFunc(s, func(r rune) bool { return r < '!' || r > '~' })
+}
 
 // startConsumer creates a consumer on the origin stream that starts after pos. If the configuration
 // names an existing consumer, it resets that one instead. The caller must subscribe to the
@@ -132,10 +134,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	var info consumerInfo
 	var header []byte
 	var err error
-	src, expect := c.req.Source, wire.AppendHeader(nil, api.HeaderStreamIdentity, pos.Origin)
-	if n := pos.Newest; n.Seq > 0 {
-		expect = wire.WithHeader(nil, expect, api.HeaderNewestCopied, fmt.Sprint(n.Seq, n.Time))
-	}
+	src := c.req.Source
+	expect := wire.AppendHeader(nil, api.HeaderStreamIdentity, pos.Origin, api.HeaderNewestCopied, fmt.Sprint(pos.Newest.Seq, pos.Newest.Time))
 	if named := src.Consumer; named != nil {
 		info.subject = named.DeliverSubject
 		header, err = c.request(ctx, c.timeout, "CONSUMER.RESET."+src.Name+"."+named.Name, expect, nil, &res)
@@ -160,7 +160,7 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 		return nil, &DivergedError{} // the origin stream was deleted and recreated; the response to the next request will have its new identity
 	case err != nil:
 		return nil, err
-	case info.ConsumerInfo == nil || info.Config == nil || !validIdentity.MatchString(info.identity):
+	case info.ConsumerInfo == nil || info.Config == nil || !ValidIdentity(info.identity):
 		return nil, errMalformed
 	case pos.Origin != "" && info.identity != pos.Origin:
 		return nil, &DivergedError{Resume: command.CopyPosition{Origin: info.identity}}
@@ -200,16 +200,6 @@ func (c *client) createConsumer(ctx context.Context, cfg *api.ConsumerConfig, he
 	return c.request(ctx, c.timeout, op, header, body, res)
 }
 
-// consumerName returns the name of the consumer to create on the origin stream. It derives from the
-// UID of the copying stream, because many edges may have streams of the same name.
-func (c *client) consumerName() string {
-	kind := "JS_SRC_"
-	if c.req.Mirror {
-		kind = "JS_MIRROR_"
-	}
-	return kind + api.ShortHash(string(c.req.FirstUID[:])+c.req.Source.Key())
-}
-
 func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	src, deliver, kind, metadata := c.req.Source, "$JS", ".S.", "_nats.src."
 	if c.req.Mirror {
@@ -219,7 +209,7 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 		deliver = strings.TrimSuffix(x.DeliverPrefix, ".")
 	}
 	cfg := &api.ConsumerConfig{
-		Name: c.consumerName(), DeliverSubject: deliver + kind + rand.Text()[:12],
+		Name: c.req.ConsumerName(), DeliverSubject: deliver + kind + rand.Text()[:12],
 		AckPolicy: api.AckNone, FlowControl: true, Heartbeat: heartbeat, Direct: true, Sourcing: true,
 		Metadata: map[string]string{metadata + "stream": c.req.Config.Name, metadata + "acc": c.self.Account},
 	}
@@ -245,10 +235,10 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	return cfg
 }
 
-// deleteConsumer deletes the consumer on the origin stream. It reports whether the consumer is
+// deleteConsumer deletes a consumer on the origin stream. It reports whether the consumer is
 // gone, which includes that it never existed.
-func (c *client) deleteConsumer(ctx context.Context) bool {
-	_, err := c.request(ctx, c.timeout, "CONSUMER.DELETE."+c.req.Source.Name+"."+c.consumerName(), nil, nil, new(api.SuccessResponse))
+func (c *client) deleteConsumer(ctx context.Context, name string) bool {
+	_, err := c.request(ctx, c.timeout, "CONSUMER.DELETE."+c.req.Source.Name+"."+name, nil, nil, new(api.SuccessResponse))
 	return err == nil || errors.Is(err, api.ErrConsumerNotFound) || errors.Is(err, api.ErrStreamNotFound)
 }
 

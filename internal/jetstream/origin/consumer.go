@@ -100,7 +100,7 @@ func (c *Consumers) Release(ctx context.Context, req *Request) {
 	if req.Source.Consumer != nil {
 		return
 	}
-	for cl := newClient(req); !cl.deleteConsumer(ctx) && ctx.Err() == nil; {
+	for cl := newClient(req); !cl.deleteConsumer(ctx, req.ConsumerName()) && ctx.Err() == nil; {
 		cl.sleep(ctx, maxPause)
 	}
 }
@@ -144,6 +144,9 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 	}
 	f.grace = max(f.grace, min(4*time.Since(began), maxGrace)) // where requests are slow, deliveries are slow too
 	f.session, err = newSession(&f.client, &f.all.queued, c, f.start(c), !f.doubtful)
+	if err == nil {
+		f.retireFormer(ctx, c)
+	}
 	return err
 }
 

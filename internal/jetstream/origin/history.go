@@ -53,7 +53,7 @@ func (c *client) restored(ctx context.Context, info *consumerInfo, pos *command.
 	case info.Config.AckPolicy == api.AckNone:
 	case info.AckFloor.Stream <= shared || src.Consumer != nil || c.req.Mirror:
 		shared = min(info.AckFloor.Stream, pos.Through)
-	case !c.deleteConsumer(ctx): // the backup lacked the consumer, and the one just created starts too late
+	case !c.deleteConsumer(ctx, c.req.ConsumerName()): // the backup lacked the consumer, and the one just created starts too late
 		return errors.New("the origin was restored, and its consumer cannot be replaced: check that this server may delete consumers there")
 	default:
 		shared = max(src.OptStartSeq, 1) - 1
@@ -64,7 +64,7 @@ func (c *client) restored(ctx context.Context, info *consumerInfo, pos *command.
 // checkRepeat examines a delivery whose sequence the position pos already covers. It returns
 // [DivergedError] unless the message is one that was copied.
 func (c *consumerInfo) checkRepeat(m command.CopyMark, pos *command.CopyPosition) error {
-	older := m.Seq < pos.Newest.Seq && m.Time <= pos.Newest.Time
+	older := m.Seq < pos.Newest.Seq && m.Time <= pos.Newest.Time || pos.Newest.Time == command.UnknownTime
 	widened := pos.Selection != 0 && c.selection != pos.Selection
 	if (older || m == pos.Newest) && !widened {
 		return nil

@@ -26,8 +26,10 @@ type Request struct {
 	// FirstUID is the UID that the copying stream got when it was created. Unlike UID, it stays the
 	// same when a memory stream restarts.
 	FirstUID [16]byte
-	Source   *api.StreamSource // Config.Mirror, or one of Config.Sources
-	Mirror   bool              // set if Source is a mirror's origin; needed because, when Release is called, Config may no longer have that mirror
+	// Former is the consumer of the stream that the copying one was restored or imported from, if any.
+	Former command.FormerConsumer
+	Source *api.StreamSource // Config.Mirror, or one of Config.Sources
+	Mirror bool              // set if Source is a mirror's origin; needed because, when Release is called, Config may no longer have that mirror
 	// Position is how far the origin has been copied. The start options of Source apply only while
 	// [command.CopyPosition.Started] is false.
 	Position command.CopyPosition

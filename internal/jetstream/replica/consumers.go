@@ -239,8 +239,8 @@ func (cs *Consumers) Draft(lasts *consumer.Lasts, name string, cfg *api.Consumer
 }
 
 // FromBackup is like Draft for a consumer in a stream's backup.
-func (cs *Consumers) FromBackup(cfg *api.ConsumerConfig, created, now time.Time, state *natsformat.ConsumerState) []byte {
-	return consumer.FromBackup(cfg.Name, cfg, created, now, state, cs.envOf(cs.newConsumer())).Snapshot()
+func (cs *Consumers) FromBackup(cfg *api.ConsumerConfig, saved *natsformat.Consumer, mirror bool, now time.Time) []byte {
+	return consumer.FromBackup(cfg, saved, mirror, now, cs.envOf(cs.newConsumer())).Snapshot()
 }
 
 // applyState applies a ConsumerState command. It creates a consumer from a snapshot, or starts

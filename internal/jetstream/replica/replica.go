@@ -19,6 +19,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/loss"
@@ -62,6 +63,7 @@ type Replica struct {
 	ID      catalog.ID
 	Group   storage.GroupID
 	UID     [16]byte
+	Lineage *command.Lineage // as when the replica was opened; not nil
 	Created time.Time
 	Store   storage.Store
 	Memory  bool // the stream's records bypass the log
@@ -118,7 +120,7 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 		return nil, err
 	}
 	r := &Replica{
-		ID: rec.ID(), Group: storage.GroupID(rec.Group), UID: m.UID(), Created: time.Unix(0, rec.Created).UTC(),
+		ID: rec.ID(), Group: storage.GroupID(rec.Group), UID: m.UID(), Lineage: m.Lineage(), Created: time.Unix(0, rec.Created).UTC(),
 		Store: store, Memory: rec.InMemory(), Replicated: rec.Replicated, CountsAsMemory: rec.Config.Storage == api.MemoryStorage,
 		env: env, usage: usage{report: resized}, Machine: m, applied: store.Applied(),
 	}

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/natsformat"
 	"petiole/internal/subject"
+	"petiole/storage"
 )
 
 // Snapshot reads the body of STREAM.SNAPSHOT, and brings its sizes within their bounds.
@@ -74,36 +75,68 @@ func RestoreNameTaken(cfg *api.StreamConfig) *api.Error {
 	return &taken
 }
 
-// RestoredConsumers checks the consumers in a stream's backup as if clients created them, and
-// returns their configurations. The entry of a consumer that is not to be restored is nil. full
-// reports whether the account allows no more than n consumers.
-func RestoredConsumers(stream *api.StreamConfig, list []natsformat.Consumer, limits consumer.Limits, full func(n int) bool) ([]*api.ConsumerConfig, error) {
-	configs, taken := make([]*api.ConsumerConfig, len(list)), map[string]bool{}
-	c := ConsumerChange{Stream: stream, Limits: limits}
-	for i := range list {
-		c.CreateConsumerRequest, c.Full = &api.CreateConsumerRequest{}, full(c.Count)
-		cfg, name := &c.Config, list[i].Name
-		err := json.Unmarshal(list[i].Config, cfg)
-		if err == nil && cfg.Direct {
-			continue // the mirror or source that used it creates another
-		}
-		if cfg.Name, cfg.Metadata = name, api.WithoutVersions(cfg.Metadata); err == nil {
-			_, err = ConsumerName(cfg)
-		}
-		if err == nil && (name == "" || taken[name]) {
-			err = api.ErrConsumerNameExist
-		}
-		if err == nil {
-			_, err = c.Resolve()
-		}
-		if err != nil {
-			return nil, fmt.Errorf("consumer %.255q: %w", name, err)
-		}
-		configs[i], taken[name] = cfg, true
-		if !cfg.ForCopy() {
-			c.Count++
-			c.Others = append(c.Others, consumer.Other{Name: name, Filters: cfg.Filters()})
-		}
+// CheckRestoredOrigins is [CheckOrigins] for a stream that has existed. Its origins may have changed
+// since it was created, so only a cycle is refused.
+func CheckRestoredOrigins(cfg *api.StreamConfig, find Lookup) *api.Error {
+	if cfg.IsCopy() && cycles(cfg, find) {
+		return Invalid("detected cycle")
 	}
-	return configs, nil
+	return nil
+}
+
+// CheckRestoredMessage returns an error for a message that no stream can hold.
+func CheckRestoredMessage(m *natsformat.Message) error {
+	if len(m.Subject) > storage.MaxSubject || !subject.ValidPublished(m.Subject) {
+		return fmt.Errorf("message %d has the invalid subject %.80q", m.Sequence, m.Subject)
+	}
+	return nil
+}
+
+// RestoredConsumers checks the consumers in a stream's backup. They exist already, so the stream's
+// max_consumers and consumer_limits neither change nor refuse them. The account's limits apply.
+type RestoredConsumers struct {
+	Stream *api.StreamConfig
+	Limits consumer.Limits
+	// Full reports whether the account allows no more than n consumers. It may be nil.
+	Full func(n int) bool
+
+	count  int
+	others []consumer.Other
+}
+
+// Add checks the next consumer, and returns its configuration. That is nil if the consumer is not to
+// be restored.
+func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig, error) {
+	stream := *r.Stream
+	stream.MaxConsumers, stream.ConsumerLimits = -1, api.ConsumerLimits{}
+	c := ConsumerChange{
+		CreateConsumerRequest: &api.CreateConsumerRequest{}, Stream: &stream, Limits: r.Limits,
+		Others: r.others, Full: r.Full != nil && r.Full(r.count),
+	}
+	cfg := &c.Config
+	err := json.Unmarshal(saved.Config, cfg)
+	if err == nil && cfg.Direct {
+		return nil, nil // the mirror or source that used it creates another
+	}
+	cfg.Name, cfg.Metadata = saved.Name, api.WithoutVersions(cfg.Metadata)
+	if cfg.Replicas > stream.Replicas || stream.Retention != api.LimitsPolicy && cfg.Replicas != stream.Replicas {
+		cfg.Replicas = 0 // the stream was scaled, and the consumer follows it
+	}
+	if err == nil {
+		_, err = ConsumerName(cfg)
+	}
+	if err == nil {
+		_, err = c.Resolve()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("consumer %.255q: %w", saved.Name, err)
+	}
+	if cfg.ForCopy() {
+		return cfg, nil
+	}
+	r.count++
+	if stream.Retention == api.WorkQueuePolicy {
+		r.others = append(r.others, consumer.Other{Name: cfg.Name, Filters: cfg.Filters()})
+	}
+	return cfg, nil
 }

@@ -1,43 +1,73 @@
 package requests
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/wire"
 	"petiole/storage"
 )
 
-// CheckIdentity refuses a request if its Nats-Stream-Identity header differs from identity, which
-// is the identity of the addressed stream.
-func CheckIdentity(header []byte, identity string) error {
-	if want, _ := wire.HeaderValue(header, api.HeaderStreamIdentity); len(want) > 0 && string(want) != identity {
-		return api.ErrConsumerStreamIdentityMismatch.With("msg", identity)
+// Identify returns the identity that a stream shows to the mirror or source that sent header, and an
+// error if that expects another stream. own derives from the stream's UID. through is how far the
+// requester has copied, or math.MaxUint64 if that is unknown.
+//
+// Petiole's copies detect a restore by [Restored], so they keep the identity that they know. A source of
+// nats-server has only the identity. It gets a new one after a restore, and may exchange the old one
+// for it unless it has copied more than the backup had.
+func Identify(header []byte, l *command.Lineage, own string, through uint64) (string, error) {
+	value, asked := wire.HeaderValue(header, api.HeaderStreamIdentity)
+	_, checks := wire.HeaderValue(header, api.HeaderNewestCopied)
+	want, identity := string(value), cmp.Or(l.Identity, own)
+	before := slices.IndexFunc(l.Restores, func(r command.Restore) bool { return r.Identity == want })
+	switch {
+	case checks && want != "" && (before >= 0 || want == l.ForNATS(own)):
+		return want, nil
+	case asked && !checks:
+		identity = l.ForNATS(own)
+		if before >= 0 && through <= l.Restores[before].Last {
+			return identity, nil
+		}
 	}
-	return nil
+	if want != "" && want != identity {
+		return identity, api.ErrConsumerStreamIdentityMismatch.With("msg", identity)
+	}
+	return identity, nil
+}
+
+// CopiedThrough returns how far the mirror or source has copied that asks for the consumer cfg, or
+// math.MaxUint64 if cfg does not show that.
+func CopiedThrough(cfg *api.ConsumerConfig) uint64 {
+	if cfg.DeliverPolicy == api.DeliverAll || cfg.DeliverPolicy == api.DeliverByStartSequence {
+		return max(cfg.OptStartSeq, 1) - 1
+	}
+	return math.MaxUint64
 }
 
 // Restored checks the value of [api.HeaderNewestCopied] against the stream in store. It reports
 // whether the stream has lost that message to a restore. shared is then the last sequence that is
-// not newer than the message.
-func Restored(newest []byte, store storage.Store) (shared uint64, restored bool) {
+// neither newer than the message, nor beyond a backup from which the stream was restored since.
+func Restored(newest []byte, store storage.Store, l *command.Lineage) (shared uint64, restored bool) {
 	var seq uint64
 	var at int64
-	if _, err := fmt.Sscan(string(newest), &seq, &at); err != nil || seq == 0 || at == math.MaxInt64 {
+	if _, err := fmt.Sscan(string(newest), &seq, &at); err != nil || seq == 0 || at == command.UnknownTime {
 		return 0, false
 	}
 	last := store.State().Last
 	if later := store.SeqAtTime(at + 1); later <= min(seq, last) {
 		if m, err := store.Load(later); err == nil && m.Time > at { // timestamps never decrease within one history
-			return later - 1, true
+			return min(later-1, l.Shared(at)), true
 		}
 	}
 	if m, err := store.Load(seq); last < seq || err == nil && m.Time != at {
-		return min(last, seq-1), true
+		return min(last, seq-1, l.Shared(at)), true
 	}
 	return 0, false
 }

@@ -187,7 +187,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 
 func (d *driver) request() *origin.Request {
 	return &origin.Request{
-		Account: d.acc.Account, Config: d.r.Config(), UID: d.r.UID, FirstUID: d.firstUID,
+		Account: d.acc.Account, Config: d.r.Config(), UID: d.r.UID, FirstUID: d.firstUID, Former: d.r.Lineage.Consumer(d.key),
 		Source: d.source, Mirror: d.mirror, Position: d.pos, Report: d.report,
 	}
 }

@@ -10,9 +10,10 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/subject"
+	"petiole/internal/natsformat"
 	"petiole/internal/wire"
 	"petiole/storage"
 )
@@ -30,9 +31,9 @@ const (
 // deleted. A Loader is not safe for concurrent use.
 type Loader struct {
 	in      *Intake
-	cfg     *api.StreamConfig // the configuration in the backup
-	last    uint64            // sequence of the last message
-	sources map[string]uint64 // the last sequence copied from each configured source, by sourceID
+	cfg     *api.StreamConfig          // the configuration in the backup
+	last    uint64                     // sequence of the last message
+	sources map[string][]*loadedSource // the configured sources, by the first field of Nats-Stream-Source
 
 	body []byte // the messages of the next record
 	msgs int
@@ -41,50 +42,103 @@ type Loader struct {
 	applied chan proposal.Result
 }
 
+// loadedSource has what the newest message of a source says about it.
+type loadedSource struct {
+	key       string
+	selection string // the filters and the destinations, as in Nats-Stream-Source
+	at        uint64 // the sequence of that message; 0: none
+	natsformat.Source
+}
+
 // NewLoader returns a loader for a backup with the configuration cfg.
 func (in *Intake) NewLoader(cfg *api.StreamConfig) *Loader {
-	l := &Loader{in: in, cfg: cfg, sources: map[string]uint64{}, applied: make(chan proposal.Result, loadWindow)}
+	l := &Loader{in: in, cfg: cfg, sources: map[string][]*loadedSource{}, applied: make(chan proposal.Result, loadWindow)}
 	for _, src := range cfg.Sources {
-		l.sources[sourceID(src.Identity())] = 0
+		name, filters, destinations := src.Identity()
+		l.sources[name] = append(l.sources[name], &loadedSource{key: src.Key(), selection: filters + " " + destinations})
 	}
 	return l
 }
 
-func sourceID(name, filters, destinations string) string {
-	return name + " " + filters + " " + destinations
-}
-
-// Add adds the next message. It does not retain m.
+// Add adds the next message, which must have a valid subject. It does not retain m.
 func (l *Loader) Add(ctx context.Context, m *storage.Message) error {
-	switch {
-	case m.Seq <= l.last || m.Seq > stream.MaxFirstSeq:
+	if m.Seq <= l.last || m.Seq > stream.MaxFirstSeq {
 		return fmt.Errorf("message %d is out of order", m.Seq)
-	case len(m.Subject) > storage.MaxSubject || !subject.ValidPublished(m.Subject):
-		return fmt.Errorf("message %d has an invalid subject", m.Seq)
 	}
 	if len(l.sources) > 0 {
-		l.noteSource(m.Header)
+		l.noteSource(m)
 	}
-	l.last, l.body = m.Seq, command.AppendLoaded(l.body, m)
-	if l.msgs++; l.msgs < loadMsgs && len(l.body) < loadBytes {
-		return nil
+	l.last, l.msgs = m.Seq, l.msgs+1
+	if len(m.Header)+len(m.Data) < loadBytes {
+		l.body = command.AppendLoaded(l.body, m)
+		if l.msgs < loadMsgs && len(l.body) < loadBytes {
+			return nil
+		}
+		return l.propose(ctx, &command.Load{}, nil)
 	}
-	return l.propose(ctx, &command.Load{})
+	// A large message is not copied, and is the only one in flight.
+	l.body = command.AppendLoadedHead(l.body, m)
+	err := l.propose(ctx, &command.Load{}, m.Data)
+	l.body = nil
+	if err != nil {
+		return err
+	}
+	return l.await(ctx, 0)
 }
 
-// noteSource takes a source's position from a message, because a backup has no other record of it.
-func (l *Loader) noteSource(header []byte) {
-	value, _ := wire.HeaderValue(header, stream.HeaderStreamSource)
-	f := append(strings.Fields(string(value)), ">", ">") // early versions of nats-server wrote only name and sequence
-	if len(f) < 4 {
+// noteSource takes a source's position from the header of a message. Filters and destinations may
+// contain white space, so it compares them with the configured ones.
+func (l *Loader) noteSource(m *storage.Message) {
+	value, _ := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
+	name, rest, _ := strings.Cut(string(value), " ")
+	number, rest, _ := strings.Cut(rest, " ")
+	seq, err := strconv.ParseUint(number, 10, 64)
+	if err != nil {
 		return
 	}
-	id := sourceID(f[0], f[2], f[3])
-	if _, configured := l.sources[id]; configured {
-		if seq, err := strconv.ParseUint(f[1], 10, 64); err == nil && seq <= stream.MaxFirstSeq {
-			l.sources[id] = seq
+	rest = cmp.Or(rest, "> >") // early versions of nats-server wrote only name and sequence
+	for _, src := range l.sources[name] {
+		if tail, ok := strings.CutPrefix(rest, src.selection); ok && (tail == "" || tail[0] == ' ') {
+			_, identity, _ := strings.Cut(strings.TrimPrefix(tail, " "), " ") // it follows the subject
+			src.at, src.Source = m.Seq, natsformat.Source{Sequence: seq, Identity: identity}
 		}
 	}
+}
+
+// Positions returns how far the stream had copied its origins, according to its messages and to from,
+// which may be nil. Call it after Finish. Only a store's positions keep the origins' identities,
+// because an origin gets a new one from a backup of nats-server.
+func (l *Loader) Positions(from *natsformat.Stream) (list []command.LoadedCopy) {
+	current := from != nil && from.Current
+	add := func(key string, at natsformat.Source) {
+		if !current || !origin.ValidIdentity(at.Identity) {
+			at.Identity = ""
+		}
+		if at.Sequence > 0 && at.Sequence <= stream.MaxFirstSeq {
+			list = append(list, command.LoadedCopy{Key: key, Position: command.CopyPosition{Origin: at.Identity, Through: at.Sequence, Step: 1}})
+		}
+	}
+	if m := l.cfg.Mirror; m != nil {
+		add(m.Key(), natsformat.Source{Sequence: l.last}) // a mirror has its origin's sequences
+	}
+	for name, namesakes := range l.sources {
+		for _, src := range namesakes {
+			at := src.Source
+			if current && src.at < from.SourcesFrom {
+				at = cmp.Or(from.Sources[name+" "+src.selection], at)
+			}
+			add(src.key, at)
+		}
+	}
+	return list
+}
+
+// AddState stores a part of the stream's other state. Call it after Finish.
+func (l *Loader) AddState(ctx context.Context, part *command.LoadedState) error {
+	if err := l.propose(ctx, &command.Load{}, part.AppendTo(nil)); err != nil {
+		return err
+	}
+	return l.await(ctx, 0)
 }
 
 // Finish waits until all messages are stored. last is the last sequence that the stream had used.
@@ -95,32 +149,27 @@ func (l *Loader) Finish(ctx context.Context, last, copied uint64, exports []comm
 		return fmt.Errorf("the last sequence %d is too high", last)
 	}
 	for some := range slices.Chunk(exports, loadExports) {
-		if err := l.propose(ctx, &command.Load{Exports: some}); err != nil {
+		if err := l.propose(ctx, &command.Load{Exports: some}, nil); err != nil {
 			return err
 		}
 	}
-	c := &command.Load{Through: max(last, l.last)}
+	l.last = max(last, l.last)
+	c := &command.Load{Through: l.last}
 	if copied > 0 {
 		c.Origins = append(c.Origins, command.LoadedOrigin{Key: stream.AnyOrigin, Through: min(copied, c.Through)})
 	}
-	for _, src := range l.cfg.Origins() {
-		through := c.Through // a mirror has its origin's sequences
-		if l.cfg.Mirror == nil {
-			through = l.sources[sourceID(src.Identity())]
-		}
-		if through > 0 {
-			c.Origins = append(c.Origins, command.LoadedOrigin{Key: src.Key(), Through: through})
-		}
-	}
-	return cmp.Or(l.propose(ctx, c), l.await(ctx, 0))
+	return cmp.Or(l.propose(ctx, c, nil), l.await(ctx, 0))
 }
 
-// propose proposes c with the messages that were added since the last record.
-func (l *Loader) propose(ctx context.Context, c *command.Load) error {
+// propose proposes c with the messages that were added since the last record. tail ends the record.
+func (l *Loader) propose(ctx context.Context, c *command.Load, tail []byte) error {
 	if err := cmp.Or(ctx.Err(), l.await(ctx, loadWindow-1)); err != nil {
 		return err
 	}
 	in, size := l.in, len(l.body)+l.msgs*int(new(storage.Message).Size())
+	if l.msgs > 0 { // the state does not count towards quotas
+		size += len(tail)
+	}
 	unstored := size
 	for _, n := range l.flying {
 		unstored += n
@@ -135,7 +184,7 @@ func (l *Loader) propose(ctx context.Context, c *command.Load) error {
 	in.ages.logClocks(now, false)
 	c.Time, c.Steady = now.UnixNano(), in.ages.steady(now)
 	call := &proposal.Call{Done: func(r proposal.Result) { l.applied <- r }}
-	if err := in.env.Order.Propose(in.r.Group, call, c.AppendHead(nil, l.msgs), l.body); err != nil {
+	if err := in.env.Order.Propose(in.r.Group, call, c.AppendHead(nil, l.msgs), l.body, tail); err != nil {
 		return logRefusal(err)
 	}
 	in.env.Order.Kick()

@@ -30,7 +30,10 @@ func (m *Machine) load(c *command.Load, r *Result) error {
 	for _, x := range c.Exports {
 		m.loadPosition(posKey(x.Edge, x.UID), x.Position)
 	}
-	return m.skipThrough(c.Through)
+	if err := m.skipThrough(c.Through); err != nil || c.State == nil {
+		return err
+	}
+	return m.loadState(c)
 }
 
 // loadMsg stores a message of a backup. Unlike a copied message, it keeps the age that its
@@ -50,11 +53,7 @@ func (m *Machine) loadMsg(c *command.Load, in *storage.Message, r *Result) error
 	r.Seq = p.msg.Seq
 	m.adoptSchedule(&p.msg)
 	m.skipPastFirings(&p.msg, c.Time)
-	if age := c.Time - stored; p.h.msgID != "" && age < int64(m.cfg.Duplicates) {
-		m.ids.tick(c.Steady, c.Time)
-		m.ids.prune(m.ids.at - int64(m.cfg.Duplicates))
-		m.ids.add(dedupID(p.h.msgID), p.msg.Seq, c.Steady-age)
-	}
+	m.loadID(c, p.h.msgID, p.msg.Seq, stored)
 	if m.lastID != p.h.msgID {
 		m.lastID, m.dirtyLastID = p.h.msgID, true
 	}

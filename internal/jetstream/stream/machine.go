@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/varint"
 	"petiole/storage"
 )
 
@@ -112,6 +113,7 @@ type Machine struct {
 	senders   senders
 	origins   origins
 	epochs    epochs
+	lineage   *command.Lineage // nil unless the stream was restored or imported; saved with the configuration
 	ids       dedup
 	producers producers
 	ages      ages
@@ -164,6 +166,11 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			m.cfg, m.dirtyConfig = c, false
 		case key == KeyUID && len(value) == 16:
 			m.uid = [16]byte(value)
+		case key == KeyLineage:
+			r := varint.NewReader(value)
+			if m.lineage = command.ReadLineage(&r); r.Failed() {
+				m.lineage, m.unreadable = nil, append(m.unreadable, key)
+			}
 		case key == KeyLastID:
 			m.lastID = string(value)
 		case key == KeyWindow:
@@ -479,6 +486,9 @@ func (m *Machine) Changes() []storage.KV {
 		// A configuration has only strings and numbers, so marshaling cannot fail.
 		b, _ := json.Marshal(&m.cfg)
 		kvs = append(kvs, storage.KV{Key: KeyConfig, Value: b}, storage.KV{Key: KeyUID, Value: slices.Clone(m.uid[:])})
+	}
+	if m.dirtyConfig && m.lineage != nil {
+		kvs = append(kvs, storage.KV{Key: KeyLineage, Value: m.lineage.AppendTo(nil)})
 	}
 	if m.dirtyLastID {
 		kvs = append(kvs, storage.KV{Key: KeyLastID, Value: []byte(m.lastID)})

@@ -232,7 +232,8 @@ func (m *Machine) adoptSchedule(msg *storage.Message) {
 
 // skipPastFirings makes a recurring schedule that is restored at the time now wait for its next time.
 // It may have fired for the earlier ones, although consumers or limits have removed those messages.
-// If the backup has such a message, adoptSchedule takes the next time from that.
+// If the backup has such a message, adoptSchedule takes the next time from that. If it has a timetable,
+// loadTimetable corrects both.
 func (m *Machine) skipPastFirings(msg *storage.Message, now int64) {
 	a := m.timetable.bySeq[msg.Seq]
 	if a == nil || a.due[byWall] > now {

@@ -5,17 +5,20 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
 )
 
-// A client sends a chunk when the one before is answered. One that does not wait may be this far
-// ahead.
+// A client sends a chunk when the one before is answered. One that does not wait may be maxQueued
+// chunks and ownQueue bytes ahead. It may have more bytes while all receivers together have less
+// than sharedQueue.
 const (
-	maxQueued      = 1024
-	maxQueuedBytes = 16 << 20
+	maxQueued   = 1024
+	ownQueue    = 1 << 20
+	sharedQueue = 16 << 20
 )
 
 var (
@@ -35,16 +38,21 @@ type Receiver struct {
 	fail   context.CancelCauseFunc
 	stop   <-chan struct{} // closed when the server stops
 	queue  chan chunk
-	queued atomic.Int64 // bytes in queue
+	queued atomic.Int64  // bytes in queue
+	shared *atomic.Int64 // bytes in the queues of all receivers
+
+	mu     sync.Mutex
+	closed bool // onChunk queues no more
 
 	rest  []byte // the unread part of the current chunk
 	final []byte // the reply subject of the empty chunk, once it has come
 	bytes int64
 }
 
-// NewReceiver subscribes to a new subject for a stream's backup. The caller must call Close.
-func NewReceiver(ctx context.Context, acc *broker.Account, stream string) (_ *Receiver, err error) {
-	r := &Receiver{acc: acc, stop: ctx.Done(), queue: make(chan chunk, maxQueued)}
+// NewReceiver subscribes to a new subject for a stream's backup. All receivers of a server get the
+// same counter shared. The caller must call Close.
+func NewReceiver(ctx context.Context, acc *broker.Account, stream string, shared *atomic.Int64) (_ *Receiver, err error) {
+	r := &Receiver{acc: acc, shared: shared, stop: ctx.Done(), queue: make(chan chunk, maxQueued)}
 	r.ctx, r.fail = context.WithCancelCause(ctx)
 	if r.sub, err = acc.Handle("$JS.SNAPSHOT.RESTORE."+stream+"."+newID(), broker.Requests(r.onChunk)); err != nil {
 		r.fail(err)
@@ -63,17 +71,29 @@ func (r *Receiver) onChunk(m *broker.Msg) {
 		r.fail(errNoReply)
 		return
 	}
-	c := chunk{reply: slices.Clone(m.Reply), data: slices.Clone(m.Data)}
-	size := int64(len(c.data))
-	if r.queued.Add(size)-size < maxQueuedBytes {
-		select {
-		case r.queue <- c:
-			return
-		default:
-		}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.closed:
+	case len(r.queue) == maxQueued || r.queued.Load() >= ownQueue && r.shared.Load() >= sharedQueue:
+		r.fail(errOverrun)
+	default:
+		r.count(len(m.Data))
+		r.queue <- chunk{reply: slices.Clone(m.Reply), data: slices.Clone(m.Data)}
 	}
-	r.queued.Add(-size)
-	r.fail(errOverrun)
+}
+
+func (r *Receiver) count(n int) {
+	r.queued.Add(int64(n))
+	r.shared.Add(int64(n))
+}
+
+// drop forgets the queued chunks, and takes no more.
+func (r *Receiver) drop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+	r.count(-int(r.queued.Load()))
 }
 
 // next waits for a chunk until done is closed, or the client is silent for too long.
@@ -82,7 +102,7 @@ func (r *Receiver) next(done <-chan struct{}) (c chunk, ok bool) {
 	defer timer.Stop()
 	select {
 	case c = <-r.queue:
-		r.queued.Add(-int64(len(c.data)))
+		r.count(-len(c.data))
 		return c, true
 	case <-timer.C:
 		r.fail(errStalled)
@@ -120,6 +140,7 @@ func (r *Receiver) Read(p []byte) (int, error) {
 // before that chunk, Close sends the outcome as the reply to each further chunk, until the client
 // stops.
 func (r *Receiver) Close(outcome []byte) {
+	defer r.drop()
 	defer r.sub.Close()
 	defer r.fail(nil)
 	if r.final != nil {

@@ -1,0 +1,140 @@
+package jetstream
+
+import (
+	"encoding/binary"
+	"errors"
+	"iter"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/origin"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/varint"
+)
+
+// A backup has the state that its messages do not show as extra data:
+//
+//	stateFormat name domain {length command.LoadedState}
+//
+// name and domain are those of the stream that was backed up. The first part has its lineage.
+const (
+	stateFormat = 1
+	// maxStatePart limits the bytes of one part. The writer stays below that by the counts that follow.
+	maxStatePart  = 4 << 20
+	copiesPerPart = 16
+	itemsPerPart  = 2048
+	// maxBackupIDs and maxBackupCopies limit the memory that a restored stream needs for the IDs of
+	// removed messages, and for its positions in other streams.
+	maxBackupIDs    = 1 << 18
+	maxBackupCopies = 1 << 15
+)
+
+var (
+	errStateDamaged = errors.New("the stream's state in the backup is invalid, or a newer version has written it")
+	errManyOrigins  = errors.New("the stream has had too many sources: use `storage backup`")
+)
+
+// stateOf returns the state of a stream for its backup. The caller holds the stream's lock.
+func stateOf(s *Stream) *command.LoadedState {
+	now, r := s.clock().Now(), s.replica
+	state := r.Machine.Backup(maxBackupIDs, now.UnixNano(), s.clock().Aged(now))
+	restores := r.Lineage.Restores[max(len(r.Lineage.Restores)+1-command.MaxRestores, 0):]
+	state.Lineage = &command.Lineage{
+		Identity: s.Identity(),
+		Restores: append(slices.Clip(restores), command.Restore{Identity: r.Lineage.ForNATS(s.ownIdentity())}), // the restore completes the entry
+	}
+	cfg := r.Config()
+	for _, src := range cfg.Origins() {
+		req := origin.Request{FirstUID: r.FirstUID(), Source: src, Mirror: cfg.Mirror != nil, Former: r.Lineage.Consumer(src.Key())}
+		state.Lineage.Consumers = append(state.Lineage.Consumers, command.FormerConsumer{Key: src.Key(), Name: req.ConsumerName()})
+	}
+	return state
+}
+
+// splitState yields a stream's state in parts that each fit into a record.
+func splitState(s *command.LoadedState) iter.Seq[*command.LoadedState] {
+	parts := []*command.LoadedState{{Lineage: s.Lineage, Epochs: s.Epochs, LastID: s.LastID, SchedulesFrom: s.SchedulesFrom}}
+	for some := range slices.Chunk(s.Copies, copiesPerPart) {
+		parts = append(parts, &command.LoadedState{Copies: some})
+	}
+	for some := range slices.Chunk(s.Schedules, itemsPerPart) {
+		parts = append(parts, &command.LoadedState{Schedules: some})
+	}
+	for some := range slices.Chunk(s.IDs, itemsPerPart) {
+		parts = append(parts, &command.LoadedState{IDs: some})
+	}
+	for some := range slices.Chunk(s.Consumed, itemsPerPart) {
+		parts = append(parts, &command.LoadedState{Consumed: some})
+	}
+	return slices.Values(parts)
+}
+
+func encodeState(name, domain string, s *command.LoadedState) ([]byte, error) {
+	if len(s.Copies) > maxBackupCopies || len(s.Lineage.Consumers) > maxBackupCopies {
+		return nil, errManyOrigins
+	}
+	b := []byte{stateFormat}
+	add := func(part []byte) { b = append(binary.AppendUvarint(b, uint64(len(part))), part...) }
+	add([]byte(name))
+	add([]byte(domain))
+	for part := range splitState(s) {
+		add(part.AppendTo(nil))
+	}
+	return b, nil
+}
+
+// savedState reads and checks the state in a backup, one part at a time.
+type savedState struct {
+	name, domain string
+	rest         varint.Reader
+	parts        int
+	ids, copies  int
+}
+
+func openState(b []byte) (*savedState, error) {
+	r := varint.NewReader(b)
+	if r.Byte() != stateFormat {
+		return nil, errStateDamaged
+	}
+	name, domain := r.Bytes(), r.Bytes()
+	if r.Len() == 0 || max(len(name), len(domain)) > maxStatePart {
+		return nil, errStateDamaged
+	}
+	return &savedState{name: string(name), domain: string(domain), rest: r}, nil
+}
+
+// next returns the next part, or nil after the last.
+func (s *savedState) next() (*command.LoadedState, error) {
+	if s.rest.Len() == 0 {
+		return nil, nil
+	}
+	r := varint.NewReader(s.rest.Bytes())
+	if r.Len() > maxStatePart {
+		return nil, errStateDamaged
+	}
+	part, first := command.ReadLoadedState(&r), s.parts == 0 // later versions may append fields
+	s.parts, s.ids, s.copies = s.parts+1, s.ids+len(part.IDs), s.copies+len(part.Copies)
+	switch {
+	case r.Failed(), s.ids > maxBackupIDs, s.copies > maxBackupCopies, len(part.Schedules) > itemsPerPart, len(part.Consumed) > itemsPerPart,
+		first != (part.Lineage != nil), first && !plausibleLineage(part.Lineage), !first && part.SchedulesFrom > 0,
+		slices.ContainsFunc(part.Copies, func(c command.LoadedCopy) bool { return !plausibleCopy(&c) }):
+		return nil, errStateDamaged
+	}
+	return part, nil
+}
+
+func plausibleLineage(l *command.Lineage) bool {
+	return origin.ValidIdentity(l.Identity) && len(l.Restores) > 0 && len(l.Restores) <= command.MaxRestores && len(l.Consumers) <= maxBackupCopies &&
+		!slices.ContainsFunc(l.Restores, func(r command.Restore) bool { return !origin.ValidIdentity(r.Identity) }) &&
+		!slices.ContainsFunc(l.Consumers, func(c command.FormerConsumer) bool {
+			return !requests.ValidName(c.Name) || !origin.IsConsumerName(c.Name)
+		})
+}
+
+func plausibleCopy(c *command.LoadedCopy) bool {
+	p := &c.Position
+	return len(c.Key) == len(new(api.StreamSource).Key()) && origin.ValidIdentity(p.Origin) &&
+		p.Stop <= command.StopWidened && max(p.Through, p.Step, p.Skipped) <= stream.MaxFirstSeq && p.Started()
+}

@@ -1,0 +1,94 @@
+package command
+
+import (
+	"slices"
+
+	"petiole/internal/varint"
+)
+
+// MaxRestores is the number of restores that a stream remembers.
+const MaxRestores = 64
+
+// Lineage is what a restored or imported stream has inherited from the stream that it continues. It
+// never inherits the UID, because one backup may be restored in many places.
+type Lineage struct {
+	// Identity is the name by which mirrors, sources and imports know the stream. If it is empty,
+	// it derives from the UID.
+	Identity string
+	Restores []Restore // oldest first
+	// Consumers has the consumers through which the earlier stream read its origins.
+	Consumers []FormerConsumer
+}
+
+// Restore is a moment from which a stream has used sequences again.
+type Restore struct {
+	Identity string // by which nats-server knew the stream before; see [Lineage.ForNATS]
+	Last     uint64 // the backup's last sequence
+	Time     int64
+}
+
+// FormerConsumer is the consumer of a mirror or a source that has since been restored or imported.
+type FormerConsumer struct {
+	Key  string // see api.StreamSource.Key
+	Name string
+	// Reuse is set if the stream continues with this consumer. Otherwise it deletes the consumer once
+	// it has its own.
+	Reuse bool
+}
+
+// Consumer returns the former consumer at an origin, or the zero value.
+func (l *Lineage) Consumer(key string) FormerConsumer {
+	if i := slices.IndexFunc(l.Consumers, func(c FormerConsumer) bool { return c.Key == key }); i >= 0 {
+		return l.Consumers[i]
+	}
+	return FormerConsumer{}
+}
+
+// ForNATS returns the identity for a source of nats-server. own derives from the stream's UID. Such
+// a source notices a restore only by a change of identity.
+func (l *Lineage) ForNATS(own string) string {
+	if l.Identity == "" || len(l.Restores) > 0 {
+		return own
+	}
+	return l.Identity
+}
+
+// Shared returns the highest sequence that is certain to mean the same as at the given time.
+func (l *Lineage) Shared(at int64) uint64 {
+	shared := ^uint64(0)
+	for _, r := range l.Restores {
+		if r.Time >= at {
+			shared = min(shared, r.Last)
+		}
+	}
+	return shared
+}
+
+// AppendTo appends the binary form to dst.
+func (l *Lineage) AppendTo(dst []byte) []byte {
+	dst = appendUints(appendBytes(dst, l.Identity), uint64(len(l.Restores)))
+	for _, r := range l.Restores {
+		dst = appendUints(appendBytes(dst, r.Identity), r.Last, uint64(r.Time))
+	}
+	dst = appendUints(dst, uint64(len(l.Consumers)))
+	for _, c := range l.Consumers {
+		reuse := uint64(0)
+		if c.Reuse {
+			reuse = 1
+		}
+		dst = appendUints(appendBytes(appendBytes(dst, c.Key), c.Name), reuse)
+	}
+	return dst
+}
+
+// ReadLineage reads what [Lineage.AppendTo] wrote.
+func ReadLineage(r *varint.Reader) *Lineage {
+	l := &Lineage{Identity: r.Text()}
+	for range r.Count(3) {
+		l.Restores = append(l.Restores, Restore{r.Text(), r.Uint(), int64(r.Uint())})
+	}
+	for range r.Count(32) {
+		l.Consumers = append(l.Consumers, FormerConsumer{r.Text(), r.Text(), r.Uint() != 0})
+	}
+	return l
+}

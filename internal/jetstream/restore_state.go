@@ -1,0 +1,109 @@
+package jetstream
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/origin"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/natsformat"
+)
+
+// loadState gives the hidden stream the state that its messages do not show. Petiole's own backup has
+// all of it. For nats-server's files, the state comes from several places.
+func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *natsformat.Stream) error {
+	now := command.Restore{Last: r.hidden.State().Last, Time: time.Now().UnixNano()}
+	if len(from.Extra[natsformat.ExtraState]) == 0 {
+		for part := range splitState(r.natsState(loader, from, now)) {
+			if err := loader.AddState(ctx, part); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	saved, err := openState(from.Extra[natsformat.ExtraState])
+	if err != nil {
+		return err
+	}
+	// An origin that the backup's state does not know was added to the configuration afterwards.
+	guessed := &command.LoadedState{Copies: loader.Positions(nil)}
+	for part := range splitState(guessed) {
+		if err := loader.AddState(ctx, part); err != nil {
+			return err
+		}
+	}
+	for {
+		part, err := saved.next()
+		if part == nil {
+			return err
+		}
+		if l := part.Lineage; l != nil {
+			newest := &l.Restores[len(l.Restores)-1]
+			newest.Last, newest.Time = now.Last, now.Time
+			l.Consumers = r.formerConsumers(l.Consumers, saved)
+		}
+		if r.cfg.Retention != api.WorkQueuePolicy {
+			part.Consumed = nil
+		}
+		if err := loader.AddState(ctx, part); err != nil {
+			return err
+		}
+	}
+}
+
+// formerConsumers decides what becomes of the consumers through which the stream in a backup read its
+// origins. That stream may still run elsewhere, and must then keep them.
+func (r *restore) formerConsumers(list []command.FormerConsumer, saved *savedState) (own []command.FormerConsumer) {
+	if saved.name != r.cfg.Name {
+		return nil
+	}
+	names := map[string]string{}
+	for _, c := range list {
+		names[c.Key] = c.Name
+	}
+	for _, src := range r.cfg.Origins() {
+		// Beside its origin, no other stream has this name. Elsewhere only a domain shows that this
+		// server takes the place of the former one.
+		beside := src.External == nil
+		if name := names[src.Key()]; name != "" && src.Consumer == nil && (beside || saved.domain != "" && saved.domain == r.o.Server.Domain) {
+			own = append(own, command.FormerConsumer{Key: src.Key(), Name: name, Reuse: beside})
+		}
+	}
+	return own
+}
+
+// natsState returns the state of a stream in a store or a backup of nats-server.
+func (r *restore) natsState(loader *service.Loader, from *natsformat.Stream, now command.Restore) *command.LoadedState {
+	l := &command.Lineage{}
+	if !from.Created.IsZero() {
+		l.Identity = api.ShortHash(from.Created.UTC().Format(time.RFC3339Nano))
+	}
+	if l.Identity != "" && !from.Current {
+		now.Identity = l.Identity
+		l.Restores = []command.Restore{now}
+	}
+	for _, src := range r.cfg.Origins() {
+		if src.Consumer == nil && (from.Current || src.External == nil) {
+			name := origin.NATSConsumerName(r.cfg, src, r.acc.Name(), r.o.Server.Domain)
+			l.Consumers = append(l.Consumers, command.FormerConsumer{Key: src.Key(), Name: name, Reuse: true})
+		}
+	}
+	s := &command.LoadedState{Lineage: l, Copies: loader.Positions(from)}
+	for i := range s.Copies {
+		c := &s.Copies[i]
+		named := slices.ContainsFunc(r.cfg.Origins(), func(src *api.StreamSource) bool { return src.Consumer != nil && src.Key() == c.Key })
+		if l.Consumer(c.Key).Reuse || named && from.Current { // that consumer repeats what the stream had not acknowledged
+			c.Position.Newest = command.CopyMark{Seq: c.Position.Through, Time: command.UnknownTime}
+		}
+	}
+	if from.Current {
+		s.SchedulesFrom = min(max(from.SchedulesFrom, 1), now.Last+1)
+	}
+	for _, a := range from.Schedules {
+		s.Schedules = append(s.Schedules, command.LoadedSchedule{Seq: a.Sequence, Due: a.Due})
+	}
+	return s
+}

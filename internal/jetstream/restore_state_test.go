@@ -1,0 +1,256 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/broker"
+	"petiole/internal/bubble"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/transfer"
+	"petiole/internal/jetstream/transfer/transfertest"
+	"petiole/internal/natsformat"
+	"petiole/internal/wire"
+)
+
+// The copies stay connected while their origin is replaced by its backup, and gets new messages.
+func TestRestore_CopiesNoticeReusedSequences(t *testing.T) {
+	for _, lost := range []int{0, 2} {
+		runInBubble(t, fmt.Sprint(lost, " lost"), func(t *testing.T) {
+			ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+			r.fill(jetstream.StreamConfig{Name: "S"}, 3, 1)
+			must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "MIRROR", Mirror: &jetstream.StreamSource{Name: "S"}}))
+			must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "SOURCE", Sources: []*jetstream.StreamSource{{Name: "S"}}}))
+			b, before := must(transfertest.Take(r.nc, "S", nil)), must2(r.e.Stream("S"))
+			for range lost {
+				must(r.js.Publish(ctx, "S.lost", nil))
+			}
+			time.Sleep(time.Second)
+			must(0, r.js.DeleteStream(ctx, "S"))
+			time.Sleep(time.Second)
+			must(b.Restore(r.nc))
+			for range 4 {
+				must(r.js.Publish(ctx, "S.new", nil))
+			}
+			time.Sleep(5 * time.Second)
+			if after := must2(r.e.Stream("S")); after.UID() == before.UID() || after.Identity() != before.Identity() || len(must(after.Epochs())) != 2 {
+				t.Errorf("the stream has the identity %s and the epochs %v", after.Identity(), must(after.Epochs()))
+			}
+			if n := len(r.messages("SOURCE")); n != 7+lost {
+				t.Errorf("the source has %d messages, want %d", n, 7+lost)
+			}
+			mirror := must2(r.e.Stream("MIRROR"))
+			if stop, n := mirror.Copies()[0].Position.Stop, mirror.State().Msgs; lost == 0 && n != 7 || lost > 0 && (stop != command.StopRestored || n != 5) {
+				t.Errorf("the mirror has %d messages, and the reason %d to stop", n, stop)
+			}
+		})
+	}
+}
+
+func TestRestore_IdentityForEachRequester(t *testing.T) {
+	restored := &command.Lineage{Identity: "first", Restores: []command.Restore{{Identity: "first", Last: 5}}}
+	imported := &command.Lineage{Identity: "first"}
+	for _, c := range []struct {
+		lineage *command.Lineage
+		petiole bool
+		expects string
+		through uint64
+		want    string // "" for a refusal
+	}{
+		{imported, false, "first", 9, "first"},
+		{imported, true, "other", 0, ""},
+		{restored, true, "", 0, "first"},
+		{restored, true, "first", 9, "first"},
+		{restored, true, "own", 9, "own"},
+		{restored, false, "", 0, "own"},
+		{restored, false, "first", 5, "own"},
+		{restored, false, "first", 6, ""},
+		{restored, false, "first", math.MaxUint64, ""},
+		{restored, false, "own", 9, "own"},
+	} {
+		header := wire.AppendHeader(nil, api.HeaderStreamIdentity, c.expects)
+		if c.petiole {
+			header = wire.WithHeader(nil, header, api.HeaderNewestCopied, "0 0")
+		}
+		if got, err := requests.Identify(header, c.lineage, "own", c.through); (err != nil) != (c.want == "") || err == nil && got != c.want {
+			t.Errorf("%+v: got %q and %v", c, got, err)
+		}
+	}
+}
+
+// The origin is reached through this server's own domain, as if it were elsewhere.
+func TestRestore_ConsumersAtTheOrigin(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		start := func() *backupRig {
+			r := &backupRig{node: startNodeOn(t, t.TempDir(), broker.Options{NoListen: true, Domain: "here"}, func(o *Options) { o.Server.Domain = "here" })}
+			r.nc, r.js = r.connect()
+			return r
+		}
+		ctx, r := t.Context(), start()
+		r.fill(jetstream.StreamConfig{Name: "S", Retention: jetstream.InterestPolicy}, 0, 0)
+		cfg := jetstream.StreamConfig{Name: "COPY", Sources: []*jetstream.StreamSource{{Name: "S", External: &jetstream.ExternalStream{APIPrefix: "$JS.here.API"}}}}
+		must(r.js.CreateStream(ctx, cfg))
+		expect := func(consumers int, messages map[string]int) {
+			t.Helper()
+			time.Sleep(5 * time.Second)
+			must(r.js.Publish(ctx, "S.x", nil))
+			time.Sleep(5 * time.Second)
+			if st := must(r.js.Stream(ctx, "S")).CachedInfo().State; st.Consumers != consumers || st.Msgs != 0 {
+				t.Errorf("the origin has %+v, want %d consumers and no message", st, consumers)
+			}
+			for name, want := range messages {
+				if n := len(r.messages(name)); n != want {
+					t.Errorf("%s has %d messages, want %d", name, n, want)
+				}
+			}
+		}
+		expect(1, map[string]int{"COPY": 1})
+		b := must(transfertest.Take(r.nc, "COPY", nil))
+		twin := *b
+		twin.Config.Name = "TWIN"
+		must(twin.Restore(r.nc))
+		expect(2, map[string]int{"COPY": 2, "TWIN": 2})
+
+		// All three move. The origin keeps a message for the former consumers meanwhile.
+		var backups []*transfertest.Backup
+		for _, name := range []string{"S", "COPY", "TWIN"} {
+			backups = append(backups, must(transfertest.Take(r.nc, name, nil)))
+		}
+		r = start()
+		for i, b := range backups {
+			must(b.Restore(r.nc))
+			if i == 0 {
+				must(r.js.Publish(ctx, "S.x", nil))
+			}
+		}
+		expect(2, map[string]int{"COPY": 4, "TWIN": 4})
+	})
+}
+
+func TestRestore_GuessesPositionsFromHeaders(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newBackupRig(t, t.TempDir())
+		sources := []*api.StreamSource{
+			{Name: "A", SubjectTransforms: []api.SubjectTransform{{Source: "a", Destination: "x"}, {Source: "b", Destination: "y"}}},
+			{Name: "B", SubjectTransforms: []api.SubjectTransform{{Source: "b.*", Destination: "z.{{ wildcard(1) }}"}}},
+			{Name: "C"},
+		}
+		var data strings.Builder
+		w := must(natsformat.NewSnapshotWriter(&data, natsformat.State{}, nil))
+		for i, value := range []string{"A 7 a\fb x\fy a ID", "B 8 b.* z.{{ wildcard(1) }} b.1", "C 9", "A 99 a\fb x\fyy a"} {
+			must(0, w.Write(&natsformat.Message{Sequence: uint64(i + 1), Subject: "x", Header: wire.AppendHeader(nil, "Nats-Stream-Source", value)}))
+		}
+		must(0, w.Close())
+		must((&transfertest.Backup{Config: api.StreamConfig{Name: "S", Sources: sources}, Data: []byte(data.String())}).Restore(r.nc))
+		for i, src := range sources {
+			if p := must2(r.e.Stream("S")).CopyPosition(src); p.Through != uint64(7+i) || p.Origin != "" {
+				t.Errorf("%s is at %+v", src.Name, p)
+			}
+		}
+	})
+}
+
+func TestRestore_RefusesForgedState(t *testing.T) {
+	read := func(change func(*command.LoadedState)) error {
+		key := new(api.StreamSource).Key()
+		s := &command.LoadedState{
+			Lineage: &command.Lineage{Restores: make([]command.Restore, 1), Consumers: []command.FormerConsumer{{Key: key, Name: "JS_SRC_x"}}},
+			Copies:  []command.LoadedCopy{{Key: key, Position: command.CopyPosition{Step: 1}}},
+		}
+		change(s)
+		saved := must(openState(must(encodeState("S", "", s))))
+		for {
+			if part, err := saved.next(); part == nil {
+				return err
+			}
+		}
+	}
+	must(0, read(func(*command.LoadedState) {}))
+	for name, change := range map[string]func(*command.LoadedState){
+		"identity":         func(s *command.LoadedState) { s.Lineage.Identity = "a\r\nb" },
+		"no restore":       func(s *command.LoadedState) { s.Lineage.Restores = nil },
+		"foreign consumer": func(s *command.LoadedState) { s.Lineage.Consumers[0].Name = "worker" },
+		"consumer's name":  func(s *command.LoadedState) { s.Lineage.Consumers[0].Name = "JS_SRC_x.y" },
+		"origin":           func(s *command.LoadedState) { s.Copies[0].Position.Origin = "a b" },
+		"position":         func(s *command.LoadedState) { s.Copies[0].Position.Through = math.MaxUint64 },
+		"many IDs":         func(s *command.LoadedState) { s.IDs = slices.Repeat([]command.LoadedID{{ID: "x"}}, maxBackupIDs+1) },
+	} {
+		if err := read(change); !errors.Is(err, errStateDamaged) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestRestore_LargeMessagesTakeTurns(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newBackupRig(t, t.TempDir())
+		backup := func(name string, size int) *transfertest.Backup {
+			var data strings.Builder
+			w := must(natsformat.NewSnapshotWriter(&data, natsformat.State{}, nil))
+			must(0, errors.Join(w.Write(&natsformat.Message{Sequence: 1, Subject: "a", Data: make([]byte, size)}), w.Close()))
+			return &transfertest.Backup{Config: api.StreamConfig{Name: name}, Data: []byte(data.String())}
+		}
+		budget, large := r.e.frontend.restorer.budget, backup("LARGE", natsformat.MediumMessage)
+		budget.long <- struct{}{} // another restore has the turn
+		_, err := (&transfertest.Backup{Config: large.Config, Data: large.Data[:len(large.Data)-1]}).Restore(r.nc)
+		expectRefusal(t, err, api.ErrStreamRestore)
+		r.expectNoTrace()
+
+		done := make(chan *api.StreamInfo, 1)
+		go func() { done <- must(large.Restore(r.nc)) }()
+		must(backup("MEDIUM", 2<<20).Restore(r.nc))
+		if synctest.Wait(); len(done) > 0 {
+			t.Error("a large message has not waited for its turn")
+		}
+		<-budget.long
+		if st := (<-done).State; st.Bytes < natsformat.MediumMessage {
+			t.Errorf("restored %+v", st)
+		}
+
+		synctest.Wait()
+		for range maxRestores { // no earlier restore has kept its place
+			budget.running <- struct{}{}
+		}
+		if _, err := backup("MORE", 1).Restore(r.nc); err == nil || !strings.Contains(err.Error(), "already runs") {
+			t.Errorf("a restore beyond the server's limit got %v", err)
+		}
+		time.Sleep(transfer.Patience)
+		if n := budget.queued.Load(); n != 0 || len(budget.short)+len(budget.long) > 0 {
+			t.Errorf("%d bytes or a turn remain", n)
+		}
+	})
+}
+
+func TestRestore_ConvertsRetainedMessages(t *testing.T) {
+	flags := func(value string) []byte { return wire.AppendHeader(nil, "Nmqtt-RFlags", value) }
+	for _, c := range []struct {
+		header     []byte
+		data, want string
+	}{
+		{flags("3"), "on", "a.b 1 on"},
+		{flags("d"), "on", "a.b 2 on"},
+		{flags("-1"), "", "a.b 0 "},
+		{nil, `{"msg":"b24=","flags":3}`, "a.b 1 on"},
+		{flags("7"), "on", ""},
+		{nil, "on", ""},
+	} {
+		got := ""
+		if m := convertRetained(&natsformat.Message{Subject: natsRetainedPrefix + "a.b", Header: c.header, Data: []byte(c.data)}); m != nil {
+			qos, _ := wire.HeaderValue(m.Header, "Nmqtt-Pub")
+			got = fmt.Sprintf("%s %s %s", m.Subject, qos, m.Data)
+		}
+		if got != c.want {
+			t.Errorf("%q %q: got %q, want %q", c.header, c.data, got, c.want)
+		}
+	}
+}

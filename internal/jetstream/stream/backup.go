@@ -1,0 +1,138 @@
+package stream
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// This file has the state that a stream's messages do not show: what a backup takes of it, and how a
+// restore applies it.
+
+// KeyLineage is the store key of a restored or imported stream's [command.Lineage].
+const KeyLineage = "lineage"
+
+// Lineage returns what the stream has inherited. The result is immutable.
+func (m *Machine) Lineage() *command.Lineage { return cmp.Or(m.lineage, new(command.Lineage)) }
+
+// Backup returns the state beside the messages and the edges' positions, without the lineage. It has
+// at most the newest maxIDs entries of the duplicate window. wall and aged are the current times.
+func (m *Machine) Backup(maxIDs int, wall, aged int64) *command.LoadedState {
+	s := &command.LoadedState{Epochs: m.Epochs(""), LastID: new(m.lastID)}
+	for key, p := range m.CopyPositions() {
+		if key != AnyOrigin {
+			s.Copies = append(s.Copies, command.LoadedCopy{Key: key, Position: p, Epochs: m.Epochs(key)})
+		}
+	}
+	if m.cfg.AllowMsgSchedules {
+		s.SchedulesFrom = m.store.State().Last + 1
+	}
+	for _, a := range m.timetable.queues[byWall].list {
+		due := a.due[byWall]
+		if due == never && a.due[byAge] != never {
+			due = a.due[byAge] - (aged - wall)
+		}
+		s.Schedules = append(s.Schedules, command.LoadedSchedule{Seq: a.seq, Fired: a.fired, Due: due})
+	}
+	for _, e := range m.ids.queue[max(m.ids.head, len(m.ids.queue)-maxIDs):] {
+		s.IDs = append(s.IDs, command.LoadedID{ID: e.id, Seq: e.seq, Time: e.time - m.ids.at + m.ids.wall})
+	}
+	for _, span := range m.holds.consumed {
+		for seq := span.First; seq <= span.Last; seq++ {
+			s.Consumed = append(s.Consumed, seq)
+		}
+	}
+	return s
+}
+
+// loadState applies a part of a backup's state. It drops what contradicts the messages.
+func (m *Machine) loadState(c *command.Load) error {
+	s, last := c.State, m.store.State().Last
+	if s.Lineage != nil {
+		m.lineage, m.dirtyConfig = s.Lineage, true
+	}
+	if s.LastID != nil {
+		m.lastID, m.dirtyLastID = *s.LastID, true
+	}
+	if len(s.Epochs) > 0 {
+		m.epochs.set("", s.Epochs)
+	}
+	for _, o := range s.Copies {
+		m.origins.set(o.Key, o.Position)
+		if len(o.Epochs) > 0 {
+			m.epochs.set(o.Key, o.Epochs)
+		}
+	}
+	for _, e := range s.IDs {
+		if e.Seq <= last {
+			m.loadID(c, e.ID, e.Seq, e.Time) // the window is sorted when the stream opens under its name
+		}
+	}
+	for _, seq := range s.Consumed {
+		if m.store.Has(seq) && m.holds.consumed.add(seq) {
+			m.holds.dirty = true
+		}
+	}
+	if !m.cfg.AllowMsgSchedules {
+		return nil
+	}
+	return m.loadTimetable(s)
+}
+
+// loadID enters a message ID that was stored at the given wall clock time into the duplicate window.
+func (m *Machine) loadID(c *command.Load, id string, seq uint64, stored int64) {
+	if age := c.Time - min(max(stored, 0), c.Time); id != "" && age < int64(m.cfg.Duplicates) {
+		m.ids.tick(c.Steady, c.Time)
+		m.ids.prune(m.ids.at - int64(m.cfg.Duplicates))
+		m.ids.add(dedupID(id), seq, c.Steady-age)
+	}
+}
+
+// loadTimetable replaces the due times that were guessed from the messages. Those stay that come from
+// a firing which the backup's timetable does not know.
+func (m *Machine) loadTimetable(s *command.LoadedState) error {
+	t := &m.timetable
+	var guessed []*appointment
+	if s.SchedulesFrom > 0 {
+		guessed = slices.Clone(t.queues[byWall].list)
+	}
+	for _, a := range guessed {
+		if a.fired >= s.SchedulesFrom {
+			continue
+		}
+		t.remove(a)
+		if a.seq >= s.SchedulesFrom {
+			if err := m.enterSchedule(a.seq); err != nil {
+				return err
+			}
+		}
+	}
+	for _, saved := range s.Schedules {
+		if t.bySeq[saved.Seq] != nil {
+			continue
+		}
+		if err := m.enterSchedule(saved.Seq); err != nil {
+			return err
+		}
+		if a := t.bySeq[saved.Seq]; a != nil {
+			a.fired = min(saved.Fired, m.store.State().Last)
+			t.set(a, [2]int64{max(saved.Due, 0), never})
+		}
+	}
+	return nil
+}
+
+// enterSchedule enters the message seq into the timetable, if it is one of the stream's own schedules.
+func (m *Machine) enterSchedule(seq uint64) error {
+	msg, err := m.store.Load(seq)
+	if err == nil && !markedCopied(&msg) {
+		m.addSchedule(&msg, msg.Time, false)
+	}
+	if errors.Is(err, storage.ErrNotFound) {
+		return nil
+	}
+	return err
+}
