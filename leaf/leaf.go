@@ -93,6 +93,7 @@ type Import struct {
 	Filter string // the subjects to copy, or the keys for a key-value bucket; empty means all
 
 	Priority, Schedule string // as in [Export]
+	MaxBytes           int64  // the size at which the copy stops growing; 0: none
 }
 
 // Errors of a [Leaf].
@@ -203,7 +204,7 @@ func addEntries(to *plan.Local, cfg *Config) error {
 		if err != nil {
 			return fmt.Errorf("import %q: %w", i.Stream, err)
 		}
-		to.Imports = append(to.Imports, plan.Import{Stream: i.Stream, Filter: i.Filter, Priority: priority, Schedule: schedule})
+		to.Imports = append(to.Imports, plan.Import{Stream: i.Stream, Filter: i.Filter, Priority: priority, Schedule: schedule, MaxBytes: plan.Volume(i.MaxBytes)})
 	}
 	return errors.Join(plan.ValidateLive(to.Live), plan.ValidateImports(to.Imports))
 }

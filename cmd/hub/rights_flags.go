@@ -20,7 +20,7 @@ type rightsFlags struct {
 	priority                       parsedFlag[plan.Priority]
 	schedule                       parsedFlag[plan.Schedule]
 	rate                           parsedFlag[plan.Rate]
-	monthly                        parsedFlag[plan.Volume]
+	monthly, maxBytes              parsedFlag[plan.Volume]
 	prefix, keep, onFull           string
 	origin, outbox, manage, hubAPI bool
 }
@@ -34,6 +34,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.Var((*listFlag)(&r.down), "down", "`subjects` whose messages go from the hub to the edge as they are published")
 	fl.Var((*listFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
 	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
+	r.maxBytes.define(c, "max-bytes", plan.ParseSize, "`size` at which each of this command's imports stops growing at the edge, such as 100MB; or none")
 	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
 	r.priority.define(c, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
 	r.schedule.define(c, "schedule", plan.ParseSchedule, "local `times` at the edge, such as 22:00-06:00, outside which this command's exports and imports wait; or none")
@@ -62,6 +63,9 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 	}
 	if r.schedule.value != nil && len(r.exports)+len(r.imports) == 0 {
 		return out, usage("--schedule applies to the entries of this command: name those with --export or --import")
+	}
+	if r.maxBytes.value != nil && len(r.imports) == 0 {
+		return out, usage("--max-bytes applies to imports: name those with --import")
 	}
 	out.Exports = r.exports
 	for _, s := range r.up {
@@ -103,6 +107,9 @@ func (r *rightsFlags) invitation() (devices.Rights, error) {
 	for k := range out.Exports {
 		x := &out.Exports[k]
 		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = r.prefix, r.origin, r.keep, r.onFull, r.outbox
+	}
+	for k := range out.Imports {
+		out.Imports[k].MaxBytes = r.maxBytes.orZero()
 	}
 	setPrefix(out.Live, r.prefix)
 	out.SetPriority(r.priority.orZero())

@@ -69,6 +69,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			e.Prefix, e.Keep, e.OnFull = ifGiven(cmd, "prefix", &flags.prefix), ifGiven(cmd, "keep", &flags.keep), ifGiven(cmd, "on-full", &flags.onFull)
 			e.Origin, e.Outbox = ifGiven(cmd, "origin", &flags.origin), ifGiven(cmd, "outbox", &flags.outbox)
 			e.Priority, e.Schedule, e.Rate, e.Monthly = flags.priority.value, flags.schedule.value, flags.rate.value, flags.monthly.value
+			e.MaxBytes = flags.maxBytes.value
 			switch {
 			case e.Prefix != nil && len(e.Entries.Exports)+len(flags.up)+len(flags.down) == 0:
 				return usage("--prefix applies to the entries of this command: name those with --export, --up or --down")

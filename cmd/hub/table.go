@@ -96,7 +96,7 @@ func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
 		}
 	}
 	for i := range e.Imports {
-		add("import "+e.Imports[i].Label(), e.Imports[i].Error)
+		add("import "+e.Imports[i].Label(), e.Imports[i].Problem())
 	}
 	for i := range e.Live {
 		add(e.Live[i].Label(), e.Live[i].Refused)

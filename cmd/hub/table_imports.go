@@ -63,7 +63,7 @@ func writeImports(out io.Writer, now time.Time, edges []fleet.Edge, stream strin
 			cells[5] = "it has not applied its latest plan"
 		}
 		if im := e.Import(stream); im != nil {
-			cells[2], cells[3], cells[5] = im.State(), importLag(now, im), cmp.Or(im.Error, cells[5])
+			cells[2], cells[3], cells[5] = im.State(), importLag(now, im), cmp.Or(im.Problem(), cells[5])
 			if im.Pending > 0 {
 				cells[4] = fleet.Number(im.Pending)
 			}

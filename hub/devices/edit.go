@@ -32,6 +32,8 @@ type Edit struct {
 	Priority *plan.Priority `json:"priority,omitempty"`
 	// Schedule applies to the exports and imports in Entries.
 	Schedule *plan.Schedule `json:"schedule,omitempty"`
+	// MaxBytes applies to the imports in Entries.
+	MaxBytes *plan.Volume `json:"max_bytes,omitempty"`
 
 	Rate    *plan.Rate   `json:"rate,omitempty"`
 	Monthly *plan.Volume `json:"monthly,omitempty"`
@@ -151,10 +153,11 @@ func (e *Edit) add(r, given *Rights) {
 	}
 	for _, i := range given.Imports {
 		if k := slices.IndexFunc(r.Imports, i.Conflicts); k >= 0 {
-			i.Priority, i.Schedule = r.Imports[k].Priority, r.Imports[k].Schedule
+			i.Priority, i.Schedule, i.MaxBytes = r.Imports[k].Priority, r.Imports[k].Schedule, r.Imports[k].MaxBytes
 		}
 		override(&i.Priority, e.Priority)
 		override(&i.Schedule, e.Schedule)
+		override(&i.MaxBytes, e.MaxBytes)
 		r.Imports = replace(r.Imports, i, i.Conflicts)
 	}
 	for _, named := range given.Exports {

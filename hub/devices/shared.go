@@ -56,7 +56,9 @@ type SharedOptions struct {
 	// PlansReady returns an error while some node runs an older version that cannot store plans
 	// (edge configurations beyond exports). It may be nil.
 	PlansReady func() error
-	Log        *slog.Logger
+	// BoundsReady is like PlansReady for the max_bytes of imports.
+	BoundsReady func() error
+	Log         *slog.Logger
 }
 
 // replica is a registry's local copy of the shared entries.

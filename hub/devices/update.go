@@ -62,6 +62,9 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 		var changes []Entry
 		for _, t := range matching(all, u.Pattern) {
 			next, err := u.Edit(t)
+			if err == nil {
+				err = b.boundsReady(&next.Plan)
+			}
 			if err == nil && (u.UniqueToken || next.UsesToken(t.Name) && !t.UsesToken(t.Name)) {
 				err = tokens.check(t.Name, &next, true)
 			}
@@ -171,6 +174,14 @@ func (b *Registry) plansReady() error {
 	return b.replica.PlansReady()
 }
 
+// boundsReady is like plansReady for a plan that gives an import max_bytes.
+func (b *Registry) boundsReady(p *plan.Plan) error {
+	if b.replica == nil || b.replica.BoundsReady == nil || !p.BoundsImports() {
+		return nil
+	}
+	return b.replica.BoundsReady()
+}
+
 // newInvitations returns the changes that create invitations, and their secrets.
 func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) (changes []Entry, made []Invited, err error) {
 	all := s.targets(now)
@@ -178,7 +189,7 @@ func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) 
 	changes = s.forget(now)
 	for _, r := range requests {
 		if !r.ExportsOnly() {
-			err = b.plansReady()
+			err = cmp.Or(b.plansReady(), b.boundsReady(&r.Plan))
 		}
 		t := &Target{Name: r.Name, Rights: r.Rights}
 		if err == nil {

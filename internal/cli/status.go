@@ -297,7 +297,7 @@ func ImportText(im *fleet.Import, now time.Time) string {
 	if im.Pending > 0 {
 		text += fmt.Sprintf(", %d pending for its consumers", im.Pending)
 	}
-	if reason := cmp.Or(im.Error, im.Paused); reason != "" {
+	if reason := cmp.Or(im.Problem(), im.Paused); reason != "" {
 		text += ": " + reason
 	}
 	return text

@@ -73,6 +73,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 			{names: []string{"filter"}, accepts: `a subject, or for a bucket a pattern of keys, such as "store-42.>"`, set: nonEmpty(&i.Filter)},
 			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&i.Priority)},
 			scheduleKey(&i.Schedule),
+			{names: []string{"max_bytes"}, accepts: `a size such as "100MB" or "1GiB"`, set: parsedKey(&i.MaxBytes, plan.ParseSize)},
 		}) {
 			return
 		}

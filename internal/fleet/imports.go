@@ -30,6 +30,9 @@ type Import struct {
 	Pending uint64 `json:"pending_msgs,omitempty"`
 	Error   string `json:"error,omitempty"`  // why the import makes no progress
 	Paused  string `json:"paused,omitempty"` // the schedule or budget for which it waits
+	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
+	// the hub's stream was restored or recreated without them.
+	Lost uint64 `json:"lost_msgs,omitempty"`
 }
 
 // Selection returns the stream and the filter.
@@ -61,6 +64,14 @@ func (i *Import) State() string {
 	return "current"
 }
 
+// Problem says why the import needs an operator, or returns "".
+func (i *Import) Problem() string {
+	if i.Error != "" || i.Lost == 0 {
+		return i.Error
+	}
+	return fmt.Sprintf("the hub's stream was restored or recreated without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
+}
+
 // Import returns the edge's import of a stream, or nil.
 func (e *Edge) Import(stream string) *Import {
 	for i := range e.Imports {
@@ -71,11 +82,11 @@ func (e *Edge) Import(stream string) *Import {
 	return nil
 }
 
-// importAdvice returns advice on the edge's first failing import, or "".
+// importAdvice returns advice on the edge's first import that fails or has lost messages, or "".
 func (e *Edge) importAdvice() string {
 	for i := range e.Imports {
-		if im := &e.Imports[i]; im.Error != "" {
-			return fmt.Sprintf("Look at its import of %s: %s.", im.Stream, strings.TrimSuffix(im.Error, "."))
+		if im := &e.Imports[i]; im.Problem() != "" {
+			return fmt.Sprintf("Look at its import of %s: %s.", im.Stream, strings.TrimSuffix(im.Problem(), "."))
 		}
 	}
 	return ""

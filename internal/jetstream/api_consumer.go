@@ -73,6 +73,9 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	if same && !cfg.Sourcing {
 		return r.putDoc(s, name)
 	}
+	if err := s.missingFor(cfg); err != nil && fresh {
+		return nil, err
+	}
 	if fresh && cfg.DeliverSubject != "" {
 		r.answered = svc.Delivery.Hold(name)
 	}

@@ -62,6 +62,11 @@ func (r *request) directFrom(s *Stream) {
 		})
 	default:
 		m, err := s.reader().Find(req)
+		if errors.Is(err, storage.ErrClosed) && s.replica.Config().Import != nil { // a rebuilt import may have replaced s
+			if next, ok := r.front.streams.find(r.acc.Name(), s.Name()); ok {
+				m, err = next.reader().Find(req)
+			}
+		}
 		if err == nil {
 			r.direct(s, &m, req)
 		}
@@ -95,6 +100,8 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 		}
 	case errors.Is(err, storage.ErrNotFound), errors.Is(err, storage.ErrEOF), errors.Is(err, storage.ErrClosed): // the stream was deleted meanwhile
 		r.status(404, "Message Not Found")
+	case errors.Is(err, api.ErrImportIncomplete):
+		r.status(500, api.ImportIncomplete)
 	case isDamaged(err):
 		seq, _ := storage.Damaged(err)
 		r.front.log.Error("a requested message is damaged on disk; delete it to clear the error", "stream", s.replica.ID.String(), "seq", seq, "err", err)

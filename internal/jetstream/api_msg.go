@@ -23,6 +23,9 @@ func (r *request) msgDelete() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := r.checkHistory(s); err != nil {
+		return nil, err
+	}
 	res, err := s.propose((&command.DeleteMsg{Seq: req.Seq, Erase: !req.NoErase}).AppendTo(nil))
 	if err := proposal.Err(res, err); err != nil {
 		return nil, err

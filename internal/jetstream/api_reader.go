@@ -13,6 +13,9 @@ func (s *Stream) reader() *requests.Reader {
 	if s.Replicated() {
 		r.Damage = s.unreadable
 	}
+	if s.replica.Config().Import != nil {
+		r.Missing = s.missing
+	}
 	return r
 }
 

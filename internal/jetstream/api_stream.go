@@ -71,6 +71,9 @@ func (r *request) streamInfo() (any, error) {
 		res.State.Deleted = requests.Deleted(s.replica.Store.Gaps(res.State.FirstSeq, res.State.LastSeq))
 	}
 	if req.SubjectsFilter != "" {
+		if err := s.missing(0); err != nil {
+			return nil, err
+		}
 		totals := map[string]uint64{}
 		s.replica.Store.Subjects(req.SubjectsFilter, func(subject string, st storage.SubjectState) bool {
 			totals[subject] = st.Msgs
@@ -152,6 +155,12 @@ func (r *request) streamPurge() (any, error) {
 	}
 	if err := requests.CheckPurge(&req); err != nil {
 		return nil, err
+	}
+	if err := r.checkHistory(s); err != nil {
+		return nil, err
+	}
+	if kept, err := r.keepsChunks(s, req.Subject); kept || err != nil {
+		return &api.StreamPurgeResponse{Success: true}, err
 	}
 	res, err := s.propose(s.replica.PlanPurge(command.Purge{Subject: req.Subject, Seq: req.Sequence, Keep: req.Keep}).AppendTo(nil))
 	if err := proposal.Err(res, err); err != nil {

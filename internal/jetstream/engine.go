@@ -166,6 +166,7 @@ func newEngine(o Options) *Engine {
 	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.evictor = &evictor{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.reclaimer = newReclaimer(e.maintenance, e.admin)
+	e.housekeeper.whileFull = e.reclaimer.compactWhileFull
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewResponseLimiter(), apiSlots: make(chan struct{}, maxInflight)}
 	e.frontend.restorer = &restorer{admin: e.admin, budget: newRestoreBudget(), lockName: e.replicated.names.lock}
 	return e

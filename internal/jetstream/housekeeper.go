@@ -15,6 +15,8 @@ type housekeeper struct {
 	streams  *streamSet
 	stores   *stores
 	repairer *repairer
+	// whileFull frees space if the disk is full. An error is fatal.
+	whileFull func() error
 }
 
 // run is the housekeeper's loop, which continues until the engine closes. An error that it returns
@@ -89,5 +91,5 @@ func (h *housekeeper) round() error {
 	} else if err != nil {
 		return err
 	}
-	return nil
+	return h.whileFull()
 }

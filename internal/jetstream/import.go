@@ -4,12 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
-	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/subject"
@@ -58,36 +60,6 @@ func (e *Engine) BuildImport(account string, cfg *api.StreamConfig) error {
 	return a.proposeCreate(acc, name, cfg, [16]byte(newUID()), time.Now())
 }
 
-// ImportWriter passes a client's write to an import on to the hub, or refuses it. It reports false
-// if it has done neither, as for a message that came from the hub.
-type ImportWriter func(*broker.Msg) bool
-
-// OnImportWrite registers fn, until cancel is called. fn gets the requests that purge an import or
-// delete one of its messages.
-func (e *Engine) OnImportWrite(fn ImportWriter) (cancel func()) {
-	e.frontend.toHub.Store(&fn)
-	return func() { e.frontend.toHub.CompareAndSwap(&fn, nil) }
-}
-
-// changesImport handles a request that removes messages from an import, and reports whether r was
-// one. typ is the type of r's response.
-func (r *request) changesImport(typ string) bool {
-	if typ != api.TypeStreamPurge && typ != api.TypeMsgDelete {
-		return false
-	}
-	s, ok := r.front.streams.find(r.acc.Name(), r.args[0])
-	if !ok || s.replica.Config().Import == nil {
-		return false
-	}
-	switch toHub := r.front.toHub.Load(); {
-	case s.replica.Config().Mirror.FilterSubject != "":
-		r.respond(typ, nil, api.ErrFilteredImport)
-	case toHub == nil || !(*toHub)(r.msg):
-		r.respond(typ, nil, api.ErrImport)
-	}
-	return true
-}
-
 // predecessor returns the existing imported stream that a newly built import with the configuration
 // cfg will replace, or nil. It fails if one of the edge's own streams has the same name or
 // overlapping subjects. The caller holds mu.
@@ -109,24 +81,50 @@ func (a *admin) predecessor(account string, cfg *api.StreamConfig) (*Stream, err
 	return nil, nil
 }
 
-// SetImportConfig replaces the configuration of an imported stream, unless cfg is the same. cfg
-// must not change the origin stream or the subject filter.
+// SetImportConfig replaces the configuration of an imported stream, except for its [api.ImportState].
+// cfg must not change the origin stream or the subject filter.
 func (s *Stream) SetImportConfig(cfg *api.StreamConfig) error {
-	if requests.SameConfig(s.replica.Config(), cfg) {
+	return s.changeImport(func(own *api.StreamConfig) {
+		cfg.Import.Local = own.Import.Local
+		*own = *cfg
+	})
+}
+
+// changeImport lets change edit a copy of the import's configuration, and stores the result.
+func (s *Stream) changeImport(change func(*api.StreamConfig)) error {
+	s.consumersMu.Lock()
+	defer s.consumersMu.Unlock()
+	return s.changeImportLocked(change)
+}
+
+func (s *Stream) changeImportLocked(change func(*api.StreamConfig)) error {
+	cfg := s.Config()
+	cfg.Import = new(*cfg.Import)
+	change(&cfg)
+	if requests.SameConfig(s.replica.Config(), &cfg) {
 		return nil
 	}
-	b, err := json.Marshal(cfg)
+	svc := s.serving()
+	if svc == nil { // after a swap, the record would reach the stream that has replaced s
+		return errNotSwapped
+	}
+	b, err := json.Marshal(&cfg)
 	if err != nil {
 		return err
 	}
-	return proposal.Err(s.propose((&command.SetConfig{JSON: b}).AppendTo(nil)))
+	return proposal.Err(svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)))
+}
+
+// Continuity says how a rebuilt import relates to the one that it replaces.
+type Continuity struct {
+	Same   bool   // both copy the same stream of the hub, which may have been restored
+	Shared uint64 // the last sequence up to which both have the same history
 }
 
 // SwapImport gives next, an import that was built under a hidden name, its real name. If an older
-// import has that name, it is deleted, and its consumers move to next. shared is the last sequence
-// up to which both streams have the same history. The goroutine that fills next must have no record
-// in flight, and is stopped.
-func (e *Engine) SwapImport(next *Stream, shared uint64) error {
+// import has that name, it is deleted, and its consumers move to next. The goroutine that fills next
+// must have no record in flight, and is stopped.
+func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 	a := e.admin
 	if err := next.replica.Checkpoint(); err != nil { // write most of the data now, before clients have to wait for the swap
 		return err
@@ -137,7 +135,12 @@ func (e *Engine) SwapImport(next *Stream, shared uint64) error {
 	if err != nil {
 		return err
 	}
-	swap := command.StreamSwap{New: uint64(next.replica.Group)}
+	next.consumersMu.Lock()
+	defer next.consumersMu.Unlock()
+	if next.replica.Config().GaveUp() {
+		return api.ErrImportIncomplete
+	}
+	swap, lost := command.StreamSwap{New: uint64(next.replica.Group)}, uint64(0)
 	if old != nil {
 		swap.Old = uint64(old.replica.Group)
 		old.consumersMu.Lock()
@@ -145,7 +148,15 @@ func (e *Engine) SwapImport(next *Stream, shared uint64) error {
 		old.pauseDelivery(true)
 		defer old.pauseDelivery(false)
 	}
-	if err := a.moveConsumers(old, next, shared); err != nil {
+	if err := a.order.Commit(); err != nil { // wait until the last records of the old stream's consumers are applied
+		return err
+	}
+	if old != nil {
+		if lost, err = next.inherit(old, c); err != nil {
+			return err
+		}
+	}
+	if err := a.moveConsumers(old, next, c.Shared); err != nil {
 		return err
 	}
 	if err := next.replica.Checkpoint(); err != nil { // checkpoint again, because applySwap reopens the stream from its store
@@ -157,7 +168,67 @@ func (e *Engine) SwapImport(next *Stream, shared uint64) error {
 	if old == nil {
 		next.acc.StreamAction(api.StreamCreatedSubject, next.replica.Config().Name, api.ActionCreated)
 	}
+	if lost > 0 {
+		a.log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them; publish them again at the hub",
+			"stream", old.replica.ID.String(), "messages", lost, "after_seq", c.Shared)
+	}
 	return nil
+}
+
+// inherit records in a rebuilt import what it takes over from old: the identity that mirrors and
+// sources know, and the number of messages that are lost with old. The caller holds consumersMu.
+func (s *Stream) inherit(old *Stream, c Continuity) (lost uint64, err error) {
+	if lost, err = old.unprocessed(c); err != nil {
+		return 0, err
+	}
+	had := old.replica.Config().Import.Local
+	local := api.ImportState{Lost: had.Lost, LostAt: had.LostAt}
+	if c.Same {
+		local.Identity = old.Identity()
+	}
+	if now := time.Now(); lost > 0 {
+		if now.Sub(time.Unix(local.LostAt, 0)).Abs() > 24*time.Hour {
+			local.Lost = 0
+		}
+		local.Lost, local.LostAt = local.Lost+lost, now.Unix()
+	}
+	return lost, s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local = local })
+}
+
+// unprocessed counts the import's messages after the shared history that a durable consumer or a
+// source has not finished. Without such readers, all that a restore takes from a plain stream count.
+func (s *Stream) unprocessed(c Continuity) (n uint64, _ error) {
+	st := s.State()
+	if c.Shared >= st.Last {
+		return 0, nil
+	}
+	var readers []*consumer.Machine
+	s.replica.Lock()
+	for _, r := range s.replica.Consumers.All() {
+		if cfg := r.Machine.Config(); cfg.Durable != "" || cfg.ForCopy() && s.acc.Listens(cfg.DeliverSubject, cfg.DeliverGroup) {
+			readers = append(readers, r.Machine.Clone())
+		}
+	}
+	s.replica.Unlock()
+	if len(readers) == 0 && (!c.Same || s.replica.Config().ImportsBucket()) {
+		return 0, nil
+	}
+	if s.replica.Config().GaveUp() { // only sequences are left of these messages, so the count may be too high
+		done := st.First - 1
+		for _, r := range readers {
+			done = min(done, r.Finished())
+		}
+		n = st.First - 1 - min(st.First-1, max(done, c.Shared))
+	}
+	err := s.View(func(store storage.Store, _ sync.Locker) error {
+		return storage.RangeIntact(store, c.Shared+1, func(m storage.Message) bool {
+			if len(readers) == 0 || slices.ContainsFunc(readers, func(r *consumer.Machine) bool { return r.Unfinished(m.Seq, m.Subject) }) {
+				n++
+			}
+			return true
+		})
+	})
+	return n, err
 }
 
 // pauseDelivery stops or resumes the consumers. Unlike setPaused, it lets reads continue.
@@ -174,9 +245,6 @@ func (s *Stream) pauseDelivery(paused bool) {
 // key-value watcher would recreate its consumer after the last sequence it saw. If the hub was
 // restored from a backup, that would skip new messages.
 func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
-	if err := a.order.Commit(); err != nil { // wait until the last records of the old stream's consumers are applied
-		return err
-	}
 	var records [][]byte
 	next.replica.Lock()
 	for _, name := range next.replica.Consumers.Names() { // first delete any consumers that an interrupted swap has left in next

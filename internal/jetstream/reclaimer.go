@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
@@ -20,8 +19,8 @@ import (
 // reclaimer makes room for a message that would be refused because of a server limit, an account
 // limit or a full disk. It evicts messages that exports can do without. First it evicts messages
 // that the hub already has, and that remain only because of an export's keep setting. Then it
-// evicts unsent messages from those capture streams (see Placer) whose export has drop_oldest. The
-// publisher waits meanwhile.
+// makes imports give up messages. Last it evicts unsent messages from those capture streams (see
+// Placer) whose export has drop_oldest. The publisher waits meanwhile.
 type reclaimer struct {
 	*maintenance
 	admin    *admin
@@ -36,6 +35,8 @@ type reclaimer struct {
 	// failed holds, for each stream, when an attempt to make room for it last failed. No new
 	// attempt is made for the duration [space.Retry].
 	failed map[storage.GroupID]time.Time
+
+	compactAt time.Time // when compactWhileFull may try again; only the housekeeper uses it
 }
 
 var _ service.Reclaimer = (*reclaimer)(nil)
@@ -49,54 +50,67 @@ func newReclaimer(m *maintenance, a *admin) *reclaimer {
 // evicted. It may wait for the log.
 func (e *Engine) OnPressure(fn func()) (cancel func()) { return e.reclaimer.pressure.add(fn) }
 
-// exporting reports whether any stream may have exported messages that can be evicted.
-func (rc *reclaimer) exporting() bool {
-	return rc.admin.planner.Load() != nil || rc.admin.wantedHolds.Load() != nil
+// hasVictims reports whether any stream may have messages that can be evicted.
+func (rc *reclaimer) hasVictims() bool {
+	return rc.admin.planner.Load() != nil || rc.admin.wantedHolds.Load() != nil || rc.hasImports.Load()
 }
+
+// victimKind says what an eviction from a stream removes. The kinds are in the order of eviction.
+type victimKind int
+
+const (
+	delivered victimKind = iota // messages that the hub already has
+	hiddenImport
+	importedStream
+	importedBucket
+	unsent
+)
+
+func (k victimKind) isImport() bool { return k > delivered && k < unsent }
 
 // victim is a stream from which messages can be evicted to make room.
 type victim struct {
 	*Stream
 	expiry *service.Expiry
-	unsent bool  // the stream has no messages that the hub already has, so an eviction drops unsent ones
-	oldest int64 // the time of the stream's first message
+	kind   victimKind
+	order  int64 // within a kind, the oldest messages and the largest import go first
 }
 
-// victims returns the streams that have evictable messages and for which selected reports true.
-// They are sorted in the order in which to evict from them.
-func (rc *reclaimer) victims(selected func(*replica.Replica) bool) (list []victim) {
+// victims returns the streams that can make room for a message of the stream to, and for which
+// selected reports true. They are sorted in the order in which to evict from them.
+func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica) bool) (list []victim) {
+	// The origin of a mirror or a source keeps the messages that do not fit, so nothing is given up for them.
+	onlyCopies := to.Config().IsCopy() && len(to.Config().Subjects) == 0
 	for _, s := range rc.streams.all() {
 		svc := s.serving()
 		if svc == nil || s.Replicated() || !selected(s.replica) {
 			continue
 		}
-		for _, unsent := range []bool{false, true} {
-			if oldest, ok := svc.Expiry.Spare(unsent); ok {
-				list = append(list, victim{s, svc.Expiry, unsent, oldest})
-				break
-			}
+		if oldest, ok := svc.Expiry.Spare(false); ok {
+			list = append(list, victim{s, svc.Expiry, delivered, oldest})
+		} else if onlyCopies {
+			continue
+		} else if s.replica.Config().Import != nil && s.State().Msgs > 0 {
+			list = append(list, rc.importVictim(s))
+		} else if oldest, ok := svc.Expiry.Spare(true); ok {
+			list = append(list, victim{s, svc.Expiry, unsent, oldest})
 		}
 	}
-	slices.SortFunc(list, func(a, b victim) int {
-		switch {
-		case a.unsent == b.unsent:
-			return cmp.Compare(a.oldest, b.oldest)
-		case a.unsent:
-			return 1
-		}
-		return -1
-	})
+	slices.SortFunc(list, func(a, b victim) int { return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.order, b.order)) })
 	return list
 }
 
 // evict removes about the given number of bytes, and reports whether it has removed anything.
 func (v *victim) evict(bytes uint64) (removed bool) {
+	if v.kind.isImport() && (v.expiry == nil || v.beginGivingUp() != nil) {
+		return false
+	}
 	for before := v.State().Bytes; ; removed = true {
 		freed := before - min(before, v.State().Bytes)
 		if freed >= bytes {
 			return removed
 		}
-		if n, err := v.expiry.Evict(command.Evict{Bytes: bytes - freed, Unsent: v.unsent}); n == 0 || err != nil {
+		if n, err := v.expiry.Evict(command.Evict{Bytes: bytes - freed, Unsent: v.kind == unsent}); n == 0 || err != nil {
 			return removed
 		}
 	}
@@ -110,8 +124,8 @@ const (
 )
 
 // Quota implements [service.Reclaimer].
-func (rc *reclaimer) Quota(account string, memory bool, n int, fits func(freed int64) bool) bool {
-	if !rc.exporting() {
+func (rc *reclaimer) Quota(to *replica.Replica, account string, n int, fits func(freed int64) bool) bool {
+	if !rc.hasVictims() {
 		return false
 	}
 	rc.mu.Lock()
@@ -119,9 +133,9 @@ func (rc *reclaimer) Quota(account string, memory bool, n int, fits func(freed i
 	if !fits(0) {
 		rc.pressure.call()
 	}
-	for !fits(0) {
-		list := rc.victims(func(r *replica.Replica) bool {
-			return r.CountsAsMemory == memory && (account == "" || r.ID.Account == account)
+	for retried := false; !fits(0); {
+		list := rc.victims(to, func(r *replica.Replica) bool {
+			return r.CountsAsMemory == to.CountsAsMemory && (account == "" || r.ID.Account == account)
 		})
 		var most int64
 		for i := range list {
@@ -131,7 +145,10 @@ func (rc *reclaimer) Quota(account string, memory bool, n int, fits func(freed i
 			return fits(0)
 		}
 		if v := &list[0]; !v.evict(uint64(n) + min(v.State().Bytes/aheadPart, maxAhead) + 1) {
-			return false
+			if retried || !v.kind.isImport() {
+				return false
+			}
+			retried = true // a rebuild may just have replaced the import
 		}
 	}
 	return true
@@ -153,7 +170,7 @@ const (
 // Evicting from another stream frees disk space only if all its exported messages are evicted and
 // its file is then compacted.
 func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
-	if !rc.exporting() {
+	if !rc.hasVictims() && (r.Replicated || !rc.space.Full.Load()) {
 		return !rc.space.Full.Load()
 	}
 	rc.mu.Lock()
@@ -167,7 +184,11 @@ func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	}
 	rc.credit, rc.spared = diskStep, nil
 	rc.pressure.call()
-	if err := rc.relieve(r, n); err != nil && !space.IsFull(err) && !rc.life.Closing() {
+	err := rc.relieve(r, n)
+	if err == nil && !passes() {
+		err = rc.reuse(r, n)
+	}
+	if err != nil && !space.IsFull(err) && !rc.life.Closing() {
 		rc.log.Error("room for new messages cannot be made", "stream", r.ID.String(), "err", rc.fatal(err))
 	}
 	if passes() {
@@ -180,8 +201,10 @@ func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 
 // relieve makes room on the disk for the next messages of a stream.
 func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
-	onDisk := func(o *replica.Replica) bool { return !o.Memory && !o.Repairing() }
-	if len(rc.victims(onDisk)) == 0 {
+	onDisk := func(o *replica.Replica) bool {
+		return !o.Memory && !o.Repairing() && (o.Config().Import == nil || rc.fileSize(o)+o.Store.TableBytes() >= minDiskGain)
+	}
+	if len(rc.victims(r, onDisk)) == 0 {
 		return nil
 	}
 	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil { // checkpointAll also trims the log
@@ -191,21 +214,25 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	if rc.free() < diskLow/2 { // the disk has kept filling despite earlier evictions, so free twice as much
 		want *= 2
 	}
-	list := rc.victims(onDisk)
+	list := rc.victims(r, onDisk)
 	own := slices.IndexFunc(list, func(v victim) bool { return v.replica == r })
+	enough := int64(diskLow / 2)
 	for i := range list {
 		v := &list[i]
 		// If the stream that needs room has messages that the hub already has, evict those and
 		// leave the other streams alone, unless the disk is already full.
-		reuses := own >= 0 && !list[own].unsent && !rc.space.Full.Load()
-		if v.unsent || reuses || rc.free() >= diskLow+int64(n) {
+		reuses := own >= 0 && list[own].kind == delivered && !rc.space.Full.Load()
+		if v.kind == unsent || reuses || rc.free() >= diskLow+int64(n) {
 			break
 		}
 		if err := rc.shrink(v); err != nil {
 			return err
 		}
+		if v.kind.isImport() { // whatever an import has freed must benefit this very message
+			enough = 0
+		}
 	}
-	if rc.space.Full.Load() && rc.space.Tight() == nil && rc.free() >= diskLow/2 {
+	if rc.space.Full.Load() && rc.space.Tight() == nil && rc.free() >= enough {
 		rc.space.Found()
 	}
 	if own < 0 || rc.free() >= diskLow+int64(n) {
@@ -239,42 +266,22 @@ func (rc *reclaimer) recycle(v *victim, want int64) error {
 	return nil
 }
 
-// shrink evicts all of a stream's messages that the hub already has, and compacts its file if the
+// shrink evicts all of a stream's messages that the hub has too, and compacts its file if the
 // disk has space for the new file.
 func (rc *reclaimer) shrink(v *victim) error {
 	v.evict(math.MaxUint64)
 	w, saved, err := rc.save(v)
-	if !saved || w.File-w.After < space.LowWater {
+	if !saved || w.File-w.After < space.LowWater && !v.kind.isImport() {
 		return err
 	}
-	if free, err := rc.space.Free(); err == nil && w.After+w.After/4 > free {
-		return nil
-	}
-	err = v.replica.File().With(func(b filestore.Backing) error {
-		m, ok := b.(filestore.Maintainable)
-		if !ok {
-			return nil
-		}
-		// A compaction normally leaves part of the free disk space untouched. This one may use all
-		// of it, because its purpose is to free space.
-		_, err := m.Compact(rc.life.Context(), msgstore.CompactOptions{BytesPerSecond: -1, Free: func(string) (int64, error) { return math.MaxInt64, nil }})
-		return err
-	})
-	if errors.Is(err, msgstore.ErrPostponed) {
-		return nil
-	}
-	return rc.repairer.contain(v.replica, err)
+	_, err = rc.compactNow(v.replica, w)
+	return err
 }
 
 // save checkpoints a stream and returns how much of its file is unused.
 func (rc *reclaimer) save(v *victim) (w msgstore.Waste, saved bool, err error) {
 	if err = v.replica.Checkpoint(); err == nil {
-		err = v.replica.File().With(func(b filestore.Backing) (err error) {
-			if m, ok := b.(filestore.Maintainable); ok {
-				w, err = m.Waste()
-			}
-			return err
-		})
+		w, err = waste(v.replica)
 	}
 	return w, err == nil, rc.repairer.contain(v.replica, err)
 }

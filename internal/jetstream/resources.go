@@ -50,6 +50,7 @@ type resources struct {
 	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) bool] // see Engine.OnExport
 	mqtt          atomic.Pointer[session.Options]                                   // see Engine.ServeSessions
 	retainedState retainedState
+	hasImports    atomic.Bool // an import has been opened since the start
 
 	// Opened by recovery.
 	meta  *metadb.DB

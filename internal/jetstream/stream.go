@@ -64,6 +64,9 @@ func (env *streamEnv) openStream(in *replica.Env, rec *catalog.Record, store sto
 	if err != nil {
 		return nil, err
 	}
+	if rec.Config.Import != nil {
+		env.hasImports.Store(true)
+	}
 	if !r.Memory {
 		env.checkpointer.Count(r.Table())
 	}

@@ -34,7 +34,13 @@ func (e *Engine) BrokerAccount(name string) *broker.Account { return e.accounts.
 // same name. A restored or imported stream inherits it.
 func (s *Stream) Identity() string { return cmp.Or(s.replica.Lineage.Identity, s.ownIdentity()) }
 
-func (s *Stream) ownIdentity() string { return api.ShortHash(string(s.replica.UID[:])) }
+// ownIdentity derives from the UID. A rebuilt import has that of the import which it continues.
+func (s *Stream) ownIdentity() string {
+	if im := s.replica.Config().Import; im != nil && im.Local.Identity != "" {
+		return im.Local.Identity
+	}
+	return api.ShortHash(string(s.replica.UID[:]))
+}
 
 // CopyStatus describes the progress of a mirror or a source.
 type CopyStatus = service.CopyStatus

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/replica"
 	"petiole/storage"
 )
 
@@ -53,3 +54,12 @@ func (s *Stream) AwaitDurable() error {
 // SharedConfig returns the current configuration, which the caller must not modify. Each change
 // yields a new pointer. SharedConfig takes no lock.
 func (s *Stream) SharedConfig() *api.StreamConfig { return s.replica.Config() }
+
+// Matches counts the messages that match a filter. Its methods need the lock that View passes on.
+type Matches = replica.Matches
+
+// CountMatches starts counting the messages that match filter, until the result is released.
+func (s *Stream) CountMatches(filter string) *Matches { return s.replica.CountMatches(filter) }
+
+// Lineage returns what the stream has inherited through restores. The caller must not modify it.
+func (s *Stream) Lineage() *command.Lineage { return s.replica.Lineage }

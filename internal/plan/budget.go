@@ -89,6 +89,15 @@ func perSecond(rest string, optional bool) bool {
 // ParseVolume parses a volume such as "100MB" or "1,5 GB". As in a provider's tariff, a megabyte
 // has 1,000,000 bytes. "none" gives 0.
 func ParseVolume(text string) (Volume, error) {
+	v, err := ParseSize(text)
+	if err != nil {
+		return 0, err
+	}
+	return v, Budget{Monthly: v}.Validate()
+}
+
+// ParseSize is like ParseVolume, but accepts any number of bytes.
+func ParseSize(text string) (Volume, error) {
 	n, unit, err := parseAmount(text)
 	if err != nil || n == 0 {
 		return 0, err
@@ -99,8 +108,7 @@ func ParseVolume(text string) (Volume, error) {
 	case name != "" && name != "b" && name != "byte" && name != "bytes":
 		return 0, errors.New(`its unit is unknown; write "100MB" or "1.5GB"`)
 	}
-	v := Volume(max(1, min(math.Round(n), 2*maxAmount)))
-	return v, Budget{Monthly: v}.Validate()
+	return Volume(max(1, min(math.Round(n), 2*maxAmount))), nil
 }
 
 var amount = regexp.MustCompile(`^(\d{1,18})(?:[.,](\d{1,9}))?[\s\x{a0}\x{202f}]*(?:([kmgtKMGT])([iI]?))?([A-Za-z/]*)$`)

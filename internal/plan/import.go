@@ -21,6 +21,7 @@ type Import struct {
 	Filter   string   `json:"filter,omitempty"`
 	Priority Priority `json:"priority,omitempty"`
 	Schedule Schedule `json:"schedule,omitempty"`
+	MaxBytes Volume   `json:"max_bytes,omitempty"` // the size at which the copy stops growing; 0: none
 }
 
 // ParseImport splits "STREAM" or "STREAM:FILTER". It does not validate the parts, because they may
@@ -70,6 +71,8 @@ func (i Import) Validate() error {
 	switch {
 	case i.Stream == BucketPrefix:
 		return errors.New("the bucket's name is missing")
+	case i.MaxBytes < 0:
+		return errors.New("max_bytes is negative")
 	case i.Filter == "":
 	case strings.HasPrefix(i.Stream, objectPrefix):
 		return errors.New("an object store takes no filter")

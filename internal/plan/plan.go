@@ -51,6 +51,11 @@ func (p *Plan) OnlyExports() bool {
 		!slices.ContainsFunc(p.Exports, func(x Export) bool { return x.Priority != Normal || x.Schedule != "" })
 }
 
+// BoundsImports reports whether an import has max_bytes.
+func (p *Plan) BoundsImports() bool {
+	return slices.ContainsFunc(p.Imports, func(i Import) bool { return i.MaxBytes != 0 })
+}
+
 // SetSchedule gives all exports and imports that schedule.
 func (p *Plan) SetSchedule(s Schedule) {
 	for i := range p.Exports {

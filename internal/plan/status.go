@@ -44,7 +44,7 @@ func (p *Plan) Lines() (lines []string) {
 		add("export "+x.String(), value("prefix", x.Prefix), flag("origin", x.Origin), value("keep", x.Keep), value("on_full", x.OnFull), flag("outbox", x.Outbox), value("priority", string(x.Priority)), value("schedule", string(x.Schedule)))
 	}
 	for _, i := range p.Imports {
-		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)))
+		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)), flag("max_bytes "+i.MaxBytes.String(), i.MaxBytes != 0))
 	}
 	for _, l := range p.Live {
 		add(l.String(), value("prefix", l.Prefix), value("priority", string(l.Priority)))

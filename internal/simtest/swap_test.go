@@ -108,7 +108,7 @@ func (im *importer) swap() error {
 	if !ok {
 		im.t.Fatal("the hidden import is gone")
 	}
-	return im.e.SwapImport(next, sharedHistory)
+	return im.e.SwapImport(next, jetstream.Continuity{Same: true, Shared: sharedHistory})
 }
 
 // history returns what clients see in the import.

@@ -40,7 +40,7 @@ const (
 	worthMin  = 8 << 20
 	worthPart = 4
 	// spareRoom is the disk space that must remain free while a compaction has both the old and the
-	// new file on disk.
+	// new file on disk. A small new file is soon written, so it leaves only twice its size.
 	spareRoom = 64 << 20
 	// indexSlice is the number of index bytes copied and synced at once. A longer sync would delay
 	// the log's syncs.
@@ -133,7 +133,7 @@ func (i Info) Waste() Waste {
 }
 
 // Need returns the free disk space that Compact requires.
-func (w Waste) Need() int64 { return w.After + w.After/4 + spareRoom }
+func (w Waste) Need() int64 { return w.After + w.After/4 + min(max(2*w.After, 1<<20), spareRoom) }
 
 // estimate computes Free, After and Worth from the sizes and the state.
 func (w *Waste) estimate(st storage.State, last *compacted) {

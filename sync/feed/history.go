@@ -1,9 +1,12 @@
 package feed
 
 import (
+	"bytes"
+	"fmt"
 	"slices"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/requests"
 	"petiole/storage"
 )
 
@@ -38,11 +41,12 @@ func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bo
 }
 
 // shared returns the last sequence up to which the edge's copy and the hub's stream have the same
-// history, or 0 if they share none. An epoch is a period in which one hub node serves the stream
+// history. found is false if they have no epoch in common.
+// An epoch is a period in which one hub node serves the stream
 // without interruption. shared finds the newest epoch that is in both lists, and returns the lower
 // of the two sequences at which it ends. The edge's last epoch ends at through, and the hub's at
 // last.
-func shared(own []command.Epoch, through uint64, hubs []command.Epoch, last uint64) uint64 {
+func shared(own []command.Epoch, through uint64, hubs []command.Epoch, last uint64) (_ uint64, found bool) {
 	end := func(list []command.Epoch, i int, last uint64) uint64 {
 		if i+1 < len(list) {
 			return min(list[i+1].Last, last)
@@ -51,8 +55,42 @@ func shared(own []command.Epoch, through uint64, hubs []command.Epoch, last uint
 	}
 	for i := len(own) - 1; i >= 0; i-- {
 		if k := indexOf(hubs, own[i].ID); k >= 0 {
-			return min(end(own, i, through), end(hubs, k, last))
+			return min(end(own, i, through), end(hubs, k, last)), true
 		}
 	}
-	return 0
+	return 0, false
+}
+
+// sharedMessages is like shared for a stream from a backup that has no epochs. It compares the
+// messages of the old import and the new one, and returns the last sequence at which they agree
+// before they first differ. A message's timestamp tells it from any other.
+func sharedMessages(was, is storage.Store) (through uint64, _ error) {
+	st := was.State()
+	err := is.Range(st.First, func(m storage.Message) bool {
+		old, err := was.Load(m.Seq)
+		if err != nil { // the old import had another filter, or the hub had removed the message
+			return m.Seq < st.Last
+		}
+		same := old.Time == m.Time && old.Subject == m.Subject && bytes.Equal(old.Data, m.Data)
+		if same {
+			through = m.Seq
+		}
+		return same
+	})
+	return through, err
+}
+
+// sharedByTime is like shared for a mirror or a source, whose newest message has the mark newest.
+// If the hub's stream has another identity, only that very message proves a common history.
+func sharedByTime(store storage.Store, l *command.Lineage, newest command.CopyMark, sameOrigin bool) uint64 {
+	if m, err := store.Load(newest.Seq); err == nil && m.Time == newest.Time {
+		return newest.Seq
+	}
+	if !sameOrigin {
+		return 0
+	}
+	if through, restored := requests.Restored(fmt.Append(nil, newest.Seq, newest.Time), store, l); restored {
+		return through
+	}
+	return min(newest.Seq, max(store.SeqAtTime(newest.Time+1), 1)-1)
 }

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/plan"
+	"petiole/storage"
 	"petiole/sync/carrier"
 )
 
@@ -44,10 +46,20 @@ func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
 }
 
 // usable reports whether the local stream st can keep serving as the import im: it must be an
-// import with the same filter, and must not be marked for a rebuild. The caller holds mu.
+// import with the same filter, and must neither have given up messages nor be marked for a rebuild.
+// The caller holds mu.
 func (e *Edge) usable(st *jetstream.Stream, im plan.Import) bool {
 	cfg := st.SharedConfig()
-	return cfg.Import != nil && (cfg.Mirror.FilterSubject == im.Subject() || planted(oldFilter)) && e.importOf(im.Stream).invalid != st.UID()
+	return cfg.Import != nil && !cfg.GaveUp() && (cfg.Mirror.FilterSubject == im.Subject() || planted(oldFilter)) && e.importOf(im.Stream).invalid != st.UID()
+}
+
+// MaxBytes returns the max_bytes of an import, or 0.
+func (e *Edge) MaxBytes(stream string) int64 {
+	settings, _, _ := e.state()
+	if i := slices.IndexFunc(settings.Imports, func(im plan.Import) bool { return im.Stream == stream }); i >= 0 {
+		return int64(settings.Imports[i].MaxBytes)
+	}
+	return 0
 }
 
 // DeleteImports deletes all imports of an edge that no longer has a hub.
@@ -210,15 +222,43 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 		return context.Cause(f.ctx)
 	}
 	_, old := e.streams(f.stream.Account(), cfg.Name)
-	if !f.batch.current && (old != nil || cfg.ImportsBucket()) {
+	if !f.batch.current && !usefulEarly(cfg, old, f.batch.through) {
 		return nil
 	}
-	var common uint64
+	var common jetstream.Continuity
 	if old != nil && old.SharedConfig().Import != nil {
-		src := old.SharedConfig().Mirror
-		common = shared(old.OriginEpochs(src), old.CopyPosition(src).Through, f.epochs, f.batch.through)
+		var err error
+		if common, err = f.continuity(old); err != nil {
+			return err
+		}
 	}
 	return cmp.Or(e.o.Engine.SwapImport(f.stream, common), errAgain)
+}
+
+// usefulEarly reports whether a hidden import that has only come through the given sequence serves
+// clients better than old, which may be nil.
+func usefulEarly(cfg *api.StreamConfig, old *jetstream.Stream, through uint64) bool {
+	if old == nil {
+		return !cfg.ImportsBucket()
+	}
+	return old.SharedConfig().GaveUp() && !cfg.ImportsKeys() && through >= old.State().Last
+}
+
+// continuity returns how much of the history of old the hidden import of f continues.
+func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, err error) {
+	src := old.SharedConfig().Mirror
+	pos := old.CopyPosition(src)
+	var found bool
+	if c.Shared, found = shared(old.OriginEpochs(src), pos.Through, f.epochs, f.batch.through); !found {
+		err = old.View(func(was storage.Store, _ sync.Locker) error {
+			return f.local(func(is storage.Store) (err error) {
+				c.Shared, err = sharedMessages(was, is)
+				return err
+			})
+		})
+	}
+	c.Same = found || c.Shared > 0 || pos.Origin == f.origin
+	return c, err
 }
 
 // setArriving records that a frame of the feed f has begun to arrive, or has arrived.
@@ -276,7 +316,13 @@ type Status struct {
 	CurrentAt time.Time `json:"current_at,omitzero"`
 	Error     string    `json:"error,omitempty"`  // why the import makes no progress
 	Paused    string    `json:"paused,omitempty"` // the schedule or budget for which it waits
+	// Lost is the number of unprocessed messages that a rebuild has dropped within the last day,
+	// because the hub no longer had them.
+	Lost uint64 `json:"lost,omitempty"`
 }
+
+// lossShown is how long the status shows the messages that a rebuild has lost.
+const lossShown = 24 * time.Hour
 
 // Status describes the imports, in the order of the settings.
 func (e *Edge) Status() (list []Status) {
@@ -321,6 +367,15 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		c := st.Copies()[0]
 		if s.Lag = c.Lag; c.Error != nil {
 			s.Error = c.Error.Description
+		}
+	}
+	if visible != nil {
+		local := visible.SharedConfig().Import.Local
+		if local.GaveUp {
+			s.Error = api.ImportIncomplete
+		}
+		if time.Since(time.Unix(local.LostAt, 0)).Abs() < lossShown {
+			s.Lost = local.Lost
 		}
 	}
 	switch s.CurrentAt = state.equalAt; {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync"
 
+	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
@@ -16,9 +17,32 @@ const batchMsgs = 2048
 type query struct {
 	filter       storage.Filter
 	after        uint64
-	size         int  // target size in bytes; the message that reaches it is the last one in the batch
-	isImport     bool // the batch is for an import, so it must also carry the data from which the edge infers removals
-	removalsOnly bool // see want.RemovalsOnly
+	size         int                // target size in bytes; the message that reaches it is the last one in the batch
+	isImport     bool               // the batch is for an import, so it must also carry the data from which the edge infers removals
+	removalsOnly bool               // see want.RemovalsOnly
+	matches      *jetstream.Matches // counts the messages within an import's filter; may be nil
+}
+
+// prepareCount makes count quick, by warming the store's cache of matching subjects if count will
+// need it. The caller does not hold the lock.
+func (q *query) prepareCount(store storage.Store, lock sync.Locker) {
+	known := false
+	if q.matches != nil {
+		lock.Lock()
+		known = q.matches.KnownLocked()
+		lock.Unlock()
+	}
+	if !known {
+		store.NumPending(q.filter, 0)
+	}
+}
+
+// count returns the number of messages within the filter. The caller holds the lock.
+func (q *query) count(store storage.Store) uint64 {
+	if q.matches != nil {
+		return q.matches.CountLocked()
+	}
+	return store.NumPending(q.filter, 0)
 }
 
 // readChanges reads a batch from the hub's stream. It reads most messages without holding the
@@ -50,7 +74,7 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 		return nil, err
 	}
 	if q.isImport && !full() {
-		store.NumPending(q.filter, 0) // warm the store's cache of matching subjects, so that the same call under the lock is quick
+		q.prepareCount(store, lock)
 	}
 	err := func() error {
 		lock.Lock()
@@ -68,7 +92,7 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 			}
 		}
 		if c.first, c.bytes = st.First, st.Bytes; c.current {
-			c.count = store.NumPending(q.filter, 0)
+			c.count = q.count(store)
 		}
 		return nil
 	}()
@@ -80,13 +104,13 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 
 // readRemovals returns a batch that describes the hub's stream up to the edge's position.
 func readRemovals(store storage.Store, lock sync.Locker, q *query) *changes {
-	store.NumPending(q.filter, 0) // warm the store's cache, as readChanges does
+	q.prepareCount(store, lock)
 	lock.Lock()
 	defer lock.Unlock()
 	st := store.State()
 	c := &changes{version: command.Version(&st), through: q.after, current: true, first: st.First, bytes: st.Bytes}
 	c.pending = store.NumPending(q.filter, q.after+1)
-	c.count = store.NumPending(q.filter, 0) - c.pending
+	c.count = q.count(store) - c.pending
 	return c
 }
 

@@ -25,13 +25,13 @@ const (
 	// hub has removed.
 	searchEvery = 5 * time.Second
 	// slowSlack is a margin in bytes. An import that lags behind normally removes no old messages
-	// until it has caught up. It removes them early once it is larger than twice the hub's stream
+	// until it has caught up. One without keys removes them once it is larger than twice the hub's stream
 	// plus this margin.
 	slowSlack = 1 << 20
 )
 
-// errSlowLine is reported while an import lags so far behind that it must remove old messages
-// before their replacements have arrived.
+// errSlowLine is reported while an import lags so far behind that it removes old messages before it
+// has caught up.
 var errSlowLine = errors.New("the line is too slow for the stream's changes, so the import lacks messages: filter the import, or use a faster line")
 
 // edgeFeed is the edge's end of one feed, and implements [origin.Feed]. It has no goroutine of its
@@ -53,10 +53,11 @@ type edgeFeed struct {
 
 	lane      *frame.Reader
 	origin    string
-	epochs    []command.Epoch // the hub's list of the stream's epochs (periods in which one node served it without interruption)
-	newEpochs bool            // the list in epochs differs from the stored one, and must be stored with the next batch
-	batch     *changes        // the last batch, without its messages
-	refused   bool            // the hub has ended the feed with an error
+	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
+	newEpochs bool             // the list in epochs differs from the stored one, and must be stored with the next batch
+	batch     *changes         // the last batch, without its messages
+	newest    command.CopyMark // the last message that has arrived
+	refused   bool             // the hub has ended the feed with an error
 
 	mu        sync.Mutex // guards the fields below, which a timer uses too
 	search    search
@@ -74,6 +75,9 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	w := &want{
 		Stream: src.Name, Filters: src.Filters(), Import: f.isImport, Building: f.stream.Hidden() || !pos.Started(),
 		Origin: pos.Origin, Through: pos.Through, Epoch: pos.Epoch, Version: pos.Version, RemovalsOnly: req.RemovalsOnly,
+	}
+	if f.newest = pos.Newest; !f.isImport {
+		w.NewestSeq, w.NewestTime = pos.Newest.Seq, pos.Newest.Time
 	}
 	if !pos.Started() {
 		w.StartSeq, w.StartTime = src.OptStartSeq, src.OptStartTime
@@ -124,10 +128,13 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		return e.rebuild(f, "the hub's stream was recreated or restored")
 	}
 	resume := command.CopyPosition{Origin: g.Origin, Epoch: epochs[len(epochs)-1].ID}
-	if g.Origin == pos.Origin {
-		if resume.Through = shared(known, pos.Through, epochs, g.Last); len(known) == 0 {
-			resume.Through = min(pos.Through, g.Last)
-		}
+	switch through, found := shared(known, pos.Through, epochs, g.Last); {
+	case found:
+		resume.Through = through
+	case g.Origin == pos.Origin && len(known) == 0 && g.Shared == 0:
+		resume.Through = min(pos.Through, g.Last)
+	default:
+		resume.Through = min(pos.Through, g.Shared)
 	}
 	return &origin.DivergedError{Resume: resume}
 }
@@ -187,8 +194,12 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 		case err != nil:
 		case t == typeChanges:
 			var c *changes
-			if c, err = decodeChanges(content); err == nil {
-				return f.toBatch(c), nil
+			if c, err = decodeChanges(content); err != nil {
+				break
+			}
+			b := f.toBatch(c)
+			if err = f.markPartial(b); err == nil {
+				return b, nil
 			}
 		case t == typeGrant:
 			var g *grant
@@ -229,7 +240,10 @@ func (f *edgeFeed) onCheck(content []byte) error {
 func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	b := &origin.Batch{Pending: c.pending, Repeatable: true}
 	b.Msgs, c.msgs, f.batch = c.msgs, nil, c
-	b.To = command.CopyPosition{Origin: f.origin, Through: c.through, Epoch: f.epochs[len(f.epochs)-1].ID, Version: c.version}
+	if n := len(b.Msgs); n > 0 {
+		f.newest = command.CopyMark{Seq: b.Msgs[n-1].Seq, Time: b.Msgs[n-1].Time}
+	}
+	b.To = command.CopyPosition{Origin: f.origin, Through: c.through, Epoch: f.epochs[len(f.epochs)-1].ID, Version: c.version, Newest: f.newest}
 	if f.newEpochs {
 		b.Epochs, f.newEpochs = f.epochs, false
 	}
@@ -237,9 +251,12 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 		return b
 	}
 	f.plantOwnLimit(b.Msgs)
+	if f.keepsOldValues() {
+		return b
+	}
 	// The hub may have removed a message because a newer one replaced it, and the newer one may not
 	// have arrived yet. So old messages are removed only with a batch that reaches the hub's last
-	// sequence, unless the import would otherwise grow without bound.
+	// sequence, unless the import has no keys and would otherwise grow without bound.
 	if st := f.stream.State(); c.first > st.First && (c.current || f.overgrown() || planted(earlyFirst)) {
 		b.First = min(c.first, c.through+1)
 	}
@@ -251,10 +268,38 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	return b
 }
 
-// overgrown reports whether the import lags behind and is more than twice as large as the hub's
-// stream.
+// keepsOldValues reports whether a bucket without room ignores the hub's removals. They would cost it
+// keys, and the hub's bucket would still not fit.
+func (f *edgeFeed) keepsOldValues() bool {
+	c, st := f.batch, f.stream.State()
+	if !f.req.RemovalsOnly || c.pending == 0 || st.Msgs == 0 || f.stream.Hidden() || !f.stream.SharedConfig().ImportsBucket() {
+		return false
+	}
+	size := c.bytes
+	if f.req.Source.FilterSubject != "" {
+		size = min(size, (c.count+c.pending)*(st.Bytes/st.Msgs))
+	}
+	return int64(size)-int64(st.Bytes) > f.req.Room()
+}
+
+// markPartial records in the import that b removes old values before their successors have arrived.
+// A reader that misses a key then gets an error.
+func (f *edgeFeed) markPartial(b *origin.Batch) error {
+	if !f.req.RemovalsOnly || b.Pending == 0 || b.First == 0 && len(b.Drop) == 0 || !f.stream.SharedConfig().ImportsKeys() {
+		return nil
+	}
+	return f.stream.SetPartial(true)
+}
+
+// Alive implements [origin.Linked].
+func (f *edgeFeed) Alive() bool {
+	return f.ctx.Err() == nil && f.link.s.Window().Stopped(carrier.BulkUrgency(f.priority)) == nil
+}
+
+// overgrown reports whether an import without keys lags behind and is more than twice as large as the
+// hub's stream.
 func (f *edgeFeed) overgrown() bool {
-	return !f.batch.current && f.stream.State().Bytes/2 > f.batch.bytes+slowSlack/2
+	return !f.batch.current && !f.stream.SharedConfig().ImportsKeys() && f.stream.State().Bytes/2 > f.batch.bytes+slowSlack/2
 }
 
 // Confirm implements [origin.Feed].
@@ -283,7 +328,15 @@ func (f *edgeFeed) compare() error {
 		return f.edge.rebuild(f, errDamaged.Error())
 	}
 	equal := c.current && (have == c.count || planted(noCount))
+	if f.keepsOldValues() {
+		return nil
+	}
 	if !f.req.RemovalsOnly { // otherwise the import lacks the messages after its position
+		if c.current {
+			if err := f.stream.SetPartial(false); err != nil {
+				return err
+			}
+		}
 		if err := f.edge.stored(f, equal); err != nil || !c.current {
 			return err
 		}

@@ -26,6 +26,7 @@ import (
 	"petiole/internal/simnet/simcarrier"
 	"petiole/internal/testwait"
 	"petiole/storage"
+	"petiole/storage/vfs"
 	"petiole/sync/auth"
 	"petiole/sync/link"
 	"petiole/sync/session"
@@ -59,12 +60,35 @@ type rig struct {
 	hubOpts  HubOptions
 
 	edge      *server
+	disk      *smallDisk // the edge's disk; nil for the real one
 	edgeFeeds *Edge
 	edgeLink  *link.Edge
 	settings  *plan.Settings
 	stored    func(*edgeFeed)
 	session   atomic.Pointer[session.Session] // the edge's latest session with the hub
 }
+
+// smallDisk reports the free space of a disk that holds only the files in dir. Writes never fail.
+type smallDisk struct {
+	vfs.FS
+	dir  string
+	size atomic.Int64
+}
+
+func (d *smallDisk) used() (n int64) {
+	_ = filepath.Walk(d.dir, func(_ string, fi os.FileInfo, err error) error { // files come and go meanwhile
+		if err == nil && !fi.IsDir() {
+			n += fi.Size()
+		}
+		return nil
+	})
+	return n
+}
+
+// leave resizes the disk so that the given number of bytes is free.
+func (d *smallDisk) leave(free int64) { d.size.Store(d.used() + free) }
+
+func (d *smallDisk) Free(string) (int64, error) { return max(d.size.Load()-d.used(), 0), nil }
 
 type lockedLog struct {
 	mu   sync.Mutex
@@ -145,7 +169,12 @@ func (r *rig) logger(name string) *slog.Logger {
 func (r *rig) startServer(name, dir string, sweep int) *server {
 	s := &server{dir: dir}
 	s.broker = must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { s.engine.AfterRead() }}))
-	s.engine = must(jetstream.Open(jetstream.Options{Account: s.broker.Account(), Dir: dir, SegmentSize: 256 << 10, SweepSlice: sweep, Log: r.logger(name)}))
+	o := jetstream.Options{Account: s.broker.Account(), Dir: dir, SegmentSize: 256 << 10, SweepSlice: sweep, Log: r.logger(name)}
+	if name == "edge" && r.disk != nil {
+		o.FS, r.disk.dir = r.disk, dir
+		r.disk.leave(1 << 30)
+	}
+	s.engine = must(jetstream.Open(o))
 	check(s.broker.Start())
 	s.nc = must(nats.Connect("", nats.InProcessServer(s.broker)))
 	s.js = must(natsjs.New(s.nc))

@@ -1,15 +1,24 @@
 package feed
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/accounts"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/plan"
+	"petiole/storage/vfs"
 )
 
 // fill stores a message of 1,000 bytes at the hub for each number from first to last. format makes
@@ -35,7 +44,7 @@ func TestNoRoomBesideTheOldMessages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, r *rig) {
-				r.edge.engine.SetLimits(0, 30_000)
+				r.edge.engine.SetLimits(0, 37_500) // of which an import may use 30,000
 				s := r.stream(natsjs.StreamConfig{})
 				r.publish("s.first=1")
 				r.fill("s.old.%d", 1, 25)
@@ -117,4 +126,222 @@ func TestMaxStreams(t *testing.T) {
 		r.imports("S:s.b")
 		r.expect("S", "2=2")
 	})
+}
+
+// sell stores n messages of 1,000 bytes in the edge's own stream.
+func (r *rig) sell(n int) natsjs.Stream {
+	r.t.Helper()
+	own := must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "OWN", Subjects: []string{"own"}}))
+	for i := range n {
+		if _, err := r.edge.js.Publish(r.ctx, "own", make([]byte, 1000)); err != nil {
+			r.t.Fatalf("sale %d: %v", i, err)
+		}
+	}
+	return own
+}
+
+// incomplete checks that err tells of messages that an import has given up.
+func (r *rig) incomplete(what string, err error) {
+	r.t.Helper()
+	if !strings.Contains(fmt.Sprint(err), api.ImportIncomplete) {
+		r.t.Errorf("%s: got %v", what, err)
+	}
+}
+
+// fetch returns the sequences that a consumer of the edge's stream S delivers now.
+func (r *rig) fetch(name string, most int, ack bool) (seqs []uint64, _ error) {
+	batch := must(must(r.edge.js.Consumer(r.ctx, "S", name)).FetchNoWait(most))
+	for m := range batch.Messages() {
+		if seqs = append(seqs, must(m.Metadata()).Sequence.Stream); ack {
+			check(m.DoubleAck(r.ctx))
+		}
+	}
+	return seqs, batch.Error()
+}
+
+// An import stops before each limit, names it, and continues when the limit is raised.
+func TestImportLeavesRoom(t *testing.T) {
+	for name, limit := range map[string]func(r *rig, bytes int64){
+		"max_file": func(r *rig, bytes int64) { r.edge.engine.SetLimits(0, bytes*5/4) },
+		"account": func(r *rig, bytes int64) {
+			r.edge.engine.SetAccount(accounts.Global, &jetstream.AccountLimits{MaxStore: bytes * 5 / 4})
+		},
+		"max_bytes": func(r *rig, bytes int64) {
+			r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "S", MaxBytes: plan.Volume(bytes)}}})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				r.stream(natsjs.StreamConfig{})
+				r.fill("s.%d", 1, 40)
+				r.imports("S")
+				limit(r, 21_000)
+				r.connect()
+				r.await(Offline, name)
+				r.sell(4)
+				equal(t, "messages", r.edgeFeeds.Status()[0].Messages, 20)
+				limit(r, 50_000)
+				r.awaitEqual("S")
+			})
+		})
+	}
+}
+
+// On a full disk an import gives up its file, and returns when there is room.
+func TestImportYieldsTheDisk(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		for range 5 {
+			r.publish("s.a=" + strings.Repeat("x", 900_000))
+		}
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		own := r.sell(0)
+		check(r.edge.engine.Checkpoint())
+		r.disk.leave(space.Margin - 1<<20)
+		r.publish("s.a=6")
+		r.await(Offline, "the disk")
+		r.disconnect()
+		r.disk.leave(0)
+		for i := range 5 {
+			if _, err := r.edge.js.Publish(r.ctx, "own", make([]byte, 300_000)); err != nil {
+				t.Fatalf("sale %d with %d bytes free: %v", i, must(r.disk.Free("")), err)
+			}
+			time.Sleep(2 * space.Retry)
+		}
+		r.await(Building, api.ImportIncomplete)
+		equal(t, "messages", r.edgeFeeds.Status()[0].Messages, 0)
+		check(own.Purge(r.ctx))
+		r.disk.leave(1 << 30)
+		r.connect()
+		r.awaitEqual("S")
+	}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+}
+
+// An import gives up its oldest messages for the edge's own, and fetches them again. No reader takes
+// them for absent, and each consumer continues where it was, also after a crash.
+func TestImportGivesRoomBack(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.edge.engine.SetLimits(0, 40_000)
+		r.stream(natsjs.StreamConfig{AllowDirect: true})
+		r.fill("s.%d", 1, 30)
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+		for name, done := range map[string]int{"slow": 2, "fast": 25} {
+			must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: name}))
+			must(r.fetch(name, done, true))
+		}
+		must(r.fetch("slow", 1, false))
+		r.sell(20)
+		r.killEdge()
+		r.edge.engine.SetLimits(0, 40_000)
+
+		r.await(Building, api.ImportIncomplete)
+		s := must(r.edge.js.Stream(r.ctx, "S"))
+		_, err := s.GetMsg(r.ctx, 3)
+		r.incomplete("a get", err)
+		_, err = s.GetLastMsgForSubject(r.ctx, "s.3")
+		r.incomplete("a get by subject", err)
+		_, err = s.GetMsg(r.ctx, 1, natsjs.WithGetMsgSubject("s.>"))
+		r.incomplete("a search", err)
+		_, err = s.CreateConsumer(r.ctx, natsjs.ConsumerConfig{Durable: "new"})
+		r.incomplete("a new consumer", err)
+		_, err = r.fetch("slow", 1, true)
+		r.incomplete("a consumer that needs them", err)
+		must(s.GetMsg(r.ctx, 30))
+		equal(t, "a consumer that does not", fmt.Sprint(must(r.fetch("fast", 2, true))), "[26 27]")
+
+		r.connect()
+		time.Sleep(2 * time.Minute)
+		must(s.GetMsg(r.ctx, 30)) // the rest stays while the whole would not fit
+		check(r.edge.js.DeleteStream(r.ctx, "OWN"))
+		r.awaitEqual("S")
+		equal(t, "the slow consumer", fmt.Sprint(must(r.fetch("slow", 3, true))), "[3 4 5]")
+		equal(t, "the fast consumer", fmt.Sprint(must(r.fetch("fast", 9, true))), "[28 29 30]")
+		equal(t, "lost", r.edgeFeeds.Status()[0].Lost, 0)
+	})
+}
+
+// The remedy "filter the import" works, although the old copy has the room that the new one needs.
+func TestFilterOfAFullImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.edge.engine.SetLimits(0, 30_000)
+		r.stream(natsjs.StreamConfig{})
+		r.fill("s.a.%d", 1, 20)
+		r.fill("s.b.%d", 1, 20)
+		r.imports("S")
+		r.connect()
+		r.await(Offline, "filter the import")
+		r.imports("S:s.b.*")
+		r.await(Current, "")
+		r.expect("S", listing(r.hub.messages("S", "s.b.*")))
+	})
+}
+
+// A bucket without room keeps its old values, unless removing them lets it catch up. A key that it has
+// removed early is never "not found".
+func TestFullBucketLosesNoKey(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.edge.engine.SetLimits(0, 15_000)
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
+		r.fill("$KV.B.%d", 1, 11)
+		r.imports("KV_B")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+		kv := must(r.edge.js.KeyValue(r.ctx, "B"))
+		r.fill("$KV.B.more.%d", 1, 5)
+		r.fill("$KV.B.%d", 1, 3)
+		r.connect()
+		time.Sleep(5 * time.Minute)
+		equal(t, "revision while the hub's bucket is too large", must(kv.Get(r.ctx, "1")).Revision(), 1)
+
+		r.disconnect()
+		check(must(r.hub.js.Stream(r.ctx, "KV_B")).Purge(r.ctx, natsjs.WithPurgeSequence(12)))
+		var refusals atomic.Int32
+		r.stored = func(*edgeFeed) {
+			if _, err := kv.Get(r.ctx, "1"); err != nil {
+				r.incomplete("a key", err)
+				refusals.Add(1)
+			}
+		}
+		r.connect()
+		time.Sleep(10 * time.Minute)
+		r.awaitEqual("KV_B")
+		equal(t, "a read has been refused", refusals.Load() > 0, true)
+		if _, err := kv.Get(r.ctx, "4"); !errors.Is(err, natsjs.ErrKeyNotFound) {
+			t.Errorf("a purged key: %v", err)
+		}
+	})
+}
+
+// An edge takes messages again when all the room of its full disk is inside a stream's file.
+func TestRoomInsideAFile(t *testing.T) {
+	for name, ballast := range map[string]bool{"with the ballast": true, "without": false} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				own := r.sell(0)
+				for range 7 {
+					must(r.edge.js.Publish(r.ctx, "own", make([]byte, 900_000)))
+				}
+				check(r.edge.engine.Checkpoint())
+				must(r.edge.js.Publish(r.ctx, "own", nil))
+				check(own.Purge(r.ctx, natsjs.WithPurgeKeep(1)))
+				check(r.edge.engine.Checkpoint())
+				if synctest.Wait(); !ballast {
+					check(os.Remove(filepath.Join(r.edge.dir, "ballast")))
+				}
+				r.disk.leave(0)
+				for _, size := range []int{600_000, 0} {
+					_, _ = r.edge.js.Publish(r.ctx, "own", make([]byte, size)) // the first makes the engine look at the disk
+					time.Sleep(2 * space.Retry)
+				}
+				must(r.edge.js.Publish(r.ctx, "own", nil))
+				equal(t, "the file has shrunk", must(r.disk.Free(r.edge.dir)) > space.LowWater, ballast)
+			}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+		})
+	}
 }

@@ -180,6 +180,10 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	s.version, s.confirmed.through = command.Version(&st), w.Through
 	s.query = query{filter: storage.Filter{Patterns: w.Filters}, after: w.Through, size: s.hub.o.minBatch, isImport: w.Import, removalsOnly: w.RemovalsOnly}
 	if err := s.stream.View(func(store storage.Store, _ sync.Locker) error {
+		if !g.Valid && !w.Import && w.NewestSeq > 0 && w.NewestTime != command.UnknownTime && indexOf(epochs, w.Epoch) < 0 {
+			g.Shared = sharedByTime(store, s.stream.Lineage(), command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}, w.Origin == g.Origin)
+			g.Valid = g.Shared == w.NewestSeq && g.Shared == w.Through && store.Has(g.Shared)
+		}
 		switch {
 		case w.Origin != "" || w.Through > 0:
 		case w.StartSeq > 0:
@@ -211,6 +215,10 @@ func (s *sender) run(ctx context.Context) error {
 			<-ctx.Done() // no batches will follow; wait for the edge to end the feed, so that it reads the response first
 		}
 		return err
+	}
+	if s.req.Import && len(s.req.Filters) == 1 {
+		s.query.matches = s.stream.CountMatches(s.req.Filters[0])
+		defer s.query.matches.Release()
 	}
 	var turnOver <-chan struct{}
 	endTurn := func() {}

@@ -64,6 +64,9 @@ type want struct {
 	Epoch   uint64 `json:"epoch,omitempty"`
 	Version uint64 `json:"version,omitempty"`
 	Known   uint64 `json:"known,omitempty"` // ID of the newest epoch of the stream that the edge knows; the hub sends only later ones
+	// NewestSeq and NewestTime identify the last message that a mirror or a source has copied.
+	NewestSeq  uint64 `json:"newest_seq,omitempty"`
+	NewestTime int64  `json:"newest_time,omitempty"`
 	// If the edge has copied nothing yet (Origin is empty), the feed starts at StartSeq or
 	// StartTime.
 	StartSeq  uint64     `json:"start_seq,omitempty"`
@@ -90,6 +93,9 @@ type grant struct {
 	Epochs []byte `json:"epochs,omitempty"`
 	More   bool   `json:"more,omitempty"`
 	Last   uint64 `json:"last,omitempty"` // the stream's last sequence
+	// Shared is where the histories part, as far as the edge's newest message shows it. The edge uses
+	// it if the epochs do not tell.
+	Shared uint64 `json:"shared,omitempty"`
 }
 
 // decodeGrant decodes a grant frame, and also returns the hub's complete list of the stream's

@@ -1,12 +1,15 @@
 package feed
 
 import (
+	"fmt"
 	"slices"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
+	"petiole/internal/wire"
 )
 
 // writeRoute names a broker handler that passes publishes to the hub.
@@ -70,6 +73,22 @@ func (e *Edge) WhyNoWrite(im plan.Import, subj string) string {
 	return ""
 }
 
+// expectingChunks returns m, unless it is the description of an object. It then returns a copy that
+// the hub stores only if it has all the object's chunks.
+func expectingChunks(m *broker.Msg) *broker.Msg {
+	if !subject.Matches("$O.*.M.>", m.Subject) {
+		return m
+	}
+	o, ok := api.DescribedObject(m.Data)
+	chunks := fmt.Sprintf("$O.%s.C.%s", subject.Token(m.Subject, 1), o.NUID)
+	if !ok || !subject.ValidPublished(chunks) {
+		return m
+	}
+	described := *m
+	described.Header = wire.WithHeader(nil, m.Header, api.HeaderExpectedMsgs, fmt.Sprint(o.Chunks, " ", chunks))
+	return &described
+}
+
 // routeWrites makes the broker's handlers match the imports in s. The handlers that stay miss no
 // message meanwhile.
 func (e *Edge) routeWrites(s *plan.Settings) {
@@ -87,7 +106,7 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 			continue
 		}
 		if sub, err := e.o.Engine.BrokerAccount(r.account).Handle(r.subject, broker.Requests(func(m *broker.Msg) {
-			if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) || !e.o.Write(m) {
+			if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) || !e.o.Write(expectingChunks(m)) {
 				m.Decline()
 			}
 		})); err == nil { // decodeGrant has validated the subject

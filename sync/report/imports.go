@@ -1,14 +1,15 @@
 package report
 
 import (
+	"fmt"
 	"slices"
 
 	"petiole/internal/fleet"
 	"petiole/sync/internal/display"
 )
 
-// The hub itself knows how far each import has come. So an edge reports only the imports that fail
-// or are paused, or whose consumers have messages pending.
+// The hub itself knows how far each import has come. So an edge reports only the imports that fail,
+// are paused or have lost messages, or whose consumers have messages pending.
 
 // maxImports bounds the number of imports in a report.
 const maxImports = 16
@@ -20,16 +21,17 @@ type importReport struct {
 	Pending uint64 `json:"pending,omitempty"`
 	Error   string `json:"error,omitempty"`
 	Paused  string `json:"paused,omitempty"`
+	Lost    uint64 `json:"lost,omitempty"`
 }
 
-// stalled reports whether the import fails or is paused.
-func (r *importReport) stalled() bool { return r.Error != "" || r.Paused != "" }
+// stalled reports whether the import fails, is paused or has lost messages.
+func (r *importReport) stalled() bool { return r.Error != "" || r.Paused != "" || r.Lost > 0 }
 
 // reportImports returns the imports that need a report, the stalled ones first.
 func reportImports(all []fleet.Import) []importReport {
 	var stalled, pending []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused}); r.stalled() {
+		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost}); r.stalled() {
 			stalled = append(stalled, r)
 		} else if r.Pending > 0 {
 			pending = append(pending, r)
@@ -45,7 +47,7 @@ func importsChange(was, is []importReport) int {
 	stalled := func(list []importReport) (streams []string) {
 		for _, r := range list {
 			if r.stalled() {
-				streams = append(streams, r.Stream+r.Paused)
+				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", r.Lost))
 			}
 		}
 		return streams
@@ -63,7 +65,7 @@ func importsChange(was, is []importReport) int {
 // show.
 func acceptImports(list []importReport) (safe []importReport) {
 	for _, r := range list[:min(len(list), maxImports)] {
-		safe = append(safe, importReport{display.Readable(r.Stream), display.Readable(r.Filter), r.Pending, display.Readable(r.Error), display.Readable(r.Paused)})
+		safe = append(safe, importReport{display.Readable(r.Stream), display.Readable(r.Filter), r.Pending, display.Readable(r.Error), display.Readable(r.Paused), r.Lost})
 	}
 	return safe
 }
@@ -78,7 +80,7 @@ func addImports(e *fleet.Edge, reported []importReport) {
 			e.Imports = append(e.Imports, fleet.Import{Stream: r.Stream, Filter: r.Filter})
 			im = &e.Imports[len(e.Imports)-1]
 		}
-		if im.Pending, im.Paused = r.Pending, r.Paused; im.Error == "" && r.Error != "" {
+		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
 			im.Error, im.Current = r.Error, false
 		}
 	}

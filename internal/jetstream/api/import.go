@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"maps"
 	"strings"
 	"time"
@@ -32,7 +33,32 @@ type Import struct {
 	AllowRollup   bool          `json:"allow_rollup_hdrs,omitempty"`
 	AllowMsgTTL   bool          `json:"allow_msg_ttl,omitempty"`
 	MarkerTTL     time.Duration `json:"subject_delete_marker_ttl,omitempty"`
+	Counter       bool          `json:"allow_msg_counter,omitempty"`
+	Atomic        bool          `json:"allow_atomic,omitempty"`
+	Batched       bool          `json:"allow_batched,omitempty"`
+	Schedules     bool          `json:"allow_msg_schedules,omitempty"`
+
+	Local ImportState `json:"local,omitzero"`
 }
+
+// ImportState is what the edge records about its copy. It is part of the stored configuration, so
+// that the log orders its changes, and readers need no lock.
+type ImportState struct {
+	// Identity is that of the import which this one has replaced, if it continues that history.
+	Identity string `json:"identity,omitempty"`
+	// GaveUp is set once the import has removed its oldest messages to make room. It takes no more
+	// batches, and a rebuild replaces it.
+	GaveUp bool `json:"gave_up,omitempty"`
+	// Partial is set while the import has removed old values whose successors have not arrived.
+	Partial bool `json:"partial,omitempty"`
+	// Lost is the number of unprocessed messages that a rebuild has dropped because the hub no longer
+	// had them. LostAt is the time of that rebuild, in Unix seconds.
+	Lost   uint64 `json:"lost,omitempty"`
+	LostAt int64  `json:"lost_at,omitempty"`
+}
+
+// GaveUp reports whether the stream is an import that has given up messages; see [ImportState].
+func (c *StreamConfig) GaveUp() bool { return c.Import != nil && c.Import.Local.GaveUp }
 
 // ImportConfig returns the configuration that an edge stores for its import of a hub's stream. name
 // and o are that stream's name and its configuration at the hub. filter selects the subjects to
@@ -50,6 +76,7 @@ func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
 			MaxMsgSize: o.MaxMsgSize, Discard: o.Discard, DiscardNewPer: o.DiscardNewPer, Duplicates: o.Duplicates,
 			Sealed: o.Sealed, DenyDelete: o.DenyDelete, DenyPurge: o.DenyPurge, AllowRollup: o.AllowRollup,
 			AllowMsgTTL: o.AllowMsgTTL, MarkerTTL: o.SubjectDeleteMarkerTTL,
+			Counter: o.AllowMsgCounter, Atomic: o.AllowAtomicPublish, Batched: o.AllowBatchPublish, Schedules: o.AllowMsgSchedules,
 		},
 	}
 }
@@ -67,6 +94,7 @@ func (c *StreamConfig) Shown() StreamConfig {
 	s.Discard, s.DiscardNewPer, s.Duplicates = o.Discard, o.DiscardNewPer, o.Duplicates
 	s.Sealed, s.DenyDelete, s.DenyPurge, s.AllowRollup = o.Sealed, o.DenyDelete, o.DenyPurge, o.AllowRollup
 	s.AllowMsgTTL, s.SubjectDeleteMarkerTTL = o.AllowMsgTTL, o.MarkerTTL
+	s.AllowMsgCounter, s.AllowAtomicPublish, s.AllowBatchPublish, s.AllowMsgSchedules = o.Counter, o.Atomic, o.Batched, o.Schedules
 	return s
 }
 
@@ -86,6 +114,35 @@ func (c *StreamConfig) ImportsBucket() bool {
 	shown := c.Shown()
 	return c.Import != nil && shown.Bucket() != ""
 }
+
+// ImportsKeys reports whether the stream is an import in which a new message can replace an old one.
+func (c *StreamConfig) ImportsKeys() bool {
+	return c.Import != nil && (c.Import.MaxMsgsPer > 0 || c.Import.AllowRollup || c.ImportsBucket())
+}
+
+// HeaderExpectedMsgs makes a publish depend on the number of messages that a subject has. Its value
+// is that number, a space and the subject. An edge adds it to the description of an object, so that
+// an object with a missing chunk never replaces a whole one.
+const HeaderExpectedMsgs = "Nats-Expected-Subject-Messages"
+
+// Object is the part of an object's description that names its chunks.
+type Object struct {
+	NUID    string `json:"nuid"`
+	Chunks  uint64 `json:"chunks"`
+	Deleted bool   `json:"deleted"`
+}
+
+// DescribedObject decodes an object's description. It reports false unless that object has chunks.
+func DescribedObject(description []byte) (o Object, ok bool) {
+	err := json.Unmarshal(description, &o)
+	return o, err == nil && !o.Deleted && o.Chunks > 0
+}
+
+// ImportIncomplete says why an import cannot answer a read.
+const ImportIncomplete = "the import has given up messages for lack of room, and fetches them again when there is room: free some space, or read at the hub"
+
+// ErrImportIncomplete is the error for a read of messages that an import has given up.
+var ErrImportIncomplete = ErrStreamOfflineReason.With("err", ImportIncomplete)
 
 // ErrImport is the error for a client that tries to change an imported stream at the edge.
 var ErrImport = ErrStreamOfflineReason.With("err", "it is an import, which only follows the hub: change the stream at the hub, or the edge's imports")

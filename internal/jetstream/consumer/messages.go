@@ -106,6 +106,9 @@ func (m *Machine) backlogIn(name string, span storage.Span) int64 {
 // purged updates the part of the consumer's state that is saved, after messages in span were
 // removed.
 func (m *Machine) purged(span storage.Span) {
+	if m.env.Stream.GaveUp() {
+		return
+	}
 	m.reconcile(span)
 	if st := m.env.Messages.State(); len(m.pend) == 0 && st.First > 0 && m.floorS < st.First-1 {
 		// Messages below the stream's first sequence will never be delivered, so count them as
@@ -127,6 +130,9 @@ func (m *Machine) Recount() {
 // reconcile drops all references to messages that the stream no longer has. Removals outside span
 // must already have been reported.
 func (m *Machine) reconcile(span storage.Span) {
+	if m.env.Stream.GaveUp() { // the import fetches the missing messages again
+		return
+	}
 	st := m.env.Messages.State()
 	gone := func(seq uint64) bool { return seq < st.First || !m.env.Messages.Has(seq) }
 	m.expired = m.expired[:0]
@@ -160,6 +166,12 @@ func (m *Machine) reconcile(span storage.Span) {
 		m.sseq = st.First
 	}
 	m.dirty = true
+}
+
+// starved reports whether the consumer may need a message that its stream, an import, has given up.
+// It then delivers nothing, so that it skips nothing.
+func (m *Machine) starved() bool {
+	return m.env.Stream.GaveUp() && m.Finished()+1 < m.env.Messages.State().First
 }
 
 // Filter returns the patterns that select the consumer's messages. None means all.

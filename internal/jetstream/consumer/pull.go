@@ -202,6 +202,10 @@ func (m *Machine) Next(now time.Time, reply string, req []byte) {
 		refuse("409 Consumer is push based")
 		return
 	}
+	if m.starved() {
+		refuse("409 " + api.ImportIncomplete)
+		return
+	}
 	r, formal, err := parseNext(req)
 	if err != nil {
 		refuse("400 Bad Request - " + err.Error())

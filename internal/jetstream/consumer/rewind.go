@@ -23,3 +23,24 @@ func (m *Machine) Rewound(seq uint64) []byte {
 	}
 	return c.Snapshot()
 }
+
+// Finished returns a sequence up to which the consumer needs no message.
+func (m *Machine) Finished() uint64 {
+	next := m.sseq
+	if m.skip.len() > 0 {
+		next = m.skip.first()
+	}
+	for seq := range m.pend {
+		next = min(next, seq)
+	}
+	return max(next, 1) - 1
+}
+
+// Unfinished reports whether the consumer has yet to deliver a message, or awaits its acknowledgement.
+func (m *Machine) Unfinished(seq uint64, subj string) bool {
+	_, pending := m.pend[seq]
+	if m.skip.len() > 0 {
+		return pending || m.skip.has(seq) || seq >= m.resume && m.Wants(subj)
+	}
+	return pending || seq >= m.sseq && m.Wants(subj)
+}

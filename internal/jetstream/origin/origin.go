@@ -40,6 +40,8 @@ type Request struct {
 	// RemovalsOnly is set by an import that has no room. The feed then brings no messages, and names
 	// the removals at once instead of after the import has caught up.
 	RemovalsOnly bool
+	// Room returns by how many bytes that import may grow. It is set with RemovalsOnly.
+	Room func() int64
 }
 
 // Provider opens feeds, through which mirrors, sources and imports read their origin streams.
@@ -66,6 +68,12 @@ type Feed interface {
 	Confirm(command.CopyPosition)
 	// Close ends the feed.
 	Close()
+}
+
+// Linked is a Feed without heartbeats of its own, because its connection has them.
+type Linked interface {
+	// Alive reports whether a change of the origin would arrive now. Any goroutine may call it.
+	Alive() bool
 }
 
 // Batch holds consecutive changes of the origin stream. The caller of Feed.Next may modify it.
@@ -140,6 +148,14 @@ func (f *Feeds) currentLink() Provider {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.link
+}
+
+// MaxBytes returns the size limit that the link's settings give to an import, or 0 if there is none.
+func (f *Feeds) MaxBytes(stream string) int64 {
+	if link, ok := f.currentLink().(interface{ MaxBytes(string) int64 }); ok {
+		return link.MaxBytes(stream)
+	}
+	return 0
 }
 
 // Open implements [Provider].

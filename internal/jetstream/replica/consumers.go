@@ -45,6 +45,7 @@ type Consumers struct {
 	observer Observer          // nil unless this node serves the stream's clients
 	lasts    *consumer.Lasts   // precomputed list of last messages for the consumer being created; see WithLasts
 	backlog  *consumer.Backlog // count of pending messages for a consumer about to be created; see Track
+	matches  *matchSet         // nil unless a filtered import reads the stream
 
 	// unseenFrom is the first sequence stored since the last consumer command, or 0. No consumer's
 	// saved state refers to messages from that sequence on, so the consumers need not be notified

@@ -50,10 +50,10 @@ func (cs *Consumers) Detach() {
 }
 
 // observe makes the stream's state machine report stored and removed messages to cs, but only while
-// there are consumers or Track is active.
+// there are consumers, or Track or CountMatches is active.
 func (cs *Consumers) observe() {
 	cs.unseenFrom = 0
-	if len(cs.byName) == 0 && cs.backlog == nil {
+	if len(cs.byName) == 0 && cs.backlog == nil && cs.matches == nil {
 		cs.m.Observe(nil)
 		return
 	}
@@ -67,6 +67,7 @@ func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer =
 
 // Appended notifies the consumers that the stream has stored a message.
 func (cs *Consumers) Appended(seq uint64, subject string) {
+	cs.matches.add(subject, 1)
 	if cs.backlog != nil {
 		cs.backlog.Changed(subject)
 	}
@@ -84,6 +85,7 @@ func (cs *Consumers) Appended(seq uint64, subject string) {
 
 // Removed notifies the consumers that the stream has removed a message.
 func (cs *Consumers) Removed(seq uint64, subject string) {
+	cs.matches.add(subject, -1)
 	if cs.backlog != nil {
 		cs.backlog.Changed(subject)
 	}
@@ -119,6 +121,7 @@ func (cs *Consumers) Purged() {
 // RangeRemoving announces that the messages in span are about to be removed. Only the consumers
 // that serve clients need this, to update their pending counts.
 func (cs *Consumers) RangeRemoving(name string, span storage.Span) {
+	cs.matches.rangeRemoving(cs.store, name, span)
 	if cs.backlog != nil {
 		cs.backlog.RangeRemoving(cs.store, name, span)
 	}
@@ -129,6 +132,7 @@ func (cs *Consumers) RangeRemoving(name string, span storage.Span) {
 
 // RangeRemoved notifies the consumers that the messages in span have been removed.
 func (cs *Consumers) RangeRemoved(name string, span storage.Span) {
+	cs.matches.rangeRemoved(cs.store, name)
 	if cs.observer != nil {
 		cs.observer.RangeRemoved(name, span)
 	}

@@ -35,6 +35,17 @@ type Reader struct {
 	// then fails instead of skipping the damaged messages, because another replica has them. The
 	// field may be nil.
 	Damage func() error
+	// Missing returns an error if the stream is an import that may have given up a message at or
+	// after the sequence from. The field may be nil.
+	Missing func(from uint64) error
+}
+
+// complete returns the error from Missing if there is one, and otherwise err.
+func (r *Reader) complete(from uint64, err error) error {
+	if r.Missing == nil {
+		return err
+	}
+	return cmp.Or(r.Missing(from), err)
 }
 
 // strict returns the error from Damage if there is one, and otherwise err.
@@ -91,6 +102,9 @@ func (r *Reader) Find(req *api.MsgGetRequest) (storage.Message, error) {
 		default:
 			m, err = r.Load(seq)
 		}
+		if err != nil || !one && req.LastFor == "" { // a search may have passed over missing messages
+			err = r.complete(req.Seq, err)
+		}
 		if err = r.strict(err); err != nil || !r.Expired(&m) {
 			return m, err
 		}
@@ -139,7 +153,7 @@ func (r *Reader) Batch(req *api.MsgGetRequest, to ResponseWriter) (end []string,
 			seq = bad + 1
 			m, err = r.LoadNext(f, seq)
 		}
-		if err = r.strict(err); errors.Is(err, storage.ErrEOF) && sent > 0 {
+		if err = r.strict(r.complete(max(req.Seq, last), err)); errors.Is(err, storage.ErrEOF) && sent > 0 {
 			break
 		}
 		if err != nil {
@@ -173,6 +187,9 @@ func (r *Reader) LastOfEach(req *api.MsgGetRequest, to ResponseWriter) (end []st
 		return nil, nil, err
 	}
 	defer release()
+	if err := r.complete(0, nil); err != nil {
+		return nil, nil, err
+	}
 	upTo := req.UpToSeq
 	if req.UpToTime != nil {
 		upTo = r.SeqAtTime(api.UnixNano(*req.UpToTime))

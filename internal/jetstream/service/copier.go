@@ -62,8 +62,9 @@ type driver struct {
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
-	heard    time.Time // when the last batch arrived
-	err      error     // why copying makes no progress; nil if it does
+	heard    time.Time   // when the last batch arrived
+	alive    func() bool // see [origin.Linked]; nil unless such a feed is open
+	err      error       // why copying makes no progress; nil if it does
 	warnedAt time.Time
 	warned   bool // the current failure has been logged
 }
@@ -203,6 +204,7 @@ func (d *driver) follow() error {
 		return err
 	}
 	defer feed.Close()
+	defer d.attach(feed)()
 	for {
 		b, err := feed.Next(ctx)
 		if err != nil {
@@ -229,6 +231,29 @@ func (d *driver) follow() error {
 		d.progress(pending)
 		feed.Confirm(d.pos)
 	}
+}
+
+// attach lets the status ask an open feed whether its origin is in touch, until detach is called.
+func (d *driver) attach(feed origin.Feed) (detach func()) {
+	linked, ok := feed.(origin.Linked)
+	if !ok {
+		return func() {}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.alive = linked.Alive
+	return func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.alive, d.heard = nil, time.Now()
+	}
+}
+
+// linked reports whether a feed is open over a link that works.
+func (d *driver) linked() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.alive != nil && d.alive()
 }
 
 // diverge handles an origin stream that no longer has the history that was already copied. A mirror
@@ -334,6 +359,9 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	defer d.mu.Unlock()
 	if st.Lag = d.lag; !d.heard.IsZero() {
 		st.Active = time.Since(d.heard)
+	}
+	if d.alive != nil && d.alive() { // an idle feed has no heartbeats of its own, so it counts as heard once a second
+		st.Active = max(st.Active, 0) % time.Second
 	}
 	if d.err != nil {
 		failed := api.ErrSourceConsumerSetupFailed

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -26,36 +27,74 @@ const (
 
 // noRoomError says that an import cannot store its next message.
 type noRoomError struct {
-	size    int // of that message, in bytes
-	refused *api.Error
+	size  int // of that message, in bytes
+	limit string
 }
 
 func (e *noRoomError) Error() string {
-	return "the import has no room for the hub's messages (" + e.refused.Description + "): free some space, raise the limit, or filter the import"
-}
-
-// explainRefusal returns the error to report while the stream waits for room. An import's error
-// names the remedies. A mirror or a source reports the API's error.
-func (d *driver) explainRefusal(refused *api.Error) error {
-	if d.r.Config().Import == nil || d.r.Unsettled() {
-		return refused
+	if e.limit == ownLimit {
+		return "the import has no room for the hub's messages within its max_bytes: raise that, or filter the import"
 	}
-	return &noRoomError{refused: refused}
+	return "the import has no room for the hub's messages, because it leaves the rest of " + e.limit +
+		" to this edge's own: free some space, raise the limit, or filter the import"
 }
 
-// needsNoRoom reports whether the stream is an import that does not grow by storing msgs, because
+const ownLimit = "max_bytes"
+
+// room returns by how many bytes the import may grow, and names the tightest limit. A result of want
+// or more may be too low.
+func (d *driver) room(want int64) (room int64, limit string) {
+	d.r.Lock()
+	st := d.r.Store.State()
+	if !d.closed {
+		d.r.MeasureLocked() // count the last batch
+	}
+	d.r.Unlock()
+	room, limit = d.env.Reclaimer.ImportRoom(d.r, want)
+	if most := d.env.Feeds.MaxBytes(d.r.Config().Name); most > 0 && most-int64(st.Bytes) <= room {
+		return most - int64(st.Bytes), ownLimit
+	}
+	return room, limit
+}
+
+// checkRoom returns an error if the stream has no room for msgs. An import evicts nothing.
+func (d *driver) checkRoom(msgs []command.CopyMsg) error {
+	size := 0
+	for i := range msgs {
+		size += copySize(&msgs[i])
+	}
+	switch {
+	case d.r.Config().Import == nil:
+		if refused := d.intake.checkSpace(size); refused != nil {
+			return refused
+		}
+		return nil
+	case d.r.Unsettled():
+		return api.ErrInsufficientResources
+	}
+	size += len(msgs) * recordOverhead
+	if room, limit := d.room(int64(size)); room < int64(size) && !d.needsNoRoom(msgs) {
+		return &noRoomError{size, limit}
+	}
+	return nil
+}
+
+// recordOverhead is the most that a message counts beyond its contents; see [storage.Message.Size].
+const recordOverhead = 34
+
+// needsNoRoom reports whether the import does not grow by storing msgs, because
 // they replace older messages of their subjects.
 func (d *driver) needsNoRoom(msgs []command.CopyMsg) bool {
-	if d.r.Config().Import == nil || d.r.Unsettled() || len(msgs) > 0 && d.diskShort() {
+	if len(msgs) > 0 && d.diskShort() {
 		return false
 	}
 	growth, seen := 0, map[string]bool{}
 	for i := range msgs {
 		m := &msgs[i]
-		growth += copySize(m)
+		growth += copySize(m) + recordOverhead
 		if s, ok := d.r.Store.Subject(m.Subject); ok && s.First < m.Floor && !seen[m.Subject] {
 			if old, err := d.r.Store.Load(s.First); err == nil { // a message that cannot be read counts as freeing nothing
-				growth -= len(old.Subject) + len(old.Header) + len(old.Data)
+				growth -= len(old.Subject) + len(old.Header) + len(old.Data) + recordOverhead
 			}
 		}
 		seen[m.Subject] = true
@@ -65,43 +104,66 @@ func (d *driver) needsNoRoom(msgs []command.CopyMsg) bool {
 
 func (d *driver) diskShort() bool { return d.env.Space.Short.Load() || d.env.Space.Full.Load() }
 
-// mayMakeRoom reports whether a stream that cannot store its next message should call makeRoom.
+// mayMakeRoom reports whether an import that cannot store its next message should call makeRoom.
 func (d *driver) mayMakeRoom() bool {
-	cfg := d.r.Config()
-	if cfg.Import == nil || d.r.Unsettled() {
-		return false
-	}
 	if d.fullSince.IsZero() {
 		d.fullSince = time.Now()
 	}
-	return !cfg.ImportsBucket() || time.Since(d.fullSince) >= bucketGrace
+	return !d.r.Config().ImportsBucket() || time.Since(d.fullSince) >= bucketGrace
 }
 
-// makeRoom reads only the hub's removals, until the message that did not fit has room.
+// makeRoom reads only the hub's removals, until the message that did not fit has room. A rebuild also
+// takes room from the stream that it replaces.
 func (d *driver) makeRoom(full *noRoomError) error {
+	size := int64(full.size)
+	fits := func() bool {
+		room, _ := d.room(size)
+		return room >= size
+	}
+	giveWay := func() {
+		d.mu.Lock()
+		lag := d.lag
+		d.mu.Unlock()
+		if full.limit == ownLimit {
+			return
+		}
+		if err := d.env.Reclaimer.GiveWay(d.r, lag, size); err != nil {
+			d.report(err)
+		}
+	}
+	if giveWay(); fits() {
+		return nil
+	}
 	d.report(full)
 	ctx, cancel := context.WithCancel(d.ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel()
 	defer d.env.Feeds.Watch(cancel)()
-	fits := func() bool { return d.intake.checkSpace(full.size) == nil }
 	watching.Go(func() { // other streams may free space while the feed is idle
 		defer cancel()
 		for since := time.Now(); time.Since(since) < roomRetry; {
 			if sleep(ctx, space.Retry, nil) != nil || fits() {
 				return
 			}
+			if d.linked() { // without the hub, the old stream is all that clients have
+				giveWay()
+			}
 		}
 	})
 
 	req := d.request()
 	req.RemovalsOnly = true
+	req.Room = func() int64 {
+		room, _ := d.room(math.MaxInt64)
+		return room
+	}
 	feed, err := d.env.Feeds.Open(ctx, req)
 	if err != nil {
 		return err
 	}
 	defer feed.Close()
+	defer d.attach(feed)()
 	for !fits() {
 		b, err := feed.Next(ctx)
 		if err != nil {

@@ -26,11 +26,11 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 	}
 	for rest := *b; ; {
 		part, refused := d.fitting(&rest)
-		if refused != nil && len(rest.Msgs) > 0 && d.mayMakeRoom() {
-			return &noRoomError{size: copySize(&rest.Msgs[0]), refused: refused}
+		if _, full := errors.AsType[*noRoomError](refused); full && d.mayMakeRoom() {
+			return refused
 		}
 		if refused != nil {
-			d.report(d.explainRefusal(refused))
+			d.report(refused)
 			if err := sleep(ctx, space.Retry, nil); err != nil {
 				return err
 			}
@@ -43,9 +43,13 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 		for len(rest.Drop) > 0 && d.r.Store.NumIn(storage.Filter{}, rest.Drop[:1]) == 0 && part == &rest {
 			rest.Drop = rest.Drop[1:]
 		}
+		left := len(rest.Msgs)
 		for len(rest.Msgs) > 0 && rest.Msgs[0].Seq <= d.pos.Through {
 			rest.Msgs = rest.Msgs[1:]
 		}
+		d.mu.Lock()
+		d.lag -= min(d.lag, uint64(left-len(rest.Msgs)))
+		d.mu.Unlock()
 		if rest.Epochs = nil; err != nil {
 			if err := d.awaitRoom(ctx, &rest.Msgs[0], err); err != nil {
 				return err
@@ -56,29 +60,29 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 
 // fitting returns b if the server and the account have space for all its messages. Otherwise it
 // returns a command with as many of the first messages as it finds space for.
-func (d *driver) fitting(b *command.Copy) (*command.Copy, *api.Error) {
+func (d *driver) fitting(b *command.Copy) (*command.Copy, error) {
 	d.intake.awaitRepublished()
 	for n := min(len(b.Msgs), command.MaxCopyMsgs); ; n /= 2 {
-		size := 0
-		for i := range b.Msgs[:n] {
-			size += copySize(&b.Msgs[i])
-		}
-		refused := d.intake.checkSpace(size)
-		if refused != nil && d.needsNoRoom(b.Msgs[:n]) {
-			refused = nil
-		}
-		switch {
+		switch refused := d.checkRoom(b.Msgs[:n]); {
 		case refused != nil && n <= 1:
 			return nil, refused
 		case refused != nil:
 		case n == len(b.Msgs):
-			return b, d.intake.admit()
+			return b, d.admit()
 		default: // omit First and Drop here: these removals describe the origin after the whole batch, so only the last part has them
 			part := &command.Copy{To: b.To, Msgs: b.Msgs[:n], Epochs: b.Epochs}
 			part.To.Through, part.To.Newest = b.Msgs[n-1].Seq, b.NewestOf(n, &d.pos)
-			return part, d.intake.admit()
+			return part, d.admit()
 		}
 	}
+}
+
+// admit is [Intake.admit] with an ordinary error.
+func (d *driver) admit() error {
+	if refused := d.intake.admit(); refused != nil {
+		return refused
+	}
+	return nil
 }
 
 func copySize(m *command.CopyMsg) int { return len(m.Subject) + len(m.Header) + len(m.Data) }

@@ -177,6 +177,9 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	in.ages.logClocks(now, false)
 	*rec = record{command.AppendPublishHead(rec[0][:0], now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
 	err := in.env.Order.Propose(in.r.Group, p, rec[:]...)
+	if err != nil && in.relieveLog(err, len(subj)+len(header)+len(data)) {
+		err = in.env.Order.Propose(in.r.Group, p, rec[:]...)
+	}
 	rec[1], rec[2] = nil, nil
 	recordPool.Put(rec)
 	if err != nil {

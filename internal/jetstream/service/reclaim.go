@@ -5,22 +5,29 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
 )
 
-// Reclaimer makes room for a new message by evicting messages that exports allow to be dropped. Its
+// Reclaimer makes room for a new message by evicting messages that exports or imports can spare. Its
 // methods wait for the log, and report whether the new message may be stored.
 type Reclaimer interface {
-	// Quota frees space for n bytes in the streams of one account, or of all accounts if account is
-	// empty. The callback fits reports whether the message would fit if the given number of bytes
-	// were freed.
-	Quota(account string, memory bool, n int, fits func(freed int64) bool) bool
+	// Quota frees space for n bytes of the stream r. It takes from the streams of one account, or of
+	// all accounts if account is empty. The callback fits reports whether the message would fit if
+	// the given number of bytes were freed.
+	Quota(r *replica.Replica, account string, n int, fits func(freed int64) bool) bool
 	// Disk frees disk space for n more bytes in a stream's file.
 	Disk(r *replica.Replica, n int) bool
+	// ImportRoom returns by how many bytes the import r may grow, and names the tightest limit. It
+	// evicts nothing. A result of want or more may be too low.
+	ImportRoom(r *replica.Replica, want int64) (room int64, limit string)
+	// GiveWay takes room from the import that r is to replace, if that lets r store the msgs messages
+	// that it lacks. next is the size of the first one.
+	GiveWay(r *replica.Replica, msgs uint64, next int64) error
 }
 
 func (in *Intake) reclaimServer(n int) bool {
 	memory := in.r.CountsAsMemory
-	return in.env.Reclaimer != nil && in.env.Reclaimer.Quota("", memory, n, func(freed int64) bool {
+	return in.env.Reclaimer != nil && in.env.Reclaimer.Quota(in.r, "", n, func(freed int64) bool {
 		limit, used := in.env.Quota.Bounds(memory)
 		return limit <= 0 || used-freed+int64(in.r.Growth(n)) <= limit
 	})
@@ -28,7 +35,7 @@ func (in *Intake) reclaimServer(n int) bool {
 
 func (in *Intake) reclaimAccount(n int) bool {
 	memory, replicas := in.r.CountsAsMemory, in.r.Config().Replicas
-	return in.env.Reclaimer != nil && in.env.Reclaimer.Quota(in.acc.Name(), memory, n, func(freed int64) bool {
+	return in.env.Reclaimer != nil && in.env.Reclaimer.Quota(in.r, in.acc.Name(), n, func(freed int64) bool {
 		return in.acc.RoomAfter(memory, replicas, int64(in.r.Growth(n))-freed)
 	})
 }
@@ -42,6 +49,16 @@ func (in *Intake) roomOnDisk(n int) bool {
 		return !in.env.Space.Full.Load()
 	}
 	return in.env.Reclaimer.Disk(in.r, n)
+}
+
+// relieveLog handles err, the log's refusal of a message of n bytes, and reports whether to try again.
+// Another program may have filled the disk since the engine last looked.
+func (in *Intake) relieveLog(err error, n int) bool {
+	if !space.IsFull(err) || in.env.Space.Full.Load() {
+		return false
+	}
+	in.env.Checkpointer.Regulate()
+	return in.env.Space.Full.Load() && in.roomOnDisk(n)
 }
 
 // LogClocks proposes a record with the current times of the wall clock and the age clock, so that

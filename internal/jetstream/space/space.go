@@ -283,6 +283,21 @@ func (s *Space) preallocate(path string, size int64) error {
 	return errors.Join(f.Preallocate(size), f.Close())
 }
 
+// Provide reports whether n bytes are free for work that will free more. It removes the ballast if
+// that makes the difference.
+func (s *Space) Provide(n int64) bool {
+	free, err := s.Free()
+	if err != nil || free >= n {
+		return true
+	}
+	fi, err := s.o.FS.Stat(s.ballastPath())
+	if err != nil || free+fi.Size() < n {
+		return false
+	}
+	s.dropBallast()
+	return true
+}
+
 // dropBallast deletes the file that reserves disk space, so that checkpoints can use that space.
 func (s *Space) dropBallast() {
 	size := s.ballast.Swap(0)

@@ -140,6 +140,8 @@ func (m *Machine) checkCopy(c *command.Copy, pos *command.CopyPosition) error {
 		return ErrNoOrigin
 	case m.cfg.Sealed:
 		return api.ErrStreamSealed
+	case m.cfg.GaveUp():
+		return api.ErrImportIncomplete
 	case c.From != *pos && c.From.Step <= pos.Step:
 		// Refuse a record that does not start at the current position, unless its Step shows that
 		// it starts at a later one. The leader starts each record from an applied position, so a

@@ -35,6 +35,9 @@ func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 // removalBatch.
 func (m *Machine) evict(c command.Evict, r *Result) error {
 	r.Released = storage.Span{First: 1} // an empty range: no messages are left for the caller to remove
+	if m.cfg.GaveUp() {
+		return m.giveUp(c.Bytes, r)
+	}
 	before := m.store.State().Bytes
 	for r.Removed < m.removalBatch() && before-m.store.State().Bytes < c.Bytes {
 		seq, ok := m.nextCopy(m.ages.wall)

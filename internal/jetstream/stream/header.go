@@ -38,6 +38,7 @@ type headers struct {
 	expectedStream string
 	expectedLastID string
 	expectedSubj   string // the subject whose last sequence subjSeq refers to
+	expectedMsgs   string // see api.HeaderExpectedMsgs
 	rollup         string
 	lastSeq        uint64
 	subjSeq        uint64
@@ -143,6 +144,10 @@ func parseHeaders(block []byte) (h headers) {
 		case HeaderStreamSource:
 			if once(13, value) {
 				h.sourced, h.refused = true, api.ErrMessageSourceHdrNotAllowed
+			}
+		case api.HeaderExpectedMsgs:
+			if once(14, value) {
+				h.expectedMsgs = value
 			}
 		}
 	}

@@ -3,7 +3,10 @@ package stream
 import (
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
@@ -58,6 +61,26 @@ func (m *Machine) followRemovals(c *command.Copy, r *Result) (err error) {
 			}
 			r.Removed++
 		}
+	}
+	return nil
+}
+
+// giveUp removes about the given number of bytes from the beginning of an import. Its consumers keep
+// their positions, because the messages will return.
+func (m *Machine) giveUp(bytes uint64, r *Result) (err error) {
+	if st := m.store.State(); bytes >= st.Bytes {
+		r.Removed, err = m.purged(m.store.Purge("", 0, 0))
+	} else {
+		r.Removed, err = m.purged(m.store.Trim("", 0, min(bytes/(st.Bytes/st.Msgs)+1, m.removalBatch())))
+	}
+	return err
+}
+
+// checkExpectedMsgs refuses a write through an import unless it meets [api.HeaderExpectedMsgs].
+func (m *Machine) checkExpectedMsgs(value string) *api.Error {
+	want, name, _ := strings.Cut(value, " ")
+	if s, _ := m.store.Subject(name); strconv.FormatUint(s.Msgs, 10) != want {
+		return api.ErrStreamStoreFailed.With("err", fmt.Sprintf("the hub has %d of the object's %.20s chunks; put the object again", s.Msgs, want))
 	}
 	return nil
 }

@@ -259,6 +259,11 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		r.Refused = api.ErrStreamExpectedLastSeqPerSubjectInvalid
 		return nil
 	}
+	if h.expectedMsgs != "" && m.rules >= RulesFourth {
+		if r.Refused = m.checkExpectedMsgs(h.expectedMsgs); r.Refused != nil {
+			return nil
+		}
+	}
 	if h.hasLastSeq {
 		last := m.store.State().Last
 		if b != nil {

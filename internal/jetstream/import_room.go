@@ -1,0 +1,180 @@
+package jetstream
+
+import (
+	"math"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+)
+
+// An import is only a copy, so the edge's own messages come first. An import leaves a reserve of each
+// limit free, and gives up its messages before an original is refused or an unsent one is evicted.
+// See "Room" in sync/feed/README.md.
+
+const (
+	// An import leaves 1/reservePart of each limit free. A rebuild leaves half as much, because the
+	// room of the stream that it replaces will soon be free.
+	reservePart = 5
+	// maxDiskReserve bounds the reserve on a large disk.
+	maxDiskReserve = 1 << 30
+	// minDiskGain is the size below which an import's file is not worth giving up on a full disk.
+	minDiskGain = 1 << 20
+)
+
+// ImportRoom implements [service.Reclaimer].
+func (rc *reclaimer) ImportRoom(r *replica.Replica, want int64) (room int64, limit string) {
+	part := int64(reservePart)
+	if rc.replaced(r) != nil {
+		part *= 2
+	}
+	room = math.MaxInt64
+	within := func(name string, left int64) {
+		if left < room {
+			room, limit = left, name
+		}
+	}
+	if most, used := rc.accounts.Quota.Bounds(false); most > 0 {
+		within("max_file", most-most/part-used)
+	}
+	acc := rc.accounts.Get(r.ID.Account)
+	if l := acc.Limits(); l == nil || l.For(1).MaxStore < 0 {
+		within("the account's limit", 0)
+	} else if most := l.For(1).MaxStore; most > 0 {
+		within("the account's limit", most-most/part-acc.Used()[0].Store)
+	}
+	if most := rc.o.capacity; most > 0 {
+		within("the address space", most-most/part-rc.space.FileBytes.Load()-rc.checkpointer.TableBytes())
+	}
+	within(diskLimit, rc.diskRoom(r, want, part))
+	return room, limit
+}
+
+const diskLimit = "the disk"
+
+// diskRoom returns how many bytes the disk has for the import r. It counts the free pages of r's
+// file only if the result would otherwise be less than want.
+func (rc *reclaimer) diskRoom(r *replica.Replica, want, part int64) int64 {
+	free := rc.free()
+	if free == math.MaxInt64 {
+		return free
+	}
+	_, used := rc.accounts.Quota.Bounds(false)
+	unsaved := rc.checkpointer.TableBytes()
+	room := free - unsaved - unsaved/4 - min(max((free+used)/part, space.Margin), maxDiskReserve)
+	if free < space.Margin || rc.space.Full.Load() { // even the log's growth would make room scarce
+		return min(room, 0)
+	}
+	if room < want {
+		w, _ := waste(r) // a file that cannot be measured counts as having no free pages
+		room = max(room, 0) + max(w.Free-unsaved-unsaved/4, 0)
+	}
+	return room
+}
+
+// replaced returns the import that the hidden import r is to replace, or nil.
+func (rc *reclaimer) replaced(r *replica.Replica) *Stream {
+	if !r.Hidden() {
+		return nil
+	}
+	if old, ok := rc.streams.find(r.ID.Account, r.Config().Name); ok && old.replica.Config().Import != nil {
+		return old
+	}
+	return nil
+}
+
+// GiveWay implements [service.Reclaimer].
+func (rc *reclaimer) GiveWay(r *replica.Replica, msgs uint64, next int64) error {
+	old := rc.replaced(r)
+	if old == nil || old.serving() == nil {
+		return nil
+	}
+	had, has := old.State(), r.Store.State()
+	if cfg := old.replica.Config(); cfg.GaveUp() && !cfg.ImportsKeys() && had.Last > has.Last { // r replaces old as soon as it has come as far
+		msgs = min(msgs, had.Last-has.Last)
+	}
+	need := next
+	if n := has.Msgs + had.Msgs; n > 0 {
+		need = max(need, int64(min(float64(msgs)*float64(has.Bytes+had.Bytes)/float64(n), 1<<62)))
+	}
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	room, limit := rc.ImportRoom(r, need)
+	if room >= next || need-room > int64(had.Bytes)+int64(had.Bytes/16) { // the margin allows for an estimate that is too high
+		return nil
+	}
+	v := rc.importVictim(old)
+	if limit != diskLimit {
+		v.evict(uint64(need - room))
+		return nil
+	}
+	if err := rc.shrink(&v); err != nil && !space.IsFull(err) {
+		return err
+	}
+	return nil
+}
+
+// importVictim returns the import s as a stream that can give up messages. s must be served.
+func (rc *reclaimer) importVictim(s *Stream) victim {
+	v := victim{Stream: s, kind: importedStream, order: -int64(s.State().Bytes)}
+	if svc := s.serving(); svc != nil {
+		v.expiry = svc.Expiry
+	}
+	if s.Hidden() {
+		v.kind = hiddenImport
+	} else if s.replica.Config().ImportsBucket() {
+		v.kind = importedBucket
+	}
+	return v
+}
+
+// beginGivingUp records that the import is about to lose its oldest messages.
+func (s *Stream) beginGivingUp() error {
+	if s.replica.Config().GaveUp() {
+		return nil
+	}
+	if err := s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.GaveUp = true }); err != nil {
+		return err
+	}
+	s.env.log.Warn("an import gives up messages for lack of room, and fetches them again when there is room; "+
+		"free some space, raise the limit, or filter the import", "stream", s.replica.ID.String())
+	s.env.watchers.changed()
+	return nil
+}
+
+// SetPartial records whether the import has removed old values whose successors have not arrived.
+func (s *Stream) SetPartial(partial bool) error {
+	if s.replica.Config().Import.Local.Partial == partial {
+		return nil
+	}
+	return s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.Partial = partial })
+}
+
+// missing returns an error if the stream is an import that may have given up a message at or after
+// the sequence from.
+func (s *Stream) missing(from uint64) error {
+	im := s.replica.Config().Import
+	if im == nil || !im.Local.GaveUp && !im.Local.Partial {
+		return nil
+	}
+	if st := s.State(); from < st.First || im.Local.Partial && from <= st.Last {
+		return api.ErrImportIncomplete
+	}
+	return nil
+}
+
+// missingFor is like missing for the messages that a new consumer would deliver. It admits a reader
+// of one key or object that the import has.
+func (s *Stream) missingFor(cfg *api.ConsumerConfig) error {
+	err := s.missing(cfg.OptStartSeq)
+	if err == nil || cfg.DeliverPolicy == api.DeliverNew {
+		return nil
+	}
+	if f := cfg.Filters(); len(f) == 1 && !storage.HasWildcard(f[0]) && s.replica.Config().ImportsBucket() {
+		if _, ok := s.replica.Store.Subject(f[0]); ok {
+			return nil
+		}
+	}
+	return err
+}

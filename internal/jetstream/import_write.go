@@ -1,0 +1,150 @@
+package jetstream
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/wire"
+	"petiole/storage"
+)
+
+// A client of an edge decides what to remove by what it has read in the import, which may be out of
+// date. So the edge narrows the request, and the hub checks that its stream has the import's history.
+
+// headerKeepDescribed marks a purge of an object's chunks. The hub skips it while an object consists
+// of them. A client sends such a purge when its put times out, although the put may yet succeed.
+const headerKeepDescribed = "Petiole-Keep-Described"
+
+var errOtherHistory = api.ErrStreamOfflineReason.With("err", "the hub's stream was restored or recreated, and the import does not show that yet; try again later")
+
+// ImportWriter passes a client's write to an import on to the hub, or refuses it. It reports false
+// if it has done neither, as for a message that came from the hub.
+type ImportWriter func(*broker.Msg) bool
+
+// OnImportWrite registers fn, until cancel is called. fn gets the requests that purge an import or
+// delete one of its messages.
+func (e *Engine) OnImportWrite(fn ImportWriter) (cancel func()) {
+	e.frontend.toHub.Store(&fn)
+	return func() { e.frontend.toHub.CompareAndSwap(&fn, nil) }
+}
+
+// changesImport handles a request that removes messages from an import, and reports whether r was
+// one. typ is the type of r's response.
+func (r *request) changesImport(typ string) bool {
+	if typ != api.TypeStreamPurge && typ != api.TypeMsgDelete {
+		return false
+	}
+	s, ok := r.front.streams.find(r.acc.Name(), r.args[0])
+	if !ok || s.replica.Config().Import == nil {
+		return false
+	}
+	if err := r.removeAtHub(s, typ == api.TypeStreamPurge); err != nil {
+		r.respond(typ, nil, err)
+	}
+	return true
+}
+
+// removeAtHub passes a purge of the import s, or the deletion of a message, on to the hub.
+func (r *request) removeAtHub(s *Stream, purge bool) error {
+	src, toHub := s.replica.Config().Mirror, r.front.toHub.Load()
+	if src.FilterSubject != "" {
+		return api.ErrFilteredImport
+	}
+	pos, m := s.CopyPosition(src), *r.msg
+	m.Header = wire.WithHeader(nil, m.Header, api.HeaderStreamIdentity, pos.Origin, api.HeaderNewestCopied, fmt.Sprint(pos.Newest.Seq, pos.Newest.Time))
+	if purge {
+		var req api.StreamPurgeRequest
+		if err := requests.Decode(m.Data, &req); err != nil {
+			return err
+		}
+		if err := requests.CheckPurge(&req); err != nil {
+			return err
+		}
+		if _, ok := chunksOf(s.Name(), req.Subject); ok && req.Keep == 0 { // the import has not seen the chunks of a put that has just failed
+			m.Header = wire.WithHeader(nil, m.Header, headerKeepDescribed, "true")
+		} else if err := narrow(&req, s.replica.Store, pos.Through); err != nil {
+			return err
+		}
+		m.Data, _ = json.Marshal(&req) // cannot fail: only strings and numbers
+	}
+	if toHub == nil || !(*toHub)(&m) {
+		return api.ErrImport
+	}
+	return nil
+}
+
+// narrow limits a purge to the messages up to the sequence through, and keeps the same ones that the
+// purge would keep in the import.
+func narrow(req *api.StreamPurgeRequest, store storage.Store, through uint64) error {
+	below := through + 1
+	if req.Keep > 0 {
+		kept, err := store.NthLast(cmp.Or(req.Subject, ">"), req.Keep)
+		if err != nil && !errors.Is(err, storage.ErrNotFound) {
+			return err
+		}
+		below = min(below, max(kept, 1))
+	}
+	req.Sequence, req.Keep = min(cmp.Or(req.Sequence, below), below), 0
+	return nil
+}
+
+// chunksOf returns the ID of an object's chunks if subj is their subject in the given stream.
+func chunksOf(stream, subj string) (id string, ok bool) {
+	bucket, isStore := strings.CutPrefix(stream, "OBJ_")
+	id, ok = strings.CutPrefix(subj, "$O."+bucket+".C.")
+	return id, ok && isStore && !storage.HasWildcard(subj)
+}
+
+// checkHistory refuses a removal that an edge has decided on another history than that of s.
+func (r *request) checkHistory(s *Stream) error {
+	newest, asked := wire.HeaderValue(r.header, api.HeaderNewestCopied)
+	if !asked {
+		return nil
+	}
+	release, err := s.replica.Pin()
+	if err != nil {
+		return api.ErrInsufficientResources
+	}
+	defer release()
+	_, recreated := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), math.MaxUint64)
+	if _, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored || recreated != nil {
+		return errOtherHistory
+	}
+	return nil
+}
+
+// keepsChunks reports whether a purge of subj must be skipped; see headerKeepDescribed.
+func (r *request) keepsChunks(s *Stream, subj string) (described bool, _ error) {
+	id, ok := chunksOf(s.Name(), subj)
+	if _, asked := wire.HeaderValue(r.header, headerKeepDescribed); !ok || !asked {
+		return false, nil
+	}
+	// The description may still be on its way through the log. This purge removes nothing, and waits for it.
+	if err := proposal.Err(s.propose((&command.Purge{Subject: subj, Seq: 1}).AppendTo(nil))); err != nil {
+		return false, err
+	}
+	chunks, ok := s.replica.Store.Subject(subj)
+	descriptions := storage.Filter{Patterns: []string{strings.TrimSuffix(subj, "C."+id) + "M.>"}}
+	for seq := chunks.First; ok; {
+		m, err := s.replica.Store.LoadNext(descriptions, seq)
+		if errors.Is(err, storage.ErrEOF) {
+			break
+		} else if err != nil {
+			return false, err
+		}
+		if o, ok := api.DescribedObject(m.Data); ok && o.NUID == id {
+			return true, nil
+		}
+		seq = m.Seq + 1
+	}
+	return false, nil
+}

@@ -1,0 +1,138 @@
+package replica
+
+import (
+	"petiole/internal/subject"
+	"petiole/storage"
+)
+
+// maxRangeRead bounds the bytes of messages that are read to learn the subjects of a removed range.
+const maxRangeRead = 4 << 20
+
+// Matches is the number of a stream's messages that match a filter. It follows the stream's changes,
+// because counting takes longer the more subjects match.
+type Matches struct {
+	r      *Replica
+	filter string
+	users  int
+	n      uint64
+	known  bool
+}
+
+// matchSet updates a stream's Matches. The replica's lock guards it.
+type matchSet struct {
+	byFilter map[string]*Matches
+	index    subject.Index[*Matches]
+	found    subject.Result[*Matches]
+	// total is the number of messages according to the changes reported so far. If the store has
+	// another, messages of unknown subjects were removed.
+	total uint64
+
+	// What the range that is being removed had before: the messages of its subject, or else each message.
+	had     uint64
+	hadEach []storage.Message
+}
+
+// CountMatches starts counting the messages that match filter, a valid subject. The caller must call
+// Release on the result.
+func (r *Replica) CountMatches(filter string) *Matches {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	cs := r.Consumers
+	if cs.matches == nil {
+		cs.matches = &matchSet{byFilter: map[string]*Matches{}, total: r.Store.State().Msgs}
+		cs.observe()
+	}
+	m := cs.matches.byFilter[filter]
+	if m == nil {
+		m = &Matches{r: r, filter: filter}
+		cs.matches.byFilter[filter] = m
+		_ = cs.matches.index.Insert(filter, "", m) // fails only for an invalid subject
+	}
+	m.users++
+	return m
+}
+
+// Release ends the caller's use of m.
+func (m *Matches) Release() {
+	m.r.mu.Lock()
+	defer m.r.mu.Unlock()
+	if m.users--; m.users > 0 {
+		return
+	}
+	cs := m.r.Consumers
+	cs.matches.index.Remove(m.filter, "", m)
+	delete(cs.matches.byFilter, m.filter)
+	if len(cs.matches.byFilter) == 0 {
+		cs.matches = nil
+		cs.observe()
+	}
+}
+
+// KnownLocked reports whether CountLocked can answer without counting.
+func (m *Matches) KnownLocked() bool {
+	set := m.r.Consumers.matches
+	if total := m.r.Store.State().Msgs; total != set.total {
+		set.total = total
+		for _, other := range set.byFilter {
+			other.known = false
+		}
+	}
+	return m.known
+}
+
+// CountLocked returns the number of matching messages.
+func (m *Matches) CountLocked() uint64 {
+	if !m.KnownLocked() {
+		m.n = m.r.Store.NumPending(storage.Filter{Patterns: []string{m.filter}}, 0)
+		m.known = m.r.Damage() == nil // a damaged index counts too few
+	}
+	return m.n
+}
+
+// add records that a subject has gained n messages, or lost -n. A nil set does nothing.
+func (s *matchSet) add(name string, n int64) {
+	if s == nil {
+		return
+	}
+	s.total += uint64(n)
+	s.index.Match(name, &s.found)
+	for _, m := range s.found.Plain {
+		m.n += uint64(n)
+	}
+}
+
+func (s *matchSet) rangeRemoving(store storage.Store, name string, span storage.Span) {
+	if s == nil {
+		return
+	}
+	if name != "" {
+		st, _ := store.Subject(name)
+		s.had = st.Msgs
+		return
+	}
+	left := int64(maxRangeRead)
+	_ = store.Range(span.First, func(m storage.Message) bool { // total reveals any messages that this misses
+		if m.Seq > span.Last {
+			return false
+		}
+		s.hadEach = append(s.hadEach, storage.Message{Seq: m.Seq, Subject: m.Subject})
+		left -= int64(m.Size())
+		return left > 0
+	})
+}
+
+func (s *matchSet) rangeRemoved(store storage.Store, name string) {
+	if s == nil {
+		return
+	}
+	if name != "" {
+		st, _ := store.Subject(name)
+		s.add(name, int64(st.Msgs)-int64(s.had))
+	}
+	for _, m := range s.hadEach {
+		if !store.Has(m.Seq) {
+			s.add(m.Subject, -1)
+		}
+	}
+	s.hadEach = nil
+}

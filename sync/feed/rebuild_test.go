@@ -1,0 +1,167 @@
+package feed
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	natsjs "github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/jetstream/api"
+	"petiole/storage"
+)
+
+// A source and a mirror of an import continue through its rebuilds, like a consumer. So does a source
+// of the hub's stream, although the hub's backup is older than the stream's first epoch.
+func TestCopiesContinueThroughRebuilds(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.a=2")
+		backup := r.image(r.hub.dir)
+		r.imports("S:s.a")
+		r.connect()
+		r.await(Current, "")
+		atHub := &natsjs.StreamSource{Name: "S", External: &natsjs.ExternalStream{APIPrefix: api.HubAPIPrefix}}
+		for _, cfg := range []natsjs.StreamConfig{
+			{Name: "WORK", Sources: []*natsjs.StreamSource{{Name: "S"}}},
+			{Name: "COPY", Mirror: &natsjs.StreamSource{Name: "S"}},
+			{Name: "FAR", Sources: []*natsjs.StreamSource{atHub}},
+			{Name: "FARCOPY", Mirror: atHub},
+		} {
+			must(r.edge.js.CreateStream(r.ctx, cfg))
+		}
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		all := func(want, delivered string) {
+			t.Helper()
+			for _, name := range []string{"S", "WORK", "COPY", "FAR", "FARCOPY"} {
+				r.expect(name, want)
+			}
+			equal(t, "delivered", fmt.Sprint(must(r.fetch("C", 9, true))), delivered)
+		}
+		restart := func() {
+			r.await(Current, "")
+			r.disconnect()
+			r.killEdge()
+			r.connect()
+		}
+		all("1=1 2=2", "[1 2]")
+
+		r.imports("S")
+		restart()
+		r.restoreHub(backup)
+		r.publish("s.b=3")
+		all("1=1 2=2 3=3", "[3]")
+		restart()
+		r.publish("s.b=4")
+		all("1=1 2=2 3=3 4=4", "[4]")
+
+		// Now the mirrors have messages that the hub lacks.
+		r.restoreHub(backup)
+		time.Sleep(time.Second)
+		r.publish("s.b=5")
+		r.expect("S", "1=1 2=2 3=5")
+		r.expect("WORK", "1=1 2=2 3=3 4=4 5=5")
+		r.expect("FAR", "1=1 2=2 3=3 4=4 5=5")
+		r.expect("COPY", "1=1 2=2 3=3 4=4")
+		equal(t, "lost", r.edgeFeeds.Status()[0].Lost, 0)
+	})
+}
+
+// The messages that a restored hub lacks, and that a consumer has not finished, are reported for a day.
+func TestUnprocessedMessagesAreReported(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		backup := r.image(r.hub.dir)
+		r.publish("s.a=2", "s.a=3", "s.other=4", "s.a=5")
+		r.awaitEqual("S")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C", FilterSubject: "s.a"}))
+		must(r.fetch("C", 2, true))
+		must(r.fetch("C", 1, false))
+		r.restoreHub(backup)
+		r.expect("S", "1=1")
+		r.disconnect()
+		r.killEdge()
+		if im := r.edgeFeeds.Fleet()[0]; im.Lost != 2 || !strings.Contains(im.Problem(), "without 2 of the messages") {
+			t.Errorf("the import is %+v", im)
+		}
+		time.Sleep(lossShown)
+		equal(t, "lost a day later", r.edgeFeeds.Status()[0].Lost, 0)
+	})
+}
+
+// A reader has the old object until the new one is complete, however much smaller that is.
+func TestReplacedObjectStays(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		store := must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
+		must(store.PutBytes(r.ctx, "firmware", make([]byte, 2<<20)))
+		r.imports("OBJ_F")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+		must(store.PutBytes(r.ctx, "firmware", bytes.Repeat([]byte{1}, 300<<10)))
+		r.stored = func(*edgeFeed) {
+			o, _ := api.DescribedObject(append(r.edge.messages("OBJ_F", "$O.F.M.>"), storage.Message{})[0].Data)
+			if n := len(r.edge.messages("OBJ_F", "$O.F.C."+o.NUID)); n == 0 || n != int(o.Chunks) {
+				t.Errorf("the edge has %d chunks of %+v", n, o)
+			}
+		}
+		r.connect()
+		r.awaitEqual("OBJ_F")
+	})
+}
+
+// An import shows the features of the hub's stream, and an idle one counts as active while it has a link.
+func TestInfoOfAnImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{AllowMsgCounter: true, AllowAtomicPublish: true})
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		info := func() *natsjs.StreamInfo {
+			time.Sleep(time.Minute)
+			return must(r.edge.js.Stream(r.ctx, "S")).CachedInfo()
+		}
+		idle := info()
+		equal(t, "features", idle.Config.AllowMsgCounter && idle.Config.AllowAtomicPublish, true)
+		equal(t, "active with a link", idle.Mirror.Active < time.Second, true)
+		r.disconnect()
+		equal(t, "active without", info().Mirror.Active, time.Minute)
+	})
+}
+
+// The number of messages within a filter follows the stream's changes without being counted again.
+func TestFilterIsCountedOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		s := r.stream(natsjs.StreamConfig{MaxMsgsPerSubject: 2})
+		r.fill("s.a.%d", 1, 9)
+		r.fill("s.b.%d", 1, 9)
+		st, _ := r.hub.engine.Stream("S")
+		matches := st.CountMatches("s.a.*")
+		defer matches.Release()
+		expect := func(what string, want uint64, known bool) {
+			check(st.View(func(_ storage.Store, lock sync.Locker) error {
+				lock.Lock()
+				defer lock.Unlock()
+				equal(t, "known after "+what, matches.KnownLocked(), known)
+				equal(t, "count after "+what, matches.CountLocked(), want)
+				return nil
+			}))
+		}
+		expect("the start", 9, false)
+		r.publish("s.a.1=x", "s.a.1=y", "s.b.1=x", "s.b.1=y")
+		expect("puts", 10, true)
+		check(s.Purge(r.ctx, natsjs.WithPurgeSubject("s.a.1")))
+		expect("the purge of a key", 8, true)
+		check(s.Purge(r.ctx, natsjs.WithPurgeSequence(4)))
+		expect("the removal of the oldest", 6, true)
+		check(s.Purge(r.ctx, natsjs.WithPurgeSubject("s.*.9")))
+		expect("a purge by pattern", 5, false)
+	})
+}

@@ -1,0 +1,51 @@
+package live
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/plan"
+)
+
+// A purge through an import removes only what the import has seen.
+func TestPurgeThroughAStaleImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		e, hub, shop := r.importing("$JS.API.STREAM.PURGE.JOBS $JS.API.STREAM.MSG.DELETE.JOBS")
+		for range 3 {
+			hub.ask("jobs.a", "seen")
+		}
+		r.imports(e, "JOBS")
+		e.feeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "JOBS", Schedule: "11:00-11:01"}}})
+		settle()
+		hub.ask("jobs.a", "new")
+		hub.ask("jobs.a", "new")
+		equal(t, "messages in the paused import", shop.stored("JOBS"), 3)
+		contains(t, "a purge that keeps one", shop.ask("$JS.API.STREAM.PURGE.JOBS", `{"filter":"jobs.a","keep":1}`), `"purged":2`)
+		contains(t, "a purge of all", shop.ask("$JS.API.STREAM.PURGE.JOBS", ""), `"purged":1`)
+		equal(t, "messages at the hub", hub.stored("JOBS"), 2)
+
+		r.must(hub.js("").DeleteStream(ctx, "JOBS"))
+		must(hub.js("").CreateStream(ctx, jetstream.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}}))
+		hub.ask("jobs.a", "other")
+		contains(t, "a purge of another history", shop.ask("$JS.API.STREAM.PURGE.JOBS", ""), "restored or recreated")
+		contains(t, "a deletion", shop.ask("$JS.API.STREAM.MSG.DELETE.JOBS", `{"seq":1}`), "restored or recreated")
+	})
+}
+
+// A put that fails leaves a whole object, whether or not its description reaches the hub.
+func TestFailedPutThroughAnImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		e, hub, shop := r.importing("$O.F.> $JS.API.STREAM.PURGE.OBJ_F")
+		r.imports(e, "OBJ_F")
+		shop.publish("$O.F.C.late")
+		shop.publish("$O.F.C.late")
+		r.must(shop.Publish("$O.F.M.name", []byte(`{"nuid":"late","chunks":2}`)))
+		contains(t, "the clean-up after a timeout", shop.ask("$JS.API.STREAM.PURGE.OBJ_F", `{"filter":"$O.F.C.late"}`), `"purged":0`)
+
+		shop.publish("$O.F.C.torn")
+		contains(t, "a description without all chunks", shop.ask("$O.F.M.name", `{"nuid":"torn","chunks":2}`), "1 of the object's 2 chunks")
+		contains(t, "its clean-up", shop.ask("$JS.API.STREAM.PURGE.OBJ_F", `{"filter":"$O.F.C.torn"}`), `"purged":1`)
+		equal(t, "messages at the hub", hub.stored("OBJ_F"), 3)
+	})
+}
