@@ -144,11 +144,13 @@ func (b *Tracker) countImports(now time.Time) {
 		// A newer value may have replaced the oldest message that the import lacks. So keep the
 		// earlier time until the import advances.
 		stuck := !e.edge.Online || e.counted[im.Stream] == p.Through
-		if backlog.Msgs == 0 || im.Oldest.IsZero() || !stuck || backlog.Oldest.Before(im.Oldest) {
+		if im.Oldest.IsZero() || !stuck || backlog.Msgs == 0 && e.edge.Online || backlog.Msgs > 0 && backlog.Oldest.Before(im.Oldest) {
 			im.Oldest = backlog.Oldest
 		}
+		// Only the edge can confirm that it has caught up. The messages that it lacks may have been
+		// removed since, and one of them may have deleted a key.
 		if im.Lacks = backlog.Msgs; !e.edge.Online {
-			im.Current = im.Lacks == 0 && !im.Building && im.Error == ""
+			im.Current = im.Current && im.Lacks == 0 && p.Through == im.Through && !im.Building && im.Error == ""
 		}
 		if e.counted == nil || len(e.counted) > len(e.edge.Imports) {
 			e.counted = map[string]uint64{}
@@ -167,7 +169,7 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 		a, b := &had.Imports[i], &is.Imports[i]
 		moved := a.Through != b.Through || a.Lacks != b.Lacks || a.Pending != b.Pending || a.Current != b.Current
 		switch {
-		case a.Selection() != b.Selection(), a.Error != b.Error, a.Building != b.Building,
+		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Building != b.Building,
 			a.Current != b.Current && !is.Online, moved && stopping: // a connected edge is behind for a moment at each change
 			return soon
 		case moved && since >= countEvery:

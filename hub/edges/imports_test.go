@@ -63,9 +63,13 @@ func TestImportsOfAnOfflineEdge(t *testing.T) {
 	h.flush(h.now)
 	h.open()
 	expect("behind 3 true")
+	s, err := js.Stream(t.Context(), "KV_P")
+	check(err)
+	check(s.Purge(t.Context()))
+	expect("behind 0 true") // the edge still has the old values
 
 	h.edges = []fleet.Edge{{Name: "shop", ID: "U1", Connected: h.now}}
-	expect("behind 3 true") // the edge may not have asked for its import yet
+	expect("behind 0 false") // the edge may not have asked for its import yet
 	expect("")
 }
 
