@@ -1,41 +1,56 @@
 package ingest
 
 import (
+	"container/list"
 	"context"
 	"sync"
 )
 
-// budget is a semaphore that counts bytes.
+// budget limits a number of bytes. Callers that wait are served in order, and only those that get
+// their bytes are woken: thousands of exports may wait at once.
 type budget struct {
-	mu    sync.Mutex
-	free  int64
 	whole int64
-	freed chan struct{} // closed and replaced when bytes are released
+
+	mu      sync.Mutex
+	free    int64
+	waiting list.List // of *waiter
 }
 
-func newBudget(n int64) *budget {
-	return &budget{free: n, whole: n, freed: make(chan struct{})}
+type waiter struct {
+	n       int64
+	granted chan struct{}
 }
+
+func newBudget(n int64) *budget { return &budget{whole: n, free: n} }
 
 // take waits until n bytes of the budget are free, and acquires them. If n is above the budget's
 // capacity, it acquires the whole budget.
 func (b *budget) take(ctx context.Context, n int64) error {
 	n = min(n, b.whole)
-	for {
-		b.mu.Lock()
-		if b.free >= n {
-			b.free -= n
-			b.mu.Unlock()
-			return nil
-		}
-		freed := b.freed
+	b.mu.Lock()
+	if b.free >= n && b.waiting.Len() == 0 {
+		b.free -= n
 		b.mu.Unlock()
-		select {
-		case <-freed:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+		return nil
 	}
+	c := &waiter{n, make(chan struct{})}
+	place := b.waiting.PushBack(c)
+	b.mu.Unlock()
+	select {
+	case <-c.granted:
+		return nil
+	case <-ctx.Done():
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	select {
+	case <-c.granted:
+		b.free += n
+	default:
+		b.waiting.Remove(place)
+	}
+	b.grant()
+	return context.Cause(ctx)
 }
 
 // takeBoth acquires n bytes from both budgets, or from neither. It fails if ctx has ended.
@@ -61,10 +76,21 @@ func (b *budget) used() int64 {
 }
 
 func (b *budget) give(n int64) {
-	n = min(n, b.whole)
 	b.mu.Lock()
-	b.free += n
-	close(b.freed)
-	b.freed = make(chan struct{})
-	b.mu.Unlock()
+	defer b.mu.Unlock()
+	b.free += min(n, b.whole)
+	b.grant()
+}
+
+// grant serves the waiters whose bytes are free. The caller holds mu.
+func (b *budget) grant() {
+	for first := b.waiting.Front(); first != nil; first = b.waiting.Front() {
+		w := first.Value.(*waiter)
+		if w.n > b.free {
+			return
+		}
+		b.free -= w.n
+		b.waiting.Remove(first)
+		close(w.granted)
+	}
 }
