@@ -136,6 +136,9 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 	lost.Unknown, l.Refused.Unknown = lost.Unknown || older, older
 	row("acknowledged", fleet.Count{Msgs: l.Acknowledged(), Unknown: lost.Unknown})
 	row("stored at the hub", fleet.Count{Msgs: l.Stored, Unknown: older})
+	if l.Surplus.Msgs > 0 {
+		row("  of these stored twice", l.Surplus)
+	}
 	row("waiting", fleet.Count{Msgs: l.Waiting})
 	row("lost", fleet.Count{Msgs: lost.Msgs, Unknown: lost.Unknown})
 	for cause, c := range l.Lost {

@@ -79,16 +79,16 @@ func own(x *fleet.Export) fleet.Ledger {
 	if x.Carried != nil {
 		l = without(l, x.Carried)
 	}
-	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused}
+	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Surplus: l.Surplus}
 }
 
 // without returns the message counts in l minus those in part.
 func without(l fleet.Ledger, part *fleet.Ledger) fleet.Ledger {
 	l.Stored -= min(l.Stored, part.Stored)
 	l.Superseded -= min(l.Superseded, part.Superseded)
-	l.Refused = above(l.Refused, part.Refused)
-	for c := range l.Lost {
-		l.Lost[c] = above(l.Lost[c], part.Lost[c])
+	parts := part.Alarms()
+	for i, c := range l.Alarms() {
+		*c = above(*c, *parts[i])
 	}
 	return l
 }
@@ -101,16 +101,22 @@ func above(a, b fleet.Count) fleet.Count {
 	return fleet.Count{Msgs: a.Msgs - b.Msgs, Last: a.Last, Heard: a.Heard}
 }
 
-// lateReportAge is how old a loss or refusal of messages must be when the hub learns of it to count
-// as reported late.
-const lateReportAge = time.Hour
-
-// heard records when the hub learned of a loss or refusal that the edge reported late. A loss is
-// flagged for one day from then, so that it is still noticed after a long outage.
-func heard(now time.Time, c *fleet.Count, before fleet.Count) {
-	if c.Heard = before.Heard; c.Msgs > before.Msgs && now.Sub(c.Last) > lateReportAge {
-		c.Heard = now.Round(0).Truncate(time.Second).UTC()
+// heard records when the hub learned of each rise in an edge's counts. The rise is flagged for one
+// day from then, however late it is reported and whatever the edge's clock says.
+func heard(now time.Time, l, before *fleet.Ledger) {
+	earlier := before.Alarms()
+	for i, c := range l.Alarms() {
+		switch was := earlier[i]; {
+		case c.Msgs == 0:
+		case c.Msgs > was.Msgs:
+			c.Heard = fleet.Second(now)
+		case c.Msgs == was.Msgs && !was.Heard.IsZero() && (c.Last.After(was.Heard) || was.Last.Sub(c.Last) > time.Hour):
+			c.Last, c.Heard = was.Last, was.Heard // nothing has happened, but a clock was set
+		default:
+			c.Heard = was.Heard
+		}
 	}
+	l.Clamp(now)
 }
 
 // carry preserves message counts that the edge reported earlier but no longer reports, for example
@@ -123,16 +129,16 @@ func carry(now time.Time, was, x *fleet.Export) {
 	}
 	l, before := *x.Ledger, own(was)
 	forgotten := without(before, &l)
-	if was.Epoch == 0 { // an older hub has stored this record; it counted every loss as Dropped, except for damaged and rejected messages
+	forgotten.Surplus = fleet.Count{}
+	if was.Epoch == 0 { // there is no record, or an older hub has counted every loss as Dropped, except for damaged and rejected messages
 		others := l.Lost.Total()
 		others.Msgs -= l.Lost[fleet.Damaged].Msgs + l.Lost[fleet.Rejected].Msgs
 		forgotten.Lost[fleet.Dropped] = above(before.Lost[fleet.Dropped], others)
-	} else {
-		heard(now, &l.Refused, before.Refused)
-		for c := range l.Lost {
-			heard(now, &l.Lost[c], before.Lost[c])
+		if l.Lost.Total().Msgs <= before.Lost.Total().Msgs { // only the causes are new
+			before.Lost = l.Lost
 		}
 	}
+	heard(now, &l, &before)
 	switch {
 	case fleet.Omits("carried"):
 	case was.Epoch != x.Epoch:
@@ -145,11 +151,12 @@ func carry(now time.Time, was, x *fleet.Export) {
 		// If the edge's total of acknowledged messages has not fallen, it has forgotten nothing: it
 		// has resent the messages in question, or now counts their loss under another cause.
 		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged() >= all.Acknowledged() {
-			forgotten.Lost[fleet.Rejected], forgotten.Lost[fleet.Damaged] = fleet.Count{}, fleet.Count{}
+			forgotten.Lost[fleet.Rejected], forgotten.Lost[fleet.Damaged], forgotten.Lost[fleet.Other] = fleet.Count{}, fleet.Count{}, fleet.Count{}
 		}
 		l.Add(&forgotten)
 	}
 	if carried != (fleet.Ledger{}) {
+		carried.Clamp(now)
 		x.Carried = &carried
 		l.Add(&carried)
 	}

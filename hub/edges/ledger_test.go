@@ -185,3 +185,52 @@ func TestReadBucketWhileWritten(t *testing.T) {
 		}
 	}
 }
+
+// A loss needs attention for one day from when the hub hears of it, whatever the edge's clock says.
+func TestLossIsNewsForOneDay(t *testing.T) {
+	const day, year = 24 * time.Hour, 365 * 24 * time.Hour
+	for name, offsets := range map[string][2]time.Duration{
+		"an old loss in the first report": {-2 * day, -2 * day},
+		"a time in the future":            {year, year},
+		"a slow clock is corrected":       {0, -year},
+		"a fast clock is corrected":       {0, year},
+	} {
+		h := startHub(t, t.TempDir(), noon)
+		for i, after := range []time.Duration{0, day / 2, 3 * day / 2, year + time.Hour} {
+			is := reporting("U1", 1, 5, 0)
+			is.Exports[0].Ledger.Shift(offsets[min(i, 1)])
+			h.now, h.edges = noon.Add(after), []fleet.Edge{is}
+			if e := h.report(h.now).Edges[0]; e.Act != (after < day) {
+				t.Errorf("%s, after %v: %+v", name, after, e.Verdict)
+			}
+		}
+	}
+}
+
+// Damage at the hub counts for the edge that fills the stream alone, and otherwise for the stream.
+// Either way it fails the check, and counts once across restarts of the hub.
+func TestDamageAtTheHub(t *testing.T) {
+	for _, c := range []struct {
+		edges []fleet.Edge
+		own   bool
+		lost  uint64
+	}{
+		{[]fleet.Edge{reporting("U1", 1, 0, 0)}, false, 10},
+		{[]fleet.Edge{reporting("U1", 1, 0, 0)}, true, 0},
+		{[]fleet.Edge{reporting("U1", 1, 0, 0), reporting("U2", 1, 0, 0)}, false, 0},
+	} {
+		h := startHub(t, t.TempDir(), noon, c.edges...)
+		stream := fleet.Stream{Name: "SALES", Own: c.own}
+		stream.Damaged.Add(10, noon)
+		for range 2 {
+			h.open()
+			h.o.Measure = func([]fleet.Stream) []fleet.Stream { return []fleet.Stream{stream} }
+			h.pass(time.Minute, scanInterval)
+			r := h.report(h.now)
+			l := r.Edges[0].Exports[0].Counts()
+			if l.Lost[fleet.HubDamaged].Msgs != c.lost || l.Acknowledged() != 100 || r.Edges[0].Act != (c.lost > 0) || (r.DamageAdvice(&stream) == "") != (c.lost > 0) {
+				t.Errorf("%d edges, own %v: %+v, %+v", len(c.edges), c.own, l, r.Edges[0].Verdict)
+			}
+		}
+	}
+}

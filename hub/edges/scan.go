@@ -23,6 +23,7 @@ type change struct {
 func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.writing.Lock()
 	defer b.writing.Unlock()
+	b.measureDamage()
 	r := b.report(now)
 	b.countImports(now)
 	for account, list := range b.changes(now, &r, pause) {

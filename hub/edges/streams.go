@@ -15,12 +15,8 @@ import (
 func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fleet.Stream {
 	rates := map[fleet.Stream]float64{}
 	for i := range of {
-		account := of[i].Account
-		if account == accounts.Global {
-			account = ""
-		}
 		for _, x := range of[i].Exports {
-			rates[fleet.Stream{Account: account, Name: x.To}] += x.Leaves
+			rates[streamKey(of[i].Account, x.To)] += x.Leaves
 		}
 	}
 	var filled []fleet.Stream
@@ -36,12 +32,23 @@ func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fle
 	return slices.CompactFunc(list, func(a, b fleet.Stream) bool { return order(a, b) == 0 })
 }
 
-// Measure returns the sizes of the given streams. It omits streams that the engine does not lead.
+// streamKey returns a description that only names a stream.
+func streamKey(account, name string) fleet.Stream {
+	if account == accounts.Global {
+		account = ""
+	}
+	return fleet.Stream{Account: account, Name: name}
+}
+
+// Measure returns the sizes and the damage of the given streams. It omits streams that the engine does not lead.
 func Measure(e *jetstream.Engine, streams []fleet.Stream) (led []fleet.Stream) {
 	for _, s := range streams {
 		if st, ok := e.StreamOf(cmp.Or(s.Account, accounts.Global), s.Name); ok && st.Leading() {
 			have := st.DurableState()
 			s.Msgs, s.Bytes = have.Msgs, have.Bytes
+			n, found := st.Damaged()
+			s.Damaged.Add(n, found)
+			s.Own = n > 0 && st.Own()
 			led = append(led, s)
 		}
 	}

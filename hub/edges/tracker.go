@@ -38,6 +38,8 @@ type Options struct {
 	Created func(account, stream string) time.Time
 	// Count is [Count] for all streams of the hub. If it is nil, the tracker asks Engine.
 	Count func([]Position) []Backlog
+	// Measure is [Measure] for all streams of the hub. If it is nil, the tracker asks Engine.
+	Measure func([]fleet.Stream) []fleet.Stream
 	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
 	Buckets Buckets
 	// Started is when the hub began to accept edges. Zero means now.
@@ -81,7 +83,8 @@ type Tracker struct {
 	mu      sync.Mutex // guards the fields below; never held during I/O
 	stopped time.Time  // when the hub was last known to be running before this start
 	edges   map[id]*entry
-	curve   fleet.Curve // the history of the number of silent or lagging edges
+	damaged map[fleet.Stream]fleet.Count // the damage of the streams that only edges fill, by streamKey
+	curve   fleet.Curve                  // the history of the number of silent or lagging edges
 }
 
 // Open reads the buckets, and returns a tracker that updates them until Close.
@@ -108,7 +111,7 @@ func Open(o Options) *Tracker {
 func newTracker(o Options, now time.Time) *Tracker {
 	b := &Tracker{
 		o: o, log: o.Log, started: now, done: make(chan struct{}), budget: rate.NewLimiter(writeRate, writeBurst),
-		failed: map[string]time.Time{}, edges: map[id]*entry{},
+		failed: map[string]time.Time{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Count{},
 	}
 	if b.log == nil {
 		b.log = slog.New(slog.DiscardHandler)
@@ -118,6 +121,9 @@ func newTracker(o Options, now time.Time) *Tracker {
 	}
 	if o.Count == nil {
 		b.o.Count = func(list []Position) []Backlog { return Count(o.Engine, list) }
+	}
+	if o.Measure == nil {
+		b.o.Measure = func(list []fleet.Stream) []fleet.Stream { return Measure(o.Engine, list) }
 	}
 	b.load()
 	if !o.Started.IsZero() {
@@ -189,6 +195,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	}
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
+	b.chargeDamage(r.Edges)
 	b.mu.Unlock()
 	for i := range r.Edges {
 		e := &r.Edges[i]

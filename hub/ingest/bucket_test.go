@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
 	"petiole/internal/bubble"
+	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testwait"
@@ -215,4 +217,41 @@ func TestLinksFollowARenamedStore(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A key's deletion that never reaches the hub is reported. A value that a later one replaces is not.
+func TestMissedDeletionIsReported(t *testing.T) {
+	ctx := context.Background()
+	for name, c := range map[string]struct {
+		outage func(jetstream.KeyValue) error
+		lost   uint64
+	}{
+		"the marker stays":   {func(kv jetstream.KeyValue) error { return kv.Purge(ctx, "a") }, 0},
+		"the marker expires": {func(kv jetstream.KeyValue) error { return kv.Purge(ctx, "a", jetstream.PurgeTTL(2*time.Second)) }, 1},
+		"the bucket is compacted": {func(kv jetstream.KeyValue) error {
+			return errors.Join(kv.Delete(ctx, "a"), kv.PurgeDeletes(ctx, jetstream.DeleteMarkersOlderThan(-1)))
+		}, 1},
+	} {
+		subtest(t, name, func(t *testing.T) {
+			edge, h, js, _ := pair(t, nil)
+			kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "cfg", LimitMarkerTTL: 2 * time.Second})
+			if err != nil {
+				t.Fatal(err)
+			}
+			put := func(key string) error { _, err := kv.PutString(ctx, key, "x"); return err }
+			l := startEdge(t, edge, h, transfer.Export{Stream: "KV_cfg"})
+			if err := put("a"); err != nil {
+				t.Fatal(err)
+			}
+			testwait.Until(t, "acknowledged", through(l, 1))
+			h.stop()
+			if err := errors.Join(put("b"), put("b"), put("a"), c.outage(kv)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(5 * time.Second)
+			if got := l.Status().Exports[0].Ledger; got.Lost[fleet.StaleKeys].Msgs != c.lost || got.Lost.Total().Msgs != c.lost || got.Superseded != 2 {
+				t.Errorf("%+v", got)
+			}
+		})
+	}
 }

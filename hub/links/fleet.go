@@ -159,7 +159,7 @@ func (l *Listener) closeTracker(how func(*edges.Tracker)) {
 func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	c := &collector{l: l, nodes: map[string]connected{}}
 	return edges.Options{
-		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Count: l.count,
+		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Count: l.count, Measure: l.Measure,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log,
 	}
 }

@@ -86,8 +86,9 @@ type Status struct {
 }
 
 // Attention is an edge that needs an operator's action. A hub lists any of its edges, and an edge
-// lists itself.
+// lists itself. A hub also lists its streams that have lost messages, with an empty Edge.
 type Attention struct {
+	Stream string `json:"stream,omitempty"`
 	Edge   string `json:"edge"`
 	Advice string `json:"advice"`
 }

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/callout/caller"
@@ -413,6 +414,11 @@ func (n *Node) Status() admin.Status {
 		for i := range r.Edges {
 			if e := &r.Edges[i]; e.Act {
 				st.Attention = append(st.Attention, admin.Attention{Edge: e.Name, Advice: e.Advice})
+			}
+		}
+		for _, s := range r.Hub.Streams {
+			if advice := r.DamageAdvice(&s); advice != "" {
+				st.Attention = append(st.Attention, admin.Attention{Stream: accounts.Label(s.Account, s.Name), Advice: advice})
 			}
 		}
 	}

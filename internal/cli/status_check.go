@@ -112,7 +112,11 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 		other("%s", text)
 	}
 	for _, a := range st.Attention {
-		other("edge %s: %s", a.Edge, a.Advice)
+		if a.Stream != "" {
+			other("stream %s: %s", a.Stream, a.Advice)
+		} else {
+			other("edge %s: %s", a.Edge, a.Advice)
+		}
 	}
 	return append(list, others...)
 }

@@ -53,6 +53,10 @@ type Stream struct {
 	Msgs    uint64  `json:"msgs"`
 	Bytes   uint64  `json:"bytes"`
 	Rate    float64 `json:"msgs_per_second"`
+	// Damaged counts the messages that the stream has lost to damage on the hub's disk.
+	Damaged Count `json:"damaged,omitzero"`
+	// Own is true if the stream also has messages of the hub's clients. It is set only with Damaged.
+	Own bool `json:"own,omitempty"`
 }
 
 // Node is a server of the hub.

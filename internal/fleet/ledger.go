@@ -22,14 +22,16 @@ type Ledger struct {
 	// same subject (as in a key-value bucket) or by their own TTL. The application intended that,
 	// so they count neither as acknowledged nor as lost.
 	Superseded uint64 `json:"superseded_msgs,omitempty"`
+	// Surplus counts the messages in Stored beyond those that the edge has accepted. It shows that
+	// the hub has stored messages twice.
+	Surplus Count `json:"surplus,omitzero"`
 }
 
 // Count is a number of messages.
 type Count struct {
 	Msgs uint64    `json:"msgs"`
 	Last time.Time `json:"last,omitzero"` // when Msgs last increased
-	// Heard is when the hub learned of the last increase, if that was much later, as after an
-	// outage.
+	// Heard is when the hub learned of the last increase, by its own clock. It is zero at an edge.
 	Heard time.Time `json:"heard,omitzero"`
 	// Unknown is true if the real number may be higher, and neither the edge nor the hub can
 	// determine it.
@@ -57,6 +59,8 @@ const (
 	HubDeleted                // the hub's stream was deleted, and the edge no longer had the messages
 	EdgeRestored              // the edge was restored from a backup
 	EdgeReplaced              // the messages were still waiting on an edge device that was replaced
+	HubDamaged                // the messages were stored, and then lost to disk damage at the hub
+	StaleKeys                 // the last changes of a bucket's keys were removed at the edge, so the hub keeps outdated values
 	Other                     // the cause is unknown, because the edge runs an older or newer version
 
 	// NumCauses is the number of causes.
@@ -64,7 +68,8 @@ const (
 )
 
 var causeNames = [NumCauses]string{
-	"dropped", "deleted", "damaged", "unexported", "rejected", "hub_restored", "hub_deleted", "edge_restored", "edge_replaced", "other",
+	"dropped", "deleted", "damaged", "unexported", "rejected", "hub_restored", "hub_deleted", "edge_restored", "edge_replaced",
+	"hub_damaged", "stale_keys", "other",
 }
 
 // String returns the name that JSON and the metrics use.
@@ -74,30 +79,57 @@ func (c Cause) String() string { return causeNames[c] }
 type Losses [NumCauses]Count
 
 // Acknowledged returns how many messages the edge has accepted from publishers for the export.
-func (l *Ledger) Acknowledged() uint64 { return l.Stored + l.Waiting + l.Lost.Total().Msgs }
+func (l *Ledger) Acknowledged() uint64 {
+	sum := l.Stored + l.Waiting + l.Lost.Total().Msgs
+	return sum - min(sum, l.Surplus.Msgs)
+}
+
+// Alarms returns the counts whose rise needs an operator's attention, always in the same order.
+func (l *Ledger) Alarms() (list [NumCauses + 2]*Count) {
+	for c := range l.Lost {
+		list[c] = &l.Lost[c]
+	}
+	list[NumCauses], list[NumCauses+1] = &l.Refused, &l.Surplus
+	return list
+}
 
 // Add adds the counts of another ledger.
 func (l *Ledger) Add(o *Ledger) {
 	l.Stored, l.Waiting, l.Superseded = l.Stored+o.Stored, l.Waiting+o.Waiting, l.Superseded+o.Superseded
-	l.Refused.merge(o.Refused)
-	for c := range l.Lost {
-		l.Lost[c].merge(o.Lost[c])
+	theirs := o.Alarms()
+	for i, c := range l.Alarms() {
+		c.merge(*theirs[i])
 	}
 }
 
-// Recent reports whether messages were lost or refused within the last day.
+// Recent reports whether messages were lost, refused or stored twice within the last day.
 func (l *Ledger) Recent(now time.Time) bool {
-	return l.Refused.Recent(now) || slices.ContainsFunc(l.Lost[:], func(c Count) bool { return c.Recent(now) })
+	counts := l.Alarms()
+	return slices.ContainsFunc(counts[:], func(c *Count) bool { return c.Recent(now) })
 }
 
 // Shift adds d to the time Last of each count, which converts it from one machine's clock to
 // another's.
 func (l *Ledger) Shift(d time.Duration) {
-	l.Refused.shift(d)
-	for c := range l.Lost {
-		l.Lost[c].shift(d)
+	for _, c := range l.Alarms() {
+		c.shift(d)
 	}
 }
+
+// Clamp replaces the times that lie in the future with now. A clock that was ahead has written
+// them. The caller must keep the result, so that their day of attention ends.
+func (l *Ledger) Clamp(now time.Time) {
+	for _, c := range l.Alarms() {
+		for _, t := range []*time.Time{&c.Last, &c.Heard} {
+			if t.Sub(now) > maxClockSkew {
+				*t = Second(now)
+			}
+		}
+	}
+}
+
+// Second returns a time in the form that ledgers keep.
+func Second(t time.Time) time.Time { return t.Round(0).Truncate(time.Second).UTC() }
 
 // Total returns the sum over all causes.
 func (l *Losses) Total() (sum Count) {
@@ -110,14 +142,19 @@ func (l *Losses) Total() (sum Count) {
 // Add counts n more messages at now.
 func (c *Count) Add(n uint64, now time.Time) {
 	if n > 0 {
-		c.Msgs, c.Last = c.Msgs+n, now.Round(0).Truncate(time.Second).UTC()
+		c.Msgs, c.Last = c.Msgs+n, Second(now)
 	}
 }
+
+// maxFuture is how far in the future a recent time may lie, because the clocks of a hub's nodes
+// differ.
+const maxFuture = time.Hour
 
 // Recent reports whether the count rose within the last day, or the hub learned of a rise within
 // the last day. It also returns true if the time of the rise is unknown.
 func (c Count) Recent(now time.Time) bool {
-	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < recentLoss || now.Sub(c.Heard) < recentLoss)
+	recent := func(t time.Time) bool { return now.Sub(t) < recentLoss && t.Sub(now) < maxFuture }
+	return c.Msgs > 0 && (c.Last.IsZero() || recent(c.Last) || recent(c.Heard))
 }
 
 // String formats the count for display: "1,200", "at least 1,200" or "unknown".

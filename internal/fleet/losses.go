@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -15,6 +16,8 @@ var causeTexts = [NumCauses]string{
 	HubDeleted:   "gone with the hub's stream",
 	EdgeRestored: "missing since the edge was restored",
 	EdgeReplaced: "left on replaced hardware",
+	HubDamaged:   "damaged on the hub's disk",
+	StaleKeys:    "removed before the hub had these changes of keys",
 	Other:        "lost for a cause that is not known",
 }
 
@@ -33,6 +36,9 @@ func (l *Ledger) Details() (list []string) {
 	}
 	if l.Refused.Msgs > 0 {
 		list = append(list, l.Refused.String()+" refused")
+	}
+	if l.Surplus.Msgs > 0 {
+		list = append(list, l.Surplus.String()+" stored twice")
 	}
 	return list
 }
@@ -58,6 +64,9 @@ func (x *Export) lossAdvice(now time.Time) string {
 		}
 	}
 	if latest.Msgs == 0 {
+		if l.Surplus.Recent(now) {
+			return fmt.Sprintf("Look for duplicates in %s at the hub: it has stored %s more than the edge has accepted.", x.To, plural(l.Surplus.Msgs, "message", "messages"))
+		}
 		if l.Refused.Recent(now) {
 			return fmt.Sprintf("Make room for %s at the edge, or raise its limits: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))
 		}
@@ -83,10 +92,31 @@ func (x *Export) lossAdvice(now time.Time) string {
 		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s.", x.To, n)
 	case HubDeleted:
 		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it: it lacks %s.", x.To, n)
+	case HubDamaged:
+		return damageAdvice(latest.Msgs, x.To)
+	case StaleKeys:
+		return fmt.Sprintf("Look in %s at the hub for keys that the edge has deleted: %s expired or %s purged unsent.", x.To, n, were)
 	case EdgeReplaced:
 		return fmt.Sprintf("Keep the old machine's disk: it has %s for %s that never reached the hub.", n, x.To)
 	}
 	return fmt.Sprintf("Read the edge's log: %s for %s %s lost.", n, x.To, were)
+}
+
+func damageAdvice(msgs uint64, stream string) string {
+	return fmt.Sprintf("Check the hub's disk: damage has taken %s of %s.", plural(msgs, "message", "messages"), stream)
+}
+
+// DamageAdvice returns what to do about a hub's stream that has lost messages within the last day.
+// It returns "" if there is no such loss, or if the advice for an edge names it.
+func (r *Report) DamageAdvice(s *Stream) string {
+	if !s.Damaged.Recent(r.Time) {
+		return ""
+	}
+	advice := damageAdvice(s.Damaged.Msgs, s.Name)
+	if slices.ContainsFunc(r.Edges, func(e Edge) bool { return e.Act && e.Advice == advice }) {
+		return ""
+	}
+	return advice
 }
 
 // plural formats n with the words that agree with it.

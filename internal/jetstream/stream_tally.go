@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"slices"
+	"time"
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
@@ -53,6 +54,13 @@ func (s *Stream) StoredOf(edge string) map[[16]byte]uint64 {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.StoredOf(edge)
+}
+
+// Damaged returns how many stored messages the stream has ever lost to damage, and when it found
+// the latest of them.
+func (s *Stream) Damaged() (msgs uint64, found time.Time) {
+	t := s.replica.LostTotal()
+	return t.Msgs, time.Unix(0, t.Time)
 }
 
 // RangeApplied is [Stream.Range], but includes messages that are not durable yet.

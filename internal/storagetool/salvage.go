@@ -10,8 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"time"
 
 	"petiole/internal/jetstream/layout"
+	"petiole/internal/jetstream/loss"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -129,7 +131,8 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 			out = append(out, v)
 			continue
 		}
-		r, err := msgstore.Salvage(d.path, msgstore.SalvageOptions{LogFrom: oldest, Log: o.Log})
+		record := func(lost []storage.Span) []storage.KV { return loss.Salvaged(lost, time.Now()) }
+		r, err := msgstore.Salvage(d.path, msgstore.SalvageOptions{LogFrom: oldest, Log: o.Log, Record: record})
 		switch {
 		case err == nil:
 			v.Report = &r

@@ -53,6 +53,11 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 			doc.Errors = append(doc.Errors, exportProblem{"EXPORT", e.Name, e.State, e.Advice})
 		}
 	}
+	for _, stream := range report.Hub.Streams {
+		if advice := report.DamageAdvice(&stream); advice != "" && name == "" {
+			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: advice})
+		}
+	}
 	switch {
 	case !known:
 		doc.Status, code = "error", http.StatusNotFound

@@ -71,6 +71,9 @@ type SalvageOptions struct {
 	LogFrom storage.LSN
 	// Log receives messages for the operator (default: slog.Default()).
 	Log *slog.Logger
+	// Record, if set, returns key-value entries that describe the lost messages. They are written
+	// into the repaired file.
+	Record func(lost []storage.Span) []storage.KV
 
 	extents int // tests only: overrides maxExtents
 
@@ -147,7 +150,7 @@ func repair(ctx context.Context, path string, r *RepairReport, o SalvageOptions,
 	}
 	s := &salvage{
 		ctx: ctx, path: path, f: boltpages.Open(in, size), size: size, report: r,
-		logFrom: o.LogFrom, hint: h, most: cmp.Or(o.extents, maxExtents),
+		logFrom: o.LogFrom, hint: h, record: o.Record, most: cmp.Or(o.extents, maxExtents),
 	}
 	switch highWater, err := ReadHighWaterMark(filepath.Dir(path)); {
 	case err == nil:

@@ -54,6 +54,7 @@ type salvage struct {
 	hidden  map[string][]boltpages.Damage // unreadable key ranges, by bucket
 	ids     map[string]uint64             // subject IDs by name
 	kvs     map[string]keyedValue
+	record  func(lost []storage.Span) []storage.KV // see SalvageOptions; may be nil
 	have    seqSet
 	extents []extent
 	most    int // most chunk locations to keep in memory: maxExtents, except in tests

@@ -132,6 +132,12 @@ func (s *salvage) fill(w *rewriter) error {
 		spans = memtable.AddGap(pages, spans, last+1, st.Last)
 	}
 	s.report.Lost = s.lost(st, memtable.NewGapSet(pages, spans))
+	if s.record != nil {
+		for _, kv := range s.record(s.report.Lost) {
+			v := append(appendNumbers(make([]byte, overhead), uint64(s.lsn)), kv.Value...)
+			s.kvs[kv.Key] = keyedValue{value: w.ds.kv.finish([]byte(kv.Key), v), lsn: s.lsn}
+		}
+	}
 	// Keep the recorded time of the last message even if that message is lost, so that later
 	// messages get no earlier time.
 	st.LastTime = max(st.LastTime, s.st.LastTime)

@@ -73,12 +73,13 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 
 // Reading records that the exporter's cursor is starting to read messages from the stream. The
 // caller must call [Ledger.Read] when the cursor has finished.
-func (x *Ledger) Reading() { x.with(func(l *streamLedger) { l.reading = l.sending }) }
+func (x *Ledger) Reading() { x.with(func(l *streamLedger) { l.reading = l.sending && !l.shelved }) }
 
 // Read records the batches that the cursor has built, and the last sequence that it examined.
 func (x *Ledger) Read(batches []*Batch, through uint64) {
 	x.with(func(l *streamLedger) {
-		if l.reading = false; !l.sending {
+		l.reading = false
+		if !l.sending || l.shelved {
 			return
 		}
 		l.read = through
@@ -99,10 +100,24 @@ func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
 		}
 		l.Through, l.inFlight = through, l.inFlight-min(l.inFlight, msgs)
 		l.Counts.Stored += msgs
-		if stored != nil && *stored < l.Counts.Stored {
-			l.lose(fleet.Rejected, l.Counts.Stored-*stored, time.Now())
-			l.Counts.Stored = *stored
+		if stored == nil {
+			return
 		}
+		if *stored < l.Counts.Stored {
+			l.lose(fleet.Rejected, l.Counts.Stored-*stored, time.Now())
+		} else {
+			l.Counts.Surplus.Add(*stored-l.Counts.Stored, time.Now())
+		}
+		l.Counts.Stored = *stored
+	})
+}
+
+// Shelve records that the hub has acknowledged all that was sent, and that nothing else is sent
+// before the next offer. What the cursor has read, or reads now, counts as waiting in the stream.
+func (x *Ledger) Shelve() {
+	x.with(func(l *streamLedger) {
+		l.rewind()
+		l.shelved = true
 	})
 }
 

@@ -105,7 +105,9 @@ func (ls *Ledgers) Update(now time.Time) {
 		}
 	}
 	for _, r := range ls.records {
+		r.Rest.Clamp(now)
 		for _, l := range r.Streams {
+			l.clamp(now)
 			if l.src != nil {
 				ls.compare(r, l, false, now)
 			}
@@ -206,6 +208,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 	gone := t.Lost
 	if l.Only == nil {
 		gone = t.State.First - min(t.State.First, l.Through+1)
+		gone -= min(gone, t.State.Last-t.Taken) // some of the sequences may never have had a message
 	}
 	l.rebase(t.Pending + gone)
 	l.seen = Tally{}

@@ -30,7 +30,7 @@ type record struct {
 
 	retired bool         // the export is not configured
 	crashed bool         // the stored record lacked Closed, so the edge did not stop cleanly
-	logged  fleet.Losses // the losses already logged
+	logged  fleet.Ledger // the losses and the surplus already logged
 
 	// Guarded by the store's lock.
 	saved    *record      // a copy of the latest write
@@ -91,7 +91,7 @@ func (r *record) sum() fleet.Ledger {
 	for _, l := range r.Streams {
 		sum.Add(&l.Counts)
 	}
-	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused}
+	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Surplus: sum.Surplus}
 }
 
 // reconcile checks the ledgers of streams that are not being sent against the hub's counts for
@@ -100,8 +100,8 @@ func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, kn
 	cause := fleet.HubRestored
 	if !known && len(others) == 0 {
 		cause = fleet.HubDeleted
-		r.Rest.Lost[cause].Add(r.Rest.Stored, now)
-		r.Rest.Stored = 0
+		r.Rest.Lost[cause].Add(r.Rest.Stored-min(r.Rest.Stored, r.Rest.Surplus.Msgs), now)
+		r.Rest.Stored, r.Rest.Surplus = 0, fleet.Count{}
 	}
 	for _, l := range r.Streams {
 		if l == current || l.sending || !l.Synced {
@@ -117,9 +117,12 @@ func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, kn
 
 // report logs the losses since its last call.
 func (r *record) report(log *slog.Logger) {
-	lost := r.sum().Lost
-	for c, n := range lost {
-		if n.Msgs <= r.logged[c].Msgs {
+	sum := r.sum()
+	if n := sum.Surplus.Msgs; n > r.logged.Surplus.Msgs {
+		log.Error("the hub has stored more messages than this edge has accepted; look for duplicates there", "to", r.To, "messages", n-r.logged.Surplus.Msgs)
+	}
+	for c, n := range sum.Lost {
+		if n.Msgs <= r.logged.Lost[c].Msgs {
 			continue
 		}
 		text := "acknowledged messages are lost to the hub: " + fleet.Cause(c).Text()
@@ -130,9 +133,9 @@ func (r *record) report(log *slog.Logger) {
 		if k := len(r.Streams); k > 0 {
 			stream = r.Streams[k-1].Stream
 		}
-		log.Warn(text, "stream", accounts.Label(r.Account, stream), "to", r.To, "messages", n.Msgs-r.logged[c].Msgs, "cause", fleet.Cause(c).String())
+		log.Warn(text, "stream", accounts.Label(r.Account, stream), "to", r.To, "messages", n.Msgs-r.logged.Lost[c].Msgs, "cause", fleet.Cause(c).String())
 	}
-	r.logged = lost
+	r.logged = sum
 }
 
 // Keys under which the ledgers are saved in the StateStore. Versions without ledgers ignore both.
@@ -189,7 +192,7 @@ func (s *ledgerStore) read(spec *Spec) *record {
 	} else {
 		r.saved, r.durable, r.putEpoch, r.crashed = r.clone(), r.sum(), r.Epoch, !r.Closed
 	}
-	r.retired, r.logged = true, r.durable.Lost
+	r.retired, r.logged = true, r.durable
 	return r
 }
 
@@ -268,6 +271,9 @@ func MarkRestored(states StateStore) error {
 	for _, spec := range s.index() {
 		r := s.read(&spec)
 		r.Rest.Lost[fleet.EdgeRestored].Unknown = true
+		for _, l := range r.Streams {
+			l.Agreed = incarnations{}
+		}
 		r.Puts++
 		b, _ := json.Marshal(r) // strings and numbers always encode
 		if err := states.Put(recordPrefix+r.key(), b); err != nil {

@@ -27,6 +27,7 @@ type streamLedger struct {
 	src      Source // nil until the stream is found in this run, and while it is offline
 	seen     Tally  // the counts last read from src
 	sending  bool   // a hub has accepted the export
+	shelved  bool   // the export sends nothing more before its next offer
 	reading  bool   // a cursor is reading messages that inFlight does not count yet
 	read     uint64 // while sending: the cursor's position
 	looked   uint64 // the export's position at the last complete comparison with the stream; messages that have gone missing since then come after it
@@ -40,12 +41,13 @@ type balance struct {
 	Through uint64 `json:"through"` // the hub's position
 	Taken   uint64 `json:"taken"`   // how many messages the stream had accepted (Tally.Taken) when the ledger was last compared with it
 	Acked   uint64 `json:"acked"`   // number of messages that the stream accepted, including those that newer messages have since replaced
-	// DroppedAt, PurgedAt and DeletedAt are copied from the stream's Tally at each comparison.
+	// DroppedAt, PurgedAt, DeletedAt and KeysAt are copied from the stream's Tally at each comparison.
 	// After a restart the stream replays its log and reports older removals again; these values
 	// identify them as old.
 	DroppedAt uint64 `json:"dropped_at,omitempty"`
 	PurgedAt  uint64 `json:"purged_at,omitempty"`
 	DeletedAt uint64 `json:"deleted_at,omitempty"`
+	KeysAt    uint64 `json:"keys_at,omitempty"`
 	// Counts holds all counts except Waiting, which is computed: Acked minus the stored, lost and
 	// superseded messages.
 	Counts fleet.Ledger `json:"counts"`
@@ -54,8 +56,22 @@ type balance struct {
 	Doubt fleet.Ledger `json:"doubt,omitzero"`
 	// Synced says that a hub has answered, so that Counts.Stored is known.
 	Synced bool `json:"synced,omitempty"`
+	// Agreed is set while Acked has grown only by accepted messages since a hub's last response.
+	Agreed incarnations `json:"agreed,omitzero"`
 	// Ended says that the export no longer uses the stream, or that the stream is gone.
 	Ended bool `json:"ended,omitempty"`
+}
+
+// incarnations identifies a hub's response to an offer.
+type incarnations struct {
+	Hub  uint64 `json:"hub"`  // that of the hub's position
+	Sent uint64 `json:"sent"` // that under which the edge went on
+}
+
+// precede reports whether next comes from the same hub, and no restore of the edge lies between the
+// two responses.
+func (a incarnations) precede(next incarnations) bool {
+	return a.Sent != 0 && (next.Hub == a.Hub || next.Hub == a.Sent) && frame.Generation(next.Sent) == frame.Generation(a.Sent)
 }
 
 // hints holds facts about a stream that help to tell why messages are missing from it.
@@ -69,7 +85,7 @@ type hints struct {
 // waiting returns the number of accepted messages that are not stored at the hub, lost or
 // superseded. It is negative if the hub has stored messages that Acked does not include yet.
 func (l *streamLedger) waiting() int64 {
-	return int64(l.Acked - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
+	return int64(l.Acked + l.Counts.Surplus.Msgs - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
 }
 
 // ledger returns l.Counts with the field Waiting filled in.
@@ -92,6 +108,9 @@ func (l *streamLedger) after() uint64 { return max(l.Through, l.read) }
 // count fell instead, which means that the disk lost acknowledged records.
 func (l *streamLedger) take(taken uint64) (wentBack bool) {
 	wentBack = taken < l.Taken
+	if wentBack {
+		l.Agreed = incarnations{}
+	}
 	l.Acked += taken - min(taken, l.Taken)
 	l.Taken = taken
 	return wentBack
@@ -103,7 +122,21 @@ func (l *streamLedger) take(taken uint64) (wentBack bool) {
 func (l *streamLedger) missing(pending uint64) int64 { return l.waiting() - int64(l.inFlight+pending) }
 
 // rebase sets the number of waiting messages to pending, without counting a loss.
-func (l *streamLedger) rebase(pending uint64) { l.Acked -= uint64(l.missing(pending)) }
+func (l *streamLedger) rebase(pending uint64) {
+	l.Acked -= uint64(l.missing(pending))
+	l.Agreed = incarnations{}
+}
+
+// dropSurplus is called when the hub has lost n messages. It assumes that the duplicates were among
+// them, and returns the number of the others.
+func (l *streamLedger) dropSurplus(n uint64) uint64 {
+	k := min(n, l.Counts.Surplus.Msgs)
+	l.Counts.Surplus.Msgs -= k
+	if l.Counts.Surplus.Msgs == 0 {
+		l.Counts.Surplus = fleet.Count{}
+	}
+	return n - k
+}
 
 // lose counts n messages as lost.
 func (l *streamLedger) lose(cause fleet.Cause, n uint64, now time.Time) {
@@ -144,6 +177,9 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	if from := max(after, l.DroppedAt); t.DroppedAt > from {
 		l.removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-from)), now)
 	}
+	if replayed := l.seen.Taken == 0 && t.KeysAt <= l.KeysAt; !replayed && t.KeysAt > after {
+		l.removed(fleet.StaleKeys, share(t.Keys-l.seen.Keys), now)
+	}
 	switch {
 	case t.PurgedAt > max(after, l.PurgedAt):
 		l.removed(fleet.Deleted, left, now)
@@ -163,7 +199,7 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	}
 	if l.skipped = 0; !l.recount { // if the messages must be counted again, keep the old values, so that the next comparison can still tell why messages were removed
 		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
-		l.DeletedAt = max(l.DeletedAt, t.DeletedAt)
+		l.DeletedAt, l.KeysAt = max(l.DeletedAt, t.DeletedAt), max(l.KeysAt, t.KeysAt)
 	}
 }
 
@@ -184,20 +220,29 @@ func (l *streamLedger) end(cause fleet.Cause, now time.Time) {
 	l.Ended, l.src = true, nil
 }
 
-// pause records that no messages are in flight any more.
+// pause records that the export has stopped sending.
 func (l *streamLedger) pause() {
+	l.rewind()
+	l.sending, l.shelved = false, false
+}
+
+// rewind records that no messages are in flight any more.
+func (l *streamLedger) rewind() {
 	if l.inFlight > 0 { // the stream may have removed messages while they were in flight, which was not counted; rewind, so that the next comparison finds the cause
 		l.DroppedAt, l.PurgedAt, l.seen.Dropped, l.seen.Deleted = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0, 0
+		l.seen.Keys = 0
 	}
 	l.looked = min(l.looked, l.Through)
-	l.sending, l.reading, l.read, l.inFlight, l.recount = false, false, 0, 0, true
+	l.reading, l.read, l.inFlight, l.recount = false, 0, 0, true
 }
 
 // resume records a hub's response to an offer of the export. t must count the stream's messages
 // from the sequence d.Next on.
 func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
 	back := !known || hub.Through < l.Through || hub.Msgs < l.Counts.Stored && d.Next <= l.Through
+	response := incarnations{Hub: hub.Incarnation, Sent: d.State.Incarnation}
 	l.take(t.Taken)
+	l.dropSurplus(l.Counts.Stored - min(l.Counts.Stored, hub.Msgs))
 	l.Through, l.looked, l.Counts.Stored = d.Next-1, d.Next-1, hub.Msgs
 	switch n := l.missing(t.Pending); {
 	case !l.Synced: // this is the first response of a hub, so a difference may predate the ledger and is not counted
@@ -214,17 +259,21 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *T
 		if back { // the hub's position went back, so messages that counted as lost are sent again
 			found = l.recover(found, fleet.Rejected, fleet.Damaged, fleet.Unexported)
 		}
-		l.recover(found, fleet.HubRestored, fleet.HubDeleted) // this hub has messages that counted as lost at a hub earlier
+		found = l.recover(found, fleet.HubRestored, fleet.HubDeleted) // this hub has messages that counted as lost at a hub earlier
+		found -= min(found, l.Counts.Lost[fleet.Damaged].Msgs)        // those may have been damaged after they were sent
+		if l.Agreed.precede(response) {
+			l.Counts.Surplus.Add(found, now)
+		}
 	}
 	l.rebase(t.Pending)
-	l.Doubt, l.Synced, l.sending = fleet.Ledger{}, true, true
+	l.Doubt, l.Agreed, l.Synced, l.sending = fleet.Ledger{}, response, true, true
 }
 
 // reconcile records how many messages the hub has of a stream that is not being offered. restored
 // says that the edge was restored from a backup.
 func (l *streamLedger) reconcile(stored uint64, cause fleet.Cause, restored bool, now time.Time) {
 	if stored < l.Counts.Stored {
-		l.lose(cause, l.Counts.Stored-stored, now)
+		l.lose(cause, l.dropSurplus(l.Counts.Stored-stored), now)
 		l.Counts.Stored = stored
 	}
 	more := stored - l.Counts.Stored
@@ -267,6 +316,12 @@ func (l *streamLedger) recover(n uint64, causes ...fleet.Cause) uint64 {
 		}
 	}
 	return n
+}
+
+// clamp is [fleet.Ledger.Clamp] for all of the ledger's times.
+func (l *streamLedger) clamp(now time.Time) {
+	l.Counts.Clamp(now)
+	l.Doubt.Clamp(now)
 }
 
 // doubtful reports whether the hub may have messages that count as lost.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/sync/frame"
 )
 
 // A lost message is attributed to the right cause even if the cursor has already read past it when
@@ -33,6 +34,34 @@ func TestDeletedOrSuperseded(t *testing.T) {
 		l.compare(&tally, hints{replaces: true, bucket: c.bucket}, time.Now())
 		if got := l.ledger(); got.Lost[fleet.Deleted].Msgs != c.deleted || got.Superseded != c.superseded {
 			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}
+
+// More stored than accepted is a surplus, unless a new ledger, a restore or another hub explains it.
+func TestSurplus(t *testing.T) {
+	first := frame.NextIncarnation(1, false)
+	second, renewed := frame.NextIncarnation(first, false), frame.NextIncarnation(first, true)
+	for _, c := range []struct {
+		name      string
+		known     bool // the ledger has had a response of the hub
+		hub, sent uint64
+		surplus   uint64
+	}{
+		{"the same hub", true, first, second, 10},
+		{"a new ledger", false, first, second, 0},
+		{"a restored edge", true, first, renewed, 0},
+		{"another hub", true, 1, second, 0},
+	} {
+		var l streamLedger
+		if c.known {
+			l.resume(&frame.Position{}, false, &Decision{Action: Start, Next: 1, State: State{Incarnation: first}}, &Tally{}, time.Now())
+			l.pause()
+		}
+		d := &Decision{Action: Continue, Next: 16, State: State{Incarnation: c.sent}}
+		l.resume(&frame.Position{Incarnation: c.hub, Through: 15, Msgs: 25}, true, d, &Tally{Taken: 15}, time.Now())
+		if got := l.ledger(); got.Surplus.Msgs != c.surplus || got.Acknowledged() != 25-c.surplus || got.Waiting != 0 || got.Recent(time.Now()) != (c.surplus > 0) {
+			t.Errorf("%s: %+v", c.name, got)
 		}
 	}
 }

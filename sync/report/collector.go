@@ -71,6 +71,7 @@ func (t *Collector) onReport(rest []byte) error {
 	x.Paused = display.Readable(x.Paused)
 	x.Key, x.Carried, x.Replaced, x.Rejected = display.Readable(x.Key), nil, nil, 0 // clear the fields that only the hub may set
 	if x.Ledger != nil {
+		x.Ledger.Lost[fleet.HubDamaged] = fleet.Count{}
 		x.SetLedger(*x.Ledger)
 	}
 	for i := range x.Subjects {

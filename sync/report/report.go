@@ -117,13 +117,11 @@ func ledgerChange(r0, r *document) int {
 	news := func(a, b fleet.Count) bool {
 		return differs(float64(a.Msgs), float64(b.Msgs), 8) || a.Unknown != b.Unknown || b.Last.Sub(a.Last) > time.Minute
 	}
-	for c := range a.Lost {
-		if news(a.Lost[c], b.Lost[c]) {
+	later := b.Alarms()
+	for i, c := range a.Alarms() {
+		if news(*c, *later[i]) {
 			return urgent
 		}
-	}
-	if news(a.Refused, b.Refused) {
-		return urgent
 	}
 	return minor
 }

@@ -278,7 +278,7 @@ func (x *exporter) drive(s *outbound) error {
 		if s.Context().Err() != nil {
 			return nil
 		}
-		if errors.Is(err, errGone) {
+		if errors.Is(err, errGone) || errors.Is(err, errResumed) {
 			continue
 		}
 		if frame.CodeOf(err) == frame.CodeSuperseded {
@@ -395,7 +395,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	if a.Error.Code != frame.CodeNone {
 		return false, &a.Error
 	}
-	d, err := export.Resume(st, src, a.Position, a.Known)
+	d, err := r.resume(st, src, &a)
 	if errors.Is(err, export.ErrCopied) {
 		return false, copied()
 	}

@@ -261,7 +261,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 // batch, or stops receiving the export.
 func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 	in.mu.Lock()
-	failed, leftOut := in.failed != nil, uint64(0)
+	failed, leftOut, surplus := in.failed != nil, uint64(0), false
 	if err == nil && !failed {
 		var bytes int
 		for i := range p.batch.Msgs {
@@ -270,6 +270,7 @@ func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 		}
 		leftOut = rejected(&p.batch, &in.pos, &pos)
 		in.rejected += leftOut
+		surplus = pos.Msgs > in.pos.Msgs+uint64(len(p.batch.Msgs))
 		in.pos, in.progress = pos, true
 		for _, g := range p.batch.Gaps {
 			if int(g.Reason) < len(in.lost) {
@@ -285,7 +286,7 @@ func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 	case err != nil:
 		in.stop(err)
 	default:
-		in.c.acknowledge(in.o.ID, pos, leftOut > 0)
+		in.c.acknowledge(in.o.ID, pos, leftOut > 0 || surplus)
 		in.logLost(time.Now())
 	}
 	in.mu.Lock()

@@ -79,6 +79,9 @@ func retired(v *export.View, now time.Time) ExportStatus {
 func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	s.Ledger, s.view = v.Counts, v
 	s.LagMsgs, s.DroppedMsgs = v.Counts.Waiting, v.Counts.Lost[fleet.Dropped].Msgs+v.Counts.Lost[fleet.Deleted].Msgs
+	if s.LagMsgs == 0 {
+		s.Paused = ""
+	}
 	var oldest time.Time
 	if s.LagBytes, oldest = v.Backlog(); !oldest.IsZero() {
 		s.LagAge = max(0, now.Sub(oldest))

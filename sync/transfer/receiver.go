@@ -285,7 +285,7 @@ type queuedPosition struct {
 
 // acknowledge queues an acknowledgement for an offered export, replacing any that is still queued
 // for it. If complete is true, the hub's message counts are sent too. The edge needs them when the
-// hub has not stored every message that it was sent.
+// hub has stored fewer or more messages than it was sent.
 func (c *Receiver) acknowledge(offer uint32, p frame.Position, complete bool) {
 	p.History = nil
 	c.ackMu.Lock()

@@ -29,6 +29,8 @@ type run struct {
 	large  turn          // the permission to send messages larger than a frame
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+
+	shelved bool // a pause has outdated the batches that were read ahead; only send uses it
 }
 
 // chunk is about how many bytes the encoder reads ahead in one go.
@@ -273,8 +275,12 @@ func (r *run) await(lane *window.Lane, n int) bool {
 			r.x.mu.Unlock()
 		}
 		if reason == "" {
+			if r.shelved {
+				r.cancel(errResumed)
+			}
 			return r.ctx.Err() == nil
 		}
+		r.shelve()
 		select {
 		case <-changed:
 		case <-minute:

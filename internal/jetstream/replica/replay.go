@@ -103,16 +103,24 @@ func (r *Replica) Lost(from uint64) []storage.Span {
 	return r.lost.From(from)
 }
 
-// addLost records sequences lost to damage. The caller holds the lock.
+// LostTotal returns how many stored messages the stream has ever lost to damage.
+func (r *Replica) LostTotal() loss.Total {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lost.Total()
+}
+
+// addLost records stored messages that were lost to damage. The caller holds the lock.
 func (r *Replica) addLost(span storage.Span, found time.Time) {
-	r.lost.Add(span, found)
+	r.lost.AddStored(span, found)
 	r.markDirty()
 }
 
 // noteSkipped registers the sequences in span as lost with damaged log records, and writes a log
 // message about them. The caller holds the lock.
 func (r *Replica) noteSkipped(span storage.Span, found time.Time) {
-	r.addLost(span, found)
+	r.lost.Add(span, found)
+	r.markDirty()
 	r.env.Damage.LostMsgs.Add(span.Len())
 	r.env.Log.Error("the log lost records that may have held messages of a stream; their sequences are skipped",
 		"stream", r.ID.String(), "first", span.First, "last", span.Last)

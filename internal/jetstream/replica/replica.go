@@ -177,6 +177,9 @@ func (r *Replica) restore() error {
 	if err := r.restoreAccount(); err != nil {
 		return err
 	}
+	if err := r.Store.KVs(loss.KeyTotal, func(_ string, value []byte) error { return r.lost.RestoreTotal(value) }); err != nil {
+		return err
+	}
 	return r.Store.KVs(loss.Prefix, func(_ string, value []byte) error { return r.lost.Restore(value) })
 }
 

@@ -105,6 +105,11 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	}
 	if m.cfg.Mirror != nil && c.From != pos { // the log has lost records before this one, and their sequences become a gap
 		r.Skipped = storage.Span{First: m.store.State().Last + 1, Last: c.From.Through}
+		if r.Skipped.First <= r.Skipped.Last {
+			if err := m.store.Skip(r.Skipped.Last); err != nil {
+				return err
+			}
+		}
 	}
 	next := c.To
 	next.Step, next.Skipped = c.From.Step+1, c.From.Skipped
@@ -159,14 +164,6 @@ func (m *Machine) checkCopy(c *command.Copy, pos *command.CopyPosition) error {
 		seq = c.Msgs[i].Seq
 	}
 	return nil
-}
-
-// skipThrough makes a mirror's unused sequences up to seq a gap.
-func (m *Machine) skipThrough(seq uint64) error {
-	if seq <= m.store.State().Last {
-		return nil
-	}
-	return m.store.Skip(seq)
 }
 
 // copyMsg stores one message of an origin, subject to the stream's settings. It counts a rejected

@@ -354,6 +354,9 @@ func (m *Machine) removeExpired(seq uint64, now int64, r *Result) error {
 			last = msg.Subject
 		}
 	}
+	if last == "" {
+		m.removingLast(seq)
+	}
 	if err := m.remove(seq); err != nil {
 		return err
 	}

@@ -123,6 +123,7 @@ type Machine struct {
 	removals  removals
 	holds     holds
 	removed   Removed
+	unused    unused
 	ended     ended
 	obs       Observer // may be nil
 	// needed reports whether any consumer needs a message. It is nil until SetNeeded.
@@ -195,6 +196,10 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			}
 		case key == KeyTaken:
 			taken = slices.Clone(value)
+		case key == KeyUnused:
+			if !m.unused.decode(value) {
+				m.unreadable = append(m.unreadable, key)
+			}
 		case key == KeyCopies:
 			kept = slices.Clone(value)
 		case key == KeyEnded:
@@ -514,6 +519,9 @@ func (m *Machine) Changes() []storage.KV {
 	if through := m.ages.reach(m.store.State().Last); m.ages.dirty || through != m.ages.through {
 		kvs = append(kvs, storage.KV{Key: KeyAges, Value: m.ages.appendTo(nil, through)})
 	}
+	if m.unused.dirty {
+		kvs = append(kvs, storage.KV{Key: KeyUnused, Value: binary.AppendUvarint(nil, m.unused.n)})
+	}
 	if m.ended.dirty {
 		kvs = append(kvs, storage.KV{Key: KeyEnded, Value: m.ended.appendTo(nil)})
 	}
@@ -533,7 +541,7 @@ func (m *Machine) Changes() []storage.KV {
 // Touch marks the machine's whole state as changed, so that the next Changes returns all of it.
 func (m *Machine) Touch() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = true, true, true, len(m.ended.batches) > 0
-	m.removals.dirty = m.removals.last > 0
+	m.removals.dirty, m.unused.dirty = m.removals.last > 0, m.unused.n > 0
 	m.holds.dirty = m.holds.dirty || len(m.holds.list) > 0 || len(m.holds.consumed) > 0
 	for key := range m.positions {
 		m.dirtyPos[key] = struct{}{}
@@ -557,7 +565,7 @@ func (m *Machine) Unreadable() []string { return m.unreadable }
 // Saved clears the change flags. Call it once a checkpoint has taken the result of Changes.
 func (m *Machine) Saved() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = false, false, false, false
-	m.removals.dirty, m.holds.dirty, m.holds.counted = false, false, false
+	m.removals.dirty, m.holds.dirty, m.holds.counted, m.unused.dirty = false, false, false, false
 	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)

@@ -153,6 +153,7 @@ func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 	rm.removed += r.Removed
 	if rm.kind == removePurged {
 		m.removed.deleted(r.Removed, rm.below-1)
+		m.purgedKeys(rm.subject, rm.keep, r.Removed, rm.below-1)
 	}
 	if ended && rm.removed > 0 && m.obs != nil {
 		m.obs.Purged() // notify the consumers only at the end of the removal, because each then checks all its pending messages

@@ -243,6 +243,7 @@ func (m *Machine) deleteMsg(c *command.DeleteMsg, r *Result) error {
 		r.Refused = api.ErrStreamMsgDeleteFailed.With("err", "message delete not permitted")
 		return nil
 	}
+	m.removingLast(c.Seq)
 	err := m.remove(c.Seq)
 	if errors.Is(err, storage.ErrNotFound) {
 		r.Refused = api.ErrSequenceNotFound.With("seq", c.Seq)
@@ -265,6 +266,11 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	if c.Subject == "" || c.Subject == ">" {
 		m.removed.PurgedAt = m.store.State().Last
 	}
+	if c.Keep == 0 && m.hasKeys(c.Subject) {
+		if s, ok := m.store.Subject(c.Subject); ok && (c.Seq == 0 || s.Last < c.Seq) {
+			m.removingLast(s.Last)
+		}
+	}
 	if m.isLongPurge(c) {
 		subject := c.Subject
 		if subject == ">" {
@@ -283,6 +289,7 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	}
 	r.Removed = n
 	last := m.store.State().Last
+	m.purgedKeys(c.Subject, c.Keep, n, last)
 	if c.Seq > 0 {
 		m.removed.deleted(n, min(last, c.Seq-1))
 	} else {
@@ -290,7 +297,7 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	}
 	all := (c.Subject == "" || c.Subject == ">") && c.Keep == 0
 	if !m.firstRules() && all && c.Seq > last+1 && c.Seq <= MaxFirstSeq {
-		if err := m.store.Skip(c.Seq - 1); err != nil { // the purge reaches beyond the stream's end, so the next message gets the sequence c.Seq
+		if err := m.skipThrough(c.Seq - 1); err != nil { // the purge reaches beyond the stream's end, so the next message gets the sequence c.Seq
 			return fmt.Errorf("purging: %w", err)
 		}
 		if m.obs != nil {

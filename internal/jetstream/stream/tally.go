@@ -3,16 +3,45 @@ package stream
 import (
 	"encoding/binary"
 	"slices"
+	"strings"
+
+	"petiole/storage"
 )
 
 // To detect lost messages, an export compares the number of messages that the stream has accepted
 // for it with the number that remain. If the export covers the whole stream, the stream's last
-// sequence gives the number of accepted messages. If it covers only some subjects, the machine
+// sequence, less those that it never used, gives the number of accepted messages. If it covers only some subjects, the machine
 // keeps a counter for it.
 
 // KeyTaken is the store key under which each export's count of accepted messages is saved. Each
 // entry is a uvarint length, the export's name and a uvarint count.
 const KeyTaken = "taken"
+
+// KeyUnused is the store key under which the number of unused sequences is saved, as a uvarint.
+const KeyUnused = "unused"
+
+// unused counts the sequences that never had a message, such as those that a mirror's filter leaves
+// out.
+type unused struct {
+	n     uint64
+	dirty bool
+}
+
+func (u *unused) decode(b []byte) bool {
+	n, size := binary.Uvarint(b)
+	u.n = n
+	return size > 0
+}
+
+// skipThrough makes the unused sequences up to seq a gap.
+func (m *Machine) skipThrough(seq uint64) error {
+	last := m.store.State().Last
+	if seq <= last {
+		return nil
+	}
+	m.unused = unused{n: m.unused.n + seq - last, dirty: true}
+	return m.store.Skip(seq)
+}
 
 // Removed holds hints about why messages were removed. It is not saved, so it starts at zero with
 // each new machine.
@@ -22,6 +51,10 @@ type Removed struct {
 	PurgedAt  uint64 // the stream's last sequence at the latest purge of all subjects
 	Deleted   uint64 // number of messages that clients have deleted or purged
 	DeletedAt uint64 // no message counted in Deleted had a higher sequence
+	// Keys counts the messages of a bucket that were the last of their key, and were deleted,
+	// purged or reached their TTL. If such a message was not sent, the hub keeps an earlier value.
+	Keys   uint64
+	KeysAt uint64 // no message counted in Keys had a higher sequence
 }
 
 // deleted counts n messages that a client has deleted or purged. None of them had a sequence above
@@ -29,6 +62,34 @@ type Removed struct {
 func (r *Removed) deleted(n, last uint64) {
 	if n > 0 {
 		r.Deleted, r.DeletedAt = r.Deleted+n, max(r.DeletedAt, last)
+	}
+}
+
+// hasKeys reports whether a subject or pattern may cover keys or objects of a bucket. The
+// chunks of an object do not count, because clients purge them whenever they replace it.
+func (m *Machine) hasKeys(subject string) bool {
+	space := m.cfg.Bucket()
+	return space != "" && !(strings.HasPrefix(space, "$O.") && strings.HasPrefix(subject, space+"C."))
+}
+
+// removingLast is called before a message is removed that no later one replaces. It counts the
+// message in Removed.Keys if it belongs there.
+func (m *Machine) removingLast(seq uint64) {
+	if !m.hasKeys("") {
+		return
+	}
+	if msg, err := m.store.Load(seq); err == nil && m.hasKeys(msg.Subject) {
+		if s, _ := m.store.Subject(msg.Subject); s.Last == seq {
+			m.removed.Keys, m.removed.KeysAt = m.removed.Keys+1, max(m.removed.KeysAt, seq)
+		}
+	}
+}
+
+// purgedKeys counts n messages that a purge by a wildcard has removed, none of them above last. They
+// may all have been the last of their keys.
+func (m *Machine) purgedKeys(pattern string, keep, n, last uint64) {
+	if n > 0 && keep == 0 && storage.HasWildcard(pattern) && m.hasKeys(pattern) {
+		m.removed.Keys, m.removed.KeysAt = m.removed.Keys+n, max(m.removed.KeysAt, last)
 	}
 }
 
@@ -43,7 +104,8 @@ func (m *Machine) Taken(to string) uint64 {
 			return h.taken
 		}
 	}
-	return m.store.State().Last
+	last := m.store.State().Last
+	return last - min(last, m.unused.n)
 }
 
 // take counts a new message for each export that selects its subject.

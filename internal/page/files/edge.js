@@ -23,7 +23,8 @@ function losses({ ledger, lost_msgs: lost }) {
   const line = ({ msgs, last, heard, unknown }, what) => html(recent({ msgs, last, heard }) ? 'div.act' : 'div',
     `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
   return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`)),
-    ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : ''];
+    ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : '',
+    ledger.surplus ? line(ledger.surplus, 'stored twice') : ''];
 }
 
 const paused = entry => entry.paused ? html('div.soft', `Paused: ${entry.paused}`) : '';
@@ -129,6 +130,7 @@ function trouble({ exports, disk, waiting, state, budget, imports = [], live: en
   if (exports.some(e => e.error)) return 'An export is blocked';
   if (exports.some(e => recent({ msgs: e.lost_msgs, last: e.lost_last }) || Object.values(e.ledger?.lost || {}).some(recent))) return 'Messages were lost';
   if (exports.some(e => recent(e.ledger?.refused))) return 'Messages were refused';
+  if (exports.some(e => recent(e.ledger?.surplus))) return 'Messages were stored twice';
   if (budget?.stops_bulk) return 'The monthly budget is used up';
   if (imports.some(i => i.error)) return 'An import is failing';
   if (entries.some(l => l.refused)) return 'A live subject is off';

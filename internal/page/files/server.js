@@ -40,5 +40,5 @@ export function drawServer() {
   $('hub').replaceChildren(
     table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [n.name, n.version || 'unknown', size(n.free), n.well ? 'In step' : html('span.act', 'Needs you')])),
     table('Streams', ['Name', 'Messages', 'Size', 'Rate'],
-      streams.map(s => [s.account ? `${s.account}: ${s.name}` : s.name, number(s.msgs), size(s.bytes), number(s.msgs_per_second) + '/s'])));
+      streams.map(s => [s.account ? `${s.account}: ${s.name}` : s.name, s.damaged ? html('span.act', `${number(s.msgs)}, and ${number(s.damaged.msgs)} lost to damage`) : number(s.msgs), size(s.bytes), number(s.msgs_per_second) + '/s'])));
 }

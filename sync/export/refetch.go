@@ -1,0 +1,105 @@
+package export
+
+import (
+	"strings"
+
+	"petiole/internal/jetstream"
+	"petiole/storage"
+	"petiole/sync/frame"
+)
+
+// A restored edge normally has new messages under the sequences that it had used after its backup.
+// A copy of a remote stream is different: it fetches the same messages again, and the hub already
+// has them. So such an export waits until its stream has reached the hub's position, and then
+// compares the hub's latest batches with it.
+
+// Refetcher is a stream whose messages all come from one stream that outlives a restore of the edge.
+type Refetcher struct {
+	streams []*jetstream.Stream // the stream, and the import through which it reads, if any
+}
+
+// RefetcherOf reports whether src is a mirror or the only source of a stream in another domain, or of an
+// import. With several inputs, the messages would not return under the same sequences.
+func RefetcherOf(sources Sources, account string, src Source) (Refetcher, bool) {
+	st, ok := src.(*jetstream.Stream)
+	if !ok {
+		return Refetcher{}, false
+	}
+	cfg := st.Config()
+	origins := cfg.Origins()
+	if len(origins) != 1 || len(cfg.Subjects) > 0 {
+		return Refetcher{}, false
+	}
+	if ext := origins[0].External; ext != nil {
+		return Refetcher{[]*jetstream.Stream{st}}, strings.HasPrefix(ext.APIPrefix, "$JS.")
+	}
+	origin, ok := sources.Stream(account, origins[0].Name)
+	if !ok || !IsImport(origin) {
+		return Refetcher{}, false
+	}
+	return Refetcher{[]*jetstream.Stream{st, origin.(*jetstream.Stream)}}, true
+}
+
+// Lags reports whether the origin is known to have messages that the stream still lacks.
+func (r Refetcher) Lags() bool {
+	for _, st := range r.streams {
+		for _, c := range st.Copies() {
+			if c.Lag > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// AdoptRefetched compares the hub's latest batches after the sequence agreed with the stream. If
+// they are the same, it records the hub's incarnation as one of this store, so that [Resume]
+// continues after it. The origin only ever loses earlier messages, so equal batches also show that
+// the stream has nothing before them that the hub was not sent.
+func AdoptRefetched(st *State, src Source, hub frame.Position, agreed uint64) (adopted bool, err error) {
+	have, points := src.DurableState(), hubPoints(st, hub, false)
+	if have.Last < hub.Through {
+		return false, nil
+	}
+	for i := len(points) - 1; i > 0 && points[i].Through > agreed; i-- {
+		chain, msgs, err := rechain(src, have.First, points[i-1], points[i].Through)
+		if _, damaged := storage.Damaged(err); err != nil && !damaged {
+			return false, err
+		}
+		if chain != points[i].Chain {
+			if points[i-1].Through+1 >= have.First {
+				return false, nil
+			}
+			break // limits have removed the beginning of this batch
+		}
+		adopted = adopted || msgs > 0
+	}
+	if !adopted {
+		return false, nil
+	}
+	return true, src.NoteRuns(Run{Incarnation: hub.Incarnation, Acked: hub.Through, Last: hub.Through})
+}
+
+// rechain continues the hash chain over one batch as a cursor would, with gaps for the sequences
+// that have no message. first is the stream's first sequence.
+func rechain(src Source, first uint64, from frame.ChainPoint, through uint64) (chain frame.Chain, msgs int, err error) {
+	var links frame.Chainer
+	at, chain := from.Through, from.Chain
+	gap := func(last uint64, reason frame.GapReason) {
+		if last > at {
+			chain, at = links.Gap(chain, frame.Gap{First: at + 1, Last: last, Reason: reason}), last
+		}
+	}
+	gap(min(through, max(first, 1)-1), frame.GapRemoved)
+	err = src.Range(at+1, func(m storage.Message) bool {
+		if m.Seq > through {
+			return false
+		}
+		gap(m.Seq-1, frame.GapDeleted)
+		chain, at = links.Msg(chain, m.Seq, m.Subject, m.Header, m.Data), m.Seq
+		msgs++
+		return true
+	})
+	gap(through, frame.GapDeleted)
+	return chain, msgs, err
+}

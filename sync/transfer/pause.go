@@ -1,0 +1,27 @@
+package transfer
+
+import "errors"
+
+// A pause may last for weeks, and the stream may remove messages that were read before it. So the
+// batches that were read ahead are never sent. The ledger counts their messages as waiting in the
+// stream again, and a new attempt reads what is left of them.
+
+// errResumed ends an attempt when its pause is over.
+var errResumed = errors.New("the export's pause has ended")
+
+// shelve gives up the batches that were read ahead. It first waits until those that were sent are
+// acknowledged.
+func (r *run) shelve() {
+	if r.shelved {
+		return
+	}
+	r.shelved = true
+	for r.x.sending() {
+		select {
+		case <-r.room:
+		case <-r.ctx.Done():
+			return
+		}
+	}
+	r.x.ledger.Shelve()
+}
