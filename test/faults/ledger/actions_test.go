@@ -3,6 +3,7 @@ package ledger
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing/synctest"
@@ -10,6 +11,7 @@ import (
 
 	"petiole/hub/edges"
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
@@ -26,6 +28,7 @@ type run struct {
 	removal fleet.Cause // the cause of loss to expect for messages that the current action removes
 
 	hubBackup, edgeBackup string
+	damagedInBackup       map[int]string // node.damaged of hubBackup
 	deletions             int
 	unconfirmed           bool // true if the hub may have stored messages that the edge still counts as waiting
 	// restored is true once the edge has been restored from a backup, and replaced once it has been
@@ -46,6 +49,11 @@ type action struct {
 var actions = []action{
 	{"publish", 14, (*run).publish, true},
 	{"publish a large message", 2, (*run).publishLarge, false},
+	{"publish for a filtered mirror", 2, (*run).publishCopies, true},
+	{"pause or resume the exports", 3, (*run).togglePause, false},
+	{"stall the hub's disk and restart the edge", 2, (*run).stallHub, false},
+	{"damage a message at the hub", 2, (*run).damageAtHub, false},
+	{"purge while the edge's clock is wrong", 2, (*run).purgeInAnotherYear, false},
 	{"cut or mend the network", 4, (*run).toggleNetwork, false},
 	{"lose acknowledgements", 1, (*run).loseAcks, false},
 	{"fill or empty the hub's disk", 2, (*run).toggleHubDisk, false},
@@ -106,7 +114,7 @@ func (r *run) verify() {
 	edge := r.link.Fleet()
 	r.model.verify(&edge)
 	if r.connected() {
-		agree(r.atHub(), &edge, r.restored)
+		agree(r.atHub(), &edge, r.restored, r.hub.damaged)
 	}
 }
 
@@ -194,11 +202,11 @@ func (r *run) toggleEdgeDisk() bool {
 	return true
 }
 
-// configure returns the edge's exports: two fixed exports of whole streams, and one export by
+// configure returns the edge's exports: three fixed exports of whole streams, and one export by
 // subject for each of the routes. For example, the route "ab>A" exports the subjects a and b to the
 // hub's stream A.
 func (r *run) configure(routes ...string) []transfer.Export {
-	exports := []transfer.Export{{Stream: "RING", To: "R", OnFull: pick(r, export.Reject, export.DropOldest)}, {Stream: "VALUES", To: "V"}}
+	exports := []transfer.Export{{Stream: "RING", To: "R", OnFull: pick(r, export.Reject, export.DropOldest)}, {Stream: "VALUES", To: "V"}, {Stream: "COPY", To: "M"}}
 	for _, route := range routes {
 		x := transfer.Export{To: route[len(route)-1:], Keep: pick(r, 0, 0, time.Hour), OnFull: pick(r, "", export.DropOldest)}
 		for _, subject := range route[:len(route)-2] {
@@ -228,7 +236,7 @@ func (r *run) edit() bool {
 
 // anyStream returns one of the edge's streams.
 func (r *run) anyStream() string {
-	name := pick(r, r.edge.engine.Streams()...).Name()
+	name := pick(r, slices.DeleteFunc(r.edge.engine.Streams(), func(st *jetstream.Stream) bool { return st.Name() == "ORIGIN" })...).Name()
 	r.note("  %s", name)
 	r.removal = fleet.Deleted
 	return name
@@ -270,6 +278,7 @@ func (r *run) deleteAtHub() bool {
 	r.note("  %s", st.Name())
 	r.model.hubGoesBack()
 	check(st.Delete())
+	maps.DeleteFunc(r.hub.damaged, func(_ int, stream string) bool { return stream == st.Name() })
 	return true
 }
 
@@ -277,10 +286,10 @@ func (r *run) restoreHub() bool {
 	r.stopHub()
 	if r.hubBackup == "" {
 		r.note("  back up")
-		r.hubBackup = r.snapshot(r.hub.dir)
+		r.hubBackup, r.damagedInBackup = r.snapshot(r.hub.dir), maps.Clone(r.hub.damaged)
 	} else {
 		r.model.hubGoesBack()
-		r.hub.dir, r.hubBackup = r.hubBackup, ""
+		r.hub.dir, r.hub.damaged, r.hubBackup = r.hubBackup, r.damagedInBackup, ""
 	}
 	r.startHub()
 	return true

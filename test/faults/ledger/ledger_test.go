@@ -66,6 +66,7 @@ func simulate(t *testing.T, seed uint64) (err error) {
 			time.Sleep(time.Minute) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
 		}()
 		s.hub.dir, s.edge.dir, s.exports = s.newDir(), s.newDir(), r.configure("a>A", "b>B", "xy>X")
+		s.hub.damaged = map[int]string{}
 		s.startHub()
 		s.startEdge()
 		r.verify()
@@ -79,6 +80,9 @@ func simulate(t *testing.T, seed uint64) (err error) {
 		r.removal = fleet.Dropped
 		if r.cut(false); r.blocked.Load() {
 			r.toggleHubDisk()
+		}
+		if r.pause != notPaused {
+			r.togglePause()
 		}
 		r.verify()
 	})

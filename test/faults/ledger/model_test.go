@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"petiole/internal/fleet"
 	"petiole/sync/transfer"
@@ -33,12 +34,12 @@ type message struct {
 
 func payload(id int, large bool) []byte {
 	if large {
-		return fmt.Appendf(nil, "%-*d", 2*hubMaxMsg, id)
+		return fmt.Appendf(nil, "%-*s", 2*hubMaxMsg, payload(id, false))
 	}
-	return fmt.Append(nil, id)
+	return fmt.Appendf(nil, "<#%d#>", id)
 }
 
-func idOf(data []byte) int { return must(strconv.Atoi(string(bytes.TrimSpace(data)))) }
+func idOf(data []byte) int { return must(strconv.Atoi(string(bytes.Trim(data, "<#> ")))) }
 
 // model tracks what becomes of each message by looking into the streams of edge and hub. It shares
 // no code with the ledger that it checks.
@@ -61,7 +62,7 @@ func newModel() *model {
 
 // exportOf returns the export that covers a subject, if there is one.
 func exportOf(exports []transfer.Export, subject string) (transfer.Export, bool) {
-	named := map[string]string{"r": "RING", "k": "VALUES", "l": "VALUES"}[subject]
+	named := map[string]string{"r": "RING", "k": "VALUES", "l": "VALUES", "m": "COPY"}[subject]
 	i := slices.IndexFunc(exports, func(x transfer.Export) bool {
 		return slices.Contains(x.Subjects, subject) || named != "" && x.Stream == named
 	})
@@ -76,10 +77,17 @@ func exportOf(exports []transfer.Export, subject string) (transfer.Export, bool)
 func (m *model) follow(s *site, removal fleet.Cause) {
 	atEdge, atHub, counts := map[int]bool{}, map[int]string{}, map[string]uint64{}
 	s.edge.messages(func(_ string, id int) { atEdge[id] = true })
-	s.hub.messages(func(stream string, id int) { atHub[id] = stream; counts[stream]++ })
+	s.hub.messages(func(stream string, id int) {
+		if atHub[id] != "" && m.messages[id] != nil {
+			failf("the hub has message %d twice", id)
+		}
+		atHub[id] = stream
+		counts[stream]++
+	})
 	heard, through := map[string]bool{}, map[string]uint64{}
 	for _, x := range s.link.Status().Exports {
-		if through[x.Stream] = x.Through; x.Active {
+		through[x.Stream], through[x.To] = x.Through, x.Through
+		if x.Active {
 			heard[x.To], m.stored[x.To] = true, counts[x.To]-m.uncounted[x.To]
 		}
 	}
@@ -90,12 +98,14 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 		switch {
 		case heard[atHub[id]]:
 			msg.fate, msg.to = stored, atHub[id]
+		case s.pause != notPaused && heard[x.To] && atEdge[id] && msg.seq > through[x.To] && (was == stored && msg.to == x.To || was == lost):
+			msg.fate = waiting // the hub has gone back, and the edge will send the message again
 		case was == stored && heard[msg.to]:
 			lose(fleet.HubRestored)
 		case was == lost && msg.stream == "APP" && atEdge[id] && exported && msg.seq > through["APP"]:
 			msg.fate = waiting // the lost message is still at the edge, and an export covers its subject again
 		case was != waiting:
-		case msg.large && heard[x.To] && (atEdge[id] || removal != fleet.Deleted):
+		case msg.large && heard[x.To] && s.pause == notPaused && (atEdge[id] || removal != fleet.Deleted):
 			lose(fleet.Rejected)
 		case !atEdge[id] && msg.stream == "VALUES" && removal != fleet.Deleted:
 			msg.fate = superseded
@@ -143,6 +153,10 @@ func (m *model) verify(edge *fleet.Edge) {
 		}
 	}
 	got := sum(edge.Exports)
+	if got.Surplus.Msgs > 0 {
+		failf("the edge has %s", describe(&got))
+	}
+	noFuture(&got)
 	if got.Waiting != want.Waiting || got.Lost.Total().Msgs != want.Lost.Total().Msgs || got.Refused.Msgs != want.Refused.Msgs {
 		failf("the edge has %s, the model %s", describe(&got), describe(&want))
 	}
@@ -158,12 +172,22 @@ func (m *model) verify(edge *fleet.Edge) {
 	}
 }
 
+// noFuture checks that no time of a ledger lies ahead.
+func noFuture(l *fleet.Ledger) {
+	for _, c := range l.Alarms() {
+		if c.Last.After(time.Now()) || c.Heard.After(time.Now()) {
+			failf("a count lies in the future: %+v", c)
+		}
+	}
+}
+
 func describe(l *fleet.Ledger) string {
 	return fmt.Sprintf("%d stored, %d waiting, %q", l.Stored, l.Waiting, l.Details())
 }
 
 // agree compares the hub's ledgers with the edge's. A restored edge may have forgotten some losses.
-func agree(hub, edge *fleet.Edge, restored bool) {
+// Only the hub knows how many messages damage has destroyed there.
+func agree(hub, edge *fleet.Edge, restored bool, damaged map[int]string) {
 	want, got := sum(edge.Exports), sum(hub.Exports)
 	for _, x := range hub.Exports {
 		if x.Carried != nil {
@@ -171,6 +195,13 @@ func agree(hub, edge *fleet.Edge, restored bool) {
 			want.Add(&carried)
 		}
 	}
+	for _, to := range damaged {
+		if slices.ContainsFunc(hub.Exports, func(x fleet.Export) bool { return x.To == to }) {
+			want.Stored--
+			want.Lost[fleet.HubDamaged].Msgs++
+		}
+	}
+	noFuture(&got)
 	differs := func(got, want fleet.Count) bool { return got.Msgs < want.Msgs || got.Msgs > want.Msgs && !restored }
 	wrong := got.Stored != want.Stored || got.Waiting != want.Waiting || differs(got.Refused, want.Refused)
 	for c := range got.Lost {

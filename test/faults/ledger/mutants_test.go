@@ -16,6 +16,7 @@ func TestMutants(t *testing.T) {
 	defer func() { fleet.Omitted = "" }()
 	for _, count := range []string{
 		"stored", "waiting", "refused", "dropped", "deleted", "unexported", "rejected", "hub_restored", "hub_deleted", "edge_replaced", "carried",
+		"hub_damaged",
 	} {
 		fleet.Omitted = count
 		seed, err := uint64(0), error(nil)

@@ -25,13 +25,16 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/plan"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
+	"petiole/sync/budget"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/session"
 	"petiole/sync/transfer"
 )
 
@@ -87,13 +90,31 @@ func (n *network) listen(_ string, addr *net.UDPAddr) (net.PacketConn, error) {
 
 // sparse is a file system that skips preallocation, which would otherwise take most of the time of
 // each start.
-type sparse struct{ vfs.FS }
+// It can also delay the log's syncs.
+type sparse struct {
+	vfs.FS
+	stall *atomic.Int64 // the time until which syncs of the log wait, Unix nanoseconds
+}
+
+type logFile struct {
+	vfs.File
+	stall *atomic.Int64
+}
+
+// Datasync implements [vfs.File].
+func (f logFile) Datasync() error {
+	time.Sleep(time.Until(time.Unix(0, f.stall.Load())))
+	return f.File.Datasync()
+}
 
 type sparseFile struct{ vfs.File }
 
 // Open implements [vfs.FS].
 func (s sparse) Open(name string, create bool) (vfs.File, error) {
 	f, err := s.FS.Open(name, create)
+	if err == nil && filepath.Base(filepath.Dir(name)) == "wal" {
+		return logFile{f, s.stall}, nil
+	}
 	if err != nil || filepath.Base(name) != ballast {
 		return f, err
 	}
@@ -111,13 +132,16 @@ type node struct {
 	dir    string
 	broker *broker.Server
 	engine *jetstream.Engine
+	stall  atomic.Int64 // see sparse
+	// damaged holds the streams of the messages that damage has destroyed, by the messages' numbers.
+	damaged map[int]string
 }
 
 func (n *node) start(maxStore int64, log *slog.Logger) {
 	var engine *jetstream.Engine
 	n.broker = must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { engine.AfterRead() }}))
 	engine = must(jetstream.Open(jetstream.Options{
-		Account: n.broker.Account(), Dir: n.dir, FS: sparse{vfs.OS}, MaxStore: maxStore, SegmentSize: 64 << 10, Log: log,
+		Account: n.broker.Account(), Dir: n.dir, FS: sparse{vfs.OS, &n.stall}, MaxStore: maxStore, SegmentSize: 64 << 10, Log: log,
 	}))
 	n.engine = engine
 	check(n.broker.Start())
@@ -131,8 +155,11 @@ func (n *node) stop() {
 }
 
 // messages calls fn for each message in the node's streams, with the stream's name and the number
-// in the message's payload.
+// in the message's payload. It includes damaged messages, because the edge cannot know of them.
 func (n *node) messages(fn func(stream string, id int)) {
+	for id, stream := range n.damaged {
+		fn(stream, id)
+	}
 	for _, st := range n.engine.Streams() {
 		if st.Name() == edges.Stream {
 			continue
@@ -161,10 +188,31 @@ type site struct {
 	maxStore int64
 	exports  []transfer.Export
 	link     *link.Edge
+	meter    *budget.Meter
+	pause    pause
 	client   *nats.Conn
 
 	mu     sync.Mutex
 	device devices.Device
+}
+
+// pause is what keeps the edge's exports from sending.
+type pause uint8
+
+const (
+	notPaused pause = iota
+	byBudget
+	bySchedule
+)
+
+// applyBudget sets a monthly budget that is used up, or none.
+func (s *site) applyBudget() {
+	var settings plan.Settings
+	if s.pause == byBudget {
+		settings.Budget.Monthly = 1_000_000
+	}
+	s.meter.Set(&settings)
+	s.meter.Count(2*int(settings.Budget.Monthly), 0)
 }
 
 func (s *site) newDir() string {
@@ -241,6 +289,8 @@ func (s *site) createStreams() {
 		{Name: "APP", Subjects: []string{"x", "y"}, MaxMsgs: 8},
 		{Name: "RING", Subjects: []string{"r"}, MaxMsgs: 6},
 		{Name: "VALUES", Subjects: []string{"k", "l"}, MaxMsgsPer: 1},
+		{Name: "ORIGIN", Subjects: []string{"m", "n"}},
+		{Name: "COPY", Mirror: &api.StreamSource{Name: "ORIGIN", FilterSubject: "m"}},
 	} {
 		if _, exists := s.edge.engine.Stream(cfg.Name); !exists {
 			must(s.client.Request("$JS.API.STREAM.CREATE."+cfg.Name, must(json.Marshal(&cfg)), time.Minute))
@@ -270,12 +320,21 @@ func (s *site) startLink() {
 	}
 	log := s.log.With("at", "edge")
 	export.Settle(s.edge.engine, choices, named, log)
+	exports := slices.Clone(s.exports)
+	for i := range exports {
+		if s.pause == bySchedule {
+			exports[i].Schedule = plan.Schedule(time.Now().Add(11*time.Hour).Format("15:04-") + time.Now().Add(12*time.Hour).Format("15:04"))
+		}
+	}
+	s.meter = budget.New(export.Meta(s.edge.engine.Meta()), log)
+	s.applyBudget()
 	s.link = must(link.NewEdge(link.EdgeOptions{
-		Device: must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
+		Services: []func(*session.Session){s.meter.Attach},
+		Device:   must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
 		Sources: export.SubjectSources(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{fmt.Sprint("quic://127.0.0.1:", hubPort)}, Name: "shop", Auth: auth.Login{User: "shop", Password: "pw"},
-			TLS: auth.ClientTLS{Pinned: s.pinned}, Exports: s.exports, Timing: timing,
+			TLS: auth.ClientTLS{Pinned: s.pinned}, Exports: exports, Timing: timing,
 		},
 	}))
 	s.mu.Lock()
@@ -291,6 +350,7 @@ func (s *site) stopLink() {
 	if l := s.link; l != nil {
 		s.link = nil
 		check(l.Close())
+		s.meter.Close()
 	}
 }
 
@@ -331,7 +391,10 @@ func (s *site) cut(on bool) {
 func (s *site) connected() bool { return !s.net.fromHub.Load() }
 
 // flowing reports whether messages reach the hub, and its acknowledgements reach the edge.
-func (s *site) flowing() bool { return s.connected() && !s.blocked.Load() }
+func (s *site) flowing() bool { return s.accepted() && s.pause == notPaused }
+
+// accepted reports whether the hub accepts the edge's offers.
+func (s *site) accepted() bool { return s.connected() && !s.blocked.Load() }
 
 // settle waits until the link is as connected as the simulated network and the hub allow, and until
 // the edge has sent and reported everything that it can.
@@ -346,7 +409,7 @@ func (s *site) settle() {
 		st := s.link.Status()
 		return st.Connected == s.connected() && (!st.Connected || len(s.server.Status().Edges) > 0) &&
 			!slices.ContainsFunc(st.Exports, func(x transfer.ExportStatus) bool {
-				return !x.Retired && (x.Active != s.flowing() || x.Active && x.LagMsgs > 0)
+				return !x.Retired && (x.Active != s.accepted() || s.flowing() && x.LagMsgs > 0)
 			})
 	}
 	for range tries {
