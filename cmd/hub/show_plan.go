@@ -61,6 +61,9 @@ func writePlan(out io.Writer, v *planView, st *plan.Status) {
 	}
 	fmt.Fprintf(out, "\nplan %s\n", state)
 	cli.WriteLines(out, "  ", v.Plan.Lines())
+	if st != nil && st.Warning != "" {
+		fmt.Fprintln(out, "warning:", st.Warning)
+	}
 	if st != nil {
 		cli.WriteRefusals(out, "refused by the edge", st.Refused)
 	}

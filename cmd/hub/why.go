@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
@@ -24,36 +25,28 @@ var _ app.HubExplainer = edges{}
 func (e edges) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	known := e.scope.Report().Edges
 	if q.Edge != "" {
-		known = slices.DeleteFunc(slices.Clone(known), func(edge fleet.Edge) bool {
-			return edge.Name != q.Edge || q.Account != "" && q.Account != cmp.Or(edge.Account, accounts.Global)
-		})
-		if len(known) == 0 {
+		if known = named(known, q); len(known) == 0 {
 			return nil, usage("no edge %q has ever linked%s: `hub edges` lists the edges and the open invitations", q.Edge, e.inThisCluster())
 		}
-		q.Account = known[0].Account
+		q.Account = cmp.Or(q.Account, known[0].Account)
 	}
-	if q.Account == accounts.Global {
-		q.Account = ""
-	}
+	q.Account = linkAccount(q.Account)
 	x, err := e.node.Explain(q.Account, q.Subject)
 	if err != nil {
 		return nil, err
 	}
 	var links []admin.Step
 	var arrivals []admin.Path
-	for _, paths := range e.scope.Why(q) {
-		links, arrivals = append(links, paths[0].Steps...), append(arrivals, paths[1:]...)
+	if q.Edge == "" || known[0].Account == q.Account {
+		links, arrivals = e.whyInAccount(q, cmp.Or(x.MappedTo, q.Subject), known)
 	}
-	answered := map[string]bool{}
-	for _, s := range links {
-		answered[s.To] = true
+	rest := app.WithoutLeaves(x, q.Account)
+	for _, imported := range importedTo(x, q) {
+		steps, _ := e.whyInAccount(imported, imported.Subject, known)
+		links, rest = append(links, steps...), app.WithoutLeaves(rest, imported.Account)
 	}
-	for i := range known {
-		edge := &known[i]
-		if to := "edge " + edge.Name; !answered[to] && edge.Account == q.Account && (q.Edge != "" || !edge.Online && listens(edge, cmp.Or(x.MappedTo, q.Subject))) {
-			answered[to] = true
-			links = append(links, admin.Step{To: to, Detail: absence(edge)})
-		}
+	if q.Edge != "" && len(links) == 0 {
+		links = []admin.Step{{To: "edge " + q.Edge, Detail: fmt.Sprintf("it belongs to account %s, and no import takes the message to it", cmp.Or(known[0].Account, accounts.Global))}}
 	}
 	if copies := importSteps(known, x, q.Edge != ""); len(copies) > 0 {
 		links = append(slices.DeleteFunc(links, func(s admin.Step) bool { return s.Detail == live.Uncovered.Stopped }), copies...)
@@ -67,11 +60,61 @@ func (e edges) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	}
 	order := func(s admin.Step) string { return fmt.Sprint(s.Reached, s.To) } // sort the unreached destinations first, so that they stay visible among the hundreds of destinations of a broadcast
 	slices.SortStableFunc(links, func(a, b admin.Step) int { return cmp.Compare(order(a), order(b)) })
-	here := admin.Path{From: "published at the hub", Steps: append(app.Steps(app.WithoutLeaves(x, q.Account)), links...)}
+	here := admin.Path{From: "published at the hub", Steps: append(app.Steps(rest), links...)}
 	if q.Edge != "" && len(arrivals) > 0 {
 		arrivals[0].Steps = append(arrivals[0].Steps, pausedExports(&known[0])...)
 	}
 	return append([]admin.Path{here}, arrivals...), nil
+}
+
+// named returns the edges with the requested name. It prefers those of the publisher's account.
+func named(all []fleet.Edge, q admin.WhyRequest) []fleet.Edge {
+	list := slices.DeleteFunc(slices.Clone(all), func(edge fleet.Edge) bool { return edge.Name != q.Edge })
+	own := slices.DeleteFunc(slices.Clone(list), func(edge fleet.Edge) bool { return edge.Account != linkAccount(q.Account) })
+	if q.Account != "" && len(own) > 0 {
+		return own
+	}
+	return list
+}
+
+// linkAccount returns the name by which links know an account. That of the global account is empty.
+func linkAccount(name string) string {
+	if name == accounts.Global {
+		return ""
+	}
+	return name
+}
+
+// importedTo returns a request for each other account in which the dry run x meets an edge, or another
+// node that may have one.
+func importedTo(x broker.Explanation, q admin.WhyRequest) (list []admin.WhyRequest) {
+	for _, r := range x.Receivers {
+		next := admin.WhyRequest{Account: linkAccount(r.Account), Subject: r.As, Edge: q.Edge}
+		if next.Account != q.Account && (r.Kind == broker.KindLeaf || r.Kind == broker.KindNode) && !slices.Contains(list, next) {
+			list = append(list, next)
+		}
+	}
+	return list
+}
+
+// whyInAccount returns a step for each edge of q.Account that the message concerns, and the paths of a
+// message from the edge that q names. subj is the subject after the account's mappings.
+func (e edges) whyInAccount(q admin.WhyRequest, subj string, known []fleet.Edge) (links []admin.Step, arrivals []admin.Path) {
+	for _, paths := range e.scope.Why(q) {
+		links, arrivals = append(links, paths[0].Steps...), append(arrivals, paths[1:]...)
+	}
+	answered := map[string]bool{}
+	for _, s := range links {
+		answered[s.To] = true
+	}
+	for i := range known {
+		edge := &known[i]
+		if to := "edge " + edge.Name; !answered[to] && edge.Account == q.Account && (q.Edge != "" || !edge.Online && listens(edge, subj)) {
+			answered[to] = true
+			links = append(links, admin.Step{To: to, Detail: absence(edge)})
+		}
+	}
+	return links, arrivals
 }
 
 // pausedExports returns a step for each export that the edge has reported as paused. Only the edge
@@ -153,6 +196,12 @@ func (e edges) whyHere(q admin.WhyRequest) []admin.Path {
 	if err != nil { // this node does not know the account, so none of the account's edges is connected here
 		return paths
 	}
+	exports := map[string][]fleet.Export{} // by device key
+	for _, edge := range e.Hub.Fleet(time.Now()) {
+		if edge.Account == q.Account {
+			exports[edge.ID] = edge.Exports
+		}
+	}
 	for _, l := range e.live.All(q.Account) {
 		name := l.Identity().Name
 		if q.Edge != "" && name != q.Edge {
@@ -163,11 +212,11 @@ func (e edges) whyHere(q admin.WhyRequest) []admin.Path {
 			down = live.TooOld
 		}
 		if q.Edge != "" || down != live.Uncovered {
-			paths[0].Steps = append(paths[0].Steps, app.CrossingStep("edge "+name, down))
+			paths[0].Steps = append(paths[0].Steps, app.CrossingStep("edge "+name, toExportedStream(down, exports[l.Identity().EdgeID])))
 		}
 		if q.Edge != "" && down != live.TooOld {
 			up, arrived := l.Incoming(q.Subject)
-			paths = append(paths, app.ArrivalPath("edge "+name, up, arrived))
+			paths = append(paths, fromExportedStream("edge "+name, up, arrived, exports[l.Identity().EdgeID]))
 		}
 	}
 	return paths

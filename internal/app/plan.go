@@ -51,7 +51,13 @@ func (n *Node) planService(c *config.Config) func(*session.Session) {
 		return func(*session.Session) {}
 	}
 	k := &n.plans
-	k.once.Do(func() { k.service.SetStatus(appliedStatus(c)) })
+	k.once.Do(func() {
+		st := appliedStatus(c)
+		k.service.SetStatus(st)
+		if st.Warning != "" {
+			n.Log.Warn(st.Warning)
+		}
+	})
 	n.reviewPlan()
 	return func(s *session.Session) {
 		k.service.Attach(s, func(data []byte) {
@@ -66,7 +72,7 @@ func appliedStatus(c *config.Config) plan.Status {
 	if c.Plan == nil {
 		return plan.Status{State: plan.Pending}
 	}
-	return plan.Status{ID: c.Plan.Hash(), State: plan.Applied, Refused: c.PlanRefusals()}
+	return plan.Status{ID: c.Plan.Hash(), State: plan.Applied, Refused: c.PlanRefusals(), Warning: c.PlanWarning()}
 }
 
 // reviewPlan runs settlePlan in the background. Call it when the hub has sent a new plan or the
@@ -124,7 +130,7 @@ func (n *Node) settlePlan(accepted string) plan.Status {
 			}
 		}
 		if c = n.Config(); st.State == plan.Applied {
-			st.Refused = c.PlanRefusals()
+			st.Refused, st.Warning = c.PlanRefusals(), c.PlanWarning()
 		}
 	}
 	if c.Plan != nil && n.sameHub(c) == nil { // rewrite the exports in joined.conf, because the `deny` setting may have changed or a crash may have left them stale
@@ -232,6 +238,9 @@ func (n *Node) logPlan(st plan.Status) {
 	default:
 		n.Log.Warn("the hub's plan is refused; the previous one stays", "plan", st.ID, "reason", st.Reason)
 	}
+	if st.Warning != "" {
+		n.Log.Warn(st.Warning)
+	}
 	for _, r := range st.Refused {
 		n.Log.Warn("a part of the hub's plan is refused", "entry", r.Entry, "reason", r.Reason)
 	}
@@ -256,6 +265,7 @@ const (
 type PlanReport struct {
 	Plan    *plan.Plan     `json:"plan"` // the accepted plan; nil if it is unreadable
 	Refused []plan.Refusal `json:"refused,omitempty"`
+	Warning string         `json:"warning,omitempty"`
 	Consent plan.Consent   `json:"consent"` // whether the edge applies the next plan at once or asks its owner
 	Latest  plan.Status    `json:"latest"`  // the response to the hub's latest plan
 	// Waiting is the plan that awaits the consent of the edge's owner. WouldRefuse lists the parts
@@ -275,7 +285,7 @@ func ReportPlan(c *config.Config) (*PlanReport, error) {
 	case !c.Joined():
 		return nil, Exit(ExitConfig, errors.New("this edge has no plan, because it has joined no hub: `hub invite` prints the command for that"))
 	}
-	return &PlanReport{Plan: c.Plan, Refused: c.PlanRefusals(), Consent: c.Link.Plan, Latest: appliedStatus(c)}, nil
+	return &PlanReport{Plan: c.Plan, Refused: c.PlanRefusals(), Warning: c.PlanWarning(), Consent: c.Link.Plan, Latest: appliedStatus(c)}, nil
 }
 
 func (n *Node) planCommand(name string, request []byte) (*PlanReport, error) {

@@ -93,7 +93,10 @@ func (n *Node) whyAtEdge(q admin.WhyRequest, s *plan.Settings, x broker.Explanat
 	}
 	here := admin.Path{From: "published at this edge", Steps: append(Steps(WithoutLeaves(x, s.Account)), paused...)}
 	if linked := cmp.Or(s.Account, accounts.Global); cmp.Or(q.Account, accounts.Global) != linked {
-		up := admin.Step{To: "hub", Reached: offered, Detail: "the link belongs to account " + linked}
+		up := admin.Step{To: "hub", Detail: "the link belongs to account " + linked}
+		if i := slices.IndexFunc(x.Receivers, func(r broker.Receiver) bool { return isLink(&r, linked) }); i >= 0 && l != nil {
+			up = CrossingStep("hub", n.ifPermitted(l.Outgoing(x.Receivers[i].As, offered)))
+		}
 		here.Steps = append(here.Steps, up)
 		return []admin.Path{here}
 	}
@@ -101,6 +104,7 @@ func (n *Node) whyAtEdge(q admin.WhyRequest, s *plan.Settings, x broker.Explanat
 	if l != nil {
 		up = l.Outgoing(mapped, offered)
 		down, arrived = l.Incoming(q.Subject)
+		up, down = n.ifPermitted(up), n.ifPermitted(down)
 	}
 	refusedInPlan(&up, s, mapped, "up")
 	refusedInPlan(&down, s, q.Subject, "down", "broadcast")
@@ -123,6 +127,15 @@ func (n *Node) whyAtEdge(q admin.WhyRequest, s *plan.Settings, x broker.Explanat
 		there.Steps = append(there.Steps, ImportStep("stream "+imports[i].Stream, &imports[i], q.Subject, connected))
 	}
 	return []admin.Path{here, there}
+}
+
+// ifPermitted adds a condition to a crossing by one of the edge's own entries. The hub may deny single
+// subjects within those, and does not tell the edge.
+func (n *Node) ifPermitted(c live.Crossing) live.Crossing {
+	if slices.ContainsFunc(n.Config().Link.Live, func(l plan.Live) bool { return l.String() == c.Entry }) {
+		c.Condition = "if the hub permits this subject, which `hub why` shows"
+	}
+	return c
 }
 
 // pausedExports returns a step for each export that selects the message in the dry run x, and that
@@ -264,6 +277,9 @@ func Steps(x broker.Explanation) []admin.Step {
 			detail = "serves " + r.Leader
 		case r.Queue != "":
 			detail += " in queue group " + r.Queue
+		}
+		if r.Condition != "" {
+			detail += ", " + r.Condition
 		}
 		kind := cmp.Or(receiverNames[r.Kind], string(r.Kind))
 		steps = append(steps, admin.Step{To: strings.TrimSpace(kind + " " + r.Name), Reached: r.Refused == "", Detail: cmp.Or(r.Refused, detail)})

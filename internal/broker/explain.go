@@ -25,13 +25,14 @@ type ReceiverKind string
 
 // The kinds of receivers. The comments say what [Receiver.Name] holds.
 const (
-	KindClient  ReceiverKind = "client"  // Name is the name from CONNECT, or else the user
-	KindStream  ReceiverKind = "stream"  // Name is the stream's name
-	KindHandler ReceiverKind = "handler" // a service of the server itself; Name is empty
-	KindImport  ReceiverKind = "import"  // Name is the account that the message enters; that account's receivers follow in the list
-	KindNode    ReceiverKind = "node"    // Name is the other node of this cluster
-	KindCluster ReceiverKind = "cluster" // Name is the connected node of the other cluster
-	KindLeaf    ReceiverKind = "leaf"    // Name is LeafOptions.Name
+	KindClient   ReceiverKind = "client"    // Name is the name from CONNECT, or else the user
+	KindStream   ReceiverKind = "stream"    // Name is the stream's name
+	KindHandler  ReceiverKind = "handler"   // a service of the server itself; Name is empty
+	KindImport   ReceiverKind = "import"    // Name is the account that the message enters; that account's receivers follow in the list
+	KindNode     ReceiverKind = "node"      // Name is the other node of this cluster
+	KindCluster  ReceiverKind = "cluster"   // Name is the connected node of the other cluster
+	KindLeaf     ReceiverKind = "leaf"      // Name is LeafOptions.Name
+	KindLeafNode ReceiverKind = "leaf node" // like KindLeaf, for a nats-server
 )
 
 // Receiver is a destination whose subscription matches the message.
@@ -44,6 +45,8 @@ type Receiver struct {
 	Queue   string // the queue group of the subscription, if any
 	Leader  string // for a subscription made with Account.SubscribeLeader, its key, such as the name of a stream on another node
 	Refused string // why this receiver would not get the message; empty if it would
+	// Condition says what else must hold, which this server cannot know. The broker leaves it empty.
+	Condition string
 }
 
 // Explain returns where a message on subj would go if a client with all permissions published it on
@@ -88,6 +91,9 @@ func (p *Publisher) explain(d destination, say bool) bool {
 		}
 	case *LeafSubscription:
 		at, r.Kind, r.Name, r.Refused = &d.place, KindLeaf, d.leaf.o.Name, d.refusal(p)
+		if d.leaf.o.Node != nil {
+			r.Kind = KindLeafNode
+		}
 	case *PeerSubscription:
 		if at, r.Kind = &d.place, KindNode; d.gateway != nil {
 			r.Kind = KindCluster

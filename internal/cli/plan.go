@@ -100,6 +100,9 @@ func writePlan(out io.Writer, r *app.PlanReport) {
 		WriteLines(out, "  ", r.Plan.Lines())
 	}
 	WriteRefusals(out, "This edge refuses:", r.Refused)
+	if r.Warning != "" {
+		fmt.Fprintf(out, "Warning: %s.\n", r.Warning)
+	}
 	if r.Consent == plan.Accept {
 		fmt.Fprintln(out, "Later plans are accepted without asking; `link { plan: ask }` changes that.")
 	} else {

@@ -169,6 +169,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			} else {
 				row("plan", "%s", p.State)
 			}
+			if p.Warning != "" {
+				row("plan", "%s", p.Warning)
+			}
 			for _, r := range p.Refused {
 				row("plan", "%q is refused: %s", r.Entry, r.Reason)
 			}

@@ -194,6 +194,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	switch p := e.Plan; { // the edge's owner may delay the hub's plan or refuse parts of it, so neither raises an alarm
 	case p != nil && p.Reason != "":
 		return connected(4, "Ask its owner about its new plan: %s.", p.Reason)
+	case p != nil && p.Warning != "":
+		return connected(4, "Tell its owner: %s.", p.Warning)
 	case p != nil && len(p.Refused) > 0:
 		return connected(4, "Remove %q from its plan, or permit it there: %s.", p.Refused[0].Entry, p.Refused[0].Reason)
 	}

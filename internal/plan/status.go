@@ -23,6 +23,7 @@ type Status struct {
 	State   State     `json:"state"`
 	Reason  string    `json:"reason,omitempty"` // why the edge has not applied the plan; empty if the plan has not reached the edge yet
 	Refused []Refusal `json:"refused,omitempty"`
+	Warning string    `json:"warning,omitempty"` // why an applied plan will carry nothing, and the remedy
 }
 
 // HashOf returns the [Plan.Hash] of an encoded plan, which need not be valid.

@@ -92,7 +92,7 @@ func (e *Edge) send() {
 // terminal.
 func bounded(st plan.Status) plan.Status {
 	text := func(s string) string { return display.Shorten(display.Readable(s), maxText) }
-	st.ID, st.Reason = text(st.ID), text(st.Reason)
+	st.ID, st.Reason, st.Warning = text(st.ID), text(st.Reason), text(st.Warning)
 	if !slices.Contains([]plan.State{plan.Applied, plan.Pending, plan.TooNew}, st.State) {
 		st.State = plan.Refused
 	}

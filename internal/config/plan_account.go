@@ -1,0 +1,37 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"petiole/internal/accounts"
+)
+
+// PlanWarning says, with the remedy, that the hub's plan runs in an account which no client can reach.
+// Otherwise it returns "".
+func (c *Config) PlanWarning() string {
+	account := cmp.Or(c.Link.Account, accounts.Global)
+	if c.Plan == nil || len(c.Plan.Lines()) == 0 || c.reachable(account) {
+		return ""
+	}
+	example := "NAME"
+	if i := slices.IndexFunc(c.Auth.Users, func(u User) bool { return u.Account != c.SystemAccount }); i >= 0 {
+		example = cmp.Or(c.Auth.Users[i].Account, accounts.Global)
+	}
+	return fmt.Sprintf("the hub's plan runs in the account %s, which has no users, so it carries nothing; add `link { account: %s }` to the edge's configuration", account, example)
+}
+
+// reachable reports whether a client may be in the account, or exchange messages with it.
+func (c *Config) reachable(account string) bool {
+	global := account == accounts.Global
+	switch {
+	case c.Operator != nil:
+		return !global
+	case c.Auth.Callout != nil, global && (len(c.Auth.Users) == 0 || c.Auth.Guests):
+		return true
+	}
+	return slices.ContainsFunc(c.Auth.Users, func(u User) bool { return cmp.Or(u.Account, accounts.Global) == account }) ||
+		slices.ContainsFunc(c.Accounts, func(a Account) bool { return a.Name == account && len(a.Imports)+len(a.Exports) > 0 }) ||
+		c.LeafNodes.Port != 0 && c.LeafNodes.Account == account
+}
