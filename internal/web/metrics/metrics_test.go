@@ -72,7 +72,7 @@ func source(t *testing.T) *metrics.Source {
 			return r, ok
 		},
 		MQTT:      func() *admin.MQTT { return &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}} },
-		LeafNodes: func() *admin.LeafNodes { return &admin.LeafNodes{Failures: map[string]uint64{"loop": 1}} },
+		LeafNodes: func() *admin.LeafNodes { return &admin.LeafNodes{Dropped: map[string]uint64{"denied": 1}, Failures: map[string]uint64{"loop": 1}} },
 		Cluster: func(st *admin.Status) {
 			self := n.Broker.Name()
 			st.Cluster = &admin.Cluster{}
