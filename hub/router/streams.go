@@ -33,6 +33,7 @@ func (r *request) streamCreate(ctx context.Context) (any, error) {
 		return nil, err
 	}
 	if created {
+		r.o.Engine.WarnWithoutEffect(r.acc.Name(), cfg)
 		r.acc.tenant.StreamAction(api.StreamCreatedSubject, r.Stream, api.ActionCreated)
 	}
 	info, err := r.changed(ctx)
@@ -67,6 +68,7 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	if err := r.o.Cluster.UpdateStream(ctx, r.acc.Name(), cfg); err != nil {
 		return nil, err
 	}
+	r.o.Engine.WarnWithoutEffect(r.acc.Name(), cfg)
 	r.acc.tenant.StreamAction(api.StreamUpdatedSubject, r.Stream, api.ActionModified)
 	info, err := r.changed(ctx)
 	return &api.StreamCreateResponse{StreamInfo: info}, err

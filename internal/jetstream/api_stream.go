@@ -21,6 +21,7 @@ func (r *request) streamCreate() (any, error) {
 		return nil, err
 	}
 	if created {
+		r.front.warnWithoutEffect(r.acc.Name(), s.SharedConfig(), false)
 		r.acc.StreamAction(api.StreamCreatedSubject, s.Name(), api.ActionCreated)
 	}
 	return &api.StreamCreateResponse{StreamInfo: s.Info(), DidCreate: created}, nil
@@ -38,6 +39,7 @@ func (r *request) streamUpdate() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.front.warnWithoutEffect(r.acc.Name(), s.SharedConfig(), false)
 	return &api.StreamCreateResponse{StreamInfo: s.Info()}, nil
 }
 
