@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/hub/mesh"
+	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/leafnode"
 )
@@ -19,6 +20,7 @@ import (
 const (
 	leafClaimService = "leafs.claim"
 	leafStateService = "leafs.state"
+	leafAcksService  = "leafs.acks"
 	// leafTimeout limits a call to the other nodes. A leaf node waits 2 s for the answer to its login.
 	leafTimeout = time.Second
 	// leafPoll is how often a node that accepts leaf nodes asks the others for their state. It also
@@ -28,6 +30,8 @@ const (
 	excludedFor = 90 * time.Second
 	// maxExcluded bounds the refused servers that a node remembers.
 	maxExcluded = 1024
+	// maxUnacknowledged bounds the consumers that a node names in one response.
+	maxUnacknowledged = 8192
 )
 
 // Leafs makes the nodes of a cluster act as one hub for nats-server's leaf nodes. They announce each
@@ -83,7 +87,8 @@ type leafState struct {
 	Keys []string `json:"keys,omitempty"` // the granted claims; sent only when the caller asks for them
 }
 
-func newLeafs(m *mesh.Mesh) *Leafs {
+// newLeafs serves the other nodes. e is nil without JetStream.
+func newLeafs(m *mesh.Mesh, e *jetstream.Engine) *Leafs {
 	l := &Leafs{mesh: m, changed: lifecycle.NewSignal(), claims: map[*leafClaim]struct{}{}, excluded: map[claimRequest]exclusion{}}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	m.Serve(leafClaimService, func(ctx context.Context, from string, doc []byte) ([]byte, error) {
@@ -95,6 +100,14 @@ func newLeafs(m *mesh.Mesh) *Leafs {
 	})
 	m.Serve(leafStateService, func(_ context.Context, _ string, doc []byte) ([]byte, error) {
 		return json.Marshal(l.state(string(doc) == "true"))
+	})
+	m.Serve(leafAcksService, func(_ context.Context, _ string, doc []byte) ([]byte, error) {
+		var account string
+		var list []string
+		if json.Unmarshal(doc, &account) == nil && e != nil {
+			list = e.Unacknowledged(account)
+		}
+		return json.Marshal(list[:min(len(list), maxUnacknowledged)])
 	})
 	m.Watch(func(mesh.Peer, bool) { l.changed.Wake() })
 	return l
@@ -165,6 +178,13 @@ func (l *Leafs) Claim(ctx context.Context, c leafnode.Info, limit int) (release 
 		return nil, err
 	}
 	return release, nil
+}
+
+// Unacknowledged returns "STREAM.CONSUMER" for the account's consumers that wait for acknowledgements
+// at the other nodes, as far as those answer.
+func (l *Leafs) Unacknowledged(ctx context.Context, account string) []string {
+	answers, _ := askPeers[[]string](ctx, l.mesh, leafAcksService, account)
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(slices.Collect(maps.Values(answers))...))))
 }
 
 // Excluded returns the servers that this node has refused because another serves their cluster, and

@@ -112,7 +112,7 @@ func New(o Options) (*Node, error) {
 	})
 	n.conns = startConnCounter(o.Mesh.ID, o.Broker, n.Mesh, n.Gateway)
 	n.claims = startNameExchange(n.Names, n.Mesh, n.Gateway)
-	n.Leafs = newLeafs(n.Mesh)
+	n.Leafs = newLeafs(n.Mesh, o.Engine)
 	c.Start(n.Mesh)
 	if n.Edges != nil {
 		n.Edges.Start()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 
@@ -29,6 +30,8 @@ type LeafCluster interface {
 	URLs() []string
 	// Excluded returns the servers that this node has sent to another one, and that have not arrived.
 	Excluded() []leafnode.Excluded
+	// Unacknowledged is [leafnode.Options.Unacknowledged] for the other nodes.
+	Unacknowledged(ctx context.Context, account string) []string
 }
 
 // leafOptions translates the configuration, without the callbacks of a running node.
@@ -79,6 +82,8 @@ func (n *Node) leafOptions(c *config.Config) leafnode.Options {
 	}
 	o.OnConnect = func(c leafnode.Info) { observe(c, nil, false) }
 	o.OnDisconnect = func(c leafnode.Info, why error) { observe(c, why, true) }
+	host, _ := os.Hostname() // without it, the store's path is left
+	o.Identity, o.Unacknowledged = host+"\n"+c.JetStream.StoreDir, n.unacknowledged
 	if o.Listener == nil {
 		return o
 	}
@@ -90,6 +95,17 @@ func (n *Node) leafOptions(c *config.Config) leafnode.Options {
 		}
 	}
 	return o
+}
+
+// unacknowledged implements [leafnode.Options.Unacknowledged].
+func (n *Node) unacknowledged(ctx context.Context, account string) (list []string) {
+	if n.Engine != nil {
+		list = n.Engine.Unacknowledged(account)
+	}
+	if n.cluster != nil {
+		list = append(list, n.cluster.Leafs().Unacknowledged(ctx, account)...)
+	}
+	return list
 }
 
 // leafURLs returns the addresses at which leaf nodes reach this node.

@@ -39,6 +39,7 @@ type Account struct {
 	members   map[*client]struct{} // the logged-in clients
 	revised   atomic.Uint64        // the value of Server.revisions when the account's login rules last changed
 
+	mqttCopies   atomic.Int64 // the subscriptions that want copies of MQTT messages; see leaf_mqtt.go
 	extraMembers atomic.Int64 // the sum of all weights above one; see weight.go
 
 	outRoutes atomic.Pointer[[]*importRoute]   // the import routes that take messages out of this account; nil if none

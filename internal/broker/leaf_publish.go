@@ -112,8 +112,8 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		msg.hdr = WithoutTrace(msg.hdr)
 	}
 
-	if len(m.To) == 0 && !m.Answer && srv.wantsRetain(msg.hdr) && subject.ValidLiteral(msg.to) {
-		p.retain(&msg)
+	if len(m.To) == 0 && !m.Answer && len(msg.hdr) > 0 {
+		p.handleMQTT(l, &msg)
 	}
 
 	r := p.ensureLeaves()

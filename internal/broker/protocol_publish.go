@@ -111,8 +111,14 @@ func (s *Server) wantsRetain(hdr []byte) bool {
 	return string(v) == "1"
 }
 
-// retain passes m to [MQTT.Retain] unless it is only being traced.
+// retain makes m a retained message, here and at leaf nodes.
 func (p *Publisher) retain(m *message) {
+	p.retainHere(m)
+	p.copyRetained(m)
+}
+
+// retainHere passes m to [MQTT.Retain] unless it is only being traced.
+func (p *Publisher) retainHere(m *message) {
 	if t := m.src.trace; t != nil && (t.Only || t.dryRun != nil) {
 		return
 	}

@@ -15,6 +15,7 @@ func (p *Publisher) publishWithReceipt(m *message) {
 		p.retain(m)
 	}
 	p.routeWithReceipt(m)
+	p.copyForSessions(m)
 	m.src.receipt.seal()
 }
 

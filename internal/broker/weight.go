@@ -50,6 +50,9 @@ func (w *weight) set(d destination, at *place, n int) {
 
 // indexChanged is called for each change of the account's index, with the index locked.
 func (a *Account) indexChanged(p subject.Place[destination], delta int) {
+	if wantsMQTTCopies(p.V) {
+		a.mqttCopies.Add(int64(delta))
+	}
 	n := weightOf(p.V)
 	if n > 1 {
 		a.extraMembers.Add(int64(delta * (n - 1)))

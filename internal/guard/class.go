@@ -47,6 +47,11 @@ const (
 	LinkPrefix = "_PR_."
 	// ResponsePrefix begins the reply subject of a request that has crossed a service import.
 	ResponsePrefix = "_R_."
+
+	// These begin the copies that nats-server's streams take of MQTT messages: of those at QoS 1 and 2,
+	// and of retained ones. The message's own subject follows.
+	MQTTQueuePrefix    = "$MQTT.msgs."
+	MQTTRetainedPrefix = "$MQTT.rmsgs."
 )
 
 // Internal reports whether a subject begins with "$" or "_". Every reserved subject does, and so

@@ -93,3 +93,14 @@ func (p Permission) PermitsSubscription(filter, queue string) (ok, partly bool) 
 	}
 	return true, Overlaps(p.Deny, filter, queue)
 }
+
+// PermitsCopy reports false if subj is that of an MQTT message's copy, and the message's own subject is
+// not permitted.
+func (p Permission) PermitsCopy(subj []byte) bool {
+	for _, prefix := range [...]string{MQTTQueuePrefix, MQTTRetainedPrefix} {
+		if HasPrefix(subj, prefix) {
+			return p.Permits(subj[len(prefix):], "")
+		}
+	}
+	return true
+}

@@ -1,6 +1,7 @@
 package leafnode
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/pending"
+	"petiole/internal/wire"
 )
 
 // newAccountHub returns a hub whose account B imports the stream "events" and the service "price" of
@@ -117,5 +119,63 @@ func TestSilentConnectionsGiveWay(t *testing.T) {
 		time.Sleep(handshakeGrace)
 		hub.join("a", "")
 		same(t, []any{len(hub.Conns()), oldest.lines()}, "[1 [EOF]]")
+	})
+}
+
+// TestAcksNameTheirServer acknowledges one server's delivery at that server after its restart, and at
+// another that has a consumer of the same name.
+func TestAcksNameTheirServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ack = "$JS.ACK.S.C.1.20.3.4.0"
+		start := func(identity string) (*node, *peer) {
+			n := newNode(t, broker.Options{}, Options{
+				Listener: &Listener{}, Identity: identity,
+				Unacknowledged: func(context.Context, string) []string { return []string{"S.C"} },
+			})
+			return n, n.join("site", "")
+		}
+		first, p := start("one")
+		p.say("LS+ out")
+		first.acc.NewPublisher().Deliver("out", "out", []byte(ack), nil, nil)
+		marked := strings.Fields(p.messages()[0])[2]
+		for identity, want := range map[string]string{"one": "[" + ack + "]", "two": "[]"} {
+			n, p := start(identity)
+			if lines := p.lines(); !slices.Contains(lines, "LS+ $JS.ACK.S.C.*.*.*.*.*") {
+				t.Errorf("%s asks for %q", identity, lines)
+			}
+			got := n.listen("$JS.ACK.>", "")
+			p.say("LMSG "+marked+" 0", "")
+			same(t, got(), want)
+		}
+	})
+}
+
+func TestMQTTCopies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		secret := broker.SubjectPermission{Deny: []string{"secret"}}
+		users := []broker.User{{Name: "u", Password: "p", Permissions: &broker.Permissions{Publish: secret, Subscribe: secret}}}
+		hub := newNode(t, broker.Options{Users: users}, Options{Listener: &Listener{}})
+		retained := make(chan string, 10)
+		hub.broker.ServeMQTT(broker.MQTT{Retain: func(m *broker.Msg) { retained <- fmt.Sprintf("%s %q", m.Subject, m.Header) }})
+		p := hub.join("site", `,"user":"u","pass":"p"`)
+		same(t, p.lines(), "[LS+ $MQTT.rmsgs.>]")
+		p.say("LS+ $MQTT.msgs.>", "LS+ $MQTT.rmsgs.>")
+		const hdr = "NATS/1.0\r\nNmqtt-Pub: 2\r\nNmqtt-Retain: 1\r\n\r\n"
+		for _, subj := range []string{"a.b", "secret"} {
+			m := &wire.Event{Subject: []byte(subj), Header: []byte(hdr), Data: []byte("x")}
+			hub.acc.PublishCheckedWithReceipt(m, &broker.Receipt{Done: func([]broker.Lack) {}})
+			hub.acc.PublishCheckedWithReceipt(m, &broker.Receipt{Done: func([]broker.Lack) {}, StreamsOnly: true})
+			<-retained
+			<-retained
+		}
+		same(t, p.messages(), "[HMSG $MQTT.rmsgs.a.b 62 63 NATS/1.0 Nmqtt-Pub: 2 Nmqtt-RTopic: a/b Nmqtt-RFlags: 5 x "+
+			"HMSG $MQTT.msgs.a.b 43 44 NATS/1.0 Nmqtt-Pub: 2 Nmqtt-Retain: 1 x]")
+
+		const theirs = "NATS/1.0\r\nNmqtt-RTopic:c\r\nNmqtt-RFlags:3\r\n\r\n"
+		for _, subj := range []string{"secret", "c"} {
+			p.say(fmt.Sprintf("HMSG $MQTT.rmsgs.%s %d %[2]d", subj, len(theirs)), theirs)
+		}
+		same(t, <-retained, `c "NATS/1.0\r\nNmqtt-Retain: 1\r\nNmqtt-Pub: 1\r\n\r\n"`)
+		same(t, []any{len(retained), p.messages()}, "[0 []]")
 	})
 }

@@ -23,11 +23,12 @@ import (
 // the same names, and a wrong acknowledgement loses a message. So:
 //
 //   - The peer's short subjects appear here in the long form, with a HASH that names the peer.
-//   - Ours go out in the short form, which all versions understand, but with a leading zero in
-//     DELIVERIES. An acknowledgement without that zero is for the peer's own consumer.
+//   - Ours go out in the short form, which all versions understand, but with this server's [ackMark]. An
+//     acknowledgement without it is for a consumer of the peer, or of another server beyond it.
 //   - If the peer has a consumer of the same names, ours go out in the long form. That form is the
 //     exception because permissions and old mirrors expect the short one.
-//   - The peer learns of our interest in a consumer's acknowledgements with its first delivery.
+//   - The peer learns of our interest in a consumer's acknowledgements with its first delivery, or
+//     when it connects while the consumer waits for some.
 
 const (
 	ackPrefix  = guard.AckPrefix
@@ -36,9 +37,7 @@ const (
 	shortAckTokens = 9
 	longAckTokens  = 11
 
-	// The marks that precede DELIVERIES: for this server's consumers, and for those of a third
-	// server whose subject was shortened.
-	markOwn     = "0"
+	// markRelayed precedes DELIVERIES for the consumer of a third server whose subject was shortened.
 	markRelayed = "00"
 
 	// maxExpected bounds the consumers whose acknowledgements the peer is asked for.
@@ -54,7 +53,8 @@ type acks struct {
 	prefix    string // "$JS.ACK.DOMAIN.HASH.", which begins the peer's subjects here
 	own       string // the same for this server's subjects at the peer
 	ownDomain string // as a token
-	shortOnly bool   // the peer's mirrors and sources do not understand the long form
+	mark      ackMark
+	shortOnly bool // the peer's mirrors and sources do not understand the long form
 
 	// expected holds the subjects that the peer is asked for, without their wildcards. The
 	// connection's mu guards it.
@@ -71,10 +71,12 @@ type expectation struct {
 	relayed string // "DOMAIN.HASH." of a third server's consumer of this name, or ""
 }
 
-// newAcks returns the state for a peer. ownName is the name of this server's cluster, or its own.
+// newAcks returns the state for a peer. ownName names this server's cluster, or the server, and
+// stays the same over restarts.
 func newAcks(peer *Info, ownDomain, ownName string) acks {
 	a := acks{ownDomain: cmp.Or(ownDomain, "_"), expected: map[string]*expectation{}, twins: map[string]bool{}}
-	a.own = ackPrefix + a.ownDomain + "." + hash(ownName, 12) + "."
+	own := ownName + "\n" + ownDomain + "\n" + peer.Account
+	a.own, a.mark = ackPrefix+a.ownDomain+"."+hash(own, 12)+".", newAckMark(own)
 	domain := peer.Domain
 	if !subject.ValidLiteral(domain) || strings.ContainsAny(domain, ". \t\r\n@") || len(domain) > 64 {
 		domain = "leaf"
@@ -149,7 +151,7 @@ func (c *conn) appendAck(dst, ack []byte) []byte {
 			return append(long, numbers...)
 		}
 		c.expect(consumer, "*.*.*.*.*")
-		return append(append(append(dst, consumer...), markOwn...), numbers...)
+		return a.mark.apply(append(dst, consumer...), numbers)
 	}
 	if n == longAckTokens && a.shortOnly {
 		origin, rest := cutTokens(ack[len(ackPrefix):], 2)
@@ -184,20 +186,20 @@ func (c *conn) ackHere(subj []byte) []byte {
 		return subj
 	}
 	consumer, numbers := cutTokens(subj, 4)
-	switch {
-	case hasPrefix(numbers, markRelayed):
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		e := r.acks.expected[string(consumer)]
-		if e == nil || e.relayed == "" {
-			return nil
-		}
-		return slices.Concat([]byte(ackPrefix+e.relayed), consumer[len(ackPrefix):], numbers[len(markRelayed):])
-	case hasPrefix(numbers, markOwn):
-		r.target = append(append(r.target[:0], consumer...), numbers[len(markOwn):]...)
+	var ours bool
+	if r.target, ours = r.acks.mark.remove(append(r.target[:0], consumer...), numbers); ours {
 		return r.target
 	}
-	return nil
+	if !hasPrefix(numbers, markRelayed) || hasPrefix(numbers, markRelayed+"0") {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := r.acks.expected[string(consumer)]
+	if e == nil || e.relayed == "" {
+		return nil
+	}
+	return slices.Concat([]byte(ackPrefix+e.relayed), consumer[len(ackPrefix):], numbers[len(markRelayed):])
 }
 
 // setTwin records that the peer has subscribed to the short acknowledgement subjects of a consumer,
@@ -277,5 +279,34 @@ func (c *conn) takeOver(recent map[string]*expectation) {
 	for prefix, e := range recent {
 		c.replies.acks.expected[prefix] = e
 		c.announceExpected(e, 1)
+	}
+}
+
+// resumePauses separate the times at which a new connection looks for consumers that wait for
+// acknowledgements. It looks again, because a cluster may still be starting.
+var resumePauses = [...]time.Duration{0, 2 * time.Second, 8 * time.Second, 30 * time.Second}
+
+// resumeAcks asks the peer for the acknowledgements of deliveries that its clients may have got before
+// a restart, or through another node.
+func (c *conn) resumeAcks() {
+	list := c.s.options().Unacknowledged
+	if list == nil {
+		return
+	}
+	for _, pause := range resumePauses {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		names := list(c.ctx, c.about.Account)
+		c.mu.Lock()
+		for _, name := range names[:min(len(names), maxExpected/4)] {
+			if len(name) <= 2*maxName && !strings.ContainsAny(name, separators) {
+				c.expect([]byte(ackPrefix+name+"."), "*.*.*.*.*")
+				c.expect([]byte(c.replies.acks.own+name+"."), "*.*.*.*.*")
+			}
+		}
+		c.mu.Unlock()
 	}
 }

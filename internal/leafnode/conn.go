@@ -174,6 +174,9 @@ func (c *conn) serve() {
 		defer close(written)
 		c.cancel(c.writeLoop())
 	}()
+	var resuming sync.WaitGroup
+	defer resuming.Wait()
+	resuming.Go(c.resumeAcks)
 	c.ping()
 	c.s.connected(c)
 	c.cancel(c.readLoop())

@@ -215,6 +215,9 @@ func (c *conn) admits(subj []byte) (bool, error) {
 	if hasPrefix(subj, responsePrefix) {
 		return true, nil
 	}
+	if !r.PermitsCopy(subj) {
+		return false, nil
+	}
 	permitted := r.Permits(subj, "")
 	if guard.MadeByLink(subj) { // as for a client, the original reply subject can permit and deny the message
 		inner := guard.Inner(subj)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"math/big"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -286,13 +287,15 @@ func TestAcknowledgements(t *testing.T) {
 		pub.Deliver("out", "orders.new", []byte(ack), nil, nil)
 		hub.publish(ack, "", "")
 		acks()
-		same(t, p.lines(), "[LS+ $JS.ACK.S.C.*.*.*.*.* LMSG out $JS.ACK.S.C.01.2.3.4.5@orders.new 0]")
+		marked := string(hub.list(true)[0].replies.acks.mark.apply([]byte("$JS.ACK.S.C."), []byte("1.2.3.4.5")))
+		same(t, p.lines(), "[LS+ $JS.ACK.S.C.*.*.*.*.* LMSG out "+marked+"@orders.new 0]")
+		same(t, regexp.MustCompile(`\.0+`).ReplaceAllString(marked, "."), ack)
 
 		p = hub.join("a", `,"domain":"d"`)
 		if lines := p.lines(); !slices.Contains(lines, "LS+ $JS.ACK.S.C.*.*.*.*.*") {
 			t.Errorf("a new connection does not ask for acknowledgements: %q", lines)
 		}
-		p.say("LMSG "+ack+" 5", "their", "LMSG $JS.ACK.S.C.01.2.3.4.5 3", "our")
+		p.say("LMSG "+ack+" 5", "their", "LMSG "+marked+" 3", "our")
 		same(t, acks(), []string{ack + " our"})
 
 		for _, theirs := range []string{ack, "$JS.ACK._.H.S.C.1.2.3.4.5"} {

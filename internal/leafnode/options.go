@@ -35,6 +35,12 @@ type Options struct {
 	// Isolate keeps the subscriptions of each leaf node from all others.
 	Isolate bool
 
+	// Identity tells a server without a name from others, and stays the same over restarts.
+	Identity string
+	// Unacknowledged, if set, returns "STREAM.CONSUMER" for each consumer of the account that waits for
+	// acknowledgements. It may block until ctx ends.
+	Unacknowledged func(ctx context.Context, account string) []string
+
 	// Claim, if set, decides whether an accepted connection may serve its remote. It runs after the
 	// login, and after this server has closed an older connection of the same peer. It may block
 	// until ctx ends. If it returns an error, the peer is refused and tries again later: as a

@@ -33,6 +33,9 @@ func (c *conn) announceAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.announce(broker.Interest{Subject: c.loop}, 1)
+	if retained := (broker.Interest{Subject: guard.MQTTRetainedPrefix + ">"}); c.s.broker.RetainsMQTT() && c.wants(retained) {
+		c.announce(retained, 1)
+	}
 }
 
 // wants reports whether the peer is told of an interest.
@@ -104,7 +107,7 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 		return refusedDomain
 	case isShortAck(m.Target()):
 		return refusedOwnAck
-	case len(subj) == 0, !c.rights.send.Permits(plain, queue):
+	case len(subj) == 0, !c.rights.send.Permits(plain, queue), !c.rights.send.PermitsCopy(plain):
 		return refusedDenied
 	case (!m.Request || len(m.To) > 0) && (guard.Classify(plain).IsRequest() || hasPrefix(plain, ackPrefix)):
 		return refusedNoClient

@@ -308,7 +308,7 @@ func (s *Server) join(c *conn) error {
 		denied = slices.Concat(guard.OwnJetStream, guard.OwnCluster)
 	}
 	c.rights.send, c.rights.receive = c.rights.send.Denying(denied), c.rights.receive.Denying(denied)
-	c.replies.wrapper, c.replies.acks = newWrapper(), newAcks(a, set.Domain, cmp.Or(set.Cluster, s.broker.Name()))
+	c.replies.wrapper, c.replies.acks = newWrapper(), newAcks(a, set.Domain, cmp.Or(set.Cluster, set.ServerName, s.options().Identity, s.broker.Name()))
 	c.inbound.subs = map[broker.Interest]*broker.LeafSubscription{}
 	c.account = s.broker.Account().Named(a.Account)
 	c.loop = s.loopSubject(a.Account)

@@ -50,3 +50,6 @@ func (m *Machine) instant(ns int64) *time.Time {
 	t := m.wall(time.Unix(0, ns)).UTC()
 	return &t
 }
+
+// NumAckPending returns the number of delivered messages that wait for an acknowledgement.
+func (m *Machine) NumAckPending() int { return len(m.pend) }
