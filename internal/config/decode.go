@@ -51,6 +51,8 @@ type key struct {
 // decoder decodes a configuration and collects its problems, so that all of them are reported at
 // once.
 type decoder struct {
+	defaultDomains value // default_js_domain, which applies when the accounts are known
+
 	program  Program
 	problems []*Problem
 	warnings []*Problem

@@ -129,6 +129,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: only(Hub)},
 		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
 		{names: []string{"server_tags"}, accepts: "a tag, or a list of tags", set: c.serverTags},
+		{names: []string{"default_js_domain"}, accepts: acceptsDefaultDomains, set: func(d *decoder, v value, _ string) { d.defaultDomains = v }},
 	}
 	keys = append(keys, linkKeys(c)...)
 	keys = append(keys, operatorKeys(c)...)
@@ -140,7 +141,6 @@ func topKeys(c *Config) []key {
 var topIgnored = map[string]string{
 	"connect_error_reports":   "a failed connection is logged when its cause changes",
 	"reconnect_error_reports": "a failed connection is logged when its cause changes",
-	"default_js_domain":       "requests without a domain go to this program's JetStream",
 	"disable_sublist_cache":   "lookups are cached for each client",
 	"no_sublist_cache":        "lookups are cached for each client",
 	"max_closed_clients":      "no list of closed clients is kept",
@@ -400,7 +400,7 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 			"prev_encryption_key": "encrypt the disk underneath",
 			"cipher":              "encrypt the disk underneath",
 			"tpm":                 "encrypt the disk underneath",
-			"strict":              "remove it: unknown fields of requests are ignored",
+			"strict":              "remove it: Petiole is always strict, and refuses a request with an unknown field",
 		})))
 	default:
 		d.wrong(v, accepts)
@@ -670,6 +670,7 @@ func (d *decoder) check(c *Config) {
 	d.checkWebSocket(c, at)
 	d.checkMQTT(c, at)
 	d.checkLeafNodes(c, at)
+	d.applyDefaultDomains(c)
 	d.checkLink(c, at)
 	d.checkCluster(c, at)
 	d.checkGateway(c, at)
