@@ -154,6 +154,7 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 		return err
 	}
 	c.about.Spoke, c.about.Isolated, c.headers = said.Hub, set.Isolate || said.Isolate, said.Headers && hello.Headers
+	c.origins = said.Origins
 	c.rights.send, c.rights.receive = answer.Import.Denying(said.Deny), answer.Export
 	c.send(greeting) // written only if the peer joins
 	if err := c.s.join(c); err != nil {

@@ -192,8 +192,13 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 	}
 	state := &c.inbound
 	state.groups = state.groups[:0]
+	request := true
 	for _, group := range ev.Groups {
-		state.groups = append(state.groups, string(group))
+		if c.origins && string(group) == notRequest {
+			request = false
+		} else {
+			state.groups = append(state.groups, string(group))
+		}
 	}
 	reply, shown := c.replyHere(ev.Reply)
 	if len(reply) > 0 && !c.account.Answerable(reply) {
@@ -201,7 +206,7 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		return nil
 	}
 	m := &state.msg
-	*m = broker.LeafMsg{Subject: target, Reply: reply, Header: ev.Header, Data: ev.Data, Groups: state.groups, Request: true}
+	*m = broker.LeafMsg{Subject: target, Reply: reply, Header: ev.Header, Data: ev.Data, Groups: state.groups, Request: request}
 	if len(shown) > 0 { // the consumer's owner chose the subjects of a delivery, so no handler may act on them
 		m.To, m.Subject, m.Request = target, shown, false
 	}

@@ -138,8 +138,9 @@ func (c *conn) forward(m *broker.LeafMsg) {
 		line[0] = 'H'
 	}
 	line = append(append(line, subj...), ' ')
+	marked := c.origins && !m.Request
 	switch {
-	case len(m.Groups) == 0:
+	case len(m.Groups) == 0 && !marked:
 	case len(m.Reply) == 0:
 		line = append(line, "| "...)
 	default:
@@ -153,6 +154,9 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	}
 	for _, group := range m.Groups {
 		line = append(append(line, group...), ' ')
+	}
+	if marked {
+		line = append(line, notRequest+" "...)
 	}
 	if len(hdr) > 0 {
 		line = append(strconv.AppendInt(line, int64(len(hdr)), 10), ' ')

@@ -35,6 +35,8 @@ type info struct {
 	// URLs must not be null, or nats-server 2.10 takes the port for that of clients.
 	URLs []string `json:"leafnode_urls"`
 
+	Origins bool `json:"petiole_origins,omitempty"` // see notRequest
+
 	InfoOnConnect bool `json:"info_on_connect,omitempty"` // the acceptor answers CONNECT with INFO
 
 	// These fields are set in the answer to CONNECT.
@@ -67,11 +69,17 @@ type connect struct {
 	Deny        []string `json:"deny_pub,omitempty"` // the solicitor's deny_imports
 	Isolate     bool     `json:"isolate,omitempty"`
 	Compression string   `json:"compress_mode,omitempty"`
+	Origins     bool     `json:"petiole_origins,omitempty"` // see notRequest
 
 	// Only callers that have come to the wrong port set these.
 	Lang    string `json:"lang,omitempty"`
 	Gateway string `json:"gateway,omitempty"`
 }
+
+// notRequest marks a message that no client has published by its own permissions. The protocol has no
+// field for that, so it takes the place of a queue group: nats-server's own, which has no members here.
+// It is sent only to a peer that has set Origins.
+const notRequest = "_sys_"
 
 // Texts in -ERR that nats-server looks for.
 const (

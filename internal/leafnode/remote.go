@@ -272,12 +272,12 @@ func (c *conn) solicit(config *Remote, to address) error {
 		}
 	}
 	a.Name, a.ServerID, a.Cluster, a.Domain, a.Version = cmp.Or(hello.Name, hello.ID), hello.ID, hello.Cluster, hello.Domain, hello.Version
-	c.headers, c.peerPayload = hello.Headers && !set.NoHeaders, hello.MaxPayload
+	c.headers, c.peerPayload, c.origins = hello.Headers && !set.NoHeaders, hello.MaxPayload, hello.Origins
 
 	said := &connect{
 		ID: c.s.broker.ID(), Name: c.s.broker.Name(), Version: set.Version, Proto: protocolLevel, Cluster: set.Cluster, Domain: set.Domain,
 		Account: a.Account, Hub: config.Hub, Headers: c.headers, JetStream: set.JetStream, Deny: config.DenyImports,
-		Isolate: config.RequestIsolation, Compression: c.level,
+		Isolate: config.RequestIsolation, Compression: c.level, Origins: true,
 	}
 	if err := said.addLogin(config, to.url, hello.Nonce); err != nil {
 		return err

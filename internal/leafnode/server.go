@@ -283,7 +283,7 @@ func (s *Server) info(c *conn) *info {
 	doc := &info{
 		ID: s.broker.ID(), Name: s.broker.Name(), Version: set.Version, Proto: protocolLevel, Headers: !set.NoHeaders, Auth: true,
 		MaxPayload: set.MaxPayload, JetStream: set.JetStream, APILevel: set.APILevel, ClientID: c.about.ID,
-		Cluster: set.Cluster, Domain: set.Domain, URLs: []string{}, InfoOnConnect: true,
+		Cluster: set.Cluster, Domain: set.Domain, URLs: []string{}, InfoOnConnect: true, Origins: true,
 	}
 	if l := s.options().Listener; l != nil && l.URLs != nil {
 		doc.URLs = append(doc.URLs, l.URLs()...)
