@@ -71,8 +71,10 @@ func source(t *testing.T) *metrics.Source {
 			r.Edges[0].Budget, r.Edges[0].BytesSent = &fleet.Budget{Budget: plan.Budget{Monthly: 4e6}, Used: 1e6}, 600_000
 			return r, ok
 		},
-		MQTT:      func() *admin.MQTT { return &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}} },
-		LeafNodes: func() *admin.LeafNodes { return &admin.LeafNodes{Dropped: map[string]uint64{"denied": 1}, Failures: map[string]uint64{"loop": 1}} },
+		MQTT: func() *admin.MQTT { return &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}} },
+		LeafNodes: func() *admin.LeafNodes {
+			return &admin.LeafNodes{Dropped: map[string]uint64{"denied": 1}, Failures: map[string]uint64{"loop": 1}}
+		},
 		Cluster: func(st *admin.Status) {
 			self := n.Broker.Name()
 			st.Cluster = &admin.Cluster{}
