@@ -60,8 +60,9 @@ func startLink(n *app.Node) (app.Link, error) {
 		invited.Announce(n.Names)
 	}
 	var countOlder func(link.Seniority) int
+	var obstacles func(context.Context, string, []string) link.Obstacles
 	if lc.Clustered {
-		countOlder = clusterNode(n).Edges.CountOlder
+		countOlder, obstacles = clusterNode(n).Edges.CountOlder, clusterNode(n).Edges.Obstacles
 	}
 	liveHub := node.Live(n.Broker, invited, n.Names, clusterNode(n), n.Log)
 	feeds := node.Feeds(n.Engine, clusterNode(n), n.Log)
@@ -83,6 +84,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		Describe:   describe,
 		Limits:     n.EdgeLimits,
 		CountOlder: countOlder,
+		Obstacles:  obstacles,
 		Observe:    n.ObserveEdge,
 		Respond:    n.AnswerEdge,
 		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach, feeds.Attach},

@@ -158,7 +158,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		}
 		e.add(1)
 		r.awaitRefusal(r.edge("later", 2, later), "shut out")
-		r.Await("the edge hears why", func() bool { return strings.Contains(e.Status().LastError, "no majority") })
+		r.Await("the edge hears why", func() bool { return strings.Contains(e.Status().Obstacle, "no majority") })
 		if err := r.tracker(2).Revoke("shop"); err == nil || e.acknowledged() != 1 {
 			t.Errorf("without a majority: %d acknowledged, revoking gives %v", e.acknowledged(), err)
 		}

@@ -223,7 +223,7 @@ func TestNoMajorityIsNamed(t *testing.T) {
 		atEdge := func() fleet.Report {
 			return fleet.Report{Time: time.Now(), Here: "shop", Edges: []fleet.Edge{e.Fleet()}}
 		}
-		r.Await("the edge is sent away", func() bool { return named(atEdge()) })
+		r.Await("the edge hears why", func() bool { return named(atEdge()) })
 		for range 30 { // long enough for the edge to be disconnected twice
 			time.Sleep(400 * time.Millisecond)
 			for _, report := range []fleet.Report{atEdge(), r.hubs[0].Report()} {
@@ -287,7 +287,7 @@ func TestIsolationEndsForADeletedStream(t *testing.T) {
 		r.kill(1)
 		r.kill(2)
 		e.add(1)
-		r.Await("the edge is sent away", func() bool { return e.Status().Exports[0].Failing })
+		r.Await("the edge hears why", func() bool { return e.Status().Exports[0].Failing })
 		stream.deleted.Store(true)
 		r.restart(1)
 		r.Await("the error has passed", func() bool { return e.Fleet().Online && !e.Status().Exports[0].Failing })

@@ -207,7 +207,7 @@ func (l *Listener) Report() fleet.Report {
 }
 
 // blameIsolation marks all edges in the report as affected by this node being cut off from the
-// majority. Such a node disconnects its edges, so without the mark they would alternate between
+// majority. Such a node disconnects older edges, so without the mark they would alternate between
 // silent and catching up.
 func blameIsolation(r *fleet.Report) {
 	cause := frame.ErrIsolated.Error()

@@ -89,6 +89,7 @@ var settings = []setting{
 	{"live", applied, func(c *config.Config) any { return c.Link.Live }},
 	{"imports", applied, func(c *config.Config) any { return c.Link.Imports }},
 	{"link.account", relinks, func(c *config.Config) any { return c.Link.Account }},
+	{"link.keepalive", relinks, func(c *config.Config) any { return c.Link.KeepAlive }},
 	{"link.carrier", relinks, func(c *config.Config) any { return c.Link.Carrier }},
 	{"link.proxy", relinks, func(c *config.Config) any { return c.Link.Proxy }},
 	{"link", applied, func(c *config.Config) any {

@@ -113,8 +113,9 @@ func Uplink(n *Node) (Link, error) {
 		Auth:    auth.Login{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
 		TLS:     auth.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
 
-		Linger:  c.Uplink.Linger,
-		Exports: partsOf(n.Engine, exports),
+		KeepAlive: c.Link.KeepAlive,
+		Linger:    c.Uplink.Linger,
+		Exports:   partsOf(n.Engine, exports),
 	}
 	var cache *resolver.Cache
 	if n.operator != nil {

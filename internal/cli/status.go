@@ -145,6 +145,12 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			if h.Carrier != "" {
 				row("carrier", "%s", CarrierText(h.Carrier, h.CarrierReason))
 			}
+			if h.KeepAlive > 0 {
+				row("keepalive", "every %s while idle, about %.0f MB a month", h.KeepAlive, float64(h.IdleCost)/1e6)
+			}
+			if h.Obstacle != "" {
+				row("obstacle", "%s", h.Obstacle)
+			}
 		case h.LastError != "":
 			// Show the age of the error, because the next connection attempt may take a while to
 			// fail.

@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"time"
 
 	"petiole/internal/httpproxy"
 )
@@ -29,6 +30,17 @@ func proxyKey(to *string) key {
 			return
 		}
 		*to = text
+	}}
+}
+
+// keepAliveKey returns the key of `link` that sets the time between pings. A hub ends a link that is
+// silent for much longer.
+func keepAliveKey(to *time.Duration) key {
+	return key{names: []string{"keepalive"}, accepts: `a duration from "1s" to "55s"`, set: func(d *decoder, v value, accepts string) {
+		ownDurationKey(to, time.Second)(d, v, accepts)
+		if *to > 55*time.Second {
+			d.wrong(v, accepts)
+		}
 	}}
 }
 

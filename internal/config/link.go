@@ -120,6 +120,7 @@ func (c *Config) link(d *decoder, v value, _ string) {
 		{names: []string{"hub_api"}, accepts: "true or false", set: optionalBoolKey(&l.HubAPI)},
 		carrierKey(&l.Carrier),
 		proxyKey(&l.Proxy),
+		keepAliveKey(&l.KeepAlive),
 		rateKey(&l.Budget.Rate),
 		monthlyKey(&l.Budget.Monthly),
 	})

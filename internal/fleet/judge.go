@@ -139,6 +139,9 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: e.refusedAdvice()}
 	case !e.Online && r.Here != "":
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Check the network cable and the router: the hub cannot be reached. Messages are kept here until then."}
+	case !e.Online && e.Orphaned && slices.ContainsFunc(r.Hub.Nodes, func(n Node) bool { return n.Name == e.Node && !n.Well }):
+		advice := fmt.Sprintf("Look at node %s of the hub: it is down or cut off, and the edge has reached no other.", e.Node)
+		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: advice}
 	case !e.Online && neighbours:
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Check its power and network cable: its neighbours are in touch."}
 	case !e.Online:
@@ -147,6 +150,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		return connected(0, "Free space on its disk: it is full, and new messages are refused.")
 	case e.Disk.Limit != "":
 		return connected(0, "Raise %s there: its streams have reached it, and new messages are refused.", e.Disk.Limit)
+	case e.Obstacle != "":
+		return connected(2, "Look at its link to the hub: %s.", e.Obstacle)
 	}
 	for i := range e.Exports {
 		if x := &e.Exports[i]; x.Error != "" {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/subject"
 )
@@ -34,6 +35,8 @@ type Local struct {
 	// Carrier is "quic" or "tcp" to use only that one. Proxy is the URL of a proxy, and may
 	// contain a password.
 	Carrier, Proxy string
+	// KeepAlive is the time between the pings of an idle link. With 0 the edge learns it.
+	KeepAlive time.Duration
 	// HasRemote says that the account joins a nats-server as a leaf node. That excludes live entries.
 	HasRemote bool
 }

@@ -26,6 +26,16 @@ func (h *Host) ListenPacket(_ string, addr *net.UDPAddr) (net.PacketConn, error)
 	return s, nil
 }
 
+// Forget puts a socket of [Host.ListenPacket] behind a NAT that forgets its binding after that idle
+// time. Datagrams for the socket are then dropped, and its next one comes from another port.
+func Forget(sock net.PacketConn, after time.Duration) {
+	s := sock.(*socket)
+	_ = s.update(func() { s.forgets, s.used = after, time.Now() }) // it never fails
+}
+
+// bound reports whether the socket's port is still valid.
+func (s *socket) bound() bool { return s.forgets == 0 || time.Since(s.used) < s.forgets }
+
 // socket implements [net.PacketConn].
 type socket struct {
 	host *Host
@@ -35,6 +45,9 @@ type socket struct {
 	readBy   time.Time
 	readable signal
 	closed   bool
+
+	forgets time.Duration // see Forget
+	used    time.Time
 }
 
 type datagram struct {
@@ -42,7 +55,11 @@ type datagram struct {
 	from *net.UDPAddr
 }
 
-func (s *socket) LocalAddr() net.Addr { return s.addr }
+func (s *socket) LocalAddr() net.Addr {
+	s.host.net.mu.Lock()
+	defer s.host.net.mu.Unlock()
+	return s.addr
+}
 
 func (s *socket) WriteTo(p []byte, addr net.Addr) (int, error) {
 	n, to := s.host.net, addr.(*net.UDPAddr)
@@ -55,12 +72,19 @@ func (s *socket) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if peer == nil || s.host.dead {
 		return len(p), nil
 	}
+	if !s.bound() {
+		delete(s.host.sockets, s.addr.Port)
+		s.addr = &net.UDPAddr{IP: s.addr.IP, Port: s.host.freePortLocked()}
+		s.host.sockets[s.addr.Port] = s
+	}
+	s.used = time.Now()
 	l := n.linkLocked(s.host.name, peer.name)
 	if l.cut || l.full() {
 		return len(p), nil
 	}
 	left, lost := l.transmit(len(p) + udpHeader)
-	if r := peer.sockets[to.Port]; r != nil && !lost && !peer.dead {
+	if r := peer.sockets[to.Port]; r != nil && !lost && !peer.dead && r.bound() {
+		r.used = time.Now()
 		d := datagram{segment{bytes.Clone(p), left.Add(n.delayLocked(s.host.name, peer.name))}, s.addr}
 		i := len(r.inbox)
 		for i > 0 && r.inbox[i-1].due.After(d.due) {

@@ -29,6 +29,18 @@ type Knocker interface {
 	Knock(ctx context.Context, addr netip.AddrPort, n int, interval time.Duration) bool
 }
 
+// Prober is a [Conn] whose path may drop its large packets and pass the small ones. The connection then
+// looks alive, and nothing moves. The methods use packets of their own, which no lane holds up.
+type Prober interface {
+	// Probe finds out whether the path does so, and tells the peer. Only the dialing end calls it.
+	Probe(ctx context.Context)
+	// Narrow reports what the latest conclusive probe has found.
+	Narrow() bool
+	// Nudge asks the dialing end for a probe. Nudged receives a value there.
+	Nudge()
+	Nudged() <-chan struct{}
+}
+
 // Names of the carriers.
 const (
 	QUIC = "quic"
@@ -180,6 +192,9 @@ const (
 	LaneCanceled            // this end canceled the lane
 	LaneCanceledByPeer      // the peer canceled the lane
 )
+
+// ErrBroken is wrapped by the error of a TCP connection that was closed or reset without a reason.
+var ErrBroken = errors.New("broke")
 
 // Error is a failure of a carrier, in terms that all carriers share.
 type Error struct {

@@ -121,6 +121,11 @@ const (
 	FeaturePlan uint64 = 1 << 13
 	// FeatureMove says that the edge moves to another node when the hub asks it to.
 	FeatureMove uint64 = 1 << 15
+	// FeatureObstacles says that the hub tells what keeps its node from serving the edge, and that the
+	// edge then looks for a better node by itself.
+	FeatureObstacles uint64 = 1 << 24
+	// FeatureInquiry says that the connection only asks for these obstacles, and replaces no other.
+	FeatureInquiry uint64 = 1 << 25
 )
 
 // Type says what a frame holds.

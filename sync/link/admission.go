@@ -25,14 +25,15 @@ import (
 // edgeConn is the hub's state for one edge's connection.
 type edgeConn struct {
 	*session.Session
-	h        *Hub
-	id       *auth.Identity
-	hello    frame.Hello
-	since    time.Time
-	receiver *transfer.Receiver
-	reports  report.Collector
-	plan     plans.Hub
-	whyTCP   atomic.Pointer[string] // what the edge says; see topicCarrier
+	h         *Hub
+	id        *auth.Identity
+	hello     frame.Hello
+	since     time.Time
+	receiver  *transfer.Receiver
+	reports   report.Collector
+	plan      plans.Hub
+	whyTCP    atomic.Pointer[string] // what the edge says; see topicCarrier
+	patrolled patrolled
 
 	number      uint64    // unique number of the connection; see Connection.ID
 	limits      Limits    // the limits at the time of the welcome
@@ -60,6 +61,11 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	ctl, welcome, refusal := c.admit()
 	if refusal == nil && c.id.Joined() != nil {
 		c.finishJoin(ctl, welcome)
+		return
+	}
+	if refusal == nil && welcome.Features&frame.FeatureInquiry != 0 {
+		leave()
+		c.finishInquiry(ctl, welcome)
 		return
 	}
 	var older *edgeConn
@@ -100,14 +106,15 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 // attachServices registers the hub's services for an edge that has logged in.
 func (c *edgeConn) attachServices() {
 	h := c.h
-	own := session.Service{Options: frame.FeatureQuiet | frame.FeatureAccounts}
+	own := session.Service{Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureObstacles | frame.FeatureInquiry}
+	own.Requests = map[string]session.Responder{topicObstacles: c.onInquiry}
 	if h.conf.Clustered {
 		own.Options |= frame.FeatureNodes | frame.FeatureMove
 	}
 	if h.opts.Respond != nil {
-		own.Requests = map[string]session.Responder{session.AnyTopic: func(ctx context.Context, topic string, data []byte) ([]byte, error) {
+		own.Requests[session.AnyTopic] = func(ctx context.Context, topic string, data []byte) ([]byte, error) {
 			return h.opts.Respond(ctx, c.id, topic, data)
-		}}
+		}
 	}
 	if carrier.Name(c.Conn()) == carrier.TCP {
 		own.Notices = map[string]func([]byte){topicCarrier: func(data []byte) {
@@ -118,6 +125,7 @@ func (c *edgeConn) attachServices() {
 	c.receiver = transfer.NewReceiver(c.Session, c.id, transfer.ReceiverOptions{
 		Sink: h.opts.Sink, MaxMessage: h.conf.MaxMessage, Payload: c.limits.Payload, Large: h.large,
 		PartTimeout: h.conf.Timing.Part, KnowsNodes: c.knowsNodes(), Log: h.log, Refuse: h.refuse,
+		Watchdog: h.opts.Obstacles != nil && c.hello.Features&frame.FeatureObstacles != 0,
 	})
 	c.reports.Attach(c.Session)
 	budget.Serve(c.Session)
@@ -153,7 +161,7 @@ func (c *edgeConn) close() {
 	switch {
 	case h.ctx.Err() != nil:
 		bye = &frame.Error{Code: frame.CodeShutdown, Text: "the hub is shutting down"}
-	case byEdge || c.Conn().Err() != nil:
+	case byEdge || c.Conn().Err() != nil || carrier.KindOf(cause) == carrier.IdleTimeout:
 		bye = &frame.Error{}
 	}
 	c.Close(bye)

@@ -43,6 +43,7 @@ type site struct {
 	udpLimit                       atomic.Int32       // if not 0, a socket passes only so many packets
 	bytes                          atomic.Int64       // the edge's traffic with headers
 	tunnels                        atomic.Int32       // requests to the proxy
+	forgets                        atomic.Int64       // if not 0, a UDP socket that was idle for so long gets another port
 	mtu                            atomic.Int32       // if not 0, larger UDP payloads are dropped in both directions
 	options                        func(*EdgeOptions) // adjusts the edges; may be nil
 }
@@ -74,6 +75,9 @@ func (s *site) runEdge(mod func(*EdgeConfig)) *Edge {
 	return s.edge(s.t, s.url(), func(o *EdgeOptions) {
 		o.Carrier = &quic.Carrier{Socket: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 			sock, err := host.ListenPacket(network, addr)
+			if after := time.Duration(s.forgets.Load()); after > 0 && err == nil {
+				simnet.Forget(sock, after)
+			}
 			return &filtered{PacketConn: sock, s: s}, err
 		}}
 		o.TCP = &tcp.Carrier{Count: func(sent, received int) { s.bytes.Add(int64(sent + received)) }, Connect: func(ctx context.Context, addr string) (net.Conn, error) {

@@ -34,6 +34,8 @@ type EdgeConfig struct {
 	Carrier string
 	// Proxy carries the TCP connections to the hosts that it serves. It may be nil.
 	Proxy *httpproxy.Proxy
+	// KeepAlive is the time between the pings of an idle link. With 0 the edge learns it from the path.
+	KeepAlive time.Duration
 	// Name is the edge's server name, for display at the hub.
 	Name    string
 	Auth    auth.Login

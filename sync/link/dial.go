@@ -31,6 +31,7 @@ type target struct {
 	dialedAt    time.Time                      // the last round that dialed at once
 	deaf        atomic.Bool                    // knocks got no answer while QUIC worked
 	good        atomic.Pointer[netip.AddrPort] // where QUIC last had an answer
+	inquiries   backoff                        // only the watchdog uses it
 	lures       lures
 	connectedAt time.Time // the last round that tried all routes
 	routes      []*route  // the ways over TCP
@@ -72,8 +73,9 @@ func (t *target) refused(now time.Time, c *Timing, after uint32) {
 // dialed is a connection whose handshake is complete.
 type dialed struct {
 	carrier.Conn
-	t     *target
-	route *route // nil for QUIC
+	t      *target
+	route  *route // nil for QUIC
+	narrow bool   // the connection replaces one whose path dropped large packets
 }
 
 func (t *target) host() string {
@@ -296,7 +298,7 @@ func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort, spari
 	}
 	timing := &e.conf.Timing
 	conn, err := e.carrier.Dial(ctx, addr, carrier.Options{
-		TLS: tc, Idle: timing.silence(), KeepAlive: timing.Ping, Sparing: sparing,
+		TLS: tc, Idle: timing.silence(), KeepAlive: e.ownKeepAlive(carrier.QUIC), Sparing: sparing,
 		Handshake: 3 * timing.Attempt, // this applies only once the hub has answered; until then the attempt's own timer expires first
 		Answered: func() bool {
 			if t.race.win(ctx) != nil {

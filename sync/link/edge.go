@@ -83,14 +83,15 @@ type Edge struct {
 	observer *report.Observer
 
 	failed    func(failure)     // called for each failed attempt; set it before Start
-	latest    *auth.Credentials // the credentials loaded for the last connection; only the method run uses them
+	latest    *auth.Credentials // the credentials loaded for the last connection; only the method run changes them, between sessions
 	alarms    falseAlarms
 	outage    outage // only the method run uses it
 	clustered bool   // the last session was with a node of a cluster; the method run sets this between sessions
 
-	lastRoute atomic.Pointer[route]     // the route of the latest connection; nil if that used QUIC
-	tcpUntil  atomic.Pointer[time.Time] // until then TCP goes first; see breaks
-	proxyGate proxyGate
+	lastRoute  atomic.Pointer[route]     // the route of the latest connection; nil if that used QUIC
+	tcpUntil   atomic.Pointer[time.Time] // until then TCP goes first; see breaks
+	proxyGate  proxyGate
+	keepAlives keepAlives
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -141,6 +142,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		e.targets = append(e.targets, t)
 	}
 	e.loadNodes()
+	e.loadKeepAlives()
 	if e.sender, err = transfer.NewSender(transfer.SenderOptions{
 		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger,
 		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, Log: e.log,
@@ -149,7 +151,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	e.observer = report.NewObserver(report.Options{
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
-		Step: c.Timing.Idle / session.WatchTicks, Ping: c.Timing.Ping, Linger: c.Linger,
+		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger,
 	})
 	return e, nil
 }
@@ -201,6 +203,7 @@ func (e *Edge) run(ctx context.Context) {
 				return // ctx ended
 			}
 			broken.connected(&e.conf.Timing)
+			e.noteReturn(d)
 		}
 		e.lastRoute.Store(d.route)
 		s := newUplink(ctx, e, d)
@@ -218,10 +221,11 @@ func (e *Edge) run(ctx context.Context) {
 		if d = s.successor.Load(); ctx.Err() != nil {
 			break
 		}
+		e.noteLoss(s)
 		if broken.ended(s) {
 			e.tcpUntil.Store(new(time.Now().Add(slowAfter * e.conf.Timing.Reconnect)))
 		}
-		if !errors.Is(err, errMoving) && !errors.Is(err, errToQUIC) {
+		if !errors.Is(err, errMoving) && !errors.Is(err, errToQUIC) && !errors.Is(err, errDetour) {
 			e.sessionEnded(s.d.t, s.IsReady(), s.began, err)
 		}
 		e.outage.after(s)
@@ -308,7 +312,8 @@ func (e *Edge) Status() EdgeStatus {
 	st, s := e.status, e.session
 	e.mu.Unlock()
 	if s != nil && st.Connected {
-		st.RTT = s.Conn().Stats().RTT
+		st.RTT, st.Obstacle = s.Conn().Stats().RTT, s.obstacle()
+		st.KeepAlive, st.IdleCost = e.keepAlive(st.Carrier), s.idleCost()
 	}
 	st.Exports = slices.DeleteFunc(e.sender.Status(now), func(x transfer.ExportStatus) bool { return x.Settled(now) })
 	if e.live != nil {
@@ -321,6 +326,15 @@ func (e *Edge) Status() EdgeStatus {
 		st.Imports = e.imports()
 	}
 	return st
+}
+
+// reportPing returns the pause after which an idle link pings at the earliest.
+func (e *Edge) reportPing() time.Duration {
+	name := carrier.QUIC
+	if e.lastRoute.Load() != nil {
+		name = carrier.TCP
+	}
+	return min(e.conf.Timing.Ping, e.keepAlive(name))
 }
 
 // EdgeID returns the public device key.

@@ -52,6 +52,9 @@ type HubOptions struct {
 	// CountOlder returns the sum of [Hub.CountOlder] over all nodes of the cluster. It is nil for a
 	// single hub.
 	CountOlder func(Seniority) int
+	// Obstacles returns what keeps this node from serving those streams of an account. Without streams
+	// it must not wait. It is nil for a single hub.
+	Obstacles func(ctx context.Context, account string, streams []string) Obstacles
 	// Observe is called when a connection has begun, and when it has ended. It may be nil.
 	Observe func(*Connection)
 	Carrier carrier.Carrier // nil: QUIC

@@ -27,6 +27,7 @@ func (h *Hub) Start() error {
 			h.reopen(h.accept(h.listener))
 		}
 	})
+	h.wg.Go(h.patrol)
 	for _, l := range h.tcp {
 		h.wg.Go(func() { _ = h.accept(l) }) // it fails only when the hub closes
 	}

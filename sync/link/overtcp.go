@@ -109,7 +109,7 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 		sleep(ctx, min(max(timing.quicLead(), time.Since(began)*3/2), timing.Attempt/3))
 	}
 	yield()
-	conn, err := tcp.Client(ctx, sock, carrier.Options{TLS: e.tlsConfig(t), Handshake: timing.Attempt * 2, Idle: timing.tcpSilence(), KeepAlive: timing.tcpPing()})
+	conn, err := tcp.Client(ctx, sock, carrier.Options{TLS: e.tlsConfig(t), Handshake: timing.Attempt * 2, Idle: timing.tcpSilence(), KeepAlive: e.ownKeepAlive(carrier.TCP)})
 	switch cert, untrusted := errors.AsType[*auth.CertError](err); {
 	case err == nil:
 		yield()
@@ -235,6 +235,8 @@ func (s *uplink) carrierReason() string {
 		return ""
 	case s.e.conf.Carrier == carrier.TCP:
 		return fmt.Sprintf("%s, as link { carrier } says", r)
+	case s.d.narrow:
+		return fmt.Sprintf("%s, because the path drops QUIC's large packets", r)
 	case s.e.avoidsQUIC() > 0:
 		return fmt.Sprintf("%s, because QUIC connections fall silent after their handshake", r)
 	}

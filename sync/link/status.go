@@ -23,10 +23,13 @@ type EdgeStatus struct {
 	HubVersion    string                  `json:"hub_version,omitempty"`
 	HubAccount    string                  `json:"hub_account,omitempty"` // hub account that the edge writes to
 	RTT           time.Duration           `json:"rtt_ns,omitempty"`
-	Carrier       string                  `json:"carrier,omitempty"`        // "quic" or "tcp", while connected
-	CarrierReason string                  `json:"carrier_reason,omitempty"` // how and why the link uses TCP
-	Attempts      uint64                  `json:"attempts"`                 // attempts since the last connection
-	Connects      uint64                  `json:"connects"`                 // connections so far
+	Carrier       string                  `json:"carrier,omitempty"`              // "quic" or "tcp", while connected
+	CarrierReason string                  `json:"carrier_reason,omitempty"`       // how and why the link uses TCP
+	Obstacle      string                  `json:"obstacle,omitempty"`             // as in [fleet.Edge]
+	KeepAlive     time.Duration           `json:"keepalive_ns,omitempty"`         // between the pings of an idle link, while connected
+	IdleCost      int64                   `json:"idle_bytes_per_month,omitempty"` // an estimate of what they take
+	Attempts      uint64                  `json:"attempts"`                       // attempts since the last connection
+	Connects      uint64                  `json:"connects"`                       // connections so far
 	LastError     string                  `json:"last_error,omitempty"`
 	LastErrorTime time.Time               `json:"last_error_time,omitzero"`
 	Refused       bool                    `json:"refused,omitempty"` // the hub was reachable, but the connection failed for the reason in LastError
@@ -125,7 +128,7 @@ func (s *EdgeStatus) Fleet(now time.Time) fleet.Edge {
 	e := fleet.Edge{
 		ID: s.EdgeID, Account: s.HubAccount, Online: s.Connected, Seen: s.Since, RTT: s.RTT, Imports: s.Imports, Live: s.Live, Budget: s.Budget,
 		Disk: fleet.Disk{Free: -1}, Exports: []fleet.Export{}, Errors: report.Errors(fleet.Error{Time: s.LastErrorTime, Text: s.LastError}, s.Exports),
-		Carrier: s.Carrier, CarrierReason: s.CarrierReason,
+		Carrier: s.Carrier, CarrierReason: s.CarrierReason, Obstacle: s.Obstacle,
 	}
 	if s.Connected {
 		e.Seen = now
@@ -155,7 +158,7 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 		e := fleet.Edge{
 			Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
 			Online: true, Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
-			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(),
+			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(),
 		}
 		if h.opts.Describe != nil {
 			h.opts.Describe(c.id, &e)

@@ -20,7 +20,10 @@ type uplink struct {
 	e         *Edge
 	d         *dialed
 	began     time.Time
-	silent    bool                   // the session has ended because the hub fell silent
+	silent    bool          // the session has ended because the hub fell silent
+	cause     error         // why the session has ended
+	quiet     time.Duration // since the latest packet; see keepAlive
+	watchdog  watchdog
 	moving    atomic.Bool            // a move to another node, which the hub asked for, is under way
 	successor atomic.Pointer[dialed] // the connection that replaces this one
 }
@@ -28,10 +31,12 @@ type uplink struct {
 // newUplink returns a session with all services of the edge.
 func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 	s := &uplink{Session: session.New(ctx, d.Conn, session.Edge), e: e, d: d, began: time.Now()}
+	s.watchdog.warned = make(chan struct{}, 1)
 	s.Register(session.Service{
-		Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureNodes | frame.FeatureMove,
+		Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureNodes | frame.FeatureMove | frame.FeatureObstacles,
 		Notices: map[string]func([]byte){
 			topicNodes:             func(data []byte) { e.learnNodes(strings.Fields(string(data))) },
+			topicObstacles:         s.watchdog.onWarning,
 			topicMove:              s.onMove,
 			auth.TopicCertificates: e.learnCertificates,
 		},
@@ -54,12 +59,12 @@ func (s *uplink) run(ctx context.Context) error {
 	t := &s.e.conf.Timing
 	if err := s.start(); err != nil {
 		s.Cancel(err)
-	} else if s.d.route != nil {
-		s.Watch(s.d.t.url, t.Idle, t.tcpPing())
 	} else {
-		s.Watch(s.d.t.url, t.Idle, t.Ping)
+		name := carrier.Name(s.d)
+		s.Watch(s.d.t.url, t.Idle, max(t.defaultKeepAlive(name), s.e.keepAlive(name)))
 	}
 	cause := context.Cause(s.Context())
+	s.cause = cause
 	s.silent = errors.Is(cause, session.ErrSilent) || frame.CodeOf(cause) == frame.CodeTimeout
 	bye := frame.ErrorOf(cause, frame.CodeInternal)
 	switch {
@@ -78,25 +83,35 @@ func (s *uplink) start() error {
 	if err != nil {
 		return fmt.Errorf("open control stream: %w", err)
 	}
-	secret, err := s.Conn().Secret()
-	if err != nil {
-		return err
-	}
 	s.e.latest = s.e.latest.Renewed(s.e.log)
-	h, err := s.e.latest.SignHello(frame.Hello{
-		MinVersion: frame.MinVersion, MaxVersion: frame.Version, Features: s.Features(), Name: s.e.conf.Name, Software: s.e.software,
-	}, secret)
+	h, err := s.e.hello(s.Conn(), s.Features())
 	if err != nil {
 		return err
 	}
-	s.Send(h.Append)
+	s.Send(func(b []byte) []byte { return append(b, h...) })
 	s.Start(control)
 	s.Go(s.failover)
+	s.Go(s.keepAlive)
 	s.Go(func() error {
 		_ = s.AcceptLanes() // it fails only when the session or the connection has ended
 		return nil
 	})
 	return nil
+}
+
+// hello returns the signed hello frame for a connection.
+func (e *Edge) hello(conn carrier.Conn, features uint64) ([]byte, error) {
+	secret, err := conn.Secret()
+	if err != nil {
+		return nil, err
+	}
+	h, err := e.latest.SignHello(frame.Hello{
+		MinVersion: frame.MinVersion, MaxVersion: frame.Version, Features: features, Name: e.conf.Name, Software: e.software,
+	}, secret)
+	if err != nil {
+		return nil, err
+	}
+	return h.Append(nil), nil
 }
 
 func (s *uplink) onWelcome() {
@@ -112,6 +127,7 @@ func (s *uplink) onWelcome() {
 	e.up = make(chan struct{})
 	e.mu.Unlock()
 	attrs := []any{"url", s.d.t.url, "hub", w.Name, "hub_id", w.HubID}
+	s.Go(s.watchWork)
 	if s.d.route == nil {
 		s.Go(s.checkKnocks)
 	} else {

@@ -56,7 +56,7 @@ type Options struct {
 	MQTTLoss  func() *fleet.MQTTLoss // may be nil
 	LinkError func() fleet.Error     // the link's latest error; its text is empty if there was none
 	Step      time.Duration          // interval between observations
-	Ping      time.Duration          // interval between pings of an idle link
+	Ping      func() time.Duration   // interval between pings of an idle link
 	Linger    time.Duration          // see [transfer.SenderOptions]
 }
 
@@ -119,7 +119,7 @@ func (o *Observer) Run(ctx context.Context) {
 		// Time minor reports so that they add little traffic. A report sent just before a ping is
 		// due replaces the ping. On a link that is busy anyway, an occasional extra packet is
 		// negligible.
-		ping := o.opts.Ping
+		ping := o.opts.Ping()
 		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping
 		for _, r := range rep.next(now, o.state(now), along) {
 			if doc := r.encode(); doc != nil {

@@ -54,6 +54,7 @@ func (s *Session) read(control io.Reader) error {
 			return fmt.Errorf("read control stream: %w", err)
 		}
 		buf = content
+		s.controlBytes.Add(uint64(len(content)))
 		if err := s.handle(t, content); err != nil {
 			return err
 		}

@@ -97,9 +97,10 @@ type Session struct {
 	welcome frame.Welcome // set before ready is closed
 	ready   chan struct{}
 
-	asked   atomic.Uint64 // one more than the number of packets that had been received at the time of the latest write; see Unanswered
-	written chan struct{}
-	pings   atomic.Uint64
+	asked        atomic.Uint64 // one more than the number of packets that had been received at the time of the latest write; see Unanswered
+	written      chan struct{}
+	pings        atomic.Uint64
+	controlBytes atomic.Uint64 // read from the control lane
 }
 
 // New returns a session that ends with ctx or with the connection. The caller must close conn.

@@ -74,6 +74,14 @@ func (s *Session) Ping() {
 	s.Send(func(b []byte) []byte { return frame.AppendPing(b, n) })
 }
 
+// KeepAlive sends the smallest frame that no hub answers. The transport's acknowledgement is enough.
+func (s *Session) KeepAlive() {
+	s.Send(func(b []byte) []byte { return frame.AppendPong(b, nil) })
+}
+
+// BytesRead returns how many bytes of frames this end has read from all lanes.
+func (s *Session) BytesRead() uint64 { return s.controlBytes.Load() + s.conn.BytesRead() }
+
 // Arrivals returns how many packets have come from the hub.
 func (s *Session) Arrivals() uint64 { return s.conn.Stats().Arrivals }
 

@@ -60,6 +60,7 @@ type ReceiverOptions struct {
 	Large       *Budget       // shared by all receivers of the hub
 	PartTimeout time.Duration // how long all lanes may pause during a large message
 	KnowsNodes  bool          // the edge has [frame.FeatureNodes]
+	Watchdog    bool          // the edge leaves an isolated node by itself, if another is better
 	Log         *slog.Logger
 	// Refuse counts a refusal, and logs it unless the peer had one of that kind recently.
 	Refuse func(peer, kind, msg string, args ...any)
@@ -193,7 +194,9 @@ func (c *Receiver) offer(content []byte) error {
 		a := frame.Accept{Offer: o.ID}
 		target, err := c.opts.Sink.Open(in.ctx, c.id, &in.o)
 		if err != nil {
-			if errors.Is(err, frame.ErrIsolated) {
+			if errors.Is(err, frame.ErrIsolated) && c.opts.Watchdog {
+				err = &frame.Error{Code: frame.CodeStorage, RetryAfter: 1, Text: frame.ErrIsolated.Error()}
+			} else if errors.Is(err, frame.ErrIsolated) {
 				c.sendAway()
 			}
 			if in.ctx.Err() != nil { // the offer or the connection has ended

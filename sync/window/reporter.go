@@ -23,6 +23,7 @@ type reporter struct {
 	on       bool
 	open     []*receiveLane
 	changed  []*receiveLane // the lanes of the next report
+	total    uint64         // bytes read from all lanes
 	news     int            // bytes read since the last report
 	lastRead time.Time
 	reported time.Time
@@ -72,6 +73,13 @@ func (r *reporter) offset(id uint64) uint64 {
 	return 0
 }
 
+// BytesRead returns how many bytes this end has read from the peer's lanes.
+func (c *Conn) BytesRead() uint64 {
+	c.reporter.mu.Lock()
+	defer c.reporter.mu.Unlock()
+	return c.reporter.total
+}
+
 // LastRead returns when this end last read from any of the peer's lanes.
 func (c *Conn) LastRead() time.Time {
 	c.reporter.mu.Lock()
@@ -99,7 +107,7 @@ func (r *reporter) count(l *receiveLane, n int, ended bool) {
 		l.read = frame.LaneEnded
 		r.open = slices.DeleteFunc(r.open, func(o *receiveLane) bool { return o == l })
 	} else if open {
-		l.read += uint64(n)
+		l.read, r.total = l.read+uint64(n), r.total+uint64(n)
 	}
 	send := open && r.note(l, n)
 	r.mu.Unlock()

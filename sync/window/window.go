@@ -111,6 +111,19 @@ func (c *Conn) Throttled() bool {
 	return len(c.scheduler.waiting) > 0 && c.scheduler.bucket.wait() > 0
 }
 
+// Stalled reports whether the peer has left bytes of a lane unread for seconds. Either its reader waits,
+// or the bytes do not arrive.
+func (c *Conn) Stalled() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range c.scheduler.lanes {
+		if f.unread() >= step && time.Since(f.progress) > stallAfter {
+			return true
+		}
+	}
+	return false
+}
+
 // PerSecond estimates the bytes that the lanes can send in a second. It returns 0 if the
 // connection has neither a window nor a rate.
 func (c *Conn) PerSecond() int {

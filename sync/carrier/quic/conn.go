@@ -12,9 +12,10 @@ import (
 	"petiole/sync/internal/display"
 )
 
-// conn implements [carrier.Conn].
+// conn implements [carrier.Conn] and [carrier.Prober].
 type conn struct {
 	*quicgo.Conn
+	probes
 	transport *quicgo.Transport // set only for a dialed connection, which owns it
 }
 

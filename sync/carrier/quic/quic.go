@@ -104,7 +104,10 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 		return nil, translate(err)
 	}
 	c.buffers.Do(func() { logBuffers(c.Log, slog.LevelInfo, sock) })
-	return &conn{qc, t}, nil
+	dialed := newConn(qc, t)
+	dialed.transport, dialed.nudged, dialed.large = t, make(chan struct{}, 1), make(chan struct{}, 1)
+	go readProbes(t, dialed.onProbe)
+	return dialed, nil
 }
 
 // Listen implements [carrier.Carrier].
@@ -148,6 +151,7 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	if a, ok := l.addr.(*net.UDPAddr); ok && a.IP.IsUnspecified() && strings.HasPrefix(addr, "0.0.0.0:") {
 		l.addr = &net.UDPAddr{IP: net.IPv4zero, Port: a.Port}
 	}
+	go readProbes(t, l.onProbe)
 	c.buffers.Do(func() { logBuffers(c.Log, slog.LevelWarn, t.Conn) })
 	return l, nil
 }
@@ -156,6 +160,7 @@ type listener struct {
 	transport *quicgo.Transport
 	ln        *quicgo.Listener
 	addr      net.Addr
+	conns     sync.Map // the open connections, by the token of their probes
 }
 
 func (l *listener) Addr() net.Addr { return l.addr }
@@ -167,5 +172,8 @@ func (l *listener) Accept(ctx context.Context) (carrier.Conn, error) {
 		l.ln.Close()
 		return nil, err
 	}
-	return &conn{Conn: qc}, nil
+	c := newConn(qc, l.transport)
+	l.conns.Store(c.token, c)
+	context.AfterFunc(qc.Context(), func() { l.conns.Delete(c.token) })
+	return c, nil
 }

@@ -29,7 +29,7 @@ func (c *conn) receive() {
 			c.fail(err)
 			return
 		} else if err != nil { // do not wrap err: readers of a lane take io.EOF for its regular end
-			c.fail(fmt.Errorf("the TCP connection with %s broke (%s)", c.RemoteAddr(), err.Error()))
+			c.fail(fmt.Errorf("the TCP connection with %s %w (%s)", c.RemoteAddr(), carrier.ErrBroken, err.Error()))
 		}
 	}
 	_, _ = io.Copy(io.Discard, c.wire.Conn) // see linger; any error ends that

@@ -1,0 +1,150 @@
+package quic
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"time"
+
+	quicgo "github.com/quic-go/quic-go"
+)
+
+// Probes share the connection's sockets, but are no QUIC packets: their first two bits are 0 (RFC 9443).
+// Older programs ignore them. The hub returns each probe unchanged, so it sends no more than it gets.
+//
+//	probe = kind | token | padding
+//
+// The token comes from the TLS secret. An observer can repeat a probe, which at worst causes a dial.
+
+// Kinds of probe. A small one carries the edge's verdict.
+const (
+	probeLarge byte = 4 + iota
+	probeWide
+	probeNarrow
+	probeNudge // from the hub
+)
+
+const (
+	smallProbe = 1 + len(token{}) // bytes
+	probeTries = 6
+	probePause = 400 * time.Millisecond
+)
+
+type token [16]byte
+
+// probes is a connection's part of [carrier.Prober].
+type probes struct {
+	token  token
+	socket *quicgo.Transport
+	narrow atomic.Bool
+
+	// Only the dialing end has these.
+	nudged, large chan struct{}
+	small         atomic.Int32 // small probes that have returned
+}
+
+func newConn(qc *quicgo.Conn, socket *quicgo.Transport) *conn {
+	c := &conn{Conn: qc, probes: probes{socket: socket}}
+	state := qc.ConnectionState().TLS
+	secret, _ := state.ExportKeyingMaterial("EXPORTER-petiole-probe-v1", nil, len(c.token)) // cannot fail after a handshake of TLS 1.3
+	copy(c.token[:], secret)
+	return c
+}
+
+// readProbes calls handle for each probe, until the transport closes.
+func readProbes(t *quicgo.Transport, handle func(p []byte, from net.Addr, of token)) {
+	for buf := make([]byte, packetSize); ; {
+		n, from, err := t.ReadNonQUICPacket(context.Background(), buf)
+		if err != nil {
+			return
+		}
+		if n >= smallProbe {
+			handle(buf[:n], from, token(buf[1:]))
+		}
+	}
+}
+
+// onProbe handles a probe at the dialing end.
+func (c *conn) onProbe(p []byte, _ net.Addr, of token) {
+	var signal chan struct{}
+	switch {
+	case of != c.token:
+	case p[0] == probeNudge:
+		signal = c.nudged
+	case len(p) == packetSize:
+		signal = c.large
+	default:
+		c.small.Add(1)
+	}
+	select {
+	case signal <- struct{}{}:
+	default:
+	}
+}
+
+// onProbe handles a probe at the listening end.
+func (l *listener) onProbe(p []byte, from net.Addr, of token) {
+	known, _ := l.conns.Load(of)
+	c, ok := known.(*conn)
+	if !ok || from.String() != c.RemoteAddr().String() {
+		return
+	}
+	if p[0] == probeWide || p[0] == probeNarrow {
+		c.narrow.Store(p[0] == probeNarrow)
+	}
+	_, _ = l.transport.WriteTo(p, from) // a failure counts as a lost packet
+}
+
+func (c *conn) sendProbe(kind byte, size int) {
+	p := make([]byte, size)
+	p[0] = kind
+	copy(p[1:], c.token[:])
+	_, _ = c.socket.WriteTo(p, c.RemoteAddr()) // a failure counts as a lost packet
+}
+
+func (c *conn) sendVerdict() {
+	if c.Narrow() {
+		c.sendProbe(probeNarrow, smallProbe)
+	} else {
+		c.sendProbe(probeWide, smallProbe)
+	}
+}
+
+func (c *conn) Narrow() bool            { return c.narrow.Load() }
+func (c *conn) Nudge()                  { c.sendProbe(probeNudge, smallProbe) }
+func (c *conn) Nudged() <-chan struct{} { return c.nudged }
+
+// Probe sends pairs of a large and a small probe. The path is narrow if half of the small ones return,
+// and no large one.
+func (c *conn) Probe(ctx context.Context) {
+	select {
+	case <-c.large: // of an earlier call
+	default:
+	}
+	c.small.Store(0)
+	was, tries, rtt := c.Narrow(), probeTries, c.Stats().RTT
+	if was {
+		tries = 2
+	}
+	passed := false
+	for i := 1; i <= tries && !passed; i++ {
+		c.sendProbe(probeLarge, packetSize)
+		c.sendVerdict()
+		wait := max(probePause, rtt/2)
+		if i == tries {
+			wait += 2 * rtt
+		}
+		select {
+		case <-c.large:
+			passed = true
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return
+		}
+	}
+	c.narrow.Store(!passed && (was || c.small.Load() >= probeTries/2))
+	if c.Narrow() != was {
+		c.sendVerdict()
+		c.sendVerdict()
+	}
+}

@@ -1,0 +1,137 @@
+package link
+
+import (
+	"bufio"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"petiole/sync/carrier"
+)
+
+// expectIdleCost checks the interval, and that the status knows what it costs.
+func (s *site) expectIdleCost(e *Edge, interval time.Duration, most float64) {
+	s.t.Helper()
+	connects, mb := e.Status().Connects, s.monthly(10*interval)
+	st := e.Status()
+	s.t.Logf("%s each %v: %.1f MB a month, and the status says %.1f", st.Carrier, st.KeepAlive, mb, float64(st.IdleCost)/1e6)
+	if st.KeepAlive != interval || st.Connects != connects || mb > most || math.Abs(float64(st.IdleCost)/1e6-mb) > mb/5 {
+		s.t.Errorf("want a ping each %v on one connection, and at most %v MB", interval, most)
+	}
+}
+
+func TestKeepAlive(t *testing.T) {
+	for _, c := range []struct {
+		carrier       string
+		set, interval time.Duration
+		most          float64
+	}{
+		{carrier.QUIC, 0, 25 * time.Second, 15},
+		{carrier.TCP, 0, 55 * time.Second, 15},
+		{carrier.QUIC, 10 * time.Second, 10 * time.Second, 40},
+		{carrier.QUIC, 55 * time.Second, 45 * time.Second, 10},
+		{carrier.TCP, 20 * time.Second, 20 * time.Second, 35},
+	} {
+		simulateSite(t, 40*time.Millisecond, func(s *site) {
+			e := s.runEdge(func(o *EdgeConfig) { o.Carrier, o.KeepAlive = c.carrier, c.set })
+			time.Sleep(2 * time.Minute)
+			s.expectIdleCost(e, c.interval, c.most)
+		})
+	}
+}
+
+// One change of the port is enough, and a restart forgets nothing.
+func TestNATForgets(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.forgets.Store(int64(20 * time.Second))
+		e := s.runEdge(nil)
+		time.Sleep(38 * time.Second)
+		s.expectIdleCost(e, 15*time.Second, 30)
+		e.Close()
+		e = s.runEdge(nil)
+		time.Sleep(10 * time.Second)
+		s.expectIdleCost(e, 15*time.Second, 30)
+	})
+}
+
+// forgetful is a proxy's socket that gives up after 30 s without a byte from the edge.
+type forgetful struct{ net.Conn }
+
+func (f forgetful) Read(p []byte) (int, error) {
+	f.SetReadDeadline(time.Now().Add(30 * time.Second))
+	return f.Conn.Read(p)
+}
+
+func TestProxyForgets(t *testing.T) {
+	for name, want := range map[string]time.Duration{"closes": 24 * time.Second, "drops": 20 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			simulateSite(t, 2*time.Millisecond, func(s *site) {
+				s.serve("proxy", ":3128", func(sock net.Conn) {
+					r, err := http.ReadRequest(bufio.NewReader(sock))
+					if err != nil {
+						return
+					}
+					far, err := s.line.Host("proxy").Dial(s.t.Context(), r.Host)
+					if err != nil {
+						return
+					}
+					io.WriteString(sock, "HTTP/1.1 200 OK\r\n\r\n")
+					go io.Copy(sock, far)
+					io.Copy(far, forgetful{sock})
+					far.Close()
+					if name == "drops" {
+						sock.SetReadDeadline(time.Time{})
+						io.Copy(io.Discard, sock)
+					}
+				})
+				e := s.runEdge(func(c *EdgeConfig) {
+					c.Carrier = carrier.TCP
+					through("proxy:3128")(c)
+				})
+				time.Sleep(4 * time.Minute)
+				if got := e.Status().KeepAlive; (got - want).Abs() <= time.Second {
+					want = got
+				}
+				s.expectIdleCost(e, want, 35)
+			})
+		})
+	}
+}
+
+func TestPace(t *testing.T) {
+	var p pace
+	now := time.Now()
+	for i, step := range []struct {
+		after   time.Duration
+		shorter int // a sign that asks for so many seconds; 0: the connection survives a pause
+		want    int
+	}{
+		{0, 0, 0},
+		{time.Minute, 15, 0}, // a proven interval survives a new address
+		{time.Minute, 0, 0},
+		{time.Minute, 15, 0},
+		{time.Minute, 15, 15},
+		{time.Minute, 9, 9},
+		{23 * time.Hour, 0, 9},
+		{time.Hour, 0, 15},
+		{time.Minute, 5, 9}, // the trial has failed
+		{23 * time.Hour, 0, 9},
+		{time.Hour, 0, 15},
+		{time.Minute, 0, 15},
+		{24 * time.Hour, 0, 0},
+		{48 * time.Hour, 0, 0},
+	} {
+		now = now.Add(step.after)
+		if step.shorter > 0 {
+			p.forgotten(now, time.Duration(step.shorter)*time.Second, true)
+		} else {
+			p.survived(now, DefaultPing)
+		}
+		if p.Interval != time.Duration(step.want)*time.Second {
+			t.Fatalf("step %d: %v, want %d s", i, p.Interval, step.want)
+		}
+	}
+}

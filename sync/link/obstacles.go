@@ -1,0 +1,139 @@
+package link
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/plan"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// This file has the hub's end of the watchdog; see watchdog.go.
+
+// topicObstacles is an edge's request for [Obstacles], with the names of its streams as JSON. From the
+// hub it is a notice that the edge should ask.
+const topicObstacles = "obstacles"
+
+// Obstacles are what keeps a node from serving an edge, and need not keep another node from it.
+type Obstacles struct {
+	// Count is the number of the edge's streams that the node cannot serve. It is one more than all if
+	// the node is cut off from its cluster.
+	Count int    `json:"count,omitempty"`
+	Text  string `json:"text,omitempty"` // the cause and remedy of one
+}
+
+// maxInquired bounds the streams of one request.
+const maxInquired = 2 * carrier.MaxLanes
+
+// onInquiry answers a request of topicObstacles.
+func (c *edgeConn) onInquiry(ctx context.Context, _ string, data []byte) ([]byte, error) {
+	var streams []string
+	if err := json.Unmarshal(data, &streams); err != nil {
+		return nil, frame.Errorf(frame.CodeProtocol, "a request for obstacles is malformed")
+	}
+	var found Obstacles
+	if find := c.h.opts.Obstacles; find != nil {
+		found = find(ctx, c.id.Account, slices.DeleteFunc(streams[:min(len(streams), maxInquired)], func(s string) bool { return !c.mayUse(s) }))
+	}
+	c.patrolled.found.Store(&found)
+	return json.Marshal(found)
+}
+
+// mayUse reports whether the edge may write the stream, or may be able to read a part of it.
+func (c *edgeConn) mayUse(stream string) bool {
+	r := c.id.Rights()
+	return c.id.MayWrite(stream) || r.ReadByPublish || slices.ContainsFunc(r.Read, func(i plan.Import) bool { return i.Stream == stream })
+}
+
+// finishInquiry answers the single request of a connection with [frame.FeatureInquiry], and closes it.
+func (c *edgeConn) finishInquiry(ctl carrier.Lane, w *frame.Welcome) {
+	ctx, cancel := context.WithTimeout(c.Context(), session.HelloTimeout)
+	defer cancel()
+	end := sync.OnceFunc(func() { c.Conn().Close(&frame.Error{Text: "the inquiry has ended"}) })
+	context.AfterFunc(ctx, end)
+	defer end()
+	content, err := expect(frame.NewReader(ctl, session.ControlLimit), frame.TypeRequest)
+	if err != nil {
+		return
+	}
+	q, err := frame.DecodeRequest(content)
+	if err != nil {
+		return
+	}
+	answer, err := c.onInquiry(ctx, q.Topic, q.Data)
+	if err != nil {
+		return
+	}
+	if _, err := ctl.Write((&frame.Response{ID: q.ID, Data: answer}).Append(w.Append(nil))); err == nil {
+		<-ctx.Done() // the edge disconnects when it has read the response
+	}
+}
+
+// obstacle returns what keeps the edge's work from advancing on this path, or "".
+func (c *edgeConn) obstacle() string {
+	return describeObstacle(c.Window().Conn, c.patrolled.found.Load())
+}
+
+// patrolled is what Hub.patrol knows of a connection.
+type patrolled struct {
+	found atomic.Pointer[Obstacles] // the latest answer to the edge
+
+	arrivals uint64
+	quiet    int // ticks without a packet
+	nudges   backoff
+	warned   bool // the edge knows that this node is cut off
+}
+
+// patrolTicks is the number of Hub.patrol's ticks in the idle timeout: one each 2.5 s by default.
+const patrolTicks = 22
+
+// patrol watches all connections until the hub closes. It ends silent ones, and tells an edge when work
+// waits at this end. It counts ticks, so a hub that was itself stalled blames no edge.
+func (h *Hub) patrol() {
+	step := h.silence() / patrolTicks
+	tick := time.NewTicker(step)
+	defer tick.Stop()
+	for cutOff := 0; ; { // the ticks for which this node has been cut off
+		select {
+		case <-h.ctx.Done():
+			return
+		case <-tick.C:
+		}
+		cutOff++
+		if h.opts.Obstacles == nil || h.opts.Obstacles(h.ctx, "", nil).Count == 0 {
+			cutOff = 0
+		}
+		for _, c := range h.conns() {
+			c.patrol(step, cutOff > 2) // an election takes less
+		}
+	}
+}
+
+func (c *edgeConn) patrol(step time.Duration, cutOff bool) {
+	p := &c.patrolled
+	if cutOff != p.warned && c.Has(frame.FeatureObstacles) {
+		p.warned = cutOff
+		c.Notify(topicObstacles, nil)
+	}
+	if carrier.Name(c.Conn()) != carrier.QUIC {
+		return
+	}
+	p.quiet++
+	if n := c.Arrivals(); n != p.arrivals {
+		p.arrivals, p.quiet = n, 1
+	}
+	if p.quiet >= patrolTicks { // QUIC's own timer starts again when this end sends
+		c.Cancel(&carrier.Error{Kind: carrier.IdleTimeout, Err: errors.New("the connection was idle for too long")})
+	}
+	if prober, ok := c.Window().Conn.(carrier.Prober); ok && p.nudges.due() && c.Has(frame.FeatureObstacles) && c.Window().Stalled() {
+		prober.Nudge()
+		p.nudges.done(step, 120*step)
+	}
+}

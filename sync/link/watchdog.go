@@ -1,0 +1,303 @@
+package link
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+	"petiole/sync/session"
+)
+
+// Packets show that the hub is alive, but not that work advances. When work waits at either end, the
+// watchdog finds out whether the path is to blame: it probes the line, and asks its node for obstacles.
+// It moves only to a path that has shown itself to be better. So a budget, a schedule, a full stream or a
+// slow disk moves no edge, and neither does a fault that all paths have.
+
+// errDetour ends a session whose edge has a better path.
+var errDetour = &frame.Error{Text: "the edge has found a better path"}
+
+// narrowPath is the obstacle that [carrier.Prober] finds.
+const narrowPath = "the path drops UDP packets of 1,200 bytes, which QUIC needs: raise its MTU, or permit TCP to the hub"
+
+// backoff spaces out a check that costs bytes. Each pause is twice the one before, until the check has
+// not been needed for a while. The zero value is due at once.
+type backoff struct {
+	pause time.Duration
+	next  time.Time
+}
+
+func (b *backoff) due() bool { return !time.Now().Before(b.next) }
+
+// done records a check.
+func (b *backoff) done(least, most time.Duration) {
+	if time.Since(b.next) > max(b.pause, 15*least) {
+		b.pause = 0
+	}
+	b.pause = min(max(2*b.pause, least), most)
+	b.next = time.Now().Add(jittered(b.pause))
+}
+
+// watchdog is the state of uplink.watchWork that others use.
+type watchdog struct {
+	warned chan struct{}             // the node's obstacles have changed
+	found  atomic.Pointer[Obstacles] // the node's latest answer; nil: none
+}
+
+func (w *watchdog) onWarning([]byte) {
+	select {
+	case w.warned <- struct{}{}:
+	default:
+	}
+}
+
+// obstacle returns what keeps work from advancing on this path, or "".
+func (s *uplink) obstacle() string { return describeObstacle(s.d.Conn, s.watchdog.found.Load()) }
+
+func describeObstacle(conn carrier.Conn, found *Obstacles) string {
+	if p, ok := conn.(carrier.Prober); ok && p.Narrow() {
+		return narrowPath
+	}
+	if found != nil {
+		return found.Text
+	}
+	return ""
+}
+
+// work is a summary of the edge's exports and imports.
+type work struct {
+	streams []string // at the hub
+	failing int
+	through uint64 // the sum of the exports' positions
+}
+
+func (e *Edge) work() (w work) {
+	add := func(stream string, failing bool) {
+		w.streams = append(w.streams, stream)
+		if failing {
+			w.failing++
+		}
+	}
+	for _, x := range e.sender.Status(time.Now()) {
+		if !x.Retired {
+			add(x.To, x.Failing)
+			w.through += x.Through
+		}
+	}
+	if e.imports != nil {
+		for _, im := range e.imports() {
+			add(im.Stream, im.Error != "")
+		}
+	}
+	slices.Sort(w.streams)
+	w.streams = slices.Compact(w.streams)
+	return w
+}
+
+// watchWork runs the watchdog until the session ends. It returns errDetour after it has set s.successor.
+func (s *uplink) watchWork() error {
+	const stallTicks = 3
+	step := s.e.conf.Timing.Idle / 5
+	tick := time.NewTicker(step)
+	defer tick.Stop()
+	prober, canProbe := s.d.Conn.(carrier.Prober)
+	var nudged <-chan struct{}
+	if canProbe {
+		nudged = prober.Nudged()
+	}
+	var (
+		last              work
+		waited            int // ticks for which the edge has waited for the hub without progress
+		probes, inquiries backoff
+		since             time.Time // when the current series of inquiries began
+		probe, ask        bool      // these checks are wanted
+	)
+	for {
+		select {
+		case <-s.Context().Done():
+			return nil
+		case <-nudged:
+			probe = true
+		case <-s.watchdog.warned:
+			ask, inquiries = true, backoff{}
+		case <-tick.C:
+			now := s.e.work()
+			waited++
+			if !s.Waiting() || now.through != last.through {
+				waited = 0
+			}
+			blocked := s.watchdog.found.Load() != nil
+			if blocked && now.failing < last.failing || !blocked && now.failing > last.failing && inquiries.pause > 15*step {
+				inquiries.next = time.Now()
+			}
+			stalled := waited >= stallTicks || s.Window().Stalled()
+			probe = probe || stalled || canProbe && prober.Narrow()
+			ask, last = ask || stalled || blocked || now.failing > 0, now
+		}
+		var better *dialed
+		if probe && canProbe && probes.due() {
+			prober.Probe(s.Context())
+			probe = false
+			if prober.Narrow() {
+				better = s.avoidNarrowPath()
+			}
+			probes.done(2*step, 300*step)
+		}
+		if ask && better == nil && inquiries.due() && s.Has(frame.FeatureObstacles) {
+			if time.Since(inquiries.next) > 15*step {
+				since = time.Now()
+			}
+			ask, better = false, s.avoidObstacles(s.e.work().streams)
+			inquiries.done(step, max(min(time.Since(since)/8, 150*step), step))
+		}
+		if better != nil {
+			s.e.log.Info("work waits on this path, so the edge takes another", "from", s.d.t.url, "to", better.t.url, "carrier", carrier.Name(better), "cause", s.obstacle())
+			s.handOver(better)
+			return errDetour
+		}
+	}
+}
+
+// avoidNarrowPath returns a connection by TCP or to another URL, or nil. Its handshake has needed large
+// packets.
+func (s *uplink) avoidNarrowPath() *dialed {
+	e := s.e
+	for _, t := range slices.Backward(e.rotation(s.d.t)) { // the current URL comes first
+		r := e.single()
+		r.sparing = true
+		if t == s.d.t {
+			r.quic, r.dial = false, false
+		}
+		if d := e.reach(s.Context(), t, r); d != nil {
+			d.narrow = true
+			return d
+		}
+	}
+	return nil
+}
+
+// avoidObstacles asks the node for obstacles. It returns a connection to a node that has fewer, or nil.
+func (s *uplink) avoidObstacles(streams []string) *dialed {
+	e, unit := s.e, s.e.conf.Timing.Reconnect
+	question, _ := json.Marshal(streams) // cannot fail: only strings
+	ctx, cancel := context.WithTimeout(s.Context(), e.conf.Timing.Attempt)
+	answer, err := s.Request(ctx, topicObstacles, question)
+	cancel()
+	var own Obstacles
+	if err != nil || json.Unmarshal(answer, &own) != nil {
+		return nil
+	}
+	if own.Count <= 0 {
+		s.watchdog.found.Store(nil)
+		return nil
+	}
+	own.Text = display.Readable(display.Shorten(own.Text, maxCarrierReason))
+	if s.watchdog.found.Swap(&own) == nil {
+		e.log.Warn("work waits at this node of the hub; the edge looks for a better one", "url", s.d.t.url, "cause", own.Text)
+	}
+	targets := e.rotation(s.d.t)
+	if _, err := netip.ParseAddr(s.d.t.host()); err == nil { // only a name may stand for other nodes too
+		targets = targets[:len(targets)-1]
+	}
+	search, stop := context.WithCancel(s.Context())
+	defer stop()
+	var wg sync.WaitGroup
+	var better atomic.Pointer[dialed]
+	for _, t := range targets {
+		if !t.inquiries.due() {
+			continue
+		}
+		wg.Go(func() {
+			r := e.single()
+			r.sparing = true
+			if r.quic && e.canKnock(t) {
+				r.dial, r.knocks = false, 1
+			}
+			d := e.reach(search, t, r)
+			if d == nil {
+				return
+			}
+			t.inquiries.done(4*unit, slowAfter*unit)
+			if theirs, err := e.inquire(search, d, question); err == nil && theirs.Count < own.Count && better.CompareAndSwap(nil, d) {
+				stop()
+			}
+		})
+	}
+	wg.Wait()
+	d := better.Load()
+	if d == nil {
+		return nil
+	}
+	r := e.single()
+	r.addr = d.t.lastAddr()
+	return e.reach(s.Context(), d.t, r)
+}
+
+// reach runs one round, and returns its first connection or nil.
+func (e *Edge) reach(ctx context.Context, t *target, r round) *dialed {
+	ctx, cancel := context.WithTimeout(ctx, e.conf.Timing.Attempt)
+	defer cancel()
+	var first atomic.Pointer[dialed]
+	e.try(ctx, t, r, func(d *dialed, err error) {
+		if err == nil && first.CompareAndSwap(nil, d) {
+			cancel()
+		} else {
+			d.discard()
+		}
+	})
+	return first.Load()
+}
+
+// inquire asks another node for its obstacles, and closes the connection. An older node cannot answer,
+// and counts as having none.
+func (e *Edge) inquire(ctx context.Context, d *dialed, question []byte) (o Obstacles, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, e.conf.Timing.Attempt)
+	end := sync.OnceFunc(func() { d.Close(&frame.Error{Text: "the edge has only asked for obstacles"}) })
+	context.AfterFunc(ctx, end)
+	defer end()
+	defer cancel()
+	hello, err := e.hello(d, frame.FeatureRequests|frame.FeatureInquiry)
+	if err != nil {
+		return o, err
+	}
+	control, err := d.OpenControl()
+	if err != nil {
+		return o, err
+	}
+	if _, err := control.Write((&frame.Request{ID: 1, Topic: topicObstacles, Data: question}).Append(hello)); err != nil {
+		return o, err
+	}
+	r := frame.NewReader(control, session.ControlLimit)
+	content, err := expect(r, frame.TypeWelcome)
+	if err != nil {
+		return o, err
+	}
+	if w, err := frame.DecodeWelcome(content); err != nil || w.Features&frame.FeatureInquiry == 0 {
+		return o, err
+	}
+	if content, err = expect(r, frame.TypeResponse); err != nil {
+		return o, err
+	}
+	answer, err := frame.DecodeResponse(content)
+	if err != nil {
+		return o, err
+	}
+	err = json.Unmarshal(answer.Data, &o)
+	return o, err
+}
+
+// expect returns the content of the next frame, which must have the type want.
+func expect(r *frame.Reader, want frame.Type) ([]byte, error) {
+	t, content, err := r.Next(nil)
+	if err == nil && t != want {
+		err = fmt.Errorf("%v instead of %v: %w", t, want, frame.ErrMalformed)
+	}
+	return content, err
+}

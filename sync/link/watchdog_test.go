@@ -1,0 +1,131 @@
+package link
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/session"
+)
+
+// advice returns the advice on the edge, at both ends.
+func advice(e *Edge, h *Hub) (texts []string) {
+	for _, edges := range [][]fleet.Edge{{e.Fleet()}, h.Fleet(time.Now())} {
+		r := fleet.Report{Time: time.Now(), Edges: edges}
+		r.Judge()
+		texts = append(texts, r.Edges[0].Advice)
+	}
+	return texts
+}
+
+func TestMTUShrinks(t *testing.T) {
+	for name, send := range map[string]func(*site, *session.Session){
+		"work at the edge": func(s *site, _ *session.Session) { s.stream.AddN(20, 1000) },
+		"work at the hub": func(s *site, hub *session.Session) {
+			if lane, err := hub.Conn().OpenLane(s.t.Context()); err == nil {
+				go lane.Write(make([]byte, 100_000))
+			}
+		},
+	} {
+		for _, only := range []string{"", carrier.QUIC} {
+			t.Run(name+" "+only, func(t *testing.T) {
+				simulateSite(t, 40*time.Millisecond, func(s *site) {
+					var atHub atomic.Pointer[session.Session]
+					s.runHub(func(o *HubOptions) {
+						o.Services = append(o.Services, func(s *session.Session, _ *auth.Identity) { atHub.Store(s) })
+					})
+					s.options = func(o *EdgeOptions) {
+						o.Services = append(o.Services, func(s *session.Session) { s.Window().Enable() })
+					}
+					e := s.runEdge(func(c *EdgeConfig) { c.Carrier = only })
+					time.Sleep(10 * time.Second)
+					s.mtu.Store(1000)
+					send(s, atHub.Load())
+					time.Sleep(20 * time.Second)
+					if st := e.Status(); only == "" && (!strings.Contains(st.CarrierReason, "drops QUIC's large packets") || st.Exports[0].LagMsgs > 0) {
+						t.Errorf("not on TCP: %+v", st)
+					}
+					time.Sleep(3 * time.Minute)
+					for _, text := range advice(e, s.hub) {
+						if strings.Contains(text, "raise its MTU") != (only != "") {
+							t.Errorf("the advice is %q", text)
+						}
+					}
+					if st, want := e.Status(), map[string]uint64{"": 2, carrier.QUIC: 1}[only]; st.Connects != want || !st.Connected {
+						t.Errorf("want %d connections: %+v", want, st)
+					}
+				})
+			})
+		}
+	}
+}
+
+// No path helps against a slow disk.
+func TestSlowStreamMovesNoEdge(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.sink.Delay = 40 * time.Second
+		s.stream.AddN(5, 1000)
+		e := s.runEdge(nil)
+		s.sink.WaitCount(t, "PLANT", 5)
+		if st := e.Status(); st.Connects != 1 || st.Attempts != 0 || st.Obstacle != "" {
+			t.Errorf("%+v", st)
+		}
+	})
+}
+
+// An idle edge leaves a node that is cut off, but only for one that is not.
+func TestCutOffNode(t *testing.T) {
+	simulateNodes(t, func(t *testing.T, c *nodes) {
+		var cut [3]atomic.Bool
+		for i, h := range c.hubs {
+			h.Close()
+			c.start(t, c.newHub(t, func(o *HubOptions) {
+				o.Config = h.conf
+				o.Config.Listen = h.Addr().String()
+				o.Obstacles = func(context.Context, string, []string) (o Obstacles) {
+					if cut[i].Load() {
+						o = Obstacles{Count: 1, Text: "it is cut off"}
+					}
+					return o
+				}
+			}))
+			c.hubs[i] = c.hub
+			c.hub.SetNodes(c.urls)
+		}
+		e := c.connect(t)
+		for i := range cut {
+			cut[i].Store(true)
+		}
+		time.Sleep(time.Minute)
+		for _, text := range advice(e, c.hubs[0]) {
+			if st := e.Status(); st.Connects != 1 || !strings.Contains(text, "it is cut off") {
+				t.Errorf("without a better node the advice is %q: %+v", text, st)
+			}
+		}
+		cut[2].Store(false)
+		time.Sleep(2 * time.Minute)
+		if st := e.Status(); st.Connects != 2 || st.URL != c.urls[2] || st.Obstacle != "" || st.LastError != "" {
+			t.Errorf("with a better node: %+v", st)
+		}
+	})
+}
+
+// What the hub sends to a lost edge does not make it notice later.
+func TestHubNoticesLostEdge(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.runEdge(nil)
+		s.stream.AddN(1, 10)
+		s.sink.WaitCount(t, "PLANT", 1)
+		s.line.Partition([]string{"edge"}, []string{"hub"})
+		time.Sleep(15 * time.Second)
+		s.hub.Notify("news", nil)
+		if time.Sleep(40*time.Second + 100*time.Millisecond); s.hub.Links() != 0 {
+			t.Error("the edge counts as connected after 55 s")
+		}
+	})
+}
