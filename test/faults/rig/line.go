@@ -38,6 +38,10 @@ type Line struct {
 	Hub, Edge *Namespace
 	// DropUDP and DropTCP make a shaped line discard that protocol's packets, as a firewall does.
 	DropUDP, DropTCP atomic.Bool
+	// MaxUDP makes it discard larger UDP packets, in bytes with headers. 0 means no limit.
+	MaxUDP atomic.Int32
+
+	nat nat
 
 	devices []*os.File
 	wg      sync.WaitGroup
@@ -119,7 +123,7 @@ func (l *Line) carry(s Shape, from, to *os.File) {
 				return
 			}
 			now := time.Now()
-			if l.drops(buf[:n]) || free.Sub(now) > s.Queue {
+			if l.drops(buf[:n]) || !l.nat.translate(buf[:n], from == l.devices[1]) || free.Sub(now) > s.Queue {
 				continue
 			}
 			if free.Before(now) {
@@ -141,8 +145,9 @@ func (l *Line) carry(s Shape, from, to *os.File) {
 
 func (l *Line) drops(packet []byte) bool {
 	const protocol = 9 // offset in an IPv4 header
+	most := int(l.MaxUDP.Load())
 	return len(packet) <= protocol ||
-		packet[protocol] == unix.IPPROTO_UDP && l.DropUDP.Load() ||
+		packet[protocol] == unix.IPPROTO_UDP && (l.DropUDP.Load() || most > 0 && len(packet) > most) ||
 		packet[protocol] == unix.IPPROTO_TCP && l.DropTCP.Load()
 }
 
