@@ -61,6 +61,9 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	q := p.borrow(x.into)
 	defer q.release()
 	q.mapped = x.route.AppendTo(q.mapped[:0], text(p.to))
+	if len(p.hdr) > 0 && x.widensRollup(p, q.mapped) {
+		return false
+	}
 	dryRun := p.src.trace != nil && p.src.trace.dryRun != nil
 	if !x.Service {
 		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, receipt: p.src.receipt, hideInTrace: !x.traces && !dryRun}

@@ -74,6 +74,8 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 	switch {
 	case !permitted && !c.mayRespond(m.Subject):
 		v.outcome = deniedSubject
+	case m.HasHdr && v.entry.Note&noteLiteral == 0 && RollsUpPattern(m.Subject, m.Header) && !c.perms.Load().mayPublishAll(m.Subject):
+		v.outcome = deniedSubject
 	case len(m.Reply) > 0 && !c.perms.Load().mayUseReply(m.Reply):
 		v.outcome = deniedReply
 	default:

@@ -18,6 +18,7 @@ type Publisher struct {
 	// such as Publish.
 	base source
 
+	writes  Writes   // see [Msg.NoteWrite]; used only in the root publisher
 	handled bool     // a handler ran since the last call of afterRead; used only in the root publisher
 	later   []func() // work that handlers deferred with Msg.Later; used only in the root publisher
 	order   []int    // scratch space in which offerAll shuffles the members of a queue group

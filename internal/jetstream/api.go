@@ -115,9 +115,11 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 	r := f.newRequest(acc, name, m)
 	if strings.HasPrefix(name, directPrefix) {
+		f.awaitWrites(m, broker.Unanswered) // a get after an acknowledged put must not wait for the writes of others
 		r.directGet(name[len(directPrefix):])
 		return
 	}
+	f.awaitWrites(m, broker.Answered|broker.Unanswered)
 	op, opName, args, ok := operations.Find(name[len(apiPrefix):])
 	if !ok {
 		if r.client != nil && r.client.Account != acc.Name() { // the request came from another account through a service import, and another subscriber may answer it

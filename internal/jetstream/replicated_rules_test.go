@@ -19,7 +19,8 @@ func TestReplicatedRulesRise(t *testing.T) {
 		a, b, c := g.found()
 		rollUp := func(leader *peer) {
 			must(leader.js.Publish(testContext(t), "s.a", nil))
-			must(leader.js.PublishMsg(testContext(t), &nats.Msg{Subject: "s.*", Header: nats.Header{"Nats-Rollup": {"sub"}}}))
+			// Only version 2 takes the subject of a republished rollup as a pattern.
+			must(leader.js.PublishMsg(testContext(t), &nats.Msg{Subject: "s.*", Header: nats.Header{"Nats-Rollup": {"sub"}, "Nats-Stream": {"OTHER"}}}))
 		}
 		rollUp(a)
 		g.expectEqual(1)

@@ -54,6 +54,11 @@ func (r Rights) IsZero() bool {
 // MayPublish reports whether the edge may publish a message on subj.
 func (r *Rights) MayPublish(subj string) bool { return r.Publish.covers(subj, "", false) }
 
+// MayPublishAll reports whether the edge may publish on every subject of pattern.
+func (r *Rights) MayPublishAll(pattern string) bool {
+	return r.Publish.covers(pattern, "", true) && !guard.Overlaps(r.Publish.Deny, pattern, "")
+}
+
 // MayReceive reports whether the edge may get a message on subj for the queue group, or for a plain
 // subscription if queue is "". Call it for each message, because a permitted wildcard subscription
 // can match denied subjects.

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
 	"petiole/sync/carrier"
@@ -174,6 +176,9 @@ func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 	if m.Answer && asksForMore(m.Data) && hasPrefix(m.Subject, ackPrefix) && isShortAck(m.Subject[len(ackPrefix):]) {
 		return l.refusesUse(fmt.Sprintf("%s%s%s.%s", apiPrefix, opPull, subject.Token(m.Subject, 2), subject.Token(m.Subject, 3)))
 	}
+	if target := m.Target(); !m.Answer && broker.RollsUpPattern(target, m.Header) && !l.mayRollUp(string(target)) {
+		return fmt.Sprintf("a rollup needs the right to publish to all subjects of %.256q", target)
+	}
 	if m.Answer || l.id == nil {
 		return ""
 	}
@@ -193,6 +198,16 @@ func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 		stream = "KV_" + string(subject.Token(m.Subject, 1))
 	}
 	return l.refusesUse(apiPrefix + "STREAM.PURGE." + stream)
+}
+
+// mayRollUp reports whether the peer may publish to every subject of a pattern that has crossed the
+// link as one subject.
+func (l *Link) mayRollUp(pattern string) bool {
+	if l.id != nil {
+		return l.id.Rights().MayPublishAll(pattern)
+	}
+	s := l.Settings()
+	return s.Manage || slices.ContainsFunc(s.Live, func(e plan.Live) bool { return !e.IsUp() && subject.Subset(pattern, e.Subject()) })
 }
 
 // refusesScheduling checks the subjects in an edge's headers on which a stream with schedules would

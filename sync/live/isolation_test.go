@@ -130,6 +130,10 @@ func TestShopsAreIsolated(t *testing.T) {
 			put := &broker.LeafMsg{Subject: []byte("$KV.s1.a"), Header: []byte("NATS/1.0\r\n" + c.lines + "\r\n\r\n")}
 			equal(t, "permitted: "+c.lines, node.live.Link("", "s1").refusesEffects(put) == "", c.permitted)
 		}
+		for pattern, permitted := range map[string]bool{"$KV.s1.*": true, "$KV.*.a": false} {
+			put := &broker.LeafMsg{Subject: []byte(pattern), Header: []byte("NATS/1.0\r\nNats-Rollup: sub\r\n\r\n")}
+			equal(t, "permitted: a rollup of "+pattern, node.live.Link("", "s1").refusesEffects(put) == "", permitted)
+		}
 		contains(t, "a pull", thief.ask("$JS.hub.API.CONSUMER.MSG.NEXT.Js2.C", ""), "does not permit")
 
 		for _, s := range strings.Fields(heardAtHub() + " " + repliesAtHub()) { // the hub's clients must have received nothing: even refusals are sent directly over the link, not published

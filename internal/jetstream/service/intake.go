@@ -97,6 +97,7 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		return
 	}
 	in.awaitRepublished()
+	m.NoteWrite()
 	if t := m.Trace(); t != nil {
 		in.publishTraced(m, t)
 		return

@@ -33,6 +33,9 @@ func TestStoredNamesAreNoPatterns(t *testing.T) {
 		}, []uint64{1, 3, 4}, []uint64{4}},
 		"a rollup": {func(m *Machine, star string) {
 			apply(t, m, pub(1, star, "", HeaderRollup, "sub"))
+		}, []uint64{5}, []uint64{5}},
+		"a republished rollup": {func(m *Machine, star string) {
+			apply(t, m, pub(1, star, "", HeaderRollup, "sub", "Nats-Stream", "OTHER"))
 		}, []uint64{1, 4, 5}, []uint64{5}},
 		"an expected sequence": {func(m *Machine, star string) {
 			apply(t, m, pub(1, star, "", "Nats-Expected-Last-Subject-Sequence", "3"))
@@ -61,5 +64,15 @@ func TestStoredNamesAreNoPatterns(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestRollupByThirdRulesIsLiteral(t *testing.T) {
+	m := newMachine(t, func(c *api.StreamConfig) { c.AllowRollup = true })
+	m.SetRules(RulesThird)
+	apply(t, m, pub(1, "a.b", ""))
+	apply(t, m, pub(1, "a.*", "", HeaderRollup, "sub"))
+	if got := heldSeqs(t, m); !slices.Equal(got, []uint64{1, 2}) {
+		t.Errorf("the rollup leaves %v", got)
 	}
 }

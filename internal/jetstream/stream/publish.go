@@ -23,6 +23,8 @@ type prepared struct {
 	trial bool
 	// fast marks a message of a fast batch. Its atomic batch headers are ignored.
 	fast bool
+	// pattern says that the subject of a rollup is a pattern.
+	pattern bool
 }
 
 // staged accumulates the effect of a batch's earlier messages, which are not stored yet.
@@ -118,6 +120,7 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 		r.Refused = api.ErrStreamMessageExceedsMaximum
 		return nil
 	}
+	published := c.Subject
 	c.Subject = m.mapped(c.Subject, c.Time, b.next())
 	if c.Subject == "" || len(c.Subject) > storage.MaxSubject {
 		r.Refused = api.ErrBadRequest
@@ -133,8 +136,14 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 	}
 	if len(c.Header) > 0 && (cfg.Name != api.MQTTQueue || !cfg.IsMQTT()) { // the headers of a queued message are meant for other streams
 		p.h = parseHeaders(c.Header)
+		requested := p.h.rollup != "" // a schedule becomes a rollup by itself
 		if err := m.checkHeaders(p, b, r); err != nil || r.Refused != nil || r.Duplicate {
 			return err
+		}
+		if requested && p.h.rollup == "sub" {
+			if r.Refused = m.checkPatternRollup(p, published, b); r.Refused != nil {
+				return nil
+			}
 		}
 	}
 	if cfg.AllowMsgCounter {
@@ -489,10 +498,12 @@ func (m *Machine) rollUp(p *prepared) (err error) {
 			return fmt.Errorf("removing the schedule on %q: %w", p.h.scheduler, err)
 		}
 	}
-	switch p.h.rollup {
-	case "sub":
+	switch {
+	case p.pattern:
+		_, err = m.doPurge(p.msg.Subject, 0, 0)
+	case p.h.rollup == "sub":
 		err = m.keepLast(p.msg.Subject, 0)
-	case "all":
+	case p.h.rollup == "all":
 		_, err = m.doPurge("", 0, 0)
 	}
 	if err != nil {

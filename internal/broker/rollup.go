@@ -1,0 +1,31 @@
+package broker
+
+import (
+	"bytes"
+
+	"petiole/internal/guard"
+	"petiole/internal/subject"
+)
+
+// A rollup on a subject with wildcards makes a stream remove the messages of all matching subjects.
+// The stream may be on another node, so each way into an account checks the right to that.
+
+// RollsUpPattern reports whether a message may be such a rollup.
+func RollsUpPattern(subj, hdr []byte) bool {
+	return bytes.Contains(hdr, []byte("Nats-Rollup")) && subject.HasWildcard(text(subj))
+}
+
+// mayPublishAll reports whether every subject of pattern is permitted.
+func (p *perms) mayPublishAll(pattern []byte) bool {
+	if p == nil {
+		return true
+	}
+	allowed := len(p.pub.Allow) == 0 && p.responses == nil || guard.Covers(p.pub.Allow, string(pattern), "")
+	return allowed && !guard.Overlaps(p.pub.Deny, string(pattern), "")
+}
+
+// widensRollup reports whether the current message would roll up more, as subj in the other account,
+// than both its publisher and the route may write.
+func (x *importRoute) widensRollup(p *Publisher, subj []byte) bool {
+	return RollsUpPattern(subj, p.hdr) && (!subject.HasWildcard(text(p.to)) || !subject.Subset(string(p.to), x.subject))
+}
