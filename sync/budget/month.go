@@ -46,8 +46,8 @@ func (m *month) next(monthly plan.Volume) (r record, due bool) {
 	return r, tooFar || monthly > 0 && (m.name != m.saved.Month || m.used+block > m.saved.Used)
 }
 
-// allowance returns [window.Limits.Allowance]. What both ends have under way, with its headers, stays
-// within 2 % of the budget or 200 kB, whichever is more.
+// allowance returns [window.Limits.Allowance]. The month may end three allowances above the budget,
+// which with headers is within 2 % of it or 200 kB, whichever is more.
 func allowance(monthly plan.Volume) int64 {
 	if monthly == 0 {
 		return 0

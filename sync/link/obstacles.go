@@ -85,14 +85,18 @@ func (c *edgeConn) obstacle() string {
 type patrolled struct {
 	found atomic.Pointer[Obstacles] // the latest answer to the edge
 
-	arrivals uint64
-	quiet    int // ticks without a packet
-	nudges   backoff
-	warned   bool // the edge knows that this node is cut off
+	arrivals, sent uint64
+	quiet          int // ticks without a packet
+	nudges         backoff
+	warned         bool // the edge knows that this node is cut off
 }
 
 // patrolTicks is the number of Hub.patrol's ticks in the idle timeout: one each 2.5 s by default.
 const patrolTicks = 22
+
+// repeatedBytes is what an unanswered hub must send in a tick for its packets to count as large. That
+// shows stuck control frames, of which the window knows nothing.
+const repeatedBytes = 500
 
 // patrol watches all connections until the hub closes. It ends silent ones, and tells an edge when work
 // waits at this end. It counts ticks, so a hub that was itself stalled blames no edge.
@@ -125,14 +129,16 @@ func (c *edgeConn) patrol(step time.Duration, cutOff bool) {
 	if carrier.Name(c.Conn()) != carrier.QUIC {
 		return
 	}
-	p.quiet++
-	if n := c.Arrivals(); n != p.arrivals {
-		p.arrivals, p.quiet = n, 1
+	stats := c.Conn().Stats()
+	repeats := p.quiet > 1 && stats.Arrivals == p.arrivals && stats.BytesSent > p.sent+repeatedBytes
+	if stats.Arrivals != p.arrivals {
+		p.quiet = 0
 	}
+	p.arrivals, p.sent, p.quiet = stats.Arrivals, stats.BytesSent, p.quiet+1
 	if p.quiet >= patrolTicks { // QUIC's own timer starts again when this end sends
 		c.Cancel(&carrier.Error{Kind: carrier.IdleTimeout, Err: errors.New("the connection was idle for too long")})
 	}
-	if prober, ok := c.Window().Conn.(carrier.Prober); ok && p.nudges.due() && c.Has(frame.FeatureObstacles) && c.Window().Stalled() {
+	if prober, ok := c.Window().Conn.(carrier.Prober); ok && p.nudges.due() && c.Has(frame.FeatureObstacles) && (repeats || c.Window().Stalled()) {
 		prober.Nudge()
 		p.nudges.done(step, 120*step)
 	}

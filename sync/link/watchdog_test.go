@@ -25,7 +25,8 @@ func advice(e *Edge, h *Hub) (texts []string) {
 
 func TestMTUShrinks(t *testing.T) {
 	for name, send := range map[string]func(*site, *session.Session){
-		"work at the edge": func(s *site, _ *session.Session) { s.stream.AddN(20, 1000) },
+		"work at the edge":      func(s *site, _ *session.Session) { s.stream.AddN(20, 1000) },
+		"a notice from the hub": func(s *site, _ *session.Session) { s.hub.Notify("news", make([]byte, 3000)) },
 		"work at the hub": func(s *site, hub *session.Session) {
 			if lane, err := hub.Conn().OpenLane(s.t.Context()); err == nil {
 				go lane.Write(make([]byte, 100_000))

@@ -57,6 +57,15 @@ func TestBudgetIsACeiling(t *testing.T) {
 			burst(r.atHub, "shop.cmd.x", 1, 700_000)
 			burst(r.atEdge, "log.x", 1, 700_000)
 		},
+		"live messages use it up": func(t *testing.T, r *lineRig) {
+			for range 15 {
+				burst(r.atEdge, "log.x", 1, 100_000)
+				time.Sleep(time.Second)
+			}
+			if b := meter.Fleet(); !b.StopsLive() {
+				t.Errorf("the budget is %v", b)
+			}
+		},
 		"an exported message": func(t *testing.T, r *lineRig) {
 			stream.Add(noise(600_000), noise(600_000))
 			time.Sleep(time.Minute)

@@ -211,7 +211,11 @@ func (c *Conn) decide(k laneKey, want claim) (granted bool) {
 
 // fits reports whether the month has room for a claim beside the reservations, which cost so much.
 func (c *Conn) fits(k laneKey, want claim, reserved int64) bool {
-	return c.limits.Allowance == 0 || c.cost(k, want)-c.cost(k, c.gate.reserved[k]) <= c.gate.left-reserved
+	room := c.gate.left - reserved
+	if want.urgency == carrier.UrgencyLive && room > 0 { // as with small messages, the last one may end a little above the budget
+		room += max(2*c.limits.Allowance-c.unreserved(), 0)
+	}
+	return c.limits.Allowance == 0 || c.cost(k, want)-c.cost(k, c.gate.reserved[k]) <= room
 }
 
 // cost estimates what the rest of a claim will take on the wire.
