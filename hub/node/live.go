@@ -2,6 +2,8 @@ package node
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 
@@ -20,7 +22,11 @@ const liveVersion = 2
 // Live returns the hub's end of the live subjects, which forward core NATS messages between edges
 // and hub. member is nil for a single hub.
 func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, member *Node, log *slog.Logger) *live.Hub {
-	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Names: known, Invited: Invited(invited, known), SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
+	var nodes live.Nodes
+	if member != nil {
+		nodes = member.Mesh
+	}
+	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Nodes: nodes, Replaced: invited.Replaced, Names: known, Invited: Invited(invited, known), SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
 		if member != nil {
 			if err := member.Cluster.State().Require(liveVersion); err != nil {
 				return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)
@@ -40,4 +46,12 @@ func Invited(invited *devices.Registry, known *names.Directory) func(account, to
 	return func(account, token string) bool {
 		return known.Invited(cmp.Or(account, accounts.Global), token) || invited.HasToken(account, token)
 	}
+}
+
+// serveRelay answers the node that one of this node's edges has moved to.
+func (n *Node) serveRelay(ctx context.Context, _ string, request []byte) ([]byte, error) {
+	if h := n.live.Load(); h != nil {
+		return h.ServeRelay(ctx, request)
+	}
+	return nil, errors.New("this node has no edges")
 }

@@ -79,6 +79,7 @@ func New(o Options) (*Node, error) {
 		return names
 	}
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c, Names: o.Names, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
+	n.Mesh.Serve(live.RelayService, n.serveRelay)
 	n.Mesh.Watch(func(_ mesh.Peer, up bool) {
 		if h := n.live.Load(); h != nil && !up {
 			h.NodeLost()

@@ -1,8 +1,13 @@
 package app
 
 import (
+	"context"
+	"reflect"
+	"time"
+
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/config"
 	"petiole/sync/live"
 )
 
@@ -22,6 +27,18 @@ func (n *Node) newLive(device nkeys.KeyPair) (liveEdge, error) {
 	e, err := live.NewEdge(live.EdgeOptions{Broker: n.Broker, Device: device, Log: n.Log})
 	n.live.Store(e)
 	return liveEdge{Edge: e}, err
+}
+
+// leaveTimeout is how long a restart of the link waits for the live messages under way.
+const leaveTimeout = 3 * time.Second
+
+// holdLive makes live messages wait while an edge's link restarts, if it leads to the same hub afterwards.
+func holdLive(old Link, cur, next *config.Config) {
+	if u, ok := old.(uplink); ok && reflect.DeepEqual(cur.Uplink, next.Uplink) && cur.Link.Account == next.Link.Account {
+		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+		defer cancel()
+		u.live.Leave(ctx)
+	}
 }
 
 // Review implements Reviewer: a reload may have changed max_payload.

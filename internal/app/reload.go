@@ -436,6 +436,7 @@ func (n *Node) relink(next *config.Config) error {
 	}
 	cur := n.conf.Load()
 	if old := n.setLink(nil); old != nil {
+		holdLive(old, cur, next)
 		ctx, cancel := context.WithTimeout(context.Background(), relinkTimeout)
 		defer cancel()
 		if err := old.Close(ctx); err != nil {

@@ -14,7 +14,7 @@ func (s *clientSub) deliver(p *Publisher) bool {
 	if c == p.client && !c.echo && !p.src.status {
 		return false
 	}
-	if s.filter.Load() && c.perms.Load().denied(p.subj, s.queue) {
+	if s.filter.Load() && c.perms.Load().withholds(p, s.queue) {
 		return false
 	}
 	head, tail, hdr := p.head[1:], p.tail, p.hdr

@@ -16,9 +16,10 @@ import (
 const leafGroup = "\n"
 
 // QueueName removes internal prefixes from the queue group in an [InterestChange], and returns the
-// name that clients use. It returns "" for the groups of [Account.SubscribeLeader].
+// name that clients use. It returns "" for the groups of [Account.SubscribeLeader] and
+// [Leaf.SubscribeStandIn].
 func QueueName(group string) string {
-	if group = bareGroup(group); IsLeaderGroup(group) {
+	if group = bareGroup(group); IsLeaderGroup(group) || isStandIn(group) {
 		return ""
 	}
 	return group
@@ -78,7 +79,7 @@ func (p *Publisher) skipsGroup(name string) bool {
 	if first := p.first().leaves; p.src.via == viaStreamImport && first != nil && first.from != nil && first.from.o.Node != nil {
 		r = first // a leaf node knows the groups of importing accounts too
 	}
-	return r != nil && r.limited && !slices.Contains(r.groups, name)
+	return r != nil && r.limited && !slices.Contains(r.groups, name) && !isStandIn(name)
 }
 
 // deliverMember gives the message to one member of g, a queue group whose members are in this

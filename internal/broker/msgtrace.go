@@ -381,7 +381,7 @@ func (p *Publisher) refusedBy(s *clientSub) string {
 	if c == p.client && !c.echo {
 		return refusedNoEcho
 	}
-	if s.filter.Load() && c.perms.Load().denied(p.subj, s.group()) {
+	if s.filter.Load() && c.perms.Load().withholds(p, s.group()) {
 		return refusedDenied
 	}
 	set := c.srv.set.Load()

@@ -71,7 +71,7 @@ func (s *Server) serverReply(subj []byte) bool {
 // to publish there. A client may pass on a reply subject that came over a link.
 func (p *perms) mayUseReply(reply []byte) bool {
 	switch guard.Classify(reply) {
-	case guard.FlowControl:
+	case guard.FlowControl, guard.Transfer:
 		return p.mayPublish(reply)
 	case guard.LinkReply:
 		inner := guard.Inner(reply)

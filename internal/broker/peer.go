@@ -304,7 +304,7 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 	for i := range e.Queues {
 		g := &e.Queues[i]
-		if !m.isFor(e, g.Name) {
+		if !m.isFor(e, g.Name) && (came != viaGateway || m.Moves > 0 || !isStandIn(bareGroup(g.Name))) { // other clusters take a stand-in for a plain subscription
 			continue
 		}
 		ok := p.relayToGroup(e, g, m)

@@ -47,13 +47,27 @@ func (p *perms) mayPublish(subj []byte) bool {
 // maySubscribe reports in ok whether the subscription is permitted. filter is true if some matching
 // subjects are denied, so each delivery must be checked.
 func (p *perms) maySubscribe(subj, queue string) (ok, filter bool) {
-	return p.sub.PermitsSubscription(subj, queue)
+	ok, filter = p.sub.PermitsSubscription(subj, queue)
+	if !guard.HasPrefix(subj, guard.LinkPrefix) {
+		return ok, filter
+	}
+	if guard.MadeByLink(subj) { // the original reply subject decides, but a denial of the whole subject holds too
+		inner, _ := p.sub.PermitsSubscription(guard.Inner(subj), queue)
+		ok = inner && !guard.Covers(p.sub.Deny, subj, queue)
+	}
+	return ok, true
 }
 
 // denied reports whether a message on subj must be withheld from the client, although a
 // subscription matches.
 func (p *perms) denied(subj []byte, queue string) bool {
-	return p != nil && guard.Matches(p.sub.Deny, subj, queue)
+	return p != nil && (guard.Matches(p.sub.Deny, subj, queue) || guard.MadeByLink(subj) && !p.sub.Permits(guard.Inner(subj), queue))
+}
+
+// withholds is denied for the current message of pub. A consumer's delivery shows another subject than
+// it is routed by. The latter counts only if it has crossed a link.
+func (p *perms) withholds(pub *Publisher, queue string) bool {
+	return p.denied(pub.subj, queue) || guard.MadeByLink(pub.to) && p.denied(pub.to, queue)
 }
 
 // expect permits the client to respond to the reply subject of a message that it is receiving. The

@@ -16,7 +16,8 @@ const (
 	API                 // $JS.API.> and $JS.DOMAIN.API.>
 	Ack                 // $JS.ACK.>
 	FlowControl         // $JS.FC.>
-	JetStream           // the rest of $JS: advisories, snapshots and the deliveries of copies
+	Transfer            // $JS.SNAPSHOT.>: the chunks of a restore, and the acknowledgements of a backup
+	JetStream           // the rest of $JS: advisories and the deliveries of copies
 	JetStreamSync       // $JSC: requests and replies between servers
 	Bucket              // $KV, $O and $OBJ
 	SystemRequest       // $SYS.REQ.>
@@ -76,6 +77,8 @@ func Classify[S subject.Chars](s S) Class {
 			return FlowControl
 		case string(second) == "API", string(third) == "API":
 			return API
+		case string(second) == "SNAPSHOT" && len(rest) > 0:
+			return Transfer
 		}
 		return JetStream
 	case "$JSC":
@@ -129,7 +132,9 @@ func (c Class) IsRequest() bool { return c == API || c == SystemRequest }
 
 // ServerReply reports whether a server generates the subjects of the class as reply subjects. A
 // response to one may reach a handler, so a client must not name one as its own reply subject.
-func (c Class) ServerReply() bool { return c == Ack || c == FlowControl || c == Response }
+func (c Class) ServerReply() bool {
+	return c == Ack || c == FlowControl || c == Transfer || c == Response
+}
 
 // ServersOnly reports whether no client may publish to the class, whatever its permissions.
 func (c Class) ServersOnly() bool { return c == Raft || c == GatewayReply }
@@ -148,7 +153,7 @@ func (c Class) Answerable() bool {
 // Controls reports whether the class controls a server or holds its data. MQTT clients do not reach
 // such subjects.
 func (c Class) Controls() bool {
-	return !c.Answerable() || c == Ack || c == FlowControl || c == JetStream || c == JetStreamSync
+	return !c.Answerable() || c == Ack || c == FlowControl || c == Transfer || c == JetStream || c == JetStreamSync
 }
 
 // Retainable reports whether a message on the subject may become a retained one. Replies may not:

@@ -465,13 +465,20 @@ func (l *level[V]) match(subject string, r *Result[V]) (found bool) {
 	}
 }
 
-// Exact counts the subscriptions with exactly this subject and queue group (empty for none).
+// Exact counts the subscriptions with exactly this subject and queue group (empty for none). A
+// wildcard in subject stands for itself.
 func (x *Index[V]) Exact(subject, queue string) int {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	for l := &x.root; ; {
 		tok, rest, more := next(subject)
 		n := l.lit.get(tok)
+		switch tok {
+		case "*":
+			n = l.star
+		case ">":
+			n = l.tail
+		}
 		switch {
 		case n == nil, more && n.next == nil:
 			return 0

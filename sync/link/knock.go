@@ -60,7 +60,10 @@ func (s *uplink) returnToQUIC() error {
 			pause = long
 			continue
 		}
-		s.drain()
+		if !s.Has(frame.FeatureLiveChanges) {
+			s.drain()
+		}
+		s.Leave(e.conf.Timing.Idle / 2)
 		e.log.Info("QUIC works; the link changes from TCP", "url", t.url)
 		s.handOver(d)
 		return errToQUIC
@@ -69,7 +72,7 @@ func (s *uplink) returnToQUIC() error {
 }
 
 // drain waits until nothing has crossed the connection for a round trip, because live messages under
-// way are lost when it ends. It waits for half of Timing.Idle at most.
+// way to or from an older hub are lost when it ends. It waits for half of Timing.Idle at most.
 func (s *uplink) drain() {
 	timing := &s.e.conf.Timing
 	ctx, cancel := context.WithTimeout(s.Context(), timing.Idle/2)

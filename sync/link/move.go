@@ -74,6 +74,7 @@ func (s *uplink) move(urls []string) error {
 		s.e.log.Info("the hub asked this edge to move to a node that it does not reach; it stays", "urls", display.Printable(strings.Join(urls, " ")))
 	case d := <-found:
 		s.e.log.Info("moving to another node, as the hub asked", "url", d.t.url)
+		s.Leave(s.e.conf.Timing.Idle / 2)
 		s.handOver(d)
 		return errMoving
 	}

@@ -159,6 +159,7 @@ func (s *uplink) watchWork() error {
 		}
 		if better != nil {
 			s.e.log.Info("work waits on this path, so the edge takes another", "from", s.d.t.url, "to", better.t.url, "carrier", carrier.Name(better), "cause", s.obstacle())
+			s.Leave(step) // briefly, because the old path may pass nothing
 			s.handOver(better)
 			return errDetour
 		}

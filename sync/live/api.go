@@ -2,12 +2,14 @@ package live
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
@@ -32,6 +34,8 @@ const (
 	flowPrefix = "$JS.FC."
 
 	opPull      = "CONSUMER.MSG.NEXT."
+	opSnapshot  = "STREAM.SNAPSHOT."
+	opRestore   = "STREAM.RESTORE."
 	opDirectGet = "DIRECT.GET."
 
 	// headerStalled is the header in which a consumer's heartbeat repeats the reply subject of a
@@ -93,15 +97,21 @@ func replyUrgency(r *Route, f *frame.Message) carrier.Urgency {
 }
 
 // encodeJetStream rewrites the subjects inside a JetStream message that is about to be sent to the
-// peer. This concerns acknowledgements, heartbeats, and requests that create a push consumer.
-func (c *codec) encodeJetStream(r *Route, f *frame.Message) {
+// peer. This concerns acknowledgements, heartbeats and deliver subjects. reply is the message's local
+// reply subject.
+func (c *codec) encodeJetStream(r *Route, f *frame.Message, reply []byte) {
+	if r.inherited { // the peer refuses the old subject, if the alias has ended meanwhile
+		f.Subject = []byte(cmp.Or(c.l.aliasOf(f.Subject), string(f.Subject)))
+	}
 	switch {
 	case r.ack:
 		tag, rest, _ := splitTag(f.Subject)
 		c.subject = append(append(append(c.subject[:0], tag...), "."+ackPrefix...), rest...)
 		f.Subject = c.subject
-	case f.Channel == channelAPI && createsConsumer(f.Subject):
-		f.Data = c.wrapDeliverSubject(f.Data)
+	case f.Channel == channelAPI:
+		f.Data = c.wrapDeliverSubject(f.Subject, f.Data, reply)
+	case f.Channel == ChannelAnswer && !f.Request && len(f.Shown) == 0 && hasPrefix(f.Data, responseStart):
+		f.Data = c.encodeResponse(f.Data)
 	case len(f.Data) == 0 && !f.Request && len(f.Shown) == 0: // the message may be a consumer's heartbeat: it is empty, and is neither from a client nor from a stream
 		if flow, _ := wire.HeaderValue(f.Header, headerStalled); hasPrefix(broker.InnerReply(flow), flowPrefix) {
 			tag := c.tags.Append(nil, replyUrgency(r, f), flow)
@@ -151,10 +161,10 @@ func (c *codec) decodeAPI(f *frame.Message, m *broker.LeafMsg) (refused string) 
 	if !subject.ValidPublished(m.Subject) || len(f.Shown) > 0 {
 		return refusedNoRequest
 	}
-	if refused = c.l.refusesUse(string(m.Subject)); refused == "" && createsConsumer(f.Subject) {
-		return c.l.refusesDeliverSubject(f.Data)
+	if createsConsumer(f.Subject) {
+		m.Data = c.l.restoreInherited(m.Data)
 	}
-	return refused
+	return cmp.Or(c.l.refusesUse(string(m.Subject)), c.l.refusesDeliverSubject(f.Subject, f.Data))
 }
 
 // refusesUse returns why the peer may not publish to subj, a subject of this end's JetStream. It
@@ -173,8 +183,17 @@ func (l *Link) refusesUse(subj string) string {
 // acknowledgement can also pull messages, a rollup header can purge a stream, and a schedule's headers
 // name further subjects. It returns the reason to refuse the message, or "".
 func (l *Link) refusesEffects(m *broker.LeafMsg) string {
-	if m.Answer && asksForMore(m.Data) && hasPrefix(m.Subject, ackPrefix) && isShortAck(m.Subject[len(ackPrefix):]) {
-		return l.refusesUse(fmt.Sprintf("%s%s%s.%s", apiPrefix, opPull, subject.Token(m.Subject, 2), subject.Token(m.Subject, 3)))
+	if m.Answer && hasPrefix(m.Subject, "$JS.") {
+		if consumer := pulledConsumer(m.Subject, m.Data); consumer != "" {
+			return l.refusesUse(apiPrefix + opPull + consumer)
+		}
+		if guard.Classify(m.Subject) == guard.Transfer { // a backup or a restore ends with the right that began it
+			op := opSnapshot
+			if hasPrefix(m.Subject, restorePrefix) {
+				op = opRestore
+			}
+			return l.refusesUse(apiPrefix + op + string(subject.Token(m.Subject, 3)))
+		}
 	}
 	if target := m.Target(); !m.Answer && broker.RollsUpPattern(target, m.Header) && !l.mayRollUp(string(target)) {
 		return fmt.Sprintf("a rollup needs the right to publish to all subjects of %.256q", target)

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/nats-io/nkeys"
 
@@ -36,7 +37,9 @@ type Edge struct {
 	total tally
 	other tally // counts the messages that belong to no configured live subject, such as replies
 
-	memory memory
+	memory  memory
+	hold    atomic.Pointer[hold] // set during a planned change of the connection
+	inboxes inboxes
 
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
@@ -89,6 +92,9 @@ func (e *Edge) Set(s *plan.Settings) {
 	e.settings, e.tallies = s, tallies
 	e.mu.Unlock()
 	e.handleWrites(s)
+	if !s.HubAPI && e.Link() == nil {
+		e.inboxes.clear()
+	}
 	e.Refresh()
 }
 
@@ -130,11 +136,15 @@ func (e *Edge) Attach(s *session.Session) {
 	l := &Link{s: s, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
 	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
 	l.memory, l.payloadLimit = &e.memory, func() int { return e.o.Broker.Settings().MaxPayload }
-	l.answered = func() { e.checkInterest(l) }
+	l.inboxes = &e.inboxes
+	l.answered = func() {
+		e.checkInterest(l)
+		l.tryResume()
+	}
 	settings, _ := e.current()
 	l.settings.Store(settings)
 	service := l.service(func(n *notice) error { return e.onNotice(l, n) })
-	service.Waiting = l.overdue
+	service.Waiting, service.Leaving = l.overdue, e.Leave
 	service.Welcomed = func() {
 		e.setLink(l)
 		l.Refresh()
@@ -169,10 +179,13 @@ func (e *Edge) offer(l *Link) {
 		l.started, l.connection = true, rand.Uint64()
 		l.setLimit(l.payloadLimit())
 		l.s.Window().Enable()
+		start := notice{MaxPayload: int(l.maxPayload.Load()), Connection: l.connection}
 		e.mu.Lock()
-		earlier := e.past.arrivals()
+		if p := e.past; p != nil {
+			start.Earlier, start.HeldAt = p.arrivals(), p.heldAt
+		}
 		e.mu.Unlock()
-		l.notify(notice{MaxPayload: int(l.maxPayload.Load()), Connection: l.connection, Earlier: earlier})
+		l.notify(start)
 	}
 	var edits []notice
 	var replaced []plan.Live // the removed entries that carried messages
@@ -220,11 +233,17 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		account := cmp.Or(l.Settings().Account, accounts.Global)
 		l.key = deriveKey(e.seed, "", account)
 		l.peerLimit.Store(int64(n.MaxPayload))
-		e.swapPast(nil).settle(n.Earlier, func(pastFlow, uint64, bool) {})
+		p := e.swapPast(nil)
+		p.settle(n.Earlier, func(pastFlow, uint64, bool) {})
 		o := broker.LeafOptions{Name: "hub", Uplink: true, Client: broker.ClientInfo{Name: "hub", Headers: true}}
-		if err := l.open(e.o.Broker.Account().Named(account), o, broker.LinkHubID, e.id); err != nil {
+		if err := l.open(e.o.Broker.Account().Named(account), o, broker.LinkHubID, e.id, e.hold.Load()); err != nil {
 			return err
 		}
+		if p != nil {
+			l.resumePulls(p.pulls)
+		}
+		l.watchStrays()
+		l.resumeDue = n.Holds || l.inherits != nil
 	case en != nil && l.Leaf() != nil:
 		en.accepted, en.refused = n.Refused == "", display.Readable(n.Refused)
 		if !en.accepted {
@@ -233,6 +252,7 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		}
 	}
 	l.refresh()
+	l.tryResume()
 	return nil
 }
 

@@ -54,7 +54,8 @@ func (s *stream) end(t *testing.T, ordered bool) (missing int) {
 	defer s.mu.Unlock()
 	for i, n := range s.got {
 		if seen[n] || ordered && i > 0 && n < s.got[i-1] {
-			t.Fatalf("message %d has arrived twice or late", n)
+			t.Errorf("message %d has arrived twice or late: %v", n, s.got[max(i-4, 0):min(i+4, len(s.got))])
+			return 0
 		}
 		seen[n] = true
 	}

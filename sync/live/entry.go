@@ -20,6 +20,9 @@ const (
 	channelConsumers = 2  // only for subscription changes: announces the sender's push consumers that deliver to the receiver's clients
 	channelListeners = 3  // only for subscription changes: announces the sender's subscriptions to the deliver subjects of the receiver's push consumers
 	channelWrite     = 4  // from the edge: a client's publish to a subject of an import
+	channelPulls     = 8  // only for subscription changes: announces the sender's subscriptions that wait for the receiver's pull consumers
+	channelResume    = 9  // only for subscription changes, from the edge: repeats what the last connection had announced on channelPulls
+	channelInherited = 10 // only for subscription changes, from the hub: announces the push consumers of devices that the edge has replaced
 	FirstEntry       = 16 // the channel of the first configured live subject
 )
 
@@ -220,6 +223,12 @@ func (l *Link) onInterest(content []byte) error {
 			l.changeConsumer(c)
 		case c.Channel == channelListeners:
 			l.changeListener(c)
+		case c.Channel == channelPulls && l.s.Has(frame.FeatureLiveChanges):
+			l.changePulls(c)
+		case c.Channel == channelResume && l.id != nil:
+			l.inboxes.resume(c)
+		case c.Channel == channelInherited && l.id == nil:
+			l.changeInherited(c)
 		case e != nil && e.outbound && e.isActive(): // the entry may have ended while the frame was under way
 			if e.broken = l.changePeer(e, c); e.broken != "" {
 				l.refresh()

@@ -2,6 +2,7 @@ package live
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -39,7 +40,11 @@ type HubOptions struct {
 	SharesToken func(account, name string) bool
 	// Names decides which edge has a name. If it is nil, the hub has a directory of its own.
 	Names *names.Directory
-	Log   *slog.Logger
+	// Nodes reaches the other nodes. It is nil for a single hub.
+	Nodes Nodes
+	// Replaced returns the public keys of the devices whose place an invited edge has taken. It may be nil.
+	Replaced func(key string) []string
+	Log      *slog.Logger
 
 	mutants mutants
 }
@@ -55,6 +60,7 @@ type Hub struct {
 	mu     sync.Mutex
 	links  map[*auth.Identity]*Link
 	past   map[device]*past
+	holds  map[device]*hold
 	pruned time.Time // when the field past was last pruned
 }
 
@@ -70,7 +76,7 @@ func NewHub(o HubOptions) *Hub {
 	if o.SharesToken == nil {
 		o.SharesToken = func(string, string) bool { return false }
 	}
-	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}}
+	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}, holds: map[device]*hold{}}
 	h.memory.limit, h.memory.links = hubMemory, h.all
 	return h
 }
@@ -79,6 +85,7 @@ func NewHub(o HubOptions) *Hub {
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l := &Link{s: s, id: id, tally: &tally{parent: &tally{parent: &h.total}}, log: h.o.Log, mutants: h.o.mutants, last: FirstEntry - 1}
 	l.hub, l.decide, l.memory, l.tallies = h, l.judge, &h.memory, tallies{}
+	l.inboxes = new(inboxes)
 	l.payloadLimit = func() int {
 		limit := h.o.Broker.Settings().MaxPayload
 		if g := id.Grant(); g != nil && g.Payload != 0 {
@@ -89,6 +96,9 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l.domains.own, l.domains.term = h.o.Broker.Settings().Domain, uint64(time.Now().UnixNano())
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
+	service.Requests = map[string]session.Responder{leaveTopic: func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+		return h.onLeave(ctx, l, request)
+	}}
 	service.Start = func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -96,6 +106,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	}
 	service.Closed = func() {
 		p := l.close()
+		l.inboxes.clear()
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		delete(h.links, id)
@@ -113,7 +124,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 		l.peerLimit.Store(int64(n.MaxPayload))
 		p := h.takePast(l.id)
 		l.settleAtHub(p, n.Earlier)
-		l.s.Go(func() error { return h.start(l, p.arrivals()) })
+		l.s.Go(func() error { return h.start(l, p.arrivals(), n.HeldAt) })
 		return nil
 	case !l.started:
 		return frame.Errorf(frame.CodeProtocol, "a live entry came before the start")
@@ -171,7 +182,7 @@ func (l *Link) checkNew(n *notice) error {
 
 // start registers the link with the broker as soon as the hub has the secret for authenticating
 // reply subjects.
-func (h *Hub) start(l *Link, earlier *arrivals) error {
+func (h *Hub) start(l *Link, earlier *arrivals, heldAt string) error {
 	key, err := h.o.Key()
 	for ; err != nil; key, err = h.o.Key() {
 		l.work.Lock()
@@ -186,18 +197,23 @@ func (h *Hub) start(l *Link, earlier *arrivals) error {
 		case <-time.After(keyRetry):
 		}
 	}
-	l.work.Lock()
-	defer l.work.Unlock()
 	id := l.id
 	account := cmp.Or(id.Account, accounts.Global)
-	l.key = deriveKey(key, id.EdgeID, account)
-	l.setLimit(l.payloadLimit())
 	host, _, _ := net.SplitHostPort(id.Addr)
 	o := broker.LeafOptions{Name: id.Name, Client: broker.ClientInfo{Name: id.Name, User: id.User, IP: host, Headers: true}}
-	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID), broker.LinkHubID); err != nil {
+	held := h.holdOf(l.s.Context(), deviceOf(id))
+	if held == nil {
+		held = h.fetchHold(l, heldAt, h.o.Broker.Account().Named(account), o)
+	}
+	l.work.Lock()
+	defer l.work.Unlock()
+	l.key = deriveKey(key, id.EdgeID, account)
+	l.setLimit(l.payloadLimit())
+	l.formerPrefixes = h.formerPrefixes(l)
+	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID), broker.LinkHubID, held); err != nil {
 		return err
 	}
-	l.notify(notice{MaxPayload: max(int(l.maxPayload.Load()), 1), Earlier: earlier})
+	l.notify(notice{MaxPayload: max(int(l.maxPayload.Load()), 1), Earlier: earlier, Holds: l.inherits != nil})
 	l.refresh()
 	return nil
 }

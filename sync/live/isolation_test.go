@@ -46,14 +46,12 @@ func TestShopsAreIsolated(t *testing.T) {
 		// from the hub, a push consumer at the hub, and a request to answer. The hub has an
 		// unacknowledged delivery from the victim.
 		own, fromHub, fromVictim := thief.pull("hub", "Js1").Reply(), victim.pull("hub", "Js2").Reply(), hub.pull("s2", "W").Reply()
-		r.rights.Store(permit(ownRights+" $JS.API.CONSUMER.CREATE.P.>", "{name}.> news.>"))
+		r.rights.Store(permit(ownRights+" $JS.API.CONSUMER.CREATE.P.V{name}", "{name}.> news.>"))
 		node.link.Review("")
 		pushed := hub.fill("P", jetstream.LimitsPolicy, 0, 0)
 		deliveries := victim.listen("_INBOX.victim", "")
-		must(victim.js("hub").CreatePushConsumer(ctx, "P", jetstream.ConsumerConfig{Durable: "V", DeliverSubject: "_INBOX.victim"}))
-		deliver := must(pushed.PushConsumer(ctx, "V")).CachedInfo().Config.DeliverSubject
-		r.rights.Store(permit(ownRights, "{name}.> news.>"))
-		node.link.Review("")
+		must(victim.js("hub").CreatePushConsumer(ctx, "P", jetstream.ConsumerConfig{Durable: "Vs2", DeliverSubject: "_INBOX.victim"}))
+		deliver := must(pushed.PushConsumer(ctx, "Vs2")).CachedInfo().Config.DeliverSubject
 		commands := must(victim.SubscribeSync("cmd.a"))
 		settle()
 		r.must(hub.PublishRequest("s2.cmd.a", "_INBOX.hub", nil))
@@ -61,8 +59,8 @@ func TestShopsAreIsolated(t *testing.T) {
 
 		subjects := []string{
 			"s2.cmd.a", "s2.alarm.a", "news.a", "Js2.x", "$KV.s2.a", "$O.s2.C.a", "$OBJ.s2.a", "_INBOX.hub", "_INBOX.victim",
-			"$JS.API.STREAM.DELETE.Js2", "$JS.API.CONSUMER.MSG.NEXT.Js2.C", "$JS.API.CONSUMER.INFO.P.V", "$JS.API.ACCOUNT.PURGE.OTHER",
-			"$JS.s2.API.STREAM.DELETE.W", "$JS.s2.API.$KV.B.a", "$JS.FC.P.V.1", "$JS.ACK.Js2.C.1.1.1.1.0", "$JS.ACK._.x.Js2.C.1.1.1.1.0",
+			"$JS.API.STREAM.DELETE.Js2", "$JS.API.CONSUMER.MSG.NEXT.Js2.C", "$JS.API.CONSUMER.INFO.P.Vs2", "$JS.API.ACCOUNT.PURGE.OTHER",
+			"$JS.s2.API.STREAM.DELETE.W", "$JS.s2.API.$KV.B.a", "$JS.FC.P.Vs2.1", "$JS.ACK.Js2.C.1.1.1.1.0", "$JS.ACK._.x.Js2.C.1.1.1.1.0",
 			"$SYS.REQ.SERVER.PING", "$SYS.REQ.ACCOUNT.OTHER.CONNZ", "$NRG.a", "_R_.a.b", "_GR_.a.b.c",
 			fromHub, fromVictim, command, deliver, strings.Replace(own, "Js1", "Js2", 1),
 		}
@@ -105,7 +103,7 @@ func TestShopsAreIsolated(t *testing.T) {
 			`{"config":{"deliver_subject":"_INBOX.victim"}}`, `{"CONFIG":{"Deliver_Subject":"_INBOX.victim"}}`,
 			`{"config":{"deliver_subject":"_INBOX.victim"},"config":{}}`, `{"config":{"deliver_subject":"_INBOX.victim"}} {}`,
 		} {
-			equal(t, "refused: "+body, node.live.Link("", "s1").refusesDeliverSubject([]byte(body)) != "", true)
+			equal(t, "refused: "+body, node.live.Link("", "s1").refusesDeliverSubject([]byte("CONSUMER.CREATE.Js1"), []byte(body)) != "", true)
 		}
 		r.sendRaw(one.live.Link(), frames...)
 		one.live.Link().s.Send(func(b []byte) []byte { return frame.AppendInterest(b, 0, interest) })

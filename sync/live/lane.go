@@ -71,6 +71,7 @@ func (l *Link) send(m *broker.LeafMsg) {
 		l.Leaf().Account().PublishBytes(m.Reply, nil, hdr, data)
 		return
 	}
+	l.trackPull(m, &r)
 	l.enqueue(m, r)
 }
 
@@ -90,6 +91,17 @@ func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 	}
 	defer l.memory.shed()
 	l.mu.Lock()
+	if h := l.held.Load(); h != nil && r.Refused == "" {
+		l.mu.Unlock()
+		if h.add(kept, r) {
+			return ""
+		}
+		if next := l.port.link.Load(); next != l {
+			next.send(kept)
+			return ""
+		}
+		l.mu.Lock()
+	}
 	defer l.mu.Unlock()
 	ln := l.lanes[r.Urgency]
 	if ln == nil {
@@ -194,6 +206,7 @@ func (l *Link) write(ln *lane) error {
 		if ln.writing = len(w.batch) > 0; !ln.writing {
 			ln.overloaded = false
 			ln.idle.wake()
+			l.progress.wake()
 		}
 		l.mu.Unlock()
 		if len(w.batch) == 0 {
@@ -318,6 +331,9 @@ func (l *Link) publish(c *codec, content []byte) error {
 		// The link sends no "no responders" status if the message finds no subscriber here. Another
 		// subscriber at the sending end may have received the request, and the status would make
 		// the client publish it a second time.
+		if f.Channel < FirstEntry {
+			c.admitPull(&m)
+		}
 		v := b.Publish(&m)
 		if f.Channel == channelWrite && v != broker.Delivered {
 			l.answerWrite(m.Reply, "the hub has not stored the message ("+v.String()+"): see `hub why` for its subject")

@@ -4,12 +4,16 @@
 //	edge.go, hub.go   the edge names its entries, and the hub accepts or refuses each
 //	entry.go          an accepted entry's subscriptions and watch in the broker
 //	edit.go           changes of entries and limits on an open link
+//	handover.go       a planned change of the connection, with hold.go and relay.go
 //	losses.go         what an ended connection has lost
 //	route.go          the checks of each message, on its way out and in
 //	lane.go           writing and reading messages
 //	domain.go         the names under which each end knows the other's JetStream
 //	names.go          the claims by which one name reaches one connection
 //	api.go, push.go   requests, acknowledgements and push consumers of that JetStream
+//	pulls.go          pulls at the consumer's end; inboxes.go has the client's end
+//	deliver.go        the deliver subjects in requests and responses
+//	inherit.go        the push consumers of replaced devices
 //	bulk.go           the lane of its deliveries
 //	objects.go        the lane of the objects that clients put
 //	await.go          an edge's waits for the link as it starts and stops
@@ -22,11 +26,13 @@ import (
 	"encoding/json"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
@@ -46,6 +52,9 @@ type notice struct {
 	Limit      int       `json:"limit,omitempty"`       // the sender's max_payload after a change
 	Connection uint64    `json:"connection,omitempty"`  // in the edge's start notice: a random number for this connection
 	Earlier    *arrivals `json:"earlier,omitempty"`     // in a start notice: what the sender got on its last connection
+	HeldAt     string    `json:"held_at,omitempty"`     // in the edge's start notice: the node that holds its messages
+	Holds      bool      `json:"holds,omitempty"`       // in the hub's start notice: it waits for the notice to resume
+	Resume     *uint64   `json:"resume,omitempty"`      // the version of the sender's subscriptions with which held messages may leave
 
 	More    bool       `json:"more,omitempty"`    // from the edge: the next notice belongs to the same edit
 	Channel uint64     `json:"channel,omitempty"` // the number that identifies the live subject; it is never reused on a connection
@@ -54,7 +63,10 @@ type notice struct {
 }
 
 // mutants switches on deliberate bugs, to show that the tests find them.
-type mutants struct{ statusFromLink, uncheckedTag bool }
+type mutants struct {
+	statusFromLink, uncheckedTag bool
+	without                      uint64 // feature bits that an older version lacks
+}
 
 // Link is one end of the live subjects on one connection.
 type Link struct {
@@ -66,15 +78,20 @@ type Link struct {
 	log          *slog.Logger
 	memory       *memory
 	mutants      mutants
+	inboxes      *inboxes
 	payloadLimit func() int // returns the current max_payload of this end
 	decide       func()     // updates the link's live subjects from the settings or rights; the caller holds the mutex Link.work
 	answered     func()     // at an edge, is called under that mutex after the hub has announced subscriptions
 
 	// These fields are set before the field leaf is, and do not change afterwards.
-	key         []byte
-	replyPrefix string // "_PR_.ID.", which precedes the reply subjects of the peer's requests
-	peerPrefix  string // the prefix that the peer puts before the reply subjects of this end's requests
-	account     *broker.Account
+	key            []byte
+	replyPrefix    string   // "_PR_.ID.", which precedes the reply subjects of the peer's requests
+	formerPrefixes []string // like replyPrefix, for each device that the edge has replaced
+	port           *port
+	inherits       *hold  // what the previous connection has left to this one; may be nil
+	pullPrefix     string // what the reply subjects of the peer's pulls begin with; see pulls.go
+	peerPrefix     string // the prefix that the peer puts before the reply subjects of this end's requests
+	account        *broker.Account
 
 	maxPayload, peerLimit atomic.Int64         // max_payload of this end and of the peer, in bytes
 	frameLimit            atomic.Int64         // for the peer's frames; it never falls, because larger ones may be on the way
@@ -86,24 +103,30 @@ type Link struct {
 	prefixes atomic.Pointer[domainPrefixes]
 	away     atomic.Bool
 
+	held         atomic.Pointer[hold]            // set when the link has begun to leave
+	aliases      sync.Map                        // see aliasOf
 	publishRight atomic.Pointer[plan.Permission] // at an edge with imports, what the hub lets it publish; nil until the hub has said
 
 	// work is the mutex that serializes the link's changes to the broker. Callbacks from the broker
 	// never take it.
-	work       sync.Mutex
-	started    bool   // the edge has sent the notice that starts live traffic
-	waiting    string // why the hub cannot start live traffic yet
-	entries    map[uint64]*entry
-	connection uint64                     // see notice.Connection
-	removed    []*entry                   // the latest entries that were removed, oldest first
-	lingering  []*broker.LeafSubscription // the subscriptions of removed entries; see edit.go
-	edits      []notice                   // at a hub, the notices of an edit that is not complete
-	tallies    tallies                    // nil at an edge
-	last       uint64                     // the highest channel number given to a live subject so far
-	peerItems  int                        // number of subscriptions that the peer has announced, under all entries
-	domains    domains
-	pushes     pushes
-	claims     claims
+	work               sync.Mutex
+	started            bool   // the edge has sent the notice that starts live traffic
+	waiting            string // why the hub cannot start live traffic yet
+	entries            map[uint64]*entry
+	connection         uint64                     // see notice.Connection
+	resumeDue, resumed bool                       // the edge has to send the notice to resume; the peer has sent it
+	drained            bool                       // the edge has left, and all messages have arrived
+	heldAt             string                     // see farewell.Node
+	removed            []*entry                   // the latest entries that were removed, oldest first
+	lingering          []*broker.LeafSubscription // the subscriptions of removed entries; see edit.go
+	edits              []notice                   // at a hub, the notices of an edit that is not complete
+	tallies            tallies                    // nil at an edge
+	last               uint64                     // the highest channel number given to a live subject so far
+	peerItems          int                        // number of subscriptions that the peer has announced, under all entries
+	domains            domains
+	pushes             pushes
+	pulls              pulls
+	claims             claims
 
 	// mu guards the fields below. Do not call the broker or the session while holding mu: both take
 	// mu while they hold their own locks, so that could deadlock.
@@ -128,7 +151,7 @@ type Link struct {
 func (l *Link) service(onNotice func(*notice) error) session.Service {
 	return session.Service{
 		Feature: frame.FeatureLive,
-		Options: frame.FeatureLiveChanges,
+		Options: frame.FeatureLiveChanges &^ l.mutants.without,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
 		Notices: map[string]func([]byte){domainTopic: l.onDomainNotice, topic: func(data []byte) {
@@ -143,7 +166,9 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 			}
 			l.work.Lock()
 			defer l.work.Unlock()
-			if err := onNotice(&n); err != nil {
+			if n.Resume != nil {
+				l.onResume(*n.Resume)
+			} else if err := onNotice(&n); err != nil {
 				l.s.Cancel(err)
 			}
 		}},
@@ -173,12 +198,19 @@ func (l *Link) Leaf() *broker.Leaf { return l.leaf.Load() }
 func (l *Link) Away() bool { return l.away.Load() || l.claims.superseded.Load() }
 
 // open registers the link with the broker's account, and subscribes to replies to the peer's
-// requests. The caller holds l.work, and has set the keys and limits.
-func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID string) error {
+// requests. The caller holds l.work, and has set the keys and limits. The link takes over the leaf of
+// h, unless that is nil.
+func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID string, h *hold) error {
 	l.replyPrefix, l.peerPrefix = broker.LinkReplyPrefix+id+".", broker.LinkReplyPrefix+peerID+"."
-	l.account, o.Congested, o.Crowded = account, l.congested, l.crowded
-	o.Send, o.Refuses = l.send, func(m *broker.LeafMsg) string { return l.route(m).Refused }
-	leaf := account.NewLeaf(o)
+	l.pullPrefix = guard.LinkPrefix + strings.Repeat(id, pullStem)[:pullStem]
+	l.account = account
+	l.inboxes.attach(l)
+	if h.passTo(l, account) {
+		l.port, l.inherits = h.port, h
+	} else {
+		l.port = newPort(l, account, o, nil)
+	}
+	leaf := l.port.leaf
 	_, err := leaf.Subscribe(l.replyPrefix+">", "")
 	l.leaf.Store(leaf)
 	l.advance(0)
@@ -203,6 +235,7 @@ func (l *Link) refresh() {
 	l.announceLimit()
 	l.applyEntries()
 	l.applyDomains()
+	l.applyPulls()
 }
 
 // refreshSoon calls Refresh on another goroutine. The caller holds mu.
@@ -222,8 +255,14 @@ func (l *Link) refreshSoon() {
 // close unregisters the link from the broker, and drops the queued messages. It is called after the
 // session has ended. It returns what the next connection must know, or nil.
 func (l *Link) close() *past {
+	l.inboxes.detach(l)
+	if l.inherits != nil {
+		l.inherits.end()
+	}
 	l.work.Lock()
-	if leaf := l.Leaf(); leaf != nil {
+	if h := l.held.Load(); h != nil {
+		h.park()
+	} else if leaf := l.Leaf(); leaf != nil {
 		leaf.Close()
 	}
 	l.claims.disconnect()

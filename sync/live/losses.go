@@ -3,8 +3,10 @@ package live
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
@@ -31,6 +33,8 @@ type past struct {
 	got     arrivals
 	other   pastFlow            // the sent messages that belong to no entry
 	entries map[uint64]pastFlow // the entries that have sent or dropped messages, by channel
+	heldAt  string              // see farewell.Node
+	pulls   []broker.Interest   // at an edge, the keys of pulls.served
 	inbound []*tally            // at an edge, the entries whose messages the hub may have sent in vain
 }
 
@@ -89,6 +93,9 @@ func (l *Link) remember() *past {
 		ended: time.Now(), got: arrivals{l.connection, l.received, map[uint64]uint64{}},
 		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{},
 	}
+	if l.id == nil {
+		p.pulls = slices.Collect(maps.Keys(l.pulls.served))
+	}
 	queued := map[*entry]uint64{}
 	for _, ln := range l.lanes {
 		for i := 0; ln != nil && i < len(ln.items); i++ {
@@ -108,6 +115,9 @@ func (l *Link) remember() *past {
 		if l.id == nil && !e.outbound && !clean && l.announcers[e.channel].hasInterest() {
 			p.inbound = append(p.inbound, e.tally)
 		}
+	}
+	if p.heldAt = l.heldAt; l.drained {
+		p.other.sent, p.entries, p.inbound = 0, nil, nil
 	}
 	p.doubt(1)
 	return p

@@ -27,6 +27,7 @@ func init() {
 			Broker: b, Interest: interest, Name: name, ID: b.ID(),
 			Network: routes.Host(name), Listen: name + ":6222", Routes: []mesh.Route{{Addr: "node0:6222"}},
 		})
+		live.Join(b, m, m.Serve)
 		if err := m.Start(); err != nil {
 			t.Fatal(err)
 		}

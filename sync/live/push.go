@@ -1,15 +1,14 @@
 package live
 
 import (
-	"bytes"
-	"encoding/json"
-	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
+	"petiole/internal/plan"
 	"petiole/internal/subject"
-	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )
 
@@ -36,13 +35,19 @@ const dropPushes = "more than 4096 push consumers deliver over the link; delete 
 // pushes holds a link's state for push consumers. The mutex Link.work guards it, except where
 // noted.
 type pushes struct {
-	watching  bool                                         // this end has started to announce its push consumers to the peer
-	listeners map[broker.Interest]*broker.LeafSubscription // maps the peer's subscriptions to deliver subjects to their local counterparts, which are nil while the peer may not use this end's consumers
-	watches   map[string]*pushWatch                        // one watch for each of the peer's push consumers, by tagged deliver subject ("TAG.X")
+	watching bool // this end has started to announce its push consumers to the peer
+	// listeners maps the peer's subscriptions to deliver subjects to their local counterparts, by
+	// subject. There are none while the peer may not use the consumer.
+	listeners map[broker.Interest]map[string]*broker.LeafSubscription
+	watches   map[string]*pushWatch // one watch for each of the peer's push consumers, by tagged deliver subject ("TAG.X")
 
 	// changes holds the changes of consumers and subscriptions that have not been sent to the peer
 	// yet. The link's mu guards it.
 	changes map[pushItem]frame.InterestOp
+	// consumers lists, at a hub, the consumers that deliver to each subject. The link's mu guards it.
+	consumers map[string][]broker.PushConsumer
+	// inherited lists the deliver subjects of replaced devices for each inbox. The link's mu guards it.
+	inherited map[string][]string
 }
 
 // pushItem identifies a push consumer, or a subscription to its deliver subject, in a message to
@@ -56,87 +61,8 @@ type pushItem struct {
 // pushWatch tracks the local subscriptions to the deliver subject of one push consumer at the peer.
 type pushWatch struct {
 	cancel func()
+	users  int                 // the peer's announcements that the watch serves
 	queues map[string]struct{} // the subscriptions' queue groups, with "" for a plain subscription; guarded by the link's mu
-}
-
-// createsConsumer reports whether op, an API subject without its prefix, is a request to create a
-// consumer.
-func createsConsumer(op []byte) bool {
-	return hasPrefix(op, "CONSUMER.CREATE.") || hasPrefix(op, "CONSUMER.DURABLE.CREATE.")
-}
-
-// isInbox reports whether the deliver subject x is a private inbox that a client, mirror or source
-// has generated for itself. It accepts only subjects that need no escaping in JSON.
-func isInbox(x string) bool {
-	return (strings.HasPrefix(x, "_INBOX") || strings.HasPrefix(x, "$JS.M.") || strings.HasPrefix(x, "$JS.S.")) &&
-		len(x) <= maxDeliverLength && subject.ValidLiteral(x) &&
-		!strings.ContainsFunc(x, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`"\<>&`, r) })
-}
-
-// deliverSubject returns the deliver subject in a request to create a consumer. It decodes the JSON
-// as the JetStream engine does, so that both see the same subject.
-func deliverSubject(body []byte) (string, error) {
-	var req struct {
-		Config struct {
-			DeliverSubject string `json:"deliver_subject"`
-		} `json:"config"`
-	}
-	err := json.Unmarshal(body, &req)
-	return req.Config.DeliverSubject, err
-}
-
-// wrapDeliverSubject rewrites the deliver subject in a request to create a consumer at the peer, so
-// that the deliveries come back over the link. It rewrites only inboxes. Any other subject is meant
-// for subscribers at the consumer's end, and stays unchanged.
-func (c *codec) wrapDeliverSubject(body []byte) []byte {
-	var req, config map[string]json.RawMessage
-	x, err := deliverSubject(body)
-	if err != nil || !isInbox(x) || json.Unmarshal(body, &req) != nil || json.Unmarshal(req["config"], &config) != nil || config == nil {
-		return body
-	}
-	config["deliver_subject"] = fmt.Appendf(nil, `"%s%s.%s"`, c.l.peerPrefix, c.tags.Append(nil, carrier.UrgencyBulk, []byte(x)), x)
-	req["config"], _ = json.Marshal(config) // cannot fail: the values are valid JSON
-	body, _ = json.Marshal(req)
-	return body
-}
-
-// unwrapDeliverSubjects undoes wrapDeliverSubject in a response that describes consumers. It returns
-// any other data as it is.
-func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
-	if !hasPrefix(data, `{"type":"io.nats.jetstream.api.v1.consumer_`) {
-		return data
-	}
-	const key = `"deliver_subject":"`
-	var out []byte
-	for wrapped := []byte(key + c.l.peerPrefix); ; {
-		before, after, found := bytes.Cut(data, wrapped)
-		if out = append(out, before...); !found {
-			return out
-		}
-		value, _, _ := bytes.Cut(after, []byte(`"`))
-		if tag, x, ok := splitTag(value); ok && c.tags.Check(tag, x) {
-			out, data = append(out, key...), after[len(tag)+1:]
-		} else {
-			out, data = append(out, wrapped...), after
-		}
-	}
-}
-
-// refusesDeliverSubject returns why the peer may not create the consumer in this request, or "". A
-// consumer publishes to its deliver subject. So an edge must have the right to publish to that
-// subject, unless the subject only routes the deliveries back to the same edge.
-func (l *Link) refusesDeliverSubject(body []byte) string {
-	if l.id == nil {
-		return ""
-	}
-	to, err := deliverSubject(body)
-	switch {
-	case err != nil:
-		return "the request is not valid JSON"
-	case to == "", strings.HasPrefix(to, l.replyPrefix), l.id.Rights().MayPublish(to):
-		return ""
-	}
-	return fmt.Sprintf("the hub does not permit this edge to publish to the deliver subject %.256q; use an inbox", to)
 }
 
 // servesPushes reports whether this end's push consumers may deliver to the peer. The caller holds
@@ -148,25 +74,81 @@ func (l *Link) servesPushes() bool {
 	return l.domains.heard.HubAPI && len(l.id.Rights().Publish.Allow) > 0
 }
 
+// mayConsume reports whether the edge has the right to create the push consumer, by one of the
+// requests that can do that.
+func mayConsume(r *plan.Rights, c broker.PushConsumer) bool {
+	const create = apiPrefix + "CONSUMER.CREATE."
+	named := create + c.Stream + "." + c.Name
+	usual, old := strings.TrimSuffix(named+"."+c.Filter, "."), create+c.Stream
+	if c.Durable {
+		old = apiPrefix + "CONSUMER.DURABLE.CREATE." + c.Stream + "." + c.Name
+	}
+	return !guard.Matches(r.Publish.Deny, usual, "") && (r.MayPublish(usual) || r.MayPublish(named) || r.MayPublish(old))
+}
+
 // applyPushes enables or disables deliveries from this end's push consumers to the peer, according
 // to the current settings and rights. The caller holds l.work.
 func (l *Link) applyPushes() {
-	for item := range l.pushes.listeners {
-		l.subscribeListener(item)
-	}
+	l.subscribeListeners()
 	if l.pushes.watching || !l.servesPushes() {
 		return
 	}
-	prefix := broker.ListenerWatchPrefix + l.replyPrefix
-	_, err := l.Leaf().Watch(prefix+">", func(in broker.Interest, present bool) { // the watch needs no cancel function: it ends when the link is unregistered from the broker
-		if s, ok := strings.CutPrefix(in.Subject, prefix); ok && in.Queue == "" && len(s) <= maxInterest && !subject.HasWildcard(s) {
-			l.mu.Lock()
-			l.announcePush(pushItem{channelConsumers, broker.Interest{Subject: s}}, interestOp(present))
-			l.mu.Unlock()
-			l.s.Flush()
-		}
+	l.pushes.watching = l.watchConsumers(l.replyPrefix, func(s string, present bool) {
+		l.announcePush(pushItem{channelConsumers, broker.Interest{Subject: s}}, interestOp(present))
 	})
-	l.pushes.watching = err == nil
+	for _, prefix := range l.formerPrefixes {
+		l.watchConsumers(prefix, func(s string, present bool) { l.inherit(prefix, s, present) })
+	}
+}
+
+// watchConsumers calls fn, with mu held, when a deliver subject below prefix gains or loses its
+// consumers. fn gets the rest of the subject. The watch ends with the link. watchConsumers reports
+// false if the link has ended.
+func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool)) bool {
+	marker := broker.ListenerWatchPrefix + prefix
+	_, err := l.Leaf().Watch(marker+">", func(in broker.Interest, present bool) {
+		s, ok := strings.CutPrefix(in.Subject, marker)
+		if !ok || len(s) > maxInterest || subject.HasWildcard(s) {
+			return
+		}
+		l.mu.Lock()
+		if in.Queue == "" {
+			fn(s, present)
+		} else if c, ok := broker.ParsePushConsumer(in.Queue); ok && l.id != nil {
+			l.pushes.consumers = setMember(l.pushes.consumers, prefix+s, c, present)
+			if !mayConsume(l.id.Rights(), c) {
+				l.refreshSoon()
+			}
+		}
+		l.mu.Unlock()
+		l.s.Flush()
+	})
+	return err == nil
+}
+
+// setMember adds v to the list m[key], or removes it. It returns m, which may have been nil.
+func setMember[V comparable](m map[string][]V, key string, v V, present bool) map[string][]V {
+	if m == nil {
+		m = map[string][]V{}
+	}
+	list := slices.DeleteFunc(m[key], func(other V) bool { return other == v })
+	if present {
+		list = append(list, v)
+	}
+	if m[key] = list; len(list) == 0 {
+		delete(m, key)
+	}
+	return m
+}
+
+// announceItem is announcePush for a caller that does not hold mu.
+func (l *Link) announceItem(item pushItem, op frame.InterestOp) {
+	l.mu.Lock()
+	if l.announcePush(item, op); op == frame.InterestRemove { // otherwise messages go to a client that has left
+		l.needed = l.version
+	}
+	l.mu.Unlock()
+	l.s.Flush()
 }
 
 func interestOp(present bool) frame.InterestOp {
@@ -209,7 +191,9 @@ func (l *Link) changeConsumer(c frame.Interest) {
 		return pushItem{channelListeners, broker.Interest{Subject: c.Subject, Queue: queue}}
 	}
 	if w := p.watches[c.Subject]; w != nil {
-		if c.Op != frame.InterestAdd {
+		if c.Op == frame.InterestAdd {
+			w.users++
+		} else if w.users--; w.users == 0 {
 			w.cancel()
 			delete(p.watches, c.Subject)
 			l.mu.Lock()
@@ -222,14 +206,14 @@ func (l *Link) changeConsumer(c frame.Interest) {
 		return
 	}
 	tag, x, ok := splitTag([]byte(c.Subject))
-	if tags := (Tagger{key: l.key}); c.Op != frame.InterestAdd || !ok || !isInbox(string(x)) || !tags.Check(tag, x) {
+	if tags := (Tagger{key: l.key}); c.Op != frame.InterestAdd || !ok || !wrappable(string(x)) || !tags.Check(tag, x) {
 		return
 	}
 	if len(p.watches) >= maxPushes {
 		l.tally.drop(dropPushes, time.Now())
 		return
 	}
-	w := &pushWatch{queues: map[string]struct{}{}}
+	w := &pushWatch{users: 1, queues: map[string]struct{}{}}
 	var err error
 	if w.cancel, err = l.Leaf().Watch(string(x), func(in broker.Interest, present bool) {
 		if in.Subject != string(x) || len(c.Subject)+len(in.Queue) > maxInterest {
@@ -255,36 +239,59 @@ func (l *Link) changeConsumer(c frame.Interest) {
 // push consumer. The caller holds l.work.
 func (l *Link) changeListener(c frame.Interest) {
 	p, item := &l.pushes, broker.Interest{Subject: c.Subject, Queue: c.Queue}
-	sub, known := p.listeners[item]
+	subs, known := p.listeners[item]
 	switch {
 	case c.Op != frame.InterestAdd:
-		if delete(p.listeners, item); sub != nil {
-			sub.Close()
-		}
-		if sub != nil && c.Op == frame.InterestRemove && c.Queue == "" {
-			l.discardDeliveries(l.replyPrefix + c.Subject)
+		delete(p.listeners, item)
+		for to, sub := range subs {
+			if sub.Close(); c.Op == frame.InterestRemove && c.Queue == "" {
+				l.discardDeliveries(to)
+			}
 		}
 	case known, !p.watching, len(c.Subject)+len(c.Queue) > maxInterest, !subject.ValidLiteral(c.Subject):
 	case len(p.listeners) >= maxPushes:
 		l.tally.drop(dropPushes, time.Now())
 	default:
 		if p.listeners == nil {
-			p.listeners = map[broker.Interest]*broker.LeafSubscription{}
+			p.listeners = map[broker.Interest]map[string]*broker.LeafSubscription{}
 		}
+		p.listeners[item] = map[string]*broker.LeafSubscription{}
+		l.subscribeListener(item)
+	}
+}
+
+func (l *Link) subscribeListeners() {
+	for item := range l.pushes.listeners {
 		l.subscribeListener(item)
 	}
 }
 
 // subscribeListener subscribes to a local push consumer's deliver subject on behalf of the peer. It
-// unsubscribes instead while the peer may not use this end's consumers.
+// unsubscribes instead while the peer may not use the consumer.
 func (l *Link) subscribeListener(item broker.Interest) {
-	sub := l.pushes.listeners[item]
-	switch wanted := l.servesPushes(); {
-	case wanted && sub == nil:
-		sub, _ = l.Leaf().Subscribe(l.replyPrefix+item.Subject, item.Queue) // ignore the error: a queue group with a reserved name simply gets no messages
-	case !wanted && sub != nil:
-		sub.Close()
-		sub = nil
+	var wanted []string
+	if l.servesPushes() {
+		wanted = append(l.aliasInherited(item.Subject), l.replyPrefix+item.Subject)
 	}
-	l.pushes.listeners[item] = sub
+	l.mu.Lock()
+	wanted = slices.DeleteFunc(wanted, func(to string) bool {
+		return slices.ContainsFunc(l.pushes.consumers[to], func(c broker.PushConsumer) bool { return !mayConsume(l.id.Rights(), c) })
+	})
+	l.mu.Unlock()
+	subs := l.pushes.listeners[item]
+	for to, sub := range subs {
+		if !slices.Contains(wanted, to) {
+			sub.Close()
+			delete(subs, to)
+			l.discardDeliveries(to)
+		}
+	}
+	for _, to := range wanted {
+		if subs[to] != nil {
+			continue
+		}
+		if sub, err := l.Leaf().Subscribe(to, item.Queue); err == nil { // a queue group with a reserved name simply gets no messages
+			subs[to] = sub
+		}
+	}
 }

@@ -137,7 +137,7 @@ func (r *rig) hubOf(brokers ...*broker.Server) *hubNode {
 	r.t.Cleanup(known.Close)
 	for i, b := range brokers {
 		node := &hubNode{broker: b, addr: fmt.Sprint("127.0.0.1:", 7423+i)}
-		node.live = NewHub(HubOptions{Broker: b, Invited: invited, Names: known, mutants: r.mutants, Key: func() ([]byte, error) {
+		node.live = NewHub(HubOptions{Broker: b, Nodes: nodesOf(b, node), Invited: invited, Names: known, mutants: r.mutants, Key: func() ([]byte, error) {
 			if err := r.keyErr.Load(); err != nil {
 				return nil, *err
 			}

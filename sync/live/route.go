@@ -18,9 +18,11 @@ type Route struct {
 	Urgency carrier.Urgency
 	Refused string // why the message is not sent to the peer; empty if it is sent
 
-	tally *tally
-	entry *entry // nil unless a live entry carries the message
-	ack   bool   // the message acknowledges a delivery from one of the peer's consumers, and is sent like a reply
+	tally     *tally
+	entry     *entry // nil unless a live entry carries the message
+	write     bool   // the message is a write to an import, which the broker does not route
+	inherited bool   // the message is for a deliver subject of a device that the edge has replaced
+	ack       bool   // the message acknowledges a delivery from one of the peer's consumers, and is sent like a reply
 }
 
 // Reasons for which a message is not passed over the link.
@@ -46,7 +48,7 @@ func (l *Link) route(m *broker.LeafMsg) Route {
 	}
 	switch {
 	case r.Refused != "":
-	case l.s.Context().Err() != nil:
+	case l.s.Context().Err() != nil && l.held.Load() == nil:
 		r.Refused = refusedClosed
 	case l.isForNamesake(m, &r):
 		r.Refused = refusedForeign
@@ -58,10 +60,13 @@ func (l *Link) route(m *broker.LeafMsg) Route {
 
 func (l *Link) routeBySubject(m *broker.LeafMsg) Route {
 	to := m.Target()
-	if hasPrefix(to, l.replyPrefix) {
-		if tag, _, ok := splitTag(to[len(l.replyPrefix):]); ok {
-			return Route{Channel: ChannelAnswer, Strip: len(l.replyPrefix), Urgency: answerUrgency(tag)}
+	if n := l.answerPrefix(to); n > 0 {
+		if tag, _, ok := splitTag(to[n:]); ok {
+			return Route{Channel: ChannelAnswer, Strip: n, Urgency: answerUrgency(tag)}
 		}
+	}
+	if l.aliasOf(to) != "" {
+		return Route{Channel: ChannelAnswer, Urgency: carrier.UrgencyBulk, inherited: true}
 	}
 	if r, ok := l.routeToDomain(m); ok {
 		return r
@@ -125,7 +130,7 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 		c.reply = append(append(c.tags.Append(c.reply[:0], replyUrgency(&q.route, f), m.Reply), '.'), m.Reply...)
 		f.Reply = c.reply
 	}
-	c.encodeJetStream(&q.route, f)
+	c.encodeJetStream(&q.route, f, m.Reply)
 }
 
 // decode checks a message from the peer and fills m, which is valid until the next call. It returns

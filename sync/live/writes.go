@@ -66,6 +66,7 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 		m.Decline()
 		return
 	}
+	e.awaitHandover()
 	l, reason := e.Link(), refusedUnreachable
 	if l != nil && l.Why(string(m.Subject)) == "" {
 		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true})
@@ -96,6 +97,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	if goesUpWithPrefix(settings, m.Subject) || !m.ClaimForHub() {
 		return false
 	}
+	e.awaitHandover()
 	e.mu.Lock()
 	l, lost := e.link, e.lost.has(m.Subject, m.Data)
 	e.mu.Unlock()
@@ -134,7 +136,7 @@ func (l *Link) WhyNoWrite(subj string) string {
 // sendWrite queues a write in the bulk lane, whose messages never expire. It returns why it could
 // not, or "".
 func (l *Link) sendWrite(m *broker.LeafMsg) (refused string) {
-	r, subj := Route{Channel: channelWrite, Urgency: carrier.UrgencyBulk, tally: l.tally}, m.Subject
+	r, subj := Route{Channel: channelWrite, Urgency: carrier.UrgencyBulk, tally: l.tally, write: true}, m.Subject
 	if hasPrefix(subj, apiPrefix) {
 		r.Channel, r.Strip = channelAPI, len(apiPrefix)
 	} else if hasPrefix(subj, api.HubAPIPrefix+".") {

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"
@@ -50,7 +51,10 @@ type liveConsumer struct {
 }
 
 // listener is the destination of a push consumer.
-type listener struct{ subject, group string }
+type listener struct {
+	subject, group string
+	of             broker.PushConsumer
+}
 
 func newDelivery(t *term, expiry *Expiry) *Delivery {
 	return &Delivery{
@@ -144,7 +148,8 @@ func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
 // watchInterest tells a push consumer when its deliver subject gains or loses subscribers. The
 // caller holds the lock.
 func (d *Delivery) watchInterest(c *liveConsumer) {
-	to := listener{c.m.Config().DeliverSubject, c.m.Config().DeliverGroup}
+	cfg := c.m.Config()
+	to := listener{cfg.DeliverSubject, cfg.DeliverGroup, broker.PushConsumer{Stream: d.r.Config().Name, Name: c.m.Name(), Filter: cfg.FilterSubject, Durable: cfg.Durable != ""}}
 	if c.cancel != nil {
 		if c.watched == to {
 			return
@@ -157,9 +162,10 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 	}
 	c.watched = to
 	listens := func() bool { return d.acc.Listens(to.subject, to.group) }
+	hide := d.acc.ShowPushConsumer(to.subject, to.of)
 	// The callback may run under any stream's lock, including this one's, so it must leave the work
 	// to a queue.
-	c.cancel = d.acc.WatchListeners(to.subject, to.group, func(bool) {
+	unwatch := d.acc.WatchListeners(to.subject, to.group, func(bool) {
 		d.env.Interest.Add(0, func() {
 			d.withConsumer(c, func(now time.Time) {
 				if c.watched == to {
@@ -168,6 +174,10 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 			})
 		})
 	})
+	c.cancel = func() {
+		unwatch()
+		hide()
+	}
 	c.m.InterestChanged(d.env.Clock.Moment(), listens())
 }
 

@@ -1,0 +1,14 @@
+package devices
+
+import "slices"
+
+// Replaced returns the public keys of the devices whose place the device with that key has taken. It
+// leaves out those that have joined again under another name.
+func (b *Registry) Replaced(key string) []string {
+	s := b.state.Load()
+	d := s.devices[s.names[key]]
+	if d.Key != key {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(d.Former), func(former string) bool { return s.names[former] != d.Name })
+}

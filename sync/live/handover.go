@@ -1,0 +1,172 @@
+package live
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"petiole/sync/frame"
+)
+
+// A planned change of the connection loses no message:
+//
+//  1. The edge asks to leave. Both ends stop writing, and put further messages into a hold. Each says
+//     how many messages it has sent, and waits until it has all of the other's.
+//  2. The edge connects again. At each end the new link takes over the old one's leaf. Between two
+//     nodes the hold moves first; see relay.go.
+//  3. When the edge knows the hub's verdicts and subscriptions, it sends a notice to resume. The hub
+//     answers with its own. Each end then sends what it has held.
+
+const leaveTopic = "live.leave"
+
+// farewell is the request to leave, and the response.
+type farewell struct {
+	Sent uint64 `json:"sent"`           // the messages that the sender has written to the connection
+	Node string `json:"node,omitempty"` // from a hub in a cluster: the node that holds the edge's messages
+}
+
+// Leave prepares the planned end of the connection, which must follow. Messages wait for the next
+// one. Leave returns when all that were under way have arrived, or when ctx ends.
+func (e *Edge) Leave(ctx context.Context) {
+	l := e.Link()
+	if l == nil || l.Away() || !l.s.Has(frame.FeatureLiveChanges) {
+		return
+	}
+	h := l.beginHold(func(h *hold, _ uint64) { e.hold.CompareAndSwap(h, nil) })
+	if h == nil {
+		return
+	}
+	e.hold.Store(h)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.s.Context(), cancel)()
+	if !l.awaitWriters(ctx) {
+		return
+	}
+	request, _ := json.Marshal(farewell{Sent: l.sent.Load()}) // cannot fail: only a number
+	var hub farewell
+	if data, err := l.s.Request(ctx, leaveTopic, request); err != nil || json.Unmarshal(data, &hub) != nil {
+		return
+	}
+	drained := l.until(ctx, func() bool { return l.received >= hub.Sent })
+	l.work.Lock()
+	defer l.work.Unlock()
+	l.drained, l.heldAt = drained, hub.Node
+}
+
+// awaitHandover waits until a planned change of the connection is over.
+func (e *Edge) awaitHandover() {
+	if h := e.hold.Load(); h != nil {
+		<-h.done
+	}
+}
+
+// onLeave answers the edge's request to leave.
+func (h *Hub) onLeave(ctx context.Context, l *Link, request []byte) ([]byte, error) {
+	var edge farewell
+	if err := json.Unmarshal(request, &edge); err != nil {
+		return nil, frame.Errorf(frame.CodeProtocol, "a request to leave is malformed")
+	}
+	if held := l.beginHold(h.holdEnded(deviceOf(l.id))); held != nil {
+		h.mu.Lock()
+		h.holds[deviceOf(l.id)] = held
+		h.mu.Unlock()
+		time.AfterFunc(holdTime, func() {
+			l.s.Cancel(&frame.Error{Code: frame.CodeTimeout, Text: "the edge has asked to leave, and stayed"})
+		})
+	}
+	if !l.awaitWriters(ctx) || !l.until(ctx, func() bool { return l.received >= edge.Sent }) {
+		return nil, context.Cause(ctx)
+	}
+	hub := farewell{Sent: l.sent.Load()}
+	if h.o.Nodes != nil {
+		hub.Node = h.o.Nodes.Name()
+	}
+	return json.Marshal(hub)
+}
+
+// holdEnded returns the function that forgets a hold for the edge. The next connection shows its drops.
+func (h *Hub) holdEnded(d device) func(*hold, uint64) {
+	return func(held *hold, dropped uint64) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if h.holds[d] == held {
+			delete(h.holds, d)
+		}
+		if p := h.past[d]; p != nil {
+			p.other.discarded += dropped
+		} else if held.next != nil && dropped > 0 {
+			c := Counters{Dropped: dropped, LastDrop: time.Now(), DropReason: dropFull}
+			held.next.tally.add(c)
+			held.next.tally.parent.add(c)
+		}
+	}
+}
+
+// holdOf returns the hold for an edge as soon as its old link has closed, or nil.
+func (h *Hub) holdOf(ctx context.Context, d device) *hold {
+	h.mu.Lock()
+	held := h.holds[d]
+	h.mu.Unlock()
+	if held == nil {
+		return nil
+	}
+	select {
+	case <-held.parked:
+		return held
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// awaitWriters waits until no lane has a writer. It reports false if ctx ends first.
+func (l *Link) awaitWriters(ctx context.Context) bool {
+	return l.until(ctx, func() bool {
+		return !slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.writing })
+	})
+}
+
+// tryResume sends the edge's notice to resume, if one is due and the hub has answered for all entries.
+// The caller holds l.work.
+func (l *Link) tryResume() {
+	if !l.resumeDue || !l.knowsInterest() {
+		return
+	}
+	for _, e := range l.entries {
+		if !e.accepted && e.refused == "" {
+			return
+		}
+	}
+	l.resumeDue = false
+	l.notifyResume()
+}
+
+func (l *Link) notifyResume() {
+	l.mu.Lock()
+	version := l.version
+	l.mu.Unlock()
+	l.announce(version)
+	l.notify(notice{Resume: &version})
+}
+
+// onResume sends the held messages when the peer's subscriptions up to version have been applied. The
+// caller holds l.work.
+func (l *Link) onResume(version uint64) {
+	if l.resumed || l.Leaf() == nil {
+		return
+	}
+	l.resumed = true
+	l.s.Go(func() error {
+		if !l.await(version) {
+			return nil
+		}
+		if l.inherits != nil {
+			l.inherits.end()
+		}
+		if l.id != nil {
+			l.notifyResume()
+		}
+		return nil
+	})
+}

@@ -1,0 +1,96 @@
+package live
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/internal/testwait"
+	"petiole/sync/frame"
+)
+
+// member is a test node's connection to the other nodes.
+type member struct {
+	Nodes
+	node *hubNode
+}
+
+var members sync.Map // *member by *broker.Server
+
+// Join makes a broker's mesh known to the rig. The external test package calls it.
+func Join(b *broker.Server, nodes Nodes, serve func(string, func(context.Context, string, []byte) ([]byte, error))) {
+	m := &member{Nodes: nodes}
+	members.Store(b, m)
+	serve(RelayService, func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+		return m.node.live.ServeRelay(ctx, request)
+	})
+}
+
+func nodesOf(b *broker.Server, node *hubNode) Nodes {
+	m, ok := members.LoadAndDelete(b)
+	if !ok {
+		return nil
+	}
+	m.(*member).node = node
+	return m.(*member)
+}
+
+// A planned move loses, repeats and reorders nothing, wherever the messages are published.
+func TestMoveLosesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.hub(3)
+		e := r.shop("s1")
+		streams := []*stream{newStream(e.broker, "alarm.a", r.nodes[2].broker, "s1.alarm.a")}
+		for i, n := range r.nodes {
+			streams = append(streams, newStream(n.broker, fmt.Sprint("s1.cmd.", i), e.broker, fmt.Sprint("cmd.", i)))
+		}
+		for moves := range 3 {
+			for i, n := range r.nodes {
+				if n.live.Link("", "s1") != nil {
+					n.link.Move([]string{"quic://" + r.nodes[(i+1)%3].addr}, 1, true)
+					break
+				}
+			}
+			testwait.Until(t, "the move", func() bool { return int(e.link.Status().Connects) == moves+2 })
+			settle()
+		}
+		for i, s := range streams {
+			equal(t, fmt.Sprint("missing in stream ", i), s.end(t, true), 0)
+		}
+		st := e.live.Status()
+		equal(t, "dropped, or in doubt", fmt.Sprint(st.Dropped, st.AtLeast), "0 false")
+	})
+}
+
+// An edge that reconnects to the same node, as it does for another carrier, loses nothing. If it does
+// not return, both ends count what they have held.
+func TestReconnectionLosesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("{name}.> $JS.API.>", "{name}.>"))
+		node := r.single()
+		e := r.opened("s1", plan.Live{Up: "alarm.>", Prefix: "s1"}, plan.Live{Down: "cmd.>", Prefix: "s1"})
+		hub := r.client(node.broker)
+		hub.jobs("J")
+		jobs := r.client(e.broker).waitForJobs("hub", "J", "_INBOX.a")
+		up, down := newStream(e.broker, "alarm.a", node.broker, "s1.alarm.a"), newStream(node.broker, "s1.cmd.a", e.broker, "cmd.a")
+		s := e.live.Link().Session()
+		s.Leave(time.Minute)
+		hub.publish("J.x")
+		s.Cancel(&frame.Error{Text: "the edge changes its carrier"})
+		time.Sleep(holdTime / 2)
+		equal(t, "missing", fmt.Sprint(up.end(t, true), down.end(t, true)), "0 0")
+		equal(t, "jobs", hub.pending("J", jobs), 2)
+
+		e.live.Leave(ctx)
+		r.must(e.link.Close())
+		e.broker.Account().Publish("alarm.a", "", nil, []byte("0"))
+		hub.publish("s1.cmd.a")
+		time.Sleep(2 * holdTime)
+		equal(t, "dropped", fmt.Sprint(e.live.Status().Entries[0].Dropped, node.live.Totals().Dropped), "1 1")
+		hub.expect("s1.cmd.a", noResponders)
+	})
+}

@@ -1,0 +1,203 @@
+package live
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/sync/carrier"
+)
+
+// holdTime is how long messages wait for the next connection after a planned end.
+const holdTime = 10 * time.Second
+
+// port is a link's place in the broker. It outlives the link if a hold passes it to the next one. The
+// broker gives a leaf one copy of each message, so the two links' subscriptions may overlap.
+type port struct {
+	leaf *broker.Leaf
+	link atomic.Pointer[Link]
+	hold atomic.Pointer[hold] // takes all messages if it is set
+}
+
+func newPort(l *Link, account *broker.Account, o broker.LeafOptions, h *hold) *port {
+	p := new(port)
+	p.link.Store(l)
+	p.hold.Store(h)
+	o.Send, o.Refuses, o.Congested = p.send, p.refuses, p.congested
+	o.Crowded = func() <-chan struct{} { return p.link.Load().crowded() }
+	p.leaf = account.NewLeaf(o)
+	return p
+}
+
+func (p *port) send(m *broker.LeafMsg) {
+	if h := p.hold.Load(); h == nil || !h.add(m, Route{}) {
+		p.link.Load().send(m)
+	}
+}
+
+func (p *port) refuses(m *broker.LeafMsg) string {
+	if h := p.hold.Load(); h != nil && h.from == nil {
+		return ""
+	}
+	return p.link.Load().route(m).Refused
+}
+
+func (p *port) congested(to []byte) <-chan struct{} {
+	if h := p.hold.Load(); h != nil {
+		return h.done
+	}
+	return p.link.Load().congested(to)
+}
+
+// hold keeps a link's subscriptions, and the messages that they get, from the planned end of a
+// connection until the next one is ready. Take its mu before a link's mu.
+type hold struct {
+	from    *Link // nil if that link was at another node
+	port    *port
+	tally   *tally        // counts drops if from is nil
+	parked  chan struct{} // closed when from has closed
+	done    chan struct{} // closed when the hold has ended
+	onEnd   func(h *hold, dropped uint64)
+	release sync.Once
+
+	mu      sync.Mutex
+	queue   queue
+	subs    []*broker.LeafSubscription // the old subscriptions
+	next    *Link                      // the link that has taken the port; may be nil
+	ending  bool                       // no link may take the port any more
+	ended   bool
+	dropped uint64
+	timer   *time.Timer
+}
+
+func newHold(from *Link, memory *memory, t *tally, onEnd func(*hold, uint64)) *hold {
+	return &hold{
+		from: from, tally: t, onEnd: onEnd, parked: make(chan struct{}), done: make(chan struct{}),
+		queue: queue{urgency: carrier.UrgencyLive, memory: memory},
+	}
+}
+
+// beginHold makes the link's queued and further messages wait for the next connection. It returns nil
+// if the link has not started, or holds its messages already.
+func (l *Link) beginHold(onEnd func(*hold, uint64)) *hold {
+	l.work.Lock()
+	defer l.work.Unlock()
+	if l.port == nil || l.port.hold.Load() != nil || l.s.Context().Err() != nil {
+		return nil
+	}
+	h := newHold(l, l.memory, l.tally, onEnd)
+	h.port = l.port
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	l.held.Store(h)
+	l.port.hold.Store(h)
+	l.eachLane(func(ln *lane) {
+		for len(ln.items) > 0 {
+			h.queue.push(ln.pop())
+		}
+		h.queue.lost = append(h.queue.lost, ln.lost...)
+		ln.resume()
+	})
+	return h
+}
+
+// add takes a message. r is its route, or the zero value. add reports false if the hold has ended.
+func (h *hold) add(m *broker.LeafMsg, r Route) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ended {
+		return false
+	}
+	item := queued{m.Keep(), r, time.Now()}
+	switch refused := h.queue.refuses(m, item.since); {
+	case refused != "":
+		h.drop(item, refused)
+	case h.queue.memory.used.Load() > h.queue.memory.limit:
+		h.drop(item, dropMemory)
+	default:
+		h.queue.push(item)
+	}
+	return true
+}
+
+// drop counts a message that will not be sent. The caller holds h.mu.
+func (h *hold) drop(m queued, reason string) {
+	if m.route.tally = h.tally; h.from != nil {
+		m.route.tally = h.from.route(m.msg).tally
+	}
+	h.queue.drop(m, reason, time.Now())
+	h.dropped++
+}
+
+// park takes over the leaf's subscriptions, and starts to wait for the next link.
+func (h *hold) park() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.subs = h.port.leaf.Detach()
+	h.timer = time.AfterFunc(holdTime, h.end)
+	close(h.parked)
+}
+
+// passTo gives the port to a new link in the account. It reports false if it cannot. h may be nil.
+func (h *hold) passTo(l *Link, account *broker.Account) bool {
+	if h == nil {
+		return false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.timer == nil || h.ending || h.next != nil || h.port.leaf.Account() != account {
+		return false
+	}
+	h.next = l
+	return true
+}
+
+// end gives the messages to the link that has taken the port, or drops them if there is none. Further
+// calls do nothing.
+func (h *hold) end() {
+	h.release.Do(func() {
+		h.mu.Lock()
+		h.ending = true
+		h.timer.Stop()
+		next := h.next
+		h.mu.Unlock()
+		if next == nil {
+			h.port.leaf.Close()
+		}
+		for batch := h.take(next); len(batch) > 0; batch = h.take(next) {
+			for _, m := range batch {
+				if m.route.write {
+					next.enqueue(m.msg, m.route)
+				} else {
+					next.send(m.msg)
+				}
+			}
+		}
+		for _, sub := range h.subs {
+			sub.Close()
+		}
+		h.onEnd(h, h.dropped)
+		close(h.done)
+	})
+}
+
+// take returns the messages for next, which may be nil. If there are none, the hold ends.
+func (h *hold) take(next *Link) (batch []queued) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for len(h.queue.items) > 0 {
+		switch m := h.queue.pop(); {
+		case next == nil:
+			h.drop(m, dropClosed)
+		default:
+			batch = append(batch, m)
+		}
+	}
+	if len(batch) == 0 && next != nil {
+		h.port.link.Store(next)
+		h.port.hold.Store(nil)
+	}
+	h.ended = len(batch) == 0
+	return batch
+}

@@ -1,0 +1,124 @@
+package live
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/guard"
+	"petiole/internal/subject"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// The deliver subject of a push consumer names the device that created it, and has a tag that only
+// that device can check. When new hardware takes an invited edge's place, the hub announces the inbox X
+// of each such consumer. The edge answers with a tag of its own. The hub then sends the deliveries
+// under that tag, and shows X in the consumer's description. The consumer itself does not change.
+
+const dropStray = "a client subscribes to %.256q, the deliver subject of another edge's push consumer, and gets nothing; give each edge its own, or share a pull consumer"
+
+// formerPrefixes returns "_PR_.ID." for each device that the edge has replaced.
+func (h *Hub) formerPrefixes(l *Link) (prefixes []string) {
+	if h.o.Replaced != nil && l.s.Has(frame.FeatureLiveChanges) {
+		for _, key := range h.o.Replaced(l.id.EdgeID) {
+			prefixes = append(prefixes, guard.LinkPrefix+replyID(key)+".")
+		}
+	}
+	return prefixes
+}
+
+// inherit records that a consumer of a replaced device has begun or ended. Its deliver subject is
+// prefix followed by tagged. The caller holds mu.
+func (l *Link) inherit(prefix, tagged string, present bool) {
+	_, x, _ := strings.Cut(tagged, ".")
+	had := len(l.pushes.inherited[x]) > 0
+	l.pushes.inherited = setMember(l.pushes.inherited, x, prefix+tagged, present)
+	if has := len(l.pushes.inherited[x]) > 0; has != had {
+		l.announcePush(pushItem{channelInherited, broker.Interest{Subject: x}}, interestOp(has))
+	}
+	if !present {
+		l.aliases.Delete(prefix + tagged)
+	}
+	l.refreshSoon()
+}
+
+// changeInherited handles the hub's announcement of an inherited consumer, at an edge. The hub learns a
+// tag for the inbox, so that must be a subject which no live entry could carry. The caller holds l.work.
+func (l *Link) changeInherited(c frame.Interest) {
+	x := c.Subject
+	if isInbox(x) || strings.HasPrefix(x, "_") && guard.Classify(x) == guard.Ordinary {
+		c.Subject = string((&Tagger{key: l.key}).Append(nil, carrier.UrgencyBulk, []byte(x))) + "." + x
+		if c.Op != frame.InterestAdd || l.Settings().HubAPI {
+			l.changeConsumer(c)
+		}
+	}
+}
+
+// aliasInherited returns the inherited deliver subjects for the inbox in tagged, which has the form
+// TAG.X. From now on their messages are sent to tagged.
+func (l *Link) aliasInherited(tagged string) []string {
+	_, x, _ := strings.Cut(tagged, ".")
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, to := range l.pushes.inherited[x] {
+		l.aliases.Store(to, tagged)
+	}
+	return slices.Clone(l.pushes.inherited[x])
+}
+
+// aliasOf returns the tagged subject under which the edge takes the messages for to, an inherited
+// deliver subject. It returns "" for any other subject.
+func (l *Link) aliasOf(to []byte) string {
+	if len(l.formerPrefixes) == 0 || !hasPrefix(to, guard.LinkPrefix) {
+		return ""
+	}
+	alias, _ := l.aliases.Load(string(to))
+	tagged, _ := alias.(string)
+	return tagged
+}
+
+// unwrapInherited shows the inbox in place of each inherited deliver subject in a response.
+func (l *Link) unwrapInherited(data []byte) []byte {
+	for _, prefix := range l.formerPrefixes {
+		for {
+			before, after, found := bytes.Cut(data, []byte(deliverKey+prefix))
+			if !found || len(after) <= tagLength {
+				break
+			}
+			data = slices.Concat(before, []byte(deliverKey), after[tagLength+1:])
+		}
+	}
+	return data
+}
+
+// restoreInherited puts the inherited deliver subject into a request that creates a consumer with
+// the same inbox. Otherwise a repeated request would count as a change of the consumer.
+func (l *Link) restoreInherited(body []byte) []byte {
+	if len(l.formerPrefixes) == 0 {
+		return body
+	}
+	before, after, _ := bytes.Cut(body, []byte(deliverKey+l.replyPrefix))
+	tagged, rest, _ := bytes.Cut(after, []byte(`"`))
+	_, x, _ := splitTag(tagged)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if list := l.pushes.inherited[string(x)]; len(list) > 0 {
+		return slices.Concat(before, []byte(deliverKey+list[0]+`"`), rest)
+	}
+	return body
+}
+
+// watchStrays reports the edge's clients that bind to a push consumer of another edge, as the members
+// of a deliver group in two shops would. The caller holds l.work.
+func (l *Link) watchStrays() {
+	_, _ = l.Leaf().Watch(guard.LinkPrefix+">", func(in broker.Interest, present bool) { // it fails only if the link has ended, and ends with it
+		to := []byte(in.Subject)
+		if present && guard.MadeByLink(to) && l.answerPrefix(to) == 0 && subject.ValidLiteral(to) && answerUrgency(subject.Token(to, 2)) == carrier.UrgencyBulk {
+			l.tally.drop(fmt.Sprintf(dropStray, guard.Inner(in.Subject)), time.Now())
+		}
+	})
+}

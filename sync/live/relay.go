@@ -1,0 +1,169 @@
+package live
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"petiole/internal/broker"
+)
+
+// An edge that moves to another node finds its hold at the old one. The new node fetches it before the
+// link starts. While both nodes subscribe, they do so as members of one group, so each message goes to
+// exactly one of them; see [broker.Leaf.SubscribeStandIn]:
+//
+//  1. The old node replaces its plain subscriptions by stand-ins, and lists them.
+//  2. The new node subscribes with stand-ins too.
+//  3. The old node unsubscribes, and returns its messages.
+//  4. The new node subscribes as usual.
+
+// RelayService is the name under which each node must serve [Hub.ServeRelay].
+const RelayService = "live.relay"
+
+const (
+	relayTimeout = 3 * time.Second // for all steps together
+	relayPage    = 256 << 10       // bytes of messages in one response, unless one message is larger
+)
+
+// Nodes connects a hub's node to the other nodes of its cluster.
+type Nodes interface {
+	Name() string
+	// Call calls a service on another node.
+	Call(ctx context.Context, node, service string, request []byte) ([]byte, error)
+	// Settle waits until all nodes know this node's subscriptions.
+	Settle(ctx context.Context) error
+}
+
+type relayRequest struct {
+	Account string `json:"account,omitempty"`
+	Device  string `json:"device"`
+	Fetch   bool   `json:"fetch,omitempty"` // step 3; the new node repeats it until it gets no message
+}
+
+type relayResponse struct {
+	Subscriptions []broker.LeafInterest `json:"subscriptions,omitempty"`
+	Messages      []*broker.LeafMsg     `json:"messages,omitempty"`
+}
+
+var errNoHold = errors.New("this node holds nothing for the edge")
+
+// ServeRelay answers the node that an edge has moved to.
+func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
+	var req relayRequest
+	if err := json.Unmarshal(request, &req); err != nil {
+		return nil, err
+	}
+	d := device{req.Account, req.Device}
+	held := h.holdOf(ctx, d)
+	if held == nil || h.o.Nodes == nil {
+		return nil, errNoHold
+	}
+	leaf := held.port.leaf
+	held.mu.Lock()
+	taken, subs := held.next != nil, held.subs
+	held.ending = held.ending || !taken
+	held.mu.Unlock()
+	if taken {
+		return nil, errNoHold
+	}
+	var resp relayResponse
+	if !req.Fetch {
+		for _, sub := range subs {
+			in := sub.Interest()
+			if resp.Subscriptions = append(resp.Subscriptions, in); in.Plain() {
+				_, _ = leaf.SubscribeStandIn(in.Subject, d.key) // it fails only if the hold has ended, and ends with the leaf
+			}
+		}
+		h.settle(ctx)
+		for _, sub := range subs {
+			if sub.Interest().Plain() {
+				sub.Close()
+			}
+		}
+		return json.Marshal(resp)
+	}
+	leaf.Close()  // the broker passes messages that are still on their way on to the new node
+	h.settle(ctx) // also lets running publishers add theirs
+	held.mu.Lock()
+	for size := 0; size < relayPage && len(held.queue.items) > 0; {
+		m := held.queue.pop().msg
+		resp.Messages, size = append(resp.Messages, m), size+m.Size()+queuedOverhead
+	}
+	held.mu.Unlock()
+	if len(resp.Messages) == 0 {
+		held.end()
+	}
+	return json.Marshal(resp)
+}
+
+// settle waits briefly for the other nodes. One that does not answer sends no messages either.
+func (h *Hub) settle(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, relayTimeout/6)
+	defer cancel()
+	_ = h.o.Nodes.Settle(ctx)
+}
+
+// fetchHold moves the edge's hold from another node to this one. It returns nil if there is none.
+func (h *Hub) fetchHold(l *Link, node string, account *broker.Account, o broker.LeafOptions) *hold {
+	if h.o.Nodes == nil || node == "" || node == h.o.Nodes.Name() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(l.s.Context(), relayTimeout)
+	defer cancel()
+	d := deviceOf(l.id)
+	call := func(fetch bool) (resp relayResponse, err error) {
+		data, _ := json.Marshal(relayRequest{d.account, d.key, fetch}) // cannot fail: only strings
+		if data, err = h.o.Nodes.Call(ctx, node, RelayService, data); err == nil {
+			err = json.Unmarshal(data, &resp)
+		}
+		return resp, err
+	}
+	list, err := call(false)
+	if err != nil {
+		l.tally.doubt(1)
+		return nil
+	}
+	held := newHold(nil, l.memory, &h.total, h.holdEnded(d))
+	held.port = newPort(l, account, o, held)
+	leaf := held.port.leaf
+	for _, in := range list.Subscriptions { // subscribing cannot fail, because the other node could
+		switch {
+		case in.Plain():
+			_, _ = leaf.SubscribeStandIn(in.Subject, d.key)
+		case in.Leader != "":
+			_, _ = leaf.SubscribeLeader(in.Subject, in.Leader, in.Term+1)
+		default:
+			_, _ = leaf.Subscribe(in.Subject, in.Queue)
+		}
+	}
+	h.settle(ctx)
+	var earlier []queued
+	for {
+		page, err := call(true)
+		if err != nil {
+			l.tally.doubt(1)
+		}
+		if len(page.Messages) == 0 {
+			break
+		}
+		for _, m := range page.Messages {
+			earlier = append(earlier, queued{msg: m.Keep()})
+		}
+	}
+	for _, in := range list.Subscriptions {
+		if in.Plain() {
+			_, _ = leaf.Subscribe(in.Subject, "")
+		}
+	}
+	held.mu.Lock()
+	for len(held.queue.items) > 0 {
+		earlier = append(earlier, held.queue.pop())
+	}
+	for _, m := range earlier {
+		held.queue.push(m)
+	}
+	held.mu.Unlock()
+	held.park()
+	return held
+}
