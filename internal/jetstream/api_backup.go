@@ -179,14 +179,7 @@ func (r *request) receiveBackup(job *restore, from *transfer.Receiver, adopt Ado
 // unpack restores the stream from a backup in either of nats-server's formats.
 func (r *restore) unpack(ctx context.Context, from io.Reader) (*Stream, error) {
 	shared := &room{ctx: ctx, r: r, files: map[*scratch]bool{}}
-	contents, err := natsformat.NewSnapshotReader(from, shared)
-	switch {
-	case err != nil:
-	case r.cfg.IsMQTT():
-		err = r.loadMQTT(ctx, contents)
-	default:
-		err = r.load(ctx, contents)
-	}
+	err := r.read(ctx, from, shared)
 	shared.close()
 	if err == nil {
 		_, err = io.Copy(io.Discard, from) // only the client's last chunk commits the restore
@@ -195,6 +188,18 @@ func (r *restore) unpack(ctx context.Context, from io.Reader) (*Stream, error) {
 		return nil, err
 	}
 	return r.publish()
+}
+
+// read loads a backup. Its reader is garbage when it returns, and so before the turns end.
+func (r *restore) read(ctx context.Context, from io.Reader, shared *room) error {
+	contents, err := natsformat.NewSnapshotReader(from, shared)
+	switch {
+	case err != nil:
+		return err
+	case r.cfg.IsMQTT():
+		return r.loadMQTT(ctx, contents)
+	}
+	return r.load(ctx, contents)
 }
 
 // restoreError returns the API's error for a failed restore.

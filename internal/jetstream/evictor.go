@@ -140,10 +140,17 @@ func (ev *evictor) closeIdle() error {
 			freed += memory
 		}
 	}
-	if ev.o.ForceGC && freed >= cmp.Or(ev.o.worthReturning, worthReturning) {
-		debug.FreeOSMemory()
+	if freed >= cmp.Or(ev.o.worthReturning, worthReturning) {
+		ev.o.returnMemory()
 	}
 	return nil
+}
+
+// returnMemory collects garbage and returns its memory to the system, if ForceGC allows that.
+func (o *Options) returnMemory() {
+	if o.ForceGC {
+		debug.FreeOSMemory()
+	}
 }
 
 // evict closes the least recently used files while more files are open than the limit allows.

@@ -188,7 +188,7 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 		return err
 	}
 	// Check all consumers before the stream holds any of them in memory.
-	if err := r.eachConsumer(ctx, from, func(*api.ConsumerConfig, *natsformat.Consumer) error { return nil }); err != nil {
+	if err := r.eachConsumer(ctx, from, nil); err != nil {
 		return err
 	}
 	if err := r.eachConsumer(ctx, from, r.loadConsumer); err != nil {
@@ -198,7 +198,7 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 }
 
 func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from natsformat.Reader) error {
-	for {
+	for checked := false; ; {
 		m, err := from.Next()
 		if err == io.EOF { //nolint:errorlint // an error that wraps io.EOF means that the input is cut short
 			return nil
@@ -206,11 +206,17 @@ func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from
 		if err == nil {
 			err = requests.CheckRestoredMessage(m)
 		}
+		if err == nil && m.Large() && !checked {
+			checked, err = true, r.checkAhead(ctx, from)
+		}
 		if err == nil {
 			err = loader.Add(ctx, &storage.Message{Seq: m.Sequence, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
 		}
-		if err == nil && m.Size() > natsformat.MediumMessage { // empty the memtable before the next one is read
+		if err == nil && m.Large() { // free each of its copies as early as possible
+			*m = natsformat.Message{}
+			r.o.returnMemory()
 			err = r.save()
+			r.o.returnMemory()
 		}
 		if err != nil {
 			return err
@@ -218,7 +224,24 @@ func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from
 	}
 }
 
-// eachConsumer checks the consumers, and calls fn for those that are to be restored.
+// checkAhead runs before the first large message, which takes four times its size to store. It refuses
+// a backup that would fail later for its size or its consumers.
+func (r *restore) checkAhead(ctx context.Context, from natsformat.Reader) error {
+	size := min(from.Stream().State.Bytes, math.MaxInt64/8)
+	if r.cfg.MaxBytes > 0 {
+		size = min(size, uint64(r.cfg.MaxBytes))
+	}
+	if !r.cfg.IsMQTT() && !r.withinQuota(int64(size)-int64(r.hidden.State().Bytes)) {
+		return api.ErrStorageResourcesExceeded
+	}
+	return r.eachConsumer(ctx, from, nil)
+}
+
+// largeConsumer is the number of pending and redelivered messages above which a consumer's garbage is
+// collected before the next one is read.
+const largeConsumer = 1 << 17
+
+// eachConsumer checks the consumers, and calls fn for those that are to be restored. fn may be nil.
 func (r *restore) eachConsumer(ctx context.Context, from natsformat.Reader, fn func(*api.ConsumerConfig, *natsformat.Consumer) error) error {
 	checked := requests.RestoredConsumers{
 		Stream: r.cfg, Limits: r.acc.ConsumerLimits(r.cfg.Replicas),
@@ -229,11 +252,15 @@ func (r *restore) eachConsumer(ctx context.Context, from natsformat.Reader, fn f
 			return err
 		}
 		cfg, err := checked.Add(saved)
-		if cfg != nil {
+		if cfg != nil && fn != nil {
 			err = fn(cfg, saved)
 		}
 		if err != nil {
 			return err
+		}
+		if len(saved.State.Pending)+len(saved.State.Redelivered) > largeConsumer {
+			*saved = natsformat.Consumer{}
+			r.o.returnMemory()
 		}
 	}
 	return nil

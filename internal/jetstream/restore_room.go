@@ -82,6 +82,7 @@ func (m *room) close() {
 	}
 	m.EndShortTurn()
 	if m.long {
+		m.r.o.returnMemory() // or the next restore would add its memory to the garbage of this one
 		<-m.r.budget.long
 	}
 }

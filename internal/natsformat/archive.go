@@ -199,10 +199,8 @@ func (a *archiveReader) Next() (*Message, error) {
 	if a.err != nil {
 		return nil, a.err
 	}
-	if cap(a.buf) > SmallMessage {
-		a.buf, a.message = nil, Message{}
-		a.room.EndShortTurn()
-	}
+	a.message.Header, a.message.Data = nil, nil
+	a.room.EndShortTurn()
 	more, err := a.advance()
 	switch {
 	case err != nil:
@@ -260,6 +258,9 @@ func (a *archiveReader) advance() (bool, error) {
 	m.setSubject(a.buf[:h.name])
 	m.Sequence, m.Time, m.Header, m.Data = h.sequence, h.time, content[:h.header], content[h.header:]
 	a.tally.add(m)
+	if len(a.buf) > SmallMessage {
+		a.buf = nil // only the message refers to it
+	}
 	return true, nil
 }
 
@@ -283,7 +284,9 @@ func (a *archiveReader) readMedium(size int) error {
 func (a *archiveReader) spool(h entryHead) (err error) {
 	rest := &part{room: a.room}
 	out := bufio.NewWriterSize(rest, 64<<10)
+	a.stream.State.Bytes = a.tally.bytes
 	for more := true; more; {
+		a.stream.State.Bytes += recordHead + h.size() + checksumSize
 		_, _ = out.Write(h.appendTo(out.AvailableBuffer())) // the next write returns the error
 		if err := copyN(out, a.in, h.size()); err != nil {
 			return err

@@ -106,13 +106,13 @@ type Stream struct {
 // Reader yields one stream. Its messages may exceed the stream's limits, have expired, or have invalid subjects.
 type Reader interface {
 	// Next returns the next message, in the order of sequences. The message and its slices are valid until the
-	// next call. Next returns io.EOF only after it has read and checked the whole input.
+	// next call, and the caller may clear it. Next returns io.EOF only after it has read and checked the whole input.
 	Next() (*Message, error)
 	// Stream describes the stream. Its State is an estimate until Next has returned io.EOF. Then it counts
 	// exactly the messages that Next has returned. LastSeq never decreases.
 	Stream() Stream
 	// Consumers reads one consumer after another, and ends after an error. Call it when Next has returned
-	// io.EOF. It may be called again.
+	// io.EOF or a [Message.Large] one. It may be called again.
 	Consumers() iter.Seq2[*Consumer, error]
 }
 
@@ -174,6 +174,9 @@ func (m *Message) Size() uint64 {
 	}
 	return uint64(n)
 }
+
+// Large reports whether the message needs the long turn. A Reader has then received all of its input.
+func (m *Message) Large() bool { return len(m.Subject)+len(m.Header)+len(m.Data) > MediumMessage }
 
 func (m *Message) setSubject(subject []byte) {
 	if m.Subject != string(subject) {
