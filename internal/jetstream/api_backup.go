@@ -63,7 +63,7 @@ func (r *request) streamSnapshot() (any, error) {
 	}
 	// Edges that begin to read the stream later then share an epoch with its backup. Without one
 	// they only read more again after a restore, so a failure does no harm.
-	if c := r.front.admin.cluster(); c == nil || c.RequireCopies() == nil {
+	if c := r.front.admin.cluster(); r.front.feedsEdges.Load() && (c == nil || c.RequireCopies() == nil) {
 		_, _ = s.Epochs()
 	}
 	b, err := beginBackup(r.front.streams, s, !req.NoConsumers)

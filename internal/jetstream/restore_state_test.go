@@ -28,6 +28,7 @@ func TestRestore_CopiesNoticeReusedSequences(t *testing.T) {
 	for _, lost := range []int{0, 2} {
 		runInBubble(t, fmt.Sprint(lost, " lost"), func(t *testing.T) {
 			ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+			r.e.ServeFeeds()
 			r.fill(jetstream.StreamConfig{Name: "S"}, 3, 1)
 			must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "MIRROR", Mirror: &jetstream.StreamSource{Name: "S"}}))
 			must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "SOURCE", Sources: []*jetstream.StreamSource{{Name: "S"}}}))
@@ -134,6 +135,45 @@ func TestRestore_ConsumersAtTheOrigin(t *testing.T) {
 			}
 		}
 		expect(2, map[string]int{"COPY": 4, "TWIN": 4})
+	})
+}
+
+// A work queue keeps a finished job until its export has sent it.
+func TestRestore_FinishedJobsStayFinished(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+		s := r.fill(jetstream.StreamConfig{Name: "S", Retention: jetstream.WorkQueuePolicy}, 3, 1)
+		must(0, must2(r.e.Stream("S")).Hold(&command.Hold{To: "HUB"}))
+		must(0, must(must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "FIRST"})).Next()).DoubleAck(ctx))
+		must(0, s.DeleteConsumer(ctx, "FIRST"))
+		to := newBackupRig(t, t.TempDir())
+		st := must(must(transfertest.Take(r.nc, "S", nil)).Restore(to.nc)).State
+		c := must(to.js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "SECOND"}))
+		if m := must(must(c.Next()).Metadata()); st.Msgs != 3 || m.Sequence.Stream != 2 || m.NumPending != 1 {
+			t.Errorf("the stream has %+v, and delivers %+v", st, m)
+		}
+	})
+}
+
+func TestRestore_ConsumerWithoutPositionStartsAsOfItsCreation(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newBackupRig(t, t.TempDir())
+		s, created := r.fill(jetstream.StreamConfig{Name: "S"}, 3, 1), time.Now()
+		time.Sleep(time.Second)
+		for _, subject := range []string{"S.0", "S.0"} {
+			must(r.js.Publish(t.Context(), subject, nil))
+		}
+		must(0, s.DeleteMsg(t.Context(), 2))
+		to := must2(r.e.Stream("S")).replica
+		for policy, want := range map[api.DeliverPolicy]uint64{api.DeliverAll: 1, api.DeliverLast: 3, api.DeliverNew: 4, api.DeliverLastPerSubject: 1} {
+			cfg := &api.ConsumerConfig{Name: fmt.Sprint("C", int(policy)), DeliverPolicy: policy, FilterSubject: "S.*", MaxDeliver: -1, MaxWaiting: 1}
+			cfg.Durable = cfg.Name
+			job := &restore{restorer: r.e.frontend.restorer, cfg: to.Config(), hidden: must2(r.e.Stream("S"))}
+			must(0, errors.Join(job.loadConsumer(cfg, &natsformat.Consumer{Created: created}), job.order.Commit()))
+			if m := must(must(must(s.Consumer(t.Context(), cfg.Name)).Next()).Metadata()); m.Sequence.Stream != want {
+				t.Errorf("policy %v starts at %d, want %d", policy, m.Sequence.Stream, want)
+			}
+		}
 	})
 }
 

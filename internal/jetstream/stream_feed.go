@@ -11,6 +11,10 @@ import (
 
 // This file has the methods through which package sync/feed reads a stream.
 
+// ServeFeeds says that edges may read this server's streams over the link. A stream's backup then has
+// an epoch, even if no edge has read the stream yet.
+func (e *Engine) ServeFeeds() { e.frontend.feedsEdges.Store(true) }
+
 // Epochs returns the stream's epochs, oldest first. An epoch is a period during which one service
 // serves the stream (see [command.Epoch]), and the last one is the current period. Once Epochs has
 // been called, the stream records each new epoch in its log.
