@@ -64,7 +64,7 @@ func (e edges) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	if q.Edge != "" && len(arrivals) > 0 {
 		arrivals[0].Steps = append(arrivals[0].Steps, pausedExports(&known[0])...)
 	}
-	return append([]admin.Path{here}, arrivals...), nil
+	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, q)), nil
 }
 
 // named returns the edges with the requested name. It prefers those of the publisher's account.
