@@ -31,7 +31,8 @@ type Ledger struct {
 type Count struct {
 	Msgs uint64    `json:"msgs"`
 	Last time.Time `json:"last,omitzero"` // when Msgs last increased
-	// Heard is when the hub learned of the last increase, by its own clock. It is zero at an edge.
+	// Heard is when the hub learned of the last increase, by its own clock. At an edge it is when
+	// the edge reported the increase late, or found Last in the future.
 	Heard time.Time `json:"heard,omitzero"`
 	// Unknown is true if the real number may be higher, and neither the edge nor the hub can
 	// determine it.
@@ -108,7 +109,7 @@ func (l *Ledger) Recent(now time.Time) bool {
 	return slices.ContainsFunc(counts[:], func(c *Count) bool { return c.Recent(now) })
 }
 
-// Shift adds d to the time Last of each count, which converts it from one machine's clock to
+// Shift adds d to the times of each count, which converts them from one machine's clock to
 // another's.
 func (l *Ledger) Shift(d time.Duration) {
 	for _, c := range l.Alarms() {
@@ -124,6 +125,22 @@ func (l *Ledger) Clamp(now time.Time) {
 			if t.Sub(now) > maxClockSkew {
 				*t = Second(now)
 			}
+		}
+	}
+}
+
+// Review is Clamp for an edge, whose clock may also be slow now, as after a start without a battery.
+// A time in the future starts a day of attention, and is replaced only if it is still ahead then.
+func (l *Ledger) Review(now time.Time) {
+	for _, c := range l.Alarms() {
+		ahead := func(t time.Time) bool { return t.Sub(now) > maxClockSkew }
+		switch {
+		case ahead(c.Heard), ahead(c.Last) && c.Heard.IsZero():
+			c.Heard = Second(now)
+		case ahead(c.Last) && now.Sub(c.Heard) >= recentLoss:
+			c.Last = c.Heard
+		case !ahead(c.Last) && c.Heard.Before(c.Last):
+			c.Heard = time.Time{}
 		}
 	}
 }
@@ -181,6 +198,9 @@ func (c *Count) merge(o Count) {
 func (c *Count) shift(d time.Duration) {
 	if !c.Last.IsZero() {
 		c.Last = c.Last.Add(d)
+	}
+	if !c.Heard.IsZero() {
+		c.Heard = c.Heard.Add(d)
 	}
 }
 

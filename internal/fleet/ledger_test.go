@@ -66,3 +66,27 @@ func TestAdviceAboutOneMessage(t *testing.T) {
 		}
 	}
 }
+
+// A clock that was ahead keeps an alarm on for one day only. A clock that is slow for a while does not
+// end an alarm early.
+func TestReview(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	start := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
+	for name, c := range map[string]struct {
+		lost   time.Duration
+		clock  []time.Duration
+		alarms int // for how many of the clock's times
+	}{
+		"ahead": {year, []time.Duration{0, 23 * time.Hour, 25 * time.Hour, year + time.Hour}, 2},
+		"slow":  {0, []time.Duration{-year, -year + time.Hour, 23 * time.Hour, 25 * time.Hour}, 3},
+	} {
+		var l Ledger
+		l.Lost[Deleted].Add(5, start.Add(c.lost))
+		for i, d := range c.clock {
+			l.Review(start.Add(d))
+			if l.Recent(start.Add(d)) != (i < c.alarms) {
+				t.Errorf("%s, at %v: %+v", name, d, l.Lost[Deleted].Last)
+			}
+		}
+	}
+}

@@ -132,6 +132,7 @@ type View struct {
 	Key                  string
 	Epoch                uint32
 	Provisional, Retired bool
+	Unreported           bool // no hub has been sent the latest loss yet
 	// Sending is how many of the messages in Counts.Stored came from the stream that is being sent.
 	// It is nil if no stream is being sent.
 	Sending *uint64
@@ -150,8 +151,11 @@ type backlog struct {
 	after, msgs uint64
 }
 
-// Relevant reports whether messages wait, or were lost or refused within the last day.
-func (v View) Relevant(now time.Time) bool { return v.Counts.Waiting > 0 || v.Counts.Recent(now) }
+// Relevant reports whether messages wait, were lost or refused within the last day, or a loss is
+// still to be reported.
+func (v View) Relevant(now time.Time) bool {
+	return v.Counts.Waiting > 0 || v.Unreported || v.Counts.Recent(now)
+}
 
 // Backlog estimates the bytes of the waiting messages, and returns the time of the oldest.
 func (v View) Backlog() (bytes uint64, oldest time.Time) {
@@ -180,7 +184,7 @@ func (x *Ledger) View() View {
 
 func (x *Ledger) view() View {
 	r := x.record
-	v := View{Spec: r.Spec, Retired: r.retired}
+	v := View{Spec: r.Spec, Retired: r.retired, Unreported: r.Unreported != 0}
 	if x.first {
 		v.Counts, v.Key, v.Epoch = r.Rest, r.key(), r.Epoch
 	}

@@ -105,14 +105,23 @@ func (ls *Ledgers) Update(now time.Time) {
 		}
 	}
 	for _, r := range ls.records {
-		r.Rest.Clamp(now)
+		r.Rest.Review(now)
 		for _, l := range r.Streams {
-			l.clamp(now)
+			l.Counts.Review(now)
 			if l.src != nil {
 				ls.compare(r, l, false, now)
 			}
 		}
 		r.report(ls.log)
+	}
+}
+
+// Reported records that the edge is reporting its ledgers to a hub.
+func (ls *Ledgers) Reported(now time.Time) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, r := range ls.records {
+		r.reported(now)
 	}
 }
 

@@ -23,6 +23,9 @@ type record struct {
 	Streams []*streamLedger `json:"lives"`         // the counts for each stream that the export has used, oldest first
 	// Closed says that the edge wrote the record during a clean shutdown.
 	Closed bool `json:"closed,omitempty"`
+	// Unreported has a bit for each [fleet.Cause] by which the export has lost messages since the edge
+	// last reported to a hub.
+	Unreported uint32 `json:"unreported,omitempty"`
 	// Puts counts the synced writes of the record, so that no two of them have the same bytes. An
 	// unsynced write is valid only while the database still has the synced value that preceded it,
 	// so a later value must never look the same.
@@ -70,7 +73,7 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Closed: r.Closed, Puts: r.Puts}
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -79,10 +82,10 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Closed == o.Closed && slices.Equal(r.Subjects, o.Subjects) &&
-		slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
-			return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
-		})
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Closed == o.Closed && r.Unreported == o.Unreported &&
+		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
+		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
+	})
 }
 
 // sum returns the export's lost and refused messages, added up over all its streams.
@@ -115,6 +118,37 @@ func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, kn
 	}
 }
 
+// lateReport is how old a loss must be at its first report for its day of attention to begin again.
+const lateReport = time.Hour
+
+// reported is called while a hub gets the edge's reports. A late report makes a loss recent again,
+// so that a removed export is listed for the hub.
+func (r *record) reported(now time.Time) {
+	if r.Unreported == 0 {
+		return
+	}
+	for c, sum := range r.sum().Lost {
+		if r.Unreported&(1<<c) == 0 || now.Sub(sum.Last) < lateReport {
+			continue
+		}
+		for _, l := range r.counts() {
+			if l.Lost[c].Msgs > 0 {
+				l.Lost[c].Heard = fleet.Second(now)
+			}
+		}
+	}
+	r.Unreported = 0
+}
+
+// counts returns the ledgers that make up the record.
+func (r *record) counts() []*fleet.Ledger {
+	list := []*fleet.Ledger{&r.Rest}
+	for _, l := range r.Streams {
+		list = append(list, &l.Counts)
+	}
+	return list
+}
+
 // report logs the losses since its last call.
 func (r *record) report(log *slog.Logger) {
 	sum := r.sum()
@@ -125,6 +159,7 @@ func (r *record) report(log *slog.Logger) {
 		if n.Msgs <= r.logged.Lost[c].Msgs {
 			continue
 		}
+		r.Unreported |= 1 << c
 		text := "acknowledged messages are lost to the hub: " + fleet.Cause(c).Text()
 		if fleet.Cause(c) == fleet.Dropped {
 			text = "messages were removed before the hub had them, by a limit; with on_full: reject the edge refuses new ones instead"

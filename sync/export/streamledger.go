@@ -318,11 +318,5 @@ func (l *streamLedger) recover(n uint64, causes ...fleet.Cause) uint64 {
 	return n
 }
 
-// clamp is [fleet.Ledger.Clamp] for all of the ledger's times.
-func (l *streamLedger) clamp(now time.Time) {
-	l.Counts.Clamp(now)
-	l.Doubt.Clamp(now)
-}
-
 // doubtful reports whether the hub may have messages that count as lost.
 func (l *streamLedger) doubtful() bool { return l.Doubt.Lost.Total().Msgs > 0 }

@@ -107,6 +107,7 @@ func (o *Observer) Run(ctx context.Context) {
 		if s == nil || s.Context().Err() != nil || !s.Has(frame.FeatureReport) {
 			continue
 		}
+		o.opts.Sender.Reported(now)
 		if s != of {
 			of, rep, wire, heard = s, reporter{}, frame.Reporter{}, 0
 		}

@@ -38,6 +38,9 @@ func (s *Sender) UpdateLedgers(now time.Time) {
 	s.saveLedgers(now)
 }
 
+// Reported is [export.Ledgers.Reported].
+func (s *Sender) Reported(now time.Time) { s.ledgers.Reported(now) }
+
 // saveLedgers stores the ledgers that have changed. Exports go on if that fails, because the next
 // attempt catches up.
 func (s *Sender) saveLedgers(now time.Time) {
@@ -91,5 +94,5 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 // Settled reports whether an export that was removed from the configuration has nothing left to
 // report.
 func (s *ExportStatus) Settled(now time.Time) bool {
-	return s.Retired && s.Ledger.Waiting == 0 && !s.Ledger.Recent(now)
+	return s.Retired && s.Ledger.Waiting == 0 && !s.Ledger.Recent(now) && (s.view == nil || !s.view.Unreported)
 }

@@ -88,3 +88,32 @@ func simulate(t *testing.T, seed uint64) (err error) {
 	})
 	return err
 }
+
+// The hub hears of a loss even if the export was removed long before the edge links again.
+func TestLossOfRemovedExport(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := &site{root: t.TempDir(), log: slog.New(slog.DiscardHandler)}
+		r := &run{site: s, rng: rand.New(rand.NewPCG(1, 1)), model: newModel()}
+		defer time.Sleep(time.Minute)
+		defer s.stopHub()
+		defer s.stopEdge()
+		s.hub.dir, s.edge.dir, s.exports = s.newDir(), s.newDir(), r.configure("xy>X")
+		s.startHub()
+		s.cut(true)
+		s.startEdge()
+		r.send("x", false)
+		s.stopLink()
+		s.exports = r.configure()
+		s.startLink()
+		s.stopEdge()
+		s.stopHub()
+		time.Sleep(72 * time.Hour)
+		s.startHub()
+		s.cut(false)
+		s.startEdge()
+		s.settle()
+		if e := r.atHub(); sum(e.Exports).Lost[fleet.Unexported].Msgs != 1 || !e.Act {
+			t.Errorf("%+v", e)
+		}
+	})
+}

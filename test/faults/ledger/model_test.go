@@ -156,7 +156,11 @@ func (m *model) verify(edge *fleet.Edge) {
 	if got.Surplus.Msgs > 0 {
 		failf("the edge has %s", describe(&got))
 	}
-	noFuture(&got)
+	for _, c := range got.Alarms() {
+		if c.Last.After(time.Now()) && !c.Recent(time.Now()) {
+			failf("a count in the future raises no alarm: %+v", c.Last)
+		}
+	}
 	if got.Waiting != want.Waiting || got.Lost.Total().Msgs != want.Lost.Total().Msgs || got.Refused.Msgs != want.Refused.Msgs {
 		failf("the edge has %s, the model %s", describe(&got), describe(&want))
 	}

@@ -409,6 +409,9 @@ func (s *site) settle() {
 		st := s.link.Status()
 		return st.Connected == s.connected() && (!st.Connected || len(s.server.Status().Edges) > 0) &&
 			!slices.ContainsFunc(st.Exports, func(x transfer.ExportStatus) bool {
+				if s.pause == byBudget && x.Failing { // an export that has failed is not offered again while the budget is used up
+					return false
+				}
 				return !x.Retired && (x.Active != s.accepted() || s.flowing() && x.LagMsgs > 0)
 			})
 	}
