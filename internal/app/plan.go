@@ -198,7 +198,12 @@ func (n *Node) applyPlan(p *plan.Plan) error {
 	if err := n.sameHub(cur); err != nil {
 		return err
 	}
-	err := save(p)
+	var err error
+	if n.Engine == nil {
+		err = save(p)
+	} else {
+		err = n.Engine.WithReserve(func() error { return save(p) })
+	}
 	if err == nil {
 		err = n.rereadStore()
 	}

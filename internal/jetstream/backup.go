@@ -54,6 +54,9 @@ type backup struct {
 
 // beginBackup takes the state of a stream, with every change that was proposed before the call.
 func beginBackup(streams *streamSet, s *Stream, withConsumers bool) (*backup, error) {
+	if err := s.missing(0); err != nil {
+		return nil, err
+	}
 	if !s.Replicated() {
 		if err := s.env.order.Commit(); err != nil {
 			return nil, err

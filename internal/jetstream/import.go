@@ -57,7 +57,11 @@ func (e *Engine) BuildImport(account string, cfg *api.StreamConfig) error {
 	if refused := a.checkAccount(acc, cfg, old); refused != nil && !errors.Is(refused, api.ErrStreamMaxBytesRequired) {
 		return fmt.Errorf("the limits of this edge's account refuse the import, so it waits: %w; raise them, or delete a stream", refused)
 	}
-	return a.proposeCreate(acc, name, cfg, [16]byte(newUID()), time.Now())
+	create := func() error { return a.proposeCreate(acc, name, cfg, [16]byte(newUID()), time.Now()) }
+	if err = create(); errors.Is(err, api.ErrInsufficientResources) && old != nil && e.reclaimer.releaseFile(old) {
+		err = create()
+	}
+	return err
 }
 
 // predecessor returns the existing imported stream that a newly built import with the configuration

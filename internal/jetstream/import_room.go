@@ -110,9 +110,23 @@ func (rc *reclaimer) GiveWay(r *replica.Replica, msgs uint64, next int64) error 
 		return nil
 	}
 	if err := rc.shrink(&v); err != nil && !space.IsFull(err) {
-		return err
+		return rc.fatal(err)
 	}
 	return nil
+}
+
+// releaseFile makes an outdated import give up its file, on a disk that has no room even to begin its
+// rebuild. It reports whether it has. A file that is too small to let the rebuild grow stays.
+func (rc *reclaimer) releaseFile(old *Stream) bool {
+	if rc.fileSize(old.replica) <= space.Margin {
+		return false
+	}
+	v := rc.importVictim(old)
+	err := rc.shrink(&v)
+	if err != nil && !space.IsFull(err) && !rc.life.Closing() {
+		rc.log.Error("room for an import's rebuild cannot be made", "stream", old.replica.ID.String(), "err", rc.fatal(err))
+	}
+	return err == nil
 }
 
 // importVictim returns the import s as a stream that can give up messages. s must be served.

@@ -123,8 +123,8 @@ func (r *request) checkHistory(s *Stream) error {
 }
 
 // keepsChunks reports whether a purge of subj must be skipped; see headerKeepDescribed.
-func (r *request) keepsChunks(s *Stream, subj string) (described bool, _ error) {
-	id, ok := chunksOf(s.Name(), subj)
+func (r *request) keepsChunks(s *Stream, subj string) (bool, error) {
+	_, ok := chunksOf(s.Name(), subj)
 	if _, asked := wire.HeaderValue(r.header, headerKeepDescribed); !ok || !asked {
 		return false, nil
 	}
@@ -132,6 +132,12 @@ func (r *request) keepsChunks(s *Stream, subj string) (described bool, _ error) 
 	if err := proposal.Err(s.propose((&command.Purge{Subject: subj, Seq: 1}).AppendTo(nil))); err != nil {
 		return false, err
 	}
+	return s.Describes(subj)
+}
+
+// Describes reports whether an object of the store consists of the chunks on the subject subj.
+func (s *Stream) Describes(subj string) (bool, error) {
+	id, _ := chunksOf(s.Name(), subj)
 	chunks, ok := s.replica.Store.Subject(subj)
 	descriptions := storage.Filter{Patterns: []string{strings.TrimSuffix(subj, "C."+id) + "M.>"}}
 	for seq := chunks.First; ok; {

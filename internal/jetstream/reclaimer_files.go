@@ -105,3 +105,7 @@ func (rc *reclaimer) reuse(r *replica.Replica, n int) error {
 	}
 	return nil
 }
+
+// WithReserve calls write, which saves a small file beside the store. If the disk is full, it frees
+// the reserved space and calls write again. The file may hold the remedy, such as an import's filter.
+func (e *Engine) WithReserve(write func() error) error { return e.space.With(write) }

@@ -231,7 +231,9 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 	if err != nil || !c.Waste.Worth && !all {
 		return c, err
 	}
-	r, err := st.Compact(ctx, msgstore.CompactOptions{BytesPerSecond: -1, SliceBytes: 4 << 20})
+	o := msgstore.CompactOptions{BytesPerSecond: -1, SliceBytes: 4 << 20, Free: s.free}
+	s.spendBallast(c.Waste.Need())
+	r, err := st.Compact(ctx, o)
 	switch {
 	case err == nil:
 		c.Report = &r
@@ -241,6 +243,16 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 		c.Problem, c.Remedy, err = err.Error(), "make room on the file system", nil
 	}
 	return c, err
+}
+
+// spendBallast removes the file that reserves disk space, if only that makes need bytes free. The next
+// start creates it again.
+func (s *Store) spendBallast(need int64) {
+	path := filepath.Join(s.dir, "ballast")
+	free, err := s.free(s.dir)
+	if fi, serr := os.Stat(path); err == nil && serr == nil && free < need && free+fi.Size() >= need {
+		_ = os.Remove(path) // if this fails, the compaction reports the lack of room
+	}
 }
 
 // reason returns the file and the cause from a corruption error.

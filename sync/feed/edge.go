@@ -68,6 +68,7 @@ type Edge struct {
 	cancels  []func()                            // end the registrations with the engine
 	writes   map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
 	reserved atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
+	chunks   chunkWatch
 
 	mu       sync.Mutex
 	settings *plan.Settings // nil until Set is called
@@ -94,10 +95,15 @@ type copyState struct {
 // NewEdge returns an edge's end of the feeds. The Edge does nothing until Set is called.
 func NewEdge(o EdgeOptions) *Edge {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	return &Edge{
+	e := &Edge{
 		o: o, wake: lifecycle.NewSignal(), reopen: lifecycle.NewSignal(), stop: make(chan struct{}), swapping: make(chan struct{}, 1), changed: make(chan struct{}),
 		copies: map[copyKey]*copyState{}, imports: map[string]*importState{}, writes: map[writeRoute]*broker.Subscription{},
+		chunks: chunkWatch{timers: map[string]*time.Timer{}},
 	}
+	if o.Write != nil {
+		e.o.Write = e.watchingPuts(o.Write)
+	}
+	return e
 }
 
 // Set applies the edge's link settings. It does not block, and calls must not overlap.
@@ -122,6 +128,7 @@ func (e *Edge) Set(s *plan.Settings) {
 func (e *Edge) Close() {
 	close(e.stop)
 	e.manager.Wait()
+	e.chunks.close()
 	e.routeWrites(&plan.Settings{})
 	for _, cancel := range e.cancels {
 		cancel()

@@ -222,7 +222,7 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 		return context.Cause(f.ctx)
 	}
 	_, old := e.streams(f.stream.Account(), cfg.Name)
-	if !f.batch.current && !usefulEarly(cfg, old, f.batch.through) {
+	if (!f.batch.current || f.req.RemovalsOnly) && !usefulEarly(cfg, old, f.batch.through) {
 		return nil
 	}
 	var common jetstream.Continuity

@@ -331,15 +331,14 @@ func (f *edgeFeed) compare() error {
 	if f.keepsOldValues() {
 		return nil
 	}
-	if !f.req.RemovalsOnly { // otherwise the import lacks the messages after its position
-		if c.current {
-			if err := f.stream.SetPartial(false); err != nil {
-				return err
-			}
-		}
-		if err := f.edge.stored(f, equal); err != nil || !c.current {
+	whole := c.current && !f.req.RemovalsOnly // otherwise the import lacks the messages after its position
+	if whole {
+		if err := f.stream.SetPartial(false); err != nil {
 			return err
 		}
+	}
+	if err := f.edge.stored(f, equal && whole); err != nil || !c.current {
+		return err
 	}
 	return f.local(func(store storage.Store) error {
 		if f.search.answered {

@@ -345,3 +345,39 @@ func TestRoomInsideAFile(t *testing.T) {
 		})
 	}
 }
+
+// On the disk too, an import gives way to a rebuild with a narrower filter.
+func TestFilterOnASmallDisk(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		for range 5 {
+			r.publish("s.a=" + strings.Repeat("x", 900_000))
+		}
+		r.publish("s.b=6")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		check(r.edge.engine.Checkpoint())
+		synctest.Wait()
+		r.disk.leave(space.Margin - 1<<20)
+		r.imports("S:s.b")
+		r.expect("S", "6=6")
+	}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+}
+
+// An import of a stream that never fits gets back what it has given up.
+func TestOversizedImportReturns(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.edge.engine.SetLimits(0, 20_000)
+		r.stream(natsjs.StreamConfig{})
+		r.fill("s.%d", 1, 40)
+		r.imports("S")
+		r.connect()
+		r.await(Offline, "no room")
+		own := r.sell(10)
+		r.await(Building, api.ImportIncomplete)
+		check(own.Purge(r.ctx))
+		r.await(Offline, "no room")
+		must(must(r.edge.js.Stream(r.ctx, "S")).GetMsg(r.ctx, 1))
+	})
+}

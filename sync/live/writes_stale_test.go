@@ -2,7 +2,9 @@ package live
 
 import (
 	"testing"
+	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/plan"
@@ -47,5 +49,14 @@ func TestFailedPutThroughAnImport(t *testing.T) {
 		contains(t, "a description without all chunks", shop.ask("$O.F.M.name", `{"nuid":"torn","chunks":2}`), "1 of the object's 2 chunks")
 		contains(t, "its clean-up", shop.ask("$JS.API.STREAM.PURGE.OBJ_F", `{"filter":"$O.F.C.torn"}`), `"purged":1`)
 		equal(t, "messages at the hub", hub.stored("OBJ_F"), 3)
+
+		// Clients that give up leave their own chunks, or those of the object that they have replaced.
+		shop.publish("$O.F.C.abandoned")
+		shop.publish("$O.F.C.next")
+		rollup := nats.Header{jetstream.MsgRollup: {jetstream.MsgRollupSubject}}
+		r.must(shop.PublishMsg(&nats.Msg{Subject: "$O.F.M.name", Header: rollup, Data: []byte(`{"nuid":"next","chunks":1}`)}))
+		equal(t, "messages with orphans", hub.stored("OBJ_F"), 5)
+		time.Sleep(11 * time.Minute)
+		equal(t, "messages without", hub.stored("OBJ_F"), 2)
 	})
 }

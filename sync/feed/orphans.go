@@ -1,0 +1,134 @@
+package feed
+
+import (
+	"crypto/rand"
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/subject"
+	"petiole/storage"
+)
+
+// A client removes the chunks of the object that its put has replaced, or its own if the put has failed.
+// On a slow line it often gives up before that. So the edge removes what the client has left.
+
+const (
+	// orphanAfter is how long after a put's last write its chunks must have a description.
+	orphanAfter = 10 * time.Minute
+	// maxWatchedChunks bounds the number of chunk subjects that the edge remembers.
+	maxWatchedChunks = 1024
+)
+
+// chunkWatch has a timer for each chunk subject that a put through an import may leave behind.
+type chunkWatch struct {
+	mu     sync.Mutex
+	timers map[string]*time.Timer // nil once the edge is closed
+}
+
+func (w *chunkWatch) close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, t := range w.timers {
+		t.Stop()
+	}
+	w.timers = nil
+}
+
+// watchingPuts returns a writer like write that also watches the chunks of puts.
+func (e *Edge) watchingPuts(write jetstream.ImportWriter) jetstream.ImportWriter {
+	return func(m *broker.Msg) bool {
+		if !subject.Matches("$O.*.*.*", m.Subject) {
+			return write(m)
+		}
+		subj := string(m.Subject)
+		chunks := subj
+		if subject.Token(subj, 2) != "C" {
+			chunks = e.describedChunks(subj) // look before the import gets the new description
+		}
+		written := write(m)
+		if written && chunks != "" {
+			e.watchChunks(chunks)
+		}
+		return written
+	}
+}
+
+// objectStore returns the import that has the subject of a chunk or a description, or nil.
+func (e *Edge) objectStore(subj string) *jetstream.Stream {
+	settings, _, _ := e.state()
+	if _, st := e.streams(accountOf(settings), "OBJ_"+subject.Token(subj, 1)); st != nil && st.SharedConfig().Import != nil {
+		return st
+	}
+	return nil
+}
+
+// describedChunks returns the chunk subject of the object that the import describes on subj, or "".
+func (e *Edge) describedChunks(subj string) (chunks string) {
+	st := e.objectStore(subj)
+	if st == nil {
+		return ""
+	}
+	_ = st.View(func(store storage.Store, _ sync.Locker) error { // after an error the chunks merely stay
+		m, err := store.LoadLast(subj, 0)
+		if o, ok := api.DescribedObject(m.Data); err == nil && ok {
+			chunks = fmt.Sprintf("$O.%s.C.%s", subject.Token(subj, 1), o.NUID)
+		}
+		return err
+	})
+	return chunks
+}
+
+// watchChunks schedules or postpones the look at a chunk subject.
+func (e *Edge) watchChunks(subj string) {
+	w := &e.chunks
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if t := w.timers[subj]; t != nil {
+		t.Reset(orphanAfter)
+	} else if w.timers != nil && len(w.timers) < maxWatchedChunks && !storage.HasWildcard(subj) {
+		w.timers[subj] = time.AfterFunc(orphanAfter, func() {
+			w.mu.Lock()
+			delete(w.timers, subj)
+			w.mu.Unlock()
+			e.removeOrphans(subj)
+		})
+	}
+}
+
+// removeOrphans purges the chunks on subj at the hub if no object consists of them. The hub checks that
+// again. The purge needs the same right as a client's.
+func (e *Edge) removeOrphans(subj string) {
+	st := e.objectStore(subj)
+	if st == nil {
+		return
+	}
+	e.mu.Lock()
+	state := e.imports[st.Name()]
+	current := state != nil && state.equal
+	e.mu.Unlock()
+	if !current {
+		e.watchChunks(subj)
+		return
+	}
+	orphans := false
+	if err := st.View(func(store storage.Store, _ sync.Locker) error {
+		_, has := store.Subject(subj)
+		described, err := st.Describes(subj)
+		orphans = has && !described
+		return err
+	}); err != nil || !orphans {
+		return
+	}
+	account, inbox := e.o.Engine.BrokerAccount(st.Account()), "_INBOX."+rand.Text()
+	sub, err := account.Handle(inbox, func(*broker.Msg) {}) // without a reply subject, a refusal would count as a drop
+	if err != nil {
+		return
+	}
+	time.AfterFunc(maxRetry, sub.Close)
+	self := &broker.ClientInfo{Account: st.Account(), Name: "import " + st.Name(), Headers: true}
+	account.Request(self, "$JS.API.STREAM.PURGE."+st.Name(), inbox, nil, mustJSON(&api.StreamPurgeRequest{Subject: subj}))
+}
