@@ -92,7 +92,7 @@ func exportList(f *cli.Flags) *cobra.Command {
 				return nil
 			}
 			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
-			fmt.Fprintln(w, "STREAM\tAT THE HUB\tSTATE\tHERE\tTHERE\tBEHIND\tOLDEST\tLOST\tNOTE")
+			fmt.Fprintln(w, "STREAM\tAT THE HUB\tSTATE\tHERE\tTHERE\tBEHIND\tOLDEST\tLOST\tLAST MESSAGE\tNOTE")
 			for _, e := range exports {
 				state := "waiting"
 				switch {
@@ -107,7 +107,7 @@ func exportList(f *cli.Flags) *cobra.Command {
 				if e.LagMsgs > 0 {
 					oldest = e.LagAge.Round(time.Second).String()
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\t%s\n", e.Label(), e.To, state, e.Last, e.Through, e.LagMsgs, oldest, e.Lost(), ledgerNote(exportNote(&st, &e), &e.Ledger))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\t%s\t%s\n", e.Label(), e.To, state, e.Last, e.Through, e.LagMsgs, oldest, e.Lost(), e.LastText(time.Now()), ledgerNote(exportNote(&st, &e), &e.Ledger))
 			}
 			return w.Flush()
 		},

@@ -40,13 +40,13 @@ func TestTable(t *testing.T) {
 	}
 	want := `
 1 silent, 1 behind, 1 in step
-EDGE     STATE       EXPORT          BEHIND           OLDEST  RATE  LEFT   LOST   DISK FREE  CLOCK   LINK  ROUND TRIP  VERSION  ADDRESS         TO DO
-store-3  silent 9 h  SALES           7                -       -     -      1,000  -          -       -     -           -        -               Call the shop: are the router and the machine switched on?
-store-2  behind 1 h  pos.> to SALES  1,200 (4.0 KiB)  1 h     11/s  2 min  -      1.0 GiB    +3 min  TCP   80ms        1.2      192.0.2.2:4711  Look at the export to SALES: it is sealed.
+EDGE     STATE       EXPORT          BEHIND           OLDEST  RATE  LEFT   LOST   DISK FREE  CLOCK   LINK  ROUND TRIP  VERSION  ADDRESS         LAST MESSAGE  TO DO
+store-3  silent 9 h  SALES           7                -       -     -      1,000  -          -       -     -           -        -               -             Call the shop: are the router and the machine switched on?
+store-2  behind 1 h  pos.> to SALES  1,200 (4.0 KiB)  1 h     11/s  2 min  -      1.0 GiB    +3 min  TCP   80ms        1.2      192.0.2.2:4711  -             Look at the export to SALES: it is sealed.
                      STOCK           -                -       -     -      -
-                                                                                                                                                STOCK: the hub's stream is full
-                                                                                                                                                5 min ago: the network is down
-store-1  in step     SALES           -                -       2/s   -      -      5.0 GiB    -       -     41ms        1.2      192.0.2.1:4711  -
+                                                                                                                                                              STOCK: the hub's stream is full
+                                                                                                                                                              5 min ago: the network is down
+store-1  in step     SALES           -                -       2/s   -      -      5.0 GiB    -       -     41ms        1.2      192.0.2.1:4711  -             -
 `
 	if got := "\n" + b.String(); got != want {
 		t.Errorf("got:%s\nwant:%s", got, want)

@@ -19,11 +19,22 @@ func (e edges) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = hubedges.Streams(r.Edges, e.scope.Measure)
 	e.markPending(&r)
-	addRefused(&r, e.scope.RefusedEdges())
+	addRefused(&r, e.markRevoked(e.scope.RefusedEdges()))
 	for _, i := range e.invited.Unused() {
 		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
 	}
 	return r
+}
+
+// markRevoked marks the refused devices that were revoked or replaced, and gives them the names that
+// the registry knows.
+func (e edges) markRevoked(refused []fleet.Edge) []fleet.Edge {
+	for i := range refused {
+		if name, since := e.invited.Revoked(refused[i].ID); name != "" {
+			refused[i].Name, refused[i].Revoked = name, since
+		}
+	}
+	return refused
 }
 
 // maxStrangers is the maximum number of listed edges that the hub has refused and that have never
@@ -42,7 +53,9 @@ func addRefused(r *fleet.Report, refused []fleet.Edge) {
 	slices.SortFunc(refused, func(a, b fleet.Edge) int { return a.Seen.Compare(b.Seen) })
 	most := len(r.Edges) + maxStrangers
 	for _, e := range refused {
-		if named[e.Name] { // a refused edge must not affect the health check or the metrics of the known edge with the same name
+		if named[e.Name] && !e.Revoked.IsZero() {
+			e.Name += " (revoked)"
+		} else if named[e.Name] { // a refused edge must not affect the health check or the metrics of the known edge with the same name
 			e.Name += " (refused)"
 		}
 		switch e.Stranger = true; {

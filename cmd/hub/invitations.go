@@ -31,6 +31,7 @@ type invitation struct {
 	Names          []invite.Name `json:"names,omitempty"` // a list of names, used instead of Name
 	Replace        bool          `json:"replace,omitempty"`
 	devices.Rights               // the edge's rights; if Replace is set, an empty field keeps the edge's current value
+	Expected       *plan.Expect  `json:"expected,omitempty"` // for the exports in Rights, or without any for the edge
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 
@@ -143,6 +144,11 @@ func (e edges) request(i *invitation, name string) (devices.Request, error) {
 // request completes an edge's rights, and returns the registry's request to invite that edge.
 func (i *invitation) request(name string, r devices.Rights) devices.Request {
 	r.PermitExports()
+	var streams []string
+	if len(i.Exports) > 0 {
+		streams = targets(r.Exports, name)
+	}
+	r.SetExpect(i.Expected, streams)
 	if r.Account == accounts.Global {
 		r.Account = ""
 	}
@@ -423,7 +429,10 @@ const (
 	// an older version refuses the unknown command. Given doInvite, it would silently ignore
 	// everything but the exports.
 	doInvitePlan = "invite-plan"
-	doRevoke     = "revoke"
+	// doInviteExpect and doSetExpect do the same for --expect.
+	doInviteExpect = "invite-expect"
+	doSetExpect    = "set-expect"
+	doRevoke       = "revoke"
 )
 
 // decodeRequest decodes the JSON request of an admin command.

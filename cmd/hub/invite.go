@@ -136,6 +136,10 @@ func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 	if !i.ExportsOnly() {
 		command = doInvitePlan
 	}
+	i.Expected = i.given.expect.value
+	if i.Expected != nil {
+		command = doInviteExpect
+	}
 	var got issued
 	if err := f.Do(cmd, command, i, &got); err != nil {
 		return err
@@ -173,7 +177,7 @@ func (e edges) Command(ctx context.Context, name string, request []byte) (any, e
 	case doEdges:
 		r, _ := e.node.Fleet()
 		return r, nil
-	case doSet:
+	case doSet, doSetExpect:
 		req := &setRequest{}
 		if err := decodeRequest(request, req); err != nil {
 			return nil, err
@@ -185,7 +189,7 @@ func (e edges) Command(ctx context.Context, name string, request []byte) (any, e
 			return nil, err
 		}
 		return e.planOf(edge), nil
-	case doInvite, doInvitePlan:
+	case doInvite, doInviteExpect, doInvitePlan:
 		i := &invitation{}
 		if err := decodeRequest(request, i); err != nil {
 			return nil, err

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub/devices"
+	"petiole/internal/input"
 	"petiole/internal/plan"
 )
 
@@ -19,6 +20,7 @@ type rightsFlags struct {
 	exports                        exportFlag
 	priority                       parsedFlag[plan.Priority]
 	schedule                       parsedFlag[plan.Schedule]
+	expect                         parsedFlag[plan.Expect]
 	rate                           parsedFlag[plan.Rate]
 	monthly, maxBytes              parsedFlag[plan.Volume]
 	prefix, keep, onFull           string
@@ -38,6 +40,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
 	r.priority.define(c, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
 	r.schedule.define(c, "schedule", plan.ParseSchedule, "local `times` at the edge, such as 22:00-06:00, outside which this command's exports and imports wait; or none")
+	r.expect.define(c, "expect", input.Expect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h or '1h 08:00-20:00'; or none")
 	r.rate.define(c, "rate", plan.ParseRate, "highest `speed` of the link in each direction, such as 64kbit/s; or none")
 	r.monthly.define(c, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")
 	fl.BoolVar(&r.origin, "origin", false, "add headers at the hub that identify the source of each exported message")
@@ -171,4 +174,13 @@ func checkPlaceholders(request any, exportsOnly bool) error {
 		}
 	}
 	return nil
+}
+
+// targets returns the streams that the exports fill for the edge for which {name} stands for word.
+func targets(exports []plan.Export, word string) (streams []string) {
+	for _, x := range exports {
+		to, _ := plan.Expand(x.To, word) // the caller has expanded the export itself
+		streams = append(streams, to)
+	}
+	return streams
 }

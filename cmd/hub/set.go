@@ -23,6 +23,7 @@ type setRequest struct {
 	Pattern string       `json:"pattern"`
 	Edit    devices.Edit `json:"edit"`
 	Force   bool         `json:"force,omitempty"`
+	Expect  *plan.Expect `json:"expect,omitempty"` // for the exports in Edit, or without any for the edge
 }
 
 // setResult describes the change of one edge or invitation.
@@ -52,6 +53,7 @@ matches any characters. The command changes all that match, or none.
   hub edges set 'store-*' --import 'JOBS:jobs.{name}.>'  {name} is each edge's name, {n} its number
   hub edges set store-42 --export 'pos.>=SALES' --keep 7d
   hub edges set 'store-*' --rate 64kbit/s --monthly 100MB
+  hub edges set 'store-*' --expect '1h 08:00-20:00'
   hub edges set store-42 --remove --down 'cmd.>'
 
 Without --prefix a new entry gets the edge's prefix. Linked edges get the change at once,
@@ -73,12 +75,19 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			switch {
 			case e.Prefix != nil && len(e.Entries.Exports)+len(flags.up)+len(flags.down) == 0:
 				return usage("--prefix applies to the entries of this command: name those with --export, --up or --down")
-			case e.Entries.Empty() && e.Manage == nil && e.HubAPI == nil && e.Rate == nil && e.Monthly == nil && (!req.Force || e.Remove):
+			case e.Entries.Empty() && e.Manage == nil && e.HubAPI == nil && e.Rate == nil && e.Monthly == nil && flags.expect.value == nil && (!req.Force || e.Remove):
 				return usage("name what is to change, such as --down 'cmd.>'; `%s --help` lists the flags", cmd.CommandPath())
 			}
 			req.Pattern = args[0]
+			command := doSet
+			if flags.expect.value != nil {
+				command, req.Expect = doSetExpect, flags.expect.value
+			}
+			if req.Expect != nil && e.Remove {
+				req.Expect = &plan.Expect{}
+			}
 			var results []setResult
-			if err := f.Do(cmd, doSet, &req, &results); err != nil {
+			if err := f.Do(cmd, command, &req, &results); err != nil {
 				return err
 			}
 			if asJSON {
@@ -159,6 +168,7 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 			if err != nil {
 				return next, usage("%v; nothing is changed", err)
 			}
+			next.SetExpect(req.Expect, targets(req.Edit.Entries.Exports, next.TokenOf(t.Name)))
 			if err := checkRights(&next); err != nil {
 				return next, fmt.Errorf("%w; nothing is changed", err)
 			}

@@ -18,6 +18,9 @@ func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 		return writeImports(out, r.Time, which.of(r.Edges), which.stream)
 	}
 	fmt.Fprintln(out, summary(r.Edges))
+	for _, advice := range r.Advice {
+		fmt.Fprintln(out, advice)
+	}
 	if r.MoreStrangers > 0 {
 		fmt.Fprintf(out, "refused edges that have never linked and are not listed: %d\n", r.MoreStrangers)
 	}
@@ -30,7 +33,7 @@ func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	}
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "EDGE\tSTATE\tEXPORT\tBEHIND\tOLDEST\tRATE\tLEFT\tLOST\tDISK FREE\tCLOCK\tLINK\tROUND TRIP\tVERSION\tADDRESS\tTO DO")
+	fmt.Fprintln(w, "EDGE\tSTATE\tEXPORT\tBEHIND\tOLDEST\tRATE\tLEFT\tLOST\tDISK FREE\tCLOCK\tLINK\tROUND TRIP\tVERSION\tADDRESS\tLAST MESSAGE\tTO DO")
 	for i := range edges {
 		writeEdge(w, r.Time, &edges[i])
 	}
@@ -67,13 +70,23 @@ func writeEdge(w io.Writer, now time.Time, e *fleet.Edge) {
 	if e.Online && e.RTT > 0 {
 		rtt = e.RTT.Round(100 * time.Microsecond).String()
 	}
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", e.Name, state(now, e), exports[0], diskText(&e.Disk), clockText(e.Clock),
-		linkText(e), rtt, cmp.Or(e.Version, "-"), cmp.Or(e.Address, "-"), cmp.Or(e.Advice, "-"))
-	for _, x := range exports[1:] {
-		fmt.Fprintf(w, "\t\t%s\t\t\t\t\t\t\t\n", x)
+	last := func(row int) string {
+		if row < len(e.Exports) {
+			return e.Exports[row].LastText(now)
+		}
+		return "-"
+	}
+	advice := cmp.Or(e.Advice, "-")
+	if e.Shared {
+		advice = "See above."
+	}
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", e.Name, state(now, e), exports[0], diskText(&e.Disk), clockText(e.Clock),
+		linkText(e), rtt, cmp.Or(e.Version, "-"), cmp.Or(e.Address, "-"), last(0), advice)
+	for i, x := range exports[1:] {
+		fmt.Fprintf(w, "\t\t%s\t\t\t\t\t\t\t%s\t\n", x, strings.TrimPrefix(last(i+1), "-"))
 	}
 	for _, text := range extraProblems(now, e) {
-		fmt.Fprintf(w, "%s%s\n", strings.Repeat("\t", 14), text)
+		fmt.Fprintf(w, "%s%s\n", strings.Repeat("\t", 15), text)
 	}
 }
 
@@ -102,7 +115,7 @@ func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
 		add(e.Live[i].Label(), e.Live[i].Refused)
 	}
 	add("domain", e.DomainRefused)
-	if len(e.Errors) > 0 && e.State != fleet.InStep && !strings.Contains(shown, strings.TrimSuffix(e.Errors[0].Text, ".")) {
+	if len(e.Errors) > 0 && e.State != fleet.InStep && e.State != fleet.Revoked && !strings.Contains(shown, strings.TrimSuffix(e.Errors[0].Text, ".")) {
 		list = append(list, fleet.Span(now.Sub(e.Errors[0].Time))+" ago: "+e.Errors[0].Text)
 	}
 	return list

@@ -319,13 +319,26 @@ func (b *Registry) Find(key string) (*Device, error) {
 	case !ok:
 		return nil, nil
 	case d.Key != key:
-		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Text: fmt.Sprintf(
+		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Revoked: true, Text: fmt.Sprintf(
 			"another device has taken the place of this one as %q on %s; what is stored here stays here", d.Name, day(d.Joined))}
 	case !d.Revoked.IsZero():
-		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Text: fmt.Sprintf(
+		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Revoked: true, Text: fmt.Sprintf(
 			"the hub has shut out this edge, %q, on %s; it goes on without, and keeps its messages. To let it in again, make an invitation at the hub with `hub invite`, and use it here with `edge join`", d.Name, day(d.Revoked))}
 	}
 	return &d, nil
+}
+
+// Revoked returns the name under which a device had joined, and when it was revoked or replaced. The
+// name is empty for any other key.
+func (b *Registry) Revoked(key string) (name string, since time.Time) {
+	s := b.state.Load()
+	switch d, ok := s.devices[s.names[key]]; {
+	case ok && d.Key != key:
+		return d.Name, d.Joined
+	case ok && !d.Revoked.IsZero():
+		return d.Name, d.Revoked
+	}
+	return "", time.Time{}
 }
 
 // day formats a time in UTC, because hub and edge may be in different time zones.

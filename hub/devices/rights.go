@@ -3,6 +3,7 @@ package devices
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"petiole/internal/plan"
@@ -18,6 +19,8 @@ type Rights struct {
 	plan.Plan
 	Extra  plan.Rights `json:"extra,omitzero"`   // further rights, beyond those that the edge needs to carry out Plan
 	Prefix string      `json:"prefix,omitempty"` // the default subject prefix for exports and live subjects that are added to these rights later
+	// Expect is as in [petiole/internal/fleet.Edge].
+	Expect map[string]plan.Expect `json:"expect,omitempty"`
 	// Token is what {name} stands for, if the edge's name does not give a usable token by itself.
 	Token string `json:"token,omitempty"`
 }
@@ -104,5 +107,33 @@ func (r *Rights) Lines() (lines []string) {
 	for _, i := range r.Extra.Read {
 		add("read", i.String())
 	}
+	for _, to := range slices.Sorted(maps.Keys(r.Expect)) {
+		add("expect", r.Expect[to].String()+" for "+cmp.Or(to, "any stream"))
+	}
 	return lines
+}
+
+// SetExpect sets the expectation for exports to these streams, or without any for the whole edge.
+// The zero value removes it, for the whole edge with those of all streams. SetExpect also removes the
+// expectations for streams that the edge may no longer write. e may be nil.
+func (r *Rights) SetExpect(e *plan.Expect, streams []string) {
+	all := map[string]plan.Expect{}
+	if e == nil || *e != (plan.Expect{}) || len(streams) > 0 {
+		maps.Copy(all, r.Expect)
+	}
+	if len(streams) == 0 {
+		streams = []string{""}
+	}
+	for _, to := range streams {
+		if e != nil {
+			all[to] = *e
+		}
+	}
+	maps.DeleteFunc(all, func(to string, e plan.Expect) bool {
+		return e == plan.Expect{} || to != "" && !(&auth.Identity{Streams: r.Streams}).MayWrite(to)
+	})
+	r.Expect = nil
+	if len(all) > 0 {
+		r.Expect = all
+	}
 }

@@ -34,6 +34,9 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		}
 		was := &e.exports[j]
 		reported[j], x.Replaced = true, was.Replaced
+		if x.LastMessage.IsZero() && x.Began.IsZero() { // the edge is older, or has not reported yet
+			x.LastMessage = was.LastMessage
+		}
 		switch {
 		case x.Ledger != nil:
 			carry(now, was, x)

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/plan"
 )
 
 // Options configure a Tracker.
@@ -186,7 +187,7 @@ func (b *Tracker) Report() fleet.Report {
 func (b *Tracker) report(now time.Time) fleet.Report {
 	r := fleet.Report{Time: now, Hub: b.o.Hub()}
 	links := b.o.Links(now)
-	revoked, replaced := b.devices()
+	invited, replaced := b.devices()
 	b.mu.Lock()
 	b.observe(now, links)
 	b.inheritReplaced(now, replaced)
@@ -199,7 +200,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	b.mu.Unlock()
 	for i := range r.Edges {
 		e := &r.Edges[i]
-		e.Revoked = revoked[idOf(e)]
+		e.Revoked, e.Expect = invited[idOf(e)].revoked, invited[idOf(e)].expect
 		e.Orphaned = !e.Online && b.o.Orphaned != nil && b.o.Orphaned(e)
 		if !e.Online && b.o.Refused != nil {
 			e.Refused = b.o.Refused(e.ID)
@@ -245,22 +246,28 @@ func (b *Tracker) evictIfFull() {
 	delete(b.edges, at)
 }
 
-// devices returns the revocation time of each invited edge (zero if not revoked), and which devices
-// have replaced which. A replaced edge stays listed until its successor has connected, so that a
+// standing is what the registry says about an invited edge.
+type standing struct {
+	revoked time.Time // zero if it is not revoked
+	expect  map[string]plan.Expect
+}
+
+// devices returns the standing of each invited edge, and which devices have replaced which.
+// A replaced edge stays listed until its successor has connected, so that a
 // site never drops out of the list.
-func (b *Tracker) devices() (revoked map[id]time.Time, replaced []replacement) {
+func (b *Tracker) devices() (invited map[id]standing, replaced []replacement) {
 	if b.o.Devices == nil {
 		return nil, nil
 	}
-	revoked = map[id]time.Time{}
+	invited = map[id]standing{}
 	for _, d := range b.o.Devices() {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
-		revoked[next] = d.Revoked
+		invited[next] = standing{d.Revoked, d.Expect}
 		for _, key := range d.Former {
 			replaced = append(replaced, replacement{id{next.account, key}, next})
 		}
 	}
-	return revoked, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := revoked[r.former]; return current })
+	return invited, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := invited[r.former]; return current })
 }
 
 // key returns the key of an edge's record in the bucket. It consists of the edge's name and its

@@ -83,6 +83,8 @@ type Status struct {
 	// Attention lists what an operator must do so that exports reach the hub, the most urgent
 	// first.
 	Attention []Attention `json:"attention,omitempty"`
+	// HubAdvice names each cause that many edges share.
+	HubAdvice []string `json:"hub_advice,omitempty"`
 }
 
 // Attention is an edge that needs an operator's action. A hub lists any of its edges, and an edge
@@ -91,6 +93,7 @@ type Attention struct {
 	Stream string `json:"stream,omitempty"`
 	Edge   string `json:"edge"`
 	Advice string `json:"advice"`
+	Shared bool   `json:"shared,omitempty"` // [Status.HubAdvice] covers it
 }
 
 // Refused describes a failed reload of the configuration. The program keeps its previous

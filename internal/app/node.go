@@ -411,9 +411,10 @@ func (n *Node) Status() admin.Status {
 	}
 	st.NameConflicts = n.Names.Conflicts()
 	if r, ok := n.Fleet(); ok {
+		st.HubAdvice = r.Advice
 		for i := range r.Edges {
 			if e := &r.Edges[i]; e.Act {
-				st.Attention = append(st.Attention, admin.Attention{Edge: e.Name, Advice: e.Advice})
+				st.Attention = append(st.Attention, admin.Attention{Edge: e.Name, Advice: e.Advice, Shared: e.Shared})
 			}
 		}
 		for _, s := range r.Hub.Streams {

@@ -226,7 +226,7 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 	for _, e := range c.Exports {
 		x := transfer.Export{
 			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, Outbox: e.Outbox, OnFull: export.OnFull(e.OnFull),
-			Prefix: e.Prefix, Origin: e.Origin, Priority: e.Priority, Schedule: e.Schedule,
+			Prefix: e.Prefix, Origin: e.Origin, Priority: e.Priority, Schedule: e.Schedule, Expect: e.Expect,
 		}
 		list = append(list, x)
 		if choice, ok := x.BySubject(); ok {

@@ -111,10 +111,13 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 	for _, text := range st.NameConflicts {
 		other("%s", text)
 	}
+	for _, advice := range st.HubAdvice {
+		other("hub: %s", advice)
+	}
 	for _, a := range st.Attention {
 		if a.Stream != "" {
 			other("stream %s: %s", a.Stream, a.Advice)
-		} else {
+		} else if !a.Shared {
 			other("edge %s: %s", a.Edge, a.Advice)
 		}
 	}

@@ -2,7 +2,9 @@ package config
 
 import (
 	"strings"
+	"time"
 
+	"petiole/internal/input"
 	"petiole/internal/plan"
 )
 
@@ -16,6 +18,16 @@ func monthlyKey(to *plan.Volume) key {
 
 func scheduleKey(to *plan.Schedule) key {
 	return key{names: []string{"schedule"}, accepts: `local times such as "22:00-06:00"`, set: parsedKey(to, plan.ParseSchedule)}
+}
+
+func expectKey(to *plan.Expect) key {
+	return key{names: []string{"expect"}, accepts: `a duration such as "1h", or "1h 08:00-20:00"`, set: func(d *decoder, v value, accepts string) {
+		if _, isText := v.raw.(string); isText {
+			parsedKey(to, input.Expect)(d, v, accepts)
+		} else {
+			ownDurationKey(&to.Within, time.Second)(d, v, accepts)
+		}
+	}}
 }
 
 // parsedKey returns a function that parses a value as it is written. The configuration language

@@ -351,6 +351,7 @@ type Export struct {
 	// Priority orders the exports and imports that share the line.
 	Priority plan.Priority
 	Schedule plan.Schedule
+	Expect   plan.Expect
 }
 
 // Edges configures a hub's listener for edges.

@@ -36,6 +36,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 			{names: []string{"origin"}, accepts: "true or false", set: boolKey(&e.Origin)},
 			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&e.Priority)},
 			scheduleKey(&e.Schedule),
+			expectKey(&e.Expect),
 			{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},
 		}) {
 			return

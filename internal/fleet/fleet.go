@@ -16,6 +16,8 @@ type Report struct {
 	Here  string `json:"here,omitempty"`
 	Hub   Hub    `json:"hub"`
 	Edges []Edge `json:"edges"` // sorted so that the edges with the worst health come first
+	// Advice has a sentence for each cause that many edges share. See [Verdict.Shared].
+	Advice []string `json:"advice,omitempty"`
 	// Invitations lists the unused invitations, sorted by name. They do not count as edges.
 	Invitations []Invitation `json:"invitations,omitempty"`
 	// MoreStrangers counts the edges that were refused, have never connected successfully, and are
@@ -115,6 +117,11 @@ type Edge struct {
 	BytesReceived int64 `json:"received_bytes,omitempty"`
 
 	Exports []Export `json:"exports"`
+	// Expect holds the hub's expectations, by the stream that an export fills. The key "" is for the
+	// edge as a whole.
+	Expect map[string]plan.Expect `json:"expect,omitempty"`
+	Zone   int                    `json:"utc_offset_seconds,omitempty"` // of the edge's local time
+
 	Imports []Import `json:"imports,omitempty"`
 	Live    []Live   `json:"live,omitempty"`
 	// EarlierLive holds the part of the counts in Live that the hub made on earlier connections.
@@ -164,6 +171,8 @@ type Export struct {
 	// Retired says that the export is no longer configured. It is listed while its messages
 	// wait, and for a day after a loss.
 	Retired bool `json:"retired,omitempty"`
+
+	Activity
 
 	Waiting      uint64    `json:"waiting_msgs"` // messages that have not reached the hub yet
 	WaitingBytes uint64    `json:"waiting_bytes"`

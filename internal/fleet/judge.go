@@ -32,6 +32,8 @@ type Verdict struct {
 	Advice string `json:"advice,omitempty"`
 	// Act is true if an operator has to follow the advice.
 	Act bool `json:"act,omitempty"`
+	// Shared is true if many edges have the same trouble, and [Report.Advice] describes it.
+	Shared bool `json:"shared,omitempty"`
 	// Rank orders edges by urgency. The lowest rank is the most urgent.
 	Rank int `json:"rank"`
 }
@@ -41,6 +43,12 @@ const (
 	maxClockSkew   = time.Minute     // a larger offset between the clocks of edge and hub needs correcting
 	reconnectGrace = 2 * time.Minute // how long edges get to reconnect after the hub has started or lost a node
 	recentLoss     = 24 * time.Hour  // how long a loss needs an operator's attention
+)
+
+// The beginnings of advice that is about the hub.
+const (
+	hubClockAdvice = "Switch on time synchronisation at the hub: its clock is "
+	hubNodeAdvice  = "Look at node "
 )
 
 // Judge sets the state and advice of each edge in the report, and sorts the edges with the worst
@@ -57,6 +65,7 @@ func (r *Report) Judge() {
 		e := &r.Edges[i]
 		e.Verdict = r.judge(e, site(e.Name) != "" && online[site(e.Name)] != "", off)
 	}
+	r.share()
 	slices.SortStableFunc(r.Edges, func(a, b Edge) int {
 		return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(zeroLast(a.Since), zeroLast(b.Since)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name))
 	})
@@ -128,6 +137,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		return v
 	}
 	switch {
+	case !e.Revoked.IsZero() && e.Refused != "":
+		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Advice: "A revoked device still dials, and the hub refuses it. Switch it off if it is yours."}
 	case !e.Revoked.IsZero():
 		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7}
 	case e.Stranger: // an unknown edge that was refused ranks after the known edges that need help
@@ -140,7 +151,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	case !e.Online && r.Here != "":
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Check the network cable and the router: the hub cannot be reached. Messages are kept here until then."}
 	case !e.Online && e.Orphaned && slices.ContainsFunc(r.Hub.Nodes, func(n Node) bool { return n.Name == e.Node && !n.Well }):
-		advice := fmt.Sprintf("Look at node %s of the hub: it is down or cut off, and the edge has reached no other.", e.Node)
+		advice := fmt.Sprintf(hubNodeAdvice+"%s of the hub: it is down or cut off, and the edge has reached no other.", e.Node)
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: advice}
 	case !e.Online && neighbours:
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Check its power and network cable: its neighbours are in touch."}
@@ -176,11 +187,14 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if p := e.Plan; p != nil && p.Reason != "" && (p.State != plan.Pending || r.Here != "") {
 		return connected(3, "Look at its new plan: %s.", strings.TrimSuffix(p.Reason, "."))
 	}
+	if advice := r.quietAdvice(e); advice != "" {
+		return connected(3, "%s", advice)
+	}
 	if (e.Clock - off).Abs() > maxClockSkew {
 		return connected(3, "Switch on time synchronisation there: its clock is %s.", offset(e.Clock-off))
 	}
 	if off != 0 {
-		return connected(3, "Switch on time synchronisation at the hub: its clock is %s.", offset(-off))
+		return connected(3, hubClockAdvice+"%s.", offset(-off))
 	}
 	if len(behind) > 0 {
 		var left time.Duration

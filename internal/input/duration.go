@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"petiole/internal/plan"
 )
 
 var errDuration = errors.New("accepted: a duration with its unit, such as 30s, 90m, 24h or 7d")
@@ -38,4 +40,22 @@ func (d *DurationFlag) Set(text string) error {
 	v, err := Duration(text)
 	*d = DurationFlag(v)
 	return err
+}
+
+// Expect parses a duration, which hours may follow: "1h", or "1h 08:00-20:00". "none" gives the zero
+// value.
+func Expect(text string) (e plan.Expect, err error) {
+	if text = strings.TrimSpace(text); strings.EqualFold(text, "none") {
+		return e, nil
+	}
+	within, hours, limited := strings.Cut(text, " ")
+	if e.Within, err = Duration(strings.TrimSuffix(within, ",")); err != nil {
+		return e, errors.New(`it does not begin with a duration and its unit; write "1h", "1h 08:00-20:00" or "none"`)
+	}
+	if limited {
+		if e.Hours, err = plan.ParseSchedule(hours); err != nil {
+			return e, err
+		}
+	}
+	return e, e.Validate()
 }

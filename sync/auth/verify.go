@@ -160,6 +160,9 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 	case frame.AuthDevice:
 		if g, err := v.invited(h.EdgeID); err != nil { // a revocation overrides the configured nkeys
 			fe := frame.ErrorOf(err, frame.CodeAuth)
+			if fe.Revoked { // the hub lists a revoked device that still dials
+				return id, fe, fe.Text
+			}
 			return nil, fe, fe.Text
 		} else if g != nil {
 			id.applyGrant(g)

@@ -140,6 +140,8 @@ type View struct {
 	// the exporter reads.
 	Queued     uint64
 	LastStream string // name of the export's most recent stream
+	// LastMessage and Began are as in [fleet.Activity].
+	LastMessage, Began time.Time
 
 	backlogs []backlog
 }
@@ -185,6 +187,7 @@ func (x *Ledger) View() View {
 func (x *Ledger) view() View {
 	r := x.record
 	v := View{Spec: r.Spec, Retired: r.retired, Unreported: r.Unreported != 0}
+	v.LastMessage, v.Began = r.Latest.times()
 	if x.first {
 		v.Counts, v.Key, v.Epoch = r.Rest, r.key(), r.Epoch
 	}

@@ -112,6 +112,7 @@ func (ls *Ledgers) Update(now time.Time) {
 				ls.compare(r, l, false, now)
 			}
 		}
+		r.noteLatest(now)
 		r.report(ls.log)
 	}
 }

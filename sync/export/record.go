@@ -21,6 +21,7 @@ type record struct {
 	Epoch   uint32          `json:"epoch"`         // see [fleet.Export]
 	Rest    fleet.Ledger    `json:"rest,omitzero"` // refused publishes, and the summed counts of old streams that were dropped from Streams
 	Streams []*streamLedger `json:"lives"`         // the counts for each stream that the export has used, oldest first
+	Latest  latest          `json:"latest,omitzero"`
 	// Closed says that the edge wrote the record during a clean shutdown.
 	Closed bool `json:"closed,omitempty"`
 	// Unreported has a bit for each [fleet.Cause] by which the export has lost messages since the edge
@@ -73,7 +74,7 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Latest: r.Latest, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -82,7 +83,7 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Closed == o.Closed && r.Unreported == o.Unreported &&
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Latest == o.Latest && r.Closed == o.Closed && r.Unreported == o.Unreported &&
 		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
 		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
 	})

@@ -427,6 +427,8 @@ type Error struct {
 	Offer      uint32 // the offer that failed; 0: the connection
 	RetryAfter uint32 // minimum seconds before a retry; 0: the usual back-off
 	Text       string
+	// Revoked says that Text addresses the owner of a revoked device. It is not sent.
+	Revoked bool
 }
 
 func (e *Error) Error() string {

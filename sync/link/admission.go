@@ -208,7 +208,7 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	h.mu.Unlock()
 	if refusal != nil {
 		h.refuse("", "full "+refusal.Text, "edge refused, too many are connected", "edge", c.id.EdgeID, "addr", c.id.Addr, "reason", refusal.Text)
-		c.recordRefusal(c.id, refusal.Text, false)
+		c.recordRefusal(c.id, refusal.Text, false, 0)
 	}
 	return older, refusal
 }
@@ -287,9 +287,10 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	}
 	id, refusal, why := h.verifier.Verify(hello, secret, addr)
 	if refusal != nil {
+		why = hubReason(refusal, why)
 		h.refuse(host, "auth "+why, "edge refused", "addr", addr, "edge", display.Printable(hello.EdgeID), "name", display.Printable(hello.Name), "reason", why)
 		if id != nil {
-			c.recordRefusal(id, why, hello.Auth != frame.AuthDevice)
+			c.recordRefusal(id, why, hello.Auth != frame.AuthDevice, revokedWait(refusal))
 		}
 		return ctl, nil, refusal
 	}
@@ -331,8 +332,9 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 	if c.Context().Err() != nil { // the edge disconnected before the decision; this is no refusal
 		return limits, fe
 	}
-	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", err.Error())
-	c.recordRefusal(c.id, err.Error(), badLogin)
+	reason := hubReason(fe, err.Error())
+	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", reason)
+	c.recordRefusal(c.id, reason, badLogin, revokedWait(fe))
 	return limits, fe
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/sync/auth"
+	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 	"petiole/sync/internal/loglimit"
 )
@@ -48,13 +49,30 @@ func (h *Hub) refuse(peer, kind, what string, args ...any) {
 type refusedEdge struct {
 	edge fleet.Edge // edge.Seen is the time of the edge's first refused attempt
 	last time.Time
+	wait time.Duration // see revokedWait
 }
 
-func (t *refusedEdge) current() bool { return time.Since(t.last) < refusalTTL }
+func (t *refusedEdge) current() bool { return time.Since(t.last) < refusalTTL+t.wait+t.wait/2 }
+
+// hubReason words a refusal for the hub's operator.
+func hubReason(fe *frame.Error, why string) string {
+	if fe.Revoked {
+		return "a revoked device still dials"
+	}
+	return why
+}
+
+// revokedWait returns how long a revoked device waits before it dials again, and 0 for other refusals.
+func revokedWait(fe *frame.Error) time.Duration {
+	if !fe.Revoked {
+		return 0
+	}
+	return time.Duration(fe.RetryAfter) * time.Second
+}
 
 // recordRefusal records why an edge with a verified device key is refused. badLogin says that its
 // credentials are the reason.
-func (c *edgeConn) recordRefusal(id *auth.Identity, why string, badLogin bool) {
+func (c *edgeConn) recordRefusal(id *auth.Identity, why string, badLogin bool, wait time.Duration) {
 	h, now := c.h, time.Now()
 	e := fleet.Edge{
 		Name: display.Printable(id.Name), ID: id.EdgeID, Account: id.Account, Version: display.Printable(c.hello.Software), Address: id.Addr,
@@ -67,7 +85,7 @@ func (c *edgeConn) recordRefusal(id *auth.Identity, why string, badLogin bool) {
 	} else if h.refusedEdges == nil || len(h.refusedEdges) >= maxRefusedPeers {
 		h.refusedEdges = map[string]refusedEdge{}
 	}
-	h.refusedEdges[e.ID] = refusedEdge{e, now}
+	h.refusedEdges[e.ID] = refusedEdge{e, now, wait}
 }
 
 // refusalTTL is how long an edge counts as refused after its last attempt.

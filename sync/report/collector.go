@@ -27,7 +27,8 @@ type Collector struct {
 	mqtt    *fleet.MQTTLoss
 	exports []*document // by export number minus 1; nil: not reported
 	clock   time.Time   // the edge's clock in its last report
-	at      time.Time   // when that report arrived
+	zone    int
+	at      time.Time // when that report arrived
 }
 
 // Attach registers the collector with a session.
@@ -58,6 +59,7 @@ func (t *Collector) onReport(rest []byte) error {
 		if r.Disk != nil {
 			r.Disk.Limit = display.Printable(r.Disk.Limit)
 		}
+		t.zone = r.Zone % (24 * 60 * 60)
 		t.disk, t.errors, t.clock, t.at = r.Disk, r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
 		t.live, t.imports, t.budget = acceptLive(r.Live), acceptImports(r.Imports), acceptBudget(r.Budget)
 		t.mqtt = r.MQTTLoss
@@ -101,6 +103,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.Clock, e.Budget = t.ahead(now, e.RTT), t.budget
+	e.Zone = t.zone
 	if t.disk != nil {
 		e.Disk = *t.disk
 	}
@@ -123,6 +126,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		}
 		x := *r.Status
 		x.Oldest = here(x.Oldest)
+		x.Activity.Accept(e.Clock, now)
 		if x.Ledger != nil {
 			l := *x.Ledger
 			l.Shift(-e.Clock.Round(time.Minute)) // round the clock offset, so that jitter does not change the time of a loss from one call to the next

@@ -154,6 +154,7 @@ func (o *Observer) updateGauges(now time.Time, step time.Duration) (moved bool) 
 func (o *Observer) state(now time.Time) []*document {
 	exports, disk := o.opts.Sender.Status(now), o.disk()
 	list := []*document{{Disk: &disk, Clock: now, Errors: Errors(o.opts.LinkError(), exports)}}
+	_, list[0].Zone = now.Zone()
 	if o.opts.Live != nil {
 		list[0].Live = troubled(o.opts.Live())
 	}
@@ -209,6 +210,7 @@ func Export(s *transfer.ExportStatus, now time.Time) fleet.Export { return descr
 // describe converts an export's status to the fleet view. g may be nil.
 func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	x := fleet.Export{Stream: s.Stream, Subjects: s.Subjects, To: s.To, WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired, Paused: s.Paused}
+	x.Activity = s.Activity
 	x.SetLedger(s.Ledger)
 	if v := s.View(); v != nil {
 		x.Key, x.Epoch, x.Provisional = v.Key, v.Epoch, v.Provisional

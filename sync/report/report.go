@@ -28,6 +28,7 @@ type document struct {
 
 	Disk   *fleet.Disk   `json:"disk,omitempty"`
 	Clock  time.Time     `json:"clock,omitzero"` // the edge's wall clock
+	Zone   int           `json:"zone,omitempty"` // its offset from UTC, in seconds
 	Errors []fleet.Error `json:"errors,omitempty"`
 	Live   []fleet.Live  `json:"live,omitempty"` // the live subjects that are off or have dropped messages
 

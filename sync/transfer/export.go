@@ -29,6 +29,7 @@ type Export struct {
 	Origin   bool
 	Priority plan.Priority
 	Schedule plan.Schedule
+	Expect   plan.Expect // only reported
 }
 
 // String returns the export's configured subjects or stream.

@@ -31,6 +31,7 @@ type intake struct {
 	failed  *frame.Error
 	denied  *frame.Error // ends the export once no batch is pending; see withdraw
 	meter   replay.Meter
+	fresh   time.Time                    // when a message last arrived that is newer than the offer; it saves the edge a report
 	lost    [frame.GapDamaged + 1]uint64 // number of sequences that the edge reported as missing and that are not logged yet, by reason
 	lostLog time.Time
 
@@ -278,6 +279,9 @@ func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 			}
 		}
 		in.meter.Add(time.Now(), uint64(len(p.batch.Msgs)), uint64(bytes))
+		if n := len(p.batch.Msgs); n > 0 && p.batch.Msgs[n-1].Seq > in.o.Last {
+			in.fresh = time.Now().Truncate(time.Second).UTC()
+		}
 	}
 	in.mu.Unlock()
 	p.release()

@@ -81,6 +81,7 @@ func retired(v *export.View, now time.Time) ExportStatus {
 // setLedger sets s.Ledger, and the summary fields that predate it.
 func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	s.Ledger, s.view = v.Counts, v
+	s.LastMessage, s.Began = v.LastMessage, v.Began
 	s.LagMsgs, s.DroppedMsgs = v.Counts.Waiting, v.Counts.Lost[fleet.Dropped].Msgs+v.Counts.Lost[fleet.Deleted].Msgs
 	if s.LagMsgs == 0 {
 		s.Paused = ""

@@ -51,6 +51,7 @@ type ExportStatus struct {
 	Advice string `json:"advice,omitempty"`
 	// Ledger has the counts since the export began. LagMsgs and DroppedMsgs summarize it.
 	Ledger fleet.Ledger `json:"ledger"`
+	fleet.Activity
 	// Retired is as in [fleet.Export].
 	Retired bool `json:"retired,omitempty"`
 
@@ -79,6 +80,7 @@ func (x *exporter) status(now time.Time) ExportStatus {
 	if x.win != nil {
 		st.InFlight, _ = x.win.InFlight()
 	}
+	st.Expect = x.conf.Expect
 	st.MsgRate, st.ByteRate = x.meter.Rate(now)
 	x.mu.Unlock()
 	if src == nil {
@@ -186,6 +188,9 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 	}
 	if x.Ledger == nil { // an older edge does not count the messages that the hub has rejected, so add them here
 		x.Lost, x.Rejected = x.Lost+in.rejected, x.Rejected+in.rejected
+	}
+	if in.fresh.After(x.LastMessage) {
+		x.LastMessage = in.fresh
 	}
 	x.Leaves, _ = in.meter.Rate(now)
 	if x.Waiting == 0 {

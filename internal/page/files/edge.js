@@ -36,6 +36,7 @@ function exported(e, online) {
   return html('li', pair(`${e.subjects?.join(', ') || e.stream} to ${e.to}${e.retired ? ' (no longer exported)' : ''}`, state),
     html('div.soft', pair(reach, pace(e, online))),
     ledger ? html('div.soft', `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached the hub`) : '',
+    e.last_message ? html('div.soft', `Last message: ${when(Date.parse(e.last_message))}`) : e.began ? html('div', 'It has never had a message') : '',
     paused(e), e.error ? html('div', ...prose(e.error)) : '', ...losses(e));
 }
 

@@ -1,7 +1,7 @@
 // The server itself: a hub with its nodes and streams, or a server without a link.
-import { fleet, now } from './data.js';
+import { edges, fleet, now } from './data.js';
 import { $, announce, html, prose, set, sign } from './draw.js';
-import { number, size, span, when } from './words.js';
+import { number, plural, size, span, when } from './words.js';
 
 function table(title, heads, lines) {
   const line = (tag, [name, ...values]) => html('tr', set(html('th', name), { scope: tag === 'th' ? 'col' : 'row' }), ...values.map(value => html(tag + '.number', value)));
@@ -16,9 +16,13 @@ export function announceNodes(...rest) {
   announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
 }
 
-// drawIll lists the nodes in trouble below the verdict of any view.
+const dialing = () => [...edges.values()].filter(edge => edge.state === 'revoked' && edge.refused).length;
+
+// drawIll lists the nodes in trouble, and the causes that many edges share, below the verdict of any view.
 export function drawIll() {
-  $('ill').replaceChildren(...illNodes().map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')));
+  $('ill').replaceChildren(...illNodes().map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
+    ...(fleet.advice || []).map(text => html('li', html('strong.act', 'The hub'), ': ', ...prose(text))),
+    dialing() ? html('li', `${plural(dialing(), 'revoked device')} still ${dialing() === 1 ? 'dials' : 'dial'}.`) : '');
   $('ill').hidden = !$('ill').children.length;
 }
 

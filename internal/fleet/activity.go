@@ -1,0 +1,84 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"petiole/internal/plan"
+)
+
+// Activity says when an export last got a message. An edge of an older version reports none of it.
+type Activity struct {
+	LastMessage time.Time   `json:"last_message,omitzero"`
+	Began       time.Time   `json:"began,omitzero"`  // when the export began; set only if it has never had a message
+	Expect      plan.Expect `json:"expect,omitzero"` // from the edge's own configuration
+}
+
+// Accept converts the activity that an edge has reported to the hub's clock, and drops impossible
+// values. ahead is how far the edge's clock is ahead.
+func (a *Activity) Accept(ahead time.Duration, now time.Time) {
+	for _, t := range []*time.Time{&a.LastMessage, &a.Began} {
+		switch here := t.Add(-ahead.Round(time.Minute)); { // round, so that jitter does not change the time
+		case t.IsZero():
+		case here.Year() < 1970, here.After(now.Add(time.Minute)):
+			*t = time.Time{}
+		default:
+			*t = here
+		}
+	}
+	if a.Expect.Validate() != nil {
+		a.Expect = plan.Expect{}
+	}
+}
+
+// LastText returns "5 min ago", "never", or "-" if the time is unknown.
+func (a *Activity) LastText(now time.Time) string {
+	switch {
+	case !a.LastMessage.IsZero():
+		return Span(now.Sub(a.LastMessage)) + " ago"
+	case !a.Began.IsZero():
+		return "never"
+	}
+	return "-"
+}
+
+// quietAdvice returns the advice for a linked edge that has had no message for longer than expected,
+// or "".
+func (r *Report) quietAdvice(e *Edge) string {
+	now := r.Time.Local()
+	if r.Here == "" {
+		now = r.Time.In(time.FixedZone("", e.Zone))
+	}
+	advice := func(what string, since time.Time, expect plan.Expect) string {
+		return fmt.Sprintf("Check the applications there, and their subjects: %s had no message for %s, and expects one within %v.", what, Span(now.Sub(since)), expect)
+	}
+	var newest time.Time
+	latest := map[string]time.Time{} // by target stream, because several local streams may fill one
+	for i := range e.Exports {
+		x := &e.Exports[i]
+		since := cmp.Or(x.LastMessage, x.Began, e.Connected)
+		if x.Paused != "" && x.Waiting > 0 && r.Here == "" { // a paused export sends no reports
+			since = now
+		}
+		if !x.Retired && since.After(latest[x.To]) {
+			latest[x.To] = since
+		}
+		if !x.Retired && since.After(newest) {
+			newest = since
+		}
+	}
+	for i := range e.Exports {
+		x := &e.Exports[i]
+		for _, expect := range []plan.Expect{x.Expect, e.Expect[x.To]} {
+			if !x.Retired && expect.Missed(latest[x.To], now) {
+				return advice("the export to "+x.To+" has", latest[x.To], expect)
+			}
+		}
+	}
+	newest = cmp.Or(newest, e.Connected)
+	if e.Expect[""].Missed(newest, now) {
+		return advice("it has", newest, e.Expect[""])
+	}
+	return ""
+}

@@ -1,0 +1,72 @@
+package fleet
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/plan"
+)
+
+func TestExpect(t *testing.T) {
+	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+	hour := plan.Expect{Within: time.Hour}
+	during := func(hours plan.Schedule) plan.Expect { return plan.Expect{Within: time.Hour, Hours: hours} }
+	old, fresh := Activity{LastMessage: noon.Add(-20 * time.Hour)}, Activity{LastMessage: noon.Add(-time.Minute)}
+	for name, c := range map[string]struct {
+		sales  Activity
+		to     string
+		expect plan.Expect
+		zone   int
+		want   State
+	}{
+		"no expectation":      {sales: old, want: InStep},
+		"fresh":               {fresh, "SALES", hour, 0, InStep},
+		"quiet":               {old, "SALES", hour, 0, Check},
+		"never":               {Activity{Began: old.LastMessage}, "SALES", hour, 0, Check},
+		"just begun":          {Activity{Began: fresh.LastMessage}, "SALES", hour, 0, InStep},
+		"an older edge":       {Activity{}, "SALES", hour, 0, Check},
+		"from its file":       {sales: Activity{LastMessage: old.LastMessage, Expect: hour}, want: Check},
+		"another export runs": {old, "", hour, 0, InStep},
+		"open":                {old, "SALES", during("08:00-20:00"), 0, Check},
+		"just opened":         {old, "SALES", during("11:30-20:00"), 0, InStep},
+		"closed there":        {old, "SALES", during("08:00-20:00"), 9 * 3600, InStep},
+		"at night":            {old, "SALES", during("22:00-06:00"), -11 * 3600, Check},
+	} {
+		r := Report{Time: noon, Edges: []Edge{{
+			Online: true, Connected: noon.Add(-2 * time.Hour), Zone: c.zone, Expect: map[string]plan.Expect{c.to: c.expect},
+			Exports: []Export{{To: "SALES", Activity: c.sales}, {To: "LOGS", Activity: fresh}},
+		}}}
+		r.Judge()
+		if e := r.Edges[0]; e.State != c.want || e.Act != (c.want == Check) {
+			t.Errorf("%s: %+v, want %s", name, e.Verdict, c.want)
+		}
+	}
+}
+
+func TestSharedCauses(t *testing.T) {
+	now := time.Now()
+	for name, c := range map[string]struct {
+		edge func(i int) Edge
+		want string
+	}{
+		"silent together":  {func(int) Edge { return Edge{Seen: now.Add(-time.Hour)} }, "5 edges fell silent together"},
+		"silent in turn":   {func(i int) Edge { return Edge{Seen: now.Add(-time.Duration(i) * time.Hour)} }, ""},
+		"others are there": {func(i int) Edge { return Edge{Seen: now, Online: i < 2} }, ""},
+		"one site":         {func(i int) Edge { return Edge{Name: fmt.Sprint("York / ", i), Seen: now} }, ""},
+		"one stream":       {func(int) Edge { return Edge{Online: true, Exports: []Export{{To: "S", Error: "it is full"}}} }, "stream S, and the exports to it: it is full. This affects 5"},
+		"own errors":       {func(i int) Edge { return Edge{Online: true, Exports: []Export{{To: "S", Error: fmt.Sprint(i)}}} }, ""},
+		"the clock":        {func(int) Edge { return Edge{Online: true, Clock: time.Hour} }, "at the hub: its clock is 1 h slow"},
+	} {
+		r := Report{Time: now}
+		for i := range 5 {
+			r.Edges = append(r.Edges, c.edge(i))
+		}
+		r.Judge()
+		r.Judge() // a report is judged again on its way
+		if len(r.Advice) != min(len(c.want), 1) || !strings.Contains(fmt.Sprint(r.Advice), c.want) || r.Edges[0].Shared != (c.want != "") {
+			t.Errorf("%s: %q, %+v", name, r.Advice, r.Edges[0].Verdict)
+		}
+	}
+}
