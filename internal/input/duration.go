@@ -9,7 +9,7 @@ import (
 	"petiole/internal/plan"
 )
 
-var errDuration = errors.New("accepted: a duration with its unit, such as 30s, 90m, 24h or 7d")
+var errDuration = errors.New("accepted: a duration such as 90m, 24h or 7d")
 
 // Duration parses a duration such as "90m", or whole days such as "7d".
 func Duration(text string) (time.Duration, error) {

@@ -123,8 +123,11 @@ func plainText(file []byte) (string, error) {
 			return "", fmt.Errorf("line %d: the text is not UTF-8: save the file as CSV UTF-8", i+1)
 		}
 	}
-	return text, nil
+	return codeFence.ReplaceAllString(text, ""), nil
 }
+
+// codeFence matches the lines around a list that was copied from Markdown.
+var codeFence = regexp.MustCompile("(?m)^```\\w*$")
 
 // table splits a text into rows and cells. It uses the separator that Excel's "sep=" line names, if
 // there is one. Otherwise it chooses a separator that splits the header row into several columns,

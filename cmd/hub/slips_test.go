@@ -1,0 +1,73 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"petiole/internal/config"
+	"petiole/internal/invite"
+	"petiole/internal/plan"
+)
+
+// A value means the same in a flag and in a file, and gets the same advice.
+func TestFlagsAndFilesAgree(t *testing.T) {
+	describe := func(exports []config.Export, live []plan.Live) string { return fmt.Sprint(exports, live) }
+	for _, c := range []struct {
+		subjects, prefix, keep, advice string
+		valid                          bool
+	}{
+		{"pos.>", "a", "7d", "", true},
+		{"pos.>,stock.*", "a.b", "90m", "", true},
+		{"pos.>, stock.>", "a", "7d", "", true},
+		{"pos.#", "a", "7d", `write "pos.>"`, true},
+		{"pos>", "a", "7d", `write "pos.>"`, true},
+		{"'pos.>'", "a", "7d", `write "pos.>"`, true},
+		{"pos.>", "a/b", "7d", `write "a.b"`, true},
+		{"pos..a", "a", "7d", "", false},
+		{"pos.>", "a.*", "7d", "", false},
+		{"pos.>", "a b", "7d", "", false},
+		{"pos.>", "a", "7", "", false},
+		{"pos.>", "a", "0d", "", false},
+	} {
+		var flags rightsFlags
+		var flagAdvice strings.Builder
+		cmd := &cobra.Command{}
+		cmd.SetErr(&flagAdvice)
+		flags.define(cmd)
+		if err := cmd.ParseFlags([]string{"--export", c.subjects + "=S", "--up", c.subjects, "--prefix", c.prefix, "--keep", c.keep}); err != nil {
+			t.Fatal(err)
+		}
+		flags.warn(cmd)
+		rights, flagErr := flags.invitation()
+		if flagErr == nil {
+			flagErr = checkRights(&rights)
+		}
+
+		path := filepath.Join(t.TempDir(), "edge.conf")
+		text := fmt.Sprintf("exports: [{ subjects: %s, to: S, prefix: %q, keep: %q }], live: [{ up: %[1]s, prefix: %[2]q }]", invite.Literal(c.subjects), c.prefix, c.keep)
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		file, fileErr := config.Load(path, config.Edge)
+		if (flagErr == nil) != c.valid || (fileErr == nil) != c.valid {
+			t.Errorf("%+v: the flags give %v, the file %v", c, flagErr, fileErr)
+		}
+		if flagErr != nil || fileErr != nil {
+			continue
+		}
+		exports, _ := config.ParseExports(rights.Exports) // checkRights has accepted them
+		if a, b := describe(exports, rights.Live), describe(file.Exports, file.Link.Live); a != b {
+			t.Errorf("%+v: the flags mean %s, the file %s", c, a, b)
+		}
+		for _, advice := range []string{flagAdvice.String(), (&config.Error{Problems: file.Warnings}).Error()} {
+			if !strings.Contains(advice, c.advice) || c.advice == "" && advice != "" {
+				t.Errorf("%+v: the advice is %q", c, advice)
+			}
+		}
+	}
+}
