@@ -166,8 +166,7 @@ const (
 func (s *LeafSubscription) refusal(p *Publisher) string {
 	l := s.leaf
 	if r := p.first().leaves; r != nil && r.from != nil && !r.echo {
-		// A nats-server has not seen the message in the form that an import has given it.
-		if (r.from == l || l.sameCluster(r.from)) && (p.outer == nil || l.o.Node == nil) {
+		if s.returnsTo(r.from, p) {
 			return refusedReturn
 		}
 		if r.from.o.Uplink && l.o.Uplink {

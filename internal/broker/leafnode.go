@@ -20,6 +20,8 @@ type LeafNode struct {
 	// Cluster is the other end's cluster, or "". Leaves of one cluster get neither each other's
 	// messages nor each other's interest, because their own routes carry those.
 	Cluster string
+	// ServerID identifies the other end.
+	ServerID string
 	// Spoke is set if the other end is this server's hub. Hubs do not learn each other's interest.
 	Spoke bool
 	// Isolated keeps the interest of all other leaves from this one.
@@ -42,6 +44,18 @@ func (a *Account) Leafnodes() int { return int(a.leafnodes.Load()) }
 func (l *Leaf) sameCluster(other *Leaf) bool {
 	a, b := l.o.Node, other.o.Node
 	return a != nil && b != nil && a.Cluster != "" && a.Cluster == b.Cluster
+}
+
+// returnsTo reports whether s would take the current message of p back to the leaf that it came from.
+func (s *LeafSubscription) returnsTo(from *Leaf, p *Publisher) bool {
+	l := s.leaf
+	if p.outer == nil || l.o.Node == nil || from.o.Node == nil {
+		return l == from || l.sameCluster(from)
+	}
+	// The message has crossed an import. A leaf node gets it in that form. A hub does not, because it
+	// usually has the same import. The exception is a queue group that the hub has left to this server.
+	a, b := l.o.Node, from.o.Node
+	return a.Spoke && b.Spoke && (l.sameCluster(from) || a.ServerID == b.ServerID) && (s.queue == "" || p.src.via != viaStreamImport)
 }
 
 // learns reports whether the leaf node l is told of a subscription to subj. by is the leaf that has

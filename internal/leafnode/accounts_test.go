@@ -70,6 +70,18 @@ func TestImportedStream(t *testing.T) {
 	})
 }
 
+// A hub usually has the same imports, so it would get each message twice.
+func TestImportsDoNotReturnToTheHub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newAccountHub(t)
+		const hub = `,"server_id":"centre","is_hub":true,"pass":"p","user":`
+		source, sink := a.join("centre", hub+`"A"`), a.join("centre", hub+`"B"`)
+		sink.say("LS+ events", "LS+ events q 1")
+		source.say("LMSG events 1", "a", "LMSG events | q 1", "b")
+		same(t, sink.messages(), "[LMSG events | q 1 b]")
+	})
+}
+
 func TestDropsAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b := newAccountHub(t)
