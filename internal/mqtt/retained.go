@@ -49,7 +49,9 @@ func (s *Server) retain(m *broker.Msg) {
 // ends or send does not want more, and returns only the error of send.
 func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send func([]session.RetainedMessage) (more bool, _ error)) error {
 	store := c.srv.retained.Load()
-	hidden := func(m session.RetainedMessage) bool { return topic.Hidden(sub.filter.Subject, m.Subject) }
+	hidden := func(m session.RetainedMessage) bool { // older versions retained replies over a link
+		return topic.Hidden(sub.filter.Subject, m.Subject) || guard.MadeByLink(m.Subject)
+	}
 	for q := (&session.RetainedQuery{Subjects: sub.filter.Subjects(), After: after, Max: n}); store != nil && q != nil && !sub.ended.Load(); {
 		page, err := (*store).ReadRetained(c.acc.Name(), *q)
 		if err != nil {
