@@ -13,6 +13,7 @@ import (
 
 var (
 	edgeFlag   = flag.String("edge", "", "edge binary (default: built from this repository)")
+	hubFlag    = flag.String("hub", "", "hub binary (default: built from this repository)")
 	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from this module's go.mod)")
 	seedsFlag  = flag.Int("seeds", 25, "seeds that TestSeeds tries")
 )
@@ -66,6 +67,13 @@ func TestCompare(t *testing.T) {
 			if !meant && len(p.passed) > 0 {
 				t.Errorf("%s shows what is meant: %v", path, p.passed)
 			}
+		}
+	})
+	t.Run("pairs", func(t *testing.T) {
+		t.Parallel()
+		o := &options{search: search{servers: servers, work: t.TempDir(), report: t.Output()}, hub: *hubFlag, files: []string{"testdata/pairs/accounts.txt"}}
+		if err := runPairs(t.Context(), o); err != nil {
+			t.Error(err)
 		}
 	})
 	t.Run("seeds", func(t *testing.T) {

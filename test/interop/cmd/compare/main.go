@@ -6,6 +6,7 @@
 //	go run ./cmd/compare -theme batch+restart  # one theme
 //	go run ./cmd/compare -seed 17 -count 1     # one seed
 //	go run ./cmd/compare -v FILE               # a case, with all answers
+//	go run ./cmd/compare -pair -for 1h         # a leaf and its hub, with Petiole at either end
 //
 // The exit status is 2 if there is a difference that is not in the table in meant.go.
 package main
@@ -21,12 +22,16 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"petiole/test/faults/rig"
 )
 
 type options struct {
 	search
 	dir     string
 	verbose bool
+	pair    bool
+	hub     string
 	files   []string
 }
 
@@ -56,6 +61,8 @@ func parse(args []string) (*options, error) {
 	fs.StringVar(&o.theme, "theme", "", "what seeds are about: traits joined by + (default: any of "+strings.Join(themes, ", ")+")")
 	fs.StringVar(&o.servers.Edge, "edge", "", "edge binary (default: built from this repository)")
 	fs.StringVar(&o.servers.NatsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
+	fs.BoolVar(&o.pair, "pair", false, "compare a leaf and its hub, with Petiole at either end, with a pair of nats-servers")
+	fs.StringVar(&o.hub, "hub", "", "with -pair: hub binary (default: built from this repository)")
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory for the stores")
 	fs.BoolVar(&o.verbose, "v", false, "with files: print steps and answers")
 	if err := fs.Parse(args); err != nil {
@@ -85,6 +92,9 @@ func mainErr(ctx context.Context, args []string) error {
 		return err
 	}
 	o.work = work
+	if o.pair {
+		return runPairs(ctx, o)
+	}
 	if len(o.files) > 0 {
 		return runFiles(o)
 	}
@@ -112,6 +122,9 @@ func runFiles(o *options) error {
 		if err != nil {
 			return err
 		}
+		if slices.ContainsFunc(steps, func(s step) bool { return verbs[s.verb] == nil }) {
+			return fmt.Errorf("%s is a case for a pair: add -pair", path)
+		}
 		d, err := p.run(steps)
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
@@ -122,4 +135,28 @@ func runFiles(o *options) error {
 		}
 	}
 	return differ
+}
+
+// runPairs runs the cases, or else the seeds, on pairs of a leaf and its hub.
+func runPairs(ctx context.Context, o *options) error {
+	own := rig.Programs{Edge: o.servers.Edge, Hub: o.hub}
+	if err := own.Missing(ctx, o.work, true); err != nil {
+		return err
+	}
+	s := &siteSearch{edge: own.Edge, hub: own.Hub, natsServer: o.servers.NatsServer, work: o.work, report: o.report, trace: o.verbose}
+	var found int
+	var err error
+	if len(o.files) == 0 {
+		found, err = s.run(ctx, &o.search)
+	}
+	for _, path := range o.files {
+		differs, failed := s.runFile(path)
+		if err = errors.Join(err, failed); differs {
+			found++
+		}
+	}
+	if err == nil && found > 0 {
+		err = fmt.Errorf("%d times %w", found, errDifferent)
+	}
+	return err
 }

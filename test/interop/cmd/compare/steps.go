@@ -56,7 +56,7 @@ func parseCase(path string, r io.Reader) ([]step, error) {
 		}
 		verb, args, _ := strings.Cut(line, " ")
 		s := step{verb: verb, args: object{}}
-		if verbs[verb] == nil {
+		if verbs[verb] == nil && siteVerbs[verb] == nil {
 			return nil, fmt.Errorf("%s:%d: unknown verb %q", path, n, verb)
 		}
 		if args != "" {
