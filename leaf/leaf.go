@@ -85,6 +85,7 @@ type Live struct {
 	Broadcast string // like Down, but without a prefix, and queue groups get a copy at every edge
 	Prefix    string // is put before the subject at the hub
 	Priority  string // "high", "normal" or "low"; empty: normal
+	NoRetain  bool   // retained MQTT messages cross only to subscribers, like other messages
 }
 
 // Import names a stream of the hub that the leaf keeps a copy of. The hub has to permit it.
@@ -197,7 +198,7 @@ func addEntries(to *plan.Local, cfg *Config) error {
 		if err != nil {
 			return err
 		}
-		to.Live = append(to.Live, plan.Live{Up: l.Up, Down: l.Down, Broadcast: l.Broadcast, Prefix: l.Prefix, Priority: priority})
+		to.Live = append(to.Live, plan.Live{Up: l.Up, Down: l.Down, Broadcast: l.Broadcast, Prefix: l.Prefix, Priority: priority, NoRetain: l.NoRetain})
 	}
 	for _, i := range cfg.Imports {
 		priority, schedule, err := parseTiming(i.Priority, i.Schedule)

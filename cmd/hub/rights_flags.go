@@ -25,6 +25,7 @@ type rightsFlags struct {
 	monthly, maxBytes              parsedFlag[plan.Volume]
 	prefix, keep, onFull           string
 	origin, outbox, manage, hubAPI bool
+	noRetain                       bool
 }
 
 func (r *rightsFlags) define(c *cobra.Command) {
@@ -35,6 +36,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.Var((*listFlag)(&r.up), "up", "`subjects` whose messages go from the edge to the hub as they are published")
 	fl.Var((*listFlag)(&r.down), "down", "`subjects` whose messages go from the hub to the edge as they are published")
 	fl.Var((*listFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
+	fl.BoolVar(&r.noRetain, "no-retain", false, "do not keep the retained MQTT messages of this command's live subjects current at the other end")
 	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
 	r.maxBytes.define(c, "max-bytes", plan.ParseSize, "`size` at which each of this command's imports stops growing at the edge, such as 100MB; or none")
 	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
@@ -69,6 +71,9 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 	}
 	if r.maxBytes.value != nil && len(r.imports) == 0 {
 		return out, usage("--max-bytes applies to imports: name those with --import")
+	}
+	if r.noRetain && len(r.up)+len(r.down)+len(r.broadcast) == 0 {
+		return out, usage("--no-retain applies to live subjects: name those with --up, --down or --broadcast")
 	}
 	out.Exports = r.exports
 	for _, s := range r.up {
@@ -115,6 +120,9 @@ func (r *rightsFlags) invitation() (devices.Rights, error) {
 		out.Imports[k].MaxBytes = r.maxBytes.orZero()
 	}
 	setPrefix(out.Live, r.prefix)
+	for k := range out.Live {
+		out.Live[k].NoRetain = r.noRetain
+	}
 	out.SetPriority(r.priority.orZero())
 	out.SetSchedule(r.schedule.orZero())
 	return out, err

@@ -70,6 +70,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			e.Manage, e.HubAPI = ifGiven(cmd, "manage", &flags.manage), ifGiven(cmd, "hub-api", &flags.hubAPI)
 			e.Prefix, e.Keep, e.OnFull = ifGiven(cmd, "prefix", &flags.prefix), ifGiven(cmd, "keep", &flags.keep), ifGiven(cmd, "on-full", &flags.onFull)
 			e.Origin, e.Outbox = ifGiven(cmd, "origin", &flags.origin), ifGiven(cmd, "outbox", &flags.outbox)
+			e.NoRetain = ifGiven(cmd, "no-retain", &flags.noRetain)
 			e.Priority, e.Schedule, e.Rate, e.Monthly = flags.priority.value, flags.schedule.value, flags.rate.value, flags.monthly.value
 			e.MaxBytes = flags.maxBytes.value
 			switch {

@@ -30,6 +30,8 @@ type Edit struct {
 
 	// Priority applies to the exports, imports and live subjects in Entries.
 	Priority *plan.Priority `json:"priority,omitempty"`
+	// NoRetain applies to the live subjects in Entries.
+	NoRetain *bool `json:"no_retain,omitempty"`
 	// Schedule applies to the exports and imports in Entries.
 	Schedule *plan.Schedule `json:"schedule,omitempty"`
 	// MaxBytes applies to the imports in Entries.
@@ -146,9 +148,10 @@ func (e *Edit) add(r, given *Rights) {
 	override(&r.Budget.Monthly, e.Monthly)
 	for _, l := range given.Live {
 		if k := slices.IndexFunc(r.Live, l.Conflicts); k >= 0 {
-			l.Priority = r.Live[k].Priority
+			l.Priority, l.NoRetain = r.Live[k].Priority, r.Live[k].NoRetain
 		}
 		override(&l.Priority, e.Priority)
+		override(&l.NoRetain, e.NoRetain)
 		r.Live = replace(r.Live, l, l.Conflicts)
 	}
 	for _, i := range given.Imports {

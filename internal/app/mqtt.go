@@ -15,12 +15,14 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt"
+	"petiole/sync/live"
 )
 
 // mqttService holds the parts that serve MQTT.
 type mqttService struct {
 	server   *mqtt.Server
 	sessions session.Service
+	retained mqtt.RetainedStore
 	losses   *mqttLosses
 	wills    chan struct{} // is closed when the stored wills may be published
 }
@@ -54,6 +56,26 @@ func (n *Node) releaseWills() {
 	}()
 }
 
+// holdImportWrites makes MQTT messages on the subjects of imports wait until release is called. While the link
+// starts, no handler passes them to the hub, and they would be acknowledged as if no stream wanted them.
+func (n *Node) holdImportWrites() (release func()) {
+	var held []*broker.Expectation
+	if n.mqtt != nil {
+		for _, s := range n.Engine.Streams() {
+			if im := s.SharedConfig().Import; im != nil {
+				x := n.Engine.BrokerAccount(s.Account()).ExpectStream(live.HubStream)
+				x.Set(im.Subjects)
+				held = append(held, x)
+			}
+		}
+	}
+	return func() {
+		for _, x := range held {
+			x.Set(nil)
+		}
+	}
+}
+
 // sendWills publishes the wills of the connected clients at a stop, before link closes.
 func (n *Node) sendWills(link Link) {
 	if carrier, ok := link.(willCarrier); ok && n.mqtt != nil {
@@ -85,15 +107,23 @@ func (n *Node) startMQTT(c *config.MQTT) {
 	}
 	losses := openMQTTLosses(n.Engine.Meta(), n.Log)
 	server := mqtt.New(n.Broker, n.mqttOptions(c, losses))
+	var retained mqtt.RetainedStore = n.Engine
 	if n.cluster != nil {
-		server.UseRetained(n.cluster.MQTT())
-	} else {
-		server.UseRetained(n.Engine)
+		retained = n.cluster.MQTT()
 	}
-	m := &mqttService{server: server, losses: losses, wills: make(chan struct{})}
+	server.UseRetained(retained)
+	m := &mqttService{server: server, retained: retained, losses: losses, wills: make(chan struct{})}
 	m.sessions = n.limitMQTT(c, m)
 	n.mqtt = m
 	server.UseSessions(m.sessions)
+}
+
+// Retained returns the retained messages, or nil if MQTT is off.
+func (n *Node) Retained() mqtt.RetainedStore {
+	if n.mqtt == nil {
+		return nil
+	}
+	return n.mqtt.retained
 }
 
 // reloadMQTT applies changed limits.

@@ -194,6 +194,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		n.settled.Store(cfg)
 	}
 	n.startMQTT(cfg.MQTT)
+	releaseWrites := n.holdImportWrites()
 	if err := n.Broker.Start(); err != nil {
 		return n, startError(err)
 	}
@@ -212,6 +213,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 		n.setLink(link)
 	}
+	releaseWrites()
 	n.releaseWills()
 	if err := n.serveAdmin(); admin.Unavailable(err) {
 		log.Warn("there is no admin socket: the program serves, but `status` does not reach it; if the disk is full, free space and restart", "err", err)

@@ -434,6 +434,7 @@ func (n *Node) relink(next *config.Config) error {
 	if n.program.Link == nil {
 		return nil
 	}
+	defer n.holdImportWrites()()
 	cur := n.conf.Load()
 	if old := n.setLink(nil); old != nil {
 		holdLive(old, cur, next)

@@ -19,6 +19,8 @@ type place struct {
 	closed  atomic.Bool // set when the destination is removed; stops deliveries even by publishers that have cached it
 }
 
+func (at *place) at() *place { return at }
+
 // enter adds d to the account's subject index. The subject must be valid. With async, the callbacks
 // of [Account.WatchListeners] run on another goroutine, so the caller may hold locks that they
 // take.

@@ -38,6 +38,7 @@ type Subscription struct {
 	place
 	handler   Handler
 	forStream bool        // the handler belongs to a stream, and so also gets messages with the header Nats-Trace-Only
+	forWrites bool        // see HandleWrites
 	local     bool        // the handler is not announced to other nodes; see nodeLocal
 	set       *HandlerSet // the set whose handler runs in place of the field handler, or nil
 	term      uint64      // for SubscribeLeader: the subscription with the highest term gets the message
@@ -136,7 +137,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		if takes {
 			s.set.record(p, s.queue)
 		}
-		return takes
+		return takes && s.term != setRetainedTerm
 	}
 	if s.forStream && string(p.subj) == callout.Subject {
 		return false // streams must not store auth callout requests: they contain passwords, and any user of the account could read them
@@ -184,9 +185,14 @@ func (m *Msg) Decline() { m.declined = true }
 
 // Deny sends the client that published m a permissions violation. It is the only way to refuse a
 // message without a reply subject, because clients close the connection after other errors. Call it
-// only during the handler call.
+// only during the handler call. For an MQTT client, [Conn.Publish] reports the denial.
 func (m *Msg) Deny() {
-	if c := m.pub.root.client; c != nil {
+	c := m.pub.root.client
+	switch {
+	case c == nil:
+	case c.foreign.Load() != nil:
+		c.foreign.Load().denied = true
+	default:
 		c.violation(publishViolation(string(m.Subject)))
 	}
 }

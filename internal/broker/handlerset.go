@@ -27,7 +27,11 @@ func (a *Account) NewHandlerSet(h Handler) *HandlerSet {
 const (
 	setMemberTerm    = 1 // see HandlerSet.Handle
 	setConnectedTerm = 2 // see HandlerSet.HandleConnected
+	setAbsentTerm    = 3 // see AbsentLeaf
+	setRetainedTerm  = 4 // see Leaf.WatchRetained
 )
+
+func isQueueTerm(term uint64) bool { return term == setMemberTerm || term == setConnectedTerm }
 
 // Handle adds a subscription for publications at QoS 1 and 2. queue may be empty. A queue group's other
 // members go first. Handle fails only if subj is invalid.
@@ -60,13 +64,18 @@ func setTerm(d destination) uint64 {
 }
 
 // isStandby reports whether d is the member of a queue group that gets what no other member takes.
-func isStandby(d destination) bool { return setTerm(d) == setMemberTerm }
+func isStandby(d destination) bool { return isStandbyTerm(setTerm(d)) }
+
+func isStandbyTerm(term uint64) bool { return term == setMemberTerm || term == setAbsentTerm }
 
 // setTakes reports whether a set's subscription takes the current message. anyQoS is set if a connected
 // session may be behind it.
 func (p *Publisher) setTakes(term uint64, anyQoS bool) bool {
-	if p.skipSlow && term == setMemberTerm {
+	switch {
+	case p.skipSlow && isStandbyTerm(term):
 		return false
+	case term == setRetainedTerm:
+		return asksToRetain(p.hdr) && p.isPublication()
 	}
 	return (anyQoS || p.src.receipt != nil || hasQoS(p.hdr)) && p.isPublication()
 }
@@ -110,16 +119,20 @@ func (a *Account) exactSets(subj, queue string) (n int) {
 	}
 	count := func(list []destination) {
 		for _, d := range list {
-			if in, _ := interestOf(d); setTerm(d) != 0 && in.Interest == (Interest{subj, queue}) {
+			if setTerm(d) != 0 && d.(interface{ at() *place }).at().subject == subj {
 				n++
 			}
 		}
 	}
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
-	count(r.Plain)
+	if queue == "" {
+		count(r.Plain)
+	}
 	for _, g := range r.Queues {
-		count(g.Members)
+		if bareGroup(g.Name) == queue {
+			count(g.Members)
+		}
 	}
 	return n
 }

@@ -33,6 +33,9 @@ type LeafMsg struct {
 	// group.
 	Answer bool
 
+	// route, if set, replaces the retaining and routing of a leaf's message that has passed the checks.
+	route func(*Publisher, *message) (delivered bool)
+
 	holders *atomic.Int32 // see Hold; set only in a kept message
 	owner   *leafRouting  // the sending publisher's state; set only while the broker is sending the message to leaves
 }

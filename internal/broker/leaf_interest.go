@@ -143,6 +143,9 @@ type receiverInterest struct {
 // interestOf returns the subject and queue group that the receiver d listens to. ok is false if d
 // does not count as interest for watchers.
 func interestOf(d destination) (in receiverInterest, ok bool) {
+	if setTerm(d) == setRetainedTerm { // it only observes, so no link must bring it messages
+		return in, false
+	}
 	var at *place
 	switch d := d.(type) {
 	case *clientSub:

@@ -114,7 +114,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		msg.hdr = WithoutTrace(msg.hdr)
 	}
 
-	if len(m.To) == 0 && !m.Answer && len(msg.hdr) > 0 {
+	if m.route == nil && len(m.To) == 0 && !m.Answer && len(msg.hdr) > 0 {
 		p.handleMQTT(l, &msg)
 	}
 
@@ -126,7 +126,10 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	// sent it.
 	r.echo = m.Answer && isLinkReply(msg.to)
 	var delivered bool
-	if e := p.cache.Lookup(msg.to); t != nil {
+	if m.route != nil {
+		checked := msg // so that other messages stay on the stack
+		delivered = m.route(p, &checked)
+	} else if e := p.cache.Lookup(msg.to); t != nil {
 		delivered = p.routeTraced(e, &msg)
 	} else {
 		delivered = p.route(e, &msg)

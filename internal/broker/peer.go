@@ -201,7 +201,7 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 	if !p.src.via.reachesPeer(s) || !s.live() || p.skipSlow && s.backlog(p.to) != nil {
 		return false
 	}
-	if s.setTerm != 0 && !p.setTakes(s.setTerm, s.group != "") { // older servers do not announce connected sessions
+	if s.setTerm != 0 && !p.setTakes(s.setTerm, s.group != "" && isQueueTerm(s.setTerm)) { // older servers do not announce connected sessions
 		return false
 	}
 	if p.src.receipt != nil && s.formerQueue(p) {

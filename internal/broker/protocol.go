@@ -58,6 +58,7 @@ type Conn struct {
 	proto Protocol
 
 	surplus  bool          // the connection exceeds MaxConn; belongs to the read loop
+	denied   bool          // a handler has called Msg.Deny for the current message; belongs to the read loop
 	lastSID  uint64        // belongs to the read loop
 	inMsgs   uint64        // messages of the current read; belongs to the read loop
 	inBytes  uint64        // their size

@@ -24,7 +24,11 @@ func (k *Conn) Publish(m *wire.Event) Verdict {
 	k.inBytes += uint64(len(m.Header) + len(m.Data))
 	m.HasHdr = len(m.Header) > 0
 	v := c.checkPublish(m)
+	k.denied = false
 	c.finishPublish(m, v)
+	if k.denied {
+		return DeniedSubject
+	}
 	return v.public()
 }
 
@@ -104,7 +108,11 @@ func (a *Account) PublishToGroup(m *wire.Event, queue string) {
 
 // wantsRetain reports whether the server serves MQTT, and hdr has [HeaderRetain].
 func (s *Server) wantsRetain(hdr []byte) bool {
-	if len(hdr) == 0 || s.mqtt.Load() == nil || !bytes.Contains(hdr, []byte(HeaderRetain)) {
+	return len(hdr) > 0 && s.mqtt.Load() != nil && asksToRetain(hdr)
+}
+
+func asksToRetain(hdr []byte) bool {
+	if !bytes.Contains(hdr, []byte(HeaderRetain)) {
 		return false
 	}
 	v, _ := wire.HeaderValue(hdr, HeaderRetain)

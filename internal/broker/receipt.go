@@ -3,6 +3,7 @@ package broker
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"petiole/internal/mutant"
 )
@@ -34,6 +35,11 @@ type Receipt struct {
 	Skip []StreamID
 	// Producer identifies the message, so that no stream stores it twice. It is optional.
 	Producer Producer
+	// Sender is like Producer, for a message that has none. It serves only streams beyond a link, whose
+	// answer may be lost. It is optional.
+	Sender Producer
+
+	patient atomic.Int32 // the parts that have a time limit of their own; see Part.Remote
 
 	relayed bool // the receipt stands for one on another node; Only then lists its streams even if it is empty
 
@@ -78,6 +84,11 @@ const (
 	Rejected
 	// OutcomeUnknown means that the stream may or may not store the message.
 	OutcomeUnknown
+	// Unavailable means that a stream beyond a link has refused the message or has not answered. That may
+	// last for days, so the publisher should be told. The message may be offered again.
+	Unavailable
+	// Forbidden means that this server may not write to a stream beyond a link.
+	Forbidden
 )
 
 // Lack describes a stream that captures a message, but has not confirmed it.
@@ -88,6 +99,7 @@ type Lack struct {
 
 	subject string   // see target
 	taken   []string // see Receipt.noteTaken
+	sent    bool     // see Part.MarkSent
 }
 
 // target is a stream as the receiver of one message.
@@ -109,6 +121,7 @@ func (t target) same(o target) bool {
 type Part struct {
 	r *Receipt
 	target
+	remote, sent bool
 }
 
 // Join adds the named stream to the message's receipt. A stream's handler calls it before it
@@ -156,7 +169,7 @@ func (r *Receipt) join(t target) (part *Part, store bool) {
 	} else {
 		part = new(Part)
 	}
-	*part = Part{r, t}
+	*part = Part{r: r, target: t}
 	r.parts = append(r.parts, part)
 	r.pending++
 	r.mu.Unlock()
@@ -172,7 +185,7 @@ func (r *Receipt) expect(t target, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.absent(t) {
-		r.lacks = append(r.lacks, Lack{t.stream, RetryLater, reason, t.subject, nil})
+		r.lacks = append(r.lacks, Lack{Stream: t.stream, Cause: RetryLater, Reason: reason, subject: t.subject})
 	}
 }
 
@@ -210,11 +223,19 @@ func (p *Part) Producer() Producer {
 	return p.r.Producer
 }
 
+// settle ends the wait for p. The caller holds p.r.mu.
+func (p *Part) settle() {
+	p.r.pending--
+	if p.remote {
+		p.r.patient.Add(-1)
+	}
+}
+
 // Stored confirms that the stream has the message, as durably as a PubAck would.
 func (p *Part) Stored() {
 	if p != nil {
 		p.r.mu.Lock()
-		p.r.pending--
+		p.settle()
 		p.r.finish()
 	}
 }
@@ -223,8 +244,8 @@ func (p *Part) Stored() {
 func (p *Part) Fail(cause Cause, reason string) {
 	if p != nil {
 		p.r.mu.Lock()
-		p.r.pending--
-		p.r.lacks = append(p.r.lacks, Lack{p.stream, cause, reason, p.subject, nil})
+		p.settle()
+		p.r.lacks = append(p.r.lacks, Lack{Stream: p.stream, Cause: cause, Reason: reason, subject: p.subject, sent: p.sent || p.r.wasSent(p.target)})
 		p.r.finish()
 	}
 }

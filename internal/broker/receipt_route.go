@@ -16,6 +16,7 @@ func (p *Publisher) publishWithReceipt(m *message) {
 	}
 	p.routeWithReceipt(m)
 	p.copyForSessions(m)
+	m.src.receipt.expectRemote()
 	m.src.receipt.seal()
 }
 
@@ -56,7 +57,7 @@ func (p *Publisher) offerToLocalStreams(e *subject.Entry[destination]) (delivere
 	offer := func(d destination) bool {
 		switch d := d.(type) {
 		case *Subscription:
-			return (d.forStream || d.set != nil) && d.deliver(p)
+			return (d.forStream || d.forWrites || d.set != nil && isQueueTerm(d.term)) && d.deliver(p)
 		case *importRoute:
 			return d.deliver(p)
 		}

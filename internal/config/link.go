@@ -38,6 +38,7 @@ func (c *Config) live(d *decoder, v value, _ string) {
 			{names: []string{"broadcast"}, accepts: acceptsSubject, set: liveSubjectsKey(&l.Broadcast, &subjects)},
 			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&l.Prefix)},
 			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&l.Priority)},
+			{names: []string{"no_retain"}, accepts: "true or false", set: boolKey(&l.NoRetain)},
 		}) {
 			return
 		}

@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"crypto/rand"
 	"errors"
 	"slices"
 	"sync"
@@ -19,19 +20,21 @@ type publication struct {
 	ack      packet.Type // PUBACK or PUBREC
 	id       uint16
 	producer broker.Producer // set for QoS 2 in a persistent session
+	number   uint64          // counts the connection's messages; set under ackQueue.mu
 	repeat   bool            // subscribers have had the message, so only streams get it
 
 	// Guarded by ackQueue.mu.
-	msg       *wire.Event   // a copy for later attempts, with the mapped subject; nil while it is routed
-	reason    packet.Reason // for the acknowledgement
-	dropped   Drop          // why a receiver lacks the message for good, or empty
-	open      bool          // an attempt awaits its outcome
-	began     time.Time     // when that attempt was routed; zero until then
-	lacks     []broker.Lack // the outcome of the last attempt; the message is held if one remains
-	routed    bool          // the read loop has finished the first attempt
-	held      bool          // the message is counted as held
-	unknown   bool          // the outcome is unknown, so the message is never acknowledged
-	releasing bool          // see awaitsRecord
+	msg       *wire.Event     // a copy for later attempts, with the mapped subject; nil while it is routed
+	reason    packet.Reason   // for the acknowledgement
+	dropped   Drop            // why a receiver lacks the message for good, or empty
+	open      bool            // an attempt awaits its outcome
+	receipt   *broker.Receipt // of that attempt
+	began     time.Time       // when that attempt was routed; zero until then
+	lacks     []broker.Lack   // the outcome of the last attempt; the message is held if one remains
+	routed    bool            // the read loop has finished the first attempt
+	held      bool            // the message is counted as held
+	unknown   bool            // the outcome is unknown, so the message is never acknowledged
+	releasing bool            // see awaitsRecord
 }
 
 // overhead is about the memory of a waiting message beside its bytes.
@@ -63,6 +66,8 @@ type ackQueue struct {
 	list     []*publication          // oldest first
 	byID     map[uint16]*publication // the newest message of the list for each identifier
 	received map[uint16]struct{}     // the QoS 2 messages that have their PUBREC, and await PUBREL
+	count    uint64                  // the number of the latest message
+	sender   string                  // names the connection in broker.Receipt.Sender; empty until it is needed
 	bytes    int64                   // the size of the list
 	open     int                     // attempts that await their outcome
 	changed  signal                  // an attempt has ended
@@ -112,7 +117,7 @@ func (q *ackQueue) acknowledge(p *publication) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.stopped {
-		q.list = append(q.list, p)
+		q.push(p)
 		q.keep(p, nil)
 	}
 }
@@ -129,7 +134,7 @@ func (q *ackQueue) publish(p *publication, m *wire.Event) {
 		q.mu.Unlock()
 		return
 	}
-	q.list = append(q.list, p)
+	q.push(p)
 	if mutant.On("overtakeheld") {
 		q.blocked = nil
 	}
@@ -150,6 +155,23 @@ func (q *ackQueue) publish(p *publication, m *wire.Event) {
 		}
 	}
 	q.keep(p, m)
+}
+
+// push appends p to the list. The caller holds q.mu.
+func (q *ackQueue) push(p *publication) {
+	q.count++
+	p.number, q.list = q.count, append(q.list, p)
+}
+
+// senderOf identifies a QoS 2 message of a session that is not persistent. The caller holds q.mu.
+func (q *ackQueue) senderOf(p *publication) broker.Producer {
+	if p.ack != packet.Pubrec || p.producer.Name != "" {
+		return broker.Producer{}
+	}
+	if q.sender == "" {
+		q.sender = rand.Text()
+	}
+	return broker.Producer{Name: q.sender, Epoch: 1, Seq: p.number, FloorEpoch: 1, FloorSeq: q.list[0].number}
 }
 
 // enter waits until the read loop may route another message, and takes q.routing. It reports false
@@ -195,8 +217,8 @@ func (q *ackQueue) await(ready func() bool) bool {
 func (q *ackQueue) attempt(p *publication, skip []broker.StreamID) *broker.Receipt {
 	q.open++
 	p.open, p.began = true, time.Time{}
-	return &broker.Receipt{
-		StreamsOnly: p.repeat, Only: p.lacks, Skip: skip, Producer: p.producer,
+	p.receipt = &broker.Receipt{
+		StreamsOnly: p.repeat, Only: p.lacks, Skip: skip, Producer: p.producer, Sender: q.senderOf(p),
 		Done: func(lacks []broker.Lack) {
 			q.mu.Lock()
 			defer q.mu.Unlock()
@@ -208,6 +230,7 @@ func (q *ackQueue) attempt(p *publication, skip []broker.StreamID) *broker.Recei
 			}
 		},
 	}
+	return p.receipt
 }
 
 // endAttempt records that p awaits no outcome any more. The caller holds q.mu.
@@ -268,6 +291,17 @@ func (q *ackQueue) judge(p *publication) {
 		case broker.Rejected:
 			p.reason, p.dropped = packet.ImplementationError, DropRejected
 			q.c.srv.dropped(DropRejected, q.c.refusal(p.msg.Subject, l.Stream.Name, l.Reason)...)
+		case broker.Unavailable:
+			if q.c.version != packet.V5 { // it has no negative acknowledgement
+				later = append(later, l)
+				break
+			}
+			p.reason = packet.UnspecifiedError
+			q.c.srv.countRefused()
+			q.c.srv.warn("MQTT message refused: the hub has not stored it", q.c.refusal(p.msg.Subject, l.Stream.Name, l.Reason)...)
+		case broker.Forbidden:
+			p.reason, p.dropped = packet.NotAuthorized, DropDenied
+			q.c.srv.dropped(DropDenied, q.c.refusal(p.msg.Subject, "", l.Reason)...)
 		case broker.OutcomeUnknown:
 			q.giveUp(p, l.Stream.Name, l.Reason)
 		}
@@ -322,6 +356,9 @@ func (q *ackQueue) checkDeadlines() {
 	for _, p := range q.list {
 		if !p.open || p.began.IsZero() {
 			continue
+		}
+		if p.receipt.Patient() {
+			p.began = time.Now()
 		}
 		if left := q.c.opts.Timeout - time.Since(p.began); left <= 0 {
 			q.endAttempt(p)

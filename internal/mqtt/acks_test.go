@@ -246,3 +246,43 @@ func isClosed(ch chan struct{}) bool {
 		return false
 	}
 }
+
+func TestWriteBeyondTheLink(t *testing.T) {
+	inEachVersion(t, broker.Options{}, Options{}, func(t *testing.T, r *rig, v packet.Version) {
+		type attempt struct {
+			*broker.Part
+			broker.Write
+		}
+		attempts := make(chan attempt, 9)
+		sub, err := r.broker.Account().HandleWrites("a", func(m *broker.Msg) {
+			part, _ := m.Join("hub")
+			attempts <- attempt{part, part.Remote()}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := r.dial(v, mqtttest.Connect{})
+		publish := func(id uint16) attempt {
+			c.Send(mqtttest.Message{Topic: "a", QoS: 2, ID: id}.Encode(v))
+			return <-attempts
+		}
+		publish(1).Fail(broker.Forbidden, "no right")
+		equal(t, "the reason without the right", c.Answer(packet.Pubrec, 1).Reason, failure(v, packet.NotAuthorized))
+		equal(t, "denied messages", r.Stats().Dropped[DropDenied], 1)
+
+		first := publish(2)
+		c.Quiet(time.Minute) // js_api_timeout does not apply
+		first.MarkSent()
+		first.Fail(broker.Unavailable, "away")
+		if v == packet.V5 {
+			equal(t, "the reason while the hub is away", c.Answer(packet.Pubrec, 2).Reason, packet.UnspecifiedError)
+			return
+		}
+		second := <-attempts
+		equal(t, "the retry", second.Write, broker.Write{Producer: first.Write.Producer, Again: true})
+		equal(t, "the message has a producer", first.Write.Producer.Name != "" && !first.Again, true)
+		sub.Close()
+		second.Fail(broker.Unavailable, "away")
+		c.Quiet(time.Minute)
+	})
+}

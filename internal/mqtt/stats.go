@@ -9,7 +9,7 @@ import (
 type Stats struct {
 	Connections int    // accepted connections
 	Held        int    // unacknowledged messages that wait for a stream
-	Refused     uint64 // messages that a stream has refused at first, and that were held
+	Refused     uint64 // messages that a stream has refused for the moment
 	// Dropped counts the messages that were lost, by [Drop].
 	Dropped map[Drop]uint64
 	// LastRefusal is the latest case of a held or dropped publish. Its time is zero if there was none.
@@ -118,6 +118,14 @@ func (s *Server) lost(cause Drop) {
 	if report := s.opts.Load().Lost; report != nil {
 		report(cause)
 	}
+}
+
+// countRefused records a negative acknowledgement for a message that a stream may take later.
+func (s *Server) countRefused() {
+	n := &s.counters
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.refused++
 }
 
 // countHeld records that delta more messages are held.

@@ -20,6 +20,8 @@ type Live struct {
 	// has no prefix.
 	Prefix   string   `json:"prefix,omitempty"`
 	Priority Priority `json:"priority,omitempty"`
+	// NoRetain lets a retained MQTT message cross only like any other: to a subscriber, while the link is up.
+	NoRetain bool `json:"no_retain,omitempty"`
 }
 
 // IsUp reports whether the entry carries messages from the edge to the hub.

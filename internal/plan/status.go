@@ -48,7 +48,7 @@ func (p *Plan) Lines() (lines []string) {
 		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)), flag("max_bytes "+i.MaxBytes.String(), i.MaxBytes != 0))
 	}
 	for _, l := range p.Live {
-		add(l.String(), value("prefix", l.Prefix), value("priority", string(l.Priority)))
+		add(l.String(), value("prefix", l.Prefix), value("priority", string(l.Priority)), flag("no_retain", l.NoRetain))
 	}
 	if p.Budget.Rate > 0 {
 		add("rate " + p.Budget.Rate.String())

@@ -105,11 +105,11 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 		if e.writes[r] != nil {
 			continue
 		}
-		if sub, err := e.o.Engine.BrokerAccount(r.account).Handle(r.subject, broker.Requests(func(m *broker.Msg) {
+		if sub, err := e.o.Engine.BrokerAccount(r.account).HandleWrites(r.subject, func(m *broker.Msg) {
 			if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) || !e.o.Write(expectingChunks(m)) {
 				m.Decline()
 			}
-		})); err == nil { // decodeGrant has validated the subject
+		}); err == nil { // decodeGrant has validated the subject
 			e.writes[r] = sub
 		}
 	}

@@ -19,6 +19,7 @@ const (
 	TypeInterest Type = 0x20 // on the control lane: changes of the sender's subscriptions
 	TypeMessages Type = 0x21 // live lane: one or more messages
 	TypeLiveLane Type = 0x22 // live lane: the first frame
+	TypeRetained Type = 0x2f // on a lane of its own: a request about retained MQTT messages; the first one is empty
 )
 
 // FeatureLiveChanges says that an end changes its live entries, its max_payload and its connection

@@ -46,6 +46,7 @@ func (e *Edge) Flush(ctx context.Context) {
 			return
 		}
 	}
+	l.mqtt.retained.flush(ctx)
 	_, _ = l.s.Request(ctx, topic, nil) // the hub serves no such request, and its refusal is the answer
 }
 

@@ -24,6 +24,10 @@ type EdgeOptions struct {
 	Broker *broker.Server
 	Device nkeys.KeyPair // the device key; the key that authenticates reply subjects is derived from it
 	Log    *slog.Logger
+	// Retained is nil unless the edge serves MQTT.
+	Retained RetainedStore
+	// Meta may be nil. The edge then forgets its last connection when it stops.
+	Meta Meta
 
 	mutants mutants
 }
@@ -37,9 +41,12 @@ type Edge struct {
 	total tally
 	other tally // counts the messages that belong to no configured live subject, such as replies
 
-	memory  memory
-	hold    atomic.Pointer[hold] // set during a planned change of the connection
-	inboxes inboxes
+	memory    memory
+	hold      atomic.Pointer[hold] // set during a planned change of the connection
+	inboxes   inboxes
+	absence   absence
+	known     knownTopics
+	confirmed confirmedWrites
 
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
@@ -66,6 +73,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	e := &Edge{o: o, seed: slices.Clone(seed), id: replyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
+	e.absence.log, e.absence.edge, e.known.meta = o.Log, e, o.Meta
 	e.other.parent, e.counted = &e.total, tallies{}
 	e.memory.limit, e.memory.links = edgeMemory, func() []*Link {
 		if l := e.Link(); l != nil {
@@ -95,6 +103,7 @@ func (e *Edge) Set(s *plan.Settings) {
 	if !s.HubAPI && e.Link() == nil {
 		e.inboxes.clear()
 	}
+	e.absence.restore()
 	e.Refresh()
 }
 
@@ -156,6 +165,7 @@ func (e *Edge) Attach(s *session.Session) {
 		}
 	}
 	s.Register(service)
+	l.attachMQTT(&e.absence, e.o.Retained, &e.known)
 }
 
 // wanted reports whether these settings need any live traffic, so that the edge must set it up with

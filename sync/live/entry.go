@@ -20,6 +20,7 @@ const (
 	channelConsumers = 2  // only for subscription changes: announces the sender's push consumers that deliver to the receiver's clients
 	channelListeners = 3  // only for subscription changes: announces the sender's subscriptions to the deliver subjects of the receiver's push consumers
 	channelWrite     = 4  // from the edge: a client's publish to a subject of an import
+	channelConfirmed = 5  // like channelWrite, but the hub reports whether its stream has stored the message
 	channelPulls     = 8  // only for subscription changes: announces the sender's subscriptions that wait for the receiver's pull consumers
 	channelResume    = 9  // only for subscription changes, from the edge: repeats what the last connection had announced on channelPulls
 	channelInherited = 10 // only for subscription changes, from the hub: announces the push consumers of devices that the edge has replaced
@@ -240,6 +241,7 @@ func (l *Link) onInterest(content []byte) error {
 		return nil
 	}
 	l.releaseLingering()
+	l.peerChanged()
 	if l.answered != nil {
 		l.answered()
 	}

@@ -45,6 +45,8 @@ type HubOptions struct {
 	// Replaced returns the public keys of the devices whose place an invited edge has taken. It may be nil.
 	Replaced func(key string) []string
 	Log      *slog.Logger
+	// Retained is nil unless the hub serves MQTT.
+	Retained RetainedStore
 
 	mutants mutants
 }
@@ -62,6 +64,8 @@ type Hub struct {
 	past   map[device]*past
 	holds  map[device]*hold
 	pruned time.Time // when the field past was last pruned
+
+	absences map[device]*absence
 }
 
 // NewHub returns a hub without edges.
@@ -76,7 +80,7 @@ func NewHub(o HubOptions) *Hub {
 	if o.SharesToken == nil {
 		o.SharesToken = func(string, string) bool { return false }
 	}
-	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}, holds: map[device]*hold{}}
+	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}, holds: map[device]*hold{}, absences: map[device]*absence{}}
 	h.memory.limit, h.memory.links = hubMemory, h.all
 	return h
 }
@@ -113,6 +117,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		h.keepPast(id, p)
 	}
 	s.Register(service)
+	l.attachMQTT(h.absenceOf(id), h.o.Retained, nil)
 }
 
 // onNotice handles the edge's setup notices: the one that starts live traffic, and those that add

@@ -315,6 +315,10 @@ func (l *Link) publish(c *codec, content []byte) error {
 		if refused == "" && exceeds(&m, m.Answer, int(l.maxPayload.Load())) {
 			refused = "a message exceeds this end's max_payload"
 		}
+		if f.Channel == channelConfirmed && l.id != nil {
+			l.storeWrite(b, &f, &m, refused)
+			continue
+		}
 		if refused != "" {
 			switch answered := hasPrefix(m.Reply, l.replyPrefix); {
 			case answered && f.Channel == channelAPI:
@@ -334,6 +338,7 @@ func (l *Link) publish(c *codec, content []byte) error {
 		if f.Channel < FirstEntry {
 			c.admitPull(&m)
 		}
+		l.mqtt.retained.onLive(&f)
 		v := b.Publish(&m)
 		if f.Channel == channelWrite && v != broker.Delivered {
 			l.answerWrite(m.Reply, "the hub has not stored the message ("+v.String()+"): see `hub why` for its subject")

@@ -18,6 +18,7 @@
 //	objects.go        the lane of the objects that clients put
 //	await.go          an edge's waits for the link as it starts and stops
 //	writes.go         clients' writes to imports
+//	mqtt*.go          MQTT's acknowledgements and retained messages
 //
 // The decisions have no I/O: interest.go, queue.go, presence.go and reply.go.
 package live
@@ -102,6 +103,8 @@ type Link struct {
 	active   atomic.Pointer[table]
 	prefixes atomic.Pointer[domainPrefixes]
 	away     atomic.Bool
+
+	mqtt mqttLink
 
 	held         atomic.Pointer[hold]            // set when the link has begun to leave
 	aliases      sync.Map                        // see aliasOf
@@ -234,6 +237,7 @@ func (l *Link) refresh() {
 	}
 	l.announceLimit()
 	l.applyEntries()
+	l.peerChanged()
 	l.applyDomains()
 	l.applyPulls()
 }
@@ -265,6 +269,7 @@ func (l *Link) close() *past {
 	} else if leaf := l.Leaf(); leaf != nil {
 		leaf.Close()
 	}
+	l.peerChanged()
 	l.claims.disconnect()
 	l.work.Unlock()
 	l.mu.Lock()

@@ -15,7 +15,9 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
+	mqttsession "petiole/internal/jetstream/session"
 	"petiole/internal/linktest"
+	"petiole/internal/mqtt"
 	"petiole/internal/plan"
 	"petiole/internal/simnet"
 	"petiole/internal/simnet/simcarrier"
@@ -49,6 +51,7 @@ type rig struct {
 	invited   string // the name of an invited edge
 
 	engine *jetstream.Engine // of the broker that started last
+	mqtt   bool              // brokers started from now on serve MQTT; they need JetStream
 	feeds  bool              // hubs and edges started from now on serve imports
 
 	// These functions, if set, adjust the links of the hubs and edges started from now on.
@@ -111,6 +114,11 @@ func (r *rig) newBroker(o broker.Options) *broker.Server {
 		r.must(err)
 		r.t.Cleanup(func() { r.must(engine.Close()) })
 		r.engine = engine
+		if r.mqtt {
+			server := mqtt.New(b, mqtt.Options{})
+			server.UseRetained(engine)
+			server.UseSessions(engine.ServeSessions(server.SessionOptions(mqttsession.Limits{})))
+		}
 	}
 	r.must(b.Start())
 	r.t.Cleanup(func() { r.must(b.Shutdown(context.Background())) })
@@ -137,7 +145,7 @@ func (r *rig) hubOf(brokers ...*broker.Server) *hubNode {
 	r.t.Cleanup(known.Close)
 	for i, b := range brokers {
 		node := &hubNode{broker: b, addr: fmt.Sprint("127.0.0.1:", 7423+i)}
-		node.live = NewHub(HubOptions{Broker: b, Nodes: nodesOf(b, node), Invited: invited, Names: known, mutants: r.mutants, Key: func() ([]byte, error) {
+		node.live = NewHub(HubOptions{Broker: b, Retained: r.retained(), Nodes: nodesOf(b, node), Invited: invited, Names: known, mutants: r.mutants, Key: func() ([]byte, error) {
 			if err := r.keyErr.Load(); err != nil {
 				return nil, *err
 			}
@@ -187,7 +195,7 @@ func (r *rig) startEdge(name string, entries ...plan.Live) *edgeNode {
 		device = linktest.Device(r.t)
 	}
 	var err error
-	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Device: device, mutants: r.mutants})
+	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Retained: r.retained(), Device: device, mutants: r.mutants})
 	r.must(err)
 	e.live.Set(&plan.Settings{Live: entries})
 	o := link.EdgeOptions{

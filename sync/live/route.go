@@ -145,7 +145,7 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 		refused = c.decodeAnswer(f, m)
 	} else if f.Channel == channelAPI {
 		refused = c.decodeAPI(f, m)
-	} else if f.Channel == channelWrite && l.id != nil {
+	} else if (f.Channel == channelWrite || f.Channel == channelConfirmed) && l.id != nil {
 		refused = l.decodeWrite(f, m)
 	} else {
 		refused = refusedNoEntry

@@ -112,7 +112,7 @@ func (t *tally) counters() Counters {
 type tallies map[plan.Live]*tally
 
 func tallyKey(live plan.Live) plan.Live {
-	live.Priority = ""
+	live.Priority, live.NoRetain = "", false
 	return live
 }
 

@@ -69,7 +69,7 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 	e.awaitHandover()
 	l, reason := e.Link(), refusedUnreachable
 	if l != nil && l.Why(string(m.Subject)) == "" {
-		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true})
+		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, channelWrite)
 	}
 	if reason != "" {
 		e.refuseWrite(m, reason)
@@ -98,6 +98,10 @@ func (e *Edge) Write(m *broker.Msg) bool {
 		return false
 	}
 	e.awaitHandover()
+	if m.HasReceipt() {
+		e.writeConfirmed(m)
+		return true
+	}
 	e.mu.Lock()
 	l, lost := e.link, e.lost.has(m.Subject, m.Data)
 	e.mu.Unlock()
@@ -107,7 +111,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	case lost:
 		reason = cmp.Or(l.refusesWrite(m.Subject), "an earlier chunk of the object was refused; put the object again")
 	default:
-		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true})
+		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, channelWrite)
 	}
 	if reason != "" {
 		e.mu.Lock()
@@ -135,8 +139,8 @@ func (l *Link) WhyNoWrite(subj string) string {
 
 // sendWrite queues a write in the bulk lane, whose messages never expire. It returns why it could
 // not, or "".
-func (l *Link) sendWrite(m *broker.LeafMsg) (refused string) {
-	r, subj := Route{Channel: channelWrite, Urgency: carrier.UrgencyBulk, tally: l.tally, write: true}, m.Subject
+func (l *Link) sendWrite(m *broker.LeafMsg, channel uint64) (refused string) {
+	r, subj := Route{Channel: channel, Urgency: carrier.UrgencyBulk, tally: l.tally, write: true}, m.Subject
 	if hasPrefix(subj, apiPrefix) {
 		r.Channel, r.Strip = channelAPI, len(apiPrefix)
 	} else if hasPrefix(subj, api.HubAPIPrefix+".") {
@@ -181,6 +185,10 @@ func missingRight(r *plan.Rights, subj []byte) string {
 	if r.MayPublish(string(subj)) {
 		return ""
 	}
+	return noRightTo(subj)
+}
+
+func noRightTo(subj []byte) string {
 	return fmt.Sprintf("the hub does not permit this edge to publish to %.256q: permit it there with `hub edges set --publish`, or in the login's permissions or JWT", subj)
 }
 
@@ -202,4 +210,7 @@ func (l *Link) answerWrite(reply []byte, reason string) {
 }
 
 // Close removes the edge's handlers from the broker, until the next call of [Edge.Set]. It does not end a connection.
-func (e *Edge) Close() { e.handleWrites(&plan.Settings{}) }
+func (e *Edge) Close() {
+	e.handleWrites(&plan.Settings{})
+	e.absence.end()
+}

@@ -1,0 +1,80 @@
+package broker
+
+import (
+	"slices"
+
+	"petiole/internal/subject"
+)
+
+// This file lets a link keep retained messages current, and count the messages that an absent peer misses.
+
+// WatchRetained calls fn for each message on subj that asks to be retained, on any node. The watch is no
+// interest. sent says whether the leaf gets the message. fn must not block, or keep m.
+func (l *Leaf) WatchRetained(subj string, fn func(m *Msg, sent bool)) (*Subscription, error) {
+	return l.acc.NewHandlerSet(func(m *Msg) {
+		r := m.pub.parent.leaves
+		fn(m, r != nil && slices.ContainsFunc(r.copies, func(c leafCopy) bool { return c.leaf == l }))
+	}).handle(subj, "", setRetainedTerm)
+}
+
+// Retain is [LeafBatch.Publish] for a copy of a message that the leaf has retained. It goes to the retained
+// messages and to subscribers, but to no stream and no queue group. done is called like [Receipt.Done], for
+// the retained messages, unless the verdict refuses the message.
+func (b *LeafBatch) Retain(m *LeafMsg, done func([]Lack)) Verdict {
+	with := *m
+	with.AllGroups, with.Groups, with.Request = false, nil, false
+	with.route = func(p *Publisher, msg *message) bool {
+		r := &Receipt{Done: done}
+		if p.acc.srv.wantsRetain(msg.hdr) && subject.ValidLiteral(msg.to) {
+			stored := *msg
+			stored.src.receipt = r
+			p.retain(&stored)
+		}
+		r.seal()
+		p.leaves.noStream = true
+		return p.route(p.cache.Lookup(msg.to), msg)
+	}
+	return b.Publish(&with)
+}
+
+// AbsentLeaf holds the subscriptions that a leaf had when it was last connected. It gets only messages at
+// QoS 1 and 2, and is no interest for consumers or requests. It is not safe for concurrent use.
+type AbsentLeaf struct {
+	set    *HandlerSet
+	subs   []*Subscription
+	uplink bool
+}
+
+// NewAbsentLeaf returns a leaf without subscriptions, which the caller must close. uplink is as in
+// [LeafOptions]. missed is called for each message that the leaf would have got, unless an export or an
+// import's write takes it to the hub. missed must not block.
+func (a *Account) NewAbsentLeaf(uplink bool, missed func(subject []byte, retained bool)) *AbsentLeaf {
+	if uplink {
+		a.srv.uplinks.Add(1) // streams then say whether they export a message
+	}
+	return &AbsentLeaf{uplink: uplink, set: a.NewHandlerSet(func(m *Msg) {
+		if r := m.pub.parent.first().leaves; r == nil || !r.exported && !r.claimed {
+			missed(m.Subject, a.srv.wantsRetain(m.Header))
+		}
+	})}
+}
+
+// Subscribe adds a subscription. It ignores an invalid subject.
+func (l *AbsentLeaf) Subscribe(subj, queue string) {
+	if queue != "" {
+		queue = leafGroup + queue
+	}
+	if sub, err := l.set.handle(subj, queue, setAbsentTerm); err == nil {
+		l.subs = append(l.subs, sub)
+	}
+}
+
+// Close ends the subscriptions. Call it once.
+func (l *AbsentLeaf) Close() {
+	for _, sub := range l.subs {
+		sub.Close()
+	}
+	if l.uplink {
+		l.set.all.acc.srv.uplinks.Add(-1)
+	}
+}

@@ -1,0 +1,98 @@
+package broker
+
+import (
+	"slices"
+)
+
+// This file carries receipts over the link, for writes to imports. The edge joins the receipt on behalf of
+// the hub's stream. The hub routes the message with a receipt of its own, and returns the outcome.
+
+// HandleWrites registers a handler that passes clients' messages on to a stream beyond a link. It gets
+// requests, as with [Requests], and the further attempts of their receipts.
+func (a *Account) HandleWrites(subj string, h Handler) (*Subscription, error) {
+	requests := Requests(h)
+	s := &Subscription{place: place{acc: a, subject: subj}, local: nodeLocal(subj), forWrites: true, handler: func(m *Msg) {
+		if r := m.receipt(); r != nil && len(r.Only) > 0 {
+			h(m)
+		} else {
+			requests(m)
+		}
+	}}
+	return s.open()
+}
+
+// HasReceipt reports whether the publisher waits for a [Receipt].
+func (m *Msg) HasReceipt() bool { return m.receipt() != nil }
+
+// Remote declares that the part's stream is beyond a link, and that the caller settles the part within a
+// time limit of its own. It returns what the other end needs for [LeafBatch.Write].
+func (p *Part) Remote() Write {
+	r := p.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p.remote = true
+	r.patient.Add(1)
+	w := Write{Producer: r.Producer, Again: r.StreamsOnly || r.wasSent(p.target)}
+	if w.Producer.Name == "" {
+		w.Producer = r.Sender
+	}
+	return w
+}
+
+// MarkSent records that the subscribers beyond the link may have the message, so later attempts skip them.
+// Call it before Fail.
+func (p *Part) MarkSent() { p.sent = true }
+
+func (r *Receipt) wasSent(t target) bool {
+	return slices.ContainsFunc(r.Only, func(l Lack) bool { return l.sent && t.same(target{l.Stream, l.subject}) })
+}
+
+// Patient reports whether the receipt waits for a stream beyond a link. The publisher's timeout does not
+// apply meanwhile, because a line may be slow.
+func (r *Receipt) Patient() bool { return r.patient.Load() > 0 }
+
+// expectRemote keeps the lack of a stream beyond a link if no handler has joined for it this time. The
+// handlers are gone while a link restarts.
+func (r *Receipt) expectRemote() {
+	for _, l := range r.Only {
+		if l.Cause != Unavailable {
+			continue
+		}
+		r.mu.Lock()
+		if r.absent(target{l.Stream, l.subject}) {
+			r.lacks = append(r.lacks, l)
+		}
+		r.mu.Unlock()
+	}
+}
+
+// Write describes a leaf's message whose publisher waits for the stream that has its subject.
+type Write struct {
+	Producer Producer // optional
+	Again    bool     // only the stream gets the message
+}
+
+// Write is [LeafBatch.Publish] for a message that a stream must store. done is called like [Receipt.Done],
+// unless the verdict refuses the message. Its argument is nil if the stream has the message.
+func (b *LeafBatch) Write(m *LeafMsg, w Write, done func(*Lack)) Verdict {
+	r := &Receipt{Producer: w.Producer}
+	r.Done = func(lacks []Lack) {
+		if i := slices.IndexFunc(lacks, func(l Lack) bool { return l.subject != "" }); i >= 0 {
+			done(&lacks[i])
+		} else if slices.ContainsFunc(r.parts, func(p *Part) bool { return p.subject != "" && p.stream.Name != "" }) {
+			done(nil)
+		} else {
+			done(&Lack{Cause: RetryLater, Reason: "no stream has the subject"})
+		}
+	}
+	with := *m
+	with.route = func(p *Publisher, msg *message) bool {
+		if w.Again {
+			r.Only = []Lack{{Stream: StreamID{Account: p.acc.name}, subject: string(msg.subj)}}
+		}
+		msg.src.receipt = r
+		p.publishWithReceipt(msg)
+		return true
+	}
+	return b.Publish(&with)
+}

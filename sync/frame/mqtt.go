@@ -1,0 +1,9 @@
+package frame
+
+// The feature bits for MQTT on live subjects.
+const (
+	// FeatureConfirm says that the hub reports whether it has stored a write to an import.
+	FeatureConfirm uint64 = 1 << 27
+	// FeatureRetained says that this end keeps retained MQTT messages, and allows [TypeRetained].
+	FeatureRetained uint64 = 1 << 28
+)

@@ -1,0 +1,86 @@
+package live
+
+import (
+	"time"
+
+	mqtt "petiole/internal/jetstream/session"
+	"petiole/storage/metadb"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// This file joins a link with the parts that serve MQTT:
+//
+//	mqtt_writes.go     writes to imports whose publisher waits for the hub's stream
+//	mqtt_missed.go     counts the messages at QoS 1 and 2 that an absent peer misses
+//	mqtt_retained*.go  keeps the retained messages of live entries current at the other end
+//	mqtt_known.go      what an edge remembers for that
+
+// RetainedStore reads the retained MQTT messages.
+type RetainedStore interface {
+	ReadRetained(account string, q mqtt.RetainedQuery) (mqtt.RetainedPage, error)
+}
+
+// Meta keeps small records across restarts. [metadb.DB] is one.
+type Meta interface {
+	ForEach(bucket, prefix string, fn func(key string, value []byte) error) error
+	Put(bucket string, kvs ...metadb.KV) error
+}
+
+// mqttLink is the state of one connection for MQTT.
+type mqttLink struct {
+	writes   *confirmedWrites // nil at a hub
+	absence  *absence         // of the peer, across connections
+	mature   bool             // the connection is older than settleWithin; guarded by Link.work
+	retained *retainedSync    // nil if this end has no retained messages
+}
+
+// attachMQTT registers the services for MQTT. store is nil if this end does not serve it, and known is nil
+// at a hub.
+func (l *Link) attachMQTT(a *absence, store RetainedStore, known *knownTopics) {
+	l.mqtt.absence = a
+	confirm := session.Service{Feature: frame.FeatureConfirm}
+	if a.edge != nil {
+		l.mqtt.writes = &a.edge.confirmed
+		confirm.Notices = map[string]func([]byte){writtenTopic: l.onWritten}
+	}
+	l.s.Register(confirm)
+	time.AfterFunc(settleWithin, func() {
+		l.work.Lock()
+		defer l.work.Unlock()
+		if l.mqtt.mature = true; l.s.IsReady() && l.isCurrent() {
+			l.peerChanged()
+		}
+	})
+	if store != nil {
+		l.mqtt.retained = newRetainedSync(l, store, known)
+		l.s.Register(l.mqtt.retained.service())
+	}
+}
+
+// peerChanged is called after a change of the entries, of the peer's subscriptions, or of whether the peer
+// answers. The caller holds l.work.
+func (l *Link) peerChanged() {
+	l.mqtt.absence.update(l)
+	if r := l.mqtt.retained; r != nil {
+		r.wakeUp()
+	}
+}
+
+// successor returns the link that has l's messages after a planned change of the connection. That is l while
+// they wait, and if there was no such change.
+func (l *Link) successor() (next *Link, holding bool) {
+	h := l.held.Load()
+	if h == nil {
+		return l, false
+	}
+	select {
+	case <-h.done: // h.next does not change any more
+		if h.next != nil {
+			return h.next.successor()
+		}
+		return l, false
+	default:
+		return l, true
+	}
+}

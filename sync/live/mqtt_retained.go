@@ -1,0 +1,302 @@
+package live
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/plan"
+	"petiole/internal/wire"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// The sender of an entry keeps the receiver's retained messages current. It offers the hashes of changed
+// topics, the receiver says which it lacks, and the sender sends their present values. Each end has one
+// request under way, on a lane of low priority. The answers are notices.
+//
+// At the start of a connection, the edge compares its retained messages with [knownTopics] to find what has
+// changed. For the other direction it sends the hub a digest of that list, in buckets. The hub offers its
+// topics in the buckets that differ, and the edge clears the others there. So a hub stores nothing.
+//
+//	mqtt_retained_send.go     the sender
+//	mqtt_retained_receive.go  the receiver
+
+// The kinds of requests. Each begins with its kind and the entry's channel.
+const (
+	kindDigest  = 1 // from the edge: the version of its interest, and 8 bytes for each bucket. It has no answer
+	kindOffer   = 2 // for each topic its subject, hash and version
+	kindValues  = 3 // for some topics of the last offer their index, version, header and data
+	kindScanned = 4 // from the hub: the buckets whose topics it has all offered. It has no answer
+)
+
+// An answer has one of these bytes for each item of the request.
+const (
+	answerDone  = 'd' // the receiver has the value, or will never take it
+	answerWant  = 'w'
+	answerLater = 'l' // the sender must offer the topic again
+)
+
+const retainedTopic = "retained"
+
+// Limits of requests.
+const (
+	maxOffer   = 256
+	maxBuckets = 4096
+	valuesSize = 256 << 10 // a request with values ends after this many bytes
+)
+
+// cleared is the hash and the version of a topic without a retained message.
+const cleared = 0
+
+// retainedSync is one end of that exchange, on one connection.
+type retainedSync struct {
+	l       *Link
+	store   RetainedStore
+	known   *knownTopics // nil at a hub
+	wake    chan struct{}
+	answers chan []byte
+	flushes chan chan struct{}
+	flushed chan struct{}    // is closed after the current step; belongs to run
+	out     carrier.SendLane // belongs to run
+
+	// applying is held while a value is published, so that a live message comes before its check or after it.
+	applying sync.Mutex
+
+	mu      sync.Mutex
+	flows   map[uint64]*retainedFlow // by channel; only run changes the map
+	digests map[uint64][]byte        // at a hub, the digests that wait for their scan, by channel
+	offered offered
+	reading bool // the peer has opened its lane
+}
+
+// retainedFlow is the state for one entry. Its subjects are those of the edge.
+type retainedFlow struct {
+	*entry
+	scope string // in knownTopics
+
+	// These fields belong to run.
+	watch   *broker.Subscription
+	scanned bool
+	dropped uint64 // the entry's drops at the last look
+
+	// Guarded by retainedSync.mu.
+	changed map[string]change // at the sender
+	urgent  bool              // run will look at changed within offerAfter
+	buckets int               // at an edge that waits for the hub's scan: the size of its digest
+	unseen  map[string]uint64 // then also the known topics that the hub has not mentioned since
+}
+
+func newRetainedSync(l *Link, store RetainedStore, known *knownTopics) *retainedSync {
+	return &retainedSync{
+		l: l, store: store, known: known, wake: make(chan struct{}, 1), answers: make(chan []byte, 1), flushes: make(chan chan struct{}),
+		flows: map[uint64]*retainedFlow{}, digests: map[uint64][]byte{},
+	}
+}
+
+func (r *retainedSync) service() session.Service {
+	return session.Service{
+		Feature: frame.FeatureRetained,
+		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeRetained: r.read},
+		Notices: map[string]func([]byte){retainedTopic: func(data []byte) {
+			select {
+			case r.answers <- append([]byte{}, data...):
+			default: // no request waits for it
+			}
+		}},
+		Start:  func() { r.l.s.Go(r.run) },
+		Closed: func() { r.save(true) },
+	}
+}
+
+func (r *retainedSync) wakeUp() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// flush offers the changes that would wait, and returns when the peer has them or ctx ends. r may be nil.
+func (r *retainedSync) flush(ctx context.Context) {
+	if r == nil || !r.l.s.Has(frame.FeatureRetained) || r.l.s.Window().Stopped(carrier.UrgencyBulkLow) != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushRetained)
+	defer cancel()
+	done := make(chan struct{})
+	select {
+	case r.flushes <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// flushRetained limits the wait of flush, because exports may keep the line busy.
+const flushRetained = 2 * time.Second
+
+func (r *retainedSync) save(all bool) {
+	if err := r.known.save(all); err != nil {
+		r.l.log.Warn("the list of retained topics that have crossed the link is not saved yet", "err", err)
+	}
+}
+
+// retryRetained is the pause after a failure to read or store retained messages.
+const retryRetained = 10 * time.Second
+
+// run sends this end's requests, until the session ends.
+func (r *retainedSync) run() error {
+	ctx := r.l.s.Context()
+	defer r.setFlows(&noEntries)
+	var retry <-chan time.Time
+	for failed := false; ; {
+		select {
+		case <-r.wake:
+		case <-retry:
+		case r.flushed = <-r.flushes:
+		case <-ctx.Done():
+			return nil
+		}
+		if !r.l.s.Has(frame.FeatureRetained) {
+			continue
+		}
+		r.setFlows(r.l.table())
+		next, err := r.step()
+		if r.flushed != nil {
+			close(r.flushed)
+			r.flushed = nil
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil && !failed {
+			r.l.log.Warn("retained MQTT messages do not cross the link yet", "err", err)
+		}
+		if failed, retry = err != nil, nil; failed {
+			next = time.Now().Add(retryRetained)
+		}
+		if r.save(false); !next.IsZero() {
+			retry = time.After(time.Until(next))
+		}
+	}
+}
+
+// setFlows makes the flows match the active entries.
+func (r *retainedSync) setFlows(t *table) {
+	active := map[uint64]*entry{}
+	for _, e := range t.outbound {
+		active[e.channel] = e
+	}
+	for channel, e := range t.inbound {
+		active[channel] = e
+	}
+	next := map[uint64]*retainedFlow{}
+	for channel, e := range active {
+		if f := r.flows[channel]; f != nil {
+			next[channel] = f
+		} else if !e.NoRetain {
+			next[channel] = r.newFlow(e)
+		}
+	}
+	r.mu.Lock()
+	old := r.flows
+	r.flows = next
+	r.mu.Unlock()
+	for channel, f := range old {
+		if next[channel] == nil && f.watch != nil {
+			f.watch.Close()
+		}
+	}
+}
+
+func (r *retainedSync) newFlow(e *entry) *retainedFlow {
+	f := &retainedFlow{entry: e, changed: map[string]change{}}
+	if r.known == nil {
+		return f
+	}
+	w := r.l.s.Welcome()
+	sum := sha256.Sum256(fmt.Append(nil, strings.Join([]string{w.HubID, w.Account, r.l.account.Name(), e.Prefix}, "\n"), e.outbound))
+	f.scope = fmt.Sprintf("%x ", sum[:6])
+	if err := r.known.load(f.scope); err != nil {
+		r.l.log.Warn("the list of retained topics that have crossed the link is damaged, so earlier clearings may not cross", "err", err)
+	}
+	return f
+}
+
+func (r *retainedSync) flow(channel uint64) *retainedFlow {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.flows[channel]
+}
+
+func (f *retainedFlow) covers(subject string) bool { return plan.Matches(f.Subject(), subject) }
+
+// each calls fn for the retained messages on the given subjects of this end, which may have wildcards.
+func (r *retainedSync) each(subjects []string, fn func(m *mqtt.RetainedMessage) error) error {
+	for q := (&mqtt.RetainedQuery{Subjects: subjects, Max: maxOffer}); q != nil && len(subjects) > 0; {
+		page, err := r.store.ReadRetained(r.l.account.Name(), *q)
+		if err != nil {
+			return fmt.Errorf("read retained messages: %w", err)
+		}
+		for i := range page.Messages {
+			if err := fn(&page.Messages[i]); err != nil {
+				return err
+			}
+		}
+		q = page.Next
+	}
+	return nil
+}
+
+// hashOf identifies a value at both ends. It leaves out the expiry, which shrinks on the way.
+func hashOf(m *mqtt.Message) uint64 {
+	h := sha256.New()
+	h.Write(wire.WithoutHeader(nil, m.Header, mqtt.HeaderExpiry))
+	h.Write(m.Data)
+	return binary.BigEndian.Uint64(h.Sum(nil)) | 1
+}
+
+// versionOf identifies one publication of a value at its sender.
+func versionOf(m *mqtt.RetainedMessage) uint64 { return hashOf(&m.Message) + m.Place<<1 }
+
+// remainingHeader returns the header of m with what is left of its expiry.
+func remainingHeader(m *mqtt.RetainedMessage) []byte {
+	value, _ := wire.HeaderValue(m.Header, mqtt.HeaderExpiry)
+	seconds, err := strconv.ParseInt(string(value), 10, 64)
+	if err != nil {
+		return m.Header
+	}
+	return wire.ReplaceHeader(nil, m.Header, mqtt.HeaderExpiry, strconv.FormatInt(max(seconds-int64(m.Waited/time.Second), 1), 10))
+}
+
+// bucketOf returns the bucket of a topic among n, and the topic's share of that bucket's digest.
+func bucketOf(subject string, version uint64, n int) (bucket int, share uint64) {
+	sum := sha256.Sum256([]byte(subject))
+	mixed := sha256.Sum256(binary.BigEndian.AppendUint64(sum[:], version))
+	return int(binary.BigEndian.Uint32(sum[:]) % uint32(n)), binary.BigEndian.Uint64(mixed[:])
+}
+
+// digestOf returns the digest of some topics and their versions, in n buckets.
+func digestOf(topics map[string]uint64, n int) []byte {
+	digest := make([]byte, 8*n)
+	for subject, version := range topics {
+		bucket, share := bucketOf(subject, version, n)
+		at := digest[8*bucket:]
+		binary.BigEndian.PutUint64(at, binary.BigEndian.Uint64(at)+share)
+	}
+	return digest
+}
+
+func appendField[T string | []byte](dst []byte, field T) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(field))), field...)
+}

@@ -1,0 +1,308 @@
+package live
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"petiole/internal/broker"
+	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/subject"
+	"petiole/internal/varint"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// offered is the peer's last offer.
+type offered struct {
+	channel uint64
+	topics  []string
+	// wanted has the topics whose values this end takes. A live message removes its topic, because it may
+	// be newer than the value that is on its way.
+	wanted map[string]bool
+}
+
+// read handles the peer's requests.
+func (r *retainedSync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) error {
+	r.mu.Lock()
+	again := r.reading
+	r.reading = true
+	r.mu.Unlock()
+	if again {
+		return frame.Errorf(frame.CodeProtocol, "a second lane for retained messages")
+	}
+	if !r.l.await(0) {
+		return nil
+	}
+	in.Handles = func(t frame.Type) bool { return t == frame.TypeRetained }
+	for c := r.l.newCodec(); ; {
+		if err := in.Wait(); err != nil {
+			return r.l.s.LaneError(err)
+		}
+		in.SetLimit(int(r.l.frameLimit.Load()) + valuesSize + maxOffer*(4<<10))
+		t, content, err := in.Next(nil)
+		if err != nil {
+			return r.l.s.LaneError(err)
+		}
+		req := varint.NewReader(content)
+		kind, channel := req.Byte(), req.Uint()
+		var answers []byte
+		switch f := r.inbound(channel); {
+		case t != frame.TypeRetained:
+			req.Fail()
+		case kind == kindDigest && r.known == nil:
+			r.onDigest(channel, &req)
+		case kind == kindOffer:
+			answers = r.onOffer(c, f, &req)
+		case kind == kindValues:
+			answers = r.onValues(c, f, &req)
+		case kind == kindScanned && r.known != nil:
+			r.onScanned(c, f, &req)
+		default:
+			req.Fail()
+		}
+		if req.Failed() {
+			return frame.Errorf(frame.CodeProtocol, "a request about retained messages is malformed")
+		}
+		if r.save(false); answers != nil {
+			r.l.s.Notify(retainedTopic, answers)
+		}
+	}
+}
+
+// inbound returns the flow of an entry that this end receives, or nil.
+func (r *retainedSync) inbound(channel uint64) *retainedFlow {
+	e := r.l.table().inbound[channel]
+	switch {
+	case e == nil || e.NoRetain:
+		return nil
+	case r.known == nil: // a hub has no state for it
+		return &retainedFlow{entry: e}
+	}
+	return r.flow(channel)
+}
+
+func (r *retainedSync) onDigest(channel uint64, req *varint.Reader) {
+	if !r.l.await(req.Uint()) {
+		return
+	}
+	digest := req.Rest()
+	if n := len(digest); n == 0 || n%8 != 0 || n > 8*maxBuckets {
+		req.Fail()
+		return
+	}
+	if slices.ContainsFunc(r.l.table().outbound, func(e *entry) bool { return e.channel == channel }) {
+		r.mu.Lock()
+		r.digests[channel] = bytes.Clone(digest)
+		r.mu.Unlock()
+		r.wakeUp()
+	}
+}
+
+// check decodes a value like a live message of the entry. It returns why it is refused, or "".
+func (r *retainedSync) check(c *codec, f *retainedFlow, topic string, header, data []byte, m *broker.LeafMsg) (refused string) {
+	if !subject.ValidLiteral(topic) {
+		return refusedNoEntry
+	}
+	_, refused = c.decode(&frame.Message{Channel: f.channel, Subject: []byte(topic), Header: header, Data: data}, m)
+	return refused
+}
+
+// onOffer returns which of the offered topics this end wants. f may be nil.
+func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
+	var topics []string
+	var hashes, versions []uint64
+	for req.Len() > 0 && !req.Failed() && len(topics) < maxOffer {
+		topics, hashes, versions = append(topics, req.Text()), append(hashes, req.Uint()), append(versions, req.Uint())
+	}
+	answers = bytes.Repeat([]byte{answerLater}, len(topics))
+	if f == nil || req.Failed() {
+		return answers
+	}
+	local, wanted := make([]string, len(topics)), map[string]bool{}
+	for i, topic := range topics {
+		var m broker.LeafMsg
+		if r.check(c, f, topic, nil, nil, &m) == "" && r.isNews(f, topic, versions[i]) {
+			local[i] = r.l.account.Mapped(string(m.Subject))
+		}
+		wanted[topic] = local[i] != ""
+	}
+	r.mu.Lock()
+	r.offered = offered{f.channel, topics, wanted}
+	for _, topic := range topics {
+		delete(f.unseen, topic)
+	}
+	r.mu.Unlock()
+	have := map[string]uint64{}
+	if r.each(slices.DeleteFunc(slices.Clone(local), func(s string) bool { return s == "" }), func(m *mqtt.RetainedMessage) error {
+		have[m.Subject] = hashOf(&m.Message)
+		return nil
+	}) != nil {
+		return answers
+	}
+	for i, topic := range topics {
+		answers[i] = answerDone
+		switch {
+		case local[i] == "":
+		case have[local[i]] == hashes[i]:
+			r.received(f, topic, versions[i])
+		default:
+			answers[i] = answerWant
+		}
+	}
+	return answers
+}
+
+// isNews reports whether an offer may change a topic. At an edge, a value that has crossed before does not
+// replace a later local one, and the hub clears only topics that came from there.
+func (r *retainedSync) isNews(f *retainedFlow, topic string, version uint64) bool {
+	if r.known == nil {
+		return true
+	}
+	known, ok := r.known.get(f.scope, topic)
+	if version == cleared {
+		return ok
+	}
+	return known != version
+}
+
+// received records at an edge that it has the hub's version of a topic.
+func (r *retainedSync) received(f *retainedFlow, topic string, version uint64) {
+	switch {
+	case r.known == nil:
+	case version == cleared:
+		r.known.remove(f.scope, topic)
+	default:
+		r.known.set(f.scope, topic, version)
+	}
+}
+
+// retainedValue is a value from the peer.
+type retainedValue struct {
+	topic        string
+	version      uint64
+	header, data []byte
+}
+
+func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
+	r.mu.Lock()
+	offer := r.offered
+	r.mu.Unlock()
+	var values []retainedValue
+	for req.Len() > 0 && !req.Failed() && len(values) < maxOffer {
+		index, v := req.Uint(), retainedValue{version: req.Uint(), header: req.Bytes(), data: req.Bytes()}
+		if index >= uint64(len(offer.topics)) {
+			req.Fail()
+			return nil
+		}
+		v.topic = offer.topics[index]
+		values = append(values, v)
+	}
+	if f == nil || f.channel != offer.channel || req.Failed() {
+		return bytes.Repeat([]byte{answerLater}, len(values))
+	}
+	return r.retain(c, f, values, func(topic string) bool { return offer.wanted[topic] })
+}
+
+// onScanned clears the known topics that the hub has not offered from the buckets that it names.
+func (r *retainedSync) onScanned(c *codec, f *retainedFlow, req *varint.Reader) {
+	buckets := map[uint64]bool{}
+	for req.Len() > 0 && !req.Failed() && len(buckets) < maxBuckets {
+		buckets[req.Uint()] = true
+	}
+	if f == nil {
+		return
+	}
+	var values []retainedValue
+	r.mu.Lock()
+	for topic := range f.unseen {
+		if bucket, _ := bucketOf(topic, 0, f.buckets); buckets[uint64(bucket)] {
+			values = append(values, retainedValue{topic: topic, header: clearHeader})
+		}
+	}
+	r.mu.Unlock()
+	r.retain(c, f, values, func(topic string) bool { // a topic that fails stays known, so the next connection tries again
+		_, ok := f.unseen[topic]
+		return ok
+	})
+}
+
+// retain stores and publishes the values that are still wanted, and waits until they are durable. It calls
+// wanted under r.mu.
+func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue, wanted func(topic string) bool) (answers []byte) {
+	type result struct {
+		index int
+		lacks []broker.Lack
+	}
+	answers = bytes.Repeat([]byte{answerLater}, len(values))
+	results, open := make(chan result, len(values)), 0
+	b := r.l.Leaf().Batch()
+	for i, v := range values {
+		var m broker.LeafMsg
+		if refused := r.check(c, f, v.topic, v.header, v.data, &m); refused != "" {
+			f.tally.drop(refused, time.Now())
+			answers[i] = answerDone
+			continue
+		}
+		r.applying.Lock()
+		r.mu.Lock()
+		ok := wanted(v.topic)
+		r.mu.Unlock()
+		if !ok {
+			r.applying.Unlock()
+			continue
+		}
+		verdict := b.Retain(&m, func(lacks []broker.Lack) { results <- result{i, lacks} })
+		r.applying.Unlock()
+		switch verdict {
+		case broker.Delivered, broker.NoReceiver:
+			open++
+		case broker.DroppedByMapping:
+			answers[i] = answerDone
+		default:
+			f.tally.drop("the broker refused a retained message: "+verdict.String(), time.Now())
+			answers[i] = answerDone
+		}
+	}
+	b.Flush()
+	for timeout := time.After(retryRetained); open > 0; open-- {
+		select {
+		case res := <-results:
+			if len(res.lacks) > 0 && res.lacks[0].Cause != broker.Rejected {
+				continue
+			}
+			if len(res.lacks) > 0 {
+				f.tally.drop("a retained message is not stored: "+res.lacks[0].Reason, time.Now())
+			}
+			answers[res.index] = answerDone
+			r.received(f, values[res.index].topic, values[res.index].version)
+		case <-timeout:
+			return answers
+		case <-r.l.s.Context().Done():
+			return answers
+		}
+	}
+	return answers
+}
+
+// onLive is called before a live message of an entry is published. r may be nil.
+func (r *retainedSync) onLive(m *frame.Message) {
+	if r == nil || m.Channel < FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(broker.HeaderRetain)) {
+		return
+	}
+	topic := string(m.Subject)
+	r.applying.Lock()
+	r.mu.Lock()
+	if r.offered.channel == m.Channel {
+		delete(r.offered.wanted, topic)
+	}
+	f := r.flows[m.Channel]
+	if f != nil {
+		delete(f.unseen, topic)
+	}
+	r.mu.Unlock()
+	r.applying.Unlock()
+	if f != nil && r.known != nil && r.known.set(f.scope, topic, unverified) {
+		r.wakeUp() // to save it
+	}
+}

@@ -1,0 +1,386 @@
+package live
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/broker"
+	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/subject"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+const (
+	// offerAfter is how long a change waits, so that a topic crosses at most that often.
+	offerAfter = time.Second
+	// verifyAfter is how long a topic must be quiet before a value that has crossed live is offered too. A
+	// drop on its entry ends the wait.
+	verifyAfter = 5 * time.Minute
+	// maxChanged limits the topics of an entry that wait. Further ones wait for the next connection.
+	maxChanged = 1 << 18
+)
+
+// change is a topic that the sender has yet to offer.
+type change struct {
+	due     time.Time
+	live    bool // the message was given to the link as a live one
+	cleared bool // the topic is to be cleared if the sender has no value
+}
+
+// step does what is due, and returns when to look again. The zero time means never.
+func (r *retainedSync) step() (next time.Time, err error) {
+	for _, channel := range slices.Sorted(maps.Keys(r.flows)) {
+		f := r.flows[channel]
+		if err := r.scan(f); err != nil {
+			return next, err
+		}
+		due, later := r.takeDue(f)
+		if err := r.offerAll(f, due); err != nil {
+			return next, err
+		}
+		if !later.IsZero() && (next.IsZero() || later.Before(next)) {
+			next = later
+		}
+	}
+	return next, nil
+}
+
+// scan finds what has changed before this connection, once for each entry. A hub does so for each digest.
+func (r *retainedSync) scan(f *retainedFlow) error {
+	r.mu.Lock()
+	digest := r.digests[f.channel]
+	r.mu.Unlock()
+	switch {
+	case r.known == nil && (!f.outbound || digest == nil), r.known != nil && f.scanned:
+		return nil
+	case !f.outbound:
+		f.scanned = true
+		return r.sendDigest(f)
+	case f.watch == nil:
+		f.watch, _ = r.l.Leaf().WatchRetained(f.prefix+f.Subject(), func(m *broker.Msg, sent bool) { r.onChange(f, m, sent) }) // the entry is valid
+	}
+	have := map[string]uint64{}
+	if err := r.each([]string{f.prefix + f.Subject()}, func(m *mqtt.RetainedMessage) error {
+		if topic := m.Subject[len(f.prefix):]; r.maySend(f, topic) {
+			have[topic] = versionOf(m)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	if r.known == nil {
+		return r.answerDigest(f, have, digest)
+	}
+	known, changed := r.known.list(f.scope, f.covers), map[string]change{}
+	for topic := range known {
+		if _, ok := have[topic]; !ok {
+			changed[topic] = change{cleared: true}
+		}
+	}
+	for topic, version := range have {
+		if known[topic] != version {
+			changed[topic] = change{}
+		}
+	}
+	f.scanned = true
+	return r.offerAll(f, changed)
+}
+
+func (r *retainedSync) maySend(f *retainedFlow, topic string) bool {
+	return f.covers(topic) && subject.ValidLiteral(topic) && (r.l.id == nil || r.l.id.Rights().MayReceive(f.prefix+topic, ""))
+}
+
+func (r *retainedSync) sendDigest(f *retainedFlow) error {
+	const topicsPerBucket = 8
+	known := r.known.list(f.scope, f.covers)
+	n := min(len(known)/topicsPerBucket+1, maxBuckets)
+	digest := digestOf(known, n)
+	r.mu.Lock()
+	f.buckets, f.unseen = n, known
+	r.mu.Unlock()
+	r.l.mu.Lock()
+	version := r.l.version // the hub waits for it, and so for the notice with the entry
+	r.l.mu.Unlock()
+	r.l.announce(version)
+	return r.send(append(binary.AppendUvarint(beginRequest(kindDigest, f), version), digest...))
+}
+
+// answerDigest offers the hub's topics in the buckets in which the edge knows others.
+func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, theirs []byte) error {
+	n := len(theirs) / 8
+	ours, changed := digestOf(have, n), map[string]change{}
+	differs := func(i int) bool { return !bytes.Equal(ours[8*i:8*i+8], theirs[8*i:8*i+8]) }
+	for topic := range have {
+		if bucket, _ := bucketOf(topic, 0, n); differs(bucket) {
+			changed[topic] = change{cleared: true}
+		}
+	}
+	if err := r.offerAll(f, changed); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	delete(r.digests, f.channel)
+	r.mu.Unlock()
+	if bytes.Equal(ours, theirs) {
+		return nil
+	}
+	req := beginRequest(kindScanned, f)
+	for i := range n {
+		if differs(i) {
+			req = binary.AppendUvarint(req, uint64(i))
+		}
+	}
+	return r.send(req)
+}
+
+// onChange notes a message that was retained at this end. It runs on the publisher's goroutine.
+func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
+	topic, ok := strings.CutPrefix(string(m.Subject), f.prefix)
+	if !ok || !r.maySend(f, topic) {
+		return
+	}
+	c := change{time.Now().Add(offerAfter), sent, len(m.Data) == 0}
+	r.mu.Lock()
+	old, waits := f.changed[topic]
+	switch {
+	case sent:
+		c.due = c.due.Add(verifyAfter)
+	case waits && !old.live:
+		c.due = old.due
+	}
+	fits := waits || len(f.changed) < maxChanged
+	if fits {
+		f.changed[topic] = c
+	}
+	wake := len(f.changed) == 1 && !waits || !sent && !f.urgent
+	f.urgent = f.urgent || !sent
+	r.mu.Unlock()
+	if added := fits && r.known != nil && r.known.set(f.scope, topic, unverified); wake || added && sent {
+		r.wakeUp()
+	}
+}
+
+// takeDue returns the topics to offer now, and the time at which to look again.
+func (r *retainedSync) takeDue(f *retainedFlow) (due map[string]change, next time.Time) {
+	now, dropped := time.Now(), f.tally.counters().Dropped
+	lossy, hurry := dropped != f.dropped, r.flushed != nil
+	f.dropped, due = dropped, map[string]change{}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f.urgent = false
+	for topic, c := range f.changed {
+		if !c.due.After(now) || c.live && lossy || !c.live && hurry {
+			due[topic] = c
+			delete(f.changed, topic)
+		} else if !c.live {
+			f.urgent = f.urgent || c.due.Sub(now) <= offerAfter
+		}
+	}
+	switch {
+	case f.urgent:
+		next = now.Add(offerAfter / 4)
+	case len(f.changed) > 0:
+		next = now.Add(retryRetained)
+	}
+	return due, next
+}
+
+// offerLater keeps a topic for another offer, unless it has changed again.
+func (r *retainedSync) offerLater(f *retainedFlow, topic string, c change) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, ok := f.changed[topic]; !ok {
+		f.changed[topic] = change{due: time.Now().Add(retryRetained), cleared: c.cleared}
+	}
+}
+
+// offerAll offers the topics, and keeps those for later that the receiver has not settled.
+func (r *retainedSync) offerAll(f *retainedFlow, topics map[string]change) (err error) {
+	for list := range slices.Chunk(slices.Sorted(maps.Keys(topics)), maxOffer) {
+		if err = r.offer(f, list, topics); err != nil {
+			break
+		}
+	}
+	for topic, c := range topics {
+		r.offerLater(f, topic, c)
+	}
+	if err == nil && len(topics) > 0 {
+		r.wakeUp() // to set the timer
+	}
+	return err
+}
+
+// offer offers the listed topics, and sends the values that the receiver wants. It removes the settled
+// topics from open.
+func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]change) error {
+	if err := r.l.s.Window().Await(r.l.s.Context(), carrier.UrgencyBulkLow); err != nil { // so that the values are current afterwards
+		return err
+	}
+	type value struct{ hash, version uint64 }
+	have := map[string]value{}
+	if err := r.each(f.local(list), func(m *mqtt.RetainedMessage) error {
+		have[m.Subject[len(f.prefix):]] = value{hashOf(&m.Message), versionOf(m)}
+		return nil
+	}); err != nil {
+		return err
+	}
+	settle := func(topic string, version uint64) {
+		switch delete(open, topic); {
+		case r.known == nil:
+		case version == cleared:
+			r.known.remove(f.scope, topic)
+		default:
+			r.known.set(f.scope, topic, version)
+		}
+	}
+	req := beginRequest(kindOffer, f)
+	var topics []string
+	for _, topic := range list {
+		v := have[topic]
+		if v.hash == cleared && !open[topic].cleared { // this end has not retained the message
+			settle(topic, cleared)
+			continue
+		}
+		if r.known != nil {
+			r.known.set(f.scope, topic, unverified)
+		}
+		topics = append(topics, topic)
+		req = binary.AppendUvarint(binary.AppendUvarint(appendField(req, topic), v.hash), v.version)
+	}
+	r.save(false)
+	answers, err := r.ask(req, len(topics))
+	if err != nil {
+		return err
+	}
+	wanted := map[string]int{}
+	for i, topic := range topics {
+		switch answers[i] {
+		case answerDone:
+			settle(topic, have[topic].version)
+		case answerWant:
+			wanted[topic] = i
+		}
+	}
+	return r.sendValues(f, wanted, settle)
+}
+
+var clearHeader = []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n")
+
+// sendValues sends the present values of the wanted topics, which map to their indexes in the offer.
+func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, settle func(topic string, version uint64)) error {
+	type item struct {
+		topic   string
+		version uint64
+	}
+	var items []item
+	req := beginRequest(kindValues, f)
+	flush := func() error {
+		answers, err := r.ask(req, len(items))
+		for i, a := range answers {
+			if a == answerDone {
+				settle(items[i].topic, items[i].version)
+			}
+		}
+		req, items = beginRequest(kindValues, f), nil
+		return err
+	}
+	add := func(topic string, version uint64, header, data []byte) error {
+		index := wanted[topic]
+		delete(wanted, topic)
+		if exceeds(&broker.LeafMsg{Header: header, Data: data}, false, int(r.l.peerLimit.Load())) {
+			f.tally.drop(dropTooLarge, time.Now())
+			settle(topic, version)
+			return nil
+		}
+		req = appendField(appendField(binary.AppendUvarint(binary.AppendUvarint(req, uint64(index)), version), header), data)
+		if items = append(items, item{topic, version}); len(req) < valuesSize {
+			return nil
+		}
+		return flush()
+	}
+	if err := r.each(f.local(slices.Collect(maps.Keys(wanted))), func(m *mqtt.RetainedMessage) error {
+		return add(m.Subject[len(f.prefix):], versionOf(m), remainingHeader(m), m.Data)
+	}); err != nil {
+		return err
+	}
+	for topic := range wanted {
+		if r.changedAgain(f, topic) { // a read misses a value that is replaced meanwhile
+			continue
+		}
+		if err := add(topic, cleared, clearHeader, nil); err != nil {
+			return err
+		}
+	}
+	return flush()
+}
+
+func (r *retainedSync) changedAgain(f *retainedFlow, topic string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, ok := f.changed[topic]
+	return ok
+}
+
+// local returns the subjects that the topics have at this end.
+func (f *retainedFlow) local(topics []string) (subjects []string) {
+	for _, topic := range topics {
+		subjects = append(subjects, f.prefix+topic)
+	}
+	return subjects
+}
+
+func beginRequest(kind byte, f *retainedFlow) []byte {
+	return binary.AppendUvarint([]byte{kind}, f.channel)
+}
+
+// ask sends a request with n items, unless n is 0, and returns the answer for each.
+func (r *retainedSync) ask(req []byte, n int) ([]byte, error) {
+	if n == 0 {
+		return nil, nil
+	}
+	if err := r.send(req); err != nil {
+		return nil, err
+	}
+	select {
+	case answers := <-r.answers:
+		if len(answers) == n {
+			return answers, nil
+		}
+		r.l.s.Cancel(frame.Errorf(frame.CodeProtocol, "%d answers came for %d retained topics", len(answers), n))
+	case <-r.l.s.Context().Done():
+	}
+	return nil, context.Cause(r.l.s.Context())
+}
+
+// send writes a request. A failure ends the session.
+func (r *retainedSync) send(req []byte) (err error) {
+	s := r.l.s
+	defer func() {
+		if err != nil {
+			s.Cancel(err)
+		}
+	}()
+	if r.out == nil {
+		if r.out, err = s.Conn().OpenLane(s.Context()); err != nil {
+			return err
+		}
+		r.out.SetUrgency(carrier.UrgencyBulkLow)
+		if _, err := r.out.Write(frame.Append(nil, frame.TypeRetained, nil, false)); err != nil {
+			return err
+		}
+	}
+	var wire []byte // one write, which the budget admits as a whole
+	for t := frame.TypeRetained; len(req) > 0; t = frame.TypeContinue {
+		n := min(len(req), partSize)
+		wire, req = frame.AppendPart(wire, t, req[:n], n < len(req), s.Has(frame.FeatureS2)), req[n:]
+	}
+	_, err = r.out.Write(wire)
+	s.Wrote()
+	return err
+}

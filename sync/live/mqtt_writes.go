@@ -1,0 +1,209 @@
+package live
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+)
+
+// An MQTT client's write to an import is acknowledged when the hub's stream has it. The message crosses on
+// channelConfirmed. Its only queue group holds a number, under which the hub answers, and its producer.
+
+// writtenTopic is the topic of the hub's answers.
+const writtenTopic = "written"
+
+// written is the hub's answer to a write.
+type written struct {
+	Number uint64       `json:"n"`
+	Cause  broker.Cause `json:"cause,omitempty"` // 0: stored
+	Reason string       `json:"reason,omitempty"`
+}
+
+// HubStream stands for the hub's stream in receipts. No real stream has a name with spaces.
+const HubStream = "at the hub"
+
+// confirmWithin is how long an edge waits for the answer of a hub that is not away.
+const confirmWithin = time.Minute
+
+const (
+	writeFormat     = "%d/%t/%x/%d/%d/%d/%d"
+	refusedNoAnswer = "the hub has not confirmed the message"
+)
+
+// confirmedWrites holds an edge's writes that wait for an answer. After a planned change of the connection,
+// that comes on the next one.
+type confirmedWrites struct {
+	mu      sync.Mutex
+	last    uint64
+	waiting map[uint64]waitingWrite
+	timer   *time.Timer // set while writes may wait
+}
+
+type waitingWrite struct {
+	part  *broker.Part
+	link  *Link
+	since time.Time
+}
+
+// writeConfirmed is [Edge.Write] for a message with a receipt.
+func (e *Edge) writeConfirmed(m *broker.Msg) {
+	part, store := m.Join(HubStream)
+	if !store {
+		return
+	}
+	l := e.Link()
+	if l == nil {
+		part.Fail(broker.Unavailable, refusedUnreachable)
+		return
+	}
+	msg := &broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}
+	if !l.s.Has(frame.FeatureConfirm) { // an older hub does not answer
+		l.settleWrite(part, m.Subject, l.sendWrite(msg, channelWrite))
+		return
+	}
+	w := part.Remote()
+	number, p := l.awaitWrite(part), &w.Producer
+	name := []byte{0}
+	if p.Name != "" { // it contains a client ID, which may be long
+		sum := sha256.Sum256([]byte(p.Name))
+		name = sum[:16]
+	}
+	msg.Groups = []string{fmt.Sprintf(writeFormat, number, w.Again, name, p.Epoch, p.Seq, p.FloorEpoch, p.FloorSeq)}
+	if refused := l.sendWrite(msg, channelConfirmed); refused != "" {
+		l.settleWrite(l.mqtt.writes.take(number), m.Subject, refused)
+	}
+}
+
+// settleWrite settles the part of a write that the edge has sent or refused. part may be nil.
+func (l *Link) settleWrite(part *broker.Part, subj []byte, refused string) {
+	switch {
+	case refused == "":
+		part.Stored()
+	case refused == dropTooLarge, refused == refusedReply:
+		part.Fail(broker.Rejected, refused)
+	case refused == noRightTo(subj):
+		part.Fail(broker.Forbidden, refused)
+	default:
+		part.Fail(broker.Unavailable, refused)
+	}
+}
+
+// awaitWrite returns the number under which the hub must answer for part.
+func (l *Link) awaitWrite(part *broker.Part) uint64 {
+	w := l.mqtt.writes
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.waiting == nil {
+		w.waiting = map[uint64]waitingWrite{}
+	}
+	w.last++
+	w.waiting[w.last] = waitingWrite{part, l, time.Now()}
+	if w.timer == nil {
+		w.timer = time.AfterFunc(presenceTick, w.expire)
+	}
+	return w.last
+}
+
+// take returns and forgets the part that waits under a number, or nil.
+func (w *confirmedWrites) take(number uint64) *broker.Part {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	part := w.waiting[number].part
+	delete(w.waiting, number)
+	return part
+}
+
+// expire gives up the writes that the hub will not answer in time.
+func (w *confirmedWrites) expire() {
+	var expired []*broker.Part
+	w.mu.Lock()
+	for _, number := range slices.Sorted(maps.Keys(w.waiting)) {
+		waiting := w.waiting[number]
+		l, holding := waiting.link.successor()
+		if gone := !holding && (l.Away() || l.s.Context().Err() != nil); gone || time.Since(waiting.since) >= confirmWithin {
+			expired = append(expired, waiting.part)
+			delete(w.waiting, number)
+		}
+	}
+	if len(w.waiting) > 0 {
+		w.timer.Reset(presenceTick)
+	} else {
+		w.timer = nil
+	}
+	w.mu.Unlock()
+	for _, part := range expired {
+		part.MarkSent()
+		part.Fail(broker.Unavailable, refusedNoAnswer)
+	}
+}
+
+// onWritten handles the hub's answer.
+func (l *Link) onWritten(data []byte) {
+	var a written
+	if json.Unmarshal(data, &a) != nil {
+		return
+	}
+	switch part := l.mqtt.writes.take(a.Number); {
+	case part == nil:
+	case a.Cause == 0:
+		part.Stored()
+	case a.Cause == broker.Rejected, a.Cause == broker.Forbidden:
+		part.Fail(a.Cause, display.Readable(a.Reason))
+	default:
+		part.MarkSent()
+		part.Fail(broker.Unavailable, display.Readable(a.Reason))
+	}
+}
+
+// storeWrite publishes an edge's write at the hub unless it is refused, and answers when the outcome is known.
+func (l *Link) storeWrite(b *broker.LeafBatch, f *frame.Message, m *broker.LeafMsg, refused string) {
+	var number uint64
+	var w broker.Write
+	var name []byte
+	p := &w.Producer
+	if _, err := fmt.Sscanf(strings.Join(f.Groups, ""), writeFormat, &number, &w.Again, &name, &p.Epoch, &p.Seq, &p.FloorEpoch, &p.FloorSeq); err != nil {
+		l.tally.drop("a write has no number", time.Now())
+		return
+	}
+	l.tally.receive(true) // the publisher gets the outcome
+	if len(name) > 1 {    // with the edge's ID, no edge can pass for another's producer
+		p.Name = "edge " + l.id.EdgeID + " " + string(name)
+	}
+	answer := func(cause broker.Cause, reason string) {
+		data, _ := json.Marshal(written{number, cause, reason}) // cannot fail: only strings and numbers
+		l.s.Notify(writtenTopic, data)
+	}
+	switch {
+	case refused == noRightTo(f.Subject):
+		answer(broker.Forbidden, refused)
+		return
+	case refused != "":
+		answer(broker.Rejected, refused)
+		return
+	}
+	m.Groups = nil
+	switch v := b.Write(m, w, func(lack *broker.Lack) {
+		if lack == nil {
+			answer(0, "")
+		} else {
+			answer(lack.Cause, lack.Reason)
+		}
+	}); v {
+	case broker.Delivered:
+	case broker.DroppedByMapping:
+		answer(0, "")
+	case broker.DeniedSubject, broker.DeniedReply:
+		answer(broker.Forbidden, v.String())
+	default:
+		answer(broker.Rejected, v.String())
+	}
+}
