@@ -26,7 +26,7 @@ const module = "petiole"
 // parent's place.
 var layers = [][]string{
 	{"storage/vfs", "internal/mutant", "internal/simnet", "internal/bubble", "internal/testwait", "internal/pending", "internal/httpproxy", "internal/subject", "internal/guard", "internal/secret", "internal/certs", "internal/escape", "internal/varint", "internal/cron", "internal/plan", "internal/fleet", "internal/natsformat"},
-	{"storage", "internal/wire", "internal/websocket", "internal/mqtt/packet", "internal/mqtt/topic", "internal/accounts", "internal/callout", "internal/invite", "internal/input"},
+	{"storage", "internal/wire", "internal/websocket", "internal/mqtt/packet", "internal/mqtt/topic", "internal/mqtt/mosquitto", "internal/accounts", "internal/callout", "internal/invite", "internal/input"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/resolver"},
 	{"storage/image"},
 	{"internal/broker", "internal/config", "sync/frame", "testdata"},

@@ -38,6 +38,10 @@ func (n *Node) listeners() (list []listener) {
 		url, addr := n.Broker.URL(broker.ConnMQTT), BoundAddr(c.MQTT.Host, a)
 		list = append(list, listener{"mqtt", url, addr, "Listening for MQTT clients on " + strings.Replace(BoundURL(url, addr), "mqtts:", "tls:", 1)})
 	}
+	if a := n.Broker.ListenAddr(broker.PortMQTTPlain); a != nil && c.MQTT != nil {
+		url, addr := n.Broker.URL(broker.PortMQTTPlain), BoundAddr(c.MQTT.PlainHost, a)
+		list = append(list, listener{"mqtt_plain", url, addr, "Listening for MQTT clients on " + BoundURL(url, addr)})
+	}
 	if a := n.leafAddr.Load(); a != nil {
 		addr := BoundAddr(c.LeafNodes.Host, a)
 		list = append(list, listener{"leafnodes", n.leafURL(), addr, "Listening for leafnode connections on " + addr})

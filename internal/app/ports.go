@@ -35,7 +35,10 @@ func addPorts(o *broker.Options, c *config.Config) {
 		}
 	}
 	if c.MQTT != nil {
-		o.MQTT = listenerOptions(&c.MQTT.ClientPort)
+		o.MQTT, o.MQTTLogins = listenerOptions(&c.MQTT.ClientPort), (*broker.MQTTLogins)(&c.MQTT.Logins)
+		if c.MQTT.PlainPort != 0 {
+			o.MQTTPlain = &broker.ListenerOptions{Host: c.MQTT.PlainHost, Port: c.MQTT.PlainPort}
+		}
 	}
 }
 
@@ -71,7 +74,7 @@ func startError(err error) error {
 	if !errors.As(err, &failed) {
 		return Exit(ExitUnavailable, err)
 	}
-	setting := map[string]string{broker.ConnStandard: "-p", broker.ConnWebSocket: "websocket { listen }", broker.ConnMQTT: "mqtt { listen }"}
+	setting := map[string]string{broker.ConnStandard: "-p", broker.ConnWebSocket: "websocket { listen }", broker.ConnMQTT: "mqtt { listen }", broker.PortMQTTPlain: "mqtt { plain_listen }"}
 	return listenError(strings.TrimSuffix(failed.Addr, ":0"), setting[failed.ConnType], err) // omit the port if the system chooses it
 }
 

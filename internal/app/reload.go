@@ -61,6 +61,12 @@ var settings = []setting{
 		}
 		return [2]any{c.MQTT.Host, c.MQTT.Port}
 	}},
+	{"mqtt.plain_listen", restarts, func(c *config.Config) any {
+		if c.MQTT == nil || c.MQTT.PlainPort == 0 {
+			return nil
+		}
+		return [2]any{c.MQTT.PlainHost, c.MQTT.PlainPort}
+	}},
 	{"mqtt", applied, func(c *config.Config) any {
 		if c.MQTT == nil {
 			return nil

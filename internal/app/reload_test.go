@@ -24,6 +24,7 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/testwait"
 	"petiole/sync/link"
 )
@@ -49,7 +50,7 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 			c.Link.Manage, c.Link.HubAPI = new(false), new(false)
 			c.Auth.Callout = &config.Callout{}
 			c.LeafNodes = config.LeafNodes{Port: 1, TLS: &config.TLS{}}
-			c.MQTT = &config.MQTT{ClientPort: config.ClientPort{TLS: &config.TLS{}}}
+			c.MQTT = &config.MQTT{ClientPort: config.ClientPort{TLS: &config.TLS{}}, Logins: config.MQTTLogins{ACL: &mosquitto.ACL{}}}
 			c.WebSocket = &config.WebSocket{ClientPort: config.ClientPort{TLS: &config.TLS{}}}
 			c.Operator = &config.Operator{Resolver: &config.Resolver{}, TLS: &config.TLS{}}
 			return c

@@ -27,6 +27,7 @@ type auth struct {
 	asks     bool         // Options.Admit decides logins
 	// noAnonymous refuses all clients if no credentials are configured.
 	noAnonymous bool
+	mqtt        *MQTTLogins // nil unless the clients speak MQTT
 }
 
 func newAuth(o *Options) (*auth, error) {
@@ -142,7 +143,7 @@ func (id *identity) knows(secret, got string) bool {
 
 // has reports whether there is a user of that name or nkey.
 func (a *auth) has(user string) bool {
-	return user == "" || a.users[user] != nil || a.nkeys[user] != nil
+	return user == "" || a.users[user] != nil || a.nkeys[user] != nil || a.mqtt.Admits(user)
 }
 
 // claimed returns the user that the client claims to be, without checking any secret. It returns

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"petiole/internal/guard"
+	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/subject/transform"
 )
 
@@ -112,6 +113,9 @@ type Options struct {
 
 	WebSocket *WebSocketOptions // nil: no port for WebSocket
 	MQTT      *ListenerOptions  // nil: no port for MQTT; see also [Server.ServeMQTT]
+	// MQTTPlain, if not nil, is a second port for MQTT, without TLS. Only its Host and Port count.
+	MQTTPlain  *ListenerOptions
+	MQTTLogins *MQTTLogins // may be nil
 
 	// Cluster is the name of the cluster, advertised in INFO; "" is none.
 	Cluster string
@@ -190,6 +194,8 @@ type Permissions struct {
 	// Responses, if not nil, permits publishing to the reply subjects of
 	// messages that the client received.
 	Responses *ResponsePermission
+	// Topics, if not nil, must permit a subject too. It refuses no subscription, but filters the messages.
+	Topics *mosquitto.Rights
 }
 
 // SubjectPermission is an allow list and a deny list.

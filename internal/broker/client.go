@@ -27,16 +27,17 @@ const (
 // client is one connection. Fields that are neither atomic nor guarded by a lock belong to its read
 // loop.
 type client struct {
-	srv   *Server
-	acc   *Account
-	sock  net.Conn      // the TCP connection
-	conn  net.Conn      // sock, or TLS over it; set before the read loop starts
-	raw   *directWriter // writes to the socket without blocking; nil with TLS
-	kind  string        // the connection type of the port, or ConnInProcess; see connType
-	ws    *wsConn       // nil without WebSocket; set under out.mu before the read loop starts
-	log   *slog.Logger
-	start time.Time
-	tls   atomic.Bool
+	srv       *Server
+	acc       *Account
+	sock      net.Conn      // the TCP connection
+	conn      net.Conn      // sock, or TLS over it; set before the read loop starts
+	raw       *directWriter // writes to the socket without blocking; nil with TLS
+	kind      string        // the connection type of the port, or ConnInProcess; see connType
+	plainPort bool          // the client has come through the port of Options.MQTTPlain
+	ws        *wsConn       // nil without WebSocket; set under out.mu before the read loop starts
+	log       *slog.Logger
+	start     time.Time
+	tls       atomic.Bool
 	// tlsState holds the negotiated parameters; nil without TLS.
 	tlsState atomic.Pointer[tlsState]
 	cert     atomic.Pointer[x509.Certificate] // the client's certificate, or nil

@@ -50,6 +50,13 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mqtt: %w", err)
 	}
+	if m := o.MQTTLogins; m != nil {
+		mqtt.auth.mqtt, mqtt.auth.noAnonymous = m, m.Passwords != nil
+		mqtt.auth.guests = mqtt.auth.guests && m.Passwords == nil
+		if a.guests && !mqtt.auth.guests && mqttOptions.NoAuthUser == "" {
+			mqtt.auth.noAuth = nil
+		}
+	}
 	ws, err := newListener(o, a, &wsOptions.ListenerOptions)
 	if err != nil {
 		return nil, fmt.Errorf("websocket: %w", err)
@@ -65,10 +72,19 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 		logins.mapUsers = logins.mapUsers || ws.auth.mapUsers
 		mqttWS.auth, mqttWS.authTimeout = &logins, mqtt.authTimeout
 	}
-	if mqtt.needsCert() && !ws.needsCert() { // the certificate is MQTT's login, so a client without one needs another
+	if m := o.MQTTLogins; m != nil && !mqtt.auth.on() {
 		logins := *mqttWS.auth
-		logins.noAuth, logins.guests, logins.noAnonymous = nil, false, true
+		logins.mqtt = &MQTTLogins{ACL: m.ACL}
 		mqttWS.auth = &logins
+	}
+	if mqtt.needsCert() && !ws.needsCert() {
+		mqttWS.auth = mqttWS.auth.withoutAnonymous()
+	}
+	plainLogins := *mqtt.auth
+	plainLogins.mapUsers = false
+	plain := listener{auth: &plainLogins, authTimeout: mqtt.authTimeout, pingInterval: mqtt.pingInterval}
+	if mqtt.needsCert() {
+		plain.auth = plain.auth.withoutAnonymous()
 	}
 	return map[string]*listener{
 		ConnStandard:  {tls: o.TLS, tlsOptions: o.TLSOptions, proxyProtocol: o.ProxyProtocol, auth: a, authTimeout: o.AuthTimeout, pingInterval: o.PingInterval},
@@ -76,8 +92,21 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 		ConnMQTT:      mqtt,
 		ConnWebSocket: ws,
 		ConnMQTTWS:    &mqttWS,
+		PortMQTTPlain: &plain,
 	}, nil
 }
+
+// withoutAnonymous returns the logins for a port beside one that demands a certificate. The certificate
+// is a login, so a client without one needs another.
+func (a *auth) withoutAnonymous() *auth {
+	logins := *a
+	logins.noAuth, logins.guests, logins.noAnonymous = nil, false, true
+	return &logins
+}
+
+// PortMQTTPlain names the port of [Options.MQTTPlain] where other ports are named by their connection
+// type. Its clients have the type [ConnMQTT].
+const PortMQTTPlain = "MQTT_PLAIN"
 
 // newListener compiles the options of one port. a holds the server's logins.
 func newListener(o *Options, a *auth, own *ListenerOptions) (*listener, error) {
@@ -115,7 +144,12 @@ func (c *client) connType() string {
 
 // listener returns the TLS and login options that the given settings have for the client's
 // connection type.
-func (c *client) listener(set *settings) *listener { return set.listeners[c.connType()] }
+func (c *client) listener(set *settings) *listener {
+	if c.plainPort {
+		return set.listeners[PortMQTTPlain]
+	}
+	return set.listeners[c.connType()]
+}
 
 // ListenError says that a port could not be opened.
 type ListenError struct {
@@ -129,7 +163,7 @@ func (e *ListenError) Unwrap() error { return e.Err }
 
 // listen opens all configured ports, or none. It returns them by connection type.
 func listen(o *Options) (map[string]net.Listener, error) {
-	ports := map[string]*ListenerOptions{ConnMQTT: o.MQTT}
+	ports := map[string]*ListenerOptions{ConnMQTT: o.MQTT, PortMQTTPlain: o.MQTTPlain}
 	if !o.NoListen {
 		ports[ConnStandard] = &ListenerOptions{Host: o.Host, Port: o.Port}
 	}
@@ -137,7 +171,7 @@ func listen(o *Options) (map[string]net.Listener, error) {
 		ports[ConnWebSocket] = &o.WebSocket.ListenerOptions
 	}
 	open := map[string]net.Listener{}
-	for _, kind := range []string{ConnStandard, ConnWebSocket, ConnMQTT} {
+	for _, kind := range []string{ConnStandard, ConnWebSocket, ConnMQTT, PortMQTTPlain} {
 		p := ports[kind]
 		if p == nil {
 			continue
@@ -172,7 +206,7 @@ func (s *Server) ListenAddr(connType string) *net.TCPAddr {
 }
 
 // schemes holds the URL schemes of each port, without and with TLS.
-var schemes = map[string][2]string{ConnStandard: {"nats", "tls"}, ConnWebSocket: {"ws", "wss"}, ConnMQTT: {"mqtt", "mqtts"}}
+var schemes = map[string][2]string{ConnStandard: {"nats", "tls"}, ConnWebSocket: {"ws", "wss"}, ConnMQTT: {"mqtt", "mqtts"}, PortMQTTPlain: {"mqtt"}}
 
 // URL returns a URL under which clients on this machine reach a port, such as
 // "mqtt://127.0.0.1:1883". It is empty if [Server.ListenAddr] is nil.

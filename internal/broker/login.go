@@ -104,6 +104,19 @@ var (
 // decide checks a client's credentials. It blocks as long as Options.Admit does, so the caller must
 // hold no lock of the broker.
 func (c *client) decide(set *settings, id *identity, before *Admission) (*Admission, error) {
+	logins := c.listener(set).auth
+	adm, decided, err := logins.mqtt.admit(logins, id)
+	if !decided {
+		adm, err = c.decideByServer(set, id, before)
+	}
+	if err != nil {
+		return adm, err
+	}
+	return logins.mqtt.restrict(adm, id.arg.mqttClient), nil
+}
+
+// decideByServer checks a client's credentials against the logins that all protocols share.
+func (c *client) decideByServer(set *settings, id *identity, before *Admission) (*Admission, error) {
 	if set.Admit == nil {
 		return c.listener(set).auth.listed(id)
 	}

@@ -4,12 +4,14 @@ import (
 	"time"
 
 	"petiole/internal/guard"
+	"petiole/internal/mqtt/mosquitto"
 )
 
 // perms holds one client's permissions and the state that they need.
 type perms struct {
 	pub, sub  SubjectPermission
 	responses *ResponsePermission
+	topics    *mosquitto.Rights
 
 	// replies holds the reply subjects that the client may publish to, each with the number of
 	// responses and the time left. It is guarded by the client's out.mu.
@@ -33,7 +35,7 @@ func newPerms(p *Permissions) *perms {
 	if p == nil {
 		return nil
 	}
-	return &perms{pub: p.Publish, sub: p.Subscribe, responses: p.Responses}
+	return &perms{pub: p.Publish, sub: p.Subscribe, responses: p.Responses, topics: p.Topics}
 }
 
 func (p *perms) mayPublish(subj []byte) bool {
@@ -41,7 +43,7 @@ func (p *perms) mayPublish(subj []byte) bool {
 		return true
 	}
 	// With a response permission and an empty allow list, only responses are permitted.
-	return (len(p.pub.Allow) > 0 || p.responses == nil) && p.pub.Permits(subj, "")
+	return (len(p.pub.Allow) > 0 || p.responses == nil) && p.pub.Permits(subj, "") && (p.topics == nil || p.topics.MayPublish(subj))
 }
 
 // maySubscribe reports in ok whether the subscription is permitted. filter is true if some matching
@@ -49,7 +51,7 @@ func (p *perms) mayPublish(subj []byte) bool {
 func (p *perms) maySubscribe(subj, queue string) (ok, filter bool) {
 	ok, filter = p.sub.PermitsSubscription(subj, queue)
 	if !guard.HasPrefix(subj, guard.LinkPrefix) {
-		return ok, filter
+		return ok, filter || p.topics != nil
 	}
 	if guard.MadeByLink(subj) { // the original reply subject decides, but a denial of the whole subject holds too
 		inner, _ := p.sub.PermitsSubscription(guard.Inner(subj), queue)
@@ -61,7 +63,19 @@ func (p *perms) maySubscribe(subj, queue string) (ok, filter bool) {
 // denied reports whether a message on subj must be withheld from the client, although a
 // subscription matches.
 func (p *perms) denied(subj []byte, queue string) bool {
-	return p != nil && (guard.Matches(p.sub.Deny, subj, queue) || guard.MadeByLink(subj) && !p.sub.Permits(guard.Inner(subj), queue))
+	if p == nil {
+		return false
+	}
+	if guard.Matches(p.sub.Deny, subj, queue) {
+		return true
+	}
+	if guard.MadeByLink(subj) {
+		subj = guard.Inner(subj)
+		if !p.sub.Permits(subj, queue) {
+			return true
+		}
+	}
+	return p.topics != nil && !p.topics.MayReceive(subj)
 }
 
 // withholds is denied for the current message of pub. A consumer's delivery shows another subject than

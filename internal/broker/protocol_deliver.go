@@ -52,8 +52,8 @@ func (k *Conn) MayReceive(subj, group string) bool {
 	if p == nil {
 		return true
 	}
-	ok, _ := p.maySubscribe(subj, group)
-	return ok
+	ok, filter := p.maySubscribe(subj, group)
+	return ok && (!filter || !p.denied(bytesOf(subj), group))
 }
 
 // MaxSubscriptions returns the client's limit. 0 is unlimited, and a negative value allows none.

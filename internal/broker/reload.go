@@ -44,7 +44,7 @@ func (s *Server) Reload(opts Options) error {
 			return fmt.Errorf("%s can not change while the server runs: %w", same.name, ErrNeedsRestart)
 		}
 	}
-	if (opts.WebSocket == nil) != (old.WebSocket == nil) || (opts.MQTT == nil) != (old.MQTT == nil) {
+	if (opts.WebSocket == nil) != (old.WebSocket == nil) || (opts.MQTT == nil) != (old.MQTT == nil) || (opts.MQTTPlain == nil) != (old.MQTTPlain == nil) {
 		return fmt.Errorf("no port can be opened or closed while the server runs: %w", ErrNeedsRestart)
 	}
 	opts.Host, opts.Port, opts.ServerName, opts.JetStream = old.Host, old.Port, old.ServerName, old.JetStream
@@ -204,7 +204,8 @@ func (p *perms) same(o *perms) bool {
 	if p == nil || o == nil {
 		return p == o
 	}
-	return reflect.DeepEqual(p.pub, o.pub) && reflect.DeepEqual(p.sub, o.sub) && reflect.DeepEqual(p.responses, o.responses)
+	return reflect.DeepEqual(p.pub, o.pub) && reflect.DeepEqual(p.sub, o.sub) && reflect.DeepEqual(p.responses, o.responses) &&
+		reflect.DeepEqual(p.topics, o.topics)
 }
 
 // recheck ends sub if the client's current permissions do not allow it. An MQTT client's subscription

@@ -206,8 +206,12 @@ const surplusWait = 2 * time.Second
 // accept serves a new connection of the given type in the background. It reports false if the
 // server has stopped accepting clients.
 func (s *Server) accept(conn net.Conn, kind string) bool {
+	plainPort := kind == PortMQTTPlain
+	if plainPort {
+		kind = ConnMQTT
+	}
 	c := &client{
-		srv: s, acc: s.acc, sock: conn, conn: conn, kind: kind, log: s.log, start: time.Now(), echo: true, verbose: true, pedantic: true,
+		srv: s, acc: s.acc, sock: conn, conn: conn, kind: kind, plainPort: plainPort, log: s.log, start: time.Now(), echo: true, verbose: true, pedantic: true,
 		subs: make(map[string]*clientSub),
 	}
 	info := &ClientInfo{ID: s.lastID.Add(1), Account: s.acc.name, WebSocket: kind == ConnWebSocket, c: c}

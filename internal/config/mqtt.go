@@ -2,12 +2,16 @@ package config
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
 // MQTT configures the port for MQTT clients, and their limits. A zero limit means its default.
 type MQTT struct {
 	ClientPort
+	PlainHost string // plain_listen: a second port, without TLS
+	PlainPort int    // 0: none
+	Logins    MQTTLogins
 
 	AckWait         time.Duration // ack_wait: time until a QoS 1 delivery to an MQTT 3 client is sent again; 0: never
 	MaxAckPending   int           // max_ack_pending: unacknowledged deliveries to one client
@@ -35,13 +39,13 @@ var mqttIgnored = map[string]string{
 
 // mqtt decodes the mqtt block.
 func (c *Config) mqtt(d *decoder, v value, _ string) {
-	m := &MQTT{}
+	m := &MQTT{PlainHost: DefaultHost}
 	const (
 		period = `a duration such as "30s", or seconds`
 		window = "a number of messages, at most 65535"
 		size   = "bytes, at least 1MB"
 	)
-	if m.decode(d, v, append([]key{
+	if m.decode(d, v, slices.Concat([]key{
 		{names: []string{"ack_wait", "ackwait"}, accepts: period, set: durationKey(&m.AckWait, 0)},
 		{names: []string{"max_ack_pending", "max_pending", "max_inflight"}, accepts: window, set: intKey(&m.MaxAckPending, 0, math.MaxUint16)},
 		{names: []string{"receive_maximum"}, accepts: window, set: intKey(&m.ReceiveMaximum, 1, math.MaxUint16)},
@@ -60,15 +64,18 @@ func (c *Config) mqtt(d *decoder, v value, _ string) {
 		{names: []string{"max_queue_store"}, accepts: size, set: intKey(&m.MaxQueueStore, 1e6, math.MaxInt64)},
 		{names: []string{"max_retained_store"}, accepts: size, set: intKey(&m.MaxRetainedStore, 1e6, math.MaxInt64)},
 		{names: []string{"stream_replicas"}, accepts: "1 to 5, or 0 for the number of nodes, at most 3", set: intKey(&m.Replicas, 0, 5)},
-	}, ignored(mqttIgnored)...)) {
+	}, m.mosquittoKeys(), ignored(mqttIgnored))) {
 		c.MQTT = m
 	}
 }
 
 // checkMQTT validates the mqtt block against the other settings.
 func (d *decoder) checkMQTT(c *Config, at func(string) value) {
+	if c.MQTT == nil {
+		return
+	}
+	d.checkMosquitto(c, at)
 	switch {
-	case c.MQTT == nil:
 	case !c.JetStream.Enabled:
 		d.fail(at("mqtt"), "MQTT keeps its sessions and retained messages in JetStream, which is off", "", "turn `jetstream` on")
 	case c.Cluster == nil && c.MQTT.Replicas > 1:

@@ -30,8 +30,14 @@ func (c *Config) reachable(account string) bool {
 		return !global
 	case c.Auth.Callout != nil, global && (len(c.Auth.Users) == 0 || c.Auth.Guests):
 		return true
+	case c.MQTT != nil && c.MQTT.Logins.admitsAny() && cmp.Or(c.MQTT.Logins.Account, accounts.Global) == account:
+		return true
 	}
-	return slices.ContainsFunc(c.Auth.Users, func(u User) bool { return cmp.Or(u.Account, accounts.Global) == account }) ||
+	return c.reachableByUser(account) ||
 		slices.ContainsFunc(c.Accounts, func(a Account) bool { return a.Name == account && len(a.Imports)+len(a.Exports) > 0 }) ||
 		c.LeafNodes.Port != 0 && c.LeafNodes.Account == account
+}
+
+func (c *Config) reachableByUser(account string) bool {
+	return slices.ContainsFunc(c.Auth.Users, func(u User) bool { return cmp.Or(u.Account, accounts.Global) == account })
 }

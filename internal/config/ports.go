@@ -112,6 +112,9 @@ func (c *Config) needsPassword(user string) bool {
 	if l := &c.LeafNodes; l.Port != 0 && len(l.Users) == 0 {
 		ports = append(ports, namedPort{ClientPort: &ClientPort{TLS: l.TLS}})
 	}
+	if c.MQTT != nil && c.MQTT.Logins.CommonName {
+		return false
+	}
 	return !slices.ContainsFunc(ports, func(p namedPort) bool { return p.NoAuthUser == user || p.TLS != nil && p.TLS.Map })
 }
 
@@ -141,9 +144,17 @@ func (c *Config) connTypes() []string {
 func (c *Config) openPorts() (warnings []string) {
 	warn := func(port int, remedy string) { warnings = append(warnings, openPort(port, remedy)) }
 	for _, p := range c.clientPorts() {
-		if !loopback(p.Host) && !c.needsLogin() && p.User == "" && p.Token == "" && (p.TLS == nil || !p.TLS.Verify) {
+		certified := p.TLS != nil && p.TLS.Verify
+		open := !c.needsLogin() && p.User == "" && p.Token == "" && !certified
+		if p.block == "mqtt" {
+			open = c.MQTT.open(c, certified)
+		}
+		if open && !loopback(p.Host) {
 			warn(p.Port, "add `authorization`, or `host: 127.0.0.1` in `"+p.block+"`")
 		}
+	}
+	if m := c.MQTT; m != nil && m.PlainPort != 0 && !loopback(m.PlainHost) && m.open(c, false) {
+		warn(m.PlainPort, "add `password_file`, or put 127.0.0.1 into `plain_listen`")
 	}
 	if l := &c.LeafNodes; l.Port != 0 && !loopback(l.Host) && !c.leafNeedsLogin() && (l.TLS == nil || !l.TLS.Verify) {
 		warn(l.Port, "add `authorization`, or `host: 127.0.0.1` in `leafnodes`")

@@ -43,9 +43,9 @@ func TestMQTT(t *testing.T) {
 		ClientPort: ClientPort{Host: DefaultHost, Port: 1883, User: "plc", Password: "p"},
 		AckWait:    time.Minute, MaxAckPending: 10, ReceiveMaximum: 20, MaxTopicAliases: -1, MaxKeepAlive: time.Minute, Timeout: 2 * time.Second,
 		SessionExpiry: 24 * time.Hour, RejectQoS2: true, DowngradeQoS2: true,
-		MaxSessions: 30, MaxQueued: 40, MaxQueueStore: 1 << 20, MaxRetainedStore: 2 << 20, Replicas: 1,
+		PlainHost: DefaultHost, MaxSessions: 30, MaxQueued: 40, MaxQueueStore: 1 << 20, MaxRetainedStore: 2 << 20, Replicas: 1,
 	}
-	if *cfg.MQTT != want {
+	if !reflect.DeepEqual(*cfg.MQTT, want) {
 		t.Errorf("got %+v, want %+v", *cfg.MQTT, want)
 	}
 }

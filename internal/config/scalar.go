@@ -160,6 +160,8 @@ func secretKey(to *string) func(*decoder, value, string) {
 		set(d, v, accepts)
 		if err := secret.Check(*to); err != nil {
 			d.fail(v, err.Error(), "", "")
+		} else if secret.Unverifiable(*to) {
+			d.warn(v, "is a hash of an unknown or damaged kind, so no client can log in with it", `make one with "nats server passwd" or mosquitto_passwd`)
 		}
 	}
 }

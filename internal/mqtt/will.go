@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/url"
+	"slices"
 	"time"
 
 	"petiole/internal/broker"
@@ -80,7 +81,15 @@ const reasonWillDenied = "the user has lost the right to publish its will"
 // empty after a login with a token, or without credentials.
 func configAllows(set broker.Settings, account, user, subject string) bool {
 	port := cmp.Or(set.MQTT, &broker.ListenerOptions{})
+	own := cmp.Or(set.MQTTLogins, &broker.MQTTLogins{})
+	listed := slices.ContainsFunc(set.Users, func(u broker.User) bool { return u.Name == user })
 	switch {
+	case own.ACL != nil && !own.ACL.MayPublishAs(user, []byte(subject)):
+		return false
+	case own.Admits(user) && !listed:
+		return cmp.Or(own.Account, broker.GlobalAccount) == account
+	case own.Passwords != nil && !set.AuthRequired && port.User == "" && port.Token == "":
+		return false
 	case set.Admit != nil: // only the client's credentials could tell, and they are not stored
 		return true
 	case port.User != "" || port.Token != "":

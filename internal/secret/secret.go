@@ -1,4 +1,4 @@
-// Package secret recognizes and checks secrets: passwords and tokens, in plain text or as bcrypt
+// Package secret recognizes and checks secrets: passwords and tokens, in plain text or as
 // hashes, and nkey seeds. It also masks them in messages, in case a user has put one into the wrong
 // setting.
 package secret
@@ -51,14 +51,15 @@ func MaskKeys(text string) string {
 		}
 		return scheme + "://" + Redacted + "@"
 	})
+	text = foreign.ReplaceAllString(text, Redacted)
 	return hashText.ReplaceAllString(seed.ReplaceAllString(text, Redacted), Redacted)
 }
 
 // HasKey reports whether there is a seed or a private key in text.
 func HasKey(text string) bool { return seed.MatchString(text) }
 
-// IsHash reports whether a configured secret is a bcrypt hash.
-func IsHash(s string) bool { return hash.MatchString(s) }
+// IsHash reports whether a configured secret is a hash of bcrypt or of mosquitto_passwd.
+func IsHash(s string) bool { return hash.MatchString(s) || parseMosquitto(s) != nil }
 
 // ErrHash reports a configured secret that begins like a bcrypt hash but is not valid. Treating it
 // as plain text would set a password that the user did not intend.
@@ -87,11 +88,16 @@ func UserSeed(file []byte) (nkeys.KeyPair, error) {
 	return nil, errors.New("there is no seed of a user nkey (SU…) in it")
 }
 
-// Matches reports whether given is the configured secret, which is plain text or a bcrypt
+// Matches reports whether given is the configured secret, which is plain text or a
 // hash. Plain text is compared by digest, so that a wrong length takes no shortcut.
 func Matches(configured, given string) bool {
-	if IsHash(configured) {
+	switch h := parseMosquitto(configured); {
+	case h != nil:
+		return h.matches(given)
+	case hash.MatchString(configured):
 		return bcrypt.CompareHashAndPassword([]byte(configured), []byte(given)) == nil
+	case isForeign(configured):
+		return false
 	}
 	want, got := sha256.Sum256([]byte(configured)), sha256.Sum256([]byte(given))
 	return subtle.ConstantTimeCompare(want[:], got[:]) == 1

@@ -1,0 +1,143 @@
+//go:build !windows
+
+package app
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/broker"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
+)
+
+// hashOfSecret is mosquitto_passwd's hash of "secret".
+const hashOfSecret = "$7$101$grtEqtbrXVvm+9Tr$nQvURXYQrJpkZcmhnmOI9cW0QBp98df8F7e19utt71mbGTVpyw1GzXz8DH5kRJPFnWszIzmQ4Qk7dOqCobKKNA=="
+
+func putFile(t *testing.T, dir, name, text string) string {
+	t.Helper()
+	path := filepath.Join(dir, name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestMosquittoFiles(t *testing.T) {
+	dir := t.TempDir()
+	const acl = "pattern write dev/%c/#\nuser panel\ntopic read dev/#\n"
+	conf := portsConf(t.TempDir(), "", fmt.Sprintf("password_file: %q, acl_file: %q",
+		putFile(t, dir, "passwd", "press:"+hashOfSecret+"\npanel:"+hashOfSecret), putFile(t, dir, "acl", acl+"topic deny dev/+/key"))) +
+		"\nauthorization { users: [{ user: app, password: p }] }"
+	n, load, _ := startNode(t, conf)
+	for _, connType := range []string{broker.ConnMQTT, broker.ConnMQTTWS} {
+		for _, c := range []mqtttest.Connect{{}, {Username: "press"}, {Username: "press", Password: hashOfSecret}, {Username: "other", Password: "secret"}} {
+			if dialMQTT(t, n, connType).Connect(c).Reason == packet.Success {
+				t.Errorf("%s admits %+v", connType, c)
+			}
+		}
+	}
+	if nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("press", "secret")); err == nil {
+		nc.Close()
+		t.Error("a user of the file logs in over NATS")
+	}
+
+	panel := connectMQTT(t, n, broker.ConnMQTTWS, mqtttest.Connect{Username: "panel", Password: "secret"})
+	press := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{
+		ClientID: "p7", Username: "press", Password: "secret", Will: &mqtttest.Message{Topic: "dev/p7/state", Payload: "gone"},
+	})
+	publish := func(topic string, want packet.Reason) {
+		t.Helper()
+		if got := press.Publish(mqtttest.Message{Topic: topic, Payload: "x", QoS: 1, Retain: true}); got.Failed() != want.Failed() {
+			t.Errorf("publishing to %s: %v", topic, got)
+		}
+	}
+	expect := func(topic string) {
+		t.Helper()
+		if got := panel.Receive().Topic; got != topic {
+			t.Errorf("the panel gets %s, want %s", got, topic)
+		}
+	}
+	publish("dev/p7/key", packet.Success)
+	publish("dev/p8/bar", packet.NotAuthorized)
+	publish("dev/p7/bar", packet.Success)
+	if reason := panel.Subscribe("#", 0); reason.Failed() {
+		t.Fatalf("a wide filter gets %v", reason)
+	}
+	expect("dev/p7/bar")
+	publish("dev/p7/key", packet.Success)
+	publish("dev/p7/rpm", packet.Success)
+	expect("dev/p7/rpm")
+
+	reload := func() {
+		t.Helper()
+		next, err := load(conf)
+		if err == nil {
+			_, err = n.Reload(next)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	putFile(t, dir, "acl", acl)
+	reload()
+	publish("dev/p7/key", packet.Success)
+	expect("dev/p7/key")
+	press.Send(mqtttest.Disconnect(packet.DisconnectWithWill, nil))
+	expect("dev/p7/state")
+
+	putFile(t, dir, "passwd", "press:"+hashOfSecret)
+	reload()
+	panel.Disconnected(packet.NotAuthorized)
+}
+
+func TestCommonNameBesideAPlainPort(t *testing.T) {
+	cert, key, roots := keyPair(t)
+	conf := fmt.Sprintf(`listen: "127.0.0.1:-1", store_dir: %q
+		mqtt { listen: "127.0.0.1:-1", plain_listen: "127.0.0.1:-1", js_api_timeout: "1h", use_identity_as_username: true, acl_file: %q
+			tls { cert_file: %q, key_file: %q, ca_file: %[3]q, verify: true, timeout: 3600 }
+		`, t.TempDir(), putFile(t, t.TempDir(), "acl", "topic read #\npattern dev/%u"), cert, key)
+	n, load, _ := startNode(t, conf+"}")
+	plain := func() *mqtttest.Client {
+		conn, err := net.Dial("tcp", n.Broker.ListenAddr(broker.PortMQTTPlain).String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return mqtttest.New(t, conn, packet.V5)
+	}
+	if plain().Connect(mqtttest.Connect{Username: "bob"}).Reason == packet.Success {
+		t.Error("the plain port needs no login")
+	}
+	next, err := load(conf + "allow_anonymous: true }")
+	if err == nil {
+		_, err = n.Reload(next)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	guest := plain()
+	guest.Connect(mqtttest.Connect{})
+	guest.Subscribe("dev/+", 0)
+
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn, err := tls.Dial("tcp", n.Broker.ListenAddr(broker.ConnMQTT).String(), &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	bob := mqtttest.Dial(t, conn, packet.V5, mqtttest.Connect{Username: "eve"})
+	for _, topic := range []string{"dev/eve", "dev/bob"} {
+		bob.Publish(mqtttest.Message{Topic: topic, QoS: 1})
+	}
+	if got := guest.Receive().Topic; got != "dev/bob" {
+		t.Errorf("the first message is on %s", got)
+	}
+}

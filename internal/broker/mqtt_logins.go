@@ -1,0 +1,70 @@
+package broker
+
+import (
+	"petiole/internal/mqtt/mosquitto"
+)
+
+// MQTTLogins are logins and rights in mosquitto's style. They apply only to MQTT clients.
+type MQTTLogins struct {
+	// Passwords has the hashes of a password file, by user. If it is not nil, a client needs a login.
+	Passwords map[string]string
+	// Anonymous admits clients without a user name, even if others need a login.
+	Anonymous bool
+	// CommonName makes the CN of a client's certificate its user name.
+	CommonName bool
+	// Account is the account of these users; "" is [GlobalAccount].
+	Account string
+	// ACL, if not nil, limits every MQTT client, in addition to its user's permissions.
+	ACL *mosquitto.ACL
+}
+
+// Admits reports whether m, and not the server's list of users, gives the user of that name its login.
+// The name of an anonymous client is empty.
+func (m *MQTTLogins) Admits(user string) bool {
+	return m != nil && (m.Passwords[user] != "" || user == "" && m.Anonymous || user != "" && m.CommonName)
+}
+
+// admit decides the login of a client. If decided is false, the server's other logins apply. a holds those.
+func (m *MQTTLogins) admit(a *auth, id *identity) (adm *Admission, decided bool, err error) {
+	if m == nil {
+		return nil, false, nil
+	}
+	name := id.arg.User
+	switch hash := m.Passwords[name]; {
+	case m.CommonName && id.cert != nil && id.kind == ConnMQTT:
+		name = id.cert.Subject.CommonName
+		if u := a.users[name]; u != nil && u.permits(id.kind) {
+			return &Admission{User: u}, true, nil
+		}
+		// Without a list of rights, a name that the server does not list would escape all permissions.
+		if name == "" || a.users[name] != nil || m.ACL == nil && len(a.users)+len(a.nkeys) > 0 {
+			return nil, true, ErrNotAuthorized
+		}
+	case hash != "":
+		if !id.knows(hash, id.arg.Pass) {
+			return nil, true, ErrNotAuthorized
+		}
+	case m.Anonymous && !a.on(): // no name can be verified
+		name = ""
+	case !m.Anonymous || name != "" || id.arg.Pass != "":
+		return nil, false, nil
+	}
+	return &Admission{User: &User{Name: name, Account: m.Account}}, true, nil
+}
+
+// restrict returns adm with the rights that the access control list gives the client.
+func (m *MQTTLogins) restrict(adm *Admission, clientID string) *Admission {
+	if m == nil || m.ACL == nil {
+		return adm
+	}
+	restricted, user, may := *adm, User{}, Permissions{}
+	if adm.User != nil {
+		user = *adm.User
+	}
+	if user.Permissions != nil {
+		may = *user.Permissions
+	}
+	may.Topics = m.ACL.For(user.Name, clientID)
+	user.Permissions, restricted.User = &may, &user
+	return &restricted
+}

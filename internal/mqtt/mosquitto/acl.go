@@ -1,0 +1,180 @@
+package mosquitto
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petiole/internal/guard"
+	"petiole/internal/mqtt/topic"
+)
+
+// ACL is an access control list. It is immutable.
+type ACL struct {
+	users    map[string]*grants // the lines "topic"; "" has those of anonymous clients
+	patterns []pattern
+}
+
+type access uint8
+
+const (
+	read access = 1 << iota
+	write
+	deny
+)
+
+var accesses = map[string]access{"read": read, "write": write, "readwrite": read | write, "deny": deny}
+
+// pattern is a line "pattern". Its filter may contain %u and %c.
+type pattern struct {
+	access access
+	filter string
+}
+
+// grants holds the subjects of some lines.
+type grants struct{ read, write, deny entries }
+
+// entries is a list of subjects. A filter that begins with a wildcard matches no topic that begins with
+// "$", so the filters that do begin with it are kept apart.
+type entries struct{ plain, dollar []string }
+
+func (e *entries) add(f topic.Filter) {
+	if f.Subject[0] == '$' {
+		e.dollar = append(e.dollar, f.Subjects()...)
+	} else {
+		e.plain = append(e.plain, f.Subjects()...)
+	}
+}
+
+func (e *entries) match(subject []byte) bool {
+	if len(subject) > 0 && subject[0] == '$' {
+		return guard.Matches(e.dollar, subject, "")
+	}
+	return guard.Matches(e.plain, subject, "")
+}
+
+func (g *grants) add(a access, f topic.Filter) {
+	if a&read != 0 {
+		g.read.add(f)
+	}
+	if a&write != 0 {
+		g.write.add(f)
+	}
+	if a&deny != 0 {
+		g.deny.add(f)
+	}
+}
+
+// ParseACL reads an access control list. One bad line fails it, because that may be a denial.
+func ParseACL(file []byte) (*ACL, *LineError) {
+	acl, user := &ACL{users: map[string]*grants{}}, ""
+	for n, line := range lines(file) {
+		keyword, rest := cutWord(line)
+		switch {
+		case !slices.Contains([]string{"user", "topic", "pattern"}, keyword):
+			return nil, &LineError{n, "the line does not begin with user, topic or pattern", "correct it, or begin it with #"}
+		case rest == "":
+			return nil, &LineError{n, keyword + " has no value", "add one"}
+		case keyword == "user":
+			user = rest
+			continue
+		}
+		a := read | write
+		if word, filter := cutWord(rest); filter != "" { // a filter with blanks needs the word before it
+			if a, rest = accesses[word], filter; a == 0 {
+				return nil, &LineError{n, fmt.Sprintf("%.40q is no kind of access", word), "write read, write, readwrite or deny before the topic"}
+			}
+		}
+		f, err := topic.ParseFilter(rest)
+		switch {
+		case err != nil:
+			return nil, &LineError{n, err.Error(), "correct the topic"}
+		case f.Share != "": // permissions apply to the topics of messages, and none begins with $share
+		case keyword == "pattern":
+			acl.patterns = append(acl.patterns, pattern{a, rest})
+		default:
+			if acl.users[user] == nil {
+				acl.users[user] = &grants{}
+			}
+			acl.users[user].add(a, f)
+		}
+	}
+	return acl, nil
+}
+
+func cutWord(s string) (word, rest string) {
+	if i := strings.IndexAny(s, " \t"); i >= 0 {
+		return s[:i], strings.TrimSpace(s[i:])
+	}
+	return s, ""
+}
+
+// Rights are the topics of one client. They are immutable.
+type Rights struct{ own, patterns grants }
+
+// For returns the rights of a client. user is empty if it is anonymous.
+//
+// A name that is not one plain level fills no pattern, so it cannot widen one. If a denial needs it, no
+// pattern permits anything.
+func (a *ACL) For(user, clientID string) *Rights {
+	return a.rights(user, func(filter string) (string, bool) {
+		if strings.Contains(filter, "%c") && strings.ContainsAny(clientID, "+#/") {
+			return "", false
+		}
+		return strings.NewReplacer("%u", user, "%c", clientID).Replace(filter), true
+	})
+}
+
+// MayPublishAs reports whether some client of the user may publish to subject.
+func (a *ACL) MayPublishAs(user string, subject []byte) bool {
+	lenient := *a
+	lenient.patterns = slices.DeleteFunc(slices.Clone(a.patterns), func(p pattern) bool { return p.access == deny && strings.Contains(p.filter, "%c") })
+	return lenient.rights(user, func(filter string) (string, bool) {
+		levels := strings.Split(filter, "/")
+		for i, level := range levels {
+			levels[i] = strings.ReplaceAll(level, "%u", user)
+			if strings.Contains(level, "%c") {
+				levels[i] = "+"
+			}
+		}
+		return strings.Join(levels, "/"), true
+	}).MayPublish(subject)
+}
+
+// rights returns the user's rights. fill replaces the placeholders of a pattern, or reports false.
+func (a *ACL) rights(user string, fill func(filter string) (string, bool)) *Rights {
+	r := &Rights{}
+	if own := a.users[user]; own != nil {
+		r.own = *own
+	}
+	for _, p := range a.patterns {
+		named := strings.Contains(p.filter, "%u")
+		if named && user == "" {
+			continue
+		}
+		text, ok := fill(p.filter)
+		f, err := topic.ParseFilter(text)
+		switch {
+		case ok && err == nil && (!named || !strings.ContainsAny(user, "+#/")):
+			r.patterns.add(p.access, f)
+		case p.access == deny:
+			return &Rights{own: r.own}
+		}
+	}
+	return r
+}
+
+// MayPublish reports whether the client may publish to subject.
+func (r *Rights) MayPublish(subject []byte) bool {
+	return r.permits(subject, &r.own.write, &r.patterns.write)
+}
+
+// MayReceive reports whether the client may get a message on subject.
+func (r *Rights) MayReceive(subject []byte) bool {
+	return r.permits(subject, &r.own.read, &r.patterns.read)
+}
+
+// permits asks the user's own lines first, and then the patterns. Within each, a denial wins.
+func (r *Rights) permits(subject []byte, own, patterns *entries) bool {
+	return !r.own.deny.match(subject) && (own.match(subject) || !r.patterns.deny.match(subject) && patterns.match(subject))
+}

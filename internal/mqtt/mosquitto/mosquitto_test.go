@@ -1,0 +1,93 @@
+package mosquitto
+
+import (
+	"strings"
+	"testing"
+
+	"petiole/internal/mqtt/topic"
+)
+
+const hash = "$6$vmsesl0LIsp5KzrZ$7ZlCMqMnwCwowZIZhV7wMBPxR+Xya1lrMj31B2DXT2UrnD1Ob6TIOdXW+u6T7lJuueUVga2TjRCea+5fOH8eJg=="
+
+func TestParsePasswords(t *testing.T) {
+	hashes, skipped := ParsePasswords([]byte("\ufeff# devices\r\npress 7:" + hash + "\r\n\r\nplain:secret\r\nlone\r\npress 7:" + hash))
+	if len(hashes) != 1 || hashes["press 7"] != hash {
+		t.Errorf("hashes: %v", hashes)
+	}
+	if len(skipped) != 3 || skipped[0].Line != 4 || skipped[2].Line != 2 || strings.Contains(skipped[0].Error(), "secret") {
+		t.Errorf("skipped: %v", skipped)
+	}
+}
+
+const list = `topic read public/#
+pattern write dev/%c/#
+pattern	read	home/%u/+
+pattern deny dev/+/firmware
+
+user admin
+topic #
+topic deny hr/#
+user press 7
+topic write Hall 1/v1.2
+topic read $SYS/broker/uptime
+`
+
+func TestRights(t *testing.T) {
+	acl, err := ParseACL([]byte(list))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ user, id, topic, want string }{
+		{"", "a", "public", "r"},
+		{"", "a", "public/x", "r"},
+		{"", "a", "dev/a/t", "w"},
+		{"", "a", "home//x", ""},
+		{"bob", "a", "public/x", ""},
+		{"bob", "a", "home/bob/x", "r"},
+		{"bob", "a", "dev/b/t", ""},
+		{"bob", "a", "dev/a/firmware", ""},
+		{"admin", "a", "dev/a/firmware", "rw"},
+		{"admin", "a", "hr/pay", ""},
+		{"admin", "a", "$SYS/broker/uptime", ""},
+		{"press 7", "a", "$SYS/broker/uptime", "r"},
+		{"press 7", "a", "Hall 1/v1.2", "w"},
+		{"bob", "+", "dev/b/t", ""},
+		{"bob", "#", "dev/b", ""},
+		{"bob", "b/t", "dev/b/t/x", ""},
+		{"bob", "*", "dev/b/t", ""},
+		{"bob", "*", "dev/*/t", "w"},
+		{"bob", "b.t", "dev/b/t/x", ""},
+		{"bob", "%u", "dev/bob/t", ""},
+		{"+", "a", "home/bob/x", ""},
+	} {
+		r, subject, got := acl.For(c.user, c.id), topic.AppendSubject(nil, c.topic), ""
+		if r.MayReceive(subject) {
+			got += "r"
+		}
+		if r.MayPublish(subject) {
+			got += "w"
+		}
+		if got != c.want || strings.Contains(got, "w") && !acl.MayPublishAs(c.user, subject) {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+	if acl.MayPublishAs("bob", []byte("hr.pay")) {
+		t.Error("a will may go anywhere")
+	}
+}
+
+// A client must not escape a denial by choosing its ID.
+func TestDenialWithoutItsValue(t *testing.T) {
+	acl, _ := ParseACL([]byte("pattern #\npattern deny locked/%c"))
+	if acl.For("bob", "a/b").MayPublish([]byte("locked.a.b")) || !acl.For("bob", "a").MayPublish([]byte("locked.b")) {
+		t.Error("the denial does not hold")
+	}
+}
+
+func TestBadLines(t *testing.T) {
+	for _, line := range []string{"topics a", "topic", "user", "topic denied a/#", "topic read a/#/b", "pattern a+"} {
+		if _, err := ParseACL([]byte("\n" + line)); err == nil || err.Line != 2 {
+			t.Errorf("%q: %v", line, err)
+		}
+	}
+}

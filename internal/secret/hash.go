@@ -1,0 +1,66 @@
+package secret
+
+import (
+	"crypto/pbkdf2"
+	"crypto/sha512"
+	"crypto/subtle"
+	"encoding/base64"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// This file knows the password hashes of other programs.
+
+// foreign matches text in the modular crypt format of a well-known scheme, with a digest at its end.
+var foreign = regexp.MustCompile(`\$(?:1|5|6|7|y|gy|apr1|argon2(?:id|i|d)|scrypt|pbkdf2[a-z0-9-]*)\$[^\s"']*\$[A-Za-z0-9./+=]{16,}`)
+
+func isForeign(s string) bool { return s != "" && s[0] == '$' && foreign.FindString(s) == s }
+
+// Unverifiable reports whether a configured secret is a hash that this package cannot verify. Nothing
+// matches it: as plain text it would admit every reader of the configuration.
+func Unverifiable(s string) bool { return isForeign(s) && parseMosquitto(s) == nil }
+
+// maxIterations bounds the work of one login.
+const maxIterations = 10_000_000
+
+// mosquittoHash is what mosquitto_passwd writes: "$6$SALT$DIGEST" for SHA-512, or
+// "$7$ITERATIONS$SALT$DIGEST" for PBKDF2 with SHA-512.
+type mosquittoHash struct {
+	iterations   int // 0 for "$6$"
+	salt, digest []byte
+}
+
+// parseMosquitto returns nil if s is no such hash.
+func parseMosquitto(s string) *mosquittoHash {
+	if !strings.HasPrefix(s, "$") {
+		return nil
+	}
+	h, fields := &mosquittoHash{}, strings.Split(s, "$")
+	switch {
+	case len(fields) == 4 && fields[1] == "6":
+	case len(fields) == 5 && fields[1] == "7":
+		h.iterations, _ = strconv.Atoi(fields[2])
+		if h.iterations < 1 || h.iterations > maxIterations {
+			return nil
+		}
+	default:
+		return nil
+	}
+	var errSalt, errDigest error
+	h.salt, errSalt = base64.StdEncoding.DecodeString(fields[len(fields)-2])
+	h.digest, errDigest = base64.StdEncoding.DecodeString(fields[len(fields)-1])
+	if errSalt != nil || errDigest != nil || len(h.digest) != sha512.Size {
+		return nil
+	}
+	return h
+}
+
+func (h *mosquittoHash) matches(password string) bool {
+	if h.iterations == 0 {
+		sum := sha512.Sum512(append([]byte(password), h.salt...))
+		return subtle.ConstantTimeCompare(sum[:], h.digest) == 1
+	}
+	key, err := pbkdf2.Key(sha512.New, password, h.salt, h.iterations, len(h.digest))
+	return err == nil && subtle.ConstantTimeCompare(key, h.digest) == 1
+}
