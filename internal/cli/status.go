@@ -76,6 +76,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	if st.MQTT != nil {
 		writeMQTT(row, st.MQTT, st.Cluster != nil)
 	}
+	if addr := st.Listen["mqtt_plain"]; addr != "" {
+		row("", "also without TLS, at mqtt://%s", addr)
+	}
 	if st.LeafNodes != nil {
 		writeLeafNodes(row, st.LeafNodes)
 	}
