@@ -37,13 +37,15 @@ func (d *siteDifference) String() string {
 // history goes on.
 func (d *siteDifference) meant(st step) bool {
 	// group-behind-the-import: the lines are equal, apart from one for each group of account B.
+	// The hub gives the group's copy to its plain subscribers too.
 	if subj, _ := st.args["subject"].(string); st.verb != "pair-pub" || d.petioleAt != atLeaf || !strings.HasPrefix(subj, "leaf.event.") {
 		return false
 	}
 	wants, seen := slices.Collect(strings.Lines(d.wants+"\n")), map[string]bool{}
+	grouped := false // the lines are sorted, so groups precede subscribers
 	rest := slices.DeleteFunc(slices.Collect(strings.Lines(d.petiole+"\n")), func(line string) bool {
-		extra := strings.HasPrefix(line, "group B") && !seen[line] && !slices.Contains(wants, line)
-		seen[line] = true
+		extra := (strings.HasPrefix(line, "group B") || grouped && strings.HasPrefix(line, "sub ")) && !seen[line] && !slices.Contains(wants, line)
+		seen[line], grouped = true, grouped || extra
 		return extra
 	})
 	return strings.TrimSpace(strings.Join(rest, "")) == d.wants
@@ -70,7 +72,7 @@ func (s *siteSearch) observe(hub, leaf string, steps []step, rest time.Duration)
 	for i, st := range steps {
 		heard, err := site.do(st, i)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", st, err)
+			return nil, fmt.Errorf("step %d, %s: %w\nhub (%s): %s\nleaf (%s): %s", i, st, err, hub, site.ends[atHub].proc.Log(3), leaf, site.ends[atLeaf].proc.Log(3))
 		}
 		results = append(results, heard)
 	}

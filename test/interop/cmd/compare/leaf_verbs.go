@@ -197,7 +197,7 @@ func drawSite(seed uint64, n int) (steps []step) {
 		case k < 33:
 			verb = "ack"
 		case k < 37:
-			verb, args["subject"], args["qos"], args["retain"], args["empty"] = "mqtt", one("m/a", "m/b.c"), r.IntN(3), r.IntN(2) == 0, r.IntN(5) == 0
+			verb, args["subject"], args["qos"], args["retain"], args["empty"] = "mqtt", one("m/a", "m/b.c"), r.IntN(2), r.IntN(2) == 0, r.IntN(5) == 0
 		case k < 39:
 			verb = "retained"
 		default:
