@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/admin"
+	"petiole/internal/fleet"
 )
 
 func TestStatusOfMQTT(t *testing.T) {
@@ -35,4 +36,14 @@ func TestStatusOfMQTT(t *testing.T) {
 	has("this node leads 1 persistent session", "cannot be counted")
 	st.MQTT.Cluster = &admin.MQTTTotals{Sessions: 5, Queued: 7}
 	has("the cluster has 5 persistent sessions with 7 queued")
+}
+
+func TestMQTTLossFailsTheCheckOnce(t *testing.T) {
+	loss := &fleet.MQTTLoss{Msgs: 40, Last: time.Now(), Cause: "queue_full"}
+	for _, attention := range [][]admin.Attention{nil, {{Edge: "shop", Advice: loss.Advice(loss.Last)}}} {
+		list := listTroubles(&admin.Status{MQTT: &admin.MQTT{Loss: loss}, Attention: attention})
+		if len(list) != 1 || !strings.Contains(list[0].Text, "40 acknowledged messages were dropped") {
+			t.Errorf("the troubles are %+v, want the loss", list)
+		}
+	}
 }
