@@ -109,6 +109,8 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 		return refusedOwnAck
 	case len(subj) == 0, !c.rights.send.Permits(plain, queue), !c.rights.send.PermitsCopy(plain):
 		return refusedDenied
+	case guard.MadeByLink(plain) && guard.Matches(c.rights.send.Deny, guard.Inner(plain), queue):
+		return refusedDenied
 	case (!m.Request || len(m.To) > 0) && (guard.Classify(plain).IsRequest() || hasPrefix(plain, ackPrefix)):
 		return refusedNoClient
 	case len(m.Reply) > 0 && !c.account.Answerable(m.Reply):

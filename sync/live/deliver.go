@@ -45,7 +45,11 @@ func isInbox(x string) bool {
 // subject of its request has that prefix too. A subject that a live entry brings here unchanged needs
 // no wrapping.
 func (l *Link) isOwnInbox(x string, reply []byte) bool {
+	const nuidLength = 22
 	prefix := x[:strings.LastIndexByte(x, '.')+1]
+	if i := len(prefix) - nuidLength - 1; i > 1 && prefix[i-1] == '.' && strings.Count(prefix[i:], ".") == 1 { // x lies below the client's inbox for responses
+		prefix = prefix[:i]
+	}
 	if prefix == "" || !hasPrefix(guard.Inner(reply), prefix) || !wrappable(x) || !l.answerable([]byte(x)) {
 		return false
 	}

@@ -116,7 +116,7 @@ func TestLossesWithAConnection(t *testing.T) {
 		publish(5)
 		r.net.SetBlackhole(true)
 		publish(3)
-		testwait.Until(t, "the end of the link", func() bool { return !e.link.Status().Connected })
+		testwait.Until(t, "the end of the link", func() bool { return !e.link.Status().Connected && len(node.live.all()) == 0 })
 		for _, entry := range e.live.Fleet()[:2] {
 			equal(t, "during the outage, "+entry.Label(), entry.DroppedText(), "at least 0")
 		}

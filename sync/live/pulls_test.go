@@ -132,7 +132,7 @@ func TestBackupAcrossDomains(t *testing.T) {
 			sub := must(far.SubscribeSync(far.NewInbox()))
 			described := far.ask("$JS."+domain+".API.STREAM.SNAPSHOT.S", `{"chunk_size":4096,"window_size":8192,"no_consumers":true,"deliver_subject":"`+sub.Subject+`"}`)
 			var chunks [][]byte
-			m := must(sub.NextMsg(time.Minute))
+			m := must(sub.NextMsg(time.Second))
 			for ; len(m.Data) > 0; m = must(sub.NextMsg(time.Minute)) {
 				if chunks = append(chunks, m.Data); m.Reply != "" {
 					far.publish(m.Reply)

@@ -38,13 +38,14 @@ func newID() string { return rand.Text()[:22] }
 
 // Sender is an [io.Writer] that publishes a backup.
 type Sender struct {
-	ctx    context.Context
-	acc    *broker.Account
-	pub    *broker.Publisher
-	sub    *broker.Subscription
-	to     string
-	prefix string // of the acknowledgements' subjects
-	window int64  // the most chunks that may be unacknowledged
+	ctx     context.Context
+	acc     *broker.Account
+	pub     *broker.Publisher
+	sub     *broker.Subscription
+	unwatch func()
+	to      string
+	prefix  string // of the acknowledgements' subjects
+	window  int64  // the most chunks that may be unacknowledged
 
 	chunk []byte // the next chunk; its capacity is the chunk size
 	sent  int64
@@ -59,7 +60,9 @@ func NewSender(ctx context.Context, acc *broker.Account, stream, to string, chun
 		ctx: ctx, acc: acc, pub: acc.NewPublisher(), to: to, prefix: "$JS.SNAPSHOT.ACK." + stream + "." + newID(),
 		window: int64(window / chunk), chunk: make([]byte, 0, chunk), ack: make(chan struct{}, 1),
 	}
-	s.sub, err = acc.Handle(s.prefix+".>", broker.Requests(s.onAck))
+	if s.sub, err = acc.Handle(s.prefix+".>", broker.Requests(s.onAck)); err == nil {
+		s.unwatch = acc.WatchListeners(to, "", func(bool) {}) // makes a link report the subscription of a client beyond it
+	}
 	return s, err
 }
 
@@ -130,6 +133,7 @@ func (s *Sender) awaitClient() error {
 // that the backup is incomplete. It returns the outcome of the whole transfer.
 func (s *Sender) Close(err error) error {
 	defer s.sub.Close()
+	defer s.unwatch()
 	if err == nil && len(s.chunk) > 0 {
 		err = s.send("")
 	}
