@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
@@ -59,10 +60,20 @@ func (l *Link) releaseLingering() {
 	if len(l.lingering) == 0 || !l.knowsInterest() {
 		return
 	}
-	for _, sub := range l.lingering {
-		sub.Close()
-	}
+	closeAfterOverlap(l.lingering)
 	l.lingering = nil
+}
+
+// overlap is how long a subscription stays beside its successor. A message may have been routed to it
+// a moment before the successor came, here or at another node.
+const overlap = 200 * time.Millisecond
+
+func closeAfterOverlap(subs []*broker.LeafSubscription) {
+	time.AfterFunc(overlap, func() {
+		for _, sub := range subs {
+			sub.Close()
+		}
+	})
 }
 
 // entryOf returns the entry that takes a message from the peer, or nil.

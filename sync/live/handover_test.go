@@ -63,6 +63,9 @@ func TestMoveLosesNothing(t *testing.T) {
 		}
 		st := e.live.Status()
 		equal(t, "dropped, or in doubt", fmt.Sprint(st.Dropped, st.AtLeast), "0 false")
+		for _, n := range r.nodes {
+			equal(t, "in doubt at a node", n.live.Totals().AtLeast, false)
+		}
 	})
 }
 

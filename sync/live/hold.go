@@ -174,9 +174,7 @@ func (h *hold) end() {
 				}
 			}
 		}
-		for _, sub := range h.subs {
-			sub.Close()
-		}
+		closeAfterOverlap(h.subs)
 		h.onEnd(h, h.dropped)
 		close(h.done)
 	})

@@ -127,9 +127,9 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 	case n.MaxPayload > 0 && !l.started:
 		l.started, l.connection = true, n.Connection
 		l.peerLimit.Store(int64(n.MaxPayload))
-		p := h.takePast(l.id)
+		p := h.takePast(deviceOf(l.id))
 		l.settleAtHub(p, n.Earlier)
-		l.s.Go(func() error { return h.start(l, p.arrivals(), n.HeldAt) })
+		l.s.Go(func() error { return h.start(l, n, p.arrivals()) })
 		return nil
 	case !l.started:
 		return frame.Errorf(frame.CodeProtocol, "a live entry came before the start")
@@ -187,7 +187,7 @@ func (l *Link) checkNew(n *notice) error {
 
 // start registers the link with the broker as soon as the hub has the secret for authenticating
 // reply subjects.
-func (h *Hub) start(l *Link, earlier *arrivals, heldAt string) error {
+func (h *Hub) start(l *Link, n *notice, earlier *arrivals) error {
 	key, err := h.o.Key()
 	for ; err != nil; key, err = h.o.Key() {
 		l.work.Lock()
@@ -208,7 +208,7 @@ func (h *Hub) start(l *Link, earlier *arrivals, heldAt string) error {
 	o := broker.LeafOptions{Name: id.Name, Client: broker.ClientInfo{Name: id.Name, User: id.User, IP: host, Headers: true}}
 	held := h.holdOf(l.s.Context(), deviceOf(id))
 	if held == nil {
-		held = h.fetchHold(l, heldAt, h.o.Broker.Account().Named(account), o)
+		held = h.fetchHold(l, n, h.o.Broker.Account().Named(account), o)
 	}
 	l.work.Lock()
 	defer l.work.Unlock()

@@ -202,11 +202,11 @@ func (h *Hub) keepPast(id *auth.Identity, p *past) {
 }
 
 // takePast returns and forgets the last connection of an edge, or nil.
-func (h *Hub) takePast(id *auth.Identity) *past {
+func (h *Hub) takePast(d device) *past {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p := h.past[deviceOf(id)]
-	delete(h.past, deviceOf(id))
+	p := h.past[d]
+	delete(h.past, d)
 	return p
 }
 

@@ -36,9 +36,10 @@ type Nodes interface {
 }
 
 type relayRequest struct {
-	Account string `json:"account,omitempty"`
-	Device  string `json:"device"`
-	Fetch   bool   `json:"fetch,omitempty"` // step 3; the new node repeats it until it gets no message
+	Account string    `json:"account,omitempty"`
+	Device  string    `json:"device"`
+	Earlier *arrivals `json:"earlier,omitempty"` // what the edge has got from the old node
+	Fetch   bool      `json:"fetch,omitempty"`   // step 3; the new node repeats it until it gets no message
 }
 
 type relayResponse struct {
@@ -76,6 +77,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 			}
 		}
 		h.settle(ctx)
+		time.Sleep(overlap)
 		for _, sub := range subs {
 			if sub.Interest().Plain() {
 				sub.Close()
@@ -93,6 +95,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	held.mu.Unlock()
 	if len(resp.Messages) == 0 {
 		held.end()
+		h.takePast(d).settle(req.Earlier, func(pastFlow, uint64, bool) {})
 	}
 	return json.Marshal(resp)
 }
@@ -105,7 +108,8 @@ func (h *Hub) settle(ctx context.Context) {
 }
 
 // fetchHold moves the edge's hold from another node to this one. It returns nil if there is none.
-func (h *Hub) fetchHold(l *Link, node string, account *broker.Account, o broker.LeafOptions) *hold {
+func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broker.LeafOptions) *hold {
+	node := start.HeldAt
 	if h.o.Nodes == nil || node == "" || node == h.o.Nodes.Name() {
 		return nil
 	}
@@ -113,7 +117,7 @@ func (h *Hub) fetchHold(l *Link, node string, account *broker.Account, o broker.
 	defer cancel()
 	d := deviceOf(l.id)
 	call := func(fetch bool) (resp relayResponse, err error) {
-		data, _ := json.Marshal(relayRequest{d.account, d.key, fetch}) // cannot fail: only strings
+		data, _ := json.Marshal(relayRequest{d.account, d.key, start.Earlier, fetch}) // cannot fail: only strings and numbers
 		if data, err = h.o.Nodes.Call(ctx, node, RelayService, data); err == nil {
 			err = json.Unmarshal(data, &resp)
 		}
