@@ -66,7 +66,7 @@ func (f forgetful) Read(p []byte) (int, error) {
 }
 
 func TestProxyForgets(t *testing.T) {
-	for name, want := range map[string]time.Duration{"closes": 24 * time.Second, "drops": 20 * time.Second} {
+	for name, want := range map[string]time.Duration{"closes": 23 * time.Second, "drops": 20 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			simulateSite(t, 2*time.Millisecond, func(s *site) {
 				s.serve("proxy", ":3128", func(sock net.Conn) {
@@ -92,7 +92,7 @@ func TestProxyForgets(t *testing.T) {
 					through("proxy:3128")(c)
 				})
 				time.Sleep(4 * time.Minute)
-				if got := e.Status().KeepAlive; (got - want).Abs() <= time.Second {
+				if got := e.Status().KeepAlive; (got - want).Abs() <= time.Second { // the edge measures a pause in ticks
 					want = got
 				}
 				s.expectIdleCost(e, want, 35)

@@ -45,6 +45,7 @@ func main() { rig.Main("lines", run) }
 func run(ctx context.Context, args []string) error {
 	var o options
 	c := rig.NewCommand("lines")
+	c.Timeout = 25 * time.Minute // the case outage takes 17
 	c.Choice(&o.cases, "cases", []string{"drain", "switch", "proxy", "return", "rate", "monthly", "mtu", "nat", "outage"}, "which cases to run")
 	c.BoolVar(&o.short, "short", false, "short form: fewer messages, requests and outages")
 	if err := c.Parse(args); err != nil {
