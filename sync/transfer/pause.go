@@ -25,3 +25,20 @@ func (r *run) shelve() {
 	}
 	r.x.ledger.Shelve()
 }
+
+// watchStream ends a paused attempt if its stream is gone, because the export may have to capture
+// its subjects in a new one. The goroutine that reads the stream may be blocked by the pause. The
+// returned channel is closed when streams come or go.
+func (r *run) watchStream() <-chan struct{} {
+	x := r.x
+	changed := x.sender.streamsChanged()
+	x.mu.Lock()
+	src := x.src
+	x.mu.Unlock()
+	if now, ok, err := x.find(); err != nil {
+		r.cancel(err)
+	} else if !ok || now != src {
+		r.cancel(errGone)
+	}
+	return changed
+}

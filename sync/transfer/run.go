@@ -281,7 +281,9 @@ func (r *run) await(lane *window.Lane, n int) bool {
 			return r.ctx.Err() == nil
 		}
 		r.shelve()
+		streams := r.watchStream()
 		select {
+		case <-streams:
 		case <-changed:
 		case <-minute:
 		case <-r.ctx.Done():
