@@ -95,6 +95,7 @@ func Open(o Options) *Tracker {
 	b.cancel = cancel
 	go func() {
 		defer close(b.done)
+		b.measureDamage()
 		tick := time.NewTicker(scanInterval)
 		defer tick.Stop()
 		for {
