@@ -114,7 +114,7 @@ func (r *run) verify() {
 	edge := r.link.Fleet()
 	r.model.verify(&edge)
 	if r.connected() {
-		agree(r.atHub(), &edge, r.restored, r.hub.damaged)
+		agree(r.atHub(), &edge, r.restored, r.pause != notPaused, r.hub.damaged)
 	}
 }
 
@@ -242,7 +242,14 @@ func (r *run) anyStream() string {
 	return name
 }
 
-func (r *run) purge() bool { return r.request("$JS.API.STREAM.PURGE."+r.anyStream(), nil).Error == nil }
+func (r *run) purge() bool {
+	name := r.anyStream()
+	if name == "VALUES" && r.unconfirmed { // as in deleteMessage
+		return false
+	}
+	r.model.blurred = r.model.blurred || r.unconfirmed // the counts cannot tell which removal took the messages that the hub has
+	return r.request("$JS.API.STREAM.PURGE."+name, nil).Error == nil
+}
 
 func (r *run) deleteMessage() bool {
 	st, _ := r.edge.engine.Stream(r.anyStream())

@@ -117,3 +117,26 @@ func TestLossOfRemovedExport(t *testing.T) {
 		}
 	})
 }
+
+// A paused export still captures its subjects after its stream was deleted.
+func TestPausedExportKeepsCapturing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := &site{root: t.TempDir(), log: slog.New(slog.DiscardHandler), pause: bySchedule}
+		r := &run{site: s, rng: rand.New(rand.NewPCG(1, 1)), model: newModel()}
+		defer time.Sleep(time.Minute)
+		defer s.stopHub()
+		defer s.stopEdge()
+		s.hub.dir, s.edge.dir, s.exports = s.newDir(), s.newDir(), r.configure("a>A")
+		s.startHub()
+		s.startEdge()
+		for range 4 { // more batches than the export reads ahead
+			r.send("a", false)
+			s.settle()
+		}
+		r.request("$JS.API.STREAM.DELETE.EXPORT_A", nil)
+		s.settle()
+		if _, err := s.client.Request("a", payload(0, false), time.Minute); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -28,7 +28,7 @@ type message struct {
 	seq     uint64
 	large   bool // the message is too large for the hub's streams, which reject it
 	fate    fate
-	to      string      // the hub's stream, if the message is stored there
+	to      string      // the hub's stream, if it has stored or rejected the message
 	cause   fleet.Cause // the cause, if the message is lost
 }
 
@@ -54,6 +54,8 @@ type model struct {
 	// blurred is true if only the total of the losses is checked, not the count for each cause. For
 	// example, when a lost message reappears, the ledger may subtract it from another cause.
 	blurred bool
+	// wentBack is true once the hub has lost data.
+	wentBack bool
 }
 
 func newModel() *model {
@@ -98,7 +100,7 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 		switch {
 		case heard[atHub[id]]:
 			msg.fate, msg.to = stored, atHub[id]
-		case s.pause != notPaused && heard[x.To] && atEdge[id] && msg.seq > through[x.To] && (was == stored && msg.to == x.To || was == lost):
+		case s.pause != notPaused && heard[x.To] && atEdge[id] && msg.seq > through[x.To] && msg.to == x.To && (was == stored || was == lost && m.wentBack):
 			msg.fate = waiting // the hub has gone back, and the edge will send the message again
 		case was == stored && heard[msg.to]:
 			lose(fleet.HubRestored)
@@ -107,6 +109,7 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 		case was != waiting:
 		case msg.large && heard[x.To] && s.pause == notPaused && (atEdge[id] || removal != fleet.Deleted):
 			lose(fleet.Rejected)
+			msg.to = x.To
 		case !atEdge[id] && msg.stream == "VALUES" && removal != fleet.Deleted:
 			msg.fate = superseded
 		case !atEdge[id]:
@@ -121,6 +124,7 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 // hubGoesBack is called when the hub loses data. The edge may then resend messages that the hub had
 // rejected, so if there are any, only the total of the losses can be checked.
 func (m *model) hubGoesBack() {
+	m.wentBack = true
 	for _, msg := range m.messages {
 		m.blurred = m.blurred || msg.large
 	}
@@ -191,7 +195,7 @@ func describe(l *fleet.Ledger) string {
 
 // agree compares the hub's ledgers with the edge's. A restored edge may have forgotten some losses.
 // Only the hub knows how many messages damage has destroyed there.
-func agree(hub, edge *fleet.Edge, restored bool, damaged map[int]string) {
+func agree(hub, edge *fleet.Edge, restored, paused bool, damaged map[int]string) {
 	want, got := sum(edge.Exports), sum(hub.Exports)
 	for _, x := range hub.Exports {
 		if x.Carried != nil {
@@ -200,10 +204,16 @@ func agree(hub, edge *fleet.Edge, restored bool, damaged map[int]string) {
 		}
 	}
 	for _, to := range damaged {
-		if slices.ContainsFunc(hub.Exports, func(x fleet.Export) bool { return x.To == to }) {
+		if slices.ContainsFunc(hub.Exports, func(x fleet.Export) bool {
+			return x.To == to && x.Counts().Stored+x.Counts().Lost[fleet.HubDamaged].Msgs > 0
+		}) {
 			want.Stored--
 			want.Lost[fleet.HubDamaged].Msgs++
 		}
+	}
+	// A paused export reports its backlog only when that has changed by an eighth.
+	if paused && 8*(max(got.Waiting, want.Waiting)-min(got.Waiting, want.Waiting)) <= got.Waiting {
+		want.Waiting = got.Waiting
 	}
 	noFuture(&got)
 	differs := func(got, want fleet.Count) bool { return got.Msgs < want.Msgs || got.Msgs > want.Msgs && !restored }
