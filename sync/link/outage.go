@@ -25,6 +25,7 @@ type outage struct {
 
 	// The slow rounds use these.
 	next          time.Time
+	slowed        time.Time // the first of them
 	settled       time.Time // when credit was brought up to date; zero before the first slow round
 	counted       int64     // the carriers' count at that time
 	credit        float64
@@ -77,13 +78,13 @@ func (e *Edge) settle(now time.Time) {
 		counted = sent + received
 	}
 	if o.settled.IsZero() {
-		o.dialed = now
+		o.dialed, o.slowed = now, now
 		for _, t := range e.allTargets() { // keep the pace of the dials so far
 			if t.dialedAt.After(o.began) && t.dialedAt.Before(o.dialed) {
 				o.dialed = t.dialedAt
 			}
 		}
-	} else {
+	} else if o.settled.After(o.slowed) { // until the second round, the count includes earlier attempts that were still under way
 		o.credit += outageRate*float64(now.Sub(o.settled))/float64(e.conf.Timing.Reconnect) - float64(counted-o.counted)
 	}
 	o.settled, o.counted, o.credit = now, counted, min(max(o.credit, -outageDebt), outageSavings)

@@ -98,3 +98,16 @@ func TestSlowRoundsBegin(t *testing.T) {
 		}
 	}
 }
+
+// The quick rounds leave no debt that would keep the first slow ones from knocking.
+func TestFirstSlowRoundsKnock(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.usedUp()
+		e := s.runEdge(nil)
+		time.Sleep(10 * time.Second)
+		s.line.Partition([]string{"edge"}, []string{"hub"})
+		time.Sleep(4 * time.Minute)
+		s.line.Heal()
+		s.linkedWithin(e, 35*time.Second)
+	})
+}
