@@ -14,12 +14,14 @@ import (
 func startPrices(t *testing.T) (login func(user string) (*nats.Conn, nats.JetStreamContext)) {
 	n, _, _ := startNode(t, fmt.Sprintf(`listen: "127.0.0.1:-1", jetstream { store_dir: %q }
 		accounts {
-			A { jetstream: true, exports: [{ service: "price.*" }], users: [
+			A { jetstream: true, exports: [{ service: "price.*" }, { service: "old.>" }], mappings { "old.*": "price.$1" }
+			  imports: [{ service: { account: B, subject: ask } }], users: [
 				{ user: admin, password: p }
 				{ user: flat, password: p, permissions { publish: ["price.*"] } }
 				{ user: denied, password: p, permissions { publish { deny: "price.tea" } } }
 			] }
-			B { users: [{ user: guest, password: p }], imports: [{ service: { account: A, subject: "price.*" } }] }
+			B { users: [{ user: guest, password: p }], exports: [{ service: ask }]
+			  imports: [{ service: { account: A, subject: "price.*" } }, { service: { account: A, subject: "old.>" } }] }
 		}`, t.TempDir()))
 	login = func(user string) (*nats.Conn, nats.JetStreamContext) {
 		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(time.Minute),
@@ -51,6 +53,7 @@ func TestRollupOfAPatternNeedsAllSubjects(t *testing.T) {
 		{"denied", "price.*", 3},
 		{"guest", "price.*", 3},
 		{"guest", "price.>", 3},
+		{"guest", "old.>", 3},
 	} {
 		_ = admin.PurgeStream("S") // a failure shows in the count
 		_, _ = admin.Publish("price.tea", nil)
@@ -69,6 +72,58 @@ func TestRollupOfAPatternNeedsAllSubjects(t *testing.T) {
 			t.Errorf("%s on %s leaves %d messages, want %d; the price of tea: %v", c.user, c.pattern, info.State.Msgs, c.left, err)
 		}
 	}
+}
+
+// A user who may not publish to price.tea has the server carry a rollup of price.* into the stream.
+func TestCarriedRollupRemovesNoOtherSubject(t *testing.T) {
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	rollup := nats.Header{"Nats-Rollup": {"sub"}}
+	login := startPrices(t)
+	adminConn, admin := login("admin")
+	nc, js := login("denied")
+	must(admin.Publish("price.tea", nil))
+	stored, err := admin.SubscribeSync("price.>", nats.DeliverNew())
+	must(nil, err)
+	check := func(way, want string) {
+		t.Helper()
+		m, err := stored.NextMsg(time.Minute)
+		must(nil, err)
+		if _, err := admin.GetLastMsg("S", "price.tea"); err != nil || m.Subject != want {
+			t.Fatalf("%s stores %s, want %s; the price of tea: %v", way, m.Subject, want, err)
+		}
+	}
+
+	guest, _ := login("guest")
+	asked, err := guest.SubscribeSync("ask")
+	must(nil, err)
+	must(nil, guest.FlushTimeout(time.Minute))
+	must(nil, nc.PublishRequest("ask", "price.*", nil))
+	request, err := asked.NextMsg(time.Minute)
+	must(nil, err)
+	must(nil, request.RespondMsg(&nats.Msg{Header: rollup}))
+	must(nil, guest.FlushTimeout(time.Minute))
+	must(admin.Publish("price.last", nil))
+	check("a response", "price.last")
+
+	must(js.AddStream(&nats.StreamConfig{
+		Name: "OWN", Subjects: []string{"own.>"}, AllowRollup: true,
+		SubjectTransform: &nats.SubjectTransformConfig{Source: "own.>", Destination: "price.>"},
+	}))
+	must(js.PublishMsg(&nats.Msg{Subject: "own.*", Header: rollup}))
+	must(adminConn.SubscribeSync("price.in")) // a push consumer waits for a subscriber
+	must(js.AddConsumer("OWN", &nats.ConsumerConfig{Durable: "PUSH", DeliverSubject: "price.in", AckPolicy: nats.AckNonePolicy}))
+	check("a push consumer", "price.*")
+
+	must(js.AddConsumer("OWN", &nats.ConsumerConfig{Durable: "PULL", AckPolicy: nats.AckNonePolicy}))
+	must(adminConn.SubscribeSync("price.*"))
+	must(nil, adminConn.FlushTimeout(time.Minute))
+	must(nil, nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.OWN.PULL", "price.*", nil))
+	check("a pull consumer", "price.*")
 }
 
 func TestRequestSeesEarlierWrites(t *testing.T) {

@@ -154,6 +154,9 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	m := &p.msg
 	relayed := p.client != nil || p.src.sender != nil || p.src.via.fromPeer()
 	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.src.hops, Relayed: relayed, pub: p.nested()}
+	if s.forStream && len(p.hdr) > 0 {
+		m.Header = p.headerForStream()
+	}
 	if m.Client = p.requester(); m.Client != nil {
 		m.Origin = FromClient
 	}

@@ -74,6 +74,9 @@ func (x *importRoute) deliver(p *Publisher) bool {
 			if q.scratch = to; len(to) == 0 {
 				return false // the mapping drops the message
 			}
+			if RollsUpPattern(to, p.hdr) && !bytes.Equal(to, q.mapped) {
+				return false // the export gives no right to all subjects of the mapped pattern
+			}
 			q.mapped, q.scratch = q.scratch, q.mapped
 		}
 	}

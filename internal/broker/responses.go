@@ -269,6 +269,9 @@ func (x *responseRouter) deliver(p *Publisher) bool {
 		return false
 	}
 	to.meter.answered(p.sender())
+	if RollsUpPattern(bytesOf(to.reply), p.hdr) { // a reply subject needs no right to publish
+		return false
+	}
 	q := p.borrow(to.acc)
 	defer q.release()
 	src := source{via: viaResponse, sender: p.sender(), noBackpressure: true}

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/guard"
 	"petiole/internal/subject"
+	"petiole/internal/wire"
 )
 
 // A rollup on a subject with wildcards makes a stream remove the messages of all matching subjects.
@@ -21,7 +22,17 @@ func (p *perms) mayPublishAll(pattern []byte) bool {
 		return true
 	}
 	allowed := len(p.pub.Allow) == 0 && p.responses == nil || guard.Covers(p.pub.Allow, string(pattern), "")
-	return allowed && !guard.Overlaps(p.pub.Deny, string(pattern), "")
+	inner := guard.Inner(pattern) // a message to a gateway's or a link's reply subject ends there
+	return allowed && !guard.Overlaps(p.pub.Deny, string(pattern), "") && !guard.Overlaps(p.pub.Deny, string(inner), "")
+}
+
+// headerForStream returns the current message's header block as a stream gets it. Nobody has checked
+// the right to the subject of a consumer's delivery, so its rollup must stay literal.
+func (p *Publisher) headerForStream() []byte {
+	if RollsUpPattern(p.subj, p.hdr) && !p.isPublication() {
+		return wire.WithHeader(nil, p.hdr, wire.HeaderRolledUp, wire.RolledUpLiteral)
+	}
+	return p.hdr
 }
 
 // widensRollup reports whether the current message would roll up more, as subj in the other account,

@@ -186,6 +186,7 @@ func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error
 		return nil
 	}
 	m.copiedHeaders(&p)
+	p.pattern = mirror && m.mirrorsPatternRollup(&p, in)
 	if p.h.msgID != "" {
 		if _, known := m.original(&p); known && !mirror {
 			return nil

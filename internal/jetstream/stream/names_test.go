@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/wire"
 	"petiole/storage"
 )
 
@@ -74,5 +75,49 @@ func TestRollupByThirdRulesIsLiteral(t *testing.T) {
 	apply(t, m, pub(1, "a.*", "", HeaderRollup, "sub"))
 	if got := heldSeqs(t, m); !slices.Equal(got, []uint64{1, 2}) {
 		t.Errorf("the rollup leaves %v", got)
+	}
+}
+
+// A mirror takes a rollup's subject as a pattern only if its origin did.
+func TestMirrorFollowsRollupOfAPattern(t *testing.T) {
+	published := func(kv ...string) func(*Machine) {
+		return func(m *Machine) { apply(t, m, pub(1, "a.*", "", append(kv, HeaderRollup, "sub")...)) }
+	}
+	exported := func(m *Machine) {
+		in := command.IngestMsg{Subject: "a.*", Header: header(HeaderRollup, "sub", wire.HeaderRolledUp, "2")}
+		if _, err := m.ingestMsg(&command.Ingest{Edge: "e"}, &in, 0, new(Result)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	both, last := []uint64{1, 2}, []uint64{2}
+	for name, c := range map[string]struct {
+		rollUp         func(*Machine)
+		transforms     []api.SubjectTransform
+		origin, mirror []uint64
+	}{
+		"published":        {published(), nil, last, last},
+		"published again":  {published(wire.HeaderRolledUp, "7"), nil, last, last},
+		"renamed":          {published(), []api.SubjectTransform{{Source: "b.*", Destination: "a.$1"}}, last, both},
+		"delivered":        {published(wire.HeaderRolledUp, "2", wire.HeaderRolledUp, wire.RolledUpLiteral), nil, both, both},
+		"republished":      {published(wire.HeaderRolledUp, "2", "Nats-Stream", "OTHER"), nil, both, both},
+		"exported, marked": {exported, nil, both, both},
+	} {
+		origin := newMachine(t, func(c *api.StreamConfig) { c.AllowRollup = true })
+		apply(t, origin, pub(1, "a.b", ""))
+		c.rollUp(origin)
+		stored, found, err := origin.latest("a.*", nil)
+		if err != nil || !found {
+			t.Fatalf("%s: the rollup is not stored: %v", name, err)
+		}
+		src := &api.StreamSource{Name: "O", SubjectTransforms: c.transforms}
+		mirror := newMachine(t, func(c *api.StreamConfig) { c.AllowRollup, c.Subjects, c.Mirror = true, nil, src })
+		record := command.Copy{Key: src.Key(), To: command.CopyPosition{Through: 2}}
+		record.Msgs = []command.CopyMsg{{Seq: 1, Subject: "a.b"}, {Seq: 2, Subject: "a.*", Header: stored.Header}}
+		if r := apply(t, mirror, record.AppendTo(nil)); r.Err != nil {
+			t.Fatal(r.Err)
+		}
+		if o, m := heldSeqs(t, origin), heldSeqs(t, mirror); !slices.Equal(o, c.origin) || !slices.Equal(m, c.mirror) {
+			t.Errorf("%s: the origin holds %v and the mirror %v, want %v and %v", name, o, m, c.origin, c.mirror)
+		}
 	}
 }

@@ -498,6 +498,9 @@ func (m *Machine) rollUp(p *prepared) (err error) {
 			return fmt.Errorf("removing the schedule on %q: %w", p.h.scheduler, err)
 		}
 	}
+	if len(p.msg.Header) > 0 && !p.pattern && m.rules >= RulesFourth && m.cfg.Mirror == nil && storage.HasWildcard(p.msg.Subject) {
+		unmarkRollup(&p.msg)
+	}
 	switch {
 	case p.pattern:
 		_, err = m.doPurge(p.msg.Subject, 0, 0)
