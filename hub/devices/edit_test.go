@@ -268,3 +268,43 @@ func TestPlansWaitForAllNodes(t *testing.T) {
 		t.Errorf("%d reviews of the account, %v", reviews, err)
 	}
 }
+
+// A node that does not know a field drops it when it edits the edge.
+func TestNewFieldsWaitForAllNodes(t *testing.T) {
+	for want, set := range map[string]func(*Rights){
+		"the token Koeln": func(r *Rights) { r.Token = "Koeln" },
+		"--expect":        func(r *Rights) { r.Expect = map[string]plan.Expect{"": {}} },
+	} {
+		older := errors.New("upgrade b")
+		b, err := OpenShared(SharedOptions{
+			Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) {}, FieldsReady: func() error { return older },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.Join("Ustore", invited(t, b, "store")); err != nil {
+			t.Fatal(err)
+		}
+		try := func(name string, r Rights) []error {
+			elsewhere := r
+			elsewhere.Account = name // two edges of one account cannot share a token
+			_, errInvite := b.Invite(Request{Name: name, Rights: elsewhere, Valid: time.Hour})
+			_, errReplace := b.Replace(Request{Name: "store", Rights: r, Valid: time.Hour})
+			_, errUpdate := b.Update(Update{Pattern: "store", Edit: func(Target) (Rights, error) { return r, nil }})
+			return []error{errInvite, errReplace, errUpdate}
+		}
+		rights := exports("A=B")
+		if err := errors.Join(try("plain", rights)...); err != nil {
+			t.Errorf("without %s: %v", want, err)
+		}
+		set(&rights)
+		for _, err := range try("new", rights) {
+			refused(t, err, want)
+			refused(t, err, "upgrade b")
+		}
+		older = nil
+		if err := errors.Join(try("new", rights)...); err != nil {
+			t.Errorf("%s after the upgrade: %v", want, err)
+		}
+	}
+}

@@ -56,8 +56,8 @@ type SharedOptions struct {
 	// PlansReady returns an error while some node runs an older version that cannot store plans
 	// (edge configurations beyond exports). It may be nil.
 	PlansReady func() error
-	// BoundsReady is like PlansReady for the max_bytes of imports.
-	BoundsReady func() error
+	// FieldsReady is like PlansReady for the max_bytes of imports, and for Token and Expect of [Rights].
+	FieldsReady func() error
 	Log         *slog.Logger
 }
 

@@ -63,7 +63,7 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 		for _, t := range matching(all, u.Pattern) {
 			next, err := u.Edit(t)
 			if err == nil {
-				err = b.boundsReady(&next.Plan)
+				err = b.fieldsReady(t.Name, &t.Rights, &next)
 			}
 			if err == nil && (u.UniqueToken || next.UsesToken(t.Name) && !t.UsesToken(t.Name)) {
 				err = tokens.check(t.Name, &next, true)
@@ -174,12 +174,27 @@ func (b *Registry) plansReady() error {
 	return b.replica.PlansReady()
 }
 
-// boundsReady is like plansReady for a plan that gives an import max_bytes.
-func (b *Registry) boundsReady(p *plan.Plan) error {
-	if b.replica == nil || b.replica.BoundsReady == nil || !p.BoundsImports() {
+// fieldsReady is like plansReady for rights that give an import max_bytes, or the named edge a new
+// token or expectation. An older node would drop those when it edits the edge.
+func (b *Registry) fieldsReady(name string, before, next *Rights) error {
+	if b.replica == nil || b.replica.FieldsReady == nil {
 		return nil
 	}
-	return b.replica.BoundsReady()
+	var what string
+	switch {
+	case next.Token != "" && next.Token != before.Token:
+		what = fmt.Sprintf("the token %s for the name %q", next.Token, name)
+	case len(next.Expect) > 0 && !maps.Equal(next.Expect, before.Expect):
+		what = "--expect"
+	case next.BoundsImports():
+		what = "max_bytes of an import"
+	default:
+		return nil
+	}
+	if err := b.replica.FieldsReady(); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	return nil
 }
 
 // newInvitations returns the changes that create invitations, and their secrets.
@@ -189,7 +204,11 @@ func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) 
 	changes = s.forget(now)
 	for _, r := range requests {
 		if !r.ExportsOnly() {
-			err = cmp.Or(b.plansReady(), b.boundsReady(&r.Plan))
+			err = b.plansReady()
+		}
+		if err == nil {
+			former := s.devices[r.Name].Rights
+			err = b.fieldsReady(r.Name, &former, &r.Rights)
 		}
 		t := &Target{Name: r.Name, Rights: r.Rights}
 		if err == nil {

@@ -82,8 +82,8 @@ type Member struct {
 	wanted   chan struct{} // a signal to poll the other nodes for their state again
 }
 
-// importBoundsVersion is the cluster protocol from which nodes keep the max_bytes of a plan's imports.
-const importBoundsVersion = 3
+// fieldsVersion is the cluster protocol from which nodes keep the fields of [devices.SharedOptions.FieldsReady].
+const fieldsVersion = 3
 
 // NewMember registers the services. The mesh must not be started yet.
 func NewMember(o Options) (*Member, error) {
@@ -98,7 +98,7 @@ func NewMember(o Options) (*Member, error) {
 	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
 		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
 		PlansReady:  func() error { return o.Cluster.State().Require(plansVersion) },
-		BoundsReady: func() error { return o.Cluster.State().Require(importBoundsVersion) },
+		FieldsReady: func() error { return o.Cluster.State().Require(fieldsVersion) },
 	}); err != nil {
 		return nil, err
 	}
