@@ -281,32 +281,3 @@ func (c *conn) takeOver(recent map[string]*expectation) {
 		c.announceExpected(e, 1)
 	}
 }
-
-// resumePauses separate the times at which a new connection looks for consumers that wait for
-// acknowledgements. It looks again, because a cluster may still be starting.
-var resumePauses = [...]time.Duration{0, 2 * time.Second, 8 * time.Second, 30 * time.Second}
-
-// resumeAcks asks the peer for the acknowledgements of deliveries that its clients may have got before
-// a restart, or through another node.
-func (c *conn) resumeAcks() {
-	list := c.s.options().Unacknowledged
-	if list == nil {
-		return
-	}
-	for _, pause := range resumePauses {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-time.After(pause):
-		}
-		names := list(c.ctx, c.about.Account)
-		c.mu.Lock()
-		for _, name := range names[:min(len(names), maxExpected/4)] {
-			if len(name) <= 2*maxName && !strings.ContainsAny(name, separators) {
-				c.expect([]byte(ackPrefix+name+"."), "*.*.*.*.*")
-				c.expect([]byte(c.replies.acks.own+name+"."), "*.*.*.*.*")
-			}
-		}
-		c.mu.Unlock()
-	}
-}

@@ -51,8 +51,9 @@ type Server struct {
 	port    net.Listener
 	remotes []*remote
 	members map[uint64]*member
-	past    Stats                // the counters of the connections that have ended
-	carried map[string]*leftover // by acks.prefix
+	past    Stats                    // the counters of the connections that have ended
+	carried map[string]*leftover     // by acks.prefix
+	scans   map[string]*consumerScan // by account
 
 	refusals      map[string]bool // the addresses and reasons that were logged since refusalsSince
 	refusalsSince time.Time
