@@ -26,6 +26,9 @@ linters:
       # that never leave a package may be compared.
       errorf: false
       comparison: false
+    misspell:
+      ignore-rules:
+        - mosquitto # the MQTT broker
     staticcheck:
       checks: ["all", "-QF*", "-ST1000", "-ST1003", "-ST1016", "-ST1020", "-ST1021", "-ST1022"]
     errcheck:

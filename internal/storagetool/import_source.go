@@ -116,9 +116,9 @@ func (s *natsStore) domain(assumed string) string {
 			if src.External != nil || !requests.ValidName(src.Name) {
 				continue
 			}
-			for c := range natsformat.ReadConsumers(s.files, path.Join(path.Dir(at.Dir), src.Name)) {
+			for c, err := range natsformat.ReadConsumers(s.files, path.Join(path.Dir(at.Dir), src.Name)) {
 				var saved struct{ Metadata map[string]string }
-				if c == nil || json.Unmarshal(c.Config, &saved) != nil {
+				if err != nil || json.Unmarshal(c.Config, &saved) != nil { // the import of that stream reports it
 					continue
 				}
 				domain := cmp.Or(saved.Metadata["_nats.src.domain"], saved.Metadata["_nats.mirror.domain"])

@@ -57,7 +57,7 @@ func (r *run) stallHub() bool {
 	if !r.flowing() {
 		return false
 	}
-	r.hub.stall.Store(time.Now().Add(pick[time.Duration](r, 1, 4) * transfer.DrainTimeout).UnixNano())
+	r.hub.stall.Store(time.Now().Add(pick(r, transfer.DrainTimeout, 4*transfer.DrainTimeout)).UnixNano())
 	for range 1 + r.rng.IntN(4) {
 		r.send(pick(r, "a", "x"), false)
 		time.Sleep(10 * time.Millisecond)
