@@ -24,6 +24,7 @@ type node struct {
 	more []broker.User // further users, from the next start or reload
 
 	limits    session.Limits
+	logins    *broker.MQTTLogins
 	holdWills chan struct{}
 	losses    chan mqtt.Drop
 
@@ -49,7 +50,7 @@ func startNode(t testing.TB, opts mqtt.Options) *node {
 func (n *node) options() broker.Options {
 	deny := broker.SubjectPermission{Deny: []string{"denied"}}
 	return broker.Options{
-		NoListen: true, JetStream: true, NoAuthUser: "guest",
+		NoListen: true, JetStream: true, NoAuthUser: "guest", MQTTLogins: n.logins,
 		Users: append([]broker.User{
 			{Name: "guest", Password: "guest", Permissions: &broker.Permissions{Publish: deny, Subscribe: deny}},
 			{Name: "admin", Password: "admin"},

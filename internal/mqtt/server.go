@@ -108,9 +108,10 @@ func (s *Server) SessionOptions(limits session.Limits) session.Options {
 	o := session.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
 		Denied: func(user, subject string, age time.Duration) bool {
-			permitted, _ := s.rights.permitted(user, subject, age)
+			permitted, _ := s.rights.permitted(user, "", subject, age)
 			return !permitted
 		},
+		Screens: s.rights.hasACL,
 	}
 	if store := s.retained.Load(); store != nil {
 		o.Retained = (*store).ReadRetained

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/mqtt"
+	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/wire"
@@ -100,6 +101,50 @@ func TestDeniedSubscriptionPauses(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestQueueObeysACL(t *testing.T) {
+	inWorld(t, func(w *world) {
+		permit := func(line string) {
+			acl, err := mosquitto.ParseACL([]byte("user admin\ntopic #\n" + line))
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			w.node.logins = &broker.MQTTLogins{ACL: acl}
+			w.node.reload()
+			time.Sleep(time.Second)
+		}
+		publish := func(topics ...string) {
+			admin := w.dial(asAdmin(mqtttest.Connect{}), false)
+			for _, topic := range topics {
+				admin.Publish(mqtttest.Message{Topic: topic, Payload: topic, QoS: 1})
+			}
+			admin.Disconnect()
+		}
+		wake := func() string {
+			c := w.dial(lasting("dev"), true)
+			defer c.Disconnect()
+			return strings.Join(takeAll(c), " ")
+		}
+		w.node.limits.MaxQueued = 3
+		w.node.engine.ServeSessions(w.node.sessionOptions())
+		permit("user guest\ntopic read cmd/dev")
+		w.subscribe(w.dial(lasting("dev"), false), "cmd/#", 1).Disconnect()
+		publish("cmd/dev", "cmd/a", "cmd/b", "cmd/c", "cmd/d")
+		w.equal("the messages after many for others", wake(), "cmd/dev")
+
+		permit("pattern read cmd/%c")
+		publish("cmd/dev", "cmd/secret")
+		permit("pattern read cmd/#")
+		w.equal("the messages after a grant", wake(), "cmd/dev")
+		w.equal("the losses so far", w.node.takeLosses(), []mqtt.Drop(nil))
+
+		publish("cmd/dev")
+		permit("pattern read cmd/typo")
+		w.equal("the messages after a typo", wake(), "")
+		w.equal("the losses", w.node.takeLosses(), []mqtt.Drop{mqtt.DropRevoked})
+	})
 }
 
 func TestLosses(t *testing.T) {

@@ -60,6 +60,9 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 	if qos == 0 && len(groups) == 0 || session.Wrapped(m.Header) { // a consumer of the queue must not feed it
 		return
 	}
+	if len(groups) == 0 && q.deniedToAll(m) {
+		return
+	}
 	part, store := m.JoinInternal(api.MQTTQueue)
 	if !store || !q.acc.Enabled() {
 		part.Fail(broker.RetryLater, api.ErrNotEnabledForAccount.Description) // part is nil unless the queue is to store the message
@@ -76,6 +79,19 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 		return
 	}
 	q.take(part, &e, subject, header, data)
+}
+
+// deniedToAll reports whether no subscribing session may get m, which would only displace their own messages.
+// In a cluster the node of a session's client may have other permissions than this one.
+func (q *Sessions) deniedToAll(m *broker.Msg) bool {
+	o := q.options()
+	if o.Screens == nil || q.acc.Clustered() || !o.Screens() || mayHoldLocks(m) {
+		return false
+	}
+	subject := string(m.Subject)
+	q.r.Lock()
+	defer q.r.Unlock()
+	return q.m.DeniedToAll(subject, func(user string) bool { return o.Denied(user, subject, 0) })
 }
 
 // millis returns the time on the age clock at which a message of that age was published.

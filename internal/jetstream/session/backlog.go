@@ -167,6 +167,12 @@ func (m *Machine) backlogsOf(subj string, e *Envelope) []*backlog {
 	return list
 }
 
+// DeniedToAll reports whether unshared subscriptions match subj, and denied holds for the users of all of them.
+func (m *Machine) DeniedToAll(subj string, denied func(user string) bool) bool {
+	list := m.backlogsOf(subj, &Envelope{})
+	return len(list) > 0 && !slices.ContainsFunc(list, func(b *backlog) bool { return !b.oneOwner || !denied(b.owner) })
+}
+
 // push appends a message, unless it is the last entry already.
 func (m *Machine) push(b *backlog, seq uint64, qos byte) {
 	if n := len(b.entries); n == 0 || b.entries[n-1].seq != seq {

@@ -213,6 +213,9 @@ type Options struct {
 	// Denied reports whether the user is known to have lacked the permission for a message when that was
 	// published, age ago. Dropping such a message is no loss.
 	Denied func(user, subject string, age time.Duration) bool
+	// Screens reports whether sessions may have filters that are wider than their permissions. A single
+	// server then does not queue a message that is denied to all who subscribe. It needs Denied.
+	Screens func() bool
 	// Lost is called for each acknowledged message that a limit has dropped.
 	Lost func()
 }

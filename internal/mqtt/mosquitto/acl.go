@@ -127,6 +127,11 @@ func (a *ACL) For(user, clientID string) *Rights {
 
 // MayPublishAs reports whether some client of the user may publish to subject.
 func (a *ACL) MayPublishAs(user string, subject []byte) bool {
+	return a.ForAnyClient(user).MayPublish(subject)
+}
+
+// ForAnyClient returns rights that include those of each client of the user.
+func (a *ACL) ForAnyClient(user string) *Rights {
 	lenient := *a
 	lenient.patterns = slices.DeleteFunc(slices.Clone(a.patterns), func(p pattern) bool { return p.access == deny && strings.Contains(p.filter, "%c") })
 	return lenient.rights(user, func(filter string) (string, bool) {
@@ -138,7 +143,7 @@ func (a *ACL) MayPublishAs(user string, subject []byte) bool {
 			}
 		}
 		return strings.Join(levels, "/"), true
-	}).MayPublish(subject)
+	})
 }
 
 // rights returns the user's rights. fill replaces the placeholders of a pattern, or reports false.
