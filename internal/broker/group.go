@@ -58,7 +58,19 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 	case leafGroup:
 		return findGroup(e, "", g.Name[1:]) == nil && p.deliverBeyondClients(e, to, g.Name[1:])
 	}
+	if isStandby(g.Members[0]) && p.deliverPastStandby(e, g) {
+		return p.endGroup(true)
+	}
 	return p.endGroup(p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverBeyondClients(e, to, g.Name))
+}
+
+// deliverPastStandby gives the message to a connected member at a leaf, if all members of g are away.
+func (p *Publisher) deliverPastStandby(e *subject.Entry[destination], g *subject.Group[destination]) bool {
+	leaves := findGroup(e, leafGroup, g.Name)
+	if leaves == nil || slices.ContainsFunc(g.Members, func(d destination) bool { return !isStandby(d) }) {
+		return false
+	}
+	return p.offerAll(len(leaves.Members), func(i int) bool { return !isStandby(leaves.Members[i]) && p.give(leaves.Members[i]) })
 }
 
 // deliverBeyondClients gives the message to a member of the named group at a leaf, or else in another
@@ -115,7 +127,8 @@ func (p *Publisher) deliverOne(members []destination) bool {
 	taken := members[rand.Uint32N(uint32(len(members)))].deliver(p)
 	p.skipSlow = false
 	return taken || p.offerAll(len(members), func(i int) bool { return !isStandby(members[i]) && members[i].deliver(p) }) ||
-		slices.ContainsFunc(members, func(d destination) bool { return isStandby(d) && d.deliver(p) })
+		slices.ContainsFunc(members, func(d destination) bool { return isStandby(d) && setTerm(d) != setAbsentTerm && d.deliver(p) }) ||
+		slices.ContainsFunc(members, func(d destination) bool { return setTerm(d) == setAbsentTerm && d.deliver(p) }) // it only counts the drop
 }
 
 // offerAll offers the message to the n members of a queue group until one takes it. The first round

@@ -29,6 +29,7 @@ const (
 	setConnectedTerm = 2 // see HandlerSet.HandleConnected
 	setAbsentTerm    = 3 // see AbsentLeaf
 	setRetainedTerm  = 4 // see Leaf.WatchRetained
+	setStandbyTerm   = 5 // see Leaf.SubscribeStandby
 )
 
 func isQueueTerm(term uint64) bool { return term == setMemberTerm || term == setConnectedTerm }
@@ -59,6 +60,10 @@ func setTerm(d destination) uint64 {
 		}
 	case *PeerSubscription:
 		return s.setTerm
+	case *LeafSubscription:
+		if s.isStandby() {
+			return s.term
+		}
 	}
 	return 0
 }
@@ -66,7 +71,9 @@ func setTerm(d destination) uint64 {
 // isStandby reports whether d is the member of a queue group that gets what no other member takes.
 func isStandby(d destination) bool { return isStandbyTerm(setTerm(d)) }
 
-func isStandbyTerm(term uint64) bool { return term == setMemberTerm || term == setAbsentTerm }
+func isStandbyTerm(term uint64) bool {
+	return term == setMemberTerm || term == setAbsentTerm || term == setStandbyTerm
+}
 
 // setTakes reports whether a set's subscription takes the current message. anyQoS is set if a connected
 // session may be behind it.

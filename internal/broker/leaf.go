@@ -157,13 +157,27 @@ type LeafSubscription struct {
 // client of this cluster takes it. Each call for a group adds one member; see also
 // [LeafSubscription.SetWeight].
 func (l *Leaf) Subscribe(subj, queue string) (*LeafSubscription, error) {
+	return l.subscribeMember(subj, queue, 0)
+}
+
+// SubscribeStandby is [Leaf.Subscribe] for an [Interest] with Standby. Like [HandlerSet.Handle], it takes
+// only publications at QoS 1 and 2, is no listener or responder, and comes last in its queue group.
+func (l *Leaf) SubscribeStandby(subj, queue string) (*LeafSubscription, error) {
+	return l.subscribeMember(subj, queue, setStandbyTerm)
+}
+
+func (s *LeafSubscription) isStandby() bool {
+	return s.term == setStandbyTerm && !IsLeaderGroup(s.queue)
+}
+
+func (l *Leaf) subscribeMember(subj, queue string, term uint64) (*LeafSubscription, error) {
 	if queue == "" {
-		return l.subscribe(subj, "", 0)
+		return l.subscribe(subj, "", term)
 	}
 	if queue == systemGroup || strings.ContainsAny(queue, " \t\r\n") {
 		return nil, fmt.Errorf("subscribe a leaf to %q: %w %q", subj, errQueueName, queue)
 	}
-	return l.subscribe(subj, leafGroup+queue, 0)
+	return l.subscribe(subj, leafGroup+queue, term)
 }
 
 // SubscribeLeader is [Account.SubscribeLeader] for a leaf. The highest term wins even on a single

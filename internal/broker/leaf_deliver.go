@@ -163,6 +163,7 @@ const (
 	refusedReturn  = "the message came over this link"
 	refusedFromHub = "the message came from the hub"
 	refusedNoRight = "the permissions of the link forbid the subject"
+	refusedStandby = "only MQTT sessions that are away subscribe, and they keep only publications at QoS 1 and 2"
 )
 
 // refusal returns why the leaf does not take the current message of p, or "".
@@ -179,6 +180,8 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 	switch {
 	case s.closed.Load():
 		return refusedEnded
+	case s.isStandby() && !p.setTakes(s.term, false):
+		return refusedStandby
 	case !s.permitted(text(p.to)):
 		return refusedNoRight
 	case l.o.Refuses != nil:

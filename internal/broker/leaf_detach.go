@@ -38,6 +38,9 @@ type LeafInterest struct {
 // Plain reports whether the subscription belongs to no group.
 func (in LeafInterest) Plain() bool { return in.Queue == "" && in.Leader == "" }
 
+// Standby reports whether the subscription was made by [Leaf.SubscribeStandby].
+func (in LeafInterest) Standby() bool { return in.Leader == "" && in.Term == setStandbyTerm }
+
 // Interest describes the subscription.
 func (s *LeafSubscription) Interest() LeafInterest {
 	in := LeafInterest{Subject: s.subject, Queue: QueueName(s.queue), Term: s.term}

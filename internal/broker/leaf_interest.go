@@ -20,7 +20,12 @@ import (
 // another through a stream import.
 
 // Interest is a subject that has subscribers, together with their queue group if they are in one.
-type Interest struct{ Subject, Queue string }
+type Interest struct {
+	Subject, Queue string
+	// Standby is set for the interest of MQTT sessions, which lasts while they are away. A connected session
+	// has an interest without it too. See [Leaf.SubscribeStandby].
+	Standby bool `json:",omitempty"`
+}
 
 // Watch reports the interest that overlaps filter, other than the leaf's own. It calls fn for the
 // present interest before it returns, and then for each change, before any later message is routed.
@@ -166,7 +171,7 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 	default:
 		return in, false
 	}
-	in.Interest = Interest{at.subject, QueueName(at.queue)}
+	in.Interest = Interest{at.subject, QueueName(at.queue), isStandby(d)}
 	return in, true
 }
 
@@ -179,6 +184,9 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 	}
 	if in.indirect && !t.counted { // only leaf nodes learn the queue groups of importing accounts
 		in.Queue = ""
+	}
+	if t.counted { // the protocol of leaf nodes has no such interest
+		in.Standby = false
 	}
 	holders := t.holders[in.Interest]
 	before := audienceOf(holders)
@@ -363,7 +371,7 @@ func (w *importWatch) changed(in Interest, present bool) {
 	if present {
 		delta = 1
 	}
-	w.into.derive(Interest{subj, in.Queue}, delta)
+	w.into.derive(Interest{subj, in.Queue, in.Standby}, delta)
 }
 
 // deriveInterest updates the account's interest watches after its mappings or import routes have

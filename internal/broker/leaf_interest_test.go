@@ -104,7 +104,7 @@ func TestWatchModel(t *testing.T) {
 	}
 	step := func(c *actor) {
 		pick := func(from ...string) string { return from[c.rand.IntN(len(from))] }
-		in := Interest{pick("", "a.", "*.", "a.b.", "b.*.") + pick("a", "b", "*", ">"), pick("", "", "q")}
+		in := Interest{pick("", "a.", "*.", "a.b.", "b.*.") + pick("a", "b", "*", ">"), pick("", "", "q"), false}
 		switch n := c.rand.IntN(12); {
 		case n < len(c.subs):
 			c.subs[n].close()

@@ -8,11 +8,11 @@ import (
 // the hub's stream. The hub routes the message with a receipt of its own, and returns the outcome.
 
 // HandleWrites registers a handler that passes clients' messages on to a stream beyond a link. It gets
-// requests, as with [Requests], and the further attempts of their receipts.
+// requests, as with [Requests], the further attempts of their receipts, and the account's wills with a receipt.
 func (a *Account) HandleWrites(subj string, h Handler) (*Subscription, error) {
 	requests := Requests(h)
 	s := &Subscription{place: place{acc: a, subject: subj}, local: nodeLocal(subj), forWrites: true, handler: func(m *Msg) {
-		if r := m.receipt(); r != nil && len(r.Only) > 0 {
+		if r := m.receipt(); r != nil && (len(r.Only) > 0 || r.Will && m.pub.parent.outer == nil) {
 			h(m)
 		} else {
 			requests(m)
@@ -69,7 +69,7 @@ func (r *Receipt) expectRemote() {
 // Write describes a leaf's message whose publisher waits for the stream that has its subject.
 type Write struct {
 	Producer Producer // optional
-	Again    bool     // only the stream gets the message
+	Again    bool     // subscribers may have had the message, so only streams get it
 }
 
 // Write is [LeafBatch.Publish] for a message that a stream must store. done is called like [Receipt.Done],
@@ -87,7 +87,11 @@ func (b *LeafBatch) Write(m *LeafMsg, w Write, done func(*Lack)) Verdict {
 	}
 	with := *m
 	with.route = func(p *Publisher, msg *message) bool {
-		if w.Again {
+		switch {
+		case !w.Again:
+		case w.Producer.Name != "": // the sessions' queue may lack the message too, and recognizes a repeat
+			r.StreamsOnly = true
+		default:
 			r.Only = []Lack{{Stream: StreamID{Account: p.acc.name}, subject: string(msg.subj)}}
 		}
 		msg.src.receipt = r

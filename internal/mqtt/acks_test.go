@@ -247,6 +247,22 @@ func isClosed(ch chan struct{}) bool {
 	}
 }
 
+func TestRepeatedWriteReachesQueue(t *testing.T) {
+	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
+		queue, seen := r.stream("queue", "a"), r.listen("a")
+		leaf := r.broker.Account().NewLeaf(broker.LeafOptions{})
+		defer leaf.Close()
+		b := leaf.Batch()
+		for data, name := range map[string]string{"identified": "p", "anonymous": ""} {
+			w := broker.Write{Producer: broker.Producer{Name: name}, Again: true}
+			b.Write(&broker.LeafMsg{Subject: []byte("a"), Data: []byte(data)}, w, func(*broker.Lack) {})
+		}
+		b.Flush()
+		queue.has(t, "identified")
+		equal(t, "the messages of a subscriber", len(seen()), 0)
+	})
+}
+
 func TestWriteBeyondTheLink(t *testing.T) {
 	inEachVersion(t, broker.Options{}, Options{}, func(t *testing.T, r *rig, v packet.Version) {
 		type attempt struct {

@@ -124,7 +124,7 @@ func (s *Server) PublishWill(ctx context.Context, account string, w *session.Wil
 		return
 	}
 	done := make(chan []broker.Lack, 1)
-	acc.PublishCheckedWithReceipt(m, &broker.Receipt{Done: func(lacks []broker.Lack) { done <- lacks }})
+	acc.PublishCheckedWithReceipt(m, &broker.Receipt{Will: true, Done: func(lacks []broker.Lack) { done <- lacks }})
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Load().Timeout)
 	defer cancel()
 	select {

@@ -26,6 +26,9 @@ const (
 // without loss, counts what a connection has lost, and reports the subscribers of pulls.
 const FeatureLiveChanges uint64 = 1 << 20
 
+// FeatureStandby says that an end understands [Interest.Standby].
+const FeatureStandby uint64 = 1 << 29
+
 // InterestOp says how an [Interest] changes the set of subscriptions that one end has announced.
 type InterestOp uint8
 
@@ -42,7 +45,11 @@ type Interest struct {
 	Op             InterestOp
 	Channel        uint64
 	Subject, Queue string
+	Standby        bool // the subscribers are MQTT sessions that are away; needs [FeatureStandby]
 }
+
+// opStandby is the bit in the encoded op that stands for Interest.Standby.
+const opStandby = 0x80
 
 // interestFrame is the size in bytes at which AppendInterest begins another frame.
 const interestFrame = 32 << 10
@@ -55,7 +62,11 @@ func AppendInterest(dst []byte, version uint64, changes []Interest) []byte {
 		if len(body) >= interestFrame {
 			dst, body = Append(dst, TypeInterest, append([]byte{0}, body...), false), body[:0]
 		}
-		body = binary.AppendUvarint(append(body, byte(c.Op)), c.Channel)
+		op := byte(c.Op)
+		if c.Standby {
+			op |= opStandby
+		}
+		body = binary.AppendUvarint(append(body, op), c.Channel)
 		body = appendString(appendString(body, c.Subject), c.Queue)
 	}
 	return Append(dst, TypeInterest, append(binary.AppendUvarint(nil, version), body...), false)
@@ -65,7 +76,8 @@ func AppendInterest(dst []byte, version uint64, changes []Interest) []byte {
 func DecodeInterest(content []byte) (version uint64, changes []Interest, err error) {
 	in := varint.NewReader(content)
 	for version = in.Uint(); in.Len() > 0; {
-		c := Interest{Op: InterestOp(in.Byte()), Channel: in.Uint(), Subject: in.Text(), Queue: in.Text()}
+		op := in.Byte()
+		c := Interest{Op: InterestOp(op &^ opStandby), Channel: in.Uint(), Subject: in.Text(), Queue: in.Text(), Standby: op&opStandby != 0}
 		if c.Op > InterestOverflow {
 			in.Fail()
 		}

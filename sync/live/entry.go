@@ -145,6 +145,7 @@ func (l *Link) watch(e *entry) {
 		return
 	}
 	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != "", maxMembers: maxMembers}
+	a.tellsStandby = l.s.Has(frame.FeatureStandby)
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects
 	}
@@ -251,7 +252,7 @@ func (l *Link) onInterest(content []byte) error {
 // changePeer applies one change of the peer's subscriptions under the live subject e. If the change
 // is invalid or exceeds a limit, it returns the reason to switch e off.
 func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
-	item := broker.Interest{Subject: c.Subject, Queue: c.Queue}
+	item := broker.Interest{Subject: c.Subject, Queue: c.Queue, Standby: c.Standby}
 	_, known := e.peer[item]
 	switch {
 	case c.Op == frame.InterestReset, c.Op == frame.InterestOverflow:
@@ -280,7 +281,11 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
 	switch wanted := !l.Away() && (l.id == nil || !e.graceEnds.IsZero() || l.id.Rights().MaySubscribe(subj, item.Queue)); {
 	case wanted && sub == nil:
-		sub, _ = l.Leaf().Subscribe(subj, item.Queue) // ignore the error: a queue group with a reserved name simply gets no messages
+		subscribe := l.Leaf().Subscribe
+		if item.Standby {
+			subscribe = l.Leaf().SubscribeStandby
+		}
+		sub, _ = subscribe(subj, item.Queue) // ignore the error: a queue group with a reserved name simply gets no messages
 	case !wanted && sub != nil:
 		sub.Close()
 		sub = nil

@@ -19,7 +19,7 @@ const (
 
 	// An end announces new subscriptions before it withdraws old ones, so the peer must briefly
 	// hold twice the limit for one entry.
-	maxPeerInterest = 2 * (maxSubjects + maxMembers)
+	maxPeerInterest = 2 * (2*maxSubjects + maxMembers)
 	maxLinkInterest = 32 << 10 // limit on the subscriptions that the peer may announce under all live subjects together
 )
 
@@ -31,9 +31,11 @@ type announcer struct {
 	pattern   string
 	broadcast bool
 
-	maxMembers int // older peers take fewer
+	maxMembers   int  // older peers take fewer
+	tellsStandby bool // the peer tells absent sessions from subscribers
 
 	plain, members interestSet
+	standby        interestSet // like plain, for MQTT sessions, which may be away
 	groups         interestSet // each queue group with the entry's pattern
 
 	sent     map[broker.Interest]struct{} // the subscriptions announced to the peer so far; nil before the first announcement
@@ -85,7 +87,7 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	if !ok {
 		return false
 	}
-	item := broker.Interest{Subject: common[len(a.prefix):], Queue: in.Queue}
+	item := broker.Interest{Subject: common[len(a.prefix):], Queue: in.Queue, Standby: in.Standby && a.tellsStandby}
 	if !plan.Overlaps(a.pattern, item.Subject) {
 		return false
 	}
@@ -94,7 +96,12 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 		delta = 1
 	}
 	if a.broadcast || item.Queue == "" {
-		changed = a.plain.change(broker.Interest{Subject: item.Subject}, delta, maxSubjects)
+		set := &a.plain
+		item.Queue = ""
+		if item.Standby {
+			set = &a.standby
+		}
+		changed = set.change(item, delta, maxSubjects)
 	} else {
 		changed = a.members.change(item, delta, a.maxMembers)
 		changed = a.groups.change(broker.Interest{Subject: a.pattern, Queue: item.Queue}, delta, maxGroups) || changed
@@ -107,7 +114,7 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 // exceeded a limit and stopped tracking single subscriptions, but so many have ended since that
 // they may fit again.
 func (a *announcer) stale() bool {
-	return a.plain.halved() || a.members.halved() || a.groups.count < a.groups.overAt
+	return a.plain.halved() || a.standby.halved() || a.members.halved() || a.groups.count < a.groups.overAt
 }
 
 func (s *interestSet) halved() bool { return s.overAt > 0 && s.count <= s.overAt/2 }
@@ -134,7 +141,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	}
 	a.dirty = false
 	emit := func(op frame.InterestOp, item broker.Interest) {
-		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue})
+		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue, Standby: item.Standby})
 	}
 	if a.sent == nil || a.overflow != a.overflows() {
 		a.sent, a.overflow = map[broker.Interest]struct{}{}, a.overflows()
@@ -155,16 +162,27 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	if a.members.over() {
 		members = a.groups.items
 	}
-	for _, items := range []map[broker.Interest]int{plain, members} {
+	standby := a.standby.items
+	if a.standby.over() {
+		standby = map[broker.Interest]int{{Subject: a.pattern, Standby: true}: 1}
+	}
+	wanted := func(item broker.Interest) bool {
+		if !item.Standby {
+			return plain[item]+members[item] > 0
+		}
+		connected := broker.Interest{Subject: item.Subject, Queue: item.Queue} // it gets all that item would
+		return standby[item]+members[item] > 0 && plain[connected]+members[connected] == 0
+	}
+	for _, items := range []map[broker.Interest]int{plain, standby, members} {
 		for item := range items {
-			if _, known := a.sent[item]; !known {
+			if _, known := a.sent[item]; !known && wanted(item) {
 				a.sent[item] = struct{}{}
 				emit(frame.InterestAdd, item)
 			}
 		}
 	}
 	for item := range a.sent { // send removals after additions, so that the peer keeps forwarding a subject while one announced pattern replaces another
-		if plain[item]+members[item] == 0 {
+		if !wanted(item) {
 			delete(a.sent, item)
 			emit(frame.InterestRemove, item)
 		}

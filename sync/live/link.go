@@ -154,7 +154,7 @@ type Link struct {
 func (l *Link) service(onNotice func(*notice) error) session.Service {
 	return session.Service{
 		Feature: frame.FeatureLive,
-		Options: frame.FeatureLiveChanges &^ l.mutants.without,
+		Options: (frame.FeatureLiveChanges | frame.FeatureStandby) &^ l.mutants.without,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
 		Notices: map[string]func([]byte){domainTopic: l.onDomainNotice, topic: func(data []byte) {

@@ -216,7 +216,7 @@ func (l *Link) changeConsumer(c frame.Interest) {
 	w := &pushWatch{users: 1, queues: map[string]struct{}{}}
 	var err error
 	if w.cancel, err = l.Leaf().Watch(string(x), func(in broker.Interest, present bool) {
-		if in.Subject != string(x) || len(c.Subject)+len(in.Queue) > maxInterest {
+		if in.Standby || in.Subject != string(x) || len(c.Subject)+len(in.Queue) > maxInterest {
 			return
 		}
 		l.mu.Lock()

@@ -137,6 +137,8 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 			_, _ = leaf.SubscribeStandIn(in.Subject, d.key)
 		case in.Leader != "":
 			_, _ = leaf.SubscribeLeader(in.Subject, in.Leader, in.Term+1)
+		case in.Standby():
+			_, _ = leaf.SubscribeStandby(in.Subject, in.Queue)
 		default:
 			_, _ = leaf.Subscribe(in.Subject, in.Queue)
 		}
