@@ -209,6 +209,8 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	r.Extra.Publish.Allow = orElse(given.Extra.Publish.Allow, r.Extra.Publish.Allow)
 	r.Extra.Subscribe.Allow = orElse(given.Extra.Subscribe.Allow, r.Extra.Subscribe.Allow)
 	r.Extra.Read = orElse(given.Extra.Read, r.Extra.Read)
+	r.PermitExports()
+	r.InheritExpect(d.Exports, d.Expect)
 	request := i.request(i.Name, r)
 	if err := e.check(i.Name, &request.Rights); err != nil {
 		return nil, err

@@ -169,6 +169,7 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 			if err != nil {
 				return next, usage("%v; nothing is changed", err)
 			}
+			next.InheritExpect(t.Exports, t.Expect)
 			next.SetExpect(req.Expect, targets(req.Edit.Entries.Exports, next.TokenOf(t.Name)))
 			if err := checkRights(&next); err != nil {
 				return next, fmt.Errorf("%w; nothing is changed", err)

@@ -113,6 +113,19 @@ func (r *Rights) Lines() (lines []string) {
 	return lines
 }
 
+// InheritExpect gives each export that has got another target the expectation that it had among
+// the exports before.
+func (r *Rights) InheritExpect(before []plan.Export, expected map[string]plan.Expect) {
+	for _, old := range before {
+		e, ok := expected[old.To]
+		for _, x := range r.Exports {
+			if _, own := r.Expect[x.To]; ok && !own && x.Conflicts(old) {
+				r.SetExpect(&e, []string{x.To})
+			}
+		}
+	}
+}
+
 // SetExpect sets the expectation for exports to these streams, or without any for the whole edge.
 // The zero value removes it, for the whole edge with those of all streams. SetExpect also removes the
 // expectations for streams that the edge may no longer write. e may be nil.

@@ -1,6 +1,7 @@
 package edges
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -36,6 +37,10 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		reported[j], x.Replaced = true, was.Replaced
 		if x.LastMessage.IsZero() && x.Began.IsZero() { // the edge is older, or has not reported yet
 			x.LastMessage = was.LastMessage
+		}
+		x.Watched = time.Time{}
+		if x.LastMessage.IsZero() && x.Began.IsZero() {
+			x.Watched = cmp.Or(was.Watched, was.Began, is.Connected)
 		}
 		switch {
 		case x.Ledger != nil:

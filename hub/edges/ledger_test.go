@@ -234,3 +234,19 @@ func TestDamageAtTheHub(t *testing.T) {
 		}
 	}
 }
+
+// A new connection is no message, on an export of an older edge or on a live subject.
+func TestQuietSurvivesReconnect(t *testing.T) {
+	var e entry
+	for _, s := range []struct {
+		minute, connected, msgs, quiet int
+	}{{1, 0, 0, 0}, {2, 0, 5, 2}, {3, 0, 5, 2}, {4, 4, 0, 2}, {5, 4, 1, 5}} {
+		at := func(minute int) time.Time { return noon.Add(time.Duration(minute) * time.Minute) }
+		is := edge("shop", 0)
+		is.Connected, is.Live = at(s.connected), []fleet.Live{{Direction: "up", Subject: "a", Msgs: uint64(s.msgs)}}
+		e.observe(at(s.minute), &is)
+		if !is.LiveQuiet.Equal(at(s.quiet)) || !is.Exports[0].Watched.Equal(noon) {
+			t.Errorf("%+v: quiet since %v, watched since %v", s, is.LiveQuiet, is.Exports[0].Watched)
+		}
+	}
+}

@@ -1,7 +1,9 @@
 package edges
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"petiole/internal/fleet"
 	"petiole/internal/plan"
@@ -29,6 +31,27 @@ func (e *entry) mergeLive(is *fleet.Edge) {
 			is.EarlierLive[k].Subject, is.EarlierLive[k].Prefix = is.Live[i].Subject, is.Live[i].Prefix
 		} else if earlier.Subject == "" { // a connection lists replies only after the first one
 			is.Live = append(is.Live, earlier)
+		}
+	}
+}
+
+// noteLive records since when no live message has come from the edge. Call it after mergeLive.
+func (e *entry) noteLive(now time.Time, is *fleet.Edge) {
+	is.LiveQuiet = e.edge.LiveQuiet
+	for i := range is.Live {
+		l := &is.Live[i]
+		if l.Direction != "up" {
+			continue
+		}
+		var before uint64
+		for _, list := range [][]fleet.Live{is.EarlierLive, e.edge.Live} {
+			if j := slices.IndexFunc(list, func(was fleet.Live) bool { return was.Is(l) }); j >= 0 {
+				before = list[j].Msgs
+			}
+		}
+		is.LiveQuiet = cmp.Or(is.LiveQuiet, is.Connected)
+		if l.Msgs > before {
+			is.LiveQuiet = fleet.Second(now)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 		return n.sessionCommand(ctx, name, request)
 	}
 	if name == ReloadCommand {
-		return n.reloadCommand()
+		return n.reloadCommand(request)
 	}
 	if name == admin.WhyCommand {
 		return n.why(request)

@@ -106,7 +106,8 @@ func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local
 	if _, _, err := decodePlan(p.Encode()); err != nil { // these exports would not be valid in a plan, so save them in the file format of releases that had no plans
 		return auth.WriteFile(file, w.Config(t))
 	}
-	head := (&invite.Welcome{Name: w.Name}).Config(t)
+	head := (&invite.Welcome{Name: w.Name, NameToken: w.NameToken}).Config(t)
+	own.Deny = config.ExpandDenials(own.Deny, w.Name, w.NameToken)
 	if err := auth.WriteFile(file, withPlan(string(head), plan.Merge(&own, p).Exports)); err != nil {
 		return err
 	}

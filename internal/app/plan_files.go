@@ -135,7 +135,7 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	head, _, _ := strings.Cut(strings.Replace(string(old), followsPlan, "", 1), "\nexports: [\n")
 	text := withPlan(head, exports)
 	if same, _, err := config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) { // the file was edited by hand, so rebuild it from scratch
-		w := invite.Welcome{Name: up.Name}
+		w := invite.Welcome{Name: up.Name, NameToken: up.NameToken}
 		text = withPlan(string(w.Config(&invite.Token{URLs: up.URLs, Pins: strings.Fields(up.Pinned)})), exports)
 		if same, _, err = config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) {
 			return cmp.Or(err, fmt.Errorf("%s was edited; move `exports` to its end, or remove them", file))

@@ -3,6 +3,7 @@ package app
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -198,13 +199,43 @@ func (n *Node) reload(load func() (*config.Config, error)) error {
 // ReloadCommand is the admin command that reloads the configuration. It returns a [ReloadResult].
 const ReloadCommand = "reload"
 
+// ReloadRequest is the optional request of [ReloadCommand].
+type ReloadRequest struct {
+	File string `json:"file,omitempty"` // the absolute path of the file that the caller wants applied
+}
+
+// checkFile returns an error unless the program reads its configuration from the requested file.
+func (r *ReloadRequest) checkFile(own string) error {
+	switch {
+	case r.File == "" || r.File == own:
+		return nil
+	case own == "":
+		return fmt.Errorf("not reloaded: the running program reads no configuration file; restart it with -c %s", r.File)
+	}
+	a, errA := os.Stat(own)
+	b, errB := os.Stat(r.File)
+	if errA == nil && errB == nil && os.SameFile(a, b) {
+		return nil
+	}
+	return fmt.Errorf("not reloaded: the running program reads %s; change that file, or restart it with -c %s", own, r.File)
+}
+
 // ReloadResult describes a reload that has succeeded.
 type ReloadResult struct {
 	Changed  []string `json:"changed"`
 	Warnings []string `json:"warnings"`
 }
 
-func (n *Node) reloadCommand() (any, error) {
+func (n *Node) reloadCommand(request []byte) (any, error) {
+	var r ReloadRequest
+	if len(request) > 0 {
+		if err := json.Unmarshal(request, &r); err != nil {
+			return nil, Exit(ExitUsage, err)
+		}
+	}
+	if err := r.checkFile(FullPath(n.Config().Path)); err != nil {
+		return nil, Exit(ExitConfig, err)
+	}
 	load := n.load.Load()
 	if load == nil {
 		return nil, Exit(ExitUnavailable, errors.New("the program is still starting, or is embedded in another one, which must restart it"))

@@ -139,6 +139,11 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 	err = f.linkNow(cmd, cfg, escape.Line(w.Name))
 	cfg.JetStream.Enabled = true
 	app.AddJoinedHub(cfg)
+	for _, p := range cfg.Warnings {
+		if filepath.Base(p.File) == config.JoinedFile {
+			fmt.Fprintf(cmd.ErrOrStderr(), "edge: the hub's plan: %s; %s\n", escape.Line(p.What), escape.Line(p.Remedy))
+		}
+	}
 	if r, unreadable := app.ReportPlan(cfg); unreadable == nil {
 		writePlan(cmd.OutOrStdout(), r)
 	}

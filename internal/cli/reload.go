@@ -26,8 +26,12 @@ the configuration, and 78 if it has refused it and keeps the previous one.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), reloadTimeout)
 			defer cancel()
+			var request app.ReloadRequest
+			if cmd.Flags().Changed("config") {
+				request.File = app.FullPath(f.Config)
+			}
 			var r app.ReloadResult
-			if err := f.DoContext(ctx, cmd, app.ReloadCommand, nil, &r); err != nil {
+			if err := f.DoContext(ctx, cmd, app.ReloadCommand, request, &r); err != nil {
 				return err
 			}
 			if asJSON {

@@ -324,6 +324,8 @@ type Uplink struct {
 	Pinned string
 	// Name is the name under which the hub invited the edge; empty if it was not invited.
 	Name string
+	// NameToken is what the hub puts for {name}; empty if it has chosen nothing, or the name itself.
+	NameToken string
 	// Linger is how long the edge waits to collect more messages into a batch.
 	Linger time.Duration
 	// Digest is a hash of the files' contents, by which a reload detects changes.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/conf"
 
+	"petiole/internal/invite"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
 )
@@ -36,7 +37,7 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	if len(d.problems) > 0 {
 		return nil, nil, (&Error{Problems: d.problems}).sorted()
 	}
-	c.Uplink.Name = edge
+	c.Uplink.Name, c.Uplink.NameToken = edge, invite.NameToken(text)
 	return c.Uplink, c.Exports, nil
 }
 
@@ -48,7 +49,7 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Ref
 	c.Uplink = up
 	for i := range c.Exports {
 		if up != nil && up.Name != "" {
-			c.Exports[i].Prefix = ExpandPrefix(c.Exports[i].Prefix, up.Name)
+			c.Exports[i].Prefix = ExpandPrefix(c.Exports[i].Prefix, cmp.Or(up.NameToken, up.Name))
 		}
 	}
 	own := slices.Clone(c.Exports)

@@ -36,6 +36,7 @@ func Load(path string, p Program, with ...func(*Config)) (*Config, error) {
 		for _, f := range with {
 			f(cfg)
 		}
+		cfg.Link.Deny = ExpandDenials(cfg.Link.Deny, cfg.ServerName)
 		d.check(cfg)
 	}
 	if len(d.problems) > 0 {
@@ -543,7 +544,7 @@ func (c *Config) edges(d *decoder, v value, _ string) {
 					{names: []string{"password", "pass"}, accepts: "a password or its bcrypt hash", hidden: true, set: secretKey(&u.Password)},
 					{names: []string{"nkey"}, accepts: "a public user nkey (U...)", hidden: true, set: nkeyKey(&u.Nkey)},
 					{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&u.Account)},
-					{names: []string{"streams"}, accepts: streamAccepts, set: stringsKey(&u.Streams, func(s string) bool {
+					{names: []string{"streams"}, accepts: streamAccepts, set: streamListKey(&u.Streams, func(s string) bool {
 						return ValidStreamName(strings.ReplaceAll(s, "*", "x"))
 					})},
 				}, rightsKeys(&u.Rights)...)) {

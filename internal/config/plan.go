@@ -158,18 +158,24 @@ func (c *Config) SetJoined(h *JoinedHub) {
 		own = *c.joined
 	}
 	c.Exports, c.Link, c.Plan = slices.Clone(own.exports), h.Choices.AddTo(own.link), h.Plan
+	if h.Uplink != nil {
+		c.Link.Deny = ExpandDenials(c.Link.Deny, h.Uplink.Name, h.Uplink.NameToken)
+	}
 	c.Warnings = slices.DeleteFunc(slices.Clone(c.Warnings), func(p *Problem) bool {
 		return p.File == h.File || p.File == filepath.Join(filepath.Dir(h.File), LinkFile)
 	})
 	c.Warnings = append(c.Warnings, h.Choices.Warnings...)
 	for _, e := range h.Exports {
 		for _, s := range e.Subjects {
-			c.warnOfPlan(h.File, "exports", s)
+			c.warnOfPlan(h.File, "exports", input.CheckSubject(s))
 		}
 	}
 	if h.Plan != nil {
 		for _, l := range h.Plan.Live {
-			c.warnOfPlan(h.File, "live", l.Subject())
+			c.warnOfPlan(h.File, "live", input.CheckSubject(l.Subject()))
+		}
+		for _, i := range h.Plan.Imports {
+			c.warnOfPlan(h.File, "imports", FilterSlip(i))
 		}
 	}
 	var permitted []Export
@@ -186,9 +192,9 @@ func (c *Config) SetJoined(h *JoinedHub) {
 	c.joined = &own
 }
 
-// warnOfPlan adds a warning if a subject of the hub's plan is a slip.
-func (c *Config) warnOfPlan(file, key, subj string) {
-	if slip := input.CheckSubject(subj); slip != nil {
+// warnOfPlan adds a warning for a slip in the hub's plan. slip may be nil.
+func (c *Config) warnOfPlan(file, key string, slip *input.Slip) {
+	if slip != nil {
 		c.Warnings = append(c.Warnings, &Problem{File: file, Key: key, What: slip.What(), Remedy: slip.Remedy() + " at the hub, with `hub edges set`"})
 	}
 }

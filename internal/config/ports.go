@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -151,6 +152,8 @@ func (c *Config) openPorts() (warnings []string) {
 		}
 		if open && !loopback(p.Host) {
 			warn(p.Port, "add `authorization`, or `host: 127.0.0.1` in `"+p.block+"`")
+		} else if !certified && !loopback(p.Host) && c.unrestricted(cmp.Or(p.NoAuthUser, c.Auth.NoAuthUser), strings.ToUpper(p.block)) {
+			warn(p.Port, restrictGuests+"add `host: 127.0.0.1` in `"+p.block+"`")
 		}
 	}
 	if m := c.MQTT; m != nil && m.PlainPort != 0 && !loopback(m.PlainHost) && m.open(c, false) {
@@ -165,6 +168,16 @@ func (c *Config) openPorts() (warnings []string) {
 	return warnings
 }
 
+const restrictGuests = "give the `no_auth_user` `permissions`, or "
+
+// unrestricted reports whether the named user may use every subject of its account, over a
+// connection of that type.
+func (c *Config) unrestricted(user, connType string) bool {
+	return user != "" && slices.ContainsFunc(c.Auth.Users, func(u User) bool {
+		return (u.Name == user || u.Nkey == user) && u.Permissions == nil && (len(u.ConnTypes) == 0 || slices.Contains(u.ConnTypes, connType))
+	})
+}
+
 func openPort(port int, remedy string) string {
 	name := fmt.Sprintf("port %d", port)
 	if port < 0 {
@@ -177,6 +190,9 @@ func openPort(port int, remedy string) string {
 func (c *Config) ListenerWarnings() []string {
 	if c.Open() {
 		return append(c.Exposure(), openPort(c.Port, "add `authorization`, or listen on 127.0.0.1 only"))
+	}
+	if !c.NoListen && !loopback(c.Host) && (c.TLS == nil || !c.TLS.Verify) && c.unrestricted(c.Auth.NoAuthUser, "STANDARD") {
+		return append(c.Exposure(), openPort(c.Port, restrictGuests+"listen on 127.0.0.1 only"))
 	}
 	return c.Exposure()
 }

@@ -3,6 +3,7 @@ package config
 import (
 	"slices"
 	"strings"
+	"unicode"
 
 	"petiole/internal/input"
 	"petiole/internal/plan"
@@ -29,10 +30,20 @@ func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value,
 				d.wrong(item, accepts)
 				return
 			}
-			subj, _, _ := strings.Cut(text, " ")
-			d.warnSlip(item, input.CheckSubject(subj), "")
+			d.warnSlip(item, input.CheckPermission(text), "")
 			*to = append(*to, text)
 		})
+	}
+}
+
+// streamListKey is like stringsKey, and warns of an item that looks like a list.
+func streamListKey(to *[]string, valid func(string) bool) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		before := len(*to)
+		stringsKey(to, valid)(d, v, accepts)
+		for _, name := range (*to)[before:] {
+			d.warnSlip(v, input.CheckStreams(name), "")
+		}
 	}
 }
 
@@ -90,6 +101,7 @@ func denyKey(to *[]string) func(*decoder, value, string) {
 			for _, s := range subjects {
 				d.warnSlip(item, input.CheckSubject(s), ", so both readings are denied")
 			}
+			d.checkBraces(item, text)
 			*to = append(*to, text)
 		})
 	}
@@ -133,17 +145,50 @@ func FilterSlip(i plan.Import) *input.Slip {
 
 // checkPlaceholders warns of words in braces in an export. Only its prefix may have {name} and {n}.
 func (d *decoder) checkPlaceholders(v value, e *Export) {
-	prefix, _ := plan.Expand(e.Prefix, "edge-1") // cannot fail for this name
-	for _, text := range append([]string{prefix, e.To, e.Stream}, e.Subjects...) {
+	d.checkBraces(v, e.Prefix)
+	for _, text := range append([]string{e.To, e.Stream}, e.Subjects...) {
 		if word := plan.BracedWord.FindString(text); plan.HasPlaceholder(strings.ToLower(word)) {
 			d.warn(v, word+" is used as typed", "only `prefix` takes {name} and {n}, in lower case")
 		}
 	}
 }
 
+// checkBraces warns of a word in braces, other than {name} and {n}, in a value that takes those.
+func (d *decoder) checkBraces(v value, text string) {
+	text, _ = plan.Expand(text, "edge-1") // cannot fail for this name
+	if word := plan.BracedWord.FindString(text); word != "" {
+		d.warn(v, word+" is used as typed", "write {name} for the edge's name, or {n} for its number, in lower case")
+	}
+}
+
+// ExpandDenials returns the denied subjects, and what those with placeholders may mean for an edge
+// with these names. It does not change denied.
+func ExpandDenials(denied []string, names ...string) []string {
+	all := slices.Clone(denied)
+	for _, text := range denied {
+		for _, name := range names {
+			if name == "" || !plan.HasPlaceholder(text) {
+				continue
+			}
+			for _, s := range []string{
+				ExpandPrefix(text, name), ExpandPrefix(text, plan.Token(name)), ExpandPrefix(strings.ReplaceAll(text, "{name}", name), name),
+			} {
+				if validSubject(s) && !slices.Contains(all, s) {
+					all = append(all, s)
+				}
+			}
+		}
+	}
+	return all
+}
+
 // ExpandPrefix returns the prefix of an export in the configuration of the named edge, without
-// placeholders. {n} is the whole name if that does not end with a number.
+// placeholders. {n} is the whole name if that does not end with a number. For name, pass the token
+// that the hub has chosen, if there is one.
 func ExpandPrefix(prefix, name string) string {
+	if strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII }) {
+		name = plan.Spell(name) // plan.Token drops the letters that tell such names apart
+	}
 	for _, text := range []string{prefix, strings.ReplaceAll(prefix, "{n}", "{name}")} {
 		for _, name := range []string{name, plan.Spell(name)} {
 			if expanded, err := plan.Expand(text, name); err == nil {

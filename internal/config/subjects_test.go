@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"petiole/internal/invite"
 )
 
 // effect describes what crosses the link of an edge with that configuration.
@@ -38,6 +40,12 @@ func TestSlipsAndRepeats(t *testing.T) {
 		{`exports: [{ subjects: a, to: S, keep: 7 }]`, `["a"]=S keep 7s`, "keep: 7 has no unit, so it means 7 seconds"},
 		{`exports: [{ subjects: a, to: S, keep: 2d, prefix: "{name}" }]`, `["a"]=S keep 48h0m0s`, ""},
 		{`exports: [{ subjects: a, to: S, prefix: "{Name}" }]`, `["a"]=S keep 0s`, "{Name} is used as typed"},
+		{`exports: [{ subjects: a, to: S, prefix: "{shop}" }]`, `["a"]=S keep 0s`, "{shop} is used as typed"},
+		{`exports: [{ subjects: "a.>=S", to: S }]`, `["a.>=S"]=S keep 0s`, `write "a.>"`},
+		{`link { deny: "[hr.>,pay.>]" }`, "deny [hr.> [hr.>,pay.>] hr.> pay.> pay.>]", "has the brackets of a list"},
+		{`server_name: s, link { deny: "{name}.hr.>" }`, "deny s.hr.> {name}.hr.>", ""},
+		{`link { deny: "{shop}.hr.>" }`, "deny {shop}.hr.>", "{shop} is used as typed"},
+		{`authorization { user: u, password: p, permissions { subscribe { deny: "a.>, b.>" } } }`, "", `["a.>", "b.>"]`},
 		{`live: [{ up: "a.>, b.*" }]`, "up a.>; up b.*", ""},
 		{`live: [{ down: "cmd>" }]`, "down cmd>", `write "cmd.>"`},
 		{`imports: ["JOBS:jobs/#"]`, "", `write "jobs.>"`},
@@ -82,7 +90,12 @@ func TestDenialsAddUpInTheStore(t *testing.T) {
 
 func TestExpandPrefix(t *testing.T) {
 	for _, c := range [][3]string{
-		{"{name}", "Leeds North", "Leeds_North"}, {"{name}.till", "Москва", "Moskva.till"}, {"s{n}", "store-7", "s7"}, {"s.{n}", "york", "s.york"},
+		{"{name}", "Leeds North", "Leeds_North"},
+		{"{name}.till", "Москва", "Moskva.till"},
+		{"s{n}", "store-7", "s7"},
+		{"s.{n}", "york", "s.york"},
+		{"{name}", "Shop Казань", "Shop_Kazan"},
+		{"{name}.{n}", "Köln 7", "Koln_7.7"},
 	} {
 		if got := ExpandPrefix(c[0], c[1]); got != c[2] {
 			t.Errorf("%q: %q", c, got)
@@ -102,4 +115,44 @@ func FuzzRepeats(f *testing.F) {
 			t.Errorf("a repeat is refused: %v", d.problems)
 		}
 	})
+}
+
+func TestPlaceholdersTakeTheHubsToken(t *testing.T) {
+	for token, want := range map[string]string{"K_ln": "K_ln", "": "Koln", "a\nb: c": "Koln"} {
+		c, err := Load(write(t, "x.conf", `exports: [{ subjects: a, to: A, prefix: "{name}" }], link { deny: "{name}.hr.>" }`), Edge)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := invite.Welcome{Name: "Köln", NameToken: token}
+		up, _, err := Joined(JoinedFile, w.Config(&invite.Token{URLs: []string{"quic://hub:1"}, Pins: []string{"sha256:" + strings.Repeat("0", 64)}}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.SetJoined(&JoinedHub{File: JoinedFile, Uplink: up})
+		if c.Exports[0].Prefix != want || !slices.Contains(c.Link.Deny, want+".hr.>") || !slices.Contains(c.Link.Deny, "Köln.hr.>") {
+			t.Errorf("token %q: prefix %q, denied %q", token, c.Exports[0].Prefix, c.Link.Deny)
+		}
+	}
+}
+
+func TestOpenByNoAuthUser(t *testing.T) {
+	const user = "\nno_auth_user: u\nauthorization { users: [{ user: u, password: p, %s }] }"
+	for _, c := range []struct {
+		ports, limits string
+		want          int
+	}{
+		{"port: 1, mqtt { port: 2 }", "", 2},
+		{"host: 127.0.0.1, mqtt { port: 2 }", "", 1},
+		{"host: 127.0.0.1", "", 0},
+		{"port: 1, mqtt { port: 2 }", "allowed_connection_types: [MQTT]", 1},
+		{"port: 1, mqtt { port: 2 }", "permissions { publish: a }", 0},
+	} {
+		cfg, err := Load(write(t, "x.conf", c.ports+fmt.Sprintf(user, c.limits)), Edge)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := cfg.ListenerWarnings(); len(got) != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
 }

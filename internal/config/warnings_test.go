@@ -23,6 +23,7 @@ func TestWarnings(t *testing.T) {
 		{"authorization { token: ‘hunter2’ }", "token: " + quotes},
 		{"accounts { A { users: [{ user: u, password: „hunter2“ }] } }", "password: " + quotes},
 		{"edges { users: [{ user: u, password: p, streams: [«hunter2»] }] }", "streams: " + quotes},
+		{`edges { users: [{ user: u, password: p, streams: "A,B" }] }`, `is one stream, not a list; write a list: ["A", "B"]`},
 		{"authorization { user: u, password: hunter’2 }", ""},
 
 		{"accounts { A { limits { max_connections: 0 } } }", "max_connections: 0 admits no client; write -1 for no limit"},

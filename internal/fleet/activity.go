@@ -53,13 +53,16 @@ func (r *Report) quietAdvice(e *Edge) string {
 	advice := func(what string, since time.Time, expect plan.Expect) string {
 		return fmt.Sprintf("Check the applications there, and their subjects: %s had no message for %s, and expects one within %v.", what, Span(now.Sub(since)), expect)
 	}
-	var newest time.Time
+	newest := e.LiveQuiet
 	latest := map[string]time.Time{} // by target stream, because several local streams may fill one
 	for i := range e.Exports {
 		x := &e.Exports[i]
-		since := cmp.Or(x.LastMessage, x.Began, e.Connected)
-		if x.Paused != "" && x.Waiting > 0 && r.Here == "" { // a paused export sends no reports
-			since = now
+		since := cmp.Or(x.LastMessage, x.Began, x.Watched, e.Connected)
+		if x.Paused != "" && x.Waiting > 0 && r.Here == "" { // a paused export sends few reports
+			since = since.Add(x.Slack)
+			if x.Slack <= 0 || since.After(now) {
+				since = now
+			}
 		}
 		if !x.Retired && since.After(latest[x.To]) {
 			latest[x.To] = since

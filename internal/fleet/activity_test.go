@@ -56,6 +56,7 @@ func TestSharedCauses(t *testing.T) {
 		"others are there": {func(i int) Edge { return Edge{Seen: now, Online: i < 2} }, ""},
 		"one site":         {func(i int) Edge { return Edge{Name: fmt.Sprint("York / ", i), Seen: now} }, ""},
 		"one stream":       {func(int) Edge { return Edge{Online: true, Exports: []Export{{To: "S", Error: "it is full"}}} }, "stream S, and the exports to it: it is full. This affects 5"},
+		"one import":       {func(int) Edge { return Edge{Online: true, Imports: []Import{{Stream: "S", Error: "it is missing"}}} }, "imports of it: it is missing. This affects 5"},
 		"own errors":       {func(i int) Edge { return Edge{Online: true, Exports: []Export{{To: "S", Error: fmt.Sprint(i)}}} }, ""},
 		"the clock":        {func(int) Edge { return Edge{Online: true, Clock: time.Hour} }, "at the hub: its clock is 1 h slow"},
 	} {
@@ -67,6 +68,32 @@ func TestSharedCauses(t *testing.T) {
 		r.Judge() // a report is judged again on its way
 		if len(r.Advice) != min(len(c.want), 1) || !strings.Contains(fmt.Sprint(r.Advice), c.want) || r.Edges[0].Shared != (c.want != "") {
 			t.Errorf("%s: %q, %+v", name, r.Advice, r.Edges[0].Verdict)
+		}
+	}
+}
+
+func TestQuietWithoutReports(t *testing.T) {
+	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+	paused := func(ago, slack time.Duration) []Export {
+		return []Export{{To: "S", Paused: "by night", Waiting: 1, Slack: slack, Activity: Activity{LastMessage: noon.Add(-ago)}}}
+	}
+	for name, c := range map[string]struct {
+		edge  Edge
+		quiet bool
+	}{
+		"paused":                  {Edge{Exports: paused(2*time.Hour, time.Minute)}, true},
+		"paused, within slack":    {Edge{Exports: paused(65*time.Minute, 10*time.Minute)}, false},
+		"paused at an older edge": {Edge{Exports: paused(2*time.Hour, 0)}, false},
+		"live messages":           {Edge{LiveQuiet: noon.Add(-time.Minute)}, false},
+		"no live messages":        {Edge{LiveQuiet: noon.Add(-2 * time.Hour), Connected: noon}, true},
+		"an older edge restarts":  {Edge{Exports: []Export{{To: "S", Watched: noon.Add(-2 * time.Hour)}}, Connected: noon}, true},
+	} {
+		if c.edge.Connected.IsZero() {
+			c.edge.Connected = noon.Add(-3 * time.Hour)
+		}
+		c.edge.Expect = map[string]plan.Expect{"": {Within: time.Hour}}
+		if got := (&Report{Time: noon}).quietAdvice(&c.edge); (got != "") != c.quiet {
+			t.Errorf("%s: %q", name, got)
 		}
 	}
 }

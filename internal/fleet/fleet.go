@@ -124,6 +124,8 @@ type Edge struct {
 
 	Imports []Import `json:"imports,omitempty"`
 	Live    []Live   `json:"live,omitempty"`
+	// LiveQuiet is since when the hub has had no message on the edge's "up" entries.
+	LiveQuiet time.Time `json:"live_quiet_since,omitzero"`
 	// EarlierLive holds the part of the counts in Live that the hub made on earlier connections.
 	EarlierLive []Live `json:"earlier_live,omitempty"`
 	// Domain is the name under which the hub's clients reach the edge's JetStream. DomainRefused
@@ -173,6 +175,11 @@ type Export struct {
 	Retired bool `json:"retired,omitempty"`
 
 	Activity
+	// Slack is how much later than LastMessage a paused export may have had a message that its edge
+	// has not reported. It is zero if that is unknown.
+	Slack time.Duration `json:"last_message_slack_ns,omitempty"`
+	// Watched is when the hub first saw the export, if nothing is known about its last message.
+	Watched time.Time `json:"watched,omitzero"`
 
 	Waiting      uint64    `json:"waiting_msgs"` // messages that have not reached the hub yet
 	WaitingBytes uint64    `json:"waiting_bytes"`

@@ -51,6 +51,11 @@ func (e *Edge) cause() string {
 			return fmt.Sprintf("Look at the hub's stream %s, and the exports to it: %s.", x.To, strings.TrimSuffix(x.Error, "."))
 		}
 	}
+	for i := range e.Imports {
+		if im := &e.Imports[i]; im.Problem() != "" && e.Advice == e.importAdvice() {
+			return fmt.Sprintf("Look at the hub's stream %s, and the imports of it: %s.", im.Stream, strings.TrimSuffix(im.Problem(), "."))
+		}
+	}
 	return ""
 }
 

@@ -48,6 +48,14 @@ func TestSlips(t *testing.T) {
 		"pos.>\u200b":     "pos.>",
 		"a.b,c.d":         "a.b c.d",
 		"a/#,b/#":         "a.> b.>",
+		"[a.>,b.>]":       "a.> b.>",
+		`["a.b","c.d"]`:   "a.b c.d",
+		"{a.>,b.>}":       "a.> b.>",
+		"pos.>=SALES":     "pos.>",
+		"pos>=SALES":      "pos.>",
+		"a.b[0]":          "",
+		"[a].b":           "",
+		"{name}":          "",
 		"a.>;b.>":         "a.> b.>",
 
 		"pos.>": "", "*.a": "", "{name}.cmd.>": "", "spBv1//0.>": "", "spBv1//0": "", "/.a.>": "", "a./20b": "",
@@ -70,13 +78,16 @@ func TestSlips(t *testing.T) {
 
 func TestDenied(t *testing.T) {
 	for typed, covered := range map[string]string{
-		"hr.>,pay.>":  "hr.a pay.a hr.>,pay.a",
-		"hr.a,pay.b":  "hr.a pay.b hr.a,pay.b",
-		"hr/#":        "hr hr.a.b hr/#",
-		"hr.pay/#":    "hr.pay.a hr//pay.a",
-		"hr>":         "hr.a hr>",
-		"'hr.>,b.#'":  "hr.a b.c",
-		"hr.>, pay.>": "hr.a pay.a",
+		"hr.>,pay.>":   "hr.a pay.a hr.>,pay.a",
+		"hr.a,pay.b":   "hr.a pay.b hr.a,pay.b",
+		"hr/#":         "hr hr.a.b hr/#",
+		"hr.pay/#":     "hr.pay.a hr//pay.a",
+		"[hr.>,pay.>]": "hr.a pay.a",
+		"[hr.a":        "hr.a",
+		"hr.>=HR":      "hr.a",
+		"hr>":          "hr.a hr>",
+		"'hr.>,b.#'":   "hr.a b.c",
+		"hr.>, pay.>":  "hr.a pay.a",
 	} {
 		denied := Denied([]string{typed})
 		for _, s := range strings.Fields(covered) {
@@ -97,6 +108,21 @@ func TestExpect(t *testing.T) {
 	} {
 		if got, err := Expect(text); (err != nil) != (want == "") || err == nil && got.String() != want {
 			t.Errorf("%q: %v, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestPermissionSlips(t *testing.T) {
+	for typed, want := range map[string]string{
+		"hr.>, pay.>": "hr.> pay.>", "hr.> pay.>": "hr.> pay.>", "hr, pay": "hr pay", "hr/# q": "hr.>",
+		"hr.> workers": "", "jobs v1.>": "", "> *.prod": "",
+	} {
+		var got []string
+		if slip := CheckPermission(typed); slip != nil {
+			got = slip.Meant
+		}
+		if !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%q: %q, want %q", typed, got, want)
 		}
 	}
 }

@@ -118,8 +118,10 @@ var rules = []struct {
 }{
 	{"has invisible characters, which count as part of the subject", withoutInvisible},
 	{"has quotes, which count as part of the subject", Unquote},
+	{"has the brackets of a list, which count as part of the subject", withoutBrackets},
 	{"looks like an MQTT topic, but is read as a NATS subject", fromTopic},
 	{"has a wildcard that is no token of its own, and so matches only itself", fromGlob},
+	{"has a > within a token, where it is no wildcard", endAtWildcard},
 }
 
 // Unquote removes the quotes that a shell or a word processor has left at either end of a value.
@@ -127,6 +129,55 @@ func Unquote(s string) string { return strings.Trim(s, "\"'`“”„‟‘’�
 
 func withoutInvisible(s string) string {
 	return strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
+}
+
+// withoutBrackets removes the brackets of a list from either end of an item. It keeps those of
+// "a.b[0]" and "{name}".
+func withoutBrackets(s string) string {
+	for _, pair := range []string{"[]", "()", "{}"} {
+		inner := strings.TrimSuffix(strings.TrimPrefix(s, pair[:1]), pair[1:])
+		word := len(inner) == len(s)-2 && pair == "{}" && !strings.Contains(inner, ".")
+		if inner != s && !word && !strings.ContainsAny(inner, pair) {
+			return Unquote(inner)
+		}
+	}
+	return s
+}
+
+// endAtWildcard drops what follows a ">", as in "pos.>=SALES". An arrow, as in "a->b", is text.
+func endAtWildcard(s string) string {
+	before, after, _ := strings.Cut(s, ">")
+	switch {
+	case after == "", strings.HasSuffix(before, "-"):
+		return s
+	case before == "", strings.HasSuffix(before, "."):
+		return before + ">"
+	}
+	return before + ".>"
+}
+
+// CheckPermission is like [CheckSubject] for a subject that a blank and a queue group may follow.
+func CheckPermission(typed string) *Slip {
+	subj, queue, _ := strings.Cut(typed, " ")
+	wild := strings.Contains(subj, ".") && (strings.HasSuffix(queue, ".>") || strings.HasSuffix(queue, ".*"))
+	if queue != "" && (wild || strings.TrimRight(subj, ",;|") != subj) {
+		if s := CheckSubject(strings.TrimRight(subj, ",;|") + "," + queue); s != nil {
+			return &Slip{Typed: typed, Why: "is a subject and a queue group, not a list", Meant: s.Meant}
+		}
+	}
+	return CheckSubject(subj)
+}
+
+// CheckStreams returns the slip in an item of a list of streams, or nil.
+func CheckStreams(typed string) *Slip {
+	items := splitAll(strings.NewReplacer(";", ",", "|", ",").Replace(typed))
+	if len(items) == 0 || items[0] == typed {
+		return nil
+	}
+	for i := range items {
+		items[i] = withoutBrackets(items[i])
+	}
+	return &Slip{Typed: typed, Why: "is one stream, not a list", Meant: items}
 }
 
 // sparkplug matches the first level of Sparkplug's topics, whose dot does not separate tokens.

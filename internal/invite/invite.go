@@ -18,6 +18,8 @@ type Welcome struct {
 	// Plan holds the encoded settings that the hub gives the edge, which include Exports. Older
 	// hubs send none, and older edges ignore it.
 	Plan string `json:"plan,omitempty"`
+	// NameToken is what the hub puts for {name}, if the edge's rights use it.
+	NameToken string `json:"name_token,omitempty"`
 }
 
 // Export is an export that an invitation configures.
@@ -49,8 +51,21 @@ func (w *Welcome) Config(t *Token) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Written by `edge join`, which writes it anew. A `hub` block in the edge's own\n")
 	fmt.Fprintf(&b, "# configuration counts instead of this file; `exports` there are added to these.\n")
+	if w.NameToken != "" && w.NameToken != w.Name && w.NameToken == plan.Token(w.NameToken) {
+		b.WriteString(tokenLine + w.NameToken + "\n")
+	}
 	fmt.Fprintf(&b, "name: %s\nhub: {\n  urls: %s\n  tls: { pinned: %s }\n}\n", Literal(w.Name), Literal(t.URLs), Literal(t.Pins))
 	return []byte(b.String() + ExportsConfig(w.Exports))
+}
+
+// tokenLine precedes the name's token. It is a comment, because older releases refuse unknown keys.
+const tokenLine = "# Keep this line: {name} is "
+
+// NameToken returns the token that [Welcome.Config] has written to text, or "".
+func NameToken(text []byte) string {
+	_, rest, _ := strings.Cut(string(text), "\n"+tokenLine)
+	token, _, _ := strings.Cut(rest, "\n")
+	return strings.TrimSpace(token)
 }
 
 // ExportsConfig returns the key `exports` of an edge's configuration, or "" for an empty list.

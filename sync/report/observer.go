@@ -177,7 +177,7 @@ func (o *Observer) state(now time.Time) []*document {
 		// Subtract the messages that the hub has rejected. An older hub reads these summary fields
 		// and adds that number itself, so it would count them twice.
 		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}
-		x.Leaves = 0
+		x.Leaves, x.Slack = 0, slack(&x)
 		x.Stream, x.Error = accounts.Label(exports[i].Account, exports[i].Stream), bounded(x.Error)
 		list = append(list, &document{Export: i + 1, Status: &x, Sending: v.Sending})
 	}

@@ -3,6 +3,7 @@
 package report
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"time"
@@ -93,12 +94,23 @@ func exportChange(a, b *fleet.Export) int {
 	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, a.Paused != b.Paused, !slices.Equal(a.Subjects, b.Subjects),
 		(a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
 		return urgent
+	case b.Paused != "" && a.Slack > 0 && b.LastMessage.Sub(a.LastMessage) > a.Slack:
+		return urgent
 	case b.Paused != "" && a.Lost == b.Lost: // its backlog grows all the time, and reports would spend the bytes that the pause saves
 		return unchanged
 	case a.Waiting != b.Waiting, a.Lost != b.Lost, !a.Oldest.Equal(b.Oldest), differs(a.Comes, b.Comes, 8):
 		return minor
 	}
 	return unchanged
+}
+
+// slack returns by how much the last message of a paused export may advance before it is reported
+// again. It grows with the backlog's age, so that a long pause costs few reports.
+func slack(x *fleet.Export) time.Duration {
+	if x.Paused == "" || x.LastMessage.IsZero() {
+		return 0
+	}
+	return min(max(x.LastMessage.Sub(cmp.Or(x.Oldest, x.LastMessage))/8, 5*time.Second), 15*time.Minute).Truncate(time.Second)
 }
 
 // ledgerChange returns how urgently a change of an export's message counts must be reported. New
