@@ -110,6 +110,13 @@ func (n *Node) mqttLoss() *fleet.MQTTLoss {
 	return nil
 }
 
+// LostAtLink counts an acknowledged message that the link has dropped.
+func (n *Node) LostAtLink() {
+	if n.mqtt != nil {
+		n.mqtt.losses.add("link")
+	}
+}
+
 // saveMQTTLosses is called at a stop, before the engine closes.
 func (n *Node) saveMQTTLosses() {
 	if n.mqtt != nil {

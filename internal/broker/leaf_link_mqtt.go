@@ -17,10 +17,15 @@ func (l *Leaf) WatchRetained(subj string, fn func(m *Msg, sent bool)) (*Subscrip
 	}).handle(subj, "", setRetainedTerm)
 }
 
+// WatchRetained is like [Leaf.WatchRetained], but needs no leaf.
+func (a *Account) WatchRetained(subj string, fn func(m *Msg)) (*Subscription, error) {
+	return a.NewHandlerSet(fn).handle(subj, "", setRetainedTerm)
+}
+
 // Retain is [LeafBatch.Publish] for a copy of a message that the leaf has retained. It goes to the retained
-// messages and to subscribers, but to no stream and no queue group. done is called like [Receipt.Done], for
-// the retained messages, unless the verdict refuses the message.
-func (b *LeafBatch) Retain(m *LeafMsg, done func([]Lack)) Verdict {
+// messages, and to subscribers if deliver is set, but to no stream and no queue group. done is called like
+// [Receipt.Done], for the retained messages, unless the verdict refuses the message.
+func (b *LeafBatch) Retain(m *LeafMsg, deliver bool, done func([]Lack)) Verdict {
 	with := *m
 	with.AllGroups, with.Groups, with.Request = false, nil, false
 	with.route = func(p *Publisher, msg *message) bool {
@@ -32,7 +37,7 @@ func (b *LeafBatch) Retain(m *LeafMsg, done func([]Lack)) Verdict {
 		}
 		r.seal()
 		p.leaves.noStream = true
-		return p.route(p.cache.Lookup(msg.to), msg)
+		return deliver && p.route(p.cache.Lookup(msg.to), msg)
 	}
 	return b.Publish(&with)
 }

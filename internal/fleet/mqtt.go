@@ -11,7 +11,7 @@ import (
 type MQTTLoss struct {
 	Msgs  uint64    `json:"msgs"`
 	Last  time.Time `json:"last"`
-	Cause string    `json:"cause"` // of the last loss, as in the metric mqtt_dropped_total
+	Cause string    `json:"cause"` // of the last loss, as in the metric mqtt_dropped_total, or "link"
 }
 
 // Recent reports whether the loss still needs an operator's attention. l may be nil.
@@ -30,6 +30,7 @@ func (l *MQTTLoss) Alike(next *MQTTLoss) bool {
 // mqttRemedies has what to do for each cause.
 var mqttRemedies = map[string]string{
 	"queue_full": "Remove the MQTT sessions of clients that are gone, or raise mqtt.max_queued or mqtt.max_queue_store",
+	"link":       "Export or import the live subjects whose MQTT messages must arrive",
 	"denied":     "Check the permissions of the MQTT publishers",
 	"revoked":    "Check the permissions of the MQTT subscribers",
 	"rejected":   "Check the limits of the streams that store MQTT messages",

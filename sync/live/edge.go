@@ -28,6 +28,8 @@ type EdgeOptions struct {
 	Retained RetainedStore
 	// Meta may be nil. The edge then forgets its last connection when it stops.
 	Meta Meta
+	// MQTTLost is called for each acknowledged MQTT message that the link drops. It must not block, and may be nil.
+	MQTTLost func()
 
 	mutants mutants
 }
@@ -45,7 +47,8 @@ type Edge struct {
 	hold      atomic.Pointer[hold] // set during a planned change of the connection
 	inboxes   inboxes
 	absence   absence
-	known     knownTopics
+	known     *knownTopics
+	watches   watches
 	confirmed confirmedWrites
 
 	interested   chan struct{} // see AwaitInterest
@@ -73,7 +76,11 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	e := &Edge{o: o, seed: slices.Clone(seed), id: replyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
-	e.absence.log, e.absence.edge, e.known.meta = o.Log, e, o.Meta
+	e.known, e.total.mqttLost = newKnownTopics(o.Meta), o.MQTTLost
+	if err := e.known.load(); err != nil {
+		o.Log.Warn("the list of retained topics that have crossed the link is damaged, so earlier clearings may not cross", "err", err)
+	}
+	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.known
 	e.other.parent, e.counted = &e.total, tallies{}
 	e.memory.limit, e.memory.links = edgeMemory, func() []*Link {
 		if l := e.Link(); l != nil {
@@ -104,6 +111,7 @@ func (e *Edge) Set(s *plan.Settings) {
 		e.inboxes.clear()
 	}
 	e.absence.restore()
+	e.watchKnown(s.Live)
 	e.Refresh()
 }
 
@@ -165,7 +173,7 @@ func (e *Edge) Attach(s *session.Session) {
 		}
 	}
 	s.Register(service)
-	l.attachMQTT(&e.absence, e.o.Retained, &e.known)
+	l.attachMQTT(&e.absence, e.o.Retained, nil)
 }
 
 // wanted reports whether these settings need any live traffic, so that the edge must set it up with

@@ -47,6 +47,8 @@ type HubOptions struct {
 	Log      *slog.Logger
 	// Retained is nil unless the hub serves MQTT.
 	Retained RetainedStore
+	// MQTTLost is as in [EdgeOptions].
+	MQTTLost func()
 
 	mutants mutants
 }
@@ -57,7 +59,8 @@ type Hub struct {
 	total     tally
 	nodesLost atomic.Uint64 // number of calls of NodeLost
 
-	memory memory
+	memory  memory
+	cleared clearings
 
 	mu     sync.Mutex
 	links  map[*auth.Identity]*Link
@@ -81,6 +84,7 @@ func NewHub(o HubOptions) *Hub {
 		o.SharesToken = func(string, string) bool { return false }
 	}
 	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}, holds: map[device]*hold{}, absences: map[device]*absence{}}
+	h.total.mqttLost, h.cleared.topics = o.MQTTLost, map[[2]string]bool{}
 	h.memory.limit, h.memory.links = hubMemory, h.all
 	return h
 }
@@ -117,7 +121,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		h.keepPast(id, p)
 	}
 	s.Register(service)
-	l.attachMQTT(h.absenceOf(id), h.o.Retained, nil)
+	l.attachMQTT(h.absenceOf(id), h.o.Retained, &h.cleared)
 }
 
 // onNotice handles the edge's setup notices: the one that starts live traffic, and those that add

@@ -15,6 +15,7 @@ import (
 //	mqtt_missed.go     counts the messages at QoS 1 and 2 that an absent peer misses
 //	mqtt_retained*.go  keeps the retained messages of live entries current at the other end
 //	mqtt_known.go      what an edge remembers for that
+//	mqtt_local.go      what the receiver's own clients do to those topics
 
 // RetainedStore reads the retained MQTT messages.
 type RetainedStore interface {
@@ -35,9 +36,9 @@ type mqttLink struct {
 	retained *retainedSync    // nil if this end has no retained messages
 }
 
-// attachMQTT registers the services for MQTT. store is nil if this end does not serve it, and known is nil
-// at a hub.
-func (l *Link) attachMQTT(a *absence, store RetainedStore, known *knownTopics) {
+// attachMQTT registers the services for MQTT. store is nil if this end does not serve it, and cleared is nil
+// at an edge.
+func (l *Link) attachMQTT(a *absence, store RetainedStore, cleared *clearings) {
 	l.mqtt.absence = a
 	confirm := session.Service{Feature: frame.FeatureConfirm}
 	if a.edge != nil {
@@ -53,7 +54,7 @@ func (l *Link) attachMQTT(a *absence, store RetainedStore, known *knownTopics) {
 		}
 	})
 	if store != nil {
-		l.mqtt.retained = newRetainedSync(l, store, known)
+		l.mqtt.retained = newRetainedSync(l, store, cleared)
 		l.s.Register(l.mqtt.retained.service())
 	}
 }

@@ -3,91 +3,165 @@ package live
 import (
 	"encoding/binary"
 	"maps"
+	"math"
 	"strings"
 	"sync"
 	"time"
 
+	"petiole/internal/varint"
 	"petiole/storage/metadb"
 )
 
-// retainedBucket holds a key for each known topic: its scope, and its subject at the edge. The value is its
-// version.
+// retainedBucket holds a key for each known topic: its scope, which ends with a space, and its subject at the
+// edge. The value is a [crossing].
 const retainedBucket = "live-retained"
 
 // saveVersionsEvery is the least time between two writes for changed versions. An outdated version costs
 // only an offer. A new topic is saved at once, because its clearing would otherwise not cross.
 const saveVersionsEvery = 5 * time.Minute
 
+// saveUrgentAfter is how long saveSoon waits for further changes.
+const saveUrgentAfter = 100 * time.Millisecond
+
 // unverified is the version of a topic for which the ends have not compared their values.
 const unverified = 0
 
-// knownTopics is an edge's list of the retained topics that have crossed the link, each with the version
-// that its sender had then. It is all the state that the two ends keep between connections.
+// unknownPlace is the place of a value that the hub may not have stored. Whatever the hub has is older.
+const unknownPlace = math.MaxUint64
+
+// crossing describes the last value of a topic that has crossed the link.
+type crossing struct {
+	version uint64 // at the sender
+	place   uint64 // going up: the hub's values at later places are newer
+	hash    uint64 // going down
+	// overridden says that a client of the edge has since replaced or cleared a value that came down.
+	overridden bool
+}
+
+func (c crossing) encode() []byte {
+	b := []byte{0}
+	if c.overridden {
+		b[0] = 1
+	}
+	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, c.version), c.place), c.hash)
+}
+
+// decodeCrossing returns an unverified crossing for a damaged record.
+func decodeCrossing(b []byte) crossing {
+	in := varint.NewReader(b)
+	c := crossing{overridden: in.Byte() == 1, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
+	if in.Failed() {
+		return crossing{}
+	}
+	return c
+}
+
+// knownTopics is an edge's list of the retained topics that have crossed the link. A hub uses one without
+// storage, for the topics that an absent edge has missed.
 type knownTopics struct {
 	meta Meta // may be nil
 
 	saving sync.Mutex // orders the writes; taken before mu
 
 	mu     sync.Mutex
-	scopes map[string]map[string]uint64
+	scopes map[string]map[string]crossing
 	dirty  map[[2]string]struct{} // scope and subject
-	grown  bool                   // a dirty topic is new
+	urgent bool                   // a change must not wait for saveVersionsEvery
+	soon   bool                   // the timer of saveSoon runs
 	saved  time.Time
 }
 
-// load reads a scope unless it is in memory. The other methods need that.
-func (k *knownTopics) load(scope string) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.scopes[scope] != nil {
-		return nil
-	}
-	if k.scopes == nil {
-		k.scopes, k.dirty, k.saved = map[string]map[string]uint64{}, map[[2]string]struct{}{}, time.Now()
-	}
-	topics := map[string]uint64{}
-	k.scopes[scope] = topics
+func newKnownTopics(meta Meta) *knownTopics {
+	return &knownTopics{meta: meta, scopes: map[string]map[string]crossing{}, dirty: map[[2]string]struct{}{}, saved: time.Now()}
+}
+
+// load reads the saved list. Call it before the other methods.
+func (k *knownTopics) load() error {
 	if k.meta == nil {
 		return nil
 	}
-	return k.meta.ForEach(retainedBucket, scope, func(key string, value []byte) error {
-		topics[strings.TrimPrefix(key, scope)], _ = binary.Uvarint(value)
+	return k.meta.ForEach(retainedBucket, "", func(key string, value []byte) error {
+		n := strings.IndexByte(key, ' ') + 1
+		k.topics(key[:n])[key[n:]] = decodeCrossing(value)
 		return nil
 	})
 }
 
+// topics returns a scope, which it creates if necessary. The caller holds k.mu.
+func (k *knownTopics) topics(scope string) map[string]crossing {
+	if k.scopes[scope] == nil {
+		k.scopes[scope] = map[string]crossing{}
+	}
+	return k.scopes[scope]
+}
+
+// touch notes a change for the next write. The caller holds k.mu.
+func (k *knownTopics) touch(scope, subject string, urgent bool) {
+	if k.meta != nil {
+		k.dirty[[2]string{scope, subject}], k.urgent = struct{}{}, k.urgent || urgent
+	}
+}
+
 // list returns a copy of the topics that match.
-func (k *knownTopics) list(scope string, match func(subject string) bool) map[string]uint64 {
+func (k *knownTopics) list(scope string, match func(subject string) bool) map[string]crossing {
 	k.mu.Lock()
 	topics := maps.Clone(k.scopes[scope])
 	k.mu.Unlock()
-	maps.DeleteFunc(topics, func(subject string, _ uint64) bool { return !match(subject) })
+	maps.DeleteFunc(topics, func(subject string, _ crossing) bool { return !match(subject) })
 	return topics
 }
 
-func (k *knownTopics) get(scope, subject string) (version uint64, ok bool) {
+func (k *knownTopics) get(scope, subject string) (c crossing, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	version, ok = k.scopes[scope][subject]
-	return version, ok
+	c, ok = k.scopes[scope][subject]
+	return c, ok
 }
 
-// set records a topic's version, and reports whether the topic is new.
-func (k *knownTopics) set(scope, subject string, version uint64) (added bool) {
+// set records a crossing, and reports whether the topic is new.
+func (k *knownTopics) set(scope, subject string, c crossing) (added bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	old, ok := k.scopes[scope][subject]
-	if !ok || old != version {
-		k.scopes[scope][subject], k.dirty[[2]string{scope, subject}], k.grown = version, struct{}{}, k.grown || !ok
+	if !ok || old != c {
+		k.topics(scope)[subject] = c
+		k.touch(scope, subject, !ok)
 	}
 	return !ok
+}
+
+// verify records the hub's version of a value that has come down. A client may have overridden it already.
+func (k *knownTopics) verify(scope, subject string, version, hash uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	old, ok := k.scopes[scope][subject]
+	if c := (crossing{version: version, hash: hash, overridden: old.overridden && old.hash == hash}); c != old {
+		k.topics(scope)[subject] = c
+		k.touch(scope, subject, !ok)
+	}
 }
 
 func (k *knownTopics) remove(scope, subject string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	delete(k.scopes[scope], subject)
-	k.dirty[[2]string{scope, subject}] = struct{}{}
+	if _, ok := k.scopes[scope][subject]; ok {
+		delete(k.scopes[scope], subject)
+		k.touch(scope, subject, scope == missedScope)
+	}
+}
+
+// saveSoon saves the urgent changes in the background, also without a link. The caller holds k.mu.
+func (k *knownTopics) saveSoon() {
+	if k.soon || !k.urgent {
+		return
+	}
+	k.soon = true
+	time.AfterFunc(saveUrgentAfter, func() {
+		k.mu.Lock()
+		k.soon = false
+		k.mu.Unlock()
+		_ = k.save(false) // the changes stay for the link's next write, which logs a failure
+	})
 }
 
 // save writes the changes if they are due, or if all is set. k may be nil.
@@ -98,23 +172,20 @@ func (k *knownTopics) save(all bool) error {
 	k.saving.Lock()
 	defer k.saving.Unlock()
 	k.mu.Lock()
-	if len(k.dirty) == 0 || !all && !k.grown && time.Since(k.saved) < saveVersionsEvery {
+	if len(k.dirty) == 0 || !all && !k.urgent && time.Since(k.saved) < saveVersionsEvery {
 		k.mu.Unlock()
 		return nil
 	}
 	dirty, kvs := k.dirty, make([]metadb.KV, 0, len(k.dirty))
 	for key := range dirty {
 		kv := metadb.KV{Key: key[0] + key[1]}
-		if version, ok := k.scopes[key[0]][key[1]]; ok {
-			kv.Value = binary.AppendUvarint(nil, version)
+		if c, ok := k.scopes[key[0]][key[1]]; ok {
+			kv.Value = c.encode()
 		}
 		kvs = append(kvs, kv)
 	}
-	k.dirty, k.grown, k.saved = map[[2]string]struct{}{}, false, time.Now()
+	k.dirty, k.urgent, k.saved = map[[2]string]struct{}{}, false, time.Now()
 	k.mu.Unlock()
-	if k.meta == nil {
-		return nil
-	}
 	err := k.meta.Put(retainedBucket, kvs...)
 	if err != nil {
 		k.mu.Lock()
@@ -122,4 +193,22 @@ func (k *knownTopics) save(all bool) error {
 		maps.Copy(k.dirty, dirty)
 	}
 	return err
+}
+
+// missedScope has the topics whose last retained message the peer's subscribers are still owed. Its subjects
+// are those of this end.
+const missedScope = "missed "
+
+// miss adds a topic to missedScope. It reports false if the topic is there already, or does not fit.
+func (k *knownTopics) miss(subject string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	topics := k.topics(missedScope)
+	if _, again := topics[subject]; again || len(topics) >= maxChanged {
+		return false
+	}
+	topics[subject] = crossing{}
+	k.touch(missedScope, subject, true)
+	k.saveSoon()
+	return true
 }

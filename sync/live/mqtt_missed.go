@@ -14,7 +14,9 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/guard"
+	mqtt "petiole/internal/jetstream/session"
 	"petiole/internal/plan"
+	"petiole/internal/wire"
 	"petiole/storage/metadb"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -47,8 +49,9 @@ type peerInterest struct {
 
 // absence counts for one peer. Its lock is taken after Link.work, and before the broker's.
 type absence struct {
-	log  *slog.Logger
-	edge *Edge // nil at a hub
+	log    *slog.Logger
+	edge   *Edge        // nil at a hub
+	missed *knownTopics // for its missedScope
 
 	mu       sync.Mutex
 	flows    []*absentFlow
@@ -64,22 +67,19 @@ type absentFlow struct {
 	linked  atomic.Bool   // the peer has a connection to this node, and so to no other
 	unseen  atomic.Uint64 // at a hub, the drops that no open connection has counted
 	lastNew atomic.Int64  // the time of the latest of those
-
-	topics     sync.Map // the subjects of the retained messages so far
-	topicCount atomic.Int64
 }
 
-// firstRetained reports whether a retained message is the first that its topic has missed. The topic's last
-// value follows when the link is back, so only each further message stands for a loss.
-func (f *absentFlow) firstRetained(subj []byte) bool {
-	if f.topicCount.Load() >= maxChanged {
-		return false
-	}
-	_, again := f.topics.LoadOrStore(string(subj), struct{}{})
-	if !again {
-		f.topicCount.Add(1)
-	}
-	return !again
+// isAcknowledged reports whether a message was published over MQTT at QoS 1 or 2.
+func isAcknowledged(header []byte) bool {
+	qos, _ := wire.HeaderValue(header, mqtt.HeaderQoS)
+	return string(qos) == "1" || string(qos) == "2"
+}
+
+// follows reports whether a retained message will reach the subscribers when the link is back, and arranges
+// that. Only a topic's last value does, so each further message stands for a loss. No queue group gets it.
+func (a *absence) follows(in *peerInterest, subj []byte) bool {
+	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool { return item.Queue != "" && plan.Matches(item.Subject, subj) })
+	return in.Retains && !shared && a.missed.miss(string(subj))
 }
 
 // interestOf returns the subscriptions that the peer has announced and may have. The caller holds l.work.
@@ -170,18 +170,16 @@ func (a *absence) start(acc *broker.Account, list []peerInterest, l *Link) {
 					return
 				}
 			}
-			if retained && in.Retains && f.firstRetained(subj) {
-				return
-			}
 			t, now := in.tally, time.Now()
 			if id == nil {
 				t = a.edge.tallyFor(subj)
 			} else if _, ok := f.live.ToEdge(string(subj)); !ok || elsewhere() || guard.Matches(id.Rights().Subscribe.Deny, subj, "") {
 				t = nil
 			}
-			if t == nil {
+			if t == nil || retained && a.follows(&in, subj) {
 				return
 			}
+			t.loseMQTT()
 			if id != nil && !open {
 				f.lastNew.Store(now.UnixNano())
 				f.unseen.Add(1)
@@ -214,6 +212,9 @@ func (a *absence) expire(f *absentFlow, deadline time.Time, elsewhere func() boo
 		case elsewhere() || time.Now().After(deadline):
 			f.leaf.Close()
 			a.flows = slices.Delete(a.flows, i, i+1)
+			for subj := range a.missed.list(missedScope, func(string) bool { return true }) { // the other node sends them
+				a.missed.remove(missedScope, subj)
+			}
 		default:
 			a.expire(f, deadline, elsewhere)
 		}
@@ -292,7 +293,7 @@ func (h *Hub) absenceOf(id *auth.Identity) *absence {
 	defer h.mu.Unlock()
 	a := h.absences[deviceOf(id)]
 	if a == nil {
-		a = &absence{log: h.o.Log}
+		a = &absence{log: h.o.Log, missed: newKnownTopics(nil)}
 		h.absences[deviceOf(id)] = a
 	}
 	return a

@@ -1,12 +1,12 @@
 package live
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -24,8 +24,9 @@ import (
 // request under way, on a lane of low priority. The answers are notices.
 //
 // At the start of a connection, the edge compares its retained messages with [knownTopics] to find what has
-// changed. For the other direction it sends the hub a digest of that list, in buckets. The hub offers its
-// topics in the buckets that differ, and the edge clears the others there. So a hub stores nothing.
+// changed. Then it sends a digest for each entry, in buckets, and the sender offers its topics in the buckets
+// that differ. That repairs a restore or a purge. Going down, the edge clears the other topics of those
+// buckets. So a hub stores nothing.
 //
 //	mqtt_retained_send.go     the sender
 //	mqtt_retained_receive.go  the receiver
@@ -33,16 +34,26 @@ import (
 // The kinds of requests. Each begins with its kind and the entry's channel.
 const (
 	kindDigest  = 1 // from the edge: the version of its interest, and 8 bytes for each bucket. It has no answer
-	kindOffer   = 2 // for each topic its subject, hash and version
+	kindOffer   = 2 // for each topic its subject, mode, hash, and version (down) or place (up)
 	kindValues  = 3 // for some topics of the last offer their index, version, header and data
 	kindScanned = 4 // from the hub: the buckets whose topics it has all offered. It has no answer
+	kindCompare = 5 // from the edge: 8 bytes for each bucket of the values that it sends
 )
 
-// An answer has one of these bytes for each item of the request.
+// The modes of an offer.
+const (
+	modeAgain  = 0 // the value may have crossed before, so it gives way to a later change at the receiver
+	modeNew    = 1
+	modeMissed = 2 // subscribers have missed the value, so they get it even if it equals the last one
+	modeStore  = 3 // subscribers have got the value, but the receiver could not store it
+)
+
+// An answer has one of these bytes for each item of the request. A hub appends the place of each topic.
 const (
 	answerDone  = 'd' // the receiver has the value, or will never take it
 	answerWant  = 'w'
 	answerLater = 'l' // the sender must offer the topic again
+	answerFull  = 'f' // likewise, with modeStore
 )
 
 const retainedTopic = "retained"
@@ -62,6 +73,8 @@ type retainedSync struct {
 	l       *Link
 	store   RetainedStore
 	known   *knownTopics // nil at a hub
+	cleared *clearings   // nil at an edge
+	missed  *knownTopics // see missedScope
 	wake    chan struct{}
 	answers chan []byte
 	flushes chan chan struct{}
@@ -89,15 +102,20 @@ type retainedFlow struct {
 	dropped uint64 // the entry's drops at the last look
 
 	// Guarded by retainedSync.mu.
-	changed map[string]change // at the sender
-	urgent  bool              // run will look at changed within offerAfter
-	buckets int               // at an edge that waits for the hub's scan: the size of its digest
-	unseen  map[string]uint64 // then also the known topics that the hub has not mentioned since
+	changed map[string]change   // at the sender
+	urgent  bool                // run will look at changed within offerAfter
+	buckets int                 // at an edge that waits for the hub's scan: the size of its digest
+	unseen  map[string]crossing // then also the known topics that the hub has not mentioned since
 }
 
-func newRetainedSync(l *Link, store RetainedStore, known *knownTopics) *retainedSync {
+func newRetainedSync(l *Link, store RetainedStore, cleared *clearings) *retainedSync {
+	var known *knownTopics
+	if e := l.mqtt.absence.edge; e != nil {
+		known = e.known
+	}
 	return &retainedSync{
-		l: l, store: store, known: known, wake: make(chan struct{}, 1), answers: make(chan []byte, 1), flushes: make(chan chan struct{}),
+		l: l, store: store, known: known, cleared: cleared, missed: l.mqtt.absence.missed,
+		wake: make(chan struct{}, 1), answers: make(chan []byte, 1), flushes: make(chan chan struct{}),
 		flows: map[uint64]*retainedFlow{}, digests: map[uint64][]byte{},
 	}
 }
@@ -221,14 +239,12 @@ func (r *retainedSync) setFlows(t *table) {
 
 func (r *retainedSync) newFlow(e *entry) *retainedFlow {
 	f := &retainedFlow{entry: e, changed: map[string]change{}}
-	if r.known == nil {
-		return f
-	}
-	w := r.l.s.Welcome()
-	sum := sha256.Sum256(fmt.Append(nil, strings.Join([]string{w.HubID, w.Account, r.l.account.Name(), e.Prefix}, "\n"), e.outbound))
-	f.scope = fmt.Sprintf("%x ", sum[:6])
-	if err := r.known.load(f.scope); err != nil {
-		r.l.log.Warn("the list of retained topics that have crossed the link is damaged, so earlier clearings may not cross", "err", err)
+	switch {
+	case r.known != nil:
+		f.scope = scopeOf(r.l.account.Name(), r.l.s.Welcome().Account, e)
+		r.l.mqtt.absence.edge.watchLocal(r.l.account, e.Live)
+	case !e.outbound:
+		r.cleared.watch(r.l.account, f.prefix+f.Subject())
 	}
 	return f
 }
@@ -258,10 +274,16 @@ func (r *retainedSync) each(subjects []string, fn func(m *mqtt.RetainedMessage) 
 	return nil
 }
 
-// hashOf identifies a value at both ends. It leaves out the expiry, which shrinks on the way.
+// hashOf identifies a value at both ends. It leaves out the expiry, which shrinks on the way, and the headers
+// that are not stored.
 func hashOf(m *mqtt.Message) uint64 {
+	if len(m.Data) == 0 {
+		return cleared
+	}
 	h := sha256.New()
-	h.Write(wire.WithoutHeader(nil, m.Header, mqtt.HeaderExpiry))
+	h.Write(wire.WithoutHeaders(nil, m.Header, func(key []byte) bool {
+		return string(key) == mqtt.HeaderExpiry || bytes.HasPrefix(key, []byte("Nats-"))
+	}))
 	h.Write(m.Data)
 	return binary.BigEndian.Uint64(h.Sum(nil)) | 1
 }
@@ -285,6 +307,9 @@ func bucketOf(subject string, version uint64, n int) (bucket int, share uint64) 
 	mixed := sha256.Sum256(binary.BigEndian.AppendUint64(sum[:], version))
 	return int(binary.BigEndian.Uint32(sum[:]) % uint32(n)), binary.BigEndian.Uint64(mixed[:])
 }
+
+// bucketsFor returns the number of buckets for a digest of n topics.
+func bucketsFor(n int) int { return min(n/8+1, maxBuckets) }
 
 // digestOf returns the digest of some topics and their versions, in n buckets.
 func digestOf(topics map[string]uint64, n int) []byte {

@@ -2,6 +2,7 @@ package live
 
 import (
 	"bytes"
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 type offered struct {
 	channel uint64
 	topics  []string
+	modes   []byte
 	// wanted has the topics whose values this end takes. A live message removes its topic, because it may
 	// be newer than the value that is on its way.
 	wanted map[string]bool
@@ -52,6 +54,8 @@ func (r *retainedSync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) e
 			req.Fail()
 		case kind == kindDigest && r.known == nil:
 			r.onDigest(channel, &req)
+		case kind == kindCompare && r.known == nil:
+			answers = r.onCompare(c, f, &req)
 		case kind == kindOffer:
 			answers = r.onOffer(c, f, &req)
 		case kind == kindValues:
@@ -99,6 +103,33 @@ func (r *retainedSync) onDigest(channel uint64, req *varint.Reader) {
 	}
 }
 
+// onCompare tells an edge in which buckets the hub has other values. f may be nil.
+func (r *retainedSync) onCompare(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
+	theirs := req.Rest()
+	n := len(theirs) / 8
+	if n == 0 || len(theirs)%8 != 0 || n > maxBuckets {
+		req.Fail()
+		return nil
+	}
+	answers = bytes.Repeat([]byte{answerWant}, n)
+	have := map[string]uint64{}
+	if f == nil || r.each([]string{f.prefix + f.Subject()}, func(m *mqtt.RetainedMessage) error {
+		if topic := m.Subject[len(f.prefix):]; r.check(c, f, topic, nil, nil, new(broker.LeafMsg)) == "" {
+			have[topic] = hashOf(&m.Message)
+		}
+		return nil
+	}) != nil {
+		return answers
+	}
+	ours := digestOf(have, n)
+	for i := range n {
+		if bytes.Equal(ours[8*i:8*i+8], theirs[8*i:8*i+8]) {
+			answers[i] = answerDone
+		}
+	}
+	return answers
+}
+
 // check decodes a value like a live message of the entry. It returns why it is refused, or "".
 func (r *retainedSync) check(c *codec, f *retainedFlow, topic string, header, data []byte, m *broker.LeafMsg) (refused string) {
 	if !subject.ValidLiteral(topic) {
@@ -108,12 +139,44 @@ func (r *retainedSync) check(c *codec, f *retainedFlow, topic string, header, da
 	return refused
 }
 
+// storedValue describes this end's value of a topic. It is zero if there is none.
+type storedValue struct{ hash, place uint64 }
+
+// stored returns the values of the given subjects, of which it skips the empty ones.
+func (r *retainedSync) stored(local []string) (map[string]storedValue, error) {
+	have := map[string]storedValue{}
+	err := r.each(slices.DeleteFunc(slices.Clone(local), func(s string) bool { return s == "" }), func(m *mqtt.RetainedMessage) error {
+		have[m.Subject] = storedValue{hashOf(&m.Message), m.Place}
+		return nil
+	})
+	return have, err
+}
+
+// appendPlaces completes a hub's answer. Where the hub has another value than the edge, that one is newer.
+func (r *retainedSync) appendPlaces(answers []byte, local []string, hashes []uint64, have map[string]storedValue) []byte {
+	if r.known != nil {
+		return answers
+	}
+	for i, subj := range local {
+		place := have[subj].place
+		if subj == "" {
+			place = unknownPlace
+		} else if place > 0 && have[subj].hash != hashes[i] {
+			place--
+		}
+		answers = binary.AppendUvarint(answers, place)
+	}
+	return answers
+}
+
 // onOffer returns which of the offered topics this end wants. f may be nil.
 func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
 	var topics []string
-	var hashes, versions []uint64
+	var modes []byte
+	var hashes, stamps []uint64
 	for req.Len() > 0 && !req.Failed() && len(topics) < maxOffer {
-		topics, hashes, versions = append(topics, req.Text()), append(hashes, req.Uint()), append(versions, req.Uint())
+		topics, modes = append(topics, req.Text()), append(modes, req.Byte())
+		hashes, stamps = append(hashes, req.Uint()), append(stamps, req.Uint())
 	}
 	answers = bytes.Repeat([]byte{answerLater}, len(topics))
 	if f == nil || req.Failed() {
@@ -122,58 +185,66 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 	local, wanted := make([]string, len(topics)), map[string]bool{}
 	for i, topic := range topics {
 		var m broker.LeafMsg
-		if r.check(c, f, topic, nil, nil, &m) == "" && r.isNews(f, topic, versions[i]) {
+		if r.check(c, f, topic, nil, nil, &m) == "" {
 			local[i] = r.l.account.Mapped(string(m.Subject))
 		}
 		wanted[topic] = local[i] != ""
 	}
 	r.mu.Lock()
-	r.offered = offered{f.channel, topics, wanted}
+	r.offered = offered{f.channel, topics, modes, wanted}
 	for _, topic := range topics {
 		delete(f.unseen, topic)
 	}
 	r.mu.Unlock()
-	have := map[string]uint64{}
-	if r.each(slices.DeleteFunc(slices.Clone(local), func(s string) bool { return s == "" }), func(m *mqtt.RetainedMessage) error {
-		have[m.Subject] = hashOf(&m.Message)
-		return nil
-	}) != nil {
+	have, err := r.stored(local)
+	if err != nil {
 		return answers
 	}
 	for i, topic := range topics {
 		answers[i] = answerDone
-		switch {
+		switch ours := have[local[i]]; {
 		case local[i] == "":
-		case have[local[i]] == hashes[i]:
-			r.received(f, topic, versions[i])
-		default:
+		case modes[i] == modeMissed && hashes[i] != cleared:
 			answers[i] = answerWant
+		case ours.hash == hashes[i]:
+			r.received(f, topic, stamps[i], hashes[i])
+		case r.known == nil:
+			if modes[i] != modeAgain || ours.place <= stamps[i] && !r.cleared.has(r.l.account, local[i]) {
+				answers[i] = answerWant
+			}
+		case r.isNews(f, topic, modes[i], stamps[i], hashes[i]):
+			answers[i] = answerWant
+		default:
+			r.received(f, topic, stamps[i], hashes[i])
 		}
 	}
-	return answers
+	return r.appendPlaces(answers, local, hashes, have)
 }
 
-// isNews reports whether an offer may change a topic. At an edge, a value that has crossed before does not
+// isNews reports whether an offer may change a topic at an edge. A value that has crossed before does not
 // replace a later local one, and the hub clears only topics that came from there.
-func (r *retainedSync) isNews(f *retainedFlow, topic string, version uint64) bool {
-	if r.known == nil {
-		return true
-	}
-	known, ok := r.known.get(f.scope, topic)
-	if version == cleared {
+func (r *retainedSync) isNews(f *retainedFlow, topic string, mode byte, version, hash uint64) bool {
+	c, ok := r.known.get(f.scope, topic)
+	if hash == cleared {
 		return ok
 	}
-	return known != version
+	crossed := c.version == version || c.version == unverified && c.hash == hash
+	return mode == modeNew || !crossed || !r.isOverridden(topic, c)
 }
 
-// received records at an edge that it has the hub's version of a topic.
-func (r *retainedSync) received(f *retainedFlow, topic string, version uint64) {
+// isOverridden reports whether a client may have changed a value that came down. No watch sees a mapped topic.
+func (r *retainedSync) isOverridden(topic string, c crossing) bool {
+	return c.overridden || r.l.account.Mapped(topic) != topic
+}
+
+// received records at an edge that it has got the hub's version of a topic.
+func (r *retainedSync) received(f *retainedFlow, topic string, version, hash uint64) {
 	switch {
 	case r.known == nil:
-	case version == cleared:
+	case hash == cleared:
 		r.known.remove(f.scope, topic)
 	default:
-		r.known.set(f.scope, topic, version)
+		r.known.verify(f.scope, topic, version, hash)
 	}
 }
 
@@ -182,6 +253,7 @@ type retainedValue struct {
 	topic        string
 	version      uint64
 	header, data []byte
+	quiet        bool // see modeStore
 }
 
 func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
@@ -195,7 +267,7 @@ func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (
 			req.Fail()
 			return nil
 		}
-		v.topic = offer.topics[index]
+		v.topic, v.quiet = offer.topics[index], offer.modes[index] == modeStore
 		values = append(values, v)
 	}
 	if f == nil || f.channel != offer.channel || req.Failed() {
@@ -236,6 +308,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	}
 	answers = bytes.Repeat([]byte{answerLater}, len(values))
 	results, open := make(chan result, len(values)), 0
+	local, hashes := make([]string, len(values)), make([]uint64, len(values))
 	b := r.l.Leaf().Batch()
 	for i, v := range values {
 		var m broker.LeafMsg
@@ -252,7 +325,11 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 			r.applying.Unlock()
 			continue
 		}
-		verdict := b.Retain(&m, func(lacks []broker.Lack) { results <- result{i, lacks} })
+		local[i], hashes[i] = r.l.account.Mapped(string(m.Subject)), hashOf(&mqtt.Message{Header: m.Header, Data: m.Data})
+		if r.known != nil && hashes[i] != cleared { // first, because a subscriber may override it at once
+			r.known.set(f.scope, v.topic, crossing{hash: hashes[i]})
+		}
+		verdict := b.Retain(&m, !v.quiet, func(lacks []broker.Lack) { results <- result{i, lacks} })
 		r.applying.Unlock()
 		switch verdict {
 		case broker.Delivered, broker.NoReceiver:
@@ -268,25 +345,34 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	for timeout := time.After(retryRetained); open > 0; open-- {
 		select {
 		case res := <-results:
-			if len(res.lacks) > 0 && res.lacks[0].Cause != broker.Rejected {
+			v := values[res.index]
+			if len(res.lacks) == 0 {
+				answers[res.index] = answerDone
+				r.received(f, v.topic, v.version, hashes[res.index])
 				continue
 			}
-			if len(res.lacks) > 0 {
-				f.tally.drop("a retained message is not stored: "+res.lacks[0].Reason, time.Now())
+			answers[res.index] = answerFull
+			if res.lacks[0].Cause == broker.Rejected && !v.quiet {
+				f.tally.drop("a retained message is not stored yet: "+res.lacks[0].Reason, time.Now())
 			}
-			answers[res.index] = answerDone
-			r.received(f, values[res.index].topic, values[res.index].version)
 		case <-timeout:
 			return answers
 		case <-r.l.s.Context().Done():
 			return answers
 		}
 	}
-	return answers
+	if r.known != nil {
+		return answers
+	}
+	have, err := r.stored(local)
+	if err != nil {
+		return answers
+	}
+	return r.appendPlaces(answers, local, hashes, have)
 }
 
-// onLive is called before a live message of an entry is published. r may be nil.
-func (r *retainedSync) onLive(m *frame.Message) {
+// onLive is called before a live message of an entry is published as decoded. r may be nil.
+func (r *retainedSync) onLive(m *frame.Message, decoded *broker.LeafMsg) {
 	if r == nil || m.Channel < FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(broker.HeaderRetain)) {
 		return
 	}
@@ -302,7 +388,10 @@ func (r *retainedSync) onLive(m *frame.Message) {
 	}
 	r.mu.Unlock()
 	r.applying.Unlock()
-	if f != nil && r.known != nil && r.known.set(f.scope, topic, unverified) {
+	if f == nil || r.known == nil {
+		return
+	}
+	if r.known.set(f.scope, topic, crossing{hash: hashOf(&mqtt.Message{Header: decoded.Header, Data: decoded.Data})}) {
 		r.wakeUp() // to save it
 	}
 }

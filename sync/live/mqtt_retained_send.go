@@ -12,6 +12,7 @@ import (
 	"petiole/internal/broker"
 	mqtt "petiole/internal/jetstream/session"
 	"petiole/internal/subject"
+	"petiole/internal/varint"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )
@@ -24,6 +25,8 @@ const (
 	verifyAfter = 5 * time.Minute
 	// maxChanged limits the topics of an entry that wait. Further ones wait for the next connection.
 	maxChanged = 1 << 18
+	// maxStorePause limits the pause between the offers of a value that the receiver cannot store.
+	maxStorePause = time.Hour
 )
 
 // change is a topic that the sender has yet to offer.
@@ -31,6 +34,8 @@ type change struct {
 	due     time.Time
 	live    bool // the message was given to the link as a live one
 	cleared bool // the topic is to be cleared if the sender has no value
+	mode    byte
+	pause   time.Duration // before an offer with modeStore
 }
 
 // step does what is due, and returns when to look again. The zero time means never.
@@ -60,36 +65,64 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 	case r.known == nil && (!f.outbound || digest == nil), r.known != nil && f.scanned:
 		return nil
 	case !f.outbound:
-		f.scanned = true
 		return r.sendDigest(f)
 	case f.watch == nil:
 		f.watch, _ = r.l.Leaf().WatchRetained(f.prefix+f.Subject(), func(m *broker.Msg, sent bool) { r.onChange(f, m, sent) }) // the entry is valid
 	}
-	have := map[string]uint64{}
+	have, hashes := map[string]uint64{}, map[string]uint64{}
 	if err := r.each([]string{f.prefix + f.Subject()}, func(m *mqtt.RetainedMessage) error {
 		if topic := m.Subject[len(f.prefix):]; r.maySend(f, topic) {
-			have[topic] = versionOf(m)
+			have[topic], hashes[topic] = versionOf(m), hashOf(&m.Message)
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
-	if r.known == nil {
-		return r.answerDigest(f, have, digest)
+	changed := map[string]change{}
+	for subj := range r.missed.list(missedScope, func(subj string) bool { return strings.HasPrefix(subj, f.prefix) }) {
+		if topic := subj[len(f.prefix):]; r.maySend(f, topic) {
+			changed[topic] = change{cleared: true, mode: modeNew}
+		}
 	}
-	known, changed := r.known.list(f.scope, f.covers), map[string]change{}
+	if r.known == nil {
+		return r.answerDigest(f, have, digest, changed)
+	}
+	known := r.known.list(f.scope, f.covers)
 	for topic := range known {
 		if _, ok := have[topic]; !ok {
-			changed[topic] = change{cleared: true}
+			changed[topic] = change{cleared: true, mode: modeNew}
 		}
 	}
 	for topic, version := range have {
-		if known[topic] != version {
-			changed[topic] = change{}
+		if known[topic].version != version { // also a live value, which the last connection may have lost
+			changed[topic] = change{cleared: true, mode: modeNew}
+		}
+	}
+	if err := r.offerAll(f, changed); err != nil {
+		return err
+	}
+	if len(known) > 0 {
+		if err := r.compare(f, hashes); err != nil {
+			return err
 		}
 	}
 	f.scanned = true
-	return r.offerAll(f, changed)
+	return nil
+}
+
+// compare offers an edge's topics again in the buckets in which the hub has other values.
+func (r *retainedSync) compare(f *retainedFlow, hashes map[string]uint64) error {
+	n, again := bucketsFor(len(hashes)), map[string]change{}
+	answers, _, err := r.ask(append(beginRequest(kindCompare, f), digestOf(hashes, n)...), n)
+	if err != nil {
+		return err
+	}
+	for topic := range hashes {
+		if bucket, _ := bucketOf(topic, 0, n); answers[bucket] != answerDone && !r.changedAgain(f, topic) {
+			again[topic] = change{cleared: true}
+		}
+	}
+	return r.offerAll(f, again)
 }
 
 func (r *retainedSync) maySend(f *retainedFlow, topic string) bool {
@@ -97,10 +130,23 @@ func (r *retainedSync) maySend(f *retainedFlow, topic string) bool {
 }
 
 func (r *retainedSync) sendDigest(f *retainedFlow) error {
-	const topicsPerBucket = 8
-	known := r.known.list(f.scope, f.covers)
-	n := min(len(known)/topicsPerBucket+1, maxBuckets)
-	digest := digestOf(known, n)
+	known, versions := r.known.list(f.scope, f.covers), map[string]uint64{}
+	for topic, c := range known {
+		if versions[topic] = unverified; r.isOverridden(topic, c) {
+			versions[topic] = c.version
+		}
+	}
+	if err := r.each([]string{f.Subject()}, func(m *mqtt.RetainedMessage) error { // a value that is lost stays unverified
+		if c, ok := known[m.Subject]; ok && c.hash == hashOf(&m.Message) {
+			versions[m.Subject] = c.version
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	n := bucketsFor(len(known))
+	digest := digestOf(versions, n)
+	f.scanned = true
 	r.mu.Lock()
 	f.buckets, f.unseen = n, known
 	r.mu.Unlock()
@@ -111,10 +157,10 @@ func (r *retainedSync) sendDigest(f *retainedFlow) error {
 	return r.send(append(binary.AppendUvarint(beginRequest(kindDigest, f), version), digest...))
 }
 
-// answerDigest offers the hub's topics in the buckets in which the edge knows others.
-func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, theirs []byte) error {
+// answerDigest offers the hub's topics in the buckets in which the edge knows others, and the changed ones.
+func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, theirs []byte, changed map[string]change) error {
 	n := len(theirs) / 8
-	ours, changed := digestOf(have, n), map[string]change{}
+	ours := digestOf(have, n)
 	differs := func(i int) bool { return !bytes.Equal(ours[8*i:8*i+8], theirs[8*i:8*i+8]) }
 	for topic := range have {
 		if bucket, _ := bucketOf(topic, 0, n); differs(bucket) {
@@ -145,13 +191,18 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	if !ok || !r.maySend(f, topic) {
 		return
 	}
-	c := change{time.Now().Add(offerAfter), sent, len(m.Data) == 0}
+	// A value that expires before its offer must still remove the one that it has replaced.
+	c := change{due: time.Now().Add(offerAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
+	if sent {
+		c.mode = modeAgain
+		r.missed.remove(missedScope, string(m.Subject))
+	}
 	r.mu.Lock()
 	old, waits := f.changed[topic]
 	switch {
 	case sent:
 		c.due = c.due.Add(verifyAfter)
-	case waits && !old.live:
+	case waits && !old.live && old.mode != modeStore:
 		c.due = old.due
 	}
 	fits := waits || len(f.changed) < maxChanged
@@ -161,7 +212,7 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	wake := len(f.changed) == 1 && !waits || !sent && !f.urgent
 	f.urgent = f.urgent || !sent
 	r.mu.Unlock()
-	if added := fits && r.known != nil && r.known.set(f.scope, topic, unverified); wake || added && sent {
+	if added := fits && r.known != nil && r.known.set(f.scope, topic, crossing{place: unknownPlace}); wake || added && sent {
 		r.wakeUp()
 	}
 }
@@ -176,6 +227,10 @@ func (r *retainedSync) takeDue(f *retainedFlow) (due map[string]change, next tim
 	f.urgent = false
 	for topic, c := range f.changed {
 		if !c.due.After(now) || c.live && lossy || !c.live && hurry {
+			if c.live && lossy && r.known != nil { // only an edge knows which live values it has got
+				c.mode = modeNew
+			}
+			c.cleared = c.cleared || lossy
 			due[topic] = c
 			delete(f.changed, topic)
 		} else if !c.live {
@@ -196,7 +251,7 @@ func (r *retainedSync) offerLater(f *retainedFlow, topic string, c change) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := f.changed[topic]; !ok {
-		f.changed[topic] = change{due: time.Now().Add(retryRetained), cleared: c.cleared}
+		f.changed[topic] = change{due: time.Now().Add(max(c.pause, retryRetained)), cleared: c.cleared, mode: c.mode, pause: c.pause}
 	}
 }
 
@@ -230,31 +285,41 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	}); err != nil {
 		return err
 	}
-	settle := func(topic string, version uint64) {
+	settle := func(topic string, version, place uint64) {
+		r.missed.remove(missedScope, f.prefix+topic)
 		switch delete(open, topic); {
 		case r.known == nil:
 		case version == cleared:
 			r.known.remove(f.scope, topic)
 		default:
-			r.known.set(f.scope, topic, version)
+			r.known.set(f.scope, topic, crossing{version: version, place: place})
 		}
 	}
 	req := beginRequest(kindOffer, f)
 	var topics []string
 	for _, topic := range list {
-		v := have[topic]
-		if v.hash == cleared && !open[topic].cleared { // this end has not retained the message
-			settle(topic, cleared)
+		v, mode := have[topic], open[topic].mode
+		if v.hash == cleared && !open[topic].cleared { // it has crossed live, and has expired or was not retained here
+			settle(topic, cleared, 0)
 			continue
 		}
+		if _, ok := r.missed.get(missedScope, f.prefix+topic); ok {
+			mode = modeMissed
+		}
+		stamp := v.version
 		if r.known != nil {
-			r.known.set(f.scope, topic, unverified)
+			c, ok := r.known.get(f.scope, topic)
+			if !ok || c.version != v.version {
+				c = crossing{place: unknownPlace}
+				r.known.set(f.scope, topic, c)
+			}
+			stamp = c.place
 		}
 		topics = append(topics, topic)
-		req = binary.AppendUvarint(binary.AppendUvarint(appendField(req, topic), v.hash), v.version)
+		req = binary.AppendUvarint(binary.AppendUvarint(append(appendField(req, topic), mode), v.hash), stamp)
 	}
 	r.save(false)
-	answers, err := r.ask(req, len(topics))
+	answers, places, err := r.ask(req, len(topics))
 	if err != nil {
 		return err
 	}
@@ -262,18 +327,18 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	for i, topic := range topics {
 		switch answers[i] {
 		case answerDone:
-			settle(topic, have[topic].version)
+			settle(topic, have[topic].version, places[i])
 		case answerWant:
 			wanted[topic] = i
 		}
 	}
-	return r.sendValues(f, wanted, settle)
+	return r.sendValues(f, wanted, open, settle)
 }
 
 var clearHeader = []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n")
 
 // sendValues sends the present values of the wanted topics, which map to their indexes in the offer.
-func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, settle func(topic string, version uint64)) error {
+func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open map[string]change, settle func(topic string, version, place uint64)) error {
 	type item struct {
 		topic   string
 		version uint64
@@ -281,10 +346,14 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, settle
 	var items []item
 	req := beginRequest(kindValues, f)
 	flush := func() error {
-		answers, err := r.ask(req, len(items))
+		answers, places, err := r.ask(req, len(items))
 		for i, a := range answers {
-			if a == answerDone {
-				settle(items[i].topic, items[i].version)
+			switch topic := items[i].topic; a {
+			case answerDone:
+				settle(topic, items[i].version, places[i])
+			case answerFull:
+				r.missed.remove(missedScope, f.prefix+topic)
+				open[topic] = change{cleared: true, mode: modeStore, pause: min(max(2*open[topic].pause, retryRetained), maxStorePause)}
 			}
 		}
 		req, items = beginRequest(kindValues, f), nil
@@ -295,7 +364,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, settle
 		delete(wanted, topic)
 		if exceeds(&broker.LeafMsg{Header: header, Data: data}, false, int(r.l.peerLimit.Load())) {
 			f.tally.drop(dropTooLarge, time.Now())
-			settle(topic, version)
+			settle(topic, version, unknownPlace)
 			return nil
 		}
 		req = appendField(appendField(binary.AppendUvarint(binary.AppendUvarint(req, uint64(index)), version), header), data)
@@ -339,23 +408,28 @@ func beginRequest(kind byte, f *retainedFlow) []byte {
 	return binary.AppendUvarint([]byte{kind}, f.channel)
 }
 
-// ask sends a request with n items, unless n is 0, and returns the answer for each.
-func (r *retainedSync) ask(req []byte, n int) ([]byte, error) {
+// ask sends a request with n items, unless n is 0, and returns the answer and the place for each.
+func (r *retainedSync) ask(req []byte, n int) (answers []byte, places []uint64, err error) {
 	if n == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	if err := r.send(req); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	select {
-	case answers := <-r.answers:
-		if len(answers) == n {
-			return answers, nil
+	case answers = <-r.answers:
+		if len(answers) >= n {
+			places = slices.Repeat([]uint64{unknownPlace}, n)
+			in := varint.NewReader(answers[n:])
+			for i := 0; i < n && in.Len() > 0; i++ {
+				places[i] = in.Uint()
+			}
+			return answers[:n], places, nil
 		}
 		r.l.s.Cancel(frame.Errorf(frame.CodeProtocol, "%d answers came for %d retained topics", len(answers), n))
 	case <-r.l.s.Context().Done():
 	}
-	return nil, context.Cause(r.l.s.Context())
+	return nil, nil, context.Cause(r.l.s.Context())
 }
 
 // send writes a request. A failure ends the session.

@@ -190,18 +190,18 @@ func TestEdgeRemembersAcrossRestart(t *testing.T) {
 		e.live.Set(&plan.Settings{Live: []plan.Live{entry}})
 		r.client(hub.broker).listen("s1.alarm.fire", "")
 		time.Sleep(3 * saveInterestAfter)
-		known := knownTopics{meta: meta}
-		r.must(known.load("scope "))
-		known.set("scope ", "alarm.fire", 7)
+		known, topic := newKnownTopics(meta), crossing{7, 8, 9, true}
+		known.set("scope ", "alarm.fire", topic)
 		r.must(known.save(false))
+		lost := 0
 
 		b := r.newBroker(broker.Options{})
-		next := must(NewEdge(EdgeOptions{Broker: b, Device: e.live.o.Device, Meta: meta}))
+		next := must(NewEdge(EdgeOptions{Broker: b, Device: e.live.o.Device, Meta: meta, MQTTLost: func() { lost++ }}))
 		next.Set(&plan.Settings{Live: []plan.Live{entry}})
 		b.Account().Publish("alarm.fire", "", []byte("NATS/1.0\r\nNmqtt-Pub: 1\r\n\r\n"), nil)
 		r.equal("drops", next.Status().Dropped, 1)
-		r.must(next.known.load("scope "))
-		r.equal("the known topics", next.known.scopes["scope "], map[string]uint64{"alarm.fire": 7})
+		r.equal("losses", lost, 1)
+		r.equal("the known topics", next.known.scopes["scope "], map[string]crossing{"alarm.fire": topic})
 	})
 }
 

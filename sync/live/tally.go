@@ -34,6 +34,7 @@ type tally struct {
 	parent                     *tally
 	sent, received, noReceiver atomic.Uint64
 	doubts                     atomic.Int64 // the connections that may have lost messages which are not counted
+	mqttLost                   func()       // only a tally without a parent may have it
 
 	mu            sync.Mutex
 	dropped, lost uint64
@@ -70,6 +71,15 @@ func (t *tally) doubt(delta int64) {
 func (t *tally) drop(reason string, now time.Time) {
 	for ; t != nil; t = t.parent {
 		t.add(Counters{Dropped: 1, LastDrop: now, DropReason: reason})
+	}
+}
+
+// loseMQTT reports that a dropped message was one that MQTT had acknowledged.
+func (t *tally) loseMQTT() {
+	for ; t != nil; t = t.parent {
+		if t.mqttLost != nil {
+			t.mqttLost()
+		}
 	}
 }
 

@@ -1,0 +1,119 @@
+package live
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"sync"
+
+	"petiole/internal/broker"
+	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/plan"
+)
+
+// A receiver that lacks the sender's value has lost it, or one of its own clients has changed the topic. Only
+// the first is to be repaired. So a receiver watches its clients, also while the link is down.
+
+// watches holds one watch for each account and subject, until the program ends.
+type watches struct{ started sync.Map }
+
+func (w *watches) ensure(acc *broker.Account, subject string, fn func(m *broker.Msg)) {
+	if _, again := w.started.LoadOrStore([2]string{acc.Name(), subject}, true); !again {
+		_, _ = acc.WatchRetained(subject, fn) // the entry is valid
+	}
+}
+
+// scopeOf returns the scope of an entry in [knownTopics]. It names no hub, because all nodes and all starts of
+// a hub share the retained messages. The digests find what a restored or different hub lacks.
+func scopeOf(account, hubAccount string, e *entry) string {
+	sum := sha256.Sum256([]byte(hubAccount + "\n" + e.Prefix))
+	direction := "down"
+	if e.IsUp() {
+		direction = "up"
+	}
+	return fmt.Sprintf("%s:%x:%x ", direction, account, sum[:6])
+}
+
+// accountOf returns the edge's account for a scope whose values come down.
+func accountOf(scope string) (account string, ok bool) {
+	rest, down := strings.CutPrefix(scope, "down:")
+	encoded, _, _ := strings.Cut(rest, ":")
+	name, err := hex.DecodeString(encoded)
+	return string(name), down && err == nil
+}
+
+// watchKnown watches the entries in the accounts to which values have come down before.
+func (e *Edge) watchKnown(entries []plan.Live) {
+	var accounts []string
+	e.known.mu.Lock()
+	for scope := range e.known.scopes {
+		if account, ok := accountOf(scope); ok {
+			accounts = append(accounts, account)
+		}
+	}
+	e.known.mu.Unlock()
+	for _, account := range accounts {
+		for _, live := range entries {
+			e.watchLocal(e.o.Broker.Account().Named(account), live)
+		}
+	}
+}
+
+// watchLocal keeps [crossing.overridden] current for the topics of an entry.
+func (e *Edge) watchLocal(acc *broker.Account, live plan.Live) {
+	if live.IsUp() || live.NoRetain || e.o.Retained == nil {
+		return
+	}
+	k, scopes := e.known, fmt.Sprintf("down:%x:", acc.Name())
+	e.watches.ensure(acc, live.Subject(), func(m *broker.Msg) {
+		hash := hashOf(&mqtt.Message{Header: m.Header, Data: m.Data})
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		for scope, topics := range k.scopes {
+			if c, ok := topics[string(m.Subject)]; ok && strings.HasPrefix(scope, scopes) && c.overridden != (c.hash != hash) {
+				c.overridden = !c.overridden
+				topics[string(m.Subject)] = c
+				k.touch(scope, string(m.Subject), true)
+				k.saveSoon()
+			}
+		}
+	})
+}
+
+// maxClearings limits the topics in [clearings].
+const maxClearings = 1 << 16
+
+// clearings has the topics of upward entries that were cleared at a hub since the node's start. A replaced
+// value needs no record, because its place shows that it is newer.
+type clearings struct {
+	watches watches
+
+	mu     sync.Mutex
+	topics map[[2]string]bool // account and subject
+}
+
+func (c *clearings) watch(acc *broker.Account, subject string) {
+	c.watches.ensure(acc, subject, func(m *broker.Msg) {
+		key := [2]string{acc.Name(), string(m.Subject)}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if len(m.Data) > 0 {
+			delete(c.topics, key)
+			return
+		}
+		for old := range c.topics {
+			if len(c.topics) < maxClearings {
+				break
+			}
+			delete(c.topics, old)
+		}
+		c.topics[key] = true
+	})
+}
+
+func (c *clearings) has(acc *broker.Account, subject string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.topics[[2]string{acc.Name(), subject}]
+}
