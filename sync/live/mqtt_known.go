@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -22,6 +23,10 @@ const saveVersionsEvery = 5 * time.Minute
 
 // saveUrgentAfter is how long saveSoon waits for further changes.
 const saveUrgentAfter = 100 * time.Millisecond
+
+// maxSaved limits the topics of one write. A write copies the pages that it changes, so one for the whole list
+// would double the file.
+const maxSaved = 512
 
 // unverified is the version of a topic for which the ends have not compared their values.
 const unverified = 0
@@ -186,13 +191,16 @@ func (k *knownTopics) save(all bool) error {
 	}
 	k.dirty, k.urgent, k.saved = map[[2]string]struct{}{}, false, time.Now()
 	k.mu.Unlock()
-	err := k.meta.Put(retainedBucket, kvs...)
-	if err != nil {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		maps.Copy(k.dirty, dirty)
+	slices.SortFunc(kvs, func(a, b metadb.KV) int { return strings.Compare(a.Key, b.Key) })
+	for part := range slices.Chunk(kvs, maxSaved) {
+		if err := k.meta.Put(retainedBucket, part...); err != nil {
+			k.mu.Lock()
+			maps.Copy(k.dirty, dirty)
+			k.mu.Unlock()
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // missedScope has the topics whose last retained message the peer's subscribers are still owed. Its subjects
