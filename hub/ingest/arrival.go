@@ -11,6 +11,13 @@ import (
 type writers struct {
 	names  map[string]map[string]int // the number of exports by the edge's name and device key; guarded by Sink.mu
 	latest atomic.Pointer[string]    // the edge that proposed the latest batch
+	newest atomic.Pointer[stamp]     // the latest batch with messages, which may not be applied yet
+}
+
+// stamp is the export of a batch, and the timestamp that its last message gets.
+type stamp struct {
+	export *exportKey
+	time   int64
 }
 
 // add counts an export. It returns the device key of another edge of the same name, or "".
@@ -56,7 +63,10 @@ func limitTimes(in *command.Ingest) {
 func (t *target) propose(in *command.Ingest, done func(command.Position, error)) {
 	if t.sink.writesArrivals() {
 		offered := command.IncarnationEnd{Incarnation: t.pos.Incarnation, Through: t.pos.Through}
-		in.Arrival = command.Arrival{Time: time.Now().UnixNano(), Shared: t.shared(), Offered: offered}
+		in.Arrival = command.Arrival{Time: time.Now().UnixNano(), Shared: t.shared() || t.overtaken(in), Offered: offered}
+		if n := len(in.Msgs); n > 0 {
+			t.writers.newest.Store(&stamp{&t.req.exportKey, in.Arrival.Timestamp(in.Msgs[n-1].Time)})
+		}
 	} else {
 		limitTimes(in)
 	}
@@ -79,4 +89,29 @@ func (t *target) shared() bool {
 		t.other = t.stream.FindSender(counts)
 	}
 	return t.other != "" || t.stream.Own()
+}
+
+// overtaken reports whether the batch is older than the stream's last message, and the edge fills the
+// stream by another export too. Timestamps never decrease, so the batch cannot keep its own. The mere
+// position of another export does not suffice: an edge's stream leaves one whenever it is recreated.
+func (t *target) overtaken(in *command.Ingest) bool {
+	if len(in.Msgs) == 0 {
+		return false
+	}
+	first, last := in.Msgs[0].Time, t.stream.State().LastTime
+	if n := t.writers.newest.Load(); n != nil && n.export.Edge == t.req.Edge {
+		if n.export.UID != t.req.UID && first < n.time {
+			return true
+		}
+		last = max(last, n.time)
+	}
+	if first >= last {
+		return false
+	}
+	for uid, msgs := range t.stream.StoredOf(t.req.Edge) {
+		if uid != t.req.UID && msgs > 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -168,3 +168,35 @@ func TestTimestampAtTheHub(t *testing.T) {
 		})
 	}
 }
+
+// A backlog that another export of its edge has overtaken gets its arrival time, not that export's.
+func TestTimestampBesideAnotherExport(t *testing.T) {
+	for name, age := range map[string]time.Duration{"overtaken": 3 * time.Hour, "in order": time.Hour} {
+		subtest(t, name, func(t *testing.T) {
+			n := startNode(t, t.TempDir())
+			other := frame.UID{7}
+			first, err := ingest.New(ingest.Options{Engine: n.engine}).Open(t.Context(),
+				&auth.Identity{EdgeID: "E", Streams: []string{"PLANT"}}, &frame.Offer{ID: 2, Stream: "T", To: "PLANT", UID: other})
+			if err != nil {
+				t.Fatal(err)
+			}
+			done := make(chan error, 1)
+			if err := first.Ingest(t.Context(), &frame.Batch{
+				Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: frame.Seed(other, 1, 1),
+				Msgs: []frame.Msg{{Seq: 1, Time: time.Now().Add(-2 * time.Hour).UnixNano(), Subject: "t"}},
+			}, func(_ frame.Position, err error) { done <- err }); err != nil {
+				t.Fatal(err)
+			}
+			sold, want := time.Now().Add(-age), time.Now()
+			if age < 2*time.Hour {
+				want = sold
+			}
+			if err := errors.Join(<-done, <-submit(t, openExport(t.Context(), t, ingest.New(ingest.Options{Engine: n.engine}), "E"), 1, 1, sold)); err != nil {
+				t.Fatal(err)
+			}
+			if st, _ := n.engine.Stream("PLANT"); st.State().LastTime != want.UnixNano() {
+				t.Errorf("the timestamp is %v, want %v", time.Unix(0, st.State().LastTime), want)
+			}
+		})
+	}
+}
