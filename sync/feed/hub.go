@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -240,7 +241,9 @@ func (e *hubSession) authorize(f *hubFeed) {
 	for _, filter := range filters {
 		if !e.id.Rights().MayRead(f.req.Stream, filter) {
 			remedy := "permit it there with `hub edges set --read`, or in the login's read list"
-			if e.id.Grant() != nil {
+			if e.id.Invited() {
+				remedy = fmt.Sprintf("permit it there with `hub edges set '%s'` and `--import` or `--read`", e.id.Name)
+			} else if e.id.Grant() != nil {
 				remedy = "let the user's JWT publish to " + plan.ReadSubject(f.req.Stream, filter) + ", and set `edges { jwt_rights: true }` at the hub"
 			}
 			f.end(frame.Errorf(frame.CodeDenied, "this edge may not read %s of the hub's stream %q: %s", cmp.Or(filter, "all"), f.req.Stream, remedy))
