@@ -126,6 +126,7 @@ func Uplink(n *Node) (Link, error) {
 		return nil, err
 	}
 	imports := n.newImports(c, live.Write)
+	live.GuardBuckets(imports.GuardRemoval)
 	meter := budget.New(states, n.Log)
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config:   lc,

@@ -31,7 +31,7 @@ type Import struct {
 	Error   string `json:"error,omitempty"`  // why the import makes no progress
 	Paused  string `json:"paused,omitempty"` // the schedule or budget for which it waits
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
-	// the hub's stream was restored or recreated without them.
+	// the hub's stream was restored or recreated without them, or a new filter does not select them.
 	Lost uint64 `json:"lost_msgs,omitempty"`
 }
 
@@ -69,7 +69,7 @@ func (i *Import) Problem() string {
 	if i.Error != "" || i.Lost == 0 {
 		return i.Error
 	}
-	return fmt.Sprintf("the hub's stream was restored or recreated without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
+	return fmt.Sprintf("the hub's stream was restored or recreated, or the filter has changed, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
 }
 
 // Import returns the edge's import of a stream, or nil.

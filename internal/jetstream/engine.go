@@ -168,7 +168,7 @@ func newEngine(o Options) *Engine {
 	e.reclaimer = newReclaimer(e.maintenance, e.admin)
 	e.housekeeper.whileFull = e.reclaimer.compactWhileFull
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewResponseLimiter(), apiSlots: make(chan struct{}, maxInflight)}
-	e.frontend.restorer = &restorer{admin: e.admin, budget: newRestoreBudget(), lockName: e.replicated.names.lock}
+	e.frontend.restorer = &restorer{admin: e.admin, reclaimer: e.reclaimer, budget: newRestoreBudget(), lockName: e.replicated.names.lock}
 	return e
 }
 

@@ -27,7 +27,7 @@ type frontend struct {
 	creations  turns                     // orders the requests that create or update consumers
 	ackCount   atomic.Uint32
 	feedsEdges atomic.Bool                  // see Engine.ServeFeeds
-	toHub      atomic.Pointer[ImportWriter] // see Engine.OnImportWrite
+	toHub      atomic.Pointer[importWrites] // see Engine.OnImportWrite
 }
 
 // subscribe registers the handlers of the JetStream subjects in an account.

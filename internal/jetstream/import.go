@@ -4,14 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"sync"
 	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/subject"
@@ -156,7 +153,7 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 		return err
 	}
 	if old != nil {
-		if lost, err = next.inherit(old, c); err != nil {
+		if lost, err = next.inherit(old, c, a.streams.all()); err != nil {
 			return err
 		}
 	}
@@ -173,7 +170,7 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 		next.acc.StreamAction(api.StreamCreatedSubject, next.replica.Config().Name, api.ActionCreated)
 	}
 	if lost > 0 {
-		a.log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them; publish them again at the hub",
+		a.log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them, or the filter no longer selects them; publish them again at the hub",
 			"stream", old.replica.ID.String(), "messages", lost, "after_seq", c.Shared)
 	}
 	return nil
@@ -181,8 +178,8 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 
 // inherit records in a rebuilt import what it takes over from old: the identity that mirrors and
 // sources know, and the number of messages that are lost with old. The caller holds consumersMu.
-func (s *Stream) inherit(old *Stream, c Continuity) (lost uint64, err error) {
-	if lost, err = old.unprocessed(c); err != nil {
+func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stream) (lost uint64, err error) {
+	if lost, err = old.unprocessed(c, s.replica.Config().Mirror.FilterSubject, old.readers(streams)); err != nil {
 		return 0, err
 	}
 	had := old.replica.Config().Import.Local
@@ -197,42 +194,6 @@ func (s *Stream) inherit(old *Stream, c Continuity) (lost uint64, err error) {
 		local.Lost, local.LostAt = local.Lost+lost, now.Unix()
 	}
 	return lost, s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local = local })
-}
-
-// unprocessed counts the import's messages after the shared history that a durable consumer or a
-// source has not finished. Without such readers, all that a restore takes from a plain stream count.
-func (s *Stream) unprocessed(c Continuity) (n uint64, _ error) {
-	st := s.State()
-	if c.Shared >= st.Last {
-		return 0, nil
-	}
-	var readers []*consumer.Machine
-	s.replica.Lock()
-	for _, r := range s.replica.Consumers.All() {
-		if cfg := r.Machine.Config(); cfg.Durable != "" || cfg.ForCopy() && s.acc.Listens(cfg.DeliverSubject, cfg.DeliverGroup) {
-			readers = append(readers, r.Machine.Clone())
-		}
-	}
-	s.replica.Unlock()
-	if len(readers) == 0 && (!c.Same || s.replica.Config().ImportsBucket()) {
-		return 0, nil
-	}
-	if s.replica.Config().GaveUp() { // only sequences are left of these messages, so the count may be too high
-		done := st.First - 1
-		for _, r := range readers {
-			done = min(done, r.Finished())
-		}
-		n = st.First - 1 - min(st.First-1, max(done, c.Shared))
-	}
-	err := s.View(func(store storage.Store, _ sync.Locker) error {
-		return storage.RangeIntact(store, c.Shared+1, func(m storage.Message) bool {
-			if len(readers) == 0 || slices.ContainsFunc(readers, func(r *consumer.Machine) bool { return r.Unfinished(m.Seq, m.Subject) }) {
-				n++
-			}
-			return true
-		})
-	})
-	return n, err
 }
 
 // pauseDelivery stops or resumes the consumers. Unlike setPaused, it lets reads continue.

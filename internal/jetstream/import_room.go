@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"math"
+	"slices"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/replica"
@@ -127,6 +128,59 @@ func (rc *reclaimer) releaseFile(old *Stream) bool {
 		rc.log.Error("room for an import's rebuild cannot be made", "stream", old.replica.ID.String(), "err", rc.fatal(err))
 	}
 	return err == nil
+}
+
+// imports returns the imports that have messages to give up, in the order of eviction.
+func (rc *reclaimer) imports() (list []victim) {
+	if !rc.hasImports.Load() {
+		return nil
+	}
+	for _, s := range rc.streams.all() {
+		if s.replica.Config().Import != nil && s.serving() != nil && s.State().Msgs > 0 {
+			list = append(list, rc.importVictim(s))
+		}
+	}
+	slices.SortFunc(list, compareVictims)
+	return list
+}
+
+// importBytes returns the size of all imports, and of those in one account.
+func (rc *reclaimer) importBytes(account string) (all, own int64) {
+	for _, v := range rc.imports() {
+		n := int64(v.State().Bytes)
+		all += n
+		if v.Account() == account {
+			own += n
+		}
+	}
+	return all, own
+}
+
+// freeDisk reports whether the disk has want free bytes. Imports give up their files if that helps.
+func (rc *reclaimer) freeDisk(want int64) bool {
+	lacking := func() int64 {
+		free, err := rc.space.Free()
+		if err != nil {
+			return 0
+		}
+		return want - free
+	}
+	if lacking() <= 0 {
+		return true
+	}
+	list, gain := rc.imports(), int64(0)
+	for _, v := range list {
+		gain += rc.fileSize(v.replica) + v.replica.Store.TableBytes()
+	}
+	if lacking() > gain {
+		return false
+	}
+	for i := 0; i < len(list) && lacking() > 0; i++ {
+		if err := rc.shrink(&list[i]); err != nil && !space.IsFull(err) && !rc.life.Closing() {
+			rc.log.Error("an import cannot give up its room", "stream", list[i].replica.ID.String(), "err", rc.fatal(err))
+		}
+	}
+	return lacking() <= 0
 }
 
 // importVictim returns the import s as a stream that can give up messages. s must be served.

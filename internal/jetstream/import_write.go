@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/stream"
 	"petiole/internal/wire"
 	"petiole/storage"
 )
@@ -26,15 +27,55 @@ const headerKeepDescribed = "Petiole-Keep-Described"
 
 var errOtherHistory = api.ErrStreamOfflineReason.With("err", "the hub's stream was restored or recreated, and the import does not show that yet; try again later")
 
+var errNotSeen = api.ErrStreamOfflineReason.With("err", "the import is behind the hub and has not seen that message; try again later, or delete it at the hub")
+
 // ImportWriter passes a client's write to an import on to the hub, or refuses it. It reports false
 // if it has done neither, as for a message that came from the hub.
 type ImportWriter func(*broker.Msg) bool
 
 // OnImportWrite registers fn, until cancel is called. fn gets the requests that purge an import or
-// delete one of its messages.
-func (e *Engine) OnImportWrite(fn ImportWriter) (cancel func()) {
-	e.frontend.toHub.Store(&fn)
-	return func() { e.frontend.toHub.CompareAndSwap(&fn, nil) }
+// delete one of its messages. stale reports whether an import is not keeping up with the hub.
+func (e *Engine) OnImportWrite(fn ImportWriter, stale func(*Stream) bool) (cancel func()) {
+	w := &importWrites{fn, stale}
+	e.frontend.toHub.Store(w)
+	return func() { e.frontend.toHub.CompareAndSwap(w, nil) }
+}
+
+// importWrites holds the arguments of [Engine.OnImportWrite].
+type importWrites struct {
+	write ImportWriter
+	stale func(*Stream) bool
+}
+
+// GuardRemoval returns the header for a client's publish to subj through the import s. If the publish
+// is a rollup that purges a key, deletes an object or empties the stream, the header makes the hub
+// refuse it unless the import has seen all that it would remove.
+func (s *Stream) GuardRemoval(subj string, header, data []byte) []byte {
+	rollup, _ := wire.HeaderValue(header, stream.HeaderRollup)
+	op, _ := wire.HeaderValue(header, "KV-Operation")
+	var key string
+	var last uint64
+	switch {
+	case strings.EqualFold(string(rollup), "all"):
+		key, last = stream.HeaderExpectedLastSeq, s.CopyPosition(s.replica.Config().Mirror).Through
+	case strings.EqualFold(string(rollup), "sub") && (string(op) == "PURGE" || deletesObject(subj, data)):
+		seen, _ := s.replica.Store.Subject(subj)
+		key, last = stream.HeaderExpectedSubjSeq, seen.Last
+	default:
+		return header
+	}
+	if _, own := wire.HeaderValue(header, key); own { // the client has stated what it has seen
+		return header
+	}
+	return wire.WithHeader(nil, header, key, fmt.Sprint(last))
+}
+
+func deletesObject(subj string, description []byte) bool {
+	if !strings.HasPrefix(subj, "$O.") {
+		return false
+	}
+	o, _ := api.DescribedObject(description)
+	return o.Deleted
 }
 
 // changesImport handles a request that removes messages from an import, and reports whether r was
@@ -75,8 +116,16 @@ func (r *request) removeAtHub(s *Stream, purge bool) error {
 			return err
 		}
 		m.Data, _ = json.Marshal(&req) // cannot fail: only strings and numbers
+	} else if toHub != nil && toHub.stale(s) {
+		var req api.MsgDeleteRequest
+		if err := requests.Decode(m.Data, &req); err != nil {
+			return err
+		}
+		if req.Seq > pos.Through {
+			return errNotSeen
+		}
 	}
-	if toHub == nil || !(*toHub)(&m) {
+	if toHub == nil || !toHub.write(&m) {
 		return api.ErrImport
 	}
 	return nil

@@ -96,8 +96,12 @@ func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica
 			list = append(list, victim{s, svc.Expiry, unsent, oldest})
 		}
 	}
-	slices.SortFunc(list, func(a, b victim) int { return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.order, b.order)) })
+	slices.SortFunc(list, compareVictims)
 	return list
+}
+
+func compareVictims(a, b victim) int {
+	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.order, b.order))
 }
 
 // evict removes about the given number of bytes, and reports whether it has removed anything.
@@ -194,9 +198,33 @@ func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	if passes() {
 		return true
 	}
+	rc.noteFailure(r)
+	return false
+}
+
+// Copies implements [service.Reclaimer].
+func (rc *reclaimer) Copies(r *replica.Replica, n int) {
+	if !rc.hasVictims() {
+		return
+	}
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if !rc.space.Full.Load() || time.Since(rc.failed[r.Group]) < space.Retry {
+		return
+	}
+	rc.pressure.call()
+	if err := rc.relieve(r, n); err != nil && !space.IsFull(err) && !rc.life.Closing() {
+		rc.log.Error("room for new messages cannot be made", "stream", r.ID.String(), "err", rc.fatal(err))
+	}
+	if rc.space.Full.Load() {
+		rc.noteFailure(r)
+	}
+}
+
+// noteFailure postpones the next attempt to make room for r. The caller holds mu.
+func (rc *reclaimer) noteFailure(r *replica.Replica) {
 	maps.DeleteFunc(rc.failed, func(_ storage.GroupID, at time.Time) bool { return time.Since(at) >= space.Retry })
 	rc.failed[r.Group] = time.Now()
-	return false
 }
 
 // relieve makes room on the disk for the next messages of a stream.

@@ -33,7 +33,8 @@ import (
 // restorer creates streams from backups.
 type restorer struct {
 	*admin
-	budget *restoreBudget
+	reclaimer *reclaimer
+	budget    *restoreBudget
 	// lockName keeps a cluster from placing a stream of that name on this node.
 	lockName func(catalog.ID) (unlock func())
 }
@@ -148,16 +149,16 @@ func (r *restore) check() (*handover, error) {
 	return r.planHandover(r.acc, r.cfg, r.plan)
 }
 
-// withinQuota reports whether the server's and the account's limits allow n more bytes.
+// withinQuota reports whether the server's and the account's limits allow n more bytes. The room of
+// imports counts as free: they give it up as the messages are loaded.
 func (r *restore) withinQuota(n int64) bool {
 	limit, used := r.accounts.Quota.Bounds(false)
-	return (limit <= 0 || used+n <= limit) && r.acc.RoomAfter(false, r.cfg.Replicas, n)
+	all, own := r.reclaimer.importBytes(r.acc.Name())
+	return (limit <= 0 || used-all+n <= limit) && r.acc.RoomAfter(false, r.cfg.Replicas, n-own)
 }
 
-func (r *restore) fitsOnDisk(n int64) bool {
-	free, err := r.space.Free()
-	return err != nil || n+space.LowWater <= free
-}
+// fitsOnDisk reports whether the disk has room for n more bytes, after imports have given way.
+func (r *restore) fitsOnDisk(n int64) bool { return r.reclaimer.freeDisk(n + space.LowWater) }
 
 // load fills the hidden stream with the messages, their state and the consumers, and stops it.
 func (r *restore) load(ctx context.Context, from natsformat.Reader) error {

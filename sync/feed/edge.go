@@ -116,7 +116,7 @@ func (e *Edge) Set(s *plan.Settings) {
 	if e.wake.Wake(); first {
 		e.cancels = append(e.cancels, e.o.Engine.WatchStreams(e.wake.Wake), func() { e.o.Engine.SetLinkFeed(nil) })
 		if e.o.Write != nil {
-			e.cancels = append(e.cancels, e.o.Engine.OnImportWrite(e.o.Write))
+			e.cancels = append(e.cancels, e.o.Engine.OnImportWrite(e.o.Write, e.stale))
 		}
 		e.routeWrites(s)
 		e.o.Engine.SetLinkFeed(e)

@@ -96,6 +96,33 @@ func TestUnprocessedMessagesAreReported(t *testing.T) {
 	})
 }
 
+// A rebuild reports what a full source has not stored, and what a new filter takes from a consumer.
+func TestRebuildReportsWhatReadersLack(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.a=2", "s.a=3", "s.b=4")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		backup := r.image(r.hub.dir)
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{
+			Name: "WORK", Sources: []*natsjs.StreamSource{{Name: "S"}}, Retention: natsjs.WorkQueuePolicy, MaxMsgs: 4, Discard: natsjs.DiscardNew,
+		}))
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		must(r.fetch("C", 1, true))
+		must(r.edge.js.UpdateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C", FilterSubjects: []string{"s.a", "s.b"}}))
+		r.publish("s.c=5", "s.c=6", "s.c=7")
+		r.awaitEqual("S")
+		r.expect("WORK", "1=1 2=2 3=3 4=4")
+		r.restoreHub(backup)
+		r.expect("S", "1=1 2=2 3=3 4=4")
+		equal(t, "lost to the source", r.edgeFeeds.Status()[0].Lost, 3)
+		r.imports("S:s.b")
+		r.expect("S", "4=4")
+		equal(t, "lost with those of the consumer", r.edgeFeeds.Status()[0].Lost, 5)
+	})
+}
+
 // A reader has the old object until the new one is complete, however much smaller that is.
 func TestReplacedObjectStays(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

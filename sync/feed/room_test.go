@@ -16,6 +16,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	mqtt "petiole/internal/jetstream/session"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/plan"
 	"petiole/storage/vfs"
@@ -380,4 +381,61 @@ func TestOversizedImportReturns(t *testing.T) {
 		r.await(Offline, "no room")
 		must(must(r.edge.js.Stream(r.ctx, "S")).GetMsg(r.ctx, 1))
 	})
+}
+
+// An import takes neither a place nor room from a stream that the edge creates or restores.
+func TestImportYieldsToNewStreams(t *testing.T) {
+	restore := func(r *rig, bytes int) string {
+		req := fmt.Sprintf(`{"config":{"name":"OWN","storage":"file"},"state":{"bytes":%d}}`, bytes)
+		return string(must(r.edge.js.Conn().Request("$JS.API.STREAM.RESTORE.OWN", []byte(req), time.Minute)).Data)
+	}
+	for name, limit := range map[string]func(r *rig){
+		"max_file": func(r *rig) { r.edge.engine.SetLimits(0, 6<<20) },
+		"account": func(r *rig) {
+			r.edge.engine.SetAccount(accounts.Global, &jetstream.AccountLimits{MaxStreams: 1, MaxStore: 6 << 20})
+		},
+		"disk": func(r *rig) { r.disk.leave(space.LowWater + 2<<20) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				r.importLarge()
+				limit(r)
+				equal(t, "refused for its size", strings.Contains(restore(r, 50<<20), "insufficient storage"), true)
+				equal(t, "messages after the refusal", r.edgeFeeds.Status()[0].Messages, 5)
+				if got := restore(r, 4<<20); strings.Contains(got, "error") {
+					t.Errorf("the restore: %s", got)
+				}
+			}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+		})
+	}
+}
+
+// importLarge gives the edge an import of 4.5 MB in its file, and disconnects it.
+func (r *rig) importLarge() {
+	r.stream(natsjs.StreamConfig{})
+	for range 5 {
+		r.publish("s.a=" + strings.Repeat("x", 900_000))
+	}
+	r.imports("S")
+	r.connect()
+	r.await(Current, "")
+	r.disconnect()
+	check(r.edge.engine.Checkpoint())
+}
+
+// On a full disk an import gives up its file for MQTT's messages too.
+func TestImportYieldsTheDiskToMQTT(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		retain := func(topic string) {
+			r.edge.engine.Retain(accounts.Global, &mqtt.Message{Subject: topic, Data: make([]byte, 300_000)}, nil)
+			time.Sleep(2 * space.Retry)
+		}
+		retain("first")
+		r.importLarge()
+		r.disk.leave(0)
+		for i := range 3 {
+			retain(fmt.Sprint("t.", i))
+		}
+		equal(t, "messages of the import", r.edgeFeeds.Status()[0].Messages, 0)
+	}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
 }

@@ -89,6 +89,48 @@ func expectingChunks(m *broker.Msg) *broker.Msg {
 	return &described
 }
 
+// stale reports whether the import st is paused, cut off or still catching up. A current import lacks
+// only messages that are on their way, such as the one that a client has just written.
+func (e *Edge) stale(st *jetstream.Stream) bool {
+	settings, _, _ := e.state()
+	if im, ok := listed(settings, st); !ok || e.paused(im) != "" {
+		return true
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return !e.importOf(st.Name()).equal
+}
+
+// GuardRemoval returns the header for a client's write to subj. If that goes through a stale import,
+// see [jetstream.Stream.GuardRemoval].
+func (e *Edge) GuardRemoval(subj, header, data []byte) []byte {
+	if _, rollup := wire.HeaderValue(header, "Nats-Rollup"); !rollup {
+		return header
+	}
+	settings, _, _ := e.state()
+	if settings == nil {
+		return header
+	}
+	for _, im := range settings.Imports {
+		_, st := e.streams(accountOf(settings), im.Stream)
+		if st != nil && st.SharedConfig().Import != nil && anyMatches(st.SharedConfig().Import.Subjects, subj) && e.stale(st) {
+			return st.GuardRemoval(string(subj), header, data)
+		}
+	}
+	return header
+}
+
+// guarded returns m, or a copy with the header from [Edge.GuardRemoval].
+func (e *Edge) guarded(m *broker.Msg) *broker.Msg {
+	header := e.GuardRemoval(m.Subject, m.Header, m.Data)
+	if len(header) == len(m.Header) {
+		return m
+	}
+	guarded := *m
+	guarded.Header = header
+	return &guarded
+}
+
 // routeWrites makes the broker's handlers match the imports in s. The handlers that stay miss no
 // message meanwhile.
 func (e *Edge) routeWrites(s *plan.Settings) {
@@ -106,7 +148,7 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 			continue
 		}
 		if sub, err := e.o.Engine.BrokerAccount(r.account).HandleWrites(r.subject, func(m *broker.Msg) {
-			if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) || !e.o.Write(expectingChunks(m)) {
+			if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) || !e.o.Write(e.guarded(expectingChunks(m))) {
 				m.Decline()
 			}
 		}); err == nil { // decodeGrant has validated the subject

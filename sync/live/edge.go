@@ -44,7 +44,8 @@ type Edge struct {
 	other tally // counts the messages that belong to no configured live subject, such as replies
 
 	memory    memory
-	hold      atomic.Pointer[hold] // set during a planned change of the connection
+	hold      atomic.Pointer[hold]  // set during a planned change of the connection
+	guard     atomic.Pointer[Guard] // see GuardBuckets
 	inboxes   inboxes
 	absence   absence
 	known     *knownTopics

@@ -207,6 +207,7 @@ func (r *rig) startEdge(name string, entries ...plan.Live) *edgeNode {
 	}
 	if r.feeds {
 		e.feeds = feed.NewEdge(feed.EdgeOptions{Engine: r.engine, Write: e.live.Write})
+		e.live.GuardBuckets(e.feeds.GuardRemoval)
 		e.feeds.Set(&plan.Settings{})
 		r.t.Cleanup(e.feeds.Close)
 		o.Services = append(o.Services, e.feeds.Attach)

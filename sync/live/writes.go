@@ -59,6 +59,12 @@ func (e *Edge) handleWrites(s *plan.Settings) {
 	}
 }
 
+// Guard returns the header with which a write to a key's subject goes to the hub.
+type Guard func(subj, header, data []byte) []byte
+
+// GuardBuckets makes the writes to imported buckets pass through guard.
+func (e *Edge) GuardBuckets(guard Guard) { e.guard.Store(&guard) }
+
 // writeBucket passes a write to an imported bucket on to the hub, or refuses it. Like [Edge.Write],
 // it blocks while the line is busy.
 func (e *Edge) writeBucket(m *broker.Msg) {
@@ -69,7 +75,11 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 	e.awaitHandover()
 	l, reason := e.Link(), refusedUnreachable
 	if l != nil && l.Why(string(m.Subject)) == "" {
-		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, channelWrite)
+		header := m.Header
+		if guard := e.guard.Load(); guard != nil {
+			header = (*guard)(m.Subject[len(api.HubAPIPrefix+"."):], header, m.Data)
+		}
+		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: header, Data: m.Data, Request: true}, channelWrite)
 	}
 	if reason != "" {
 		e.refuseWrite(m, reason)

@@ -1,6 +1,7 @@
 package live
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -23,6 +24,7 @@ func TestPurgeThroughAStaleImport(t *testing.T) {
 		hub.ask("jobs.a", "new")
 		hub.ask("jobs.a", "new")
 		equal(t, "messages in the paused import", shop.stored("JOBS"), 3)
+		contains(t, "a deletion of a newer message", shop.ask("$JS.API.STREAM.MSG.DELETE.JOBS", `{"seq":4}`), "has not seen that message")
 		contains(t, "a purge that keeps one", shop.ask("$JS.API.STREAM.PURGE.JOBS", `{"filter":"jobs.a","keep":1}`), `"purged":2`)
 		contains(t, "a purge of all", shop.ask("$JS.API.STREAM.PURGE.JOBS", ""), `"purged":1`)
 		equal(t, "messages at the hub", hub.stored("JOBS"), 2)
@@ -32,6 +34,26 @@ func TestPurgeThroughAStaleImport(t *testing.T) {
 		hub.ask("jobs.a", "other")
 		contains(t, "a purge of another history", shop.ask("$JS.API.STREAM.PURGE.JOBS", ""), "restored or recreated")
 		contains(t, "a deletion", shop.ask("$JS.API.STREAM.MSG.DELETE.JOBS", `{"seq":1}`), "restored or recreated")
+	})
+}
+
+// The purge of a key through a paused import removes no value that the import has not seen.
+func TestKeyPurgeThroughAStaleImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		e, hub, shop := r.importing("$KV.C.>", plan.Import{Stream: "KV_C"})
+		kv := must(hub.js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "C"}))
+		must(kv.PutString(ctx, "changed", "old"))
+		must(kv.PutString(ctx, "same", "old"))
+		r.imports(e, "KV_C")
+		e.feeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_C", Schedule: "11:00-11:01"}}})
+		settle()
+		must(kv.PutString(ctx, "changed", "new"))
+		local := must(shop.js("").KeyValue(ctx, "C"))
+		contains(t, "the purge of a changed key", fmt.Sprint(local.Purge(ctx, "changed")), "wrong last sequence")
+		plain := &nats.Msg{Subject: "$KV.C.changed", Header: nats.Header{"KV-Operation": {"PURGE"}, jetstream.MsgRollup: {"sub"}}}
+		contains(t, "the same on the plain subject", string(must(shop.RequestMsg(plain, time.Second)).Data), "wrong last sequence")
+		equal(t, "its value", string(must(kv.Get(ctx, "changed")).Value()), "new")
+		r.must(local.Purge(ctx, "same"))
 	})
 }
 

@@ -18,9 +18,9 @@ import (
 
 // importing starts a hub with the stream JOBS and the object store F, and an edge that may publish
 // to the subjects in publish. It returns a client of each.
-func (r *rig) importing(publish string) (e *edgeNode, hub, shop client) {
+func (r *rig) importing(publish string, more ...plan.Import) (e *edgeNode, hub, shop client) {
 	rights := permit(publish, "jobs.>")
-	rights.Read = []plan.Import{{Stream: "JOBS"}, {Stream: "OBJ_F"}}
+	rights.Read = append([]plan.Import{{Stream: "JOBS"}, {Stream: "OBJ_F"}}, more...)
 	r.rights.Store(rights)
 	r.feeds = true
 	hub = r.client(r.single().broker)

@@ -51,8 +51,8 @@ type ImportState struct {
 	GaveUp bool `json:"gave_up,omitempty"`
 	// Partial is set while the import has removed old values whose successors have not arrived.
 	Partial bool `json:"partial,omitempty"`
-	// Lost is the number of unprocessed messages that a rebuild has dropped because the hub no longer
-	// had them. LostAt is the time of that rebuild, in Unix seconds.
+	// Lost is the number of unprocessed messages that a rebuild has dropped because the hub or
+	// the filter no longer had them. LostAt is the time of that rebuild, in Unix seconds.
 	Lost   uint64 `json:"lost,omitempty"`
 	LostAt int64  `json:"lost_at,omitempty"`
 }

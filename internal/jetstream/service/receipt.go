@@ -71,7 +71,11 @@ func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 	}
 	*rec = record{command.AppendProducedHead(rec[0][:0], &producer, now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
 	if !in.r.Memory {
-		if err := in.env.Order.Propose(in.r.Group, part, rec[:]...); err != nil {
+		err := in.env.Order.Propose(in.r.Group, part, rec[:]...)
+		if err != nil && in.relieveLog(err, len(subj)+len(header)+len(data)) {
+			err = in.env.Order.Propose(in.r.Group, part, rec[:]...)
+		}
+		if err != nil {
 			proposal.RetryLater(part, logRefusal(err))
 		}
 	} else if res, ok := in.storeInMemory(nil, rec[:]...); ok {

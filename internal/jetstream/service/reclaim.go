@@ -17,6 +17,9 @@ type Reclaimer interface {
 	Quota(r *replica.Replica, account string, n int, fits func(freed int64) bool) bool
 	// Disk frees disk space for n more bytes in a stream's file.
 	Disk(r *replica.Replica, n int) bool
+	// Copies frees disk space for n more bytes of r by evicting only copies from other streams. It does
+	// not decide whether the message may be stored.
+	Copies(r *replica.Replica, n int)
 	// ImportRoom returns by how many bytes the import r may grow, and names the tightest limit. It
 	// evicts nothing. A result of want or more may be too low.
 	ImportRoom(r *replica.Replica, want int64) (room int64, limit string)
@@ -43,12 +46,20 @@ func (in *Intake) reclaimAccount(n int) bool {
 // roomOnDisk reports whether n more bytes may be stored although the disk is full or nearly so.
 func (in *Intake) roomOnDisk(n int) bool {
 	if api.IsMQTTName(in.r.ID.Name) {
+		in.reclaimCopies(n)
 		return !in.env.Space.Exhausted.Load()
 	}
 	if in.env.Reclaimer == nil {
 		return !in.env.Space.Full.Load()
 	}
 	return in.env.Reclaimer.Disk(in.r, n)
+}
+
+// reclaimCopies makes copies give way on a full disk, before an MQTT stream drops or refuses a message.
+func (in *Intake) reclaimCopies(n int) {
+	if in.env.Space.Full.Load() && in.env.Reclaimer != nil {
+		in.env.Reclaimer.Copies(in.r, n)
+	}
 }
 
 // relieveLog handles err, the log's refusal of a message of n bytes, and reports whether to try again.

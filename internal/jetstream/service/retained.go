@@ -83,7 +83,11 @@ func (r *Retainer) Put(m *session.Message, part *broker.Part, lost func(error)) 
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
 	head := command.AppendProducedHead(nil, &producer, now.UnixNano(), in.ages.steady(now), subject, len(header))
-	if err := propose(in.r.Group, call, head, header, m.Data); err != nil {
+	err := propose(in.r.Group, call, head, header, m.Data)
+	if err != nil && in.relieveLog(err, size) {
+		err = propose(in.r.Group, call, head, header, m.Data)
+	}
+	if err != nil {
 		call.Done(proposal.Result{Rejected: logRefusal(err)})
 	}
 }

@@ -107,6 +107,7 @@ func (q *Sessions) take(part *broker.Part, e *session.Envelope, subject, header,
 		return
 	}
 	header = e.Wrap(make([]byte, 0, len(header)+64), header)
+	q.intake.reclaimCopies(len(subject) + len(header) + len(data))
 	if q.env.Space.Full.Load() {
 		sweep := command.SessionSweep{Free: uint64(len(subject) + len(header) + len(data))}
 		_ = q.env.Order.ProposeLazy(q.r.Group, nil, sweep.AppendTo(nil)) // if this fails, so does the message

@@ -71,7 +71,7 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 	reserved, n := max(cfg.MaxBytes, 0), 1
 	if isNew && l.MaxStreams > 0 || most > 0 && cfg.MaxBytes > 0 { // go through the account's other streams only for the limits that depend on them
 		for other := range others {
-			if !other.IsMQTT() {
+			if !other.IsMQTT() && (other.Import == nil || cfg.Import != nil) { // an import takes no place from an original
 				n++
 			}
 			if other.Storage == cfg.Storage {
