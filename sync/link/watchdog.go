@@ -130,7 +130,8 @@ func (s *uplink) watchWork() error {
 		case <-tick.C:
 			now := s.e.work()
 			waited++
-			if !s.Waiting() || now.through != last.through || s.Window().Throttled() { // no path helps against the rate
+			advanced := now.through != last.through || s.Window().Advanced(step)
+			if !s.Waiting() || advanced || s.Window().Throttled() { // no path helps against the rate
 				waited = 0
 			}
 			blocked := s.watchdog.found.Load() != nil

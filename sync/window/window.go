@@ -124,6 +124,19 @@ func (c *Conn) Stalled() bool {
 	return false
 }
 
+// Advanced reports whether the peer has read from a bulk lane within d. On a slow line one batch takes
+// many seconds.
+func (c *Conn) Advanced(d time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range c.scheduler.lanes {
+		if f.urgency >= carrier.UrgencyBulkHigh && time.Since(f.progress) <= d {
+			return true
+		}
+	}
+	return false
+}
+
 // PerSecond estimates the bytes that the lanes can send in a second. It returns 0 if the
 // connection has neither a window nor a rate.
 func (c *Conn) PerSecond() int {
