@@ -26,8 +26,8 @@ const (
 	RulesSecond Rules = 2
 	// RulesThird takes the subject of a rollup literally, also if it has wildcards.
 	RulesThird Rules = 3
-	// RulesFourth needs version 3 of the cluster protocol. It checks api.HeaderExpectedMsgs.
-	// It takes the subject of a publisher's rollup as a pattern, and so do the stream's mirrors.
+	// RulesFourth needs version 3 of the cluster protocol. It checks api.HeaderExpectedMsgs, and makes the largest
+	// backlog of an MQTT queue give way. A stream and its mirrors take the subject of a rollup as a pattern.
 	RulesFourth Rules = 4
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same
 	// entry; see "Rules" in the engine's README.
