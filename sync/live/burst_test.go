@@ -69,7 +69,7 @@ func TestQueueFollowsTheLine(t *testing.T) {
 func TestBroadcastWithinMemory(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		node := r.hub(1)
-		node.live.memory.limit = 3 << 20
+		node.live.memory.limit.Store(3 << 20)
 		got := []*atomic.Int64{counter(r.shop("s1").broker, "news.a"), counter(r.shop("s2").broker, "news.a")}
 		settle()
 		for range 20 {

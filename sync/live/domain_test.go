@@ -154,11 +154,11 @@ func TestObjects(t *testing.T) {
 			equal(t, "intact in "+c.bucket, bytes.Equal(must(store.GetBytes(ctx, "a")), data), true)
 		}
 
-		node.live.memory.limit = minQueued
+		node.live.memory.limit.Store(minQueued)
 		_, err := store.Put(ctx, jetstream.ObjectMeta{Name: "a"}, bubble.Object(data))
 		equal(t, "the put fails", err != nil, true)
 		equal(t, "reason", node.live.Link("", "s1").status().DropReason, dropObjectLost)
-		node.live.memory.limit = hubMemory
+		node.live.memory.limit.Store(hubMemory)
 		equal(t, "the earlier object is intact", bytes.Equal(must(store.GetBytes(ctx, "a")), data), true)
 	})
 }
@@ -370,7 +370,7 @@ func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 		}
 		long := flood("s1", 12)
 		equal(t, "one edge's limit", long.status().DropReason, dropBulkFull)
-		node.live.memory.limit = 9 << 20
+		node.live.memory.limit.Store(9 << 20)
 		equal(t, "the shorter queue", flood("s2", 4).status().DropReason, "")
 		equal(t, "the longest queue", long.status().DropReason, dropMemory)
 		r.net.SetBlackhole(false)

@@ -83,7 +83,8 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.known
 	e.other.parent, e.counted = &e.total, tallies{}
-	e.memory.limit, e.memory.links = edgeMemory, func() []*Link {
+	e.memory.limit.Store(edgeMemory)
+	e.memory.links = func() []*Link {
 		if l := e.Link(); l != nil {
 			return []*Link{l}
 		}

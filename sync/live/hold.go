@@ -113,7 +113,7 @@ func (h *hold) add(m *broker.LeafMsg, r Route) bool {
 	switch refused := h.queue.refuses(m, item.since); {
 	case refused != "":
 		h.drop(item, refused)
-	case h.queue.memory.used.Load() > h.queue.memory.limit:
+	case h.queue.memory.used.Load() > h.queue.memory.limit.Load():
 		h.drop(item, dropMemory)
 	default:
 		h.queue.push(item)

@@ -85,7 +85,8 @@ func NewHub(o HubOptions) *Hub {
 	}
 	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}, holds: map[device]*hold{}, absences: map[device]*absence{}}
 	h.total.mqttLost, h.cleared.topics = o.MQTTLost, map[[2]string]bool{}
-	h.memory.limit, h.memory.links = hubMemory, h.all
+	h.memory.limit.Store(hubMemory)
+	h.memory.links = h.all
 	return h
 }
 

@@ -25,7 +25,7 @@ const dropMemory = "the link's queues had reached their limit on memory, and thi
 // memory bounds the queues of all links of a hub's node, or of an edge. A message that waits for
 // several edges counts once.
 type memory struct {
-	limit    int64
+	limit    atomic.Int64
 	links    func() []*Link
 	used     atomic.Int64
 	shedding sync.Mutex // lets only one goroutine at a time run shed
@@ -49,7 +49,7 @@ func (b *memory) release(m *broker.LeafMsg) {
 
 // shed shortens the longest queues until all are within the limit. Call it with no link's mu held.
 func (b *memory) shed() {
-	if b.used.Load() <= b.limit || !b.shedding.TryLock() {
+	if b.used.Load() <= b.limit.Load() || !b.shedding.TryLock() {
 		return
 	}
 	defer b.shedding.Unlock()
@@ -57,7 +57,7 @@ func (b *memory) shed() {
 	for _, l := range links {
 		l.eachLane(func(ln *lane) { level = max(level, ln.bytes) })
 	}
-	for level > 0 && b.used.Load() > b.limit {
+	for level > 0 && b.used.Load() > b.limit.Load() {
 		level = level * 3 / 4 // frees enough that the next message need not look at all links again
 		for _, l := range links {
 			l.eachLane(func(ln *lane) {
