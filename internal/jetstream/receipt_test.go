@@ -264,7 +264,7 @@ func TestMQTTMargin(t *testing.T) {
 			with := func(free int64, r *broker.Receipt) []broker.Lack {
 				synctest.Wait()
 				disk.free.Store(free)
-				p.e.checkpointer.Regulate()
+				p.e.checkpointer.CheckSpace()
 				time.Sleep(2 * space.Retry)
 				return p.send("s.1", "", r)
 			}
@@ -298,7 +298,7 @@ func TestNewSessionUsesMQTTMargin(t *testing.T) {
 		}{{1 << 30, false, true}, {space.LowWater, true, true}, {space.LowWater - 1, true, false}, {space.LowWater, true, true}} {
 			synctest.Wait()
 			disk.free.Store(c.free)
-			p.e.checkpointer.Regulate()
+			p.e.checkpointer.CheckSpace()
 			time.Sleep(2 * space.Retry)
 			for _, account := range []string{"LINE", "OFFICE"} {
 				if account == "OFFICE" && !c.full { // its first client comes when the disk is full

@@ -131,7 +131,7 @@ func (c *Checkpointer) keepBudget() error {
 		}
 	}
 	for {
-		c.Regulate()
+		c.regulate()
 		list := c.largest()
 		size = c.o.Log.Size()
 		long := c.o.Budget.long(size)
@@ -143,7 +143,7 @@ func (c *Checkpointer) keepBudget() error {
 			if long {
 				err = c.o.Log.Trim()
 			}
-			c.Regulate()
+			c.regulate()
 			kept = !c.logGate.shut.Load() // check the gate and not size: another goroutine may have trimmed the log since size was read
 			return err
 		}
@@ -189,7 +189,7 @@ func (c *Checkpointer) checkpoint(list []load) error {
 		slots <- struct{}{}
 		wg.Go(func() {
 			errs[i] = c.Checkpoint(l.stream)
-			c.Regulate()
+			c.regulate()
 			<-slots
 		})
 	}

@@ -212,7 +212,7 @@ func TestFailureEndsRun(t *testing.T) {
 // publishers continue when there is room, or when the engine closes.
 func TestPass(t *testing.T) {
 	for name, end := range map[string]func(r *rig){
-		"room": func(r *rig) { r.streams["busy"].table.Set(0); r.Regulate() },
+		"room": func(r *rig) { r.streams["busy"].table.Set(0); r.regulate() },
 		"end":  func(r *rig) { close(r.done) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -220,7 +220,7 @@ func TestPass(t *testing.T) {
 				r := newRig(t, 1)
 				busy, calm := r.add("busy", 70<<20, 0), r.add("calm", 0, 0)
 				r.o.Budget.Tables = 10 << 20
-				r.Regulate()
+				r.regulate()
 				r.Pass(&calm.table) // the rarely used stream's publisher must not block
 				passed := false
 				go func() {
@@ -251,7 +251,7 @@ func TestLargeRecordsShutTheGateEarlier(t *testing.T) {
 		r.Expect(test.record)
 		for _, table := range []int64{test.most + 1, test.most} {
 			s.table.Set(table)
-			r.Regulate()
+			r.regulate()
 			if shut := r.tableGate.shut.Load(); shut != (table > test.most) {
 				t.Errorf("records of %d bytes, tables of %d: shut is %t", test.record, table, shut)
 			}

@@ -21,29 +21,36 @@ func (c *Checkpointer) Due(bytes int64) bool {
 func (c *Checkpointer) Applied(bytes int64, largest int) {
 	if c.Due(bytes) {
 		c.Expect(largest)
-		c.Regulate()
+		c.regulate()
 		c.Wake()
 	}
 }
 
-// Expect sets the expected size of a record, in bytes. Regulate blocks publishers that much
+// Expect sets the expected size of a record, in bytes. Publishers are blocked that much
 // earlier, so that one more record still fits in the memtables' budget.
 func (c *Checkpointer) Expect(bytes int) { c.record.Store(int64(bytes)) }
 
-// Regulate blocks or unblocks publishers according to the sizes of the log and the memtables, so
-// that publishers cannot outrun the checkpoints.
-func (c *Checkpointer) Regulate() {
+// CheckSpace looks at the disk, and stops publishing if it is nearly full. It returns the bytes that
+// are available.
+func (c *Checkpointer) CheckSpace() int64 {
 	free, err := c.o.Space.Available()
 	if err != nil {
 		free = math.MaxInt64
 	}
-	limit, burst := c.o.Budget.limits(free)
 	c.o.Space.Short.Store(free < space.Margin)
 	if !c.o.Space.Full.Load() {
 		if why := c.o.Space.Tight(); why != nil {
 			c.o.Space.Low(why)
 		}
 	}
+	return free
+}
+
+// regulate blocks or unblocks publishers according to the sizes of the log and the memtables, so
+// that publishers cannot outrun the checkpoints. Only the checkpointer unblocks them, so any other
+// caller must wake it.
+func (c *Checkpointer) regulate() {
+	limit, burst := c.o.Budget.limits(c.CheckSpace())
 	c.limit.Store(limit)
 	c.logGate.set(c.o.Log.Size() > c.o.Budget.Log)
 	c.tableGate.set(c.tables.Load() > besideRecord(limit, burst, c.record.Load()))

@@ -68,7 +68,7 @@ func (in *Intake) relieveLog(err error, n int) bool {
 	if !space.IsFull(err) || in.env.Space.Full.Load() {
 		return false
 	}
-	in.env.Checkpointer.Regulate()
+	in.env.Checkpointer.CheckSpace()
 	return in.env.Space.Full.Load() && in.roomOnDisk(n)
 }
 
