@@ -356,6 +356,37 @@ func TestQUICBreaks(t *testing.T) {
 	})
 }
 
+// A hub that crashes, and is back just when the edge gives up, looks like a path that breaks QUIC. So do
+// short outages. Neither may slow down the later returns where only UDP passes.
+func TestSilenceThatIsNoBreak(t *testing.T) {
+	for _, restarts := range []bool{true, false} {
+		simulateSite(t, 40*time.Millisecond, func(s *site) {
+			s.refuseTCP.Store(true)
+			e := s.runEdge(nil)
+			interrupt := func(id int) time.Duration {
+				s.awaitCarrier(e, carrier.QUIC)
+				s.line.Partition([]string{"edge"}, []string{"hub"})
+				s.stream.AddN(1, 100)
+				if restarts {
+					s.runHub(func(o *HubOptions) { o.Config.ID = fmt.Sprint("RUN", id) })
+				}
+				s.awaitCarrier(e, "")
+				s.line.Heal()
+				return s.awaitCarrier(e, carrier.QUIC)
+			}
+			for id := range 3 {
+				if took := interrupt(id); restarts && took > 1500*time.Millisecond {
+					s.t.Errorf("back %v after restart %d", took, id)
+				}
+			}
+			time.Sleep(2 * time.Minute)
+			if took := interrupt(3); took > 1500*time.Millisecond {
+				s.t.Errorf("back after %v, although QUIC has worked for minutes", took)
+			}
+		})
+	}
+}
+
 // Over TCP too, an edge whose node falls silent goes on at another one before its link times out.
 func TestFailoverOverTCP(t *testing.T) {
 	simulateSite(t, 40*time.Millisecond, func(s *site) {

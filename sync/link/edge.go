@@ -224,6 +224,8 @@ func (e *Edge) run(ctx context.Context) {
 		e.noteLoss(s)
 		if broken.ended(s) {
 			e.tcpUntil.Store(new(time.Now().Add(slowAfter * e.conf.Timing.Reconnect)))
+		} else if s.d.route == nil && s.lasted() { // QUIC works after all
+			e.tcpUntil.Store(nil)
 		}
 		if !errors.Is(err, errMoving) && !errors.Is(err, errToQUIC) && !errors.Is(err, errDetour) {
 			e.sessionEnded(s.d.t, s.IsReady(), s.began, err)

@@ -99,8 +99,9 @@ func (e *Edge) avoidsQUIC() time.Duration {
 // breaks detects a path that passes QUIC's handshake and then drops its packets, as some firewalls
 // do. Its sign is a session that soon falls silent, although the hub answers the next dial at once.
 type breaks struct {
-	at    time.Time // when the last session ended, if it was such a one
-	count int       // such sessions in a row
+	at    time.Time     // when the last session ended, if it was such a one
+	count int           // such sessions in a row
+	hub   frame.Welcome // of the last one; zero if it had none
 }
 
 // connected records that a dial has succeeded.
@@ -112,10 +113,22 @@ func (b *breaks) connected(t *Timing) {
 
 // ended records the end of a session, and reports whether TCP should go first.
 func (b *breaks) ended(s *uplink) bool {
-	if s.d.route != nil || !s.silent || time.Since(s.began) > s.e.conf.Timing.silence() {
+	if s.d.route != nil || !s.silent || s.lasted() {
 		*b = breaks{}
 		return false
 	}
-	b.at, b.count = time.Now(), b.count+1
+	var hub frame.Welcome
+	if s.IsReady() {
+		hub = *s.Welcome()
+	}
+	// Each start gives a hub a new ID. A restart explains the last silence, however soon it was over.
+	sameNode := hub.Name == b.hub.Name || !s.clustered()
+	if sameNode && hub.HubID != "" && b.hub.HubID != "" && hub.HubID != b.hub.HubID {
+		b.count = 0
+	}
+	b.at, b.count, b.hub = time.Now(), b.count+1, hub
 	return b.count > 1 && len(s.d.t.routes) > 0
 }
+
+// lasted reports whether the session has lived for longer than one on a path that breaks it.
+func (s *uplink) lasted() bool { return time.Since(s.began) > s.e.conf.Timing.silence() }
