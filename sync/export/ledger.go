@@ -122,7 +122,14 @@ func (x *Ledger) Shelve() {
 }
 
 // Pause records that the export has stopped sending, so that no messages count as in flight.
-func (x *Ledger) Pause() { x.with((*streamLedger).pause) }
+func (x *Ledger) Pause() {
+	x.with(func(l *streamLedger) {
+		if l.sending && l.src != nil { // count now what was removed before the cursor read it: the hub cannot have that
+			x.all.compare(x.record, l, false, time.Now())
+		}
+		l.pause()
+	})
+}
 
 // View is a snapshot of a ledger.
 type View struct {

@@ -54,6 +54,8 @@ type balance struct {
 	// Doubt holds those losses in Counts that are uncertain, because the messages were removed
 	// while no hub was connected. They may have been in flight, so the hub may have them.
 	Doubt fleet.Ledger `json:"doubt,omitzero"`
+	// Removals says where in the stream the earliest losses in Doubt were.
+	Removals removals `json:"removals,omitzero"`
 	// Synced says that a hub has answered, so that Counts.Stored is known.
 	Synced bool `json:"synced,omitempty"`
 	// Agreed is set while Acked has grown only by accepted messages since a hub's last response.
@@ -147,18 +149,6 @@ func (l *streamLedger) lose(cause fleet.Cause, n uint64, now time.Time) {
 	l.Counts.Lost[cause].Add(n, now)
 }
 
-// removed counts n messages that the stream has removed.
-func (l *streamLedger) removed(cause fleet.Cause, n uint64, now time.Time) {
-	before := l.Counts.Lost[cause]
-	l.lose(cause, n, now)
-	if doubt := &l.Doubt.Lost[cause]; !l.sending && l.Synced && n > 0 {
-		if doubt.Msgs == 0 {
-			doubt.Last = before.Last // keep the time of the previous loss: resolve restores it if the hub turns out to have these messages
-		}
-		doubt.Msgs += l.Counts.Lost[cause].Msgs - before.Msgs
-	}
-}
-
 // compare counts the messages missing from the stream, by their likely cause. The sum is exact. If
 // two causes occur between two comparisons, the split between them may not be.
 func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
@@ -169,33 +159,39 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 		left -= n
 		return n
 	}
-	after := l.looked
+	after, first := l.looked, l.seen.Taken == 0
+	removed := func(cause fleet.Cause, n, last uint64) {
+		if first { // after a crash, the export may have passed these sequences without sending their messages
+			last = 0
+		}
+		l.removed(removal{cause, n, last}, now)
+	}
 	if wentBack {
 		l.lose(fleet.Damaged, share(left), now)
 	}
 	l.lose(fleet.Damaged, share(max(l.skipped, h.damaged-min(h.damaged, l.Counts.Lost[fleet.Damaged].Msgs))), now)
 	if from := max(after, l.DroppedAt); t.DroppedAt > from {
-		l.removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-from)), now)
+		removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-from)), t.DroppedAt)
 	}
-	if replayed := l.seen.Taken == 0 && t.KeysAt <= l.KeysAt; !replayed && t.KeysAt > after {
-		l.removed(fleet.StaleKeys, share(t.Keys-l.seen.Keys), now)
+	if replayed := first && t.KeysAt <= l.KeysAt; !replayed && t.KeysAt > after {
+		removed(fleet.StaleKeys, share(t.Keys-l.seen.Keys), t.KeysAt)
 	}
 	switch {
 	case t.PurgedAt > max(after, l.PurgedAt):
-		l.removed(fleet.Deleted, left, now)
+		removed(fleet.Deleted, left, max(t.PurgedAt, t.DeletedAt))
 	case h.replaces:
-		replayed := l.seen.Taken == 0 && t.DeletedAt <= l.DeletedAt
+		replayed := first && t.DeletedAt <= l.DeletedAt
 		if !h.bucket && !replayed && t.DeletedAt > after {
-			l.removed(fleet.Deleted, share(t.Deleted-l.seen.Deleted), now)
+			removed(fleet.Deleted, share(t.Deleted-l.seen.Deleted), t.DeletedAt)
 		}
 		l.Counts.Superseded += left
 		if !l.sending && l.Synced {
 			l.Doubt.Superseded += left
 		}
 	case h.limited:
-		l.removed(fleet.Dropped, left, now)
+		removed(fleet.Dropped, left, t.State.Last)
 	default:
-		l.removed(fleet.Deleted, left, now)
+		removed(fleet.Deleted, left, t.State.Last)
 	}
 	if l.skipped = 0; !l.recount { // if the messages must be counted again, keep the old values, so that the next comparison can still tell why messages were removed
 		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
@@ -216,7 +212,7 @@ func (l *streamLedger) catchUp(through uint64, t *Tally) {
 // end stops counting for this stream. Messages that still wait count as lost, with the given cause.
 func (l *streamLedger) end(cause fleet.Cause, now time.Time) {
 	l.pause()
-	l.removed(cause, uint64(max(l.waiting(), 0)), now)
+	l.removed(removal{Cause: cause, Msgs: uint64(max(l.waiting(), 0))}, now)
 	l.Ended, l.src = true, nil
 }
 
@@ -255,7 +251,7 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *T
 	case n > 0:
 		l.lose(fleet.Rejected, uint64(n), now)
 	case d.Action != Renew:
-		found := l.resolve(uint64(-n))
+		found := l.resolve(uint64(-n), l.Through)
 		if back { // the hub's position went back, so messages that counted as lost are sent again
 			found = l.recover(found, fleet.Rejected, fleet.Damaged, fleet.Unexported)
 		}
@@ -266,7 +262,7 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *T
 		}
 	}
 	l.rebase(t.Pending)
-	l.Doubt, l.Agreed, l.Synced, l.sending = fleet.Ledger{}, response, true, true
+	l.Doubt, l.Removals, l.Agreed, l.Synced, l.sending = fleet.Ledger{}, removals{}, response, true, true
 }
 
 // reconcile records how many messages the hub has of a stream that is not being offered. restored
@@ -279,30 +275,14 @@ func (l *streamLedger) reconcile(stored uint64, cause fleet.Cause, restored bool
 	more := stored - l.Counts.Stored
 	left := more
 	if !restored {
-		left = l.recover(l.resolve(more), fleet.HubRestored, fleet.HubDeleted)
+		left = l.recover(l.resolve(more, l.Through+more), fleet.HubRestored, fleet.HubDeleted) // each message has advanced the position by at least one
 	}
 	l.Counts.Stored += more - left
 	if l.Ended { // only for a stream that the export has finished with; otherwise the stream may still store these messages, and its next offer corrects the count
 		l.Counts.Stored += left
 		l.Acked += left
-		l.Doubt = fleet.Ledger{}
+		l.Doubt, l.Removals = fleet.Ledger{}, removals{}
 	}
-}
-
-// resolve takes back up to n of the uncertain losses in Doubt, because the hub has stored n more
-// messages than expected. It returns how many of the n remain unexplained.
-func (l *streamLedger) resolve(n uint64) uint64 {
-	for c := range l.Doubt.Lost {
-		doubt, lost := &l.Doubt.Lost[c], &l.Counts.Lost[c]
-		k := min(n, doubt.Msgs, lost.Msgs)
-		n, doubt.Msgs, lost.Msgs = n-k, doubt.Msgs-k, lost.Msgs-k
-		if k > 0 && doubt.Msgs == 0 {
-			lost.Last = doubt.Last
-		}
-	}
-	k := min(n, l.Doubt.Superseded)
-	l.Doubt.Superseded, l.Counts.Superseded = l.Doubt.Superseded-k, l.Counts.Superseded-k
-	return n - k
 }
 
 // recover takes back up to n messages that were counted as lost with the given causes. It returns
@@ -317,6 +297,3 @@ func (l *streamLedger) recover(n uint64, causes ...fleet.Cause) uint64 {
 	}
 	return n
 }
-
-// doubtful reports whether the hub may have messages that count as lost.
-func (l *streamLedger) doubtful() bool { return l.Doubt.Lost.Total().Msgs > 0 }

@@ -65,3 +65,31 @@ func TestSurplus(t *testing.T) {
 		}
 	}
 }
+
+// When acknowledgements were lost, the hub's position tells which of the removed messages it has.
+func TestResolve(t *testing.T) {
+	for _, c := range []struct {
+		name             string
+		removals         []removal
+		superseded       uint64
+		stored           uint64 // the hub has the first messages, without gaps
+		dropped, deleted uint64
+	}{
+		{"superseded, then the stream deleted", []removal{{fleet.Deleted, 2, 0}}, 19, 10, 0, 2},
+		{"superseded, then purged", []removal{{fleet.Deleted, 2, 21}}, 19, 10, 0, 2},
+		{"purged, then superseded", []removal{{fleet.Deleted, 10, 10}}, 9, 10, 0, 0},
+		{"purged twice", []removal{{fleet.Deleted, 10, 10}, {fleet.Deleted, 2, 21}}, 9, 10, 0, 2},
+		{"purged, then dropped", []removal{{fleet.Deleted, 10, 10}, {fleet.Dropped, 3, 13}}, 0, 8, 3, 2},
+		{"the newest deleted, then dropped", []removal{{fleet.Deleted, 1, 20}, {fleet.Dropped, 5, 5}, {fleet.Dropped, 7, 12}}, 0, 10, 2, 1},
+	} {
+		l := streamLedger{balance: balance{Synced: true}}
+		l.Counts.Superseded, l.Doubt.Superseded = c.superseded, c.superseded
+		for _, r := range c.removals {
+			l.removed(r, time.Now())
+		}
+		left := l.resolve(c.stored, c.stored)
+		if lost := &l.Counts.Lost; left != 0 || lost[fleet.Dropped].Msgs != c.dropped || lost[fleet.Deleted].Msgs != c.deleted {
+			t.Errorf("%s: %d unexplained, %q", c.name, left, l.Counts.Details())
+		}
+	}
+}

@@ -119,9 +119,9 @@ func (o *Observer) Run(ctx context.Context) {
 		}
 		// Time minor reports so that they add little traffic. A report sent just before a ping is
 		// due replaces the ping. On a link that is busy anyway, an occasional extra packet is
-		// negligible.
+		// negligible. A link with sparse traffic is never busy and needs no pings.
 		ping := o.opts.Ping()
-		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping
+		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
 		for _, r := range rep.next(now, o.state(now), along) {
 			if doc := r.encode(); doc != nil {
 				s.Send(func(b []byte) []byte { return wire.Append(b, doc) })

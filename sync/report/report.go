@@ -146,6 +146,12 @@ func differs(a, b, n float64) bool { return max(a-b, b-a)*n > max(a, 0) && a != 
 type reporter struct {
 	sent map[int]*document // the last document sent, by export number
 	last time.Time         // time of the last report
+	owed time.Time         // since when a change waits to be reported; zero if none does
+}
+
+// overdue reports whether a change has waited for longer than limit.
+func (t *reporter) overdue(now time.Time, limit time.Duration) bool {
+	return !t.owed.IsZero() && now.Sub(t.owed) > limit
 }
 
 // next returns those documents in state that should be sent now. along says that the link is
@@ -158,6 +164,11 @@ func (t *reporter) next(now time.Time, state []*document, along bool) (send []*d
 			worst = max(worst, how)
 		}
 	}
+	if worst == unchanged {
+		t.owed = time.Time{}
+	} else if t.owed.IsZero() {
+		t.owed = now
+	}
 	pause := now.Sub(t.last)
 	if worst == unchanged || worst == minor && (!along || pause < minorPause) || pause < urgentPause {
 		return nil
@@ -168,7 +179,7 @@ func (t *reporter) next(now time.Time, state []*document, along bool) (send []*d
 	for _, r := range send {
 		t.sent[r.Export] = r
 	}
-	t.last = now
+	t.last, t.owed = now, time.Time{}
 	return send
 }
 

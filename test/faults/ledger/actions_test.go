@@ -243,19 +243,11 @@ func (r *run) anyStream() string {
 }
 
 func (r *run) purge() bool {
-	name := r.anyStream()
-	if name == "VALUES" && r.unconfirmed { // as in deleteMessage
-		return false
-	}
-	r.model.blurred = r.model.blurred || r.unconfirmed // the counts cannot tell which removal took the messages that the hub has
-	return r.request("$JS.API.STREAM.PURGE."+name, nil).Error == nil
+	return r.request("$JS.API.STREAM.PURGE."+r.anyStream(), nil).Error == nil
 }
 
 func (r *run) deleteMessage() bool {
 	st, _ := r.edge.engine.Stream(r.anyStream())
-	if st.Name() == "VALUES" && r.unconfirmed { // skip this action: the counts could not tell whether the hub has the deleted message, or an earlier one on the same subject
-		return false
-	}
 	if have := st.State(); have.Msgs > 0 {
 		return r.request("$JS.API.STREAM.MSG.DELETE."+st.Name(), fmt.Appendf(nil, `{"seq":%d,"no_erase":true}`, have.Last)).Error == nil
 	}

@@ -39,6 +39,18 @@ func TestLedger(t *testing.T) {
 	}
 }
 
+// These seeds have found faults that few others reach.
+func TestRareSeeds(t *testing.T) {
+	for seed, what := range map[uint64]string{
+		524:  "a small loss on a link with sparse traffic",
+		1361: "a deleted bucket with unacknowledged messages",
+	} {
+		if err := simulate(t, seed); err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+}
+
 // simulate runs the simulation for one random seed. Its error lists the actions that were
 // performed.
 func simulate(t *testing.T, seed uint64) (err error) {

@@ -54,6 +54,9 @@ type model struct {
 	// blurred is true if only the total of the losses is checked, not the count for each cause. For
 	// example, when a lost message reappears, the ledger may subtract it from another cause.
 	blurred bool
+	// unsure counts the deleted messages of VALUES that have just turned up at the hub. The edge may
+	// take them for superseded ones that the hub lacks, and go on counting them as lost.
+	unsure uint64
 	// wentBack is true once the hub has lost data.
 	wentBack bool
 }
@@ -117,7 +120,13 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 		case msg.stream == "APP" && !exported:
 			lose(fleet.Unexported)
 		}
-		m.blurred = m.blurred || was == lost && msg.fate != lost
+		switch {
+		case was != lost || msg.fate == lost:
+		case msg.cause != fleet.Dropped && msg.cause != fleet.Deleted:
+			m.blurred = true
+		case msg.stream == "VALUES":
+			m.unsure++
+		}
 	}
 }
 
@@ -157,6 +166,11 @@ func (m *model) verify(edge *fleet.Edge) {
 		}
 	}
 	got := sum(edge.Exports)
+	if n, least := got.Lost.Total().Msgs, want.Lost.Total().Msgs; n > least && n-least <= m.unsure {
+		m.base.Lost[fleet.Deleted].Msgs += n - least
+		want.Lost[fleet.Deleted].Msgs += n - least
+	}
+	m.unsure = 0
 	if got.Surplus.Msgs > 0 {
 		failf("the edge has %s", describe(&got))
 	}
