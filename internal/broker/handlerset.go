@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
 )
@@ -26,7 +27,7 @@ func (a *Account) NewHandlerSet(h Handler) *HandlerSet {
 // whose term is 0.
 const (
 	setMemberTerm    = 1 // see HandlerSet.Handle
-	setConnectedTerm = 2 // see HandlerSet.HandleConnected
+	setConnectedTerm = 2 // see SetMember.Connected
 	setAbsentTerm    = 3 // see AbsentLeaf
 	setRetainedTerm  = 4 // see Leaf.WatchRetained
 	setStandbyTerm   = 5 // see Leaf.SubscribeStandby
@@ -34,16 +35,24 @@ const (
 
 func isQueueTerm(term uint64) bool { return term == setMemberTerm || term == setConnectedTerm }
 
-// Handle adds a subscription for publications at QoS 1 and 2. queue may be empty. A queue group's other
-// members go first. Handle fails only if subj is invalid.
-func (s *HandlerSet) Handle(subj, queue string) (*Subscription, error) {
-	return s.handle(subj, queue, setMemberTerm)
+// SetMember describes a subscription of a [HandlerSet].
+type SetMember struct {
+	// Queue may be empty. A queue group's other members go first.
+	Queue string
+	// Connected makes it the group's member for the sessions that are connected. That ranks with the group's
+	// clients, and takes QoS 0 too.
+	Connected bool
+	// Access leaves the other messages to the group's other members.
+	Access guard.Access
 }
 
-// HandleConnected adds a member to a queue group for the sessions that are connected. It ranks with the
-// group's clients, and takes QoS 0 too.
-func (s *HandlerSet) HandleConnected(subj, queue string) (*Subscription, error) {
-	return s.handle(subj, queue, setConnectedTerm)
+// Handle adds a subscription for publications at QoS 1 and 2. It fails only if subj is invalid.
+func (s *HandlerSet) Handle(subj string, m SetMember) (*Subscription, error) {
+	sub := &Subscription{place: place{acc: s.all.acc, subject: subj, queue: m.Queue}, set: s, term: setMemberTerm, access: m.Access}
+	if m.Connected {
+		sub.term = setConnectedTerm
+	}
+	return sub.open()
 }
 
 func (s *HandlerSet) handle(subj, queue string, term uint64) (*Subscription, error) {

@@ -260,7 +260,7 @@ func TestMQTTMargin(t *testing.T) {
 				if part, store := m.JoinInternal(internal.Name()); store {
 					internal.serving().Intake.Accept(m, part, nil)
 				}
-			}).Handle("s.>", ""))
+			}).Handle("s.>", broker.SetMember{}))
 			with := func(free int64, r *broker.Receipt) []broker.Lack {
 				synctest.Wait()
 				disk.free.Store(free)

@@ -63,8 +63,8 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	c.outbox.hold() // no message may precede CONNACK
 	defer c.outbox.release()
 	c.stored = newStored(c, state)
+	c.resumed.Store(true) // first, so that the session misses no change of permissions
 	wantRetained := c.stored.resume(state.Subscriptions)
-	c.resumed.Store(true)
 	c.accept(fields, state.Present)
 	c.catchUp.add(c, wantRetained)
 	c.stored.out.wake()

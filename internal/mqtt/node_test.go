@@ -91,6 +91,7 @@ func (n *node) sessionOptions() session.Options {
 func (n *node) reload() {
 	n.check(n.broker.Reload(n.options()))
 	n.server.Reload(n.opts)
+	n.engine.ServeSessions(n.sessionOptions())
 }
 
 // takeLosses returns the causes of the losses since the last call.

@@ -66,7 +66,7 @@ func (s *stored) resume(list []session.Subscription) (catchUp []*subscription) {
 
 // updateLater proposes a change of subscriptions, if u has one, and does not wait.
 func (c *conn) updateLater(u *session.Update) {
-	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.RetainedSent) > 0 {
+	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.RetainedSent)+len(u.Permits) > 0 {
 		c.propose(u, nil)
 	}
 }
@@ -83,8 +83,18 @@ func (s *stored) record(sub *subscription, options packet.Options, id uint32, pl
 	if next.NoLocal {
 		s.c.origin = session.Origin(s.c.id)
 	}
-	if !reflect.DeepEqual(next, s.subs.byFilter[sub.text]) {
+	have := s.subs.byFilter[sub.text]
+	if next.Access = have.Access; !reflect.DeepEqual(next, have) {
 		s.subs.byFilter[sub.text], u.Subscribed = next, append(u.Subscribed, next)
+	}
+	s.permit(next, u)
+}
+
+// permit adds the access of a stored subscription to u, if that has changed. The caller holds subs.mu.
+func (s *stored) permit(have session.Subscription, u *session.Update) {
+	if a := s.c.access(&have); !a.Equal(have.Access) {
+		have.Access = a
+		s.subs.byFilter[have.Filter], u.Permits = have, append(u.Permits, session.Permit{Filter: have.Filter, Access: a})
 	}
 }
 
@@ -135,7 +145,7 @@ func (s *stored) store(list []request) bool {
 		}
 		s.record(sub, r.options, r.id, 0, 0, &u)
 	}
-	if len(u.Subscribed)+len(u.Unsubscribed) == 0 {
+	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.Permits) == 0 {
 		t.mu.Unlock()
 		return true
 	}
@@ -152,7 +162,7 @@ func (s *stored) store(list []request) bool {
 	return true
 }
 
-// recheck renews the shared subscriptions after a change of permissions, so that the session offers them
+// recheck stores a change of permissions. It renews the shared subscriptions, so that the session offers them
 // the messages again that the connection has declined.
 func (s *stored) recheck() {
 	t := &s.subs
@@ -163,6 +173,7 @@ func (s *stored) recheck() {
 		if have.Group != "" {
 			u.Subscribed = append(u.Subscribed, have)
 		}
+		s.permit(have, &u)
 	}
 	s.c.updateLater(&u)
 }

@@ -65,7 +65,6 @@ type Server struct {
 	retained atomic.Pointer[RetainedStore]
 	accounts sync.Map // *account by *broker.Account
 	counters counters
-	rights   rightsHistory
 }
 
 // account is what the connections of one account share.
@@ -91,7 +90,7 @@ func New(b *broker.Server, opts Options) *Server {
 func (s *Server) UseSessions(service session.Service) { s.sessions.Store(&service) }
 
 // Reload replaces the options. A connection keeps those that it began with, because CONNACK has told
-// its client some of them. Call it after each reload of the broker.
+// its client some of them.
 func (s *Server) Reload(o Options) {
 	const most = 1<<16 - 1
 	o.MaxAckPending = min(cmp.Or(o.MaxAckPending, DefaultMaxAckPending), most)
@@ -100,18 +99,14 @@ func (s *Server) Reload(o Options) {
 	o.MaxKeepAlive = min(o.MaxKeepAlive, most*time.Second)
 	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
 	s.opts.Store(&o)
-	s.rights.add(s.broker.Settings(), time.Now())
 }
 
-// SessionOptions returns the options with which the sessions serve s. Call it after [Server.UseRetained].
+// SessionOptions returns the options with which the sessions serve s. Call it after [Server.UseRetained],
+// and after each reload of the broker.
 func (s *Server) SessionOptions(limits session.Limits) session.Options {
 	o := session.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
-		Denied: func(user, subject string, age time.Duration) bool {
-			permitted, _ := s.rights.permitted(user, "", subject, age)
-			return !permitted
-		},
-		Screens: s.rights.hasACL,
+		Access: configuredAccess(s.broker.Settings()),
 	}
 	if store := s.retained.Load(); store != nil {
 		o.Retained = (*store).ReadRetained

@@ -135,9 +135,15 @@ func TestQueueObeysACL(t *testing.T) {
 		w.equal("the messages after many for others", wake(), "cmd/dev")
 
 		permit("pattern read cmd/%c")
-		publish("cmd/dev", "cmd/secret")
-		permit("pattern read cmd/#")
-		w.equal("the messages after a grant", wake(), "cmd/dev")
+		w.subscribe(w.dial(asAdmin(lasting("all")), false), "cmd/secret", 1).Disconnect() // so that the queue stores it
+		publish("cmd/dev", "cmd/a", "cmd/b", "cmd/c", "cmd/secret")
+		w.node.stop()
+		w.node.logins = nil
+		w.node.start()
+		publish("cmd/later")
+		w.node.stop()
+		w.node.start()
+		w.equal("the messages after a grant", wake(), "cmd/dev cmd/later")
 		w.equal("the losses so far", w.node.takeLosses(), []mqtt.Drop(nil))
 
 		publish("cmd/dev")

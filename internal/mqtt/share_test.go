@@ -29,8 +29,8 @@ func TestPersistentShareWithholds(t *testing.T) {
 			}
 			member.Quiet(time.Second)
 		}
-		if got := n.server.Stats().Dropped[mqtt.DropShared]; got != 1 {
-			t.Errorf("%d drops are counted, want only that at QoS 0", got)
+		if got := n.server.Stats().Dropped[mqtt.DropShared]; got != 0 {
+			t.Errorf("%d drops are counted for messages that were never permitted", got)
 		}
 	})
 }
@@ -86,18 +86,35 @@ func TestSharedMessageGoesToMemberThatCanGetIt(t *testing.T) {
 	}
 }
 
+func TestMemberWithoutPermissionLeavesItsTurn(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.subscribe(w.dial(lasting("unfit"), false), "$share/g/#", 1)
+		fit := w.subscribe(w.dial(asAdmin(mqtttest.Connect{}), false), "$share/g/#", 1)
+		admin := w.dial(asAdmin(mqtttest.Connect{}), false)
+		for qos := range uint8(3) {
+			for range 20 {
+				admin.Publish(mqtttest.Message{Topic: "denied", QoS: qos})
+			}
+			w.equal("the messages of the clean member", len(takeAll(fit)), 20)
+		}
+	})
+}
+
 func TestReloadOffersDeclinedMessagesAgain(t *testing.T) {
 	inWorld(t, func(w *world) {
 		deny := func(subject string) {
 			w.node.more = []broker.User{{Name: "u", Password: "p", Permissions: &broker.Permissions{Subscribe: broker.SubjectPermission{Deny: []string{subject}}}}}
 			w.node.check(w.node.broker.Reload(w.node.options()))
 		}
-		deny("t")
+		deny("other")
 		connect, m := lasting("c"), mqtttest.Message{Topic: "t", QoS: 1}
 		connect.Username, connect.Password = "u", "p"
-		c := w.subscribe(w.dial(connect, false), "$share/g/#", 1)
+		w.subscribe(w.dial(connect, false), "$share/g/#", 1).Disconnect()
 		w.publish(m)
+		deny("t")
+		c := w.dial(connect, true)
 		w.receives(c)
+		w.publish(mqtttest.Message{Topic: "t", QoS: 1, Payload: "never permitted"})
 		deny("other")
 		w.receives(c, m)
 	})

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"testing"
 
+	"petiole/internal/guard"
 	"petiole/storage"
 )
 
@@ -40,6 +41,7 @@ var samples = []decoder{
 		Epoch: 3, Received: []uint16{1}, Completed: []uint16{2, 65535}, Released: []uint16{4}, Opened: []Inbound{{5, 3, 6, 1 << 63}},
 		Unsubscribed: []string{"b"}, Subscribed: []Subscription{{Filter: "a/#", Subjects: []string{"a.>", "a"}, ID: 7, QoS: 2, NoLocal: true, Place: 8}}, RetainedSent: []string{"c"},
 	},
+	&SessionUpdate{Epoch: 3, Permits: []Permit{{"a/#", guard.Access{{Allow: []string{"a.b.>"}, Deny: []string{"a.b.c"}}}}, {"b", nil}}},
 	&SessionClose{Epoch: 3, At: -4, Expiry: 5, DropWill: true},
 	&SessionSweep{Free: 100},
 	&Copy{

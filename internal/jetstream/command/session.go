@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
+	"petiole/internal/guard"
 	"petiole/internal/varint"
 )
 
@@ -64,6 +65,32 @@ type Subscription struct {
 	// LiveFrom is the sequence of the first message that was retained after the subscription began, or 0
 	// if that is unknown.
 	LiveFrom uint64
+
+	// Access is not part of the encoding. Only a [Permit] changes it.
+	Access guard.Access
+}
+
+// Permit sets which messages are queued for a subscription from now on.
+type Permit struct {
+	Filter string
+	Access guard.Access
+}
+
+// AppendAccess appends a to dst.
+func AppendAccess(dst []byte, a guard.Access) []byte {
+	dst = appendUints(dst, uint64(len(a)))
+	for _, p := range a {
+		dst = appendStrings(appendStrings(dst, p.Allow), p.Deny)
+	}
+	return dst
+}
+
+// ReadAccess reads what AppendAccess wrote.
+func ReadAccess(r *varint.Reader) (a guard.Access) {
+	for range r.Count(2) {
+		a = append(a, guard.Permission{Allow: readStrings(r), Deny: readStrings(r)})
+	}
+	return a
 }
 
 // AppendTo appends the subscription to dst.
@@ -152,6 +179,10 @@ type SessionUpdate struct {
 	Unsubscribed []string // filters
 	Subscribed   []Subscription
 	RetainedSent []string // filters whose retained messages are all in flight or sent
+
+	// Permits also applies to a session without a connection. Older rules ignore it, and older versions do not
+	// read that far.
+	Permits []Permit
 }
 
 // AppendTo appends the record to dst.
@@ -163,7 +194,13 @@ func (c *SessionUpdate) AppendTo(dst []byte) []byte {
 	for i := range c.Subscribed {
 		dst = c.Subscribed[i].AppendTo(dst)
 	}
-	return appendStrings(dst, c.RetainedSent)
+	if dst = appendStrings(dst, c.RetainedSent); len(c.Permits) > 0 {
+		dst = appendUints(dst, uint64(len(c.Permits)))
+	}
+	for _, p := range c.Permits {
+		dst = AppendAccess(appendBytes(dst, p.Filter), p.Access)
+	}
+	return dst
 }
 
 // Decode reads a record.
@@ -176,7 +213,12 @@ func (c *SessionUpdate) Decode(b []byte) error {
 	for range r.Count(7) {
 		c.Subscribed = append(c.Subscribed, ReadSubscription(&r))
 	}
-	if c.RetainedSent = readStrings(&r); r.Failed() {
+	if c.RetainedSent = readStrings(&r); r.Len() > 0 {
+		for range r.Count(2) {
+			c.Permits = append(c.Permits, Permit{r.Text(), ReadAccess(&r)})
+		}
+	}
+	if r.Failed() {
 		return malformed(KindSessionUpdate)
 	}
 	return nil

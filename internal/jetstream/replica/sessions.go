@@ -17,6 +17,7 @@ func (r *Replica) restoreSessions() error {
 		Store: r.Store, Remove: r.Machine.Remove, Batch: r.env.SweepSlice,
 		MaxQueued: func() int { return session.MaxQueued(r.Machine.Config()) },
 		MaxBytes:  r.Machine.SessionsMaxBytes,
+		Screens:   func() bool { return r.Machine.Rules() >= stream.RulesFourth },
 	})
 	if len(unreadable) > 0 {
 		r.env.Log.Error("the state of MQTT sessions cannot be read and is quarantined; their clients get new sessions", "stream", r.ID.String(), "entries", len(unreadable))

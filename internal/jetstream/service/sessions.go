@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
@@ -20,6 +21,7 @@ import (
 //	sessions_conn.go      serves one connection
 //	sessions_timers.go    starts what is due: wills, and the ends of sessions
 //	sessions_queue.go     stores the messages that sessions subscribe to
+//	sessions_access.go    applies the configuration's permissions to stored subscriptions
 //	sessions_drops.go     counts and reports the messages that limits drop
 //	sessions_wills.go     publishes wills
 type Sessions struct {
@@ -29,6 +31,8 @@ type Sessions struct {
 	began  time.Time
 	start  sessionsStart
 
+	screened atomic.Bool // see session.Envelope
+
 	// Guarded by the lock.
 	m        *session.Machine
 	conns    map[string]*sessionConn  // by client ID; also those without a stored session
@@ -37,6 +41,7 @@ type Sessions struct {
 	epoch    uint64                   // the highest epoch proposed
 	creating int                      // new sessions that are proposed, but not applied
 	sweeping bool                     // a sweep is proposed
+	review   *time.Timer              // see reviewAccess
 
 	handlers *broker.HandlerSet
 	withdraw func() // tells receipts that the handlers no longer have all subscriptions
@@ -58,6 +63,7 @@ func startSessions(t *term, in *Intake) *Sessions {
 	q.handlers = t.acc.NewHandlerSet(q.onPublish)
 	q.noteStart()
 	q.closeOrphans() // before any message, which would go in flight to a connection that is gone
+	q.reviewAccess()
 	q.m.Observe(q)
 	q.withdraw = q.handlers.ServeQueue(api.MQTTQueue, t.env.Leading)
 	q.sweep()
@@ -81,6 +87,9 @@ func (q *Sessions) close() {
 	}
 	for _, t := range q.timers {
 		t.Stop()
+	}
+	if q.review != nil {
+		q.review.Stop()
 	}
 	q.drops.stop()
 	close(q.ended)

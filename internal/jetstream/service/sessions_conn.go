@@ -201,7 +201,7 @@ func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]sess
 			default:
 				e, _ := session.ReadEnvelope(msg.Header)
 				d.Message = session.Message{Subject: msg.Subject, Reply: e.Reply, Header: session.Unwrap(msg.Header), Data: msg.Data}
-				d.Step, d.Waited = session.StepPublish, waited(&e, now)
+				d.Step, d.Waited, d.Screened = session.StepPublish, waited(&e, now), e.Screened
 				if strings.HasPrefix(e.Reply, "$JS.ACK.") { // older versions queued the deliveries of consumers
 					d.Step = session.StepSkip
 				}

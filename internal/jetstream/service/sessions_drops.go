@@ -37,7 +37,7 @@ func (d *drops) stop() {
 // Dropped implements [session.Observer].
 func (q *Sessions) Dropped(d session.Drop) {
 	o := q.options()
-	if d.Seq != 0 && q.undeliverable(&d, &o) {
+	if d.Seq != 0 && q.expired(d.Seq) {
 		return
 	}
 	why := fullSubscription
@@ -50,15 +50,14 @@ func (q *Sessions) Dropped(d session.Drop) {
 	}
 }
 
-// undeliverable reports whether the sessions would not have got a dropped message anyway.
-func (q *Sessions) undeliverable(d *session.Drop, o *session.Options) bool {
-	msg, err := q.r.Store.Load(d.Seq)
+// expired reports whether a stored message has expired, so that no session would have got it.
+func (q *Sessions) expired(seq uint64) bool {
+	msg, err := q.r.Store.Load(seq)
 	if err != nil {
 		return false
 	}
 	e, _ := session.ReadEnvelope(msg.Header)
-	age := waited(&e, q.now())
-	return session.Expired(msg.Header, age) || d.OneOwner && o.Denied != nil && o.Denied(d.Owner, msg.Subject, age)
+	return session.Expired(msg.Header, waited(&e, q.now()))
 }
 
 func (q *Sessions) dropped(why dropReason, filter string) {

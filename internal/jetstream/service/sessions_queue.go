@@ -15,7 +15,8 @@ const maxDirect = 1 << 20
 
 type interestKey struct {
 	subject, group string
-	connected      bool // the sessions are connected members of the group
+	access         string // its key
+	connected      bool   // the sessions are connected members of the group
 }
 
 // interest is one subscription in the broker, for any number of sessions.
@@ -31,15 +32,11 @@ func (q *Sessions) Subscribed(sub *session.Subscription, delta int) { q.addInter
 func (q *Sessions) Connected(sub *session.Subscription, delta int) { q.addInterest(sub, true, delta) }
 
 func (q *Sessions) addInterest(sub *session.Subscription, connected bool, delta int) {
-	subscribe := q.handlers.Handle
-	if connected {
-		subscribe = q.handlers.HandleConnected
-	}
-	for _, subject := range sub.Subjects {
-		key := interestKey{subject, sub.Group, connected}
+	for _, subject := range sub.Access.Narrow(sub.Subjects) {
+		key := interestKey{subject, sub.Group, sub.Access.Key(), connected}
 		in := q.interest[key]
 		if in == nil {
-			handle, err := subscribe(subject, sub.Group)
+			handle, err := q.handlers.Handle(subject, broker.SetMember{Queue: sub.Group, Connected: connected, Access: sub.Access})
 			if err != nil { // an invalid subject matches nothing
 				continue
 			}
@@ -60,15 +57,13 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 	if qos == 0 && len(groups) == 0 || session.Wrapped(m.Header) { // a consumer of the queue must not feed it
 		return
 	}
-	if len(groups) == 0 && q.deniedToAll(m) {
-		return
-	}
 	part, store := m.JoinInternal(api.MQTTQueue)
 	if !store || !q.acc.Enabled() {
 		part.Fail(broker.RetryLater, api.ErrNotEnabledForAccount.Description) // part is nil unless the queue is to store the message
 		return
 	}
 	e := session.Envelope{QoS: qos, Millis: q.millis(0), Reply: string(m.ShownReply()), Groups: groups, GroupsOnly: !plain && len(groups) > 0}
+	e.Screened = q.screened.Load()
 	header, data := broker.WithoutRequester(m.Header), m.Data
 	if mayHoldLocks(m) {
 		subject, header, data, e.Groups = slices.Clone(subject), slices.Clone(header), slices.Clone(data), slices.Clone(groups)
@@ -79,19 +74,6 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 		return
 	}
 	q.take(part, &e, subject, header, data)
-}
-
-// deniedToAll reports whether no subscribing session may get m, which would only displace their own messages.
-// In a cluster the node of a session's client may have other permissions than this one.
-func (q *Sessions) deniedToAll(m *broker.Msg) bool {
-	o := q.options()
-	if o.Screens == nil || q.acc.Clustered() || !o.Screens() || mayHoldLocks(m) {
-		return false
-	}
-	subject := string(m.Subject)
-	q.r.Lock()
-	defer q.r.Unlock()
-	return q.m.DeniedToAll(subject, func(user string) bool { return o.Denied(user, subject, 0) })
 }
 
 // millis returns the time on the age clock at which a message of that age was published.

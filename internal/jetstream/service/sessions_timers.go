@@ -52,8 +52,9 @@ func (q *Sessions) Closed(s *session.Session) {
 	}
 }
 
-// Wake starts the timers that waited for the engine to serve MQTT.
+// Wake applies new options, and starts the timers that waited for the engine to serve MQTT.
 func (q *Sessions) Wake() {
+	q.awaitReview()
 	q.findRetainedStart()
 	q.r.Lock()
 	defer q.r.Unlock()

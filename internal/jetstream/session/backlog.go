@@ -5,21 +5,20 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/guard"
 	"petiole/storage"
 )
 
-// backlog lists the queued messages of one filter. All subscriptions with that filter use the same
-// backlog, so a message costs nothing for each session that is away. Each has a cursor of its own.
+// backlog lists the queued messages of one filter. All subscriptions with that filter and equal access use the
+// same backlog, so a message costs nothing for each session that is away. Each has a cursor of its own.
 // The members of a shared subscription take from the front instead.
 type backlog struct {
 	key      string
 	filter   string // for reports
 	subjects []string
+	access   guard.Access
 	group    string
 	floor    uint64 // messages below this sequence were dropped, or taken by a member of the group
-
-	owner    string // the user of all members, if oneOwner is set
-	oneOwner bool
 
 	entries  []entry // ascending
 	bytes    uint64  // the size of their messages
@@ -36,7 +35,7 @@ type entry struct {
 	qos     byte
 }
 
-// backlogKey returns the key of a subscription's backlog, or "" if it needs none.
+// backlogKey returns the key of a subscription's backlog without its access, or "" if it needs none.
 func backlogKey(sub *Subscription) string {
 	switch {
 	case sub.Group != "":
@@ -68,22 +67,21 @@ func (b *backlog) cursors(i int) *int32 {
 
 // join connects a subscription with its backlog, and reports whether that is new.
 func (m *Machine) join(sub *subscription) (created bool) {
-	key := backlogKey(&sub.Subscription)
+	key := sub.key()
 	if key == "" {
 		return false
 	}
 	b := m.backlogs[key]
 	if created = b == nil; created {
-		b = &backlog{key: key, filter: sub.Filter, group: sub.Group, owner: sub.session.Owner, oneOwner: sub.Group == ""}
+		b = &backlog{key: key, filter: sub.Filter, group: sub.Group}
 		if m.backlogs[key] = b; b.group == "" {
-			b.subjects = sub.Subjects
+			b.subjects, b.access = sub.Subjects, sub.Access
 		}
-		for _, s := range b.subjects {
+		for _, s := range b.access.Narrow(b.subjects) {
 			_ = m.index.Insert(s, "", b) // an invalid subject matches nothing
 		}
 	}
 	b.members++
-	b.oneOwner = b.oneOwner && b.owner == sub.session.Owner
 	sub.backlog = b
 	m.announce(sub, 1)
 	return created
@@ -110,7 +108,7 @@ func (m *Machine) leave(sub *subscription) {
 	for len(b.returned) > 0 {
 		m.removeReturned(b, 0)
 	}
-	for _, s := range b.subjects {
+	for _, s := range b.access.Narrow(b.subjects) {
 		m.index.Remove(s, "", b)
 	}
 	if delete(m.backlogs, b.key); b.floor != 0 {
@@ -155,9 +153,10 @@ func (m *Machine) backlogsOf(subj string, e *Envelope) []*backlog {
 	list := m.matched.Plain
 	if e.GroupsOnly {
 		list = list[:0]
-	} else if subj[0] == '$' {
-		list = slices.DeleteFunc(list, func(b *backlog) bool { return !matchesAny(b.subjects, subj) })
 	}
+	list = slices.DeleteFunc(list, func(b *backlog) bool {
+		return subj[0] == '$' && !matchesAny(b.subjects, subj) || !guard.Accessible(b.access, subj)
+	})
 	for _, g := range e.Groups {
 		if b := m.backlogs[groupKey(g)]; b != nil {
 			list = append(list, b)
@@ -165,12 +164,6 @@ func (m *Machine) backlogsOf(subj string, e *Envelope) []*backlog {
 	}
 	m.matched.Plain = list
 	return list
-}
-
-// DeniedToAll reports whether unshared subscriptions match subj, and denied holds for the users of all of them.
-func (m *Machine) DeniedToAll(subj string, denied func(user string) bool) bool {
-	list := m.backlogsOf(subj, &Envelope{})
-	return len(list) > 0 && !slices.ContainsFunc(list, func(b *backlog) bool { return !b.oneOwner || !denied(b.owner) })
 }
 
 // push appends a message, unless it is the last entry already.
@@ -304,7 +297,7 @@ func (m *Machine) takeAll(sub *subscription) {
 	for seq := m.oldestWaiting(s); sub.waiting; seq = m.oldestWaiting(s) {
 		if b := sub.backlog; len(s.flights) >= maxInFlight-MaxPush {
 			for _, e := range b.entries[b.find(sub.next):] {
-				m.dropped(Drop{Seq: e.seq, Filter: sub.Filter, Owner: s.Owner, OneOwner: true})
+				m.dropped(Drop{Seq: e.seq, Filter: sub.Filter})
 			}
 			return
 		}

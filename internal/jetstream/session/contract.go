@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/command"
 )
 
@@ -17,6 +18,8 @@ type (
 	Will = command.Will
 	// Subscription is [command.Subscription].
 	Subscription = command.Subscription
+	// Permit is [command.Permit].
+	Permit = command.Permit
 	// Inbound is [command.Inbound].
 	Inbound = command.Inbound
 	// Update is [command.SessionUpdate]. The service fills in the epoch.
@@ -154,6 +157,7 @@ type Delivery struct {
 	Dup    bool // an earlier connection may have sent it
 
 	Retained          bool          // it comes from PushRetained
+	Screened          bool          // see Envelope
 	RetainAsPublished bool          // a matching subscription has that option
 	Share             string        // the filter of the shared subscription that gets it, or empty
 	Declined          []uint64      // for PassOn: the epochs of the connections that have passed it on
@@ -210,12 +214,9 @@ type Options struct {
 
 	// The following functions may be nil. They run under the queue's lock, and must not block.
 
-	// Denied reports whether the user is known to have lacked the permission for a message when that was
-	// published, age ago. Dropping such a message is no loss.
-	Denied func(user, subject string, age time.Duration) bool
-	// Screens reports whether sessions may have filters that are wider than their permissions. A single
-	// server then does not queue a message that is denied to all who subscribe. It needs Denied.
-	Screens func() bool
+	// Access returns a function that gives the access of a session's subscriptions by the configuration. It
+	// returns nil if the configuration does not know the user. The subscriptions then keep their access.
+	Access func(account, user, clientID string) func(*Subscription) guard.Access
 	// Lost is called for each acknowledged message that a limit has dropped.
 	Lost func()
 }

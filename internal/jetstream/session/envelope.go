@@ -58,6 +58,8 @@ type Envelope struct {
 	Groups []string // the shared subscriptions for which the broker chose the queue
 	// GroupsOnly keeps the message from other subscriptions. They have it already if a member passes it on.
 	GroupsOnly bool
+	// Screened is set if the queue knew the subscriptions' access. Otherwise it took the message for all of them.
+	Screened bool
 
 	// These fields address a retained message to one subscription.
 	Epoch, Place uint64
@@ -81,6 +83,9 @@ func (e *Envelope) Wrap(dst, header []byte) []byte {
 	}
 	if e.GroupsOnly {
 		dst = append(dst, " o"...)
+	}
+	if e.Screened {
+		dst = append(dst, " s"...)
 	}
 	if e.Epoch != 0 {
 		dst = strconv.AppendUint(append(dst, " e"...), e.Epoch, 10)
@@ -126,6 +131,8 @@ func ReadEnvelope(stored []byte) (e Envelope, ok bool) {
 			e.Groups = append(e.Groups, string(v))
 		case 'o':
 			e.GroupsOnly = true
+		case 's':
+			e.Screened = true
 		case 'e':
 			e.Epoch = number(v)
 		case 'p':

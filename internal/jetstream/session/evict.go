@@ -24,7 +24,7 @@ func (m *Machine) overfull() bool {
 
 // dropOldest drops the first message of a backlog, and returns its size. There must be one.
 func (m *Machine) dropOldest(b *backlog, full bool) (size uint32) {
-	d := Drop{Filter: b.filter, Full: full, Owner: b.owner, OneOwner: b.oneOwner}
+	d := Drop{Filter: b.filter, Full: full}
 	if len(b.returned) > 0 {
 		d.Seq = b.returned[0].seq
 		m.removeReturned(b, 0)
@@ -46,7 +46,7 @@ func (m *Machine) dropFlight(s *Session) (size uint32) {
 	m.release(seq)
 	m.touch(s)
 	if !f.retained { // the stream of retained messages still has that one
-		m.dropped(Drop{Seq: seq, Filter: f.via, Full: true, Owner: s.Owner, OneOwner: f.via == ""})
+		m.dropped(Drop{Seq: seq, Filter: f.via, Full: true})
 	}
 	return m.refs[seq].size
 }

@@ -37,9 +37,6 @@ type Drop struct {
 	Seq    uint64 // the message is still stored during the call, unless this is 0
 	Filter string // of the subscription that has lost the message; may be empty
 	Full   bool   // the whole queue was full, and not only the subscription's backlog
-	// Owner is the user of the sessions that have lost the message, if OneOwner is set.
-	Owner    string
-	OneOwner bool
 }
 
 // Env is what a machine needs from its stream.
@@ -54,6 +51,8 @@ type Env struct {
 	// MaxBytes returns [Limits.MaxStore], or 0 while the stream itself removes its oldest messages at that
 	// limit. Its result must depend only on the log.
 	MaxBytes func() uint64
+	// Screens reports whether [Update.Permits] applies. Its result must depend only on the log.
+	Screens func() bool
 }
 
 // Machine holds the sessions of one queue. It is not safe for concurrent use.
@@ -227,6 +226,7 @@ func (m *Machine) close(c *command.SessionClose) bool {
 	}
 	s.Expiry, s.ClosedAt = c.Expiry, c.At
 	m.setConnected(s, false)
+	m.rejoin(s)
 	if m.touch(s); m.obs != nil {
 		m.obs.Closed(s)
 	}
@@ -256,7 +256,14 @@ func (m *Machine) end(s *Session) {
 
 func (m *Machine) update(c *command.SessionUpdate) bool {
 	s := m.byEpoch[c.Epoch]
-	if s == nil || !s.Connected {
+	if len(c.Permits) > 0 && !m.env.Screens() {
+		c.Permits = nil
+	}
+	if s == nil {
+		return false
+	}
+	if !s.Connected {
+		m.permit(s, c.Permits)
 		return false
 	}
 	var returned []*backlog
@@ -291,9 +298,10 @@ func (m *Machine) update(c *command.SessionUpdate) bool {
 			m.leave(sub)
 		}
 	}
-	for i := range c.Subscribed {
-		m.subscribe(s, &c.Subscribed[i])
+	if len(c.Subscribed) > 0 {
+		m.subscribeAll(s, c)
 	}
+	m.permit(s, c.Permits)
 	for _, filter := range c.RetainedSent {
 		if sub := s.subs[filter]; sub != nil {
 			s.count(sub, -1)
@@ -311,7 +319,11 @@ func (m *Machine) update(c *command.SessionUpdate) bool {
 // one, and is offered those again that the connection has declined.
 func (m *Machine) subscribe(s *Session, c *Subscription) {
 	sub := s.subs[c.Filter]
-	if sub != nil && sub.backlog != nil && sub.backlog.key == backlogKey(c) {
+	if sub != nil && sub.backlog != nil && backlogKey(&sub.Subscription) == backlogKey(c) {
+		if c.Group == "" && !sub.Access.Equal(c.Access) {
+			m.move(sub, c)
+			return
+		}
 		old := *sub
 		s.count(sub, -1)
 		sub.Subscription = *c

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"testing"
 
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
 	"petiole/storage/memstore"
@@ -39,6 +40,7 @@ type queue struct {
 	store              *keyed
 	maxQueued, maxMsgs int
 	maxBytes           uint64
+	oldRules           bool
 	interest           int
 	drops              []string
 }
@@ -72,7 +74,7 @@ func (q *queue) restore() {
 		}
 	}
 	maxBytes := func() uint64 { return q.maxBytes }
-	m, unreadable, err := Restore(Env{Store: q.store, Batch: 3, MaxBytes: maxBytes, MaxQueued: func() int { return q.maxQueued }, Remove: func(seq uint64) error {
+	m, unreadable, err := Restore(Env{Store: q.store, Batch: 3, MaxBytes: maxBytes, Screens: func() bool { return !q.oldRules }, MaxQueued: func() int { return q.maxQueued }, Remove: func(seq uint64) error {
 		_, err := q.store.Remove(seq)
 		return err
 	}})
@@ -173,7 +175,7 @@ func walk(t *testing.T, seed uint64) {
 			for s := range live.All() {
 				o := owed{seq: live.store.State().Last + 1}
 				for _, sub := range s.Subscriptions() {
-					if sub.Group == "" && sub.QoS > 0 && matchesAny(sub.Subjects, subj) {
+					if sub.Group == "" && sub.QoS > 0 && matchesAny(sub.Subjects, subj) && guard.Accessible(sub.Access, subj) {
 						o.filters = append(o.filters, sub.Filter)
 					}
 				}
@@ -197,6 +199,9 @@ func walk(t *testing.T, seed uint64) {
 				due[id], seen[id] = nil, 0
 			}
 			apply(&command.SessionConnect{ClientID: id, Epoch: live.Epoch() + 1, Expiry: 9, Window: uint16(1 + r.IntN(3)), Clean: clean, Will: &Will{Subject: id}})
+		case n > 90:
+			p := []guard.Permission{{}, {Deny: []string{"a.b"}}, {Allow: []string{"a.*"}}, {Deny: []string{">"}}}[r.IntN(4)]
+			apply(&Update{Epoch: s.Epoch, Permits: []Permit{{Filter: f.Filter, Access: guard.AccessTo(f.Subjects, "", []guard.Permission{p})}}})
 		case !s.Connected:
 		case n < 55:
 			apply(&command.SessionClose{Epoch: s.Epoch, At: 5, Expiry: 9})
@@ -326,6 +331,25 @@ func TestLargestBacklogGivesWay(t *testing.T) {
 	}
 }
 
+func TestAccessAppliesFromItsRecordOn(t *testing.T) {
+	for old, want := range map[bool][]uint64{false: {1, 3}, true: {1, 2, 3}} {
+		q := newQueue(t, 9, 9)
+		q.oldRules = old
+		q.connect("other", 1, sub(1, "a"))
+		epoch := q.connect("c", 1, sub(1, "a"))
+		q.apply(&command.SessionClose{Epoch: epoch, Expiry: Never})
+		for _, a := range []guard.Access{nil, guard.NoAccess, nil} {
+			q.apply(&Update{Epoch: epoch, Permits: []Permit{{Filter: "a", Access: a}}})
+			q.publish("a", Envelope{QoS: 1})
+		}
+		q.restore()
+		epoch = q.connect("c", 9)
+		equal(t, "in flight", q.seqs("c"), want)
+		q.apply(&command.SessionClose{Epoch: epoch, Expiry: Never})
+		equal(t, "backlogs afterwards", len(q.backlogs), 1)
+	}
+}
+
 func TestLowerQoSKeepsQueuedMessages(t *testing.T) {
 	q := newQueue(t, 9, 9)
 	epoch := q.connect("c", 1, sub(1, "a"))
@@ -380,7 +404,7 @@ func TestPacketIdentifierInUseIsSkipped(t *testing.T) {
 }
 
 func TestEnvelope(t *testing.T) {
-	e := Envelope{QoS: 2, Millis: 5, Reply: "r.1", Groups: []string{"g", "h"}, GroupsOnly: true, Epoch: 3, Place: 4, Filter: "a b/\r\n#"}
+	e := Envelope{QoS: 2, Millis: 5, Reply: "r.1", Groups: []string{"g", "h"}, GroupsOnly: true, Screened: true, Epoch: 3, Place: 4, Filter: "a b/\r\n#"}
 	forged := []byte(envelopeStart + " q1 gother\r\n\r\n")
 	for _, header := range [][]byte{nil, forged} {
 		stored := e.Wrap(nil, header)

@@ -66,12 +66,24 @@ func Restore(env Env) (m *Machine, unreadable []storage.KV, err error) {
 // rebuild derives the backlogs and references from the sessions and the stored messages.
 func (m *Machine) rebuild() error {
 	from := map[*backlog]uint64{} // the lowest cursor of each unshared backlog
-	m.eachCursor(func(sub *subscription) { from[sub.backlog] = min(sub.next, cmp.Or(from[sub.backlog], math.MaxUint64)) })
+	carriers := map[uint64][]*backlog{}
+	m.eachCursor(func(sub *subscription) {
+		b := sub.backlog
+		from[b] = min(max(sub.next, sub.carried.since), cmp.Or(from[b], math.MaxUint64))
+		for _, seq := range sub.carriedSeqs() {
+			carriers[seq] = append(carriers[seq], b)
+		}
+	})
 	visit := func(msg storage.Message) bool {
 		m.refs[msg.Seq] = ref{size: uint32(msg.Size())}
 		if e, ok := ReadEnvelope(msg.Header); ok && e.Epoch == 0 {
 			for _, b := range m.backlogsOf(msg.Subject, &e) {
 				if msg.Seq >= max(b.floor, from[b]) {
+					m.push(b, msg.Seq, e.QoS)
+				}
+			}
+			for _, b := range carriers[msg.Seq] {
+				if msg.Seq >= b.floor {
 					m.push(b, msg.Seq, e.QoS)
 				}
 			}
@@ -172,10 +184,34 @@ func (s *Session) appendTo(b []byte) []byte {
 		}
 	}
 	b = appendUints(b, uint64(len(s.subs)))
-	for _, filter := range slices.Sorted(maps.Keys(s.subs)) {
-		b = appendUints(s.subs[filter].AppendTo(b), s.subs[filter].next)
+	filters, plain := slices.Sorted(maps.Keys(s.subs)), true
+	for _, filter := range filters {
+		sub := s.subs[filter]
+		b = appendUints(sub.AppendTo(b), sub.next)
+		plain = plain && len(sub.Access) == 0 && sub.carried.since == 0
+	}
+	for i := 0; i < len(filters) && !plain; i++ { // older versions wrote nothing here
+		b = s.subs[filters[i]].appendAccess(b)
 	}
 	return b
+}
+
+func (sub *subscription) appendAccess(b []byte) []byte {
+	seqs, last := sub.carriedSeqs(), uint64(0)
+	b = appendUints(command.AppendAccess(b, sub.Access), sub.carried.since, uint64(len(seqs)))
+	for _, seq := range seqs {
+		b, last = appendUints(b, seq-last), seq
+	}
+	return b
+}
+
+func (sub *subscription) readAccess(r *varint.Reader) {
+	sub.Access, sub.carried.since = command.ReadAccess(r), r.Uint()
+	var seq uint64
+	for range r.Count(1) {
+		seq += r.Uint()
+		sub.carried.seqs = append(sub.carried.seqs, seq)
+	}
 }
 
 // restoreSession adds the session that r holds, unless reading it fails.
@@ -197,6 +233,11 @@ func (m *Machine) restoreSession(r *varint.Reader) {
 	subs := make([]*subscription, r.Count(8))
 	for i := range subs {
 		subs[i] = &subscription{Subscription: command.ReadSubscription(r), session: s, next: r.Uint()}
+	}
+	if r.Len() > 0 {
+		for _, sub := range subs {
+			sub.readAccess(r)
+		}
 	}
 	if r.Failed() {
 		return

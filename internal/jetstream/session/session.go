@@ -40,8 +40,9 @@ type subscription struct {
 	session *Session
 	backlog *backlog // nil if the subscription needs no queue
 	next    uint64   // the session has taken the backlog's messages below this sequence; unused if shared
-	waiting bool     // it is in Session.waiting
-	unseen  uint64   // the connection has declined all returned messages below this sequence; only speeds up the search
+	carried carried
+	waiting bool   // it is in Session.waiting
+	unseen  uint64 // the connection has declined all returned messages below this sequence; only speeds up the search
 }
 
 // flight is a message that has a packet identifier.

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// This file gives the messages of a shared subscription to its members. The machine knows neither
-// permissions nor packet sizes. So a connection declines a message that its client cannot get, and
+// This file gives the messages of a shared subscription to its members. The queue gets only those that the
+// access of some member permits. A connection declines a message that its client cannot get, and
 // the message returns to the backlog for the other members.
 
 // offer is a shared message that a member has taken from its backlog.

@@ -127,11 +127,6 @@ func (a *ACL) For(user, clientID string) *Rights {
 
 // MayPublishAs reports whether some client of the user may publish to subject.
 func (a *ACL) MayPublishAs(user string, subject []byte) bool {
-	return a.ForAnyClient(user).MayPublish(subject)
-}
-
-// ForAnyClient returns rights that include those of each client of the user.
-func (a *ACL) ForAnyClient(user string) *Rights {
 	lenient := *a
 	lenient.patterns = slices.DeleteFunc(slices.Clone(a.patterns), func(p pattern) bool { return p.access == deny && strings.Contains(p.filter, "%c") })
 	return lenient.rights(user, func(filter string) (string, bool) {
@@ -143,7 +138,7 @@ func (a *ACL) ForAnyClient(user string) *Rights {
 			}
 		}
 		return strings.Join(levels, "/"), true
-	})
+	}).MayPublish(subject)
 }
 
 // rights returns the user's rights. fill replaces the placeholders of a pattern, or reports false.
@@ -177,6 +172,23 @@ func (r *Rights) MayPublish(subject []byte) bool {
 // MayReceive reports whether the client may get a message on subject.
 func (r *Rights) MayReceive(subject []byte) bool {
 	return r.permits(subject, &r.own.read, &r.patterns.read)
+}
+
+// Readable is [Rights.MayReceive] for the topics of a filter. One of the results must permit a subject.
+func (r *Rights) Readable(f topic.Filter) (list []guard.Permission) {
+	of := func(e entries) []string {
+		if f.Subject[0] == '$' {
+			return e.dollar
+		}
+		return e.plain
+	}
+	if own := of(r.own.read); len(own) > 0 {
+		list = append(list, guard.Permission{Allow: own, Deny: of(r.own.deny)})
+	}
+	if patterns := of(r.patterns.read); len(patterns) > 0 {
+		list = append(list, guard.Permission{Allow: patterns, Deny: slices.Concat(of(r.own.deny), of(r.patterns.deny))})
+	}
+	return list
 }
 
 // permits asks the user's own lines first, and then the patterns. Within each, a denial wins.

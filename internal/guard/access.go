@@ -1,0 +1,113 @@
+package guard
+
+import (
+	"slices"
+	"strings"
+
+	"petiole/internal/subject"
+)
+
+// Access says which subjects of its filters a subscription may get: those that one of its permissions
+// permits. The empty value permits all. Its entries name no queue groups, and it is immutable.
+type Access []Permission
+
+// NoAccess permits nothing.
+var NoAccess = Access{{Deny: []string{">"}}}
+
+// AccessTo returns the access to filters that the permissions give together. It has only the entries that
+// matter for those filters, so most subscriptions get the empty value.
+func AccessTo(filters []string, queue string, permissions []Permission) (a Access) {
+	for _, p := range permissions {
+		switch p, some := p.within(filters, queue); {
+		case !some:
+		case p.IsZero():
+			return nil
+		default:
+			a = append(a, p)
+		}
+	}
+	if len(a) == 0 {
+		return NoAccess
+	}
+	return a
+}
+
+// within returns the part of p that concerns filters. some is false if that permits nothing.
+func (p Permission) within(filters []string, queue string) (part Permission, some bool) {
+	part.Deny = intersections(p.Deny, filters, queue)
+	allowed := filters
+	if len(p.Allow) > 0 {
+		allowed = intersections(p.Allow, filters, queue)
+	}
+	if slices.ContainsFunc(filters, func(f string) bool { return !slices.Contains(allowed, f) }) {
+		part.Allow = allowed
+	}
+	return part, slices.ContainsFunc(allowed, func(f string) bool { return !Covers(part.Deny, f, "") })
+}
+
+// intersections returns the sorted patterns of the subjects that match both an entry and a filter.
+func intersections(entries, filters []string, queue string) (list []string) {
+	for _, entry := range entries {
+		for _, f := range filters {
+			if pattern, _, ok := split(entry, queue); ok && subject.Overlaps(pattern, f) {
+				list = append(list, intersect(pattern, f))
+			}
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// intersect returns the pattern of the subjects that two overlapping patterns both match.
+func intersect(a, b string) string {
+	x, y := strings.Split(a, "."), strings.Split(b, ".")
+	for i := range min(len(x), len(y)) {
+		switch {
+		case x[i] == ">":
+			return strings.Join(append(x[:i], y[i:]...), ".")
+		case y[i] == ">":
+			return strings.Join(x, ".")
+		case x[i] == "*":
+			x[i] = y[i]
+		}
+	}
+	return strings.Join(x, ".")
+}
+
+// Accessible reports whether a permits a message that the subscription's filters match.
+func Accessible[S subject.Chars](a Access, subj S) bool {
+	for _, p := range a {
+		if (len(p.Allow) == 0 || Matches(p.Allow, subj, "")) && !Matches(p.Deny, subj, "") {
+			return true
+		}
+	}
+	return len(a) == 0
+}
+
+// Narrow returns patterns within the subscription's filters that match all subjects which a permits.
+func (a Access) Narrow(filters []string) (list []string) {
+	switch {
+	case a.Equal(NoAccess):
+		return nil
+	case len(a) == 0, slices.ContainsFunc(a, func(p Permission) bool { return len(p.Allow) == 0 }):
+		return filters
+	}
+	for _, p := range a {
+		list = append(list, p.Allow...)
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// Equal reports whether a and b have the same entries.
+func (a Access) Equal(b Access) bool {
+	return slices.EqualFunc(a, b, func(p, q Permission) bool { return slices.Equal(p.Allow, q.Allow) && slices.Equal(p.Deny, q.Deny) })
+}
+
+// Key returns a text that only equal values share. It is empty for the empty value.
+func (a Access) Key() (key string) {
+	for _, p := range a {
+		key += "\n" + strings.Join(p.Allow, " ") + "\t" + strings.Join(p.Deny, " ")
+	}
+	return key
+}
